@@ -12,40 +12,40 @@ use crate::time::{Instant, Now, Timestamp};
 use std::time::Duration;
 
 /// The largest difference between the wall clock and its expected time that does not count as a jump.
-const STEP_MS_MAX: i64 = 60_000;
+const TOLERANCE_MS: i64 = 60_000;
 
 /// A detected jump of the wall clock away from the time that the monotonic clock predicts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Jump {
+pub struct ClockJump {
     /// The milliseconds by which the wall clock is ahead of the expected time; negative if it jumped backwards.
     pub ahead_ms: i64,
     /// The monotonic time at which the node first detected this jump.
-    pub seen_at: Instant,
+    pub detected_at: Instant,
 }
 
 /// A change in the state of the wall clock, which the node logs for the operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ClockNews {
+pub enum ClockEvent {
     /// The wall clock has jumped away from the expected time.
-    Jumped(Jump),
+    Jumped(ClockJump),
     /// The wall clock has returned to the expected time after a jump.
-    Returned,
+    Reverted,
     /// The wall clock has stayed at its new time for long enough, so ages are computed from it from now on.
-    Believed(Jump),
+    Accepted(ClockJump),
 }
 
 /// Detects jumps of a node's wall clock by comparing it with the monotonic clock; see the [module](self).
 #[derive(Clone, Copy, Debug)]
-pub struct ClockWatch {
+pub struct ClockJumpDetector {
     /// The last reading of both clocks at which the wall clock was trusted.
-    believed: Now,
-    jump: Option<Jump>,
+    trusted: Now,
+    jump: Option<ClockJump>,
 }
 
-impl ClockWatch {
+impl ClockJumpDetector {
     /// Creates a detector that trusts the clock reading `now`.
     pub const fn new(now: Now) -> Self {
-        Self { believed: now, jump: None }
+        Self { trusted: now, jump: None }
     }
 
     /// Compares the wall clock at startup with `persisted_time`, the last expected wall time of the node's
@@ -53,29 +53,29 @@ impl ClockWatch {
     ///
     /// A node cannot distinguish a long downtime from a clock that has been wrong since boot, so a gap of more
     /// than `gap_max` counts as a jump, as does a clock that went backwards. Returns the jump, if there is one.
-    pub fn recall(&mut self, now: Now, last: Timestamp, gap_max: Duration) -> Option<Jump> {
-        let ahead_ms = self.counted(now.mono).ms_since(last);
-        if (-STEP_MS_MAX..=millis(gap_max).max(STEP_MS_MAX)).contains(&ahead_ms) {
+    pub fn restore(&mut self, now: Now, persisted_time: Timestamp, gap_max: Duration) -> Option<ClockJump> {
+        let ahead_ms = self.expected_wall_time(now.mono).ms_since(persisted_time);
+        if (-TOLERANCE_MS..=millis(gap_max).max(TOLERANCE_MS)).contains(&ahead_ms) {
             return None;
         }
-        self.believed = Now { mono: now.mono, wall: last };
-        self.jump = Some(Jump { ahead_ms, seen_at: now.mono });
+        self.trusted = Now { mono: now.mono, wall: persisted_time };
+        self.jump = Some(ClockJump { ahead_ms, detected_at: now.mono });
         self.jump
     }
 
     /// Returns the time that the wall clock would show at `at` if it had not jumped.
-    pub fn counted(&self, at: Instant) -> Timestamp {
-        Timestamp(self.believed.wall.0.saturating_add(millis(at.since(self.believed.mono))))
+    pub fn expected_wall_time(&self, at: Instant) -> Timestamp {
+        Timestamp(self.trusted.wall.0.saturating_add(millis(at.since(self.trusted.mono))))
     }
 
     fn ahead_ms(&self, now: Now) -> i64 {
-        now.wall.ms_since(self.counted(now.mono))
+        now.wall.ms_since(self.expected_wall_time(now.mono))
     }
 
     /// Whether the wall clock is close enough to the expected time to be trusted. Detects a jump even if
     /// [`ClockJumpDetector::check`] has not run since.
-    pub fn believes(&self, now: Now) -> bool {
-        guard!(ClockJumpWaits, is_step(self.ahead_ms(now)))
+    pub fn is_trusted(&self, now: Now) -> bool {
+        guard!(ClockJumpWaits, is_within_tolerance(self.ahead_ms(now)))
     }
 
     /// Returns the time from which ages are computed: the wall clock or, after a jump, the earlier of the wall
@@ -83,28 +83,28 @@ impl ClockWatch {
     ///
     /// Do not use it for timestamps: data stamped with it would appear too old later.
     pub fn ageing_time(&self, now: Now) -> Timestamp {
-        if self.believes(now) { now.wall } else { now.wall.min(self.counted(now.mono)) }
+        if self.is_trusted(now) { now.wall } else { now.wall.min(self.expected_wall_time(now.mono)) }
     }
 
     /// Compares the clocks, and returns an event if their state has changed. Accepts a jump once the wall clock
     /// has stayed at its new time for `wait`.
-    pub fn look(&mut self, now: Now, wait: Duration) -> Option<ClockNews> {
+    pub fn check(&mut self, now: Now, wait: Duration) -> Option<ClockEvent> {
         let ahead_ms = self.ahead_ms(now);
-        if is_step(ahead_ms) {
-            self.believed = now;
-            return self.jump.take().map(|_| ClockNews::Returned);
+        if is_within_tolerance(ahead_ms) {
+            self.trusted = now;
+            return self.jump.take().map(|_| ClockEvent::Reverted);
         }
-        let known = self.jump.filter(|jump| is_step(ahead_ms.saturating_sub(jump.ahead_ms)));
-        let jump = known.unwrap_or(Jump { ahead_ms, seen_at: now.mono });
-        if now.mono.since(jump.seen_at) >= wait {
+        let same_jump = self.jump.filter(|jump| is_within_tolerance(ahead_ms.saturating_sub(jump.ahead_ms)));
+        let jump = same_jump.unwrap_or(ClockJump { ahead_ms, detected_at: now.mono });
+        if now.mono.since(jump.detected_at) >= wait {
             *self = Self::new(now);
-            return Some(ClockNews::Believed(jump));
+            return Some(ClockEvent::Accepted(jump));
         }
         self.jump = Some(jump);
-        known.is_none().then_some(ClockNews::Jumped(jump))
+        same_jump.is_none().then_some(ClockEvent::Jumped(jump))
     }
 }
 
-const fn is_step(ms: i64) -> bool {
-    ms.saturating_abs() <= STEP_MS_MAX
+const fn is_within_tolerance(ms: i64) -> bool {
+    ms.saturating_abs() <= TOLERANCE_MS
 }

@@ -570,7 +570,7 @@ pub mod run {
 
     /// How often a guard's condition was true and false during a run.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-    pub struct Count {
+    pub struct GuardCounts {
         /// The number of times that the guard's condition was true.
         pub accepts: u64,
         /// The number of times that the guard's condition was false, even if the guard was switched off and
@@ -579,24 +579,24 @@ pub mod run {
     }
 
     /// The off switch and the counters of one guard in one run.
-    struct Switch {
+    struct GuardSwitch {
         is_off: Cell<bool>,
-        count: Cell<Count>,
+        count: Cell<GuardCounts>,
     }
 
-    impl Switch {
+    impl GuardSwitch {
         const fn new() -> Self {
-            Self { is_off: Cell::new(false), count: Cell::new(Count { accepts: 0, rejects: 0 }) }
+            Self { is_off: Cell::new(false), count: Cell::new(GuardCounts { accepts: 0, rejects: 0 }) }
         }
     }
 
     thread_local! {
-        static RUN: [Switch; Guard::ALL.len()] = const { [const { Switch::new() }; Guard::ALL.len()] };
+        static RUN: [GuardSwitch; Guard::ALL.len()] = const { [const { GuardSwitch::new() }; Guard::ALL.len()] };
     }
 
     /// Starts a run on this thread: switches off the guards in `off`, switches on all others, and resets all
     /// counters.
-    pub fn begin(off: impl IntoIterator<Item = Guard>) {
+    pub fn start(off: impl IntoIterator<Item = Guard>) {
         RUN.with(|run| {
             for switch in run {
                 switch.is_off.set(false);
@@ -607,9 +607,9 @@ pub mod run {
     }
 
     /// Returns the counters of every guard that this thread's run has evaluated so far.
-    pub fn counts() -> SortedMap<Guard, Count> {
+    pub fn counts() -> SortedMap<Guard, GuardCounts> {
         let all = Guard::ALL.iter().map(|guard| (*guard, RUN.with(|run| run[*guard as usize].count.get())));
-        all.filter(|(_, count)| *count != Count::default()).collect()
+        all.filter(|(_, count)| *count != GuardCounts::default()).collect()
     }
 
     /// Whether this thread's run switched the guard off.
@@ -619,12 +619,15 @@ pub mod run {
 
     /// Counts one evaluation of `guard`, and returns `condition`, or `true` if the guard is switched off.
     /// Called by `guard!`.
-    pub fn check(guard: Guard, holds: bool) -> bool {
+    pub fn check(guard: Guard, condition: bool) -> bool {
         RUN.with(|run| {
-            let Switch { is_off, count } = &run[guard as usize];
-            let Count { accepts, rejects } = count.get();
-            count.set(Count { accepts: accepts + u64::from(holds), rejects: rejects + u64::from(!holds) });
-            holds || is_off.get()
+            let GuardSwitch { is_off, count } = &run[guard as usize];
+            let GuardCounts { accepts, rejects } = count.get();
+            count.set(GuardCounts {
+                accepts: accepts + u64::from(condition),
+                rejects: rejects + u64::from(!condition),
+            });
+            condition || is_off.get()
         })
     }
 }
@@ -632,7 +635,7 @@ pub mod run {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn a_guard_is_its_condition() {
+    fn guard_evaluates_to_its_condition() {
         assert!(guard!(FetchLeaderEpoch, 1 + 1 == 2));
         assert!(!guard!(FetchLeaderEpoch, 1 + 1 == 3));
     }

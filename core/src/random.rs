@@ -2,7 +2,7 @@
 //! receives a seed when it is constructed, and derives its random numbers from that seed.
 
 /// The amount that SplitMix64 adds to its state for each generated number.
-pub const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
+pub const STATE_INCREMENT: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// Returns the SplitMix64 output for `state`, which is the seed plus a multiple of [`STATE_INCREMENT`]. For
 /// callers that store the state themselves, for example in an atomic.
@@ -17,7 +17,7 @@ pub const fn mix(state: u64) -> u64 {
 ///
 /// A peer may reply after the requester has restarted. Starting at a random id prevents the new process from
 /// mistaking such a reply for the reply to one of its own requests.
-pub const fn first_number(seed: u64) -> u64 {
+pub const fn initial_request_id(seed: u64) -> u64 {
     // A 40-bit value is far from overflowing, and is shorter on the wire.
     mix(seed) >> 24
 }
@@ -34,7 +34,7 @@ impl SplitMix64 {
 
     /// Returns the next pseudo-random number.
     pub const fn next_u64(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(STEP);
+        self.0 = self.0.wrapping_add(STATE_INCREMENT);
         mix(self.0)
     }
 }
@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_numbers_are_those_of_the_published_generator() {
+    fn output_matches_the_reference_generator() {
         let mut random = SplitMix64::new(1_234_567);
         assert_eq!(random.next_u64(), 6_457_827_717_110_365_317);
         assert_eq!(random.next_u64(), 3_203_168_211_198_807_973);

@@ -33,8 +33,8 @@ impl RetentionLimits {
     /// Creates a topic's limits, where `None` means unlimited. If `has_delete_policy` is false
     /// (`cleanup.policy=compact`), the limits are ignored, and only segments below the log start offset are
     /// deleted.
-    pub fn new(deletes: bool, age_ms_max: Option<i64>, size_bytes_max: Option<u64>) -> Self {
-        if deletes { Self { age_ms_max, size_bytes_max } } else { Self::default() }
+    pub fn new(has_delete_policy: bool, age_ms_max: Option<i64>, size_bytes_max: Option<u64>) -> Self {
+        if has_delete_policy { Self { age_ms_max, size_bytes_max } } else { Self::default() }
     }
 }
 
@@ -51,7 +51,7 @@ pub enum RetentionReason {
 
 /// The result of a retention check: the segments to delete, and the new log start offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Retention {
+pub struct RetentionPlan {
     /// The number of segments to delete, starting with the oldest.
     pub segments: usize,
     /// The log start offset after the deletion.
@@ -60,7 +60,7 @@ pub struct Retention {
     pub reason: RetentionReason,
     /// Whether the active segment is deleted too, so that the caller must first roll a new segment at the log
     /// end.
-    pub rolls_active: bool,
+    pub should_roll_active: bool,
 }
 
 /// Chooses the segments to delete. `segments` lists all segments in offset order, with the active segment last.
@@ -69,26 +69,26 @@ pub struct Retention {
 /// Like Kafka's `deleteOldSegments`, it selects the segments entirely below the log start offset, then segments
 /// by age, then by size. The active segment is deleted too if it contains records and all of them qualify, so
 /// that an idle topic becomes empty.
-pub fn retention(
+pub fn plan_retention(
     segments: &[SegmentSummary],
     log_start: Offset,
     high_watermark: Offset,
     now: Timestamp,
     limits: RetentionLimits,
-) -> Option<Retention> {
-    let passed = |segment: &SegmentSummary| segment.next_offset <= high_watermark;
+) -> Option<RetentionPlan> {
+    let is_committed = |segment: &SegmentSummary| segment.next_offset <= high_watermark;
     let inactive = segments.len().saturating_sub(1);
 
-    let before_start = |s: &SegmentSummary| passed(s) && s.next_offset <= log_start;
-    let by_start = segments[..inactive].iter().take_while(|s| before_start(s)).count();
+    let is_before_start = |s: &SegmentSummary| is_committed(s) && s.next_offset <= log_start;
+    let by_start = segments[..inactive].iter().take_while(|s| is_before_start(s)).count();
 
-    let expired = |s: &SegmentSummary| {
+    let is_expired = |s: &SegmentSummary| {
         let age_ms_max = limits.age_ms_max?;
-        Some(passed(s) && s.next_offset > s.base_offset && now.ms_since(s.max_timestamp) > age_ms_max)
+        Some(is_committed(s) && s.next_offset > s.base_offset && now.ms_since(s.max_timestamp) > age_ms_max)
     };
-    let by_age = by_start + segments[by_start..].iter().take_while(|s| expired(s) == Some(true)).count();
+    let by_age = by_start + segments[by_start..].iter().take_while(|s| is_expired(s) == Some(true)).count();
 
-    let by_size = by_age + excess(&segments[by_age..], &limits, passed);
+    let by_size = by_age + count_excess_segments(&segments[by_age..], &limits, is_committed);
 
     let (count, reason) = match (by_start, by_age, by_size) {
         (_, age, size) if size > age => (size, RetentionReason::Size),
@@ -98,27 +98,28 @@ pub fn retention(
     let last = segments[..count].last()?;
     assert!(last.next_offset <= high_watermark, "retention never passes the high watermark");
     let log_start = log_start.max(last.next_offset);
-    Some(Retention { segments: count, log_start, reason, rolls_active: count == segments.len() })
+    Some(RetentionPlan { segments: count, log_start, reason, should_roll_active: count == segments.len() })
 }
 
 /// Returns how many of the oldest segments can be deleted without shrinking the log below its size limit. Like
 /// Kafka, this retains at least `retention.bytes`.
-fn excess(
+fn count_excess_segments(
     segments: &[SegmentSummary],
     limits: &RetentionLimits,
-    passed: impl Fn(&SegmentSummary) -> bool,
+    is_committed: impl Fn(&SegmentSummary) -> bool,
 ) -> usize {
     let Some(size_bytes_max) = limits.size_bytes_max else { return 0 };
     let total_bytes: u64 = segments.iter().map(|segment| segment.size_bytes).sum();
-    let mut excess = total_bytes.saturating_sub(size_bytes_max);
+    let mut excess_bytes = total_bytes.saturating_sub(size_bytes_max);
     segments
         .iter()
         .take_while(|segment| {
-            let goes = passed(segment) && excess > 0 && excess >= segment.size_bytes;
-            if goes {
-                excess -= segment.size_bytes;
+            let should_delete =
+                is_committed(segment) && excess_bytes > 0 && excess_bytes >= segment.size_bytes;
+            if should_delete {
+                excess_bytes -= segment.size_bytes;
             }
-            goes
+            should_delete
         })
         .count()
 }
@@ -144,73 +145,104 @@ mod tests {
 
     /// Plans retention at time 1000 for a log with start offset `start` and high watermark `hw`. Returns the
     /// number of deleted segments, the new log start offset and the reason.
-    fn gone(
+    fn plan_summary(
         times: &[i64],
         start: i64,
         hw: i64,
         limits: RetentionLimits,
     ) -> Option<(usize, i64, RetentionReason)> {
-        let decided = retention(&log(times), Offset(start), Offset(hw), Timestamp(1000), limits)?;
-        assert_eq!(decided.rolls_active, decided.segments == times.len());
-        Some((decided.segments, decided.log_start.0, decided.reason))
+        let plan = plan_retention(&log(times), Offset(start), Offset(hw), Timestamp(1000), limits)?;
+        assert_eq!(plan.should_roll_active, plan.segments == times.len());
+        Some((plan.segments, plan.log_start.0, plan.reason))
     }
 
     #[test]
-    fn age_takes_the_oldest_in_a_row() {
+    fn age_limit_deletes_a_prefix_of_expired_segments() {
         use RetentionReason::Age;
-        assert_eq!(gone(&[100, 200, 900], 0, 30, limits(500, -1)), Some((2, 20, Age)));
+        assert_eq!(plan_summary(&[100, 200, 900], 0, 30, limits(500, -1)), Some((2, 20, Age)));
         assert_eq!(
-            gone(&[100, 900, 200], 0, 30, limits(500, -1)),
+            plan_summary(&[100, 900, 200], 0, 30, limits(500, -1)),
             Some((1, 10, Age)),
             "an unexpired segment protects later segments"
         );
-        assert_eq!(gone(&[500, 900], 0, 20, limits(500, -1)), None, "a segment exactly at the age limit is retained");
-        assert_eq!(gone(&[100, 200], 0, 20, limits(500, -1)), Some((2, 20, Age)), "an idle topic becomes empty");
-        assert_eq!(gone(&[999, 999], 0, 20, limits(0, -1)), Some((2, 20, Age)));
-        assert_eq!(gone(&[100, 200], 0, 20, limits(-1, -1)), None, "-1 retains forever");
+        assert_eq!(
+            plan_summary(&[500, 900], 0, 20, limits(500, -1)),
+            None,
+            "a segment exactly at the age limit is retained"
+        );
+        assert_eq!(
+            plan_summary(&[100, 200], 0, 20, limits(500, -1)),
+            Some((2, 20, Age)),
+            "an idle topic becomes empty"
+        );
+        assert_eq!(plan_summary(&[999, 999], 0, 20, limits(0, -1)), Some((2, 20, Age)));
+        assert_eq!(plan_summary(&[100, 200], 0, 20, limits(-1, -1)), None, "-1 retains forever");
     }
 
     #[test]
-    fn an_empty_active_segment_does_not_age() {
+    fn empty_active_segment_does_not_expire() {
         let mut segments = log(&[100, 100]);
         segments[1].next_offset = segments[1].base_offset;
         segments[1].size_bytes = 0;
-        let decided = retention(&segments, Offset(0), Offset(10), Timestamp(1000), limits(1, -1)).unwrap();
-        assert_eq!((decided.segments, decided.rolls_active), (1, false));
-        assert_eq!(retention(&segments[1..], Offset(10), Offset(10), Timestamp(1000), limits(1, -1)), None);
+        let plan = plan_retention(&segments, Offset(0), Offset(10), Timestamp(1000), limits(1, -1)).unwrap();
+        assert_eq!((plan.segments, plan.should_roll_active), (1, false));
+        assert_eq!(
+            plan_retention(&segments[1..], Offset(10), Offset(10), Timestamp(1000), limits(1, -1)),
+            None
+        );
     }
 
     #[test]
-    fn size_keeps_at_least_the_limit() {
+    fn size_limit_retains_at_least_the_configured_bytes() {
         use RetentionReason::Size;
-        assert_eq!(gone(&[900; 5], 0, 50, limits(-1, 300)), Some((2, 20, Size)));
-        assert_eq!(gone(&[900; 5], 0, 50, limits(-1, 301)), Some((1, 10, Size)), "never below the limit");
-        assert_eq!(gone(&[900; 5], 0, 50, limits(-1, 0)), Some((5, 50, Size)), "the active segment is deleted too");
-        assert_eq!(gone(&[900; 5], 0, 50, limits(-1, 500)), None);
+        assert_eq!(plan_summary(&[900; 5], 0, 50, limits(-1, 300)), Some((2, 20, Size)));
+        assert_eq!(
+            plan_summary(&[900; 5], 0, 50, limits(-1, 301)),
+            Some((1, 10, Size)),
+            "never below the limit"
+        );
+        assert_eq!(
+            plan_summary(&[900; 5], 0, 50, limits(-1, 0)),
+            Some((5, 50, Size)),
+            "the active segment is deleted too"
+        );
+        assert_eq!(plan_summary(&[900; 5], 0, 50, limits(-1, 500)), None);
     }
 
     #[test]
-    fn nothing_beyond_the_high_watermark_goes() {
+    fn never_deletes_beyond_the_high_watermark() {
         use RetentionReason::{Age, Size};
-        assert_eq!(gone(&[100; 5], 0, 29, limits(1, -1)), Some((2, 20, Age)));
-        assert_eq!(gone(&[900; 5], 0, 49, limits(-1, 0)), Some((4, 40, Size)));
-        assert_eq!(gone(&[900; 5], 0, 15, limits(-1, 0)), Some((1, 10, Size)));
-        assert_eq!(gone(&[100; 5], 0, 9, limits(1, 0)), None);
+        assert_eq!(plan_summary(&[100; 5], 0, 29, limits(1, -1)), Some((2, 20, Age)));
+        assert_eq!(plan_summary(&[900; 5], 0, 49, limits(-1, 0)), Some((4, 40, Size)));
+        assert_eq!(plan_summary(&[900; 5], 0, 15, limits(-1, 0)), Some((1, 10, Size)));
+        assert_eq!(plan_summary(&[100; 5], 0, 9, limits(1, 0)), None);
     }
 
     #[test]
-    fn what_lies_before_the_log_start_goes_whatever_the_policy() {
+    fn deletes_segments_before_the_log_start_under_any_policy() {
         use RetentionReason::{Age, LogStart, Size};
         let compacted = RetentionLimits::new(false, Some(1), Some(1));
-        assert_eq!(gone(&[100; 5], 25, 50, compacted), Some((2, 25, LogStart)), "the log start remains 25");
-        assert_eq!(gone(&[100; 5], 9, 50, compacted), None);
-        assert_eq!(gone(&[900; 5], 50, 50, compacted), Some((4, 50, LogStart)), "the active segment stays");
-        assert_eq!(gone(&[900; 5], 10, 50, limits(-1, 200)), Some((3, 30, Size)), "both reasons add up");
-        assert_eq!(gone(&[900, 100, 900], 10, 30, limits(500, -1)), Some((2, 20, Age)));
+        assert_eq!(
+            plan_summary(&[100; 5], 25, 50, compacted),
+            Some((2, 25, LogStart)),
+            "the log start remains 25"
+        );
+        assert_eq!(plan_summary(&[100; 5], 9, 50, compacted), None);
+        assert_eq!(
+            plan_summary(&[900; 5], 50, 50, compacted),
+            Some((4, 50, LogStart)),
+            "the active segment stays"
+        );
+        assert_eq!(
+            plan_summary(&[900; 5], 10, 50, limits(-1, 200)),
+            Some((3, 30, Size)),
+            "both reasons add up"
+        );
+        assert_eq!(plan_summary(&[900, 100, 900], 10, 30, limits(500, -1)), Some((2, 20, Age)));
     }
 
     #[test]
-    fn an_empty_log_loses_nothing() {
-        assert_eq!(retention(&[], Offset(0), Offset(0), Timestamp(0), limits(0, 0)), None);
+    fn empty_log_has_nothing_to_delete() {
+        assert_eq!(plan_retention(&[], Offset(0), Offset(0), Timestamp(0), limits(0, 0)), None);
     }
 }

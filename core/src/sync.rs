@@ -90,8 +90,8 @@ impl Condvar {
     }
 
     /// Like [`Condvar::wait`], but blocks for at most `timeout`.
-    pub fn wait_timeout<'a, T>(&self, guard: MutexGuard<'a, T>, time: Duration) -> MutexGuard<'a, T> {
-        let (guard, _timed_out) = self.0.wait_timeout(guard, time).unwrap_or_else(PoisonError::into_inner);
+    pub fn wait_timeout<'a, T>(&self, guard: MutexGuard<'a, T>, timeout: Duration) -> MutexGuard<'a, T> {
+        let (guard, _timed_out) = self.0.wait_timeout(guard, timeout).unwrap_or_else(PoisonError::into_inner);
         guard
     }
 
@@ -112,7 +112,7 @@ mod tests {
     use std::panic::catch_unwind;
 
     #[test]
-    fn a_panic_under_a_lock_leaves_it_usable() {
+    fn lock_remains_usable_after_a_panic() {
         let mutex = Mutex::new(1);
         let shared = RwLock::new(1);
         let panicked = catch_unwind(|| {
@@ -126,9 +126,9 @@ mod tests {
         assert_eq!(*shared.read(), 2);
         assert_eq!(mutex.try_lock().as_deref(), Some(&2));
 
-        let held = Condvar::default().wait_timeout(mutex.lock(), Duration::ZERO);
+        let guard = Condvar::default().wait_timeout(mutex.lock(), Duration::ZERO);
         assert!(mutex.try_lock().is_none(), "the wait reacquires the lock");
-        drop(held);
+        drop(guard);
         assert_eq!(mutex.into_inner(), 2);
     }
 }

@@ -4,7 +4,7 @@
 const NAMES_MAX: usize = 10;
 
 /// Joins the first ten names with commas, and appends "and N more" if there are more.
-pub fn listed<T: AsRef<str>>(names: &[T]) -> String {
+pub fn format_name_list<T: AsRef<str>>(names: &[T]) -> String {
     let first = Vec::from_iter(names.iter().take(NAMES_MAX).map(AsRef::as_ref)).join(", ");
     match names.len().saturating_sub(NAMES_MAX) {
         0 => first,

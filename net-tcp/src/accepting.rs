@@ -10,7 +10,7 @@ use tokio::time::Instant;
 /// faster.
 pub const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 /// The minimum interval between two log messages about a persistent or recurring failure to accept connections.
-const QUIET: Duration = Duration::from_secs(30);
+const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The OS error codes EMFILE and ENFILE: the process or the system has reached its limit of open files.
 const OUT_OF_FILES: [i32; 2] = [24, 23];
@@ -18,21 +18,24 @@ const OUT_OF_FILES: [i32; 2] = [24, 23];
 /// Rate-limits a listener's warnings about connections that it could not accept, and counts the suppressed
 /// warnings.
 #[derive(Debug, Default)]
-pub struct AcceptTrouble {
-    said: Option<Instant>,
-    unsaid: u64,
+pub struct AcceptLogLimiter {
+    last_logged_at: Option<Instant>,
+    suppressed: u64,
 }
 
-impl AcceptTrouble {
+impl AcceptLogLimiter {
     /// Records a failure to accept a connection. Returns `None` if the warning should be suppressed. Otherwise
     /// returns the number of warnings suppressed since the last one was logged.
-    pub fn arises(&mut self, now: Instant) -> Option<u64> {
-        if self.said.is_some_and(|said| now.saturating_duration_since(said) < QUIET) {
-            self.unsaid += 1;
+    pub fn record_failure(&mut self, now: Instant) -> Option<u64> {
+        if self
+            .last_logged_at
+            .is_some_and(|last_logged_at| now.saturating_duration_since(last_logged_at) < LOG_INTERVAL)
+        {
+            self.suppressed += 1;
             return None;
         }
-        self.said = Some(now);
-        Some(std::mem::take(&mut self.unsaid))
+        self.last_logged_at = Some(now);
+        Some(std::mem::take(&mut self.suppressed))
     }
 }
 
@@ -58,18 +61,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_trouble_is_told_once_in_a_while() {
-        let (mut trouble, begun) = (AcceptTrouble::default(), Instant::now());
-        let told: Vec<_> = (0..601).filter_map(|n| trouble.arises(begun + n * ACCEPT_BACKOFF)).collect();
-        assert_eq!(told, [0, 299, 299]);
+    fn repeated_failures_are_logged_once_per_interval() {
+        let (mut limiter, start) = (AcceptLogLimiter::default(), Instant::now());
+        let logged: Vec<_> =
+            (0..601).filter_map(|n| limiter.record_failure(start + n * ACCEPT_BACKOFF)).collect();
+        assert_eq!(logged, [0, 299, 299]);
     }
 
     #[test]
-    fn a_lack_of_files_comes_with_what_to_do() {
-        let said = |error: io::Error| AcceptFailure(&error).to_string();
-        let full = said(io::Error::from_raw_os_error(24));
+    fn too_many_open_files_error_includes_advice() {
+        let message = |error: io::Error| AcceptFailure(&error).to_string();
+        let full = message(io::Error::from_raw_os_error(24));
         assert!(full.contains("(os error 24)") && full.contains("ulimit -n"), "{full}");
-        let reset = said(io::Error::from(io::ErrorKind::ConnectionReset));
+        let reset = message(io::Error::from(io::ErrorKind::ConnectionReset));
         assert_eq!(reset, "a connection cannot be accepted: connection reset");
     }
 }

@@ -64,29 +64,33 @@ impl ApiTable {
 
     /// Returns the version range of `api_key`, or `None` if the API is not supported.
     pub fn range(&self, api_key: i16) -> Option<&ApiRange> {
-        self.ranges.binary_search_by_key(&api_key, |range| range.api_key).ok().map(|at| &self.ranges[at])
+        self.ranges
+            .binary_search_by_key(&api_key, |range| range.api_key)
+            .ok()
+            .map(|index| &self.ranges[index])
     }
 
     /// Returns the version range of `api_key` if it includes `api_version`.
-    pub(crate) fn serving(&self, api_key: i16, api_version: i16) -> Option<&ApiRange> {
+    pub(crate) fn supported_range(&self, api_key: i16, api_version: i16) -> Option<&ApiRange> {
         self.range(api_key).filter(|range| (range.version_min..=range.version_max).contains(&api_version))
     }
 
     /// Encodes the response to an ApiVersions request with an unsupported version. It is a version 0 response
     /// that lists the supported Kafka APIs, so that the client can retry with another version (KIP-511).
-    pub(crate) fn unsupported_version_answer(&self, correlation_id: i32) -> Bytes {
+    pub(crate) fn unsupported_version_response(&self, correlation_id: i32) -> Bytes {
         // Highwater's own APIs are advertised only to Highwater's own clients.
-        let own = [SchemaRegistryRequest::KEY, RestoreRequest::KEY, MirrorRequest::KEY];
-        let listed = Vec::from_iter(self.ranges.iter().filter(|range| !own.contains(&range.api_key)));
-        let mut answer = BytesMut::with_capacity(10 + 6 * listed.len());
-        answer.put_i32(correlation_id);
-        answer.put_i16(UNSUPPORTED_VERSION);
-        answer.put_i32(i32::try_from(listed.len()).expect("one range per 16-bit key"));
+        let internal_keys = [SchemaRegistryRequest::KEY, RestoreRequest::KEY, MirrorRequest::KEY];
+        let listed =
+            Vec::from_iter(self.ranges.iter().filter(|range| !internal_keys.contains(&range.api_key)));
+        let mut response = BytesMut::with_capacity(10 + 6 * listed.len());
+        response.put_i32(correlation_id);
+        response.put_i16(UNSUPPORTED_VERSION);
+        response.put_i32(i32::try_from(listed.len()).expect("one range per 16-bit key"));
         for range in listed {
-            answer.put_i16(range.api_key);
-            answer.put_i16(range.advertised_min);
-            answer.put_i16(range.version_max);
+            response.put_i16(range.api_key);
+            response.put_i16(range.advertised_min);
+            response.put_i16(range.version_max);
         }
-        answer.freeze()
+        response.freeze()
     }
 }

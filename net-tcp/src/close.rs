@@ -56,7 +56,7 @@ pub enum OtherProtocol {
 
 impl OtherProtocol {
     /// Detects TLS or HTTP from the first bytes of a connection. Returns `None` for anything else.
-    pub(crate) fn of(bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn detect(bytes: &[u8]) -> Option<Self> {
         // Longer method names are matched by their first four letters.
         const METHODS: [&[u8; 4]; 9] =
             [b"GET ", b"HEAD", b"POST", b"PUT ", b"DELE", b"CONN", b"OPTI", b"PATC", b"PRI "];
@@ -127,7 +127,7 @@ impl CloseReason {
 
     /// Whether the close should be logged as a warning, because it indicates misbehaviour by the client or a
     /// failure of the server.
-    pub(crate) const fn is_noteworthy(&self) -> bool {
+    pub(crate) const fn should_warn(&self) -> bool {
         !matches!(self, Self::PeerClosed | Self::Io(_) | Self::Idle | Self::Shutdown)
     }
 }
@@ -152,7 +152,7 @@ impl fmt::Display for CloseReason {
             Self::Idle => f.write_str("idle for longer than connections.max.idle.ms"),
             Self::FrameStalled => f.write_str("a request was begun and not finished"),
             Self::WriteStalled => f.write_str("the peer does not read its answers"),
-            Self::Service(why) => f.write_str(why),
+            Self::Service(reason) => f.write_str(reason),
             Self::FilePart(kind) => write!(f, "reading a part of the answer failed: {kind}"),
             Self::ReplyTooLarge => f.write_str("the answer does not fit a frame"),
             Self::Shutdown => f.write_str("the server shuts down"),

@@ -10,19 +10,19 @@
 //! connection releases its buffers.
 
 use crate::close::CloseReason;
-use crate::counters::Counters;
-use crate::courtesy::{Courtesy, Moment, WokenConnection};
+use crate::counters::ServerCounters;
 use crate::frame::{FrameReader, HEAD_BYTES_MAX};
-use crate::header::{Frame, HeaderParser};
-use crate::limits::Limits;
+use crate::header::{HeaderParser, ParsedFrame};
+use crate::limits::ServerLimits;
 use crate::listener::Stream;
-use crate::lobby::Seat;
-use crate::lockstep::{Lockstep, Places, SMALL_BYTES};
+use crate::lockstep::{BusyPollPermits, LockstepDetector, SMALL_BYTES};
 use crate::memory::RequestMemory;
-use crate::order::Order;
-use crate::output::{BufferPool, Output};
-use crate::reply::{Reply, ReplyKind, ReplyQueue, Signal};
-use crate::service::{ConnCtx, LoginPhase, Request, Requests, Service};
+use crate::order::RequestSequencer;
+use crate::output::{BufferPool, ResponseWriter};
+use crate::pending_connections::PendingConnectionPermit;
+use crate::reply::{ConnectionSignal, Reply, ReplyKind, ReplyQueue};
+use crate::service::{ConnCtx, LoginPhase, RequestBatch, Service, ServiceRequest};
+use crate::yield_policy::{WakeSnapshot, WokenConnection, YieldPolicy};
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
@@ -40,18 +40,18 @@ const LINGER: Duration = Duration::from_secs(1);
 /// The number of bytes that a connection may receive in one poll before it yields to other tasks; the limit for
 /// sending is a multiple of it. Without a limit, a client that sends as fast as it is served would occupy a
 /// worker for as long as the runtime allows, which is tens of milliseconds.
-pub(crate) const TURN_BYTES_MAX: usize = 256 << 10;
+pub(crate) const POLL_BYTES_MAX: usize = 256 << 10;
 /// The maximum number of non-blocking reads in one round of busy-polling for a client's next request.
-const AWAKE_READS_MAX: u32 = 16;
+const BUSY_POLL_READS_MAX: u32 = 16;
 /// How long a connection must be idle before it releases its buffers.
 const RELEASE_AFTER: Duration = Duration::from_secs(1);
 
 /// The delay between sending a connection's final response and closing it. kafka-python discards a response
 /// that it reads together with the close.
-const LAST_ANSWER_PAUSE: Duration = Duration::from_millis(100);
+const FINAL_RESPONSE_DELAY: Duration = Duration::from_millis(100);
 
 /// The time within which a client must authenticate after it connects.
-const LOGIN_TIME_MAX: Duration = Duration::from_secs(30);
+const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The close reason for an unauthenticated connection that was evicted to admit a newer one.
 pub(crate) const EVICTED: CloseReason = CloseReason::Service(Cow::Borrowed(
@@ -59,18 +59,18 @@ pub(crate) const EVICTED: CloseReason = CloseReason::Service(Cow::Borrowed(
 ));
 
 /// The service, counters and resource pools that all connections of a server share.
-pub(crate) struct Shared<S> {
+pub(crate) struct ServerContext<S> {
     pub(crate) service: Arc<S>,
-    pub(crate) counters: Counters,
+    pub(crate) counters: ServerCounters,
     pub(crate) pool: Arc<BufferPool>,
-    pub(crate) lockstep_places: Arc<Places>,
-    pub(crate) courtesy: Arc<Courtesy>,
+    pub(crate) busy_poll_permits: Arc<BusyPollPermits>,
+    pub(crate) yield_policy: Arc<YieldPolicy>,
     pub(crate) request_memory: Arc<RequestMemory>,
     /// The origin of the server's clock, which timestamps requests.
     pub(crate) started: Instant,
 }
 
-impl<S> Shared<S> {
+impl<S> ServerContext<S> {
     /// Converts a tokio instant to the server's clock, which counts from `started`.
     pub(crate) fn instant(&self, at: Instant) -> highwater_core::time::Instant {
         let nanos = at.saturating_duration_since(self.started).as_nanos();
@@ -80,26 +80,26 @@ impl<S> Shared<S> {
 
 /// The kinds of deadline that a connection waits for. `handle_deadline` defines the action for each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Alarm {
+enum DeadlineKind {
     Close,
     Unmute,
     WriteStalled,
     FrameStalled,
     LongFrame,
     Idle,
-    Release,
-    Login,
+    ReleaseBuffers,
+    Authentication,
 }
 
 /// The state of a connection that accepts no more requests and closes once its responses are sent, or at a
 /// deadline.
-struct Closing {
+struct PendingClose {
     /// Whether the connection stays open until the deadline even after all responses are sent.
-    lingers: bool,
+    should_linger: bool,
     reason: CloseReason,
     deadline: Instant,
     /// Whether the close waits for the replies to requests that the service is still processing.
-    awaits_replies: bool,
+    should_await_replies: bool,
 }
 
 /// The server's state for one client connection, driven by `run`.
@@ -107,69 +107,69 @@ struct Closing {
 /// A connection starts open. It is muted while `muted_until` is set, and then neither reads nor dispatches
 /// requests. It is closing once `closing` is set, and ends when its responses are sent or the deadline passes.
 /// I/O errors, timeouts and eviction end it immediately.
-pub(crate) struct Connection<T, S: Service> {
+pub(crate) struct ServerConnection<T, S: Service> {
     stream: T,
-    shared: Arc<Shared<S>>,
-    limits: Arc<Limits>,
+    shared: Arc<ServerContext<S>>,
+    limits: Arc<ServerLimits>,
     ctx: ConnCtx<S::State>,
     queue: ReplyQueue,
     headers: HeaderParser,
     frames: FrameReader,
     /// Parsed requests that the service has not consumed yet.
-    pending: VecDeque<Request>,
-    order: Order,
-    output: Output,
+    pending: VecDeque<ServiceRequest>,
+    order: RequestSequencer,
+    output: ResponseWriter,
     /// A scratch buffer for the replies collected from the queue, reused to avoid allocations.
     finished: Vec<Reply>,
-    lockstep: Lockstep,
+    lockstep: LockstepDetector,
     /// The number of bytes received during the current poll of this task.
-    turn_bytes: usize,
+    poll_bytes: usize,
     /// Present during a poll that was triggered by a reply. Dropping it at the end of the poll resumes the
     /// connections that yielded to this one.
-    turn: Option<WokenConnection>,
+    wake_guard: Option<WokenConnection>,
     /// Registers the connection as unauthenticated and evictable. `None` once the client has authenticated.
-    seat: Option<Seat>,
-    closing: Option<Closing>,
+    pending_permit: Option<PendingConnectionPermit>,
+    closing: Option<PendingClose>,
     muted_until: Option<Instant>,
     connected_at: Instant,
-    read_at: Instant,
-    wrote_at: Instant,
-    timer: Timer,
+    last_read_at: Instant,
+    last_write_at: Instant,
+    timer: DeadlineTimer,
 }
 
-impl<T: Stream, S: Service> Connection<T, S> {
+impl<T: Stream, S: Service> ServerConnection<T, S> {
     pub(crate) fn new(
         stream: T,
-        shared: Arc<Shared<S>>,
-        limits: Arc<Limits>,
+        shared: Arc<ServerContext<S>>,
+        limits: Arc<ServerLimits>,
         ctx: ConnCtx<S::State>,
         queue: ReplyQueue,
-        seat: Option<Seat>,
+        pending_permit: Option<PendingConnectionPermit>,
     ) -> Self {
         let now = Instant::now();
         Self {
             stream,
             headers: HeaderParser::new(shared.service.api_table()),
             frames: FrameReader::new(limits.request_bytes_max, limits.read_buffer_bytes_max)
-                .sharing(shared.request_memory.clone(), limits.long_request_time_max),
-            output: Output::new(shared.pool.clone()),
-            lockstep: Lockstep::new(shared.lockstep_places.clone(), limits.lockstep_wait_max),
+                .with_shared_memory(shared.request_memory.clone(), limits.long_request_time_max),
+            output: ResponseWriter::new(shared.pool.clone()),
+            lockstep: LockstepDetector::new(shared.busy_poll_permits.clone(), limits.lockstep_wait_max),
             shared,
-            turn_bytes: 0,
-            turn: None,
+            poll_bytes: 0,
+            wake_guard: None,
             limits,
             ctx,
             queue,
             pending: VecDeque::new(),
-            order: Order::default(),
+            order: RequestSequencer::default(),
             finished: Vec::new(),
-            seat,
+            pending_permit,
             closing: None,
             muted_until: None,
             connected_at: now,
-            read_at: now,
-            wrote_at: now,
-            timer: Timer::default(),
+            last_read_at: now,
+            last_write_at: now,
+            timer: DeadlineTimer::default(),
         }
     }
 
@@ -177,7 +177,7 @@ impl<T: Stream, S: Service> Connection<T, S> {
     pub(crate) async fn run(mut self) -> (ConnCtx<S::State>, CloseReason) {
         let reason = poll_fn(|cx| {
             let polled = self.poll(cx);
-            self.turn = None;
+            self.wake_guard = None;
             polled
         })
         .await;
@@ -185,45 +185,45 @@ impl<T: Stream, S: Service> Connection<T, S> {
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {
-        self.turn_bytes = 0;
+        self.poll_bytes = 0;
         loop {
             if self.is_evicted(cx) {
                 return Poll::Ready(EVICTED);
             }
             let now = Instant::now();
-            if let Err(reason) = self.answer(cx, now) {
+            if let Err(reason) = self.send_responses(cx, now) {
                 return Poll::Ready(reason);
             }
             if let Some(closing) = self.closing.take_if(|closing| {
-                !closing.lingers
+                !closing.should_linger
                     && self.output.is_empty()
-                    && !(closing.awaits_replies && self.queue.waiting() > 0)
+                    && !(closing.should_await_replies && self.queue.pending_count() > 0)
             }) {
                 return Poll::Ready(closing.reason);
             }
-            let moment = self.shared.courtesy.now();
-            if self.hand_over(now) {
-                if self.lets_others_first(moment, cx) {
+            let snapshot = self.shared.yield_policy.snapshot();
+            if self.dispatch_requests(now) {
+                if self.should_yield_to_woken(snapshot, cx) {
                     return Poll::Pending;
                 }
                 continue;
             }
             // Yield only after dispatching, so that received data is handled while it is still in the CPU
             // cache.
-            if self.turn_bytes >= TURN_BYTES_MAX {
-                step_back(cx);
+            if self.poll_bytes >= POLL_BYTES_MAX {
+                yield_to_runtime(cx);
                 return Poll::Pending;
             }
-            let moved = match self.poll_read(cx, now) {
-                Poll::Pending => self.poll_clock(cx, now),
+            let progress = match self.poll_read(cx, now) {
+                Poll::Pending => self.poll_deadline(cx, now),
                 read => read,
             };
-            match moved {
+            match progress {
                 Poll::Ready(Ok(())) => {}
                 Poll::Ready(Err(reason)) => return Poll::Ready(reason),
-                Poll::Pending if self.stays_awake(now) => {
-                    if !self.read_awake() {
-                        step_back(cx);
+                Poll::Pending if self.should_busy_poll(now) => {
+                    if !self.busy_poll_read() {
+                        yield_to_runtime(cx);
                         return Poll::Pending;
                     }
                 }
@@ -236,31 +236,32 @@ impl<T: Stream, S: Service> Connection<T, S> {
     /// Whether this task should yield because the request just dispatched woke other connections, whose
     /// responses should go out first. If so, arranges a wake-up. Applies only to a single small request,
     /// because a pipelining client has more work to do.
-    fn lets_others_first(&self, before: Moment, cx: &Context<'_>) -> bool {
-        self.lockstep.is_asked() && self.shared.courtesy.waits(before, cx.waker())
+    fn should_yield_to_woken(&self, before: WakeSnapshot, cx: &Context<'_>) -> bool {
+        self.lockstep.has_single_small_request()
+            && self.shared.yield_policy.register_waiter(before, cx.waker())
     }
 
     /// Whether to busy-poll the socket, because the client's next request is likely to arrive sooner than
     /// parking and waking would take.
-    fn stays_awake(&mut self, now: Instant) -> bool {
+    fn should_busy_poll(&mut self, now: Instant) -> bool {
         let is_between_requests = self.output.is_empty()
             && !self.frames.is_partial()
             && self.closing.is_none()
             && self.muted_until.is_none()
-            && self.queue.waiting() == 0;
-        is_between_requests && self.lockstep.stays_awake(now)
+            && self.queue.pending_count() == 0;
+        is_between_requests && self.lockstep.should_busy_poll(now)
     }
 
     /// Tries a few non-blocking reads for the next request, and returns whether any bytes arrived. Reading
     /// directly is faster than a pass through the runtime, which would have to wake another worker that is
     /// blocked on socket events.
-    fn read_awake(&mut self) -> bool {
+    fn busy_poll_read(&mut self) -> bool {
         let mut buf = [0; SMALL_BYTES];
-        for _ in 0..AWAKE_READS_MAX {
+        for _ in 0..BUSY_POLL_READS_MAX {
             match self.stream.read_now(&mut buf) {
                 Ok(n @ 1..) => {
                     self.frames.push(&buf[..n]);
-                    self.received(n, Instant::now());
+                    self.record_received(n, Instant::now());
                     return true;
                 }
                 Err(e) if e.kind() == ErrorKind::WouldBlock => std::hint::spin_loop(),
@@ -271,34 +272,34 @@ impl<T: Stream, S: Service> Connection<T, S> {
         false
     }
 
-    fn received(&mut self, n: usize, now: Instant) {
-        self.read_at = now;
-        self.turn_bytes += n;
-        self.lockstep.received(now);
+    fn record_received(&mut self, n: usize, now: Instant) {
+        self.last_read_at = now;
+        self.poll_bytes += n;
+        self.lockstep.record_read(now);
         self.shared.counters.bytes_in.fetch_add(n as u64, Relaxed);
     }
 
     /// Collects completed replies and signals from the reply queue, and writes as much as the socket accepts.
     /// An error closes the connection.
-    fn answer(&mut self, cx: &mut Context<'_>, now: Instant) -> Result<(), CloseReason> {
-        let (signal, turn) = self.queue.take(&mut self.finished);
-        self.turn = self.turn.take().or(turn);
+    fn send_responses(&mut self, cx: &mut Context<'_>, now: Instant) -> Result<(), CloseReason> {
+        let (signal, wake_guard) = self.queue.take_completed(&mut self.finished);
+        self.wake_guard = self.wake_guard.take().or(wake_guard);
         match signal {
-            Some(Signal::Close(reason)) => return Err(reason),
-            Some(Signal::Drain(deadline)) => self.drain(deadline),
+            Some(ConnectionSignal::Close(reason)) => return Err(reason),
+            Some(ConnectionSignal::Drain(deadline)) => self.drain(deadline),
             None => {}
         }
         let mut finished = std::mem::take(&mut self.finished);
         self.shared.counters.replies.fetch_add(finished.len() as u64, Relaxed);
         for reply in finished.drain(..) {
-            self.take_reply(reply, now)?;
+            self.process_reply(reply, now)?;
         }
         self.finished = finished;
         self.write(cx, now)
     }
 
-    fn take_reply(&mut self, reply: Reply, now: Instant) -> Result<(), CloseReason> {
-        if self.closing.as_ref().is_some_and(|closing| !closing.awaits_replies) {
+    fn process_reply(&mut self, reply: Reply, now: Instant) -> Result<(), CloseReason> {
+        if self.closing.as_ref().is_some_and(|closing| !closing.should_await_replies) {
             self.queue.mark_sent(reply.frame_bytes());
             return Ok(());
         }
@@ -310,35 +311,35 @@ impl<T: Stream, S: Service> Connection<T, S> {
         match reply.kind {
             ReplyKind::Send { head, parts, len } => {
                 if self.output.is_empty() {
-                    self.wrote_at = now;
+                    self.last_write_at = now;
                 }
                 if !self.output.push_frame(head, parts, len) {
                     return Err(CloseReason::ReplyTooLarge);
                 }
             }
             ReplyKind::None => {}
-            ReplyKind::Close(reason) => self.refuse(reason, now, false),
+            ReplyKind::Close(reason) => self.start_closing(reason, now, false),
         }
-        if let Some(reason) = reply.last {
+        if let Some(reason) = reply.close_after {
             self.pending.clear();
-            self.closing = Some(Closing {
+            self.closing = Some(PendingClose {
                 reason: *reason,
-                deadline: now + LAST_ANSWER_PAUSE,
-                awaits_replies: false,
-                lingers: true,
+                deadline: now + FINAL_RESPONSE_DELAY,
+                should_await_replies: false,
+                should_linger: true,
             });
         }
         Ok(())
     }
 
     fn write(&mut self, cx: &mut Context<'_>, now: Instant) -> Result<(), CloseReason> {
-        let mut wrote = 0;
-        let polled = self.output.poll_write(cx, &mut self.stream, &mut wrote);
-        if wrote > 0 {
-            self.wrote_at = now;
-            self.lockstep.wrote(wrote);
-            self.queue.mark_sent(wrote);
-            self.shared.counters.bytes_out.fetch_add(wrote, Relaxed);
+        let mut written = 0;
+        let polled = self.output.poll_write(cx, &mut self.stream, &mut written);
+        if written > 0 {
+            self.last_write_at = now;
+            self.lockstep.record_write(written);
+            self.queue.mark_sent(written);
+            self.shared.counters.bytes_out.fetch_add(written, Relaxed);
         }
         match polled {
             Poll::Ready(result) => result,
@@ -354,27 +355,28 @@ impl<T: Stream, S: Service> Connection<T, S> {
             for request in self.pending.drain(..) {
                 self.queue.reply(request.slot, Reply::none());
             }
-            self.closing = Some(Closing {
+            self.closing = Some(PendingClose {
                 reason: CloseReason::Shutdown,
                 deadline,
-                awaits_replies: true,
-                lingers: false,
+                should_await_replies: true,
+                should_linger: false,
             });
         }
     }
 
     /// Stops accepting requests, and closes the connection within `LINGER`, after sending the responses that
     /// are complete by then.
-    fn refuse(&mut self, reason: CloseReason, now: Instant, awaits_replies: bool) {
-        if !awaits_replies {
+    fn start_closing(&mut self, reason: CloseReason, now: Instant, should_await_replies: bool) {
+        if !should_await_replies {
             self.pending.clear();
         }
-        self.closing = Some(Closing { reason, deadline: now + LINGER, awaits_replies, lingers: false });
+        self.closing =
+            Some(PendingClose { reason, deadline: now + LINGER, should_await_replies, should_linger: false });
     }
 
     /// Parses complete frames within the in-flight limit and passes the requests to the service. Returns
     /// whether the service consumed a request or the connection started closing.
-    fn hand_over(&mut self, now: Instant) -> bool {
+    fn dispatch_requests(&mut self, now: Instant) -> bool {
         if self.muted_until.is_some() {
             return false;
         }
@@ -383,8 +385,8 @@ impl<T: Stream, S: Service> Connection<T, S> {
         if self.pending.is_empty() {
             return was_open && self.closing.is_some();
         }
-        self.lockstep.asked(self.pending.len(), self.pending[0].body.len());
-        let mut batch = Requests::new(
+        self.lockstep.record_requests(self.pending.len(), self.pending[0].body.len());
+        let mut batch = RequestBatch::new(
             &mut self.pending,
             &mut self.order,
             &self.queue,
@@ -404,33 +406,37 @@ impl<T: Stream, S: Service> Connection<T, S> {
         if self.closing.is_some() || !self.frames.is_partial() {
             return;
         }
-        let room = self.requests_in_flight_max().saturating_sub(self.queue.waiting());
+        let free_slots = self.requests_in_flight_max().saturating_sub(self.queue.pending_count());
         let login = self.login_phase();
-        for _ in 0..room {
-            let looked = match login {
+        for _ in 0..free_slots {
+            let length_check = match login {
                 Some(login) => self.frames.check_login_length(login.frame_bytes_max),
                 None => Ok(()),
             };
-            let frame = match looked.and_then(|()| self.look_ahead()).and_then(|()| self.frames.next_frame())
+            let frame = match length_check
+                .and_then(|()| self.inspect_long_frame())
+                .and_then(|()| self.frames.next_frame())
             {
                 Ok(None) => return,
-                Ok(Some(bytes)) if login.is_some_and(|login| login.is_bare) => Ok(Frame::bare(bytes)),
+                Ok(Some(bytes)) if login.is_some_and(|login| login.is_raw_sasl) => {
+                    Ok(ParsedFrame::raw_sasl(bytes))
+                }
                 Ok(Some(bytes)) => self.headers.parse(bytes),
                 Err(reason) => Err(reason),
             };
             match frame {
-                Ok(Frame::Request(header, body)) => {
+                Ok(ParsedFrame::Request(header, body)) => {
                     let received_at = self.shared.instant(now);
-                    let holds_back = self.shared.service.holds_back(header.api_key);
+                    let barrier = self.shared.service.barrier(header.api_key);
                     let slot = self.queue.open_slot();
-                    self.pending.push_back(Request { slot, header, body, received_at, holds_back });
+                    self.pending.push_back(ServiceRequest { slot, header, body, received_at, barrier });
                 }
-                Ok(Frame::UnsupportedApiVersions { correlation_id }) => {
-                    let answer = self.headers.apis().unsupported_version_answer(correlation_id);
-                    self.queue.reply(self.queue.open_slot(), Reply::new(answer));
+                Ok(ParsedFrame::UnsupportedApiVersions { correlation_id }) => {
+                    let response = self.headers.apis().unsupported_version_response(correlation_id);
+                    self.queue.reply(self.queue.open_slot(), Reply::new(response));
                 }
                 // Serve the earlier requests, but nothing after this frame can be trusted.
-                Err(reason) => return self.refuse(reason, now, true),
+                Err(reason) => return self.start_closing(reason, now, true),
             }
         }
     }
@@ -438,13 +444,13 @@ impl<T: Stream, S: Service> Connection<T, S> {
     /// Parses the header of a long frame before the body has arrived. An unsupported API closes the connection
     /// before the rest is read. Otherwise the service may supply a filter that discards unneeded parts of the
     /// body.
-    fn look_ahead(&mut self) -> Result<(), CloseReason> {
-        let Some(head) = self.frames.unseen_head()? else { return Ok(()) };
+    fn inspect_long_frame(&mut self) -> Result<(), CloseReason> {
+        let Some(head) = self.frames.uninspected_head()? else { return Ok(()) };
         let head_bytes = head.len();
         match self.headers.parse(head) {
-            Ok(Frame::Request(header, body)) => {
-                let sift = self.shared.service.sift(&header);
-                self.frames.seen(head_bytes - body.len(), sift);
+            Ok(ParsedFrame::Request(header, body)) => {
+                let filter = self.shared.service.request_filter(&header);
+                self.frames.start_long_frame(head_bytes - body.len(), filter);
             }
             // The header may still be incomplete.
             Err(CloseReason::Header) if head_bytes < HEAD_BYTES_MAX => {}
@@ -452,41 +458,43 @@ impl<T: Stream, S: Service> Connection<T, S> {
                 return Err(reason);
             }
             // `parse` handles these cases once the frame is complete or turns out to be too long.
-            Ok(Frame::UnsupportedApiVersions { .. }) | Err(_) => self.frames.seen(head_bytes, None),
+            Ok(ParsedFrame::UnsupportedApiVersions { .. }) | Err(_) => {
+                self.frames.start_long_frame(head_bytes, None)
+            }
         }
         Ok(())
     }
 
     fn poll_read(&mut self, cx: &mut Context<'_>, now: Instant) -> Poll<Result<(), CloseReason>> {
-        if !self.may_read() {
+        if !self.can_read() {
             // The server has paused reading, so this time must not count towards the client's timeouts.
-            self.read_at = now;
-            self.frames.excuse();
+            self.last_read_at = now;
+            self.frames.mark_paused();
             return Poll::Pending;
         }
         let read = self.frames.poll_read(cx, &mut self.stream);
-        if self.frames.waits_for_memory() {
-            self.read_at = now;
-            self.frames.excuse();
+        if self.frames.is_waiting_for_memory() {
+            self.last_read_at = now;
+            self.frames.mark_paused();
         }
         read.map(|read| match read {
             Ok(0) => {
-                self.refuse(CloseReason::PeerClosed, now, false);
+                self.start_closing(CloseReason::PeerClosed, now, false);
                 Ok(())
             }
             Ok(n) => {
-                self.received(n, now);
+                self.record_received(n, now);
                 Ok(())
             }
             Err(e) => Err(CloseReason::Io(e.kind())),
         })
     }
 
-    fn may_read(&self) -> bool {
+    fn can_read(&self) -> bool {
         self.closing.is_none()
             && self.muted_until.is_none()
             && self.pending.is_empty()
-            && self.queue.waiting() < self.requests_in_flight_max()
+            && self.queue.pending_count() < self.requests_in_flight_max()
             && self.queue.bytes_unsent() < self.limits.reply_bytes_unsent_max
     }
 
@@ -497,14 +505,14 @@ impl<T: Stream, S: Service> Connection<T, S> {
     /// Whether this connection was evicted to admit a newer one. Also updates its eviction rank, and releases
     /// its permit once the client has authenticated, after which it cannot be evicted.
     fn is_evicted(&mut self, cx: &Context<'_>) -> bool {
-        let Some(seat) = &self.seat else { return false };
-        if seat.poll_evicted(cx).is_ready() {
+        let Some(pending_permit) = &self.pending_permit else { return false };
+        if pending_permit.poll_evicted(cx).is_ready() {
             return true;
         }
         if self.login_phase().is_none() {
-            self.seat = None;
-        } else if self.read_at > self.connected_at {
-            seat.note_speech();
+            self.pending_permit = None;
+        } else if self.last_read_at > self.connected_at {
+            pending_permit.mark_data_received();
         }
         false
     }
@@ -514,60 +522,70 @@ impl<T: Stream, S: Service> Connection<T, S> {
     }
 
     /// Handles the earliest deadline if it has passed, and otherwise arms the timer for it.
-    fn poll_clock(&mut self, cx: &mut Context<'_>, now: Instant) -> Poll<Result<(), CloseReason>> {
-        let Some((deadline, alarm)) = self.next_alarm() else { return Poll::Pending };
+    fn poll_deadline(&mut self, cx: &mut Context<'_>, now: Instant) -> Poll<Result<(), CloseReason>> {
+        let Some((deadline, kind)) = self.next_deadline() else { return Poll::Pending };
         if deadline <= now {
-            return Poll::Ready(self.ring(alarm));
+            return Poll::Ready(self.handle_deadline(kind));
         }
         self.timer.poll_until(cx, deadline).map(Ok)
     }
 
     /// Returns the connection's earliest deadline and its kind. Returns `None` if the connection is waiting
     /// only for the service.
-    fn next_alarm(&self) -> Option<(Instant, Alarm)> {
-        let active_at = self.read_at.max(self.wrote_at);
-        let after = |since: Instant, time: Duration, alarm| Some((since.checked_add(time)?, alarm));
-        let waits_for_peer = if !self.output.is_empty() {
-            after(self.wrote_at, self.limits.write_stall_max, Alarm::WriteStalled)
-        } else if !self.may_read() {
+    fn next_deadline(&self) -> Option<(Instant, DeadlineKind)> {
+        let active_at = self.last_read_at.max(self.last_write_at);
+        let after = |since: Instant, time: Duration, kind| Some((since.checked_add(time)?, kind));
+        let peer_deadline = if !self.output.is_empty() {
+            after(self.last_write_at, self.limits.write_stall_max, DeadlineKind::WriteStalled)
+        } else if !self.can_read() {
             None
         } else if self.frames.is_partial() {
-            after(self.read_at, self.limits.idle_max, Alarm::FrameStalled)
-        } else if self.queue.waiting() == 0 {
-            after(active_at, self.limits.idle_max, Alarm::Idle)
+            after(self.last_read_at, self.limits.idle_max, DeadlineKind::FrameStalled)
+        } else if self.queue.pending_count() == 0 {
+            after(active_at, self.limits.idle_max, DeadlineKind::Idle)
         } else {
             None
         };
-        let holds_buffers =
-            self.frames.is_spacious() || (self.output.is_empty() && self.output.capacity() > 0);
-        let release = if holds_buffers { after(active_at, RELEASE_AFTER, Alarm::Release) } else { None };
-        let close = self.closing.as_ref().map(|closing| (closing.deadline, Alarm::Close));
-        let unmute = self.muted_until.map(|until| (until, Alarm::Unmute));
-        let long_frame = self.frames.look_at().filter(|_| self.may_read()).map(|at| (at, Alarm::LongFrame));
-        let login = self.login_phase().and_then(|_| after(self.connected_at, LOGIN_TIME_MAX, Alarm::Login));
-        [waits_for_peer, release, close, unmute, long_frame, login]
+        let has_buffers =
+            self.frames.has_releasable_memory() || (self.output.is_empty() && self.output.capacity() > 0);
+        let release =
+            if has_buffers { after(active_at, RELEASE_AFTER, DeadlineKind::ReleaseBuffers) } else { None };
+        let close = self.closing.as_ref().map(|closing| (closing.deadline, DeadlineKind::Close));
+        let unmute = self.muted_until.map(|until| (until, DeadlineKind::Unmute));
+        let long_frame =
+            self.frames.next_check_at().filter(|_| self.can_read()).map(|at| (at, DeadlineKind::LongFrame));
+        let login = self
+            .login_phase()
+            .and_then(|_| after(self.connected_at, AUTHENTICATION_TIMEOUT, DeadlineKind::Authentication));
+        [peer_deadline, release, close, unmute, long_frame, login]
             .into_iter()
             .flatten()
             .min_by_key(|(deadline, _)| *deadline)
     }
 
-    fn ring(&mut self, alarm: Alarm) -> Result<(), CloseReason> {
-        match alarm {
-            Alarm::Close => return Err(self.closing.take().expect("only a closing connection has a close deadline").reason),
-            Alarm::WriteStalled => return Err(CloseReason::WriteStalled),
-            Alarm::FrameStalled => return Err(CloseReason::FrameStalled),
-            Alarm::LongFrame if self.frames.holds_up_others(Instant::now()) => {
+    fn handle_deadline(&mut self, kind: DeadlineKind) -> Result<(), CloseReason> {
+        match kind {
+            DeadlineKind::Close => {
+                return Err(self
+                    .closing
+                    .take()
+                    .expect("only a closing connection has a close deadline")
+                    .reason);
+            }
+            DeadlineKind::WriteStalled => return Err(CloseReason::WriteStalled),
+            DeadlineKind::FrameStalled => return Err(CloseReason::FrameStalled),
+            DeadlineKind::LongFrame if self.frames.check_stalled(Instant::now()) => {
                 return Err(CloseReason::FrameStalled);
             }
-            Alarm::LongFrame => {}
-            Alarm::Idle => return Err(CloseReason::Idle),
-            Alarm::Login => {
+            DeadlineKind::LongFrame => {}
+            DeadlineKind::Idle => return Err(CloseReason::Idle),
+            DeadlineKind::Authentication => {
                 return Err(CloseReason::Service(
-                    format!("the client has not authenticated within {LOGIN_TIME_MAX:?}").into(),
+                    format!("the client has not authenticated within {AUTHENTICATION_TIMEOUT:?}").into(),
                 ));
             }
-            Alarm::Unmute => self.muted_until = None,
-            Alarm::Release => {
+            DeadlineKind::Unmute => self.muted_until = None,
+            DeadlineKind::ReleaseBuffers => {
                 self.frames.release();
                 self.output.release();
                 self.stream.release();
@@ -583,7 +601,7 @@ impl<T: Stream, S: Service> Connection<T, S> {
 /// Waking the task directly would notify a second worker every time; yielding does so only if that worker is
 /// asleep and no other worker is searching for work. A self-pipe, which notifies no worker, was tried: it used
 /// 1.4x less CPU for a lockstep client, but doubled its p99 and gained nothing end to end.
-pub(crate) fn step_back(cx: &mut Context<'_>) {
+pub(crate) fn yield_to_runtime(cx: &mut Context<'_>) {
     let first = pin!(tokio::task::yield_now()).poll(cx);
     assert!(first.is_pending(), "the first poll is the yield");
 }
@@ -592,12 +610,12 @@ pub(crate) fn step_back(cx: &mut Context<'_>) {
 /// rearmed only after the earlier deadline has fired. An armed timer is not polled again, because each poll of
 /// a simulated timer adds a heap entry.
 #[derive(Default)]
-pub(crate) struct Timer {
+pub(crate) struct DeadlineTimer {
     sleep: Option<Pin<Box<Sleep>>>,
     waker: Option<Waker>,
 }
 
-impl Timer {
+impl DeadlineTimer {
     /// Waits for `deadline`. May return `Ready` early, so the caller must check the time again.
     pub(crate) fn poll_until(&mut self, cx: &mut Context<'_>, deadline: Instant) -> Poll<()> {
         let sleep = self.sleep.get_or_insert_with(|| Box::pin(sleep_until(deadline)));

@@ -9,18 +9,18 @@ tokio::task_local! {
 
 /// Wraps a task that serves a single client, so that a panic in it does not terminate the process. `label`
 /// identifies the task in the log.
-pub fn contained<F: Future>(what: &'static str, task: F) -> impl Future<Output = F::Output> {
-    CONTAINED.scope(what, task)
+pub fn contain_task<F: Future>(label: &'static str, task: F) -> impl Future<Output = F::Output> {
+    CONTAINED.scope(label, task)
 }
 
 /// Runs `call` so that a panic in it does not terminate the process. The caller must catch the panic. `label`
 /// identifies the call in the log.
-pub fn contain<R>(what: &'static str, call: impl FnOnce() -> R) -> R {
-    CONTAINED.sync_scope(what, call)
+pub fn contain_call<R>(label: &'static str, call: impl FnOnce() -> R) -> R {
+    CONTAINED.sync_scope(label, call)
 }
 
 /// Returns the label of the contained task or call that is running on this thread. `None` means that a panic
 /// here is not contained.
-pub fn contained_now() -> Option<&'static str> {
-    CONTAINED.try_with(|what| *what).ok()
+pub fn current_containment() -> Option<&'static str> {
+    CONTAINED.try_with(|label| *label).ok()
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// The cumulative connection and traffic counters of one server. Read them with [`ServerCounters::snapshot`].
 #[derive(Debug, Default)]
-pub struct Counters {
+pub struct ServerCounters {
     pub(crate) connections_accepted: AtomicU64,
     pub(crate) connections_refused: AtomicU64,
     pub(crate) connections_throttled: AtomicU64,
@@ -59,7 +59,7 @@ impl CountersSnapshot {
     }
 }
 
-impl Counters {
+impl ServerCounters {
     /// Returns the number of failed TLS handshakes.
     pub fn handshakes_failed(&self) -> u64 {
         self.handshakes_failed.load(Relaxed)

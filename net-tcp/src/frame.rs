@@ -6,12 +6,12 @@
 //! read in place, without a second copy.
 //!
 //! A frame longer than [`FREE_BYTES`] is a *long frame*. Its header is inspected as soon as it arrives, so that
-//! the service can discard parts that it would reject anyway ([`Sift`]). The rest is read once its memory is
+//! the service can discard parts that it would reject anyway ([`RequestFilter`]). The rest is read once its memory is
 //! reserved ([`crate::memory`]).
 
 use crate::close::{CloseReason, OtherProtocol};
-use crate::memory::{Claim, FREE_BYTES, Place, RequestMemory};
-use crate::service::Sift;
+use crate::memory::{FREE_BYTES, MemoryReservation, RequestMemory, WaitTicket};
+use crate::service::RequestFilter;
 use bytes::{Buf, Bytes, BytesMut};
 use std::fmt;
 use std::pin::pin;
@@ -28,8 +28,8 @@ const READ_BYTES_MIN: usize = 4 << 10;
 const TRUSTED_BYTES_MAX: usize = 4 << 20;
 /// The read buffer size for a client whose requests are queuing up in the socket. It fits five 64 KiB batches,
 /// which then reach the log in one write.
-const WIDE_BYTES: usize = 384 << 10;
-const PREFIX: usize = 4;
+const BACKLOG_BUFFER_BYTES: usize = 384 << 10;
+const PREFIX_BYTES: usize = 4;
 /// The number of bytes of a long frame that must arrive before its header is inspected: API key, version and
 /// correlation id.
 const HEAD_BYTES_MIN: usize = 8;
@@ -40,10 +40,10 @@ pub(crate) const HEAD_BYTES_MAX: usize = 1 << 10;
 /// encoded bytes (see [`highwater_protocol::Reader::memory_max`]).
 const DECODED_WEIGHT: u64 = 5;
 /// How many times the progress of a long frame is checked within its timeout.
-const LOOKS: u32 = 20;
+const PROGRESS_CHECKS: u32 = 20;
 /// The minimum number of bytes of a long frame that must arrive between two progress checks. For a small frame,
 /// the minimum is its length divided by `PROGRESS_CHECKS`, if that is less.
-const STEADY_BYTES: usize = 32 << 10;
+const PROGRESS_BYTES_MIN: usize = 32 << 10;
 
 /// Reads length-prefixed frames from a stream, and manages the read buffer and its memory reservations.
 #[derive(Debug)]
@@ -52,14 +52,14 @@ pub(crate) struct FrameReader {
     /// The server's memory budget from which long frames reserve. Only client connections have one.
     memory: Option<Arc<RequestMemory>>,
     /// The reservation that covers `buf`, if the buffer exceeds the per-connection allowance `FREE_BYTES`.
-    claim: Option<Arc<Claim>>,
+    reservation: Option<Arc<MemoryReservation>>,
     /// The reservation for the full length of the frame that is being received.
-    frame_claim: Option<Arc<Claim>>,
-    place: Option<Place>,
-    long: Option<LongFrame>,
+    frame_reservation: Option<Arc<MemoryReservation>>,
+    wait_ticket: Option<WaitTicket>,
+    long_frame: Option<LongFrame>,
     frame_bytes_max: usize,
     /// How long a long frame may take to arrive while other connections are waiting for memory.
-    long_time_max: Duration,
+    long_frame_timeout: Duration,
     read_bytes_max: usize,
     /// The buffer space to offer to the next read when no frame of known length is in progress.
     read_bytes: usize,
@@ -71,42 +71,42 @@ pub(crate) struct FrameReader {
     is_backlogged: bool,
     /// Whether nothing has been read since the buffer was released. In this state, a buffer is allocated only
     /// for the duration of a read attempt.
-    quiet: bool,
+    is_released: bool,
 }
 
 /// The state of a partially received frame that is longer than `FREE_BYTES` and whose header has been
 /// inspected.
 struct LongFrame {
-    announced: i32,
-    sift: Option<Box<dyn Sift>>,
+    announced_length: i32,
+    filter: Option<Box<dyn RequestFilter>>,
     /// The position in the read buffer at which the request body starts.
-    body_at: usize,
+    body_start: usize,
     /// The number of upcoming bytes to discard on arrival, as the request filter decided.
-    left_out: usize,
+    bytes_to_discard: usize,
     /// The number of bytes received since the last progress check.
     received: usize,
     /// The time of the next check whether this frame has stalled while other connections wait for memory.
-    look_at: Instant,
+    next_check_at: Instant,
     /// The time after which the frame counts as stalled even if bytes are still arriving.
-    ends_at: Instant,
+    deadline: Instant,
     /// Whether the server paused reading since the last progress check. If so, the next check restarts the
     /// frame's timeout.
-    is_excused: bool,
+    was_paused: bool,
 }
 
 impl fmt::Debug for LongFrame {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "LongFrame({})", self.announced)
+        write!(f, "LongFrame({})", self.announced_length)
     }
 }
 
 /// A complete frame that keeps its memory reservation alive until the last slice of the frame is dropped.
-struct Claimed {
+struct ReservedFrame {
     frame: Bytes,
-    _claim: Arc<Claim>,
+    _reservation: Arc<MemoryReservation>,
 }
 
-impl AsRef<[u8]> for Claimed {
+impl AsRef<[u8]> for ReservedFrame {
     fn as_ref(&self) -> &[u8] {
         &self.frame
     }
@@ -117,24 +117,24 @@ impl FrameReader {
         Self {
             buf: BytesMut::new(),
             memory: None,
-            claim: None,
-            frame_claim: None,
-            place: None,
-            long: None,
+            reservation: None,
+            frame_reservation: None,
+            wait_ticket: None,
+            long_frame: None,
             frame_bytes_max,
-            long_time_max: Duration::ZERO,
+            long_frame_timeout: Duration::ZERO,
             read_bytes_max: read_bytes_max.max(READ_BYTES_MIN),
             read_bytes: READ_BYTES_MIN,
             trusted_bytes: 0,
             is_backlogged: false,
-            quiet: true,
+            is_released: true,
         }
     }
 
     /// Makes the reader reserve long frames from the shared budget `memory`, and allows their headers to be
     /// inspected before they are complete.
-    pub(crate) fn sharing(self, memory: Arc<RequestMemory>, long_time_max: Duration) -> Self {
-        Self { memory: Some(memory), long_time_max, ..self }
+    pub(crate) fn with_shared_memory(self, memory: Arc<RequestMemory>, long_frame_timeout: Duration) -> Self {
+        Self { memory: Some(memory), long_frame_timeout, ..self }
     }
 
     /// Reads once from `stream` into the buffer, and returns the number of bytes read. Zero means the end of
@@ -147,23 +147,23 @@ impl FrameReader {
     where
         S: AsyncRead + Unpin,
     {
-        ready!(self.poll_room(cx));
-        let have = self.buf.len();
-        let room = self.buf.capacity() - have;
+        ready!(self.poll_capacity(cx));
+        let buffered = self.buf.len();
+        let spare = self.buf.capacity() - buffered;
         let read = pin!(stream.read_buf(&mut self.buf)).poll(cx);
         match read {
             Poll::Ready(Ok(n)) => {
-                self.quiet = false;
-                self.is_backlogged = n == room && self.read_bytes == self.read_bytes_max;
-                if n == room {
+                self.is_released = false;
+                self.is_backlogged = n == spare && self.read_bytes == self.read_bytes_max;
+                if n == spare {
                     self.read_bytes = (self.read_bytes * 2).min(self.read_bytes_max);
                 }
-                if let Some(long) = &mut self.long {
-                    long.received = long.received.saturating_add(n);
-                    self.leave_out_from(have);
+                if let Some(long_frame) = &mut self.long_frame {
+                    long_frame.received = long_frame.received.saturating_add(n);
+                    self.apply_filter(buffered);
                 }
             }
-            Poll::Pending if self.quiet => self.shrink(),
+            Poll::Pending if self.is_released => self.shrink(),
             _ => {}
         }
         read
@@ -176,57 +176,60 @@ impl FrameReader {
 
     /// Returns the first bytes, after the length prefix, of an incomplete long frame that has not been
     /// inspected yet. Returns `None` if there is no such frame, and an error if the bytes are TLS or HTTP.
-    pub(crate) fn unseen_head(&self) -> Result<Option<Bytes>, CloseReason> {
-        let Some(length) = self.announced() else { return Ok(None) };
-        let have = self.buf.len() - PREFIX;
+    pub(crate) fn uninspected_head(&self) -> Result<Option<Bytes>, CloseReason> {
+        let Some(length) = self.length_prefix() else { return Ok(None) };
+        let buffered = self.buf.len() - PREFIX_BYTES;
         // `next_frame` handles short frames, complete frames and invalid lengths.
-        let is_long = usize::try_from(length).is_ok_and(|bytes| PREFIX + bytes > FREE_BYTES && bytes > have);
-        if !is_long || self.long.is_some() || have < HEAD_BYTES_MIN {
+        let is_long =
+            usize::try_from(length).is_ok_and(|bytes| PREFIX_BYTES + bytes > FREE_BYTES && bytes > buffered);
+        if !is_long || self.long_frame.is_some() || buffered < HEAD_BYTES_MIN {
             return Ok(None);
         }
-        match OtherProtocol::of(&self.buf) {
+        match OtherProtocol::detect(&self.buf) {
             Some(protocol) => Err(CloseReason::OtherProtocol(protocol)),
-            None => Ok(Some(Bytes::copy_from_slice(&self.buf[PREFIX..][..have.min(HEAD_BYTES_MAX)]))),
+            None => {
+                Ok(Some(Bytes::copy_from_slice(&self.buf[PREFIX_BYTES..][..buffered.min(HEAD_BYTES_MAX)])))
+            }
         }
     }
 
     /// Marks the current long frame as inspected and starts its timeout. `header_bytes` is the length of its
     /// request header, and `filter` may discard parts of its body.
-    pub(crate) fn seen(&mut self, header_bytes: usize, sift: Option<Box<dyn Sift>>) {
-        let announced = self.announced().expect("the frame's head was inspected");
+    pub(crate) fn start_long_frame(&mut self, header_bytes: usize, filter: Option<Box<dyn RequestFilter>>) {
+        let announced_length = self.length_prefix().expect("the frame's head was inspected");
         let now = Instant::now();
-        self.long = Some(LongFrame {
-            announced,
-            sift,
-            body_at: PREFIX + header_bytes,
-            left_out: 0,
+        self.long_frame = Some(LongFrame {
+            announced_length,
+            filter,
+            body_start: PREFIX_BYTES + header_bytes,
+            bytes_to_discard: 0,
             // Count the bytes already buffered as progress for the first check.
             received: self.buf.len(),
-            look_at: now + self.long_time_max / LOOKS,
-            ends_at: now + self.long_time_max,
-            is_excused: false,
+            next_check_at: now + self.long_frame_timeout / PROGRESS_CHECKS,
+            deadline: now + self.long_frame_timeout,
+            was_paused: false,
         });
-        self.leave_out_from(self.buf.len());
+        self.apply_filter(self.buf.len());
     }
 
     /// Returns the next complete frame, without its length prefix and any discarded parts, or `None` if more
     /// bytes are needed.
     pub(crate) fn next_frame(&mut self) -> Result<Option<Bytes>, CloseReason> {
         let Some(frame_bytes) = self.frame_bytes()? else { return Ok(None) };
-        if self.buf.len() < PREFIX + frame_bytes || self.is_dropping() {
+        if self.buf.len() < PREFIX_BYTES + frame_bytes || self.is_discarding() {
             return Ok(None);
         }
         self.trusted_bytes = self.trusted_bytes.max(frame_bytes.min(TRUSTED_BYTES_MAX));
-        self.buf.advance(PREFIX);
+        self.buf.advance(PREFIX_BYTES);
         let frame = self.buf.split_to(frame_bytes).freeze();
-        self.long = None;
-        self.frame_claim = None;
-        let Some(claim) = self.claim.clone() else { return Ok(Some(frame)) };
+        self.long_frame = None;
+        self.frame_reservation = None;
+        let Some(reservation) = self.reservation.clone() else { return Ok(Some(frame)) };
         if frame_bytes > TRUSTED_BYTES_MAX {
             // Leave the buffer to this frame alone, because the next frame is unlikely to be as long.
             self.shrink();
         }
-        Ok(Some(Bytes::from_owner(Claimed { frame, _claim: claim })))
+        Ok(Some(Bytes::from_owner(ReservedFrame { frame, _reservation: reservation })))
     }
 
     /// Whether the buffer contains bytes that have not been returned as a frame yet.
@@ -235,45 +238,50 @@ impl FrameReader {
     }
 
     /// Whether reading is paused because the current frame is waiting for a memory reservation.
-    pub(crate) const fn waits_for_memory(&self) -> bool {
-        self.place.is_some()
+    pub(crate) const fn is_waiting_for_memory(&self) -> bool {
+        self.wait_ticket.is_some()
     }
 
     /// Returns when to call `check_stalled` next, or `None` unless a long frame with a memory reservation is in
     /// progress.
-    pub(crate) fn look_at(&self) -> Option<Instant> {
-        self.long.as_ref().filter(|_| self.claim.is_some()).map(|long| long.look_at)
+    pub(crate) fn next_check_at(&self) -> Option<Instant> {
+        self.long_frame
+            .as_ref()
+            .filter(|_| self.reservation.is_some())
+            .map(|long_frame| long_frame.next_check_at)
     }
 
     /// Returns whether the current long frame has stalled or timed out while other connections are waiting for
     /// memory, and schedules the next check. Call it at [`FrameReader::next_check_at`].
-    pub(crate) fn holds_up_others(&mut self, now: Instant) -> bool {
-        let Some(long) = &mut self.long else { return false };
-        if std::mem::take(&mut long.is_excused) {
-            long.ends_at = now + self.long_time_max;
-            long.received = usize::MAX;
+    pub(crate) fn check_stalled(&mut self, now: Instant) -> bool {
+        let Some(long_frame) = &mut self.long_frame else { return false };
+        if std::mem::take(&mut long_frame.was_paused) {
+            long_frame.deadline = now + self.long_frame_timeout;
+            long_frame.received = usize::MAX;
         }
-        let steady = STEADY_BYTES.min(usize::try_from(long.announced).unwrap_or(0) / LOOKS as usize);
-        let is_steady = std::mem::take(&mut long.received) >= steady && now < long.ends_at;
-        long.look_at = now + self.long_time_max / LOOKS;
-        !is_steady && self.is_memory_short()
+        let required = PROGRESS_BYTES_MIN
+            .min(usize::try_from(long_frame.announced_length).unwrap_or(0) / PROGRESS_CHECKS as usize);
+        let is_progressing =
+            std::mem::take(&mut long_frame.received) >= required && now < long_frame.deadline;
+        long_frame.next_check_at = now + self.long_frame_timeout / PROGRESS_CHECKS;
+        !is_progressing && self.is_memory_short()
     }
 
     /// Records that the server paused reading, so that the delay does not count against the client's current
     /// long frame.
-    pub(crate) const fn excuse(&mut self) {
-        if let Some(long) = &mut self.long {
-            long.is_excused = true;
+    pub(crate) const fn mark_paused(&mut self) {
+        if let Some(long_frame) = &mut self.long_frame {
+            long_frame.was_paused = true;
         }
     }
 
     fn is_memory_short(&self) -> bool {
-        self.memory.as_ref().is_some_and(|memory| memory.is_short())
+        self.memory.as_ref().is_some_and(|memory| memory.has_waiters())
     }
 
     /// Whether the current frame's length prefix exceeds the maximum frame size.
     pub(crate) fn is_too_long(&self) -> bool {
-        self.announced()
+        self.length_prefix()
             .and_then(|length| usize::try_from(length).ok())
             .is_some_and(|n| n > self.frame_bytes_max)
     }
@@ -281,11 +289,11 @@ impl FrameReader {
     /// Rejects the current frame if it exceeds `bytes_max`, the size limit for a client that has not
     /// authenticated.
     pub(crate) fn check_login_length(&self, bytes_max: usize) -> Result<(), CloseReason> {
-        let Some(length) = self.announced().filter(|length| length.unsigned_abs() as usize > bytes_max)
+        let Some(length) = self.length_prefix().filter(|length| length.unsigned_abs() as usize > bytes_max)
         else {
             return Ok(());
         };
-        Err(match OtherProtocol::of(&self.buf) {
+        Err(match OtherProtocol::detect(&self.buf) {
             Some(protocol) => CloseReason::OtherProtocol(protocol),
             None => CloseReason::Service(
                 format!(
@@ -298,79 +306,89 @@ impl FrameReader {
     }
 
     /// Whether data has been read since the last `release`, so that the buffer may hold memory to free.
-    pub(crate) fn is_spacious(&self) -> bool {
-        !self.quiet
+    pub(crate) fn has_releasable_memory(&self) -> bool {
+        !self.is_released
     }
 
     /// Frees the buffer's spare capacity and resets its growth heuristics. Buffered bytes are preserved.
     pub(crate) fn release(&mut self) {
-        self.quiet = true;
+        self.is_released = true;
         self.read_bytes = READ_BYTES_MIN;
         self.trusted_bytes = 0;
         self.shrink();
     }
 
     /// Returns the length prefix at the start of the buffer, or `None` if it has not fully arrived.
-    fn announced(&self) -> Option<i32> {
-        self.buf.first_chunk::<PREFIX>().map(|prefix| i32::from_be_bytes(*prefix))
+    fn length_prefix(&self) -> Option<i32> {
+        self.buf.first_chunk::<PREFIX_BYTES>().map(|prefix| i32::from_be_bytes(*prefix))
     }
 
     /// Returns the validated length of the frame at the start of the buffer, or `None` if its prefix has not
     /// fully arrived. Fails if the length is negative or too large.
     fn frame_bytes(&self) -> Result<Option<usize>, CloseReason> {
-        let Some(length) = self.announced() else { return Ok(None) };
+        let Some(length) = self.length_prefix() else { return Ok(None) };
         let Ok(bytes) = usize::try_from(length) else { return Err(CloseReason::FrameLength(length)) };
         if bytes <= self.frame_bytes_max {
             return Ok(Some(bytes));
         }
-        match &self.long {
-            None if self.memory.is_some() && self.buf.len() < PREFIX + HEAD_BYTES_MIN => Ok(Some(bytes)),
-            // The size limit applies to the bytes that remain after filtering.
-            Some(long) if long.sift.is_some() && self.buf.len() <= PREFIX + self.frame_bytes_max => {
+        match &self.long_frame {
+            None if self.memory.is_some() && self.buf.len() < PREFIX_BYTES + HEAD_BYTES_MIN => {
                 Ok(Some(bytes))
             }
-            long => Err(CloseReason::FrameLength(long.as_ref().map_or(length, |long| long.announced))),
+            // The size limit applies to the bytes that remain after filtering.
+            Some(long_frame)
+                if long_frame.filter.is_some() && self.buf.len() <= PREFIX_BYTES + self.frame_bytes_max =>
+            {
+                Ok(Some(bytes))
+            }
+            long_frame => Err(CloseReason::FrameLength(
+                long_frame.as_ref().map_or(length, |long_frame| long_frame.announced_length),
+            )),
         }
     }
 
     /// Whether the next incoming bytes belong to a range that the request filter discards.
-    fn is_dropping(&self) -> bool {
-        self.long.as_ref().is_some_and(|long| long.left_out > 0)
+    fn is_discarding(&self) -> bool {
+        self.long_frame.as_ref().is_some_and(|long_frame| long_frame.bytes_to_discard > 0)
     }
 
     /// Applies the request filter to the newly received bytes, which start at buffer position `from`. Removes
     /// discarded ranges from the buffer and reduces the length prefix accordingly.
-    fn leave_out_from(&mut self, from: usize) {
-        let Some(long) = &mut self.long else { return };
-        let dropped = long.left_out.min(self.buf.len() - from);
-        long.left_out -= dropped;
-        remove(&mut self.buf, from, dropped);
-        while long.left_out == 0
-            && let Some(sift) = &mut long.sift
+    fn apply_filter(&mut self, from: usize) {
+        let Some(long_frame) = &mut self.long_frame else { return };
+        let discarded = long_frame.bytes_to_discard.min(self.buf.len() - from);
+        long_frame.bytes_to_discard -= discarded;
+        remove(&mut self.buf, from, discarded);
+        while long_frame.bytes_to_discard == 0
+            && let Some(filter) = &mut long_frame.filter
         {
             let length =
                 i32::from_be_bytes(*self.buf.first_chunk().expect("the current frame has a length prefix"));
-            let end = PREFIX + usize::try_from(length).expect("the current frame's length is not negative");
-            let here = end.min(self.buf.len());
-            let Some(cut) = sift.sift(&mut self.buf[long.body_at..here]) else { return };
-            let at = long.body_at + cut.at;
-            if at + cut.bytes > end {
+            let end =
+                PREFIX_BYTES + usize::try_from(length).expect("the current frame's length is not negative");
+            let buffered_end = end.min(self.buf.len());
+            let Some(range) = filter.next_discard(&mut self.buf[long_frame.body_start..buffered_end]) else {
+                return;
+            };
+            let start = long_frame.body_start + range.position;
+            if start + range.bytes > end {
                 // The range extends past the end of the frame. The decoder will report the malformed request.
-                long.sift = None;
+                long_frame.filter = None;
                 return;
             }
-            let dropped = cut.bytes.min(here - at);
-            remove(&mut self.buf, at, dropped);
-            long.left_out = cut.bytes - dropped;
-            let kept = i32::try_from(end - PREFIX - cut.bytes).expect("filtering only shortens the frame");
-            self.buf[..PREFIX].copy_from_slice(&kept.to_be_bytes());
+            let discarded = range.bytes.min(buffered_end - start);
+            remove(&mut self.buf, start, discarded);
+            long_frame.bytes_to_discard = range.bytes - discarded;
+            let new_length =
+                i32::try_from(end - PREFIX_BYTES - range.bytes).expect("filtering only shortens the frame");
+            self.buf[..PREFIX_BYTES].copy_from_slice(&new_length.to_be_bytes());
         }
     }
 
     /// Ensures that the buffer has capacity for the next read. Returns `Pending` while the required memory
     /// reservation is unavailable.
-    fn poll_room(&mut self, cx: &Context<'_>) -> Poll<()> {
-        if self.buf.is_empty() && self.claim.is_some() && self.is_memory_short() {
+    fn poll_capacity(&mut self, cx: &Context<'_>) -> Poll<()> {
+        if self.buf.is_empty() && self.reservation.is_some() && self.is_memory_short() {
             self.shrink();
         }
         if self.buf.is_empty() {
@@ -379,22 +397,22 @@ impl FrameReader {
             let _ = self.buf.try_reclaim(self.buf.capacity() + 1);
         }
         if std::mem::take(&mut self.is_backlogged) {
-            self.widen();
+            self.grow_for_backlog();
         }
-        let have = self.buf.len();
-        let room = self.buf.capacity() - have;
-        let is_dropping = self.is_dropping();
+        let buffered = self.buf.len();
+        let spare = self.buf.capacity() - buffered;
+        let is_discarding = self.is_discarding();
         match self.frame_bytes() {
-            Ok(Some(frame_bytes)) if !is_dropping && PREFIX + frame_bytes > have + room => {
-                let whole = PREFIX + frame_bytes;
-                let trusted = whole.min(PREFIX + self.trusted_bytes);
-                if room < self.read_bytes / 2 || have + room < trusted {
-                    let wanted = whole.min(trusted.max(2 * have).max(have + self.read_bytes));
-                    return self.poll_grow(cx, wanted, whole);
+            Ok(Some(frame_bytes)) if !is_discarding && PREFIX_BYTES + frame_bytes > buffered + spare => {
+                let frame_size = PREFIX_BYTES + frame_bytes;
+                let trusted = frame_size.min(PREFIX_BYTES + self.trusted_bytes);
+                if spare < self.read_bytes / 2 || buffered + spare < trusted {
+                    let capacity = frame_size.min(trusted.max(2 * buffered).max(buffered + self.read_bytes));
+                    return self.poll_grow(cx, capacity, frame_size);
                 }
             }
-            Ok(Some(frame_bytes)) if !is_dropping && PREFIX + frame_bytes > have => {}
-            _ if room < self.read_bytes / 2 => self.reserve(self.read_bytes),
+            Ok(Some(frame_bytes)) if !is_discarding && PREFIX_BYTES + frame_bytes > buffered => {}
+            _ if spare < self.read_bytes / 2 => self.reserve(self.read_bytes),
             _ => {}
         }
         Poll::Ready(())
@@ -402,40 +420,43 @@ impl FrameReader {
 
     /// Switches to a buffer of `BACKLOG_BUFFER_BYTES`, which fits several short frames, if the memory budget
     /// has spare capacity.
-    fn widen(&mut self) {
-        let is_long =
-            self.announced().is_some_and(|length| PREFIX + length.unsigned_abs() as usize > FREE_BYTES);
-        if self.claim.is_some() || is_long || self.buf.len() > FREE_BYTES {
+    fn grow_for_backlog(&mut self) {
+        let is_long = self
+            .length_prefix()
+            .is_some_and(|length| PREFIX_BYTES + length.unsigned_abs() as usize > FREE_BYTES);
+        if self.reservation.is_some() || is_long || self.buf.len() > FREE_BYTES {
             return;
         }
-        if let Some(claim) = self.memory.as_ref().and_then(|memory| memory.try_claim_spare(WIDE_BYTES as u64))
+        if let Some(reservation) =
+            self.memory.as_ref().and_then(|memory| memory.try_reserve_spare(BACKLOG_BUFFER_BYTES as u64))
         {
-            self.reallocate(WIDE_BYTES, Some(Arc::new(claim)));
+            self.reallocate(BACKLOG_BUFFER_BYTES, Some(Arc::new(reservation)));
         }
     }
 
     /// Grows the buffer to `capacity` bytes for a frame of `frame_size` bytes, prefix included. Growing beyond
     /// `FREE_BYTES` requires a reservation for the entire frame, and may have to wait for it.
-    fn poll_grow(&mut self, cx: &Context<'_>, wanted: usize, whole: usize) -> Poll<()> {
-        let have = self.buf.len();
-        if self.buf.try_reclaim(wanted - have) {
+    fn poll_grow(&mut self, cx: &Context<'_>, capacity: usize, frame_size: usize) -> Poll<()> {
+        let buffered = self.buf.len();
+        if self.buf.try_reclaim(capacity - buffered) {
             return Poll::Ready(());
         }
-        let Some(memory) = self.memory.clone().filter(|_| wanted > FREE_BYTES) else {
-            self.reallocate(wanted, None);
+        let Some(memory) = self.memory.clone().filter(|_| capacity > FREE_BYTES) else {
+            self.reallocate(capacity, None);
             return Poll::Ready(());
         };
-        let is_decoded_whole = self.long.as_ref().is_some_and(|long| long.sift.is_none());
-        let weight = if is_decoded_whole { DECODED_WEIGHT } else { 1 };
-        let bytes = whole.min(PREFIX + self.frame_bytes_max) as u64 * weight;
+        let is_fully_decoded = self.long_frame.as_ref().is_some_and(|long_frame| long_frame.filter.is_none());
+        let weight = if is_fully_decoded { DECODED_WEIGHT } else { 1 };
+        let bytes = frame_size.min(PREFIX_BYTES + self.frame_bytes_max) as u64 * weight;
         // A client must fill its free allowance before it can reserve, unless it has sent long frames before or
         // half of this one.
-        let may_claim = have >= FREE_BYTES || wanted == whole;
-        let claim = match self.frame_claim.take().filter(|claim| claim.covers(bytes)) {
-            Some(claim) => claim,
-            None => match may_claim.then(|| memory.try_claim(bytes)).flatten() {
-                Some(claim) => Arc::new(claim),
-                None if have < FREE_BYTES => {
+        let can_reserve = buffered >= FREE_BYTES || capacity == frame_size;
+        let reservation = match self.frame_reservation.take().filter(|reservation| reservation.covers(bytes))
+        {
+            Some(reservation) => reservation,
+            None => match can_reserve.then(|| memory.try_reserve(bytes)).flatten() {
+                Some(reservation) => Arc::new(reservation),
+                None if buffered < FREE_BYTES => {
                     if self.buf.capacity() < FREE_BYTES {
                         self.reallocate(FREE_BYTES, None);
                     }
@@ -444,13 +465,13 @@ impl FrameReader {
                 None => {
                     // Release the buffer's reservation first, so that the connection does not wait for its own
                     // memory.
-                    self.claim = None;
-                    Arc::new(ready!(memory.poll_claim(cx, bytes, &mut self.place)))
+                    self.reservation = None;
+                    Arc::new(ready!(memory.poll_reserve(cx, bytes, &mut self.wait_ticket)))
                 }
             },
         };
-        self.frame_claim = Some(claim.clone());
-        self.reallocate(wanted, Some(claim));
+        self.frame_reservation = Some(reservation.clone());
+        self.reallocate(capacity, Some(reservation));
         Poll::Ready(())
     }
 
@@ -458,35 +479,35 @@ impl FrameReader {
     /// and otherwise allocates a new buffer.
     fn reserve(&mut self, additional: usize) {
         if !self.buf.try_reclaim(additional) {
-            let claim = self.claim.take().filter(|_| self.buf.len() > FREE_BYTES);
-            self.reallocate(self.buf.len() + additional, claim);
+            let reservation = self.reservation.take().filter(|_| self.buf.len() > FREE_BYTES);
+            self.reallocate(self.buf.len() + additional, reservation);
         }
     }
 
     /// Shrinks the buffer to its contents, and releases the reservations if the contents fit in `FREE_BYTES`.
     fn shrink(&mut self) {
-        let claim = self.claim.take().filter(|_| self.buf.len() > FREE_BYTES);
-        if claim.is_none() {
-            self.frame_claim = None;
+        let reservation = self.reservation.take().filter(|_| self.buf.len() > FREE_BYTES);
+        if reservation.is_none() {
+            self.frame_reservation = None;
         }
-        self.reallocate(self.buf.len(), claim);
+        self.reallocate(self.buf.len(), reservation);
     }
 
     /// Moves the contents to a new buffer of exactly `capacity` bytes, covered by `reservation`. `BytesMut` on
     /// its own would double the capacity.
-    fn reallocate(&mut self, capacity: usize, claim: Option<Arc<Claim>>) {
+    fn reallocate(&mut self, capacity: usize, reservation: Option<Arc<MemoryReservation>>) {
         let mut buf = BytesMut::with_capacity(capacity);
         buf.extend_from_slice(&self.buf);
         self.buf = buf;
-        self.claim = claim;
+        self.reservation = reservation;
     }
 }
 
 /// Removes `bytes` bytes at position `start` from `buf`, and shifts the remainder down.
-fn remove(buf: &mut BytesMut, at: usize, bytes: usize) {
+fn remove(buf: &mut BytesMut, start: usize, bytes: usize) {
     if bytes > 0 {
         let end = buf.len();
-        buf.copy_within(at + bytes..end, at);
+        buf.copy_within(start + bytes..end, start);
         buf.truncate(end - bytes);
     }
 }

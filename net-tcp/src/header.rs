@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 /// The result of parsing the request header of a frame.
 #[derive(Debug)]
-pub(crate) enum Frame {
+pub(crate) enum ParsedFrame {
     /// A supported request for the service, as its header and its body.
     Request(RequestHeader, Bytes),
     /// An ApiVersions request with an unsupported version. The connection responds without involving the
@@ -16,9 +16,9 @@ pub(crate) enum Frame {
     UnsupportedApiVersions { correlation_id: i32 },
 }
 
-impl Frame {
+impl ParsedFrame {
     /// Wraps a raw SASL message, which has no request header, as a SaslAuthenticate request.
-    pub(crate) fn bare(body: Bytes) -> Self {
+    pub(crate) fn raw_sasl(body: Bytes) -> Self {
         let api_key = highwater_protocol::ApiKey::SaslAuthenticate.code();
         Self::Request(RequestHeader { api_key, api_version: 0, correlation_id: 0, client_id: None }, body)
     }
@@ -42,14 +42,14 @@ impl HeaderParser {
         &self.apis
     }
 
-    pub(crate) fn parse(&mut self, mut frame: Bytes) -> Result<Frame, CloseReason> {
+    pub(crate) fn parse(&mut self, mut frame: Bytes) -> Result<ParsedFrame, CloseReason> {
         let api_key = frame.try_get_i16().map_err(|_| CloseReason::Header)?;
         let api_version = frame.try_get_i16().map_err(|_| CloseReason::Header)?;
         let correlation_id = frame.try_get_i32().map_err(|_| CloseReason::Header)?;
-        let Some(&ApiRange { flexible_min, .. }) = self.apis.serving(api_key, api_version) else {
+        let Some(&ApiRange { flexible_min, .. }) = self.apis.supported_range(api_key, api_version) else {
             // The layout of the remaining header is unknown for an unsupported version.
             return if api_key == API_VERSIONS && self.apis.range(API_VERSIONS).is_some() {
-                Ok(Frame::UnsupportedApiVersions { correlation_id })
+                Ok(ParsedFrame::UnsupportedApiVersions { correlation_id })
             } else {
                 Err(CloseReason::UnsupportedApi { api_key, api_version })
             };
@@ -58,7 +58,7 @@ impl HeaderParser {
         if api_version >= flexible_min {
             skip_tagged_fields(&mut frame).ok_or(CloseReason::Header)?;
         }
-        Ok(Frame::Request(RequestHeader { api_key, api_version, correlation_id, client_id }, frame))
+        Ok(ParsedFrame::Request(RequestHeader { api_key, api_version, correlation_id, client_id }, frame))
     }
 
     /// Parses the client id, a nullable string with a 16-bit length even in flexible headers (KIP-482). Returns

@@ -28,42 +28,45 @@ mod close;
 mod connection;
 mod contained;
 mod counters;
-mod courtesy;
 mod frame;
 mod header;
 mod limits;
 mod listener;
-mod lobby;
 mod lockstep;
 mod memory;
 mod order;
 mod output;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod peer;
+mod pending_connections;
 mod reply;
 mod server;
 mod service;
+mod yield_policy;
 
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
-pub use accepting::{ACCEPT_BACKOFF, AcceptFailure, AcceptTrouble};
+pub use accepting::{ACCEPT_BACKOFF, AcceptFailure, AcceptLogLimiter};
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub use api_table::{ApiRange, ApiTable};
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub use close::{CloseReason, OtherProtocol};
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
-pub use contained::{contain, contained, contained_now};
+pub use contained::{contain_call, contain_task, current_containment};
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
-pub use counters::{Counters, CountersSnapshot};
+pub use counters::{CountersSnapshot, ServerCounters};
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
-pub use limits::{Limits, ListenerLimits};
+pub use limits::{ListenerLimits, ServerLimits};
 pub use listener::{Listen, SocketOptions, Stream, TcpListen};
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
-pub use lobby::{Lobby, Seat};
+pub use order::RequestBarrier;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
-pub use order::HoldsBack;
+pub use pending_connections::{PendingConnectionPermit, PendingConnections};
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
-pub use reply::{FilePart, Reply, ReplyPart, ReplyQueue, Slot};
+pub use reply::{FilePart, Reply, ReplyPart, ReplyQueue, ReplySlot};
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub use server::Server;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
-pub use service::{ConnCtx, ConnId, ConnInfo, LoginPhase, Request, RequestHeader, Requests, Service, Sift};
+pub use service::{
+    ConnCtx, ConnId, ConnInfo, LoginPhase, RequestBatch, RequestFilter, RequestHeader, Service,
+    ServiceRequest,
+};

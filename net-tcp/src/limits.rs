@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// The resource limits and timeouts of a server and its connections. All durations and sizes are upper bounds.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Limits {
+pub struct ServerLimits {
     /// The maximum size of a request frame (`socket.request.max.bytes`).
     pub request_bytes_max: usize,
     /// The total memory that all connections may reserve for incoming large requests
@@ -74,7 +74,7 @@ impl Default for ListenerLimits {
 /// The value of a connection limit that means "no limit". It is Kafka's maximum and default for these settings.
 pub(crate) const UNLIMITED: usize = i32::MAX as usize;
 
-impl Default for Limits {
+impl Default for ServerLimits {
     fn default() -> Self {
         Self {
             request_bytes_max: 100 << 20,
@@ -98,14 +98,14 @@ impl Default for Limits {
     }
 }
 
-impl Limits {
+impl ServerLimits {
     /// Returns the limits of the listener `name`. A listener without its own limits is unlimited.
-    pub fn of_listener(&self, name: &str) -> ListenerLimits {
+    pub fn for_listener(&self, name: &str) -> ListenerLimits {
         self.listeners.get(name).copied().unwrap_or_default()
     }
 
     /// Returns the maximum number of open connections for `ip`, taking overrides into account.
-    pub(crate) fn connections_max_of(&self, ip: IpAddr) -> usize {
+    pub(crate) fn connections_max_for_ip(&self, ip: IpAddr) -> usize {
         self.connections_per_ip_overrides
             .get(&ip.to_canonical())
             .copied()

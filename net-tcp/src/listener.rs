@@ -61,7 +61,7 @@ impl TcpListen {
     /// IPv6.
     pub async fn bind_all(port: u16, options: SocketOptions) -> io::Result<Self> {
         match Self::bind((Ipv6Addr::UNSPECIFIED, port).into(), options).await {
-            Err(error) if lacks_ipv6(&error) => {
+            Err(error) if is_ipv6_unavailable(&error) => {
                 Self::bind((Ipv4Addr::UNSPECIFIED, port).into(), options).await
             }
             bound => bound,
@@ -76,7 +76,7 @@ impl TcpListen {
 
 /// Whether a bind error means that the machine has no IPv6, because either the protocol or the address is
 /// unavailable.
-fn lacks_ipv6(error: &io::Error) -> bool {
+fn is_ipv6_unavailable(error: &io::Error) -> bool {
     /// The OS error code EAFNOSUPPORT on Linux and on BSD systems.
     const PROTOCOL_UNSUPPORTED: [i32; 2] = [97, 47];
     error.kind() == io::ErrorKind::AddrNotAvailable
@@ -121,7 +121,7 @@ impl SocketOptions {
             // Accept IPv4 connections too, regardless of net.ipv6.bindv6only.
             socket2::SockRef::from(&socket).set_only_v6(false)?;
         }
-        self.size_buffers(&socket)?;
+        self.set_buffer_sizes(&socket)?;
         socket.bind(addr)?;
         socket.listen(BACKLOG)
     }
@@ -129,7 +129,7 @@ impl SocketOptions {
     /// Sets the socket's buffer sizes, which accepted sockets inherit. Must run before `listen`, because the
     /// TCP handshake fixes how far the window can grow (tcp(7)).
     #[cfg(not(madsim))]
-    fn size_buffers(&self, socket: &TcpSocket) -> io::Result<()> {
+    fn set_buffer_sizes(&self, socket: &TcpSocket) -> io::Result<()> {
         let size = |bytes: usize| u32::try_from(bytes).unwrap_or(u32::MAX);
         if let Some(bytes) = self.send_buffer_bytes {
             socket.set_send_buffer_size(size(bytes))?;
@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn connections_have_the_buffers_of_their_listener_from_the_first_packet() {
+    async fn accepted_sockets_inherit_the_listener_buffer_sizes() {
         let options = SocketOptions {
             send_buffer_bytes: Some(30_000),
             receive_buffer_bytes: Some(20_000),
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_listener_on_every_address_shows_clients_as_they_know_themselves() {
+    async fn dual_stack_listener_reports_unmapped_client_addresses() {
         let mut listen = TcpListen::bind_all(0, SocketOptions::default()).await.unwrap();
         let port = listen.local_addr().unwrap().port();
         let client = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
@@ -179,6 +179,9 @@ mod tests {
     #[test]
     fn a_machine_without_ipv6_is_recognized() {
         let errors = [97, 99, 98, 13].map(io::Error::from_raw_os_error);
-        assert_eq!(errors.each_ref().map(lacks_ipv6), [true, cfg!(target_os = "linux"), false, false]);
+        assert_eq!(
+            errors.each_ref().map(is_ipv6_unavailable),
+            [true, cfg!(target_os = "linux"), false, false]
+        );
     }
 }

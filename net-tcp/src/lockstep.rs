@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 /// The maximum gap between a response and the next request for that request to count as quick. It allows for
 /// two wake-ups.
-const QUICK: Duration = Duration::from_micros(150);
+const QUICK_REQUEST_GAP: Duration = Duration::from_micros(150);
 /// The maximum size of a request or response that qualifies for busy-polling. Larger ones gain too little from
 /// it.
 pub(crate) const SMALL_BYTES: usize = 4 << 10;
@@ -29,42 +29,42 @@ const STREAK_MAX: u32 = 8 << 10;
 
 /// Limits how many connections of a server may busy-poll at the same time.
 #[derive(Debug)]
-pub(crate) struct Places {
-    taken: AtomicUsize,
+pub(crate) struct BusyPollPermits {
+    in_use: AtomicUsize,
     max: usize,
 }
 
-impl Places {
+impl BusyPollPermits {
     pub(crate) const fn new(max: usize) -> Self {
-        Self { taken: AtomicUsize::new(0), max }
+        Self { in_use: AtomicUsize::new(0), max }
     }
 
-    fn take(self: &Arc<Self>) -> Option<Place> {
-        let take = |taken| (taken < self.max).then_some(taken + 1);
-        self.taken.fetch_update(Relaxed, Relaxed, take).ok()?;
-        Some(Place(self.clone()))
+    fn try_acquire(self: &Arc<Self>) -> Option<BusyPollPermit> {
+        let increment = |in_use| (in_use < self.max).then_some(in_use + 1);
+        self.in_use.fetch_update(Relaxed, Relaxed, increment).ok()?;
+        Some(BusyPollPermit(self.clone()))
     }
 }
 
 /// Allows one connection to busy-poll. Returns to its [`BusyPollPermits`] when dropped.
 #[derive(Debug)]
-struct Place(Arc<Places>);
+struct BusyPollPermit(Arc<BusyPollPermits>);
 
-impl Drop for Place {
+impl Drop for BusyPollPermit {
     fn drop(&mut self) {
-        self.0.taken.fetch_sub(1, Relaxed);
+        self.0.in_use.fetch_sub(1, Relaxed);
     }
 }
 
 /// Tracks how quickly one client sends its next request, and decides whether its connection should busy-poll.
 #[derive(Debug)]
-pub(crate) struct Lockstep {
-    places: Arc<Places>,
+pub(crate) struct LockstepDetector {
+    permits: Arc<BusyPollPermits>,
     wait_max: Duration,
-    turn: Phase,
+    phase: LockstepPhase,
     streak: u32,
     streak_min: u32,
-    place: Option<Place>,
+    permit: Option<BusyPollPermit>,
 }
 
 /// A connection's position in the cycle of one small request and its response.
@@ -72,78 +72,85 @@ pub(crate) struct Lockstep {
 /// A single small request moves any phase to `RequestReceived`, which becomes `ResponseSent` once the
 /// connection is idle. Pipelined requests or a large message reset the phase to `Inactive`.
 #[derive(Clone, Copy, Debug)]
-enum Phase {
+enum LockstepPhase {
     /// The client is not sending single small requests, so busy-polling does not apply.
-    None,
+    Inactive,
     /// The server is handling a single small request.
-    Ours,
+    RequestReceived,
     /// The response was sent at this instant, and the server is waiting for the client's next request.
-    Theirs(Instant),
+    ResponseSent(Instant),
 }
 
-impl Lockstep {
+impl LockstepDetector {
     /// Creates a detector that busy-polls for at most `wait_max` per request. Zero disables busy-polling.
-    pub(crate) const fn new(places: Arc<Places>, wait_max: Duration) -> Self {
-        Self { places, wait_max, turn: Phase::None, streak: 0, streak_min: STREAK_MIN, place: None }
+    pub(crate) const fn new(permits: Arc<BusyPollPermits>, wait_max: Duration) -> Self {
+        Self {
+            permits,
+            wait_max,
+            phase: LockstepPhase::Inactive,
+            streak: 0,
+            streak_min: STREAK_MIN,
+            permit: None,
+        }
     }
 
     /// Records that a batch of `requests` requests is being dispatched, the first of which has a body of
     /// `first_bytes` bytes.
-    pub(crate) fn asked(&mut self, requests: usize, first_bytes: usize) {
+    pub(crate) fn record_requests(&mut self, requests: usize, first_bytes: usize) {
         if requests == 1 && first_bytes <= SMALL_BYTES {
-            self.turn = Phase::Ours;
+            self.phase = LockstepPhase::RequestReceived;
         } else {
-            self.disturbed();
+            self.reset();
         }
     }
 
     /// Whether the client has sent exactly one small request and is waiting for the response.
-    pub(crate) const fn is_asked(&self) -> bool {
-        matches!(self.turn, Phase::Ours)
+    pub(crate) const fn has_single_small_request(&self) -> bool {
+        matches!(self.phase, LockstepPhase::RequestReceived)
     }
 
     /// Records that `bytes` bytes of responses were written. A large write resets the detection.
-    pub(crate) fn wrote(&mut self, bytes: u64) {
+    pub(crate) fn record_write(&mut self, bytes: u64) {
         if bytes > SMALL_BYTES as u64 {
-            self.disturbed();
+            self.reset();
         }
     }
 
-    fn disturbed(&mut self) {
-        self.turn = Phase::None;
+    fn reset(&mut self) {
+        self.phase = LockstepPhase::Inactive;
         self.streak = 0;
-        self.place = None;
+        self.permit = None;
     }
 
     /// Records that request bytes arrived at `now`, and extends or resets the streak of quick requests.
-    pub(crate) fn received(&mut self, now: Instant) {
-        if let Phase::Theirs(since) = self.turn {
-            let is_quick = now.saturating_duration_since(since) <= QUICK;
+    pub(crate) fn record_read(&mut self, now: Instant) {
+        if let LockstepPhase::ResponseSent(since) = self.phase {
+            let is_quick = now.saturating_duration_since(since) <= QUICK_REQUEST_GAP;
             self.streak = if is_quick { self.streak.saturating_add(1) } else { 0 };
-            if self.place.is_some() && is_quick {
+            if self.permit.is_some() && is_quick {
                 self.streak_min = (self.streak_min / 2).max(STREAK_MIN);
             }
         }
-        self.place = None;
+        self.permit = None;
     }
 
     /// Returns whether the idle connection should busy-poll, because its next request is likely to arrive in a
     /// moment. Acquires a permit if so, and doubles the required streak when a busy-poll times out.
-    pub(crate) fn stays_awake(&mut self, now: Instant) -> bool {
-        let since = match self.turn {
-            Phase::None => return false,
-            Phase::Ours => now,
-            Phase::Theirs(since) => since,
+    pub(crate) fn should_busy_poll(&mut self, now: Instant) -> bool {
+        let since = match self.phase {
+            LockstepPhase::Inactive => return false,
+            LockstepPhase::RequestReceived => now,
+            LockstepPhase::ResponseSent(since) => since,
         };
-        self.turn = Phase::Theirs(since);
+        self.phase = LockstepPhase::ResponseSent(since);
         if self.streak < self.streak_min {
             return false;
         }
         if now.saturating_duration_since(since) < self.wait_max {
-            self.place = self.place.take().or_else(|| self.places.take());
-            return self.place.is_some();
+            self.permit = self.permit.take().or_else(|| self.permits.try_acquire());
+            return self.permit.is_some();
         }
-        if self.place.take().is_some() {
+        if self.permit.take().is_some() {
             self.streak = 0;
             self.streak_min = (self.streak_min * 2).min(STREAK_MAX);
         }
@@ -157,73 +164,73 @@ mod tests {
 
     const WAIT: Duration = Duration::from_micros(50);
 
-    struct Client {
-        lockstep: Lockstep,
+    struct TestClient {
+        lockstep: LockstepDetector,
         now: Instant,
     }
 
-    impl Client {
-        fn new(places: &Arc<Places>) -> Self {
-            Self { lockstep: Lockstep::new(places.clone(), WAIT), now: Instant::now() }
+    impl TestClient {
+        fn new(permits: &Arc<BusyPollPermits>) -> Self {
+            Self { lockstep: LockstepDetector::new(permits.clone(), WAIT), now: Instant::now() }
         }
 
         /// Simulates `times` requests, each `micros_after` microseconds after the previous response. Returns
         /// whether the connection busy-polls after the last response.
-        fn asks(&mut self, times: u32, micros_after: u64) -> bool {
-            let mut is_waited_for = false;
+        fn send_requests(&mut self, times: u32, micros_after: u64) -> bool {
+            let mut is_busy_polling = false;
             for _ in 0..times {
                 self.now += Duration::from_micros(micros_after);
-                self.lockstep.stays_awake(self.now);
-                self.lockstep.received(self.now);
-                self.lockstep.asked(1, 100);
-                self.lockstep.wrote(50);
-                is_waited_for = self.lockstep.stays_awake(self.now);
+                self.lockstep.should_busy_poll(self.now);
+                self.lockstep.record_read(self.now);
+                self.lockstep.record_requests(1, 100);
+                self.lockstep.record_write(50);
+                is_busy_polling = self.lockstep.should_busy_poll(self.now);
             }
-            is_waited_for
+            is_busy_polling
         }
     }
 
     #[test]
-    fn a_client_that_asks_again_at_once_is_waited_for() {
-        let mut client = Client::new(&Arc::new(Places::new(1)));
-        assert!(!client.asks(STREAK_MIN, 20), "the streak is still too short");
-        assert!(client.asks(1, 20));
-        assert!(client.asks(100, 20));
-        assert!(!client.asks(1, 1000), "a slow request resets the streak");
+    fn back_to_back_requests_enable_busy_polling() {
+        let mut client = TestClient::new(&Arc::new(BusyPollPermits::new(1)));
+        assert!(!client.send_requests(STREAK_MIN, 20), "the streak is still too short");
+        assert!(client.send_requests(1, 20));
+        assert!(client.send_requests(100, 20));
+        assert!(!client.send_requests(1, 1000), "a slow request resets the streak");
     }
 
     #[test]
-    fn waiting_in_vain_is_not_tried_again_soon() {
-        let mut client = Client::new(&Arc::new(Places::new(1)));
-        client.asks(STREAK_MIN + 1, 20);
+    fn busy_poll_timeout_doubles_the_required_streak() {
+        let mut client = TestClient::new(&Arc::new(BusyPollPermits::new(1)));
+        client.send_requests(STREAK_MIN + 1, 20);
         client.now += WAIT;
-        assert!(!client.lockstep.stays_awake(client.now), "the busy-poll has timed out");
-        assert!(!client.asks(2 * STREAK_MIN, 120), "the required streak has doubled");
-        assert!(client.asks(1, 120));
+        assert!(!client.lockstep.should_busy_poll(client.now), "the busy-poll has timed out");
+        assert!(!client.send_requests(2 * STREAK_MIN, 120), "the required streak has doubled");
+        assert!(client.send_requests(1, 120));
     }
 
     #[test]
-    fn places_are_few_and_given_back() {
-        let places = Arc::new(Places::new(1));
-        let (mut first, mut second) = (Client::new(&places), Client::new(&places));
-        assert!(first.asks(STREAK_MIN + 1, 20));
-        assert!(!second.asks(STREAK_MIN + 1, 20), "the only permit is in use");
+    fn permits_are_limited_and_released_on_drop() {
+        let permits = Arc::new(BusyPollPermits::new(1));
+        let (mut first, mut second) = (TestClient::new(&permits), TestClient::new(&permits));
+        assert!(first.send_requests(STREAK_MIN + 1, 20));
+        assert!(!second.send_requests(STREAK_MIN + 1, 20), "the only permit is in use");
         drop(first);
-        assert!(second.asks(1, 20));
-        assert!(!Client::new(&Arc::new(Places::new(0))).asks(STREAK_MIN + 1, 20));
+        assert!(second.send_requests(1, 20));
+        assert!(!TestClient::new(&Arc::new(BusyPollPermits::new(0))).send_requests(STREAK_MIN + 1, 20));
     }
 
     #[test]
-    fn pipelines_and_large_messages_are_no_lockstep() {
-        let mut client = Client::new(&Arc::new(Places::new(1)));
-        client.asks(STREAK_MIN + 1, 20);
-        client.lockstep.asked(2, 100);
-        assert!(!client.lockstep.stays_awake(client.now));
-        client.asks(STREAK_MIN + 1, 20);
-        client.lockstep.wrote(1 << 20);
-        assert!(!client.lockstep.stays_awake(client.now));
-        client.asks(STREAK_MIN + 1, 20);
-        client.lockstep.asked(1, 1 << 20);
-        assert!(!client.lockstep.stays_awake(client.now));
+    fn pipelining_and_large_messages_disable_busy_polling() {
+        let mut client = TestClient::new(&Arc::new(BusyPollPermits::new(1)));
+        client.send_requests(STREAK_MIN + 1, 20);
+        client.lockstep.record_requests(2, 100);
+        assert!(!client.lockstep.should_busy_poll(client.now));
+        client.send_requests(STREAK_MIN + 1, 20);
+        client.lockstep.record_write(1 << 20);
+        assert!(!client.lockstep.should_busy_poll(client.now));
+        client.send_requests(STREAK_MIN + 1, 20);
+        client.lockstep.record_requests(1, 1 << 20);
+        assert!(!client.lockstep.should_busy_poll(client.now));
     }
 }

@@ -21,96 +21,96 @@ use tokio::time::Instant;
 pub(crate) const FREE_BYTES: usize = 128 << 10;
 /// Optional reservations are granted only while the total reserved memory stays within the budget divided by
 /// this value.
-const SPARE_PART: u64 = 8;
+const SPARE_SHARE_DIVISOR: u64 = 8;
 /// The minimum interval between two warnings that request memory is exhausted.
-const QUIET: Duration = Duration::from_secs(60);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A server's memory budget for large incoming requests, from which its connections reserve.
 #[derive(Debug)]
 pub(crate) struct RequestMemory {
-    books: Mutex<Books>,
+    budget: Mutex<MemoryBudget>,
     /// Whether any connection is waiting for memory. Stored outside the lock so that readers need not acquire
     /// it.
-    is_short: AtomicBool,
+    has_waiters: AtomicBool,
 }
 
 /// The mutable state of `RequestMemory`: the limit, the reserved bytes and the wait queue.
 #[derive(Debug)]
-struct Books {
+struct MemoryBudget {
     bytes_max: u64,
-    claimed: u64,
+    reserved: u64,
     /// The connections that are waiting for memory, in arrival order.
-    waiting: VecDeque<Waiting>,
+    waiters: VecDeque<MemoryWaiter>,
     /// Whether the newest waiter is served next. Otherwise the oldest is.
     is_newest_next: bool,
     ticket_next: u64,
-    said: Option<Instant>,
+    last_warned_at: Option<Instant>,
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct MemoryWaiter {
     ticket: u64,
     bytes: u64,
     waker: Waker,
 }
 
-impl Books {
+impl MemoryBudget {
     /// Whether `bytes` more can be reserved. A request larger than the entire budget is admitted when nothing
     /// else is reserved.
-    fn have_room(&self, bytes: u64) -> bool {
-        self.claimed == 0 || self.claimed.saturating_add(bytes) <= self.bytes_max
+    fn has_capacity(&self, bytes: u64) -> bool {
+        self.reserved == 0 || self.reserved.saturating_add(bytes) <= self.bytes_max
     }
 
     /// Returns the waker of the waiter that is served next, if its reservation fits now.
-    fn next(&self) -> Option<Waker> {
-        let next = if self.is_newest_next { self.waiting.back() } else { self.waiting.front() };
-        next.filter(|next| self.have_room(next.bytes)).map(|next| next.waker.clone())
+    fn next_waker(&self) -> Option<Waker> {
+        let next = if self.is_newest_next { self.waiters.back() } else { self.waiters.front() };
+        next.filter(|next| self.has_capacity(next.bytes)).map(|next| next.waker.clone())
     }
 
     /// Whether the waiter at `index` in the queue is served next. `None` means a connection that has not joined
     /// the queue yet.
-    fn is_next(&self, at: Option<usize>) -> bool {
-        match (at, self.is_newest_next) {
-            (Some(at), true) => at + 1 == self.waiting.len(),
-            (Some(at), false) => at == 0,
-            (None, is_newest_next) => is_newest_next || self.waiting.is_empty(),
+    fn is_next(&self, index: Option<usize>) -> bool {
+        match (index, self.is_newest_next) {
+            (Some(index), true) => index + 1 == self.waiters.len(),
+            (Some(index), false) => index == 0,
+            (None, is_newest_next) => is_newest_next || self.waiters.is_empty(),
         }
     }
 }
 
 /// A number of bytes reserved from a server's request memory. Dropping the reservation releases them.
 #[derive(Debug)]
-pub(crate) struct Claim {
+pub(crate) struct MemoryReservation {
     memory: Arc<RequestMemory>,
     bytes: u64,
 }
 
 /// A connection's entry in the wait queue for request memory. Dropping it leaves the queue.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct WaitTicket {
     memory: Arc<RequestMemory>,
     ticket: u64,
 }
 
 impl RequestMemory {
     pub(crate) fn new(bytes_max: u64) -> Self {
-        let books = Books {
+        let budget = MemoryBudget {
             bytes_max,
-            claimed: 0,
-            waiting: VecDeque::new(),
+            reserved: 0,
+            waiters: VecDeque::new(),
             is_newest_next: false,
             ticket_next: 0,
-            said: None,
+            last_warned_at: None,
         };
-        Self { books: Mutex::new(books), is_short: AtomicBool::new(false) }
+        Self { budget: Mutex::new(budget), has_waiters: AtomicBool::new(false) }
     }
 
     /// Releases the lock after a change to the budget, updates `has_waiters`, and wakes the next waiter if its
     /// reservation fits.
-    fn settle(&self, books: MutexGuard<'_, Books>) {
-        self.is_short.store(!books.waiting.is_empty(), Relaxed);
-        let next = books.next();
-        drop(books);
+    fn unlock_and_wake(&self, budget: MutexGuard<'_, MemoryBudget>) {
+        self.has_waiters.store(!budget.waiters.is_empty(), Relaxed);
+        let next = budget.next_waker();
+        drop(budget);
         if let Some(waker) = next {
             waker.wake();
         }
@@ -118,107 +118,110 @@ impl RequestMemory {
 
     /// Sets the size of the memory budget.
     pub(crate) fn resize(&self, bytes_max: u64) {
-        let mut books = self.books.lock();
-        books.bytes_max = bytes_max;
-        self.settle(books);
+        let mut budget = self.budget.lock();
+        budget.bytes_max = bytes_max;
+        self.unlock_and_wake(budget);
     }
 
     /// Whether any connection is waiting for memory, in which case connections should release memory that they
     /// do not need.
-    pub(crate) fn is_short(&self) -> bool {
-        self.is_short.load(Relaxed)
+    pub(crate) fn has_waiters(&self) -> bool {
+        self.has_waiters.load(Relaxed)
     }
 
     /// Reserves `bytes` without waiting. Returns `None` if they do not fit or other connections are already
     /// waiting.
-    pub(crate) fn try_claim(self: &Arc<Self>, bytes: u64) -> Option<Claim> {
-        let mut books = self.books.lock();
-        let is_free = books.waiting.is_empty() && books.have_room(bytes);
+    pub(crate) fn try_reserve(self: &Arc<Self>, bytes: u64) -> Option<MemoryReservation> {
+        let mut budget = self.budget.lock();
+        let is_free = budget.waiters.is_empty() && budget.has_capacity(bytes);
         is_free.then(|| {
-            books.claimed += bytes;
-            Claim { memory: self.clone(), bytes }
+            budget.reserved += bytes;
+            MemoryReservation { memory: self.clone(), bytes }
         })
     }
 
     /// Reserves `bytes` for an optional buffer, without waiting. Succeeds only while most of the budget remains
     /// free for large requests, which cannot do without it.
-    pub(crate) fn try_claim_spare(self: &Arc<Self>, bytes: u64) -> Option<Claim> {
-        let mut books = self.books.lock();
-        let is_spare =
-            books.waiting.is_empty() && books.claimed.saturating_add(bytes) <= books.bytes_max / SPARE_PART;
+    pub(crate) fn try_reserve_spare(self: &Arc<Self>, bytes: u64) -> Option<MemoryReservation> {
+        let mut budget = self.budget.lock();
+        let is_spare = budget.waiters.is_empty()
+            && budget.reserved.saturating_add(bytes) <= budget.bytes_max / SPARE_SHARE_DIVISOR;
         is_spare.then(|| {
-            books.claimed += bytes;
-            Claim { memory: self.clone(), bytes }
+            budget.reserved += bytes;
+            MemoryReservation { memory: self.clone(), bytes }
         })
     }
 
     /// Reserves `bytes` once they fit and this connection is next in the queue. While the result is `Pending`,
     /// `wait_ticket` holds the connection's queue entry.
-    pub(crate) fn poll_claim(
+    pub(crate) fn poll_reserve(
         self: &Arc<Self>,
         cx: &Context<'_>,
         bytes: u64,
-        place: &mut Option<Place>,
-    ) -> Poll<Claim> {
-        let mut books = self.books.lock();
-        let ticket = place.as_ref().map(|place| place.ticket);
-        let at = books.waiting.iter().position(|waiting| Some(waiting.ticket) == ticket);
-        if books.is_next(at) && books.have_room(bytes) {
-            if let Some(at) = at {
-                books.waiting.remove(at);
+        wait_ticket: &mut Option<WaitTicket>,
+    ) -> Poll<MemoryReservation> {
+        let mut budget = self.budget.lock();
+        let ticket = wait_ticket.as_ref().map(|wait_ticket| wait_ticket.ticket);
+        let index = budget.waiters.iter().position(|waiter| Some(waiter.ticket) == ticket);
+        if budget.is_next(index) && budget.has_capacity(bytes) {
+            if let Some(index) = index {
+                budget.waiters.remove(index);
             }
-            books.claimed += bytes;
-            books.is_newest_next = !books.is_newest_next && !books.waiting.is_empty();
-            self.settle(books);
-            *place = None;
-            return Poll::Ready(Claim { memory: self.clone(), bytes });
+            budget.reserved += bytes;
+            budget.is_newest_next = !budget.is_newest_next && !budget.waiters.is_empty();
+            self.unlock_and_wake(budget);
+            *wait_ticket = None;
+            return Poll::Ready(MemoryReservation { memory: self.clone(), bytes });
         }
-        match at {
-            Some(at) => books.waiting[at].waker.clone_from(cx.waker()),
+        match index {
+            Some(index) => budget.waiters[index].waker.clone_from(cx.waker()),
             None => {
-                let ticket = books.ticket_next;
-                books.ticket_next += 1;
-                books.waiting.push_back(Waiting { ticket, bytes, waker: cx.waker().clone() });
-                *place = Some(Place { memory: self.clone(), ticket });
-                self.tell(&mut books);
+                let ticket = budget.ticket_next;
+                budget.ticket_next += 1;
+                budget.waiters.push_back(MemoryWaiter { ticket, bytes, waker: cx.waker().clone() });
+                *wait_ticket = Some(WaitTicket { memory: self.clone(), ticket });
+                self.warn_exhausted(&mut budget);
             }
         }
-        self.is_short.store(true, Relaxed);
+        self.has_waiters.store(true, Relaxed);
         Poll::Pending
     }
 
-    fn tell(&self, books: &mut Books) {
+    fn warn_exhausted(&self, budget: &mut MemoryBudget) {
         let now = Instant::now();
-        if books.said.is_none_or(|said| now.saturating_duration_since(said) >= QUIET) {
-            books.said = Some(now);
+        if budget
+            .last_warned_at
+            .is_none_or(|last_warned_at| now.saturating_duration_since(last_warned_at) >= WARNING_INTERVAL)
+        {
+            budget.last_warned_at = Some(now);
             tracing::warn!(
-                claimed_bytes = books.claimed,
+                claimed_bytes = budget.reserved,
                 "large requests are waiting for memory: queued.max.request.bytes is exhausted"
             );
         }
     }
 }
 
-impl Claim {
+impl MemoryReservation {
     /// Whether this reservation is at least `bytes` large.
     pub(crate) const fn covers(&self, bytes: u64) -> bool {
         bytes <= self.bytes
     }
 }
 
-impl Drop for Claim {
+impl Drop for MemoryReservation {
     fn drop(&mut self) {
-        let mut books = self.memory.books.lock();
-        books.claimed -= self.bytes;
-        self.memory.settle(books);
+        let mut budget = self.memory.budget.lock();
+        budget.reserved -= self.bytes;
+        self.memory.unlock_and_wake(budget);
     }
 }
 
-impl Drop for Place {
+impl Drop for WaitTicket {
     fn drop(&mut self) {
-        let mut books = self.memory.books.lock();
-        books.waiting.retain(|waiting| waiting.ticket != self.ticket);
-        self.memory.settle(books);
+        let mut budget = self.memory.budget.lock();
+        budget.waiters.retain(|waiter| waiter.ticket != self.ticket);
+        self.memory.unlock_and_wake(budget);
     }
 }
 
@@ -229,28 +232,28 @@ mod tests {
     use std::task::Wake;
 
     #[derive(Default)]
-    struct Woken(AtomicUsize);
+    struct WakeCounter(AtomicUsize);
 
-    impl Wake for Woken {
+    impl Wake for WakeCounter {
         fn wake(self: Arc<Self>) {
             self.0.fetch_add(1, Relaxed);
         }
     }
 
-    struct Connection {
-        woken: Arc<Woken>,
-        place: Option<Place>,
+    struct TestConnection {
+        woken: Arc<WakeCounter>,
+        wait_ticket: Option<WaitTicket>,
     }
 
-    impl Connection {
+    impl TestConnection {
         fn new() -> Self {
-            Self { woken: Arc::default(), place: None }
+            Self { woken: Arc::default(), wait_ticket: None }
         }
 
-        fn claims(&mut self, memory: &Arc<RequestMemory>, bytes: u64) -> Option<Claim> {
+        fn reserve(&mut self, memory: &Arc<RequestMemory>, bytes: u64) -> Option<MemoryReservation> {
             let waker = Waker::from(self.woken.clone());
-            match memory.poll_claim(&Context::from_waker(&waker), bytes, &mut self.place) {
-                Poll::Ready(claim) => Some(claim),
+            match memory.poll_reserve(&Context::from_waker(&waker), bytes, &mut self.wait_ticket) {
+                Poll::Ready(reservation) => Some(reservation),
                 Poll::Pending => None,
             }
         }
@@ -261,60 +264,60 @@ mod tests {
     }
 
     #[test]
-    fn who_finds_no_room_waits_its_turn() {
+    fn reservations_queue_when_the_budget_is_exhausted() {
         let memory = Arc::new(RequestMemory::new(100));
-        let [mut a, mut b, mut c, mut d] = [(); 4].map(|()| Connection::new());
-        let first = a.claims(&memory, 60).expect("the budget has capacity");
-        assert!(b.claims(&memory, 50).is_none() && memory.is_short());
-        assert!(c.claims(&memory, 10).is_none(), "a later request does not overtake the oldest waiter");
-        assert!(memory.try_claim(10).is_none(), "nor does a non-waiting reservation");
-        assert!(d.claims(&memory, 10).is_none());
+        let [mut a, mut b, mut c, mut d] = [(); 4].map(|()| TestConnection::new());
+        let first = a.reserve(&memory, 60).expect("the budget has capacity");
+        assert!(b.reserve(&memory, 50).is_none() && memory.has_waiters());
+        assert!(c.reserve(&memory, 10).is_none(), "a later request does not overtake the oldest waiter");
+        assert!(memory.try_reserve(10).is_none(), "nor does a non-waiting reservation");
+        assert!(d.reserve(&memory, 10).is_none());
         drop(first);
         assert!(b.is_woken() && !c.is_woken() && !d.is_woken());
-        let second = b.claims(&memory, 50).expect("the oldest waiter is served");
+        let second = b.reserve(&memory, 50).expect("the oldest waiter is served");
         assert!(d.is_woken() && !c.is_woken(), "the newest waiter is next");
-        d.place = None;
+        d.wait_ticket = None;
         assert!(c.is_woken(), "a cancelled waiter is skipped");
-        let third = c.claims(&memory, 10).expect("the remaining waiter is served");
-        assert!(!memory.is_short());
+        let third = c.reserve(&memory, 10).expect("the remaining waiter is served");
+        assert!(!memory.has_waiters());
         drop((second, third));
-        assert_eq!(memory.books.lock().claimed, 0);
+        assert_eq!(memory.budget.lock().reserved, 0);
     }
 
     #[test]
-    fn whoever_comes_last_and_whoever_waits_longest_take_turns() {
+    fn newest_and_oldest_waiters_alternate() {
         let memory = Arc::new(RequestMemory::new(1));
-        let mut held = Connection::new().claims(&memory, 1);
-        let mut waiting: Vec<_> = (0..100).map(|_| Connection::new()).collect();
-        assert!(waiting.iter_mut().all(|connection| connection.claims(&memory, 1).is_none()));
-        let mut turns = Vec::new();
+        let mut reservation = TestConnection::new().reserve(&memory, 1);
+        let mut waiting: Vec<_> = (0..100).map(|_| TestConnection::new()).collect();
+        assert!(waiting.iter_mut().all(|connection| connection.reserve(&memory, 1).is_none()));
+        let mut grant_order = Vec::new();
         for _ in 0..6 {
-            drop(held.take());
-            let next = waiting.iter().position(Connection::is_woken).expect("a waiter is woken");
-            held = waiting[next].claims(&memory, 1);
-            assert!(held.is_some());
-            turns.push(next);
+            drop(reservation.take());
+            let next = waiting.iter().position(TestConnection::is_woken).expect("a waiter is woken");
+            reservation = waiting[next].reserve(&memory, 1);
+            assert!(reservation.is_some());
+            grant_order.push(next);
         }
-        assert_eq!(turns, [0, 99, 1, 98, 2, 97]);
-        let mut new = Connection::new();
-        assert!(new.claims(&memory, 1).is_none());
-        drop(held.take());
+        assert_eq!(grant_order, [0, 99, 1, 98, 2, 97]);
+        let mut new = TestConnection::new();
+        assert!(new.reserve(&memory, 1).is_none());
+        drop(reservation.take());
         assert!(waiting[3].is_woken());
-        held = waiting[3].claims(&memory, 1);
-        drop(held);
+        reservation = waiting[3].reserve(&memory, 1);
+        drop(reservation);
         assert!(new.is_woken(), "the newest waiter overtakes the long queue");
     }
 
     #[test]
-    fn what_is_longer_than_all_comes_in_alone() {
+    fn request_larger_than_the_budget_is_admitted_alone() {
         let memory = Arc::new(RequestMemory::new(100));
-        let (mut a, mut b) = (Connection::new(), Connection::new());
-        let small = a.claims(&memory, 1).unwrap();
-        assert!(b.claims(&memory, 1000).is_none());
+        let (mut a, mut b) = (TestConnection::new(), TestConnection::new());
+        let small = a.reserve(&memory, 1).unwrap();
+        assert!(b.reserve(&memory, 1000).is_none());
         drop(small);
-        let large = b.claims(&memory, 1000).expect("nothing else is reserved");
-        assert!(a.claims(&memory, 1).is_none());
+        let large = b.reserve(&memory, 1000).expect("nothing else is reserved");
+        assert!(a.reserve(&memory, 1).is_none());
         drop(large);
-        assert!(a.is_woken() && a.claims(&memory, 1).is_some());
+        assert!(a.is_woken() && a.reserve(&memory, 1).is_some());
     }
 }

@@ -5,58 +5,58 @@
 //! [`RequestBarrier`] specifies. Consecutive produce requests still run concurrently, and a fetch that waits
 //! for records blocks nothing.
 
-use crate::reply::{ReplyQueue, Slot};
+use crate::reply::{ReplyQueue, ReplySlot};
 
 /// Specifies which later requests on the same connection must wait until a request has its reply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum HoldsBack {
+pub enum RequestBarrier {
     /// No later request waits. The request changes nothing, or its handler preserves the order itself.
     #[default]
-    Nobody,
+    None,
     /// Later requests of other APIs wait. Requests of the same API proceed, because they take effect in order
     /// anyway.
     OtherApis,
     /// All later requests on the connection wait.
-    Everybody,
+    AllRequests,
 }
 
 /// Delays a connection's requests until the earlier mutating requests that block them have their replies.
 #[derive(Debug, Default)]
-pub(crate) struct Order {
-    changes: Option<Changes>,
+pub(crate) struct RequestSequencer {
+    mutations: Option<InFlightMutations>,
 }
 
 /// The mutating requests in flight on a connection: a single request, or consecutive requests of one API in the
 /// slots `first..=last`.
 #[derive(Debug)]
-struct Changes {
+struct InFlightMutations {
     api_key: i16,
-    holds_back: HoldsBack,
-    first: Slot,
-    last: Slot,
+    barrier: RequestBarrier,
+    first: ReplySlot,
+    last: ReplySlot,
 }
 
-impl Order {
+impl RequestSequencer {
     /// Whether the next request, with `api_key`, may start. If not, the reply queue wakes the connection once
     /// it may.
-    pub(crate) fn lets(&mut self, api_key: i16, replies: &ReplyQueue) -> bool {
-        let Some(changes) = &self.changes else { return true };
-        if changes.holds_back == HoldsBack::OtherApis && changes.api_key == api_key {
+    pub(crate) fn can_start(&mut self, api_key: i16, replies: &ReplyQueue) -> bool {
+        let Some(mutations) = &self.mutations else { return true };
+        if mutations.barrier == RequestBarrier::OtherApis && mutations.api_key == api_key {
             return true;
         }
-        let are_answered = replies.are_answered(changes.first, changes.last);
-        if are_answered {
-            self.changes = None;
+        let is_complete = replies.watch_range(mutations.first, mutations.last);
+        if is_complete {
+            self.mutations = None;
         }
-        are_answered
+        is_complete
     }
 
     /// Records that a request has started. [`RequestSequencer::can_start`] must have allowed it.
-    pub(crate) fn begin(&mut self, api_key: i16, slot: Slot, holds_back: HoldsBack) {
-        match &mut self.changes {
-            _ if holds_back == HoldsBack::Nobody => {}
-            Some(changes) => changes.last = slot,
-            changes => *changes = Some(Changes { api_key, holds_back, first: slot, last: slot }),
+    pub(crate) fn record_start(&mut self, api_key: i16, slot: ReplySlot, barrier: RequestBarrier) {
+        match &mut self.mutations {
+            _ if barrier == RequestBarrier::None => {}
+            Some(mutations) => mutations.last = slot,
+            mutations => *mutations = Some(InFlightMutations { api_key, barrier, first: slot, last: slot }),
         }
     }
 }

@@ -6,7 +6,7 @@
 //! so a slow client occupies at most one buffer, however large its responses are.
 
 use crate::close::CloseReason;
-use crate::connection::{TURN_BYTES_MAX, step_back};
+use crate::connection::{POLL_BYTES_MAX, yield_to_runtime};
 use crate::listener::Stream;
 use crate::reply::{FilePart, ReplyPart};
 use bytes::{Buf, Bytes};
@@ -28,18 +28,18 @@ const LARGE_BUFFER_BYTES: usize = 256 << 10;
 const SLICES_MAX: usize = 32;
 /// The minimum remaining size of a file part for which a separate sendfile call pays off, if the stream
 /// supports it.
-const SENT_FILE_BYTES_MIN: u64 = 64 << 10;
+const SENDFILE_BYTES_MIN: u64 = 64 << 10;
 
 /// A pool of large write buffers. Connections borrow them only while writing, so idle connections hold none.
 #[derive(Debug)]
 pub(crate) struct BufferPool {
     free: Mutex<Vec<Vec<u8>>>,
-    kept_max: usize,
+    pooled_max: usize,
 }
 
 impl BufferPool {
-    pub(crate) fn new(kept_max: usize) -> Self {
-        Self { free: Mutex::default(), kept_max }
+    pub(crate) fn new(pooled_max: usize) -> Self {
+        Self { free: Mutex::default(), pooled_max }
     }
 
     fn take(&self) -> Vec<u8> {
@@ -47,23 +47,23 @@ impl BufferPool {
         free.unwrap_or_else(|| vec![0; LARGE_BUFFER_BYTES])
     }
 
-    fn give_back(&self, buffer: Vec<u8>) {
+    fn put(&self, buffer: Vec<u8>) {
         let mut free = self.free.lock();
-        if free.len() < self.kept_max {
+        if free.len() < self.pooled_max {
             free.push(buffer);
         }
     }
 }
 
 /// A part of a response that is queued and has not been staged for writing yet.
-enum Source {
+enum QueuedPart {
     Length(i32),
     Bytes(Bytes),
     File { part: Arc<dyn FilePart>, pos: u64 },
 }
 
 /// A part of a response that is staged for the next write to the socket.
-enum Segment {
+enum StagedSegment {
     /// The byte range `from..to` of the connection's write buffer.
     Buffered { from: usize, to: usize },
     /// A large response part that is written by reference, without a copy.
@@ -74,26 +74,26 @@ enum Segment {
 }
 
 /// Queues a connection's completed responses and writes them to its stream.
-pub(crate) struct Output {
-    sources: VecDeque<Source>,
-    stage: VecDeque<Segment>,
+pub(crate) struct ResponseWriter {
+    queued: VecDeque<QueuedPart>,
+    stage: VecDeque<StagedSegment>,
     buffer: Vec<u8>,
     buffered: usize,
     /// The total number of unwritten bytes, both queued and staged.
     bytes: u64,
-    dirty: bool,
+    needs_flush: bool,
     pool: Arc<BufferPool>,
 }
 
-impl Output {
+impl ResponseWriter {
     pub(crate) fn new(pool: Arc<BufferPool>) -> Self {
         Self {
-            sources: VecDeque::new(),
+            queued: VecDeque::new(),
             stage: VecDeque::new(),
             buffer: Vec::new(),
             buffered: 0,
             bytes: 0,
-            dirty: false,
+            needs_flush: false,
             pool,
         }
     }
@@ -104,18 +104,18 @@ impl Output {
     pub(crate) fn push_frame(&mut self, head: Bytes, parts: Vec<ReplyPart>, len: u64) -> bool {
         let Ok(length) = i32::try_from(len) else { return false };
         self.bytes += 4 + len;
-        self.sources.push_back(Source::Length(length));
-        self.sources.push_back(Source::Bytes(head));
-        self.sources.extend(parts.into_iter().map(|part| match part {
-            ReplyPart::Bytes(bytes) => Source::Bytes(bytes),
-            ReplyPart::File(part) => Source::File { part, pos: 0 },
+        self.queued.push_back(QueuedPart::Length(length));
+        self.queued.push_back(QueuedPart::Bytes(head));
+        self.queued.extend(parts.into_iter().map(|part| match part {
+            ReplyPart::Bytes(bytes) => QueuedPart::Bytes(bytes),
+            ReplyPart::File(part) => QueuedPart::File { part, pos: 0 },
         }));
         true
     }
 
     /// Whether all queued responses have been written and flushed.
     pub(crate) fn is_empty(&self) -> bool {
-        self.bytes == 0 && !self.dirty
+        self.bytes == 0 && !self.needs_flush
     }
 
     /// Returns the size in bytes of the write buffer that is currently allocated.
@@ -128,7 +128,7 @@ impl Output {
         if self.bytes == 0 {
             self.return_buffer();
             self.buffer = Vec::new();
-            self.sources.shrink_to(0);
+            self.queued.shrink_to(0);
             self.stage.shrink_to(0);
         }
     }
@@ -139,7 +139,7 @@ impl Output {
         &mut self,
         cx: &mut Context<'_>,
         stream: &mut S,
-        wrote: &mut u64,
+        written: &mut u64,
     ) -> Poll<Result<(), CloseReason>> {
         while self.bytes > 0 {
             if self.stage.is_empty() {
@@ -154,17 +154,17 @@ impl Output {
             if n == 0 {
                 return Poll::Ready(Err(CloseReason::Io(io::ErrorKind::WriteZero)));
             }
-            *wrote += n as u64;
-            self.dirty = true;
+            *written += n as u64;
+            self.needs_flush = true;
             self.advance(n);
-            if *wrote >= 4 * TURN_BYTES_MAX as u64 && self.bytes > 0 {
-                step_back(cx);
+            if *written >= 4 * POLL_BYTES_MAX as u64 && self.bytes > 0 {
+                yield_to_runtime(cx);
                 return Poll::Pending;
             }
         }
-        if self.dirty {
+        if self.needs_flush {
             ready!(Pin::new(stream).poll_flush(cx)).map_err(|e| CloseReason::Io(e.kind()))?;
-            self.dirty = false;
+            self.needs_flush = false;
             self.return_buffer();
         }
         Poll::Ready(Ok(()))
@@ -172,41 +172,41 @@ impl Output {
 
     fn poll_fill_stage<S: Stream>(&mut self, cx: &mut Context<'_>, stream: &S) -> Poll<io::Result<()>> {
         self.buffered = 0;
-        while let Some(source) = self.sources.front_mut() {
-            match source {
-                &mut Source::Length(length) => {
+        while let Some(queued_part) = self.queued.front_mut() {
+            match queued_part {
+                &mut QueuedPart::Length(length) => {
                     if !self.copy_in(&length.to_be_bytes()) {
                         break;
                     }
-                    self.sources.pop_front();
+                    self.queued.pop_front();
                 }
-                Source::Bytes(bytes) if bytes.len() <= COPIED_BYTES_MAX => {
+                QueuedPart::Bytes(bytes) if bytes.len() <= COPIED_BYTES_MAX => {
                     let bytes = bytes.clone();
                     if !self.copy_in(&bytes) {
                         break;
                     }
-                    self.sources.pop_front();
+                    self.queued.pop_front();
                 }
-                Source::Bytes(_) => {
+                QueuedPart::Bytes(_) => {
                     if self.stage.len() >= SLICES_MAX {
                         break;
                     }
-                    let Some(Source::Bytes(bytes)) = self.sources.pop_front() else {
+                    let Some(QueuedPart::Bytes(bytes)) = self.queued.pop_front() else {
                         unreachable!("seen above")
                     };
-                    self.stage.push_back(Segment::Shared(bytes));
+                    self.stage.push_back(StagedSegment::Shared(bytes));
                 }
-                Source::File { part, pos } if *pos >= part.len() => {
-                    self.sources.pop_front();
+                QueuedPart::File { part, pos } if *pos >= part.len() => {
+                    self.queued.pop_front();
                 }
-                Source::File { part, pos } if is_sent(stream, &**part, *pos) => {
+                QueuedPart::File { part, pos } if should_use_sendfile(stream, &**part, *pos) => {
                     if self.stage.is_empty() {
-                        self.stage.push_back(Segment::File { part: part.clone(), pos: *pos });
-                        self.sources.pop_front();
+                        self.stage.push_back(StagedSegment::File { part: part.clone(), pos: *pos });
+                        self.queued.pop_front();
                     }
                     break;
                 }
-                Source::File { .. } => {
+                QueuedPart::File { .. } => {
                     let full = ready!(self.poll_read_file(cx))?;
                     if full {
                         break;
@@ -223,24 +223,24 @@ impl Output {
         if self.buffer.len() < LARGE_BUFFER_BYTES {
             self.enlarge_buffer();
         }
-        let Some(Source::File { part, pos }) = self.sources.front_mut() else {
+        let Some(QueuedPart::File { part, pos }) = self.queued.front_mut() else {
             unreachable!("called for a file in front")
         };
-        let room = LARGE_BUFFER_BYTES - self.buffered;
-        let piece = usize::try_from(part.len() - *pos).map_or(room, |left| left.min(room));
-        if piece == 0 {
+        let spare = LARGE_BUFFER_BYTES - self.buffered;
+        let read_len = usize::try_from(part.len() - *pos).map_or(spare, |remaining| remaining.min(spare));
+        if read_len == 0 {
             return Poll::Ready(Ok(true));
         }
-        match part.poll_read_at(cx, *pos, &mut self.buffer[self.buffered..][..piece]) {
+        match part.poll_read_at(cx, *pos, &mut self.buffer[self.buffered..][..read_len]) {
             // Write the data that is already staged while the file is being loaded.
             Poll::Pending if !self.stage.is_empty() => Poll::Ready(Ok(true)),
             Poll::Pending => Poll::Pending,
             Poll::Ready(Err(e)) => Poll::Ready(Err(e)),
             Poll::Ready(Ok(0)) => Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())),
             Poll::Ready(Ok(n)) => {
-                assert!(n <= piece, "a file part read more bytes than requested");
+                assert!(n <= read_len, "a file part read more bytes than requested");
                 *pos += n as u64;
-                self.note_buffered(n);
+                self.stage_buffered(n);
                 Poll::Ready(Ok(false))
             }
         }
@@ -248,8 +248,8 @@ impl Output {
 
     /// Stages a small response part by copying it into the write buffer. Returns `false` if it does not fit in
     /// the current stage.
-    fn copy_in(&mut self, piece: &[u8]) -> bool {
-        let needed = self.buffered + piece.len();
+    fn copy_in(&mut self, bytes: &[u8]) -> bool {
+        let needed = self.buffered + bytes.len();
         if needed > self.buffer.len() {
             if self.buffer.len() < SMALL_BUFFER_BYTES && needed <= SMALL_BUFFER_BYTES {
                 let size = needed.next_power_of_two().clamp(1 << 10, SMALL_BUFFER_BYTES);
@@ -260,8 +260,8 @@ impl Output {
                 return false;
             }
         }
-        self.buffer[self.buffered..needed].copy_from_slice(piece);
-        self.note_buffered(piece.len());
+        self.buffer[self.buffered..needed].copy_from_slice(bytes);
+        self.stage_buffered(bytes.len());
         true
     }
 
@@ -275,53 +275,55 @@ impl Output {
     /// Returns the write buffer to the pool if it came from there, and marks the buffer as empty.
     fn return_buffer(&mut self) {
         if self.buffer.len() == LARGE_BUFFER_BYTES {
-            self.pool.give_back(std::mem::take(&mut self.buffer));
+            self.pool.put(std::mem::take(&mut self.buffer));
         }
         self.buffered = 0;
     }
 
     /// Appends the next `n` bytes of the write buffer to the stage.
-    fn note_buffered(&mut self, n: usize) {
+    fn stage_buffered(&mut self, n: usize) {
         let from = self.buffered;
         self.buffered += n;
         match self.stage.back_mut() {
-            Some(Segment::Buffered { to, .. }) => *to += n,
+            Some(StagedSegment::Buffered { to, .. }) => *to += n,
             _ if n == 0 => {}
-            _ => self.stage.push_back(Segment::Buffered { from, to: from + n }),
+            _ => self.stage.push_back(StagedSegment::Buffered { from, to: from + n }),
         }
     }
 
     fn poll_write_stage<S: Stream>(&self, cx: &mut Context<'_>, stream: &mut S) -> Poll<io::Result<usize>> {
         let stream = Pin::new(stream);
         match self.stage.front() {
-            Some(Segment::File { part, pos }) => stream.poll_send_file(cx, &**part, *pos, part.len() - *pos),
+            Some(StagedSegment::File { part, pos }) => {
+                stream.poll_send_file(cx, &**part, *pos, part.len() - *pos)
+            }
             Some(_) if self.stage.len() > 1 && stream.is_write_vectored() => {
                 let mut slices = [IoSlice::new(&[]); SLICES_MAX];
                 let mut count = 0;
                 for (slice, segment) in slices.iter_mut().zip(&self.stage) {
-                    *slice = IoSlice::new(self.memory(segment));
+                    *slice = IoSlice::new(self.segment_bytes(segment));
                     count += 1;
                 }
                 stream.poll_write_vectored(cx, &slices[..count])
             }
-            Some(segment) if self.is_sent_file_next(&*stream) => {
-                stream.poll_write_before_file(cx, self.memory(segment))
+            Some(segment) if self.is_sendfile_next(&*stream) => {
+                stream.poll_write_before_file(cx, self.segment_bytes(segment))
             }
-            Some(segment) => stream.poll_write(cx, self.memory(segment)),
+            Some(segment) => stream.poll_write(cx, self.segment_bytes(segment)),
             None => unreachable!("the stage was filled before"),
         }
     }
 
     /// Whether the next queued part is a file that will be sent with sendfile.
-    fn is_sent_file_next<S: Stream>(&self, stream: &S) -> bool {
-        matches!(self.sources.front(), Some(Source::File { part, pos }) if is_sent(stream, &**part, *pos))
+    fn is_sendfile_next<S: Stream>(&self, stream: &S) -> bool {
+        matches!(self.queued.front(), Some(QueuedPart::File { part, pos }) if should_use_sendfile(stream, &**part, *pos))
     }
 
-    fn memory<'a>(&'a self, segment: &'a Segment) -> &'a [u8] {
+    fn segment_bytes<'a>(&'a self, segment: &'a StagedSegment) -> &'a [u8] {
         match segment {
-            Segment::Buffered { from, to } => &self.buffer[*from..*to],
-            Segment::Shared(bytes) => bytes,
-            Segment::File { .. } => unreachable!("a file is alone in its stage"),
+            StagedSegment::Buffered { from, to } => &self.buffer[*from..*to],
+            StagedSegment::Shared(bytes) => bytes,
+            StagedSegment::File { .. } => unreachable!("a file is alone in its stage"),
         }
     }
 
@@ -332,19 +334,19 @@ impl Output {
         while n > 0 {
             let segment = self.stage.front_mut().expect("no more was written than was staged");
             let done = match segment {
-                Segment::Buffered { from, to } => {
+                StagedSegment::Buffered { from, to } => {
                     let step = n.min(*to - *from);
                     *from += step;
                     n -= step;
                     from == to
                 }
-                Segment::Shared(bytes) => {
+                StagedSegment::Shared(bytes) => {
                     let step = n.min(bytes.len());
                     bytes.advance(step);
                     n -= step;
                     bytes.is_empty()
                 }
-                Segment::File { part, pos } => {
+                StagedSegment::File { part, pos } => {
                     *pos += n as u64;
                     n = 0;
                     *pos == part.len()
@@ -358,11 +360,11 @@ impl Output {
 }
 
 /// Whether to send the remainder of a file part with sendfile instead of copying it through the write buffer.
-fn is_sent<S: Stream>(stream: &S, part: &dyn FilePart, pos: u64) -> bool {
-    part.len() - pos >= SENT_FILE_BYTES_MIN && stream.sends_files(part)
+fn should_use_sendfile<S: Stream>(stream: &S, part: &dyn FilePart, pos: u64) -> bool {
+    part.len() - pos >= SENDFILE_BYTES_MIN && stream.sends_files(part)
 }
 
-impl Drop for Output {
+impl Drop for ResponseWriter {
     fn drop(&mut self) {
         self.return_buffer();
     }

@@ -2,10 +2,10 @@
 //! releases them in request order.
 
 use crate::close::CloseReason;
-use crate::courtesy::{Courtesy, WokenConnection};
+use crate::yield_policy::{WokenConnection, YieldPolicy};
 use bytes::{Buf, Bytes};
 use highwater_core::sync::{Mutex, MutexGuard};
-pub use highwater_core::transport::{FilePart, Part as ReplyPart};
+pub use highwater_core::transport::{FilePart, PayloadPart as ReplyPart};
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::fmt;
@@ -18,7 +18,7 @@ use tokio::time::Instant;
 /// A request's position in its connection's response order, counted from 0. It identifies the request when a
 /// reply is submitted to the [`ReplyQueue`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Slot(pub u64);
+pub struct ReplySlot(pub u64);
 
 /// A service's result for one request: a response to send, no response, or an instruction to close the
 /// connection.
@@ -27,7 +27,7 @@ pub struct Reply {
     pub(crate) kind: ReplyKind,
     pub(crate) throttle: Option<Duration>,
     /// If set, the connection closes for this reason after the response has been sent.
-    pub(crate) last: Option<Box<CloseReason>>,
+    pub(crate) close_after: Option<Box<CloseReason>>,
 }
 
 #[derive(Debug)]
@@ -48,7 +48,7 @@ impl Reply {
     pub fn with_parts(head: impl Into<Bytes>, parts: Vec<ReplyPart>) -> Self {
         let head = head.into();
         let len = parts.iter().fold(head.len() as u64, |sum, part| sum.saturating_add(part.size()));
-        Self { kind: ReplyKind::Send { head, parts, len }, throttle: None, last: None }
+        Self { kind: ReplyKind::Send { head, parts, len }, throttle: None, close_after: None }
     }
 
     /// Like [`Reply::with_parts`], but `head` starts with a 4-byte length prefix, as the protocol crate encodes
@@ -60,17 +60,17 @@ impl Reply {
 
     /// Creates a reply that completes its request without sending a response, as for a produce with `acks=0`.
     pub fn none() -> Self {
-        Self { kind: ReplyKind::None, throttle: None, last: None }
+        Self { kind: ReplyKind::None, throttle: None, close_after: None }
     }
 
     /// Creates a reply that closes the connection after the responses to all earlier requests have been sent.
     /// Kafka does the same for a malformed request body and for a failed produce with `acks=0`.
-    pub fn close(why: impl Into<Cow<'static, str>>) -> Self {
-        Self::close_for(CloseReason::Service(why.into()))
+    pub fn close(reason: impl Into<Cow<'static, str>>) -> Self {
+        Self::close_with_reason(CloseReason::Service(reason.into()))
     }
 
-    pub(crate) fn close_for(reason: CloseReason) -> Self {
-        Self { kind: ReplyKind::Close(reason), throttle: None, last: None }
+    pub(crate) fn close_with_reason(reason: CloseReason) -> Self {
+        Self { kind: ReplyKind::Close(reason), throttle: None, close_after: None }
     }
 
     /// Throttles the client: the response is sent immediately, and the connection then stops reading for `time`
@@ -83,8 +83,8 @@ impl Reply {
 
     /// Makes the connection close after this reply's response has been sent.
     #[must_use]
-    pub fn then_close(self, why: impl Into<Cow<'static, str>>) -> Self {
-        Self { last: Some(Box::new(CloseReason::Service(why.into()))), ..self }
+    pub fn then_close(self, reason: impl Into<Cow<'static, str>>) -> Self {
+        Self { close_after: Some(Box::new(CloseReason::Service(reason.into()))), ..self }
     }
 
     /// Returns the size of the response in bytes, excluding the length prefix.
@@ -111,7 +111,7 @@ impl Reply {
 
 /// A command from outside a connection's task to close the connection.
 #[derive(Clone, Debug)]
-pub(crate) enum Signal {
+pub(crate) enum ConnectionSignal {
     /// Close the connection immediately, for the given reason.
     Close(CloseReason),
     /// Accept no more requests, and close once the accepted requests have their responses, or at the given
@@ -123,12 +123,12 @@ pub(crate) enum Signal {
 /// thread at any time, never block, and do nothing once the connection has closed.
 #[derive(Clone)]
 pub struct ReplyQueue {
-    shared: Arc<Shared>,
+    shared: Arc<ReplyQueueInner>,
 }
 
-struct Shared {
-    courtesy: Arc<Courtesy>,
-    state: Mutex<State>,
+struct ReplyQueueInner {
+    yield_policy: Arc<YieldPolicy>,
+    state: Mutex<ReplyQueueState>,
     /// The total size of the responses that are complete but not yet written to the socket.
     bytes_unsent: AtomicU64,
     /// Whether a queued reply will throttle, and therefore mute, the connection.
@@ -136,40 +136,42 @@ struct Shared {
 }
 
 #[derive(Default)]
-struct State {
+struct ReplyQueueState {
     /// The slot number of the first entry in `slots`.
     first: u64,
     /// One entry per request whose reply the connection has not collected yet, in request order. An entry is
     /// `None` until its reply is submitted.
     slots: VecDeque<Option<Reply>>,
-    signal: Option<Signal>,
+    signal: Option<ConnectionSignal>,
     /// The inclusive range of slots that must have their replies before the next request may start. `None` if
     /// no request is blocked.
-    awaited: Option<(Slot, Slot)>,
+    awaited: Option<(ReplySlot, ReplySlot)>,
     closed: bool,
     /// The waker of the connection's task. `Some` if and only if the task is parked.
     parked: Option<Waker>,
     /// The yield policy's guard, stored when the parked task is woken and until that task collects it.
-    turn: Option<WokenConnection>,
+    wake_guard: Option<WokenConnection>,
 }
 
-impl State {
-    fn has_news(&self) -> bool {
-        self.signal.is_some() || matches!(self.slots.front(), Some(Some(_))) || self.has_awaited()
+impl ReplyQueueState {
+    fn has_pending_events(&self) -> bool {
+        self.signal.is_some()
+            || matches!(self.slots.front(), Some(Some(_)))
+            || self.is_awaited_range_complete()
     }
 
     /// Whether a request is blocked on a range of slots, and all of those slots now have their replies.
-    fn has_awaited(&self) -> bool {
-        self.awaited.is_some_and(|(first, last)| self.are_answered(first, last))
+    fn is_awaited_range_complete(&self) -> bool {
+        self.awaited.is_some_and(|(first, last)| self.is_range_complete(first, last))
     }
 
-    fn are_answered(&self, first: Slot, last: Slot) -> bool {
+    fn is_range_complete(&self, first: ReplySlot, last: ReplySlot) -> bool {
         // Slots before `self.first` have already been completed and collected.
-        let place = |slot: u64| {
-            let place = usize::try_from(slot.saturating_sub(self.first)).unwrap_or(usize::MAX);
-            place.min(self.slots.len())
+        let index = |slot: u64| {
+            let index = usize::try_from(slot.saturating_sub(self.first)).unwrap_or(usize::MAX);
+            index.min(self.slots.len())
         };
-        self.slots.range(place(first.0)..place(last.0 + 1)).all(Option::is_some)
+        self.slots.range(index(first.0)..index(last.0 + 1)).all(Option::is_some)
     }
 }
 
@@ -186,10 +188,10 @@ impl fmt::Debug for ReplyQueue {
 
 impl ReplyQueue {
     /// Creates the reply queue for a new connection. All queues of a server share one `yield_policy`.
-    pub(crate) fn new(courtesy: Arc<Courtesy>) -> Self {
+    pub(crate) fn new(yield_policy: Arc<YieldPolicy>) -> Self {
         Self {
-            shared: Arc::new(Shared {
-                courtesy,
+            shared: Arc::new(ReplyQueueInner {
+                yield_policy,
                 state: Mutex::default(),
                 bytes_unsent: AtomicU64::new(0),
                 throttled: AtomicBool::new(false),
@@ -199,12 +201,13 @@ impl ReplyQueue {
 
     /// Submits the reply to the request in `slot`. Replies may be submitted in any order, and are sent in
     /// request order. A second reply to the same request, or a reply to a closed connection, is dropped.
-    pub fn reply(&self, slot: Slot, reply: Reply) {
+    pub fn reply(&self, slot: ReplySlot, reply: Reply) {
         let mut state = self.lock();
         if state.closed {
             return;
         }
-        let Some(index) = slot.0.checked_sub(state.first).and_then(|at| usize::try_from(at).ok()) else {
+        let Some(index) = slot.0.checked_sub(state.first).and_then(|distance| usize::try_from(distance).ok())
+        else {
             return;
         };
         let Some(entry @ None) = state.slots.get_mut(index) else { return };
@@ -213,14 +216,14 @@ impl ReplyQueue {
             self.shared.throttled.store(true, Relaxed);
         }
         *entry = Some(reply);
-        if index == 0 || state.has_awaited() {
+        if index == 0 || state.is_awaited_range_complete() {
             self.wake(state);
         }
     }
 
     /// Closes the connection immediately, discarding any unsent responses.
-    pub fn close(&self, why: impl Into<Cow<'static, str>>) {
-        self.signal(Signal::Close(CloseReason::Service(why.into())));
+    pub fn close(&self, reason: impl Into<Cow<'static, str>>) {
+        self.signal(ConnectionSignal::Close(CloseReason::Service(reason.into())));
     }
 
     /// Whether the connection has closed, so that further replies are dropped.
@@ -228,7 +231,7 @@ impl ReplyQueue {
         self.lock().closed
     }
 
-    pub(crate) fn signal(&self, signal: Signal) {
+    pub(crate) fn signal(&self, signal: ConnectionSignal) {
         let mut state = self.lock();
         if !state.closed {
             state.signal = Some(signal);
@@ -237,32 +240,35 @@ impl ReplyQueue {
     }
 
     /// Allocates the reply slot for the connection's next request.
-    pub(crate) fn open_slot(&self) -> Slot {
+    pub(crate) fn open_slot(&self) -> ReplySlot {
         let mut state = self.lock();
         state.slots.push_back(None);
-        Slot(state.first + state.slots.len() as u64 - 1)
+        ReplySlot(state.first + state.slots.len() as u64 - 1)
     }
 
     /// Returns whether all requests from `first` to `last` inclusive have their replies. If not, the connection
     /// is woken once they do.
-    pub(crate) fn are_answered(&self, first: Slot, last: Slot) -> bool {
+    pub(crate) fn watch_range(&self, first: ReplySlot, last: ReplySlot) -> bool {
         let mut state = self.lock();
-        let are_answered = state.are_answered(first, last);
-        state.awaited = (!are_answered).then_some((first, last));
-        are_answered
+        let is_complete = state.is_range_complete(first, last);
+        state.awaited = (!is_complete).then_some((first, last));
+        is_complete
     }
 
     /// Returns the number of requests whose reply the connection has not collected yet.
-    pub(crate) fn waiting(&self) -> usize {
+    pub(crate) fn pending_count(&self) -> usize {
         self.lock().slots.len()
     }
 
     /// Moves the completed replies at the front of the queue to `finished`. Returns the pending close or drain
     /// signal, if any, and the yield policy's guard if the queue woke the task.
-    pub(crate) fn take(&self, finished: &mut Vec<Reply>) -> (Option<Signal>, Option<WokenConnection>) {
+    pub(crate) fn take_completed(
+        &self,
+        finished: &mut Vec<Reply>,
+    ) -> (Option<ConnectionSignal>, Option<WokenConnection>) {
         let mut state = self.lock();
         state.parked = None;
-        if state.has_awaited() {
+        if state.is_awaited_range_complete() {
             // The connection is awake and checks the range again itself.
             state.awaited = None;
         }
@@ -270,14 +276,14 @@ impl ReplyQueue {
             finished.extend(state.slots.pop_front().flatten());
             state.first += 1;
         }
-        (state.signal.take(), state.turn.take())
+        (state.signal.take(), state.wake_guard.take())
     }
 
     /// Registers `waker` to be woken by the next sendable reply, signal or unblocked request. Returns `false`,
     /// without parking, if one is already pending.
     pub(crate) fn park(&self, waker: &Waker) -> bool {
         let mut state = self.lock();
-        if state.has_news() {
+        if state.has_pending_events() {
             return false;
         }
         match &mut state.parked {
@@ -309,27 +315,27 @@ impl ReplyQueue {
     }
 
     /// Marks the connection as closed, and drops all queued and future replies.
-    pub(crate) fn shut(&self) {
-        let gone = {
+    pub(crate) fn mark_closed(&self) {
+        let discarded = {
             let mut state = self.lock();
             state.closed = true;
             state.parked = None;
-            (std::mem::take(&mut state.slots), state.turn.take())
+            (std::mem::take(&mut state.slots), state.wake_guard.take())
         };
         // Drop outside the lock: dropping a part may close a file, and dropping the guard wakes other tasks.
-        drop(gone);
+        drop(discarded);
     }
 
     /// Releases the lock, and wakes the connection's task if it is parked.
-    fn wake(&self, mut state: MutexGuard<'_, State>) {
+    fn wake(&self, mut state: MutexGuard<'_, ReplyQueueState>) {
         if let Some(waker) = state.parked.take() {
-            state.turn = Some(self.shared.courtesy.woken());
+            state.wake_guard = Some(self.shared.yield_policy.record_wake());
             drop(state);
             waker.wake();
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, ReplyQueueState> {
         self.shared.state.lock()
     }
 }

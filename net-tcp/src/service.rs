@@ -3,11 +3,11 @@
 
 use crate::api_table::ApiTable;
 use crate::close::CloseReason;
-use crate::order::{HoldsBack, Order};
-use crate::reply::{ReplyQueue, Slot};
+use crate::order::{RequestBarrier, RequestSequencer};
+use crate::reply::{ReplyQueue, ReplySlot};
 use bytes::Bytes;
 use highwater_core::time::Instant;
-use highwater_protocol::incoming_produce::Cut;
+use highwater_protocol::incoming_produce::DiscardRange;
 use std::collections::VecDeque;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -71,9 +71,9 @@ pub struct RequestHeader {
 
 /// A client request with a parsed header and a supported API and version. Its body is not decoded yet.
 #[derive(Clone, Debug)]
-pub struct Request {
+pub struct ServiceRequest {
     /// The slot in the connection's `ReplyQueue` that receives the reply to this request.
-    pub slot: Slot,
+    pub slot: ReplySlot,
     /// The parsed request header.
     pub header: RequestHeader,
     /// The undecoded request body, as a slice of the connection's read buffer. Copy any bytes that must be
@@ -82,16 +82,16 @@ pub struct Request {
     /// The time at which the request's last byte was read, on the server's clock.
     pub received_at: Instant,
     /// Specifies which later requests on the connection must wait for this request's reply.
-    pub(crate) holds_back: HoldsBack,
+    pub(crate) barrier: RequestBarrier,
 }
 
 /// Inspects a large request while it arrives, and selects parts to discard instead of buffering because the
 /// service would reject them anyway.
-pub trait Sift: Send {
+pub trait RequestFilter: Send {
     /// Returns the next byte range to discard, which must follow all earlier ones, or `None` if there is none
     /// so far. `body` is the request body received so far, without the ranges already discarded. The filter may
     /// modify its bytes in place.
-    fn sift(&mut self, body: &mut [u8]) -> Option<Cut>;
+    fn next_discard(&mut self, body: &mut [u8]) -> Option<DiscardRange>;
 }
 
 /// An iterator over a connection's buffered requests that may be handled now, in the order received.
@@ -100,18 +100,18 @@ pub trait Sift: Send {
 /// next request must wait for an earlier mutation ([`RequestBarrier`]). The remaining requests are offered
 /// again later. The service should therefore handle each request before it takes the next.
 #[derive(Debug)]
-pub struct Requests<'a> {
-    pending: &'a mut VecDeque<Request>,
-    order: &'a mut Order,
+pub struct RequestBatch<'a> {
+    pending: &'a mut VecDeque<ServiceRequest>,
+    order: &'a mut RequestSequencer,
     replies: &'a ReplyQueue,
     reply_bytes_unsent_max: u64,
     taken: usize,
 }
 
-impl<'a> Requests<'a> {
+impl<'a> RequestBatch<'a> {
     pub(crate) fn new(
-        pending: &'a mut VecDeque<Request>,
-        order: &'a mut Order,
+        pending: &'a mut VecDeque<ServiceRequest>,
+        order: &'a mut RequestSequencer,
         replies: &'a ReplyQueue,
         reply_bytes_unsent_max: u64,
     ) -> Self {
@@ -123,18 +123,18 @@ impl<'a> Requests<'a> {
     }
 }
 
-impl Iterator for Requests<'_> {
-    type Item = Request;
+impl Iterator for RequestBatch<'_> {
+    type Item = ServiceRequest;
 
-    fn next(&mut self) -> Option<Request> {
+    fn next(&mut self) -> Option<ServiceRequest> {
         if self.replies.is_throttled() || self.replies.bytes_unsent() >= self.reply_bytes_unsent_max {
             return None;
         }
-        if !self.order.lets(self.pending.front()?.header.api_key, self.replies) {
+        if !self.order.can_start(self.pending.front()?.header.api_key, self.replies) {
             return None;
         }
         let request = self.pending.pop_front()?;
-        self.order.begin(request.header.api_key, request.slot, request.holds_back);
+        self.order.record_start(request.header.api_key, request.slot, request.barrier);
         self.taken += 1;
         Some(request)
     }
@@ -148,7 +148,7 @@ pub struct LoginPhase {
     pub frame_bytes_max: usize,
     /// Whether frames are raw SASL messages without a request header, as after SaslHandshake version 0. The
     /// server passes each to the service as the body of a SaslAuthenticate request.
-    pub is_bare: bool,
+    pub is_raw_sasl: bool,
 }
 
 /// Handles the requests of all connections of a server.
@@ -163,19 +163,19 @@ pub trait Service: Send + Sync + 'static {
     fn api_table(&self) -> Arc<ApiTable>;
 
     /// Returns which later requests on a connection must wait for the reply to a request of this API.
-    fn holds_back(&self, _api_key: i16) -> HoldsBack {
-        HoldsBack::Nobody
+    fn barrier(&self, _api_key: i16) -> RequestBarrier {
+        RequestBarrier::None
     }
 
     /// Returns a filter that discards unneeded parts of a large request with this header while it arrives, or
     /// `None` if the entire request is needed.
-    fn sift(&self, _header: &RequestHeader) -> Option<Box<dyn Sift>> {
+    fn request_filter(&self, _header: &RequestHeader) -> Option<Box<dyn RequestFilter>> {
         None
     }
 
     /// Checks whether a client IP address may open a connection now. On `Err`, the server closes the connection
     /// after the returned delay.
-    fn admits(&self, _peer: IpAddr) -> Result<(), Duration> {
+    fn check_connection_rate(&self, _peer: IpAddr) -> Result<(), Duration> {
         Ok(())
     }
 
@@ -184,7 +184,7 @@ pub trait Service: Send + Sync + 'static {
     fn connected(&self, conn: &ConnInfo, replies: &ReplyQueue) -> Self::State;
 
     /// Called when the client has authenticated as `user` with a TLS certificate, before any of its requests.
-    fn certified(&self, _conn: &mut ConnCtx<Self::State>, _user: &str) {}
+    fn certificate_authenticated(&self, _conn: &mut ConnCtx<Self::State>, _user: &str) {}
 
     /// Returns the rules for reading frames while the client still has to authenticate, or `None` if it need
     /// not.
@@ -195,7 +195,7 @@ pub trait Service: Send + Sync + 'static {
     /// Handles a connection's buffered requests. They arrive as a batch, so that one lock or one append can
     /// serve many. Every request taken from the batch must receive exactly one [`crate::Reply`], during this
     /// call or at any later time.
-    fn handle(&self, conn: &mut ConnCtx<Self::State>, batch: &mut Requests<'_>, replies: &ReplyQueue);
+    fn handle(&self, conn: &mut ConnCtx<Self::State>, batch: &mut RequestBatch<'_>, replies: &ReplyQueue);
 
     /// Called when a connection has closed. Any outstanding replies to it will be dropped.
     ///

@@ -15,13 +15,13 @@ pub use highwater_broker::broker;
 pub use {
     highwater_admin as admin,
     highwater_broker::config::text,
+    highwater_broker::maintenance::{checkpoints, worker},
     highwater_broker::partition::settings,
     highwater_broker::registration::producer_ids,
     highwater_broker::requests::{caller, creation, fetches, throttle},
     highwater_broker::runtime::{background, cell, clock, counters, jobs, os, timers},
     highwater_broker::start::{features, setup},
     highwater_broker::storage::{disk, flusher, integrity, log, region},
-    highwater_broker::upkeep::{checkpoints, housekeeping},
     highwater_broker::{
         api, config, controller, forward, node, partition, partition_table, registration, replicas,
         replication, share, view,
@@ -40,6 +40,6 @@ pub mod meta_store {
 /// The way to other nodes, and its listener on a real socket.
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod peers {
-    pub use crate::platform::{PeerListener, Visitors};
+    pub use crate::platform::{InternalClientListener, PeerListener};
     pub use highwater_broker::peers::*;
 }

@@ -13,26 +13,26 @@
 //! - `HIGHWATER_CLUSTER_BLIND=1` disables the oracles, to measure their cost.
 #![cfg(madsim)]
 
-use highwater_sim::direct::Profile;
+use highwater_sim::direct::FaultProfile;
 use highwater_sim::shared::scenario::Scenario;
-use highwater_sim::whole::cluster::{ClusterPlan, Disaster, RunPart, run, shrink};
-use highwater_sim::whole::sweep::Sweep;
+use highwater_sim::whole::cluster::{ClusterPlan, DisasterKind, RunPart, run, shrink};
+use highwater_sim::whole::sweep::SeedSweep;
 use std::path::Path;
 
-fn number_of(variable: &str) -> Option<u64> {
+fn env_number(variable: &str) -> Option<u64> {
     let number = |text: String| text.parse().unwrap_or_else(|_| panic!("{variable} must be a number"));
     std::env::var(variable).ok().map(number)
 }
 
 /// Reads the fault profile from `HIGHWATER_CLUSTER_PROFILE`, which uses the same names as scenario files.
-fn profile() -> Option<Profile> {
+fn profile() -> Option<FaultProfile> {
     let name = std::env::var("HIGHWATER_CLUSTER_PROFILE").ok()?;
     Some(Scenario::parse(&format!("profile = '{name}'")).unwrap_or_else(|error| panic!("{error}")).profile)
 }
 
 /// Reads the parts of a run to omit from `HIGHWATER_CLUSTER_WITHOUT`, which uses the same names as failure
 /// reports.
-fn without() -> Vec<RunPart> {
+fn omitted_parts() -> Vec<RunPart> {
     let names = std::env::var("HIGHWATER_CLUSTER_WITHOUT").unwrap_or_default();
     let part = |name: &str| RunPart::all().find(|part| part.name() == name);
     let names = names.split(',').filter(|name| !name.is_empty());
@@ -41,72 +41,75 @@ fn without() -> Vec<RunPart> {
 
 /// Builds the plan that all runs share from the environment. The variables also override a scenario, because
 /// the command for a shrunk failure specifies both.
-fn told() -> ClusterPlan {
+fn base_plan() -> ClusterPlan {
     let plan = match std::env::var("HIGHWATER_CLUSTER_SCENARIO") {
         Ok(name) => {
             let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../scenarios/{name}.toml"));
-            ClusterPlan::of_scenario(&Scenario::read(&file).unwrap_or_else(|error| panic!("{error}")))
+            ClusterPlan::from_scenario(&Scenario::read(&file).unwrap_or_else(|error| panic!("{error}")))
         }
-        Err(_) => with_everything(),
+        Err(_) => plan_with_all_features(),
     };
     ClusterPlan {
-        nodes: number_of("HIGHWATER_CLUSTER_NODES").map(|nodes| nodes as usize).or(plan.nodes),
-        trouble_ms: number_of("HIGHWATER_CLUSTER_MS").or(plan.trouble_ms),
+        nodes: env_number("HIGHWATER_CLUSTER_NODES").map(|nodes| nodes as usize).or(plan.nodes),
+        fault_duration_ms: env_number("HIGHWATER_CLUSTER_MS").or(plan.fault_duration_ms),
         profile: profile().unwrap_or(plan.profile),
-        trouble_ms_max: number_of("HIGHWATER_CLUSTER_MS_MAX"),
-        without: without(),
+        fault_duration_ms_max: env_number("HIGHWATER_CLUSTER_MS_MAX"),
+        excluded_parts: omitted_parts(),
         ..plan
     }
 }
 
 /// Returns the default plan of a seed sweep, which enables all workloads and fault kinds.
-fn with_everything() -> ClusterPlan {
+fn plan_with_all_features() -> ClusterPlan {
     ClusterPlan {
-        profile: Profile::Mixed,
-        roams: true,
-        shares: true,
-        keeps: true,
-        transacts: true,
+        profile: FaultProfile::Mixed,
+        has_address_changes: true,
+        has_share_group: true,
+        has_compacted_topic: true,
+        has_transactions: true,
         has_acls: true,
-        migrates: true,
+        has_group_members: true,
         has_schemas: true,
-        damages: true,
-        ages: true,
+        has_log_damage: true,
+        has_ageing_faults: true,
         has_tools: true,
-        mixes: true,
+        has_mixed_topic: true,
         has_stragglers: true,
         has_store: true,
         has_low_disks: true,
         has_small_steps: true,
         has_edge_cases: true,
-        disasters: Disaster::ALL.into(),
+        disasters: DisasterKind::ALL.into(),
         ..ClusterPlan::default()
     }
 }
 
 #[test]
-fn no_oracle_complains() {
-    let sweep = Sweep::asked("HIGHWATER_CLUSTER_SEED", 0..10);
-    let told = told();
+fn no_oracle_reports_a_violation() {
+    let sweep = SeedSweep::from_env("HIGHWATER_CLUSTER_SEED", 0..10);
+    let base_plan = base_plan();
     // Anything that the environment does not specify is drawn from the seed.
     let plan = |seed| ClusterPlan {
         seed,
-        off: sweep.off.clone(),
-        is_blind: std::env::var_os("HIGHWATER_CLUSTER_BLIND").is_some(),
+        disabled_guards: sweep.disabled_guards.clone(),
+        are_oracles_disabled: std::env::var_os("HIGHWATER_CLUSTER_BLIND").is_some(),
         is_printing: sweep.is_printing,
-        ..told.clone()
+        ..base_plan.clone()
     };
     // Shrink a failure, unless a single seed was requested or the sweep continues after failures.
-    let asked_for = std::env::var_os("HIGHWATER_CLUSTER_SEED").is_some() || sweep.keeps_going;
+    let skips_shrinking = std::env::var_os("HIGHWATER_CLUSTER_SEED").is_some() || sweep.should_keep_going;
     let summary = sweep.run(|seed| {
         let (plan, outcome) = (plan(seed), run(&plan(seed)));
-        if asked_for { outcome } else { shrink(&plan, outcome) }
+        if skips_shrinking { outcome } else { shrink(&plan, outcome) }
     });
     // A guard that never rejected anything shows where the workload or the faults are too weak to exercise it.
     summary.print();
-    summary.assert_sound();
+    summary.assert_no_violations();
     let totals = &summary.totals;
     assert!(totals.acked > 0 && totals.seen > 0, "the workload must write and read records");
-    let keeps = !asked_for && told.keeps && told.clients.is_none() && told.without.is_empty();
-    assert!(!keeps || totals.compacted > 0, "compaction must remove some records");
+    let expects_compaction = !skips_shrinking
+        && base_plan.has_compacted_topic
+        && base_plan.clients.is_none()
+        && base_plan.excluded_parts.is_empty();
+    assert!(!expects_compaction || totals.compacted > 0, "compaction must remove some records");
 }

@@ -5,28 +5,45 @@
 //! those that depend on it.
 #![cfg(madsim)]
 
-use highwater_sim::whole::history::Totals;
-use highwater_sim::whole::run::{Plan, run};
-use highwater_sim::whole::sweep::Sweep;
+use highwater_sim::whole::history::RunTotals;
+use highwater_sim::whole::run::{SingleNodePlan, run};
+use highwater_sim::whole::sweep::SeedSweep;
 
 #[test]
-fn no_oracle_complains() {
-    let sweep = Sweep::asked("HIGHWATER_SEED", 0..200);
-    let plan = |seed| Plan { is_printing: sweep.is_printing, off: sweep.off.clone(), ..Plan::of(seed) };
+fn no_oracle_reports_a_violation() {
+    let sweep = SeedSweep::from_env("HIGHWATER_SEED", 0..200);
+    let plan = |seed| SingleNodePlan {
+        is_printing: sweep.is_printing,
+        disabled_guards: sweep.disabled_guards.clone(),
+        ..SingleNodePlan::for_seed(seed)
+    };
     let summary = sweep.run(|seed| run(&plan(seed)));
     summary.print();
-    summary.assert_sound();
+    summary.assert_no_violations();
     if summary.runs >= 100 {
         // An idle workload would pass every oracle, so check that the runs did real work.
-        let Totals { acked, seen, retries, crashes, frozen, commits, generations, admin, .. } =
-            summary.totals;
-        for (what, count) in [("acked", acked), ("seen", seen), ("crashes", crashes), ("commits", commits)] {
-            assert!(count > 100, "only {count} {what} in all runs: {:?}", summary.totals);
-        }
-        for (what, count) in
-            [("retries", retries), ("frozen", frozen), ("generations", generations), ("admin", admin)]
+        let RunTotals {
+            acked,
+            seen,
+            retries,
+            crashes,
+            frozen_disk_crashes,
+            commits,
+            generations,
+            admin_requests,
+            ..
+        } = summary.totals;
+        for (counter, count) in [("acked", acked), ("seen", seen), ("crashes", crashes), ("commits", commits)]
         {
-            assert!(count > 10, "only {count} {what} in all runs: {:?}", summary.totals);
+            assert!(count > 100, "only {count} {counter} in all runs: {:?}", summary.totals);
+        }
+        for (counter, count) in [
+            ("retries", retries),
+            ("frozen", frozen_disk_crashes),
+            ("generations", generations),
+            ("admin", admin_requests),
+        ] {
+            assert!(count > 10, "only {count} {counter} in all runs: {:?}", summary.totals);
         }
     }
 }

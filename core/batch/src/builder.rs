@@ -2,7 +2,7 @@
 //! client and compaction.
 
 use super::compression::{self, Codec, Compression};
-use super::header::{Attributes, BatchHeader};
+use super::header::{BatchAttributes, BatchHeader};
 use super::records::{Header, Record};
 use super::validate::ValidBatch;
 use super::{HEADER_BYTES, LENGTH_OVERHEAD_BYTES, varint};
@@ -15,7 +15,7 @@ use crate::time::Timestamp;
 /// [`BatchBuilder::control`], add records with [`BatchBuilder::push`], and finish with [`BatchBuilder::build`].
 /// The log cleaner uses [`BatchBuilder::retaining`] and [`BatchBuilder::retain`] instead of `new` and `push`.
 #[derive(Clone, Debug)]
-pub struct Builder {
+pub struct BatchBuilder {
     header: BatchHeader,
     compression: Compression,
     records: Vec<u8>,
@@ -24,7 +24,7 @@ pub struct Builder {
     original: Option<BatchHeader>,
 }
 
-impl Builder {
+impl BatchBuilder {
     /// Creates a builder for an empty batch without a producer id.
     pub fn new(compression: impl Into<Compression>) -> Self {
         let compression = compression.into();
@@ -34,7 +34,7 @@ impl Builder {
                 batch_length: 0,
                 leader_epoch: LeaderEpoch::NONE,
                 crc: 0,
-                attributes: Attributes::default().with_codec(compression.codec),
+                attributes: BatchAttributes::default().with_codec(compression.codec),
                 last_offset_delta: -1,
                 base_timestamp: Timestamp::NONE,
                 max_timestamp: Timestamp::NONE,
@@ -99,29 +99,35 @@ impl Builder {
             self.header.base_timestamp = timestamp;
         }
         self.header.last_offset_delta = index;
-        self.put(timestamp, index, key, value, headers);
+        self.encode_record(timestamp, index, key, value, headers);
     }
 
     /// Appends a record of the original batch at its original offset. Records must be added in their original
     /// order.
-    pub fn keep(&mut self, record: &Record) {
+    pub fn retain(&mut self, record: &Record) {
         assert!(self.original.is_some(), "`retain` needs a retaining builder; use `push`");
         let delta = i32::try_from(record.offset.0 - self.header.base_offset.0).ok();
         let delta = delta.filter(|d| (0..=self.header.last_offset_delta).contains(d));
         let delta = delta.expect("a retained record lies within its original batch");
-        self.put(record.timestamp, delta, record.key.as_deref(), record.value.as_deref(), &record.headers);
+        self.encode_record(
+            record.timestamp,
+            delta,
+            record.key.as_deref(),
+            record.value.as_deref(),
+            &record.headers,
+        );
     }
 
     /// Sets the time from which compaction may remove the batch's tombstones (KIP-534). Must be called before
     /// the first [`BatchBuilder::retain`].
     #[must_use]
-    pub fn delete_horizon(mut self, at: Timestamp) -> Self {
+    pub fn delete_horizon(mut self, horizon: Timestamp) -> Self {
         assert!(
             self.original.is_some() && self.header.record_count == 0,
             "the delete horizon must be set before the first record is retained"
         );
         self.header.attributes = self.header.attributes.with_delete_horizon();
-        self.header.base_timestamp = at;
+        self.header.base_timestamp = horizon;
         self
     }
 
@@ -165,12 +171,12 @@ impl Builder {
         };
         self.header.batch_length = i32::try_from(bytes.len() - LENGTH_OVERHEAD_BYTES)
             .expect("a batch built by the broker is far smaller than 2 GiB");
-        self.header.seal(&bytes[HEADER_BYTES..]);
+        self.header.update_crc(&bytes[HEADER_BYTES..]);
         bytes[..HEADER_BYTES].copy_from_slice(&self.header.encode());
-        ValidBatch::built(self.header, bytes.into())
+        ValidBatch::from_built(self.header, bytes.into())
     }
 
-    fn put(
+    fn encode_record(
         &mut self,
         timestamp: Timestamp,
         offset_delta: i32,
@@ -194,7 +200,7 @@ impl Builder {
         let out = &mut self.records;
         out.reserve(size + varint::VARINT_BYTES_MAX);
         varint::put(out, size as i64);
-        let body = out.len();
+        let body_start = out.len();
         out.push(0);
         varint::put(out, timestamp_delta);
         varint::put(out, i64::from(offset_delta));
@@ -205,7 +211,7 @@ impl Builder {
             put_nullable(out, Some(&header.key));
             put_nullable(out, header.value.as_deref());
         }
-        debug_assert_eq!(out.len() - body, size, "the encoded record has the computed size");
+        debug_assert_eq!(out.len() - body_start, size, "the encoded record has the computed size");
     }
 }
 

@@ -87,22 +87,22 @@ const SCRATCH_BYTES_MAX: usize = 8 << 20;
 ///
 /// One instance per worker is enough. No data of one batch is visible to the next.
 #[derive(Default)]
-pub struct Scratch {
+pub struct DecompressionScratch {
     pub(super) window: Vec<u8>,
     block: Vec<u8>,
     zstd: Option<DCtx<'static>>,
 }
 
-impl std::fmt::Debug for Scratch {
+impl std::fmt::Debug for DecompressionScratch {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Scratch")
+        f.debug_struct("DecompressionScratch")
             .field("window", &self.window.len())
             .field("block", &self.block.len())
             .finish()
     }
 }
 
-impl Scratch {
+impl DecompressionScratch {
     /// Creates an empty scratch space, which allocates on first use.
     pub fn new() -> Self {
         Self::default()
@@ -114,7 +114,7 @@ impl Scratch {
         &mut self,
         codec: Codec,
         compressed: Bytes,
-    ) -> io::Result<(Decoder<'_>, &mut [u8])> {
+    ) -> io::Result<(CodecDecoder<'_>, &mut [u8])> {
         self.window.resize(WINDOW_BYTES, 0);
         let decoder = match codec {
             Codec::Zstd => {
@@ -122,10 +122,12 @@ impl Scratch {
                 context
                     .reset(ResetDirective::SessionOnly)
                     .map_err(|_| io::Error::other("a zstd context does not reset"))?;
-                Decoder::Zstd(zstd::stream::read::Decoder::with_context(compressed.reader(), context))
+                CodecDecoder::Zstd(zstd::stream::read::Decoder::with_context(compressed.reader(), context))
             }
-            Codec::Snappy => Decoder::SnappyLent(snappy::Reader::new(compressed, &mut self.block)),
-            other => Decoder::new(other, compressed)?,
+            Codec::Snappy => {
+                CodecDecoder::SnappyBorrowed(snappy::SnappyReader::new(compressed, &mut self.block))
+            }
+            other => CodecDecoder::new(other, compressed)?,
         };
         Ok((decoder, &mut self.window))
     }
@@ -142,35 +144,35 @@ impl Scratch {
 }
 
 /// A reader that decompresses a batch's records with one of Kafka's codecs.
-pub(super) enum Decoder<'a> {
+pub(super) enum CodecDecoder<'a> {
     Plain(bytes::buf::Reader<Bytes>),
     Gzip(Box<flate2::bufread::MultiGzDecoder<bytes::buf::Reader<Bytes>>>),
-    Snappy(snappy::Reader<Vec<u8>>),
-    SnappyLent(snappy::Reader<&'a mut Vec<u8>>),
+    Snappy(snappy::SnappyReader<Vec<u8>>),
+    SnappyBorrowed(snappy::SnappyReader<&'a mut Vec<u8>>),
     Lz4(Box<lz4_flex::frame::FrameDecoder<bytes::buf::Reader<Bytes>>>),
     Zstd(zstd::stream::read::Decoder<'a, bytes::buf::Reader<Bytes>>),
 }
 
-impl Decoder<'static> {
+impl CodecDecoder<'static> {
     /// Creates a decoder that owns its buffers instead of borrowing a [`DecompressionScratch`].
     pub(super) fn new(codec: Codec, compressed: Bytes) -> io::Result<Self> {
         Ok(match codec {
             Codec::None => Self::Plain(compressed.reader()),
             Codec::Gzip => Self::Gzip(Box::new(flate2::bufread::MultiGzDecoder::new(compressed.reader()))),
-            Codec::Snappy => Self::Snappy(snappy::Reader::new(compressed, Vec::new())),
+            Codec::Snappy => Self::Snappy(snappy::SnappyReader::new(compressed, Vec::new())),
             Codec::Lz4 => Self::Lz4(Box::new(lz4_flex::frame::FrameDecoder::new(compressed.reader()))),
             Codec::Zstd => Self::Zstd(zstd::stream::read::Decoder::with_buffer(compressed.reader())?),
         })
     }
 }
 
-impl Read for Decoder<'_> {
+impl Read for CodecDecoder<'_> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         match self {
             Self::Plain(r) => r.read(out),
             Self::Gzip(r) => r.read(out),
             Self::Snappy(r) => r.read(out),
-            Self::SnappyLent(r) => r.read(out),
+            Self::SnappyBorrowed(r) => r.read(out),
             Self::Lz4(r) => r.read(out),
             Self::Zstd(r) => r.read(out),
         }
@@ -178,12 +180,12 @@ impl Read for Decoder<'_> {
 }
 
 /// An output buffer whose writes fail with `FileTooLarge` if it would grow beyond `len_max` bytes.
-struct Bounded {
+struct BoundedBuffer {
     bytes: Vec<u8>,
     len_max: usize,
 }
 
-impl Write for Bounded {
+impl Write for BoundedBuffer {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
         if data.len() > self.len_max - self.bytes.len() {
             return Err(io::ErrorKind::FileTooLarge.into());
@@ -201,12 +203,12 @@ impl Write for Bounded {
 /// exceeds `len_max` bytes.
 pub(super) fn compress(
     compression: Compression,
-    head: &[u8],
+    prefix: &[u8],
     plain: &mut impl Read,
     len_max: usize,
 ) -> io::Result<Vec<u8>> {
-    let mut out = Bounded { bytes: Vec::with_capacity(4096), len_max };
-    out.write_all(head)?;
+    let mut out = BoundedBuffer { bytes: Vec::with_capacity(4096), len_max };
+    out.write_all(prefix)?;
     let out = match compression.codec {
         Codec::None => {
             io::copy(plain, &mut out)?;

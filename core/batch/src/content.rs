@@ -5,7 +5,7 @@
 //! abort: it holds a version and a type, as two big-endian `i16`. The record's value holds a version and the
 //! coordinator epoch.
 
-use super::{BatchHeader, Builder, Codec, ValidBatch, records};
+use super::{BatchBuilder, BatchHeader, Codec, ValidBatch, records};
 use crate::ids::{LeaderEpoch, ProducerEpoch, ProducerId, Sequence};
 use crate::time::Timestamp;
 use bytes::Bytes;
@@ -17,14 +17,14 @@ const COMMIT: i16 = 1;
 
 /// The type of the marker that ends a transaction: abort or commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Marker {
+pub enum TransactionMarker {
     /// The transaction was aborted, so `read_committed` consumers skip its records.
     Abort,
     /// The transaction was committed, so `read_committed` consumers receive its records.
     Commit,
 }
 
-impl Marker {
+impl TransactionMarker {
     /// Builds the control batch that ends a producer's transaction with this marker.
     pub fn batch(
         self,
@@ -35,7 +35,7 @@ impl Marker {
         let [high, low] = if self == Self::Commit { COMMIT } else { ABORT }.to_be_bytes();
         let mut value = [0; 6];
         value[2..].copy_from_slice(&transaction_number.coordinator_epoch.0.to_be_bytes());
-        let mut builder = Builder::new(Codec::None)
+        let mut builder = BatchBuilder::new(Codec::None)
             .idempotent(id, epoch, transaction_number.number)
             .transactional()
             .control();
@@ -64,7 +64,7 @@ impl TransactionNumber {
     /// Returns whether `self` belongs to a later coordinator epoch than `earlier`, or to a later transaction in
     /// the same epoch. Numbers wrap like sequence numbers. Within one epoch, the result is true if either
     /// number is [`Self::UNNUMBERED`].
-    pub fn follows(self, earlier: Self) -> bool {
+    pub fn is_after(self, earlier: Self) -> bool {
         if self.coordinator_epoch != earlier.coordinator_epoch {
             return self.coordinator_epoch > earlier.coordinator_epoch;
         }
@@ -76,22 +76,22 @@ impl TransactionNumber {
 /// The kind of content in a batch: data records, a transaction marker or another control record. The batch
 /// header identifies the producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Content {
+pub enum BatchContent {
     /// Data records, which consumers receive.
     Records,
     /// A marker that ends the producer's transaction, with the epoch of the coordinator that wrote the marker.
-    Marker(Marker, LeaderEpoch),
+    Marker(TransactionMarker, LeaderEpoch),
     /// A control batch without a readable transaction marker: a control batch of the metadata quorum, or a
     /// marker batch that compaction has emptied.
     OtherControl,
 }
 
-impl Content {
+impl BatchContent {
     /// Classifies the complete batch `batch`, whose parsed header is `header`. Reads a record only from a
     /// control batch.
-    pub fn of(header: &BatchHeader, batch: &Bytes) -> Self {
+    pub fn from_batch(header: &BatchHeader, batch: &Bytes) -> Self {
         match header.attributes.is_control() {
-            true => marker(batch).unwrap_or(Self::OtherControl),
+            true => parse_marker(batch).unwrap_or(Self::OtherControl),
             false => Self::Records,
         }
     }
@@ -99,14 +99,14 @@ impl Content {
 
 /// Parses the transaction marker in a control batch, or returns `None` if there is none. Ignores the key's
 /// version, because later versions keep the type at the same position.
-fn marker(batch: &Bytes) -> Option<Content> {
+fn parse_marker(batch: &Bytes) -> Option<BatchContent> {
     let record = records(batch).ok()?.next()?.ok()?;
     let [_, _, high, low] = *record.key?.first_chunk()?;
     let epoch = record.value.and_then(|value| value.get(2..)?.first_chunk().copied());
     let epoch = epoch.map_or(LeaderEpoch::NONE, |bytes| LeaderEpoch(i32::from_be_bytes(bytes)));
     match i16::from_be_bytes([high, low]) {
-        ABORT => Some(Content::Marker(Marker::Abort, epoch)),
-        COMMIT => Some(Content::Marker(Marker::Commit, epoch)),
+        ABORT => Some(BatchContent::Marker(TransactionMarker::Abort, epoch)),
+        COMMIT => Some(BatchContent::Marker(TransactionMarker::Commit, epoch)),
         _ => None,
     }
 }
@@ -115,10 +115,10 @@ fn marker(batch: &Bytes) -> Option<Content> {
 mod tests {
     use super::*;
     use crate::ids::Offset;
-    use crate::{replicated, stamp};
+    use crate::{parse_replicated_batches, stamp};
 
     #[test]
-    fn serials_are_ordered_by_coordinator_and_then_across_the_wrap() {
+    fn transaction_numbers_order_by_coordinator_epoch_then_by_wrapping_number() {
         let transaction_number = |epoch, number| TransactionNumber {
             coordinator_epoch: LeaderEpoch(epoch),
             number: Sequence(number),
@@ -129,7 +129,7 @@ mod tests {
             (transaction_number(1, i32::MAX), transaction_number(1, 0)),
         ] {
             assert!(
-                later.follows(earlier) && !earlier.follows(later) && !later.follows(later),
+                later.is_after(earlier) && !earlier.is_after(later) && !later.is_after(later),
                 "{earlier:?} {later:?}"
             );
         }
@@ -137,19 +137,20 @@ mod tests {
 
     #[test]
     fn leader_and_follower_read_the_marker_from_the_key() {
-        let control = || Builder::new(Codec::None).control();
+        let control = || BatchBuilder::new(Codec::None).control();
         for (mut builder, key, content) in [
-            (control(), &[0, 0, 0, 0][..], Content::Marker(Marker::Abort, LeaderEpoch(0))),
-            (control(), &[0, 0, 0, 1], Content::Marker(Marker::Commit, LeaderEpoch(0))),
-            (control(), &[0, 1, 0, 1, 9], Content::Marker(Marker::Commit, LeaderEpoch(0))),
-            (control(), &[0, 0, 0, 2], Content::OtherControl),
-            (control(), &[0, 0, 0], Content::OtherControl),
-            (Builder::new(Codec::None), &[0, 0, 0, 1], Content::Records),
+            (control(), &[0, 0, 0, 0][..], BatchContent::Marker(TransactionMarker::Abort, LeaderEpoch(0))),
+            (control(), &[0, 0, 0, 1], BatchContent::Marker(TransactionMarker::Commit, LeaderEpoch(0))),
+            (control(), &[0, 1, 0, 1, 9], BatchContent::Marker(TransactionMarker::Commit, LeaderEpoch(0))),
+            (control(), &[0, 0, 0, 2], BatchContent::OtherControl),
+            (control(), &[0, 0, 0], BatchContent::OtherControl),
+            (BatchBuilder::new(Codec::None), &[0, 0, 0, 1], BatchContent::Records),
         ] {
             builder.push(Timestamp(1), Some(key), Some(&[0; 6]), &[]);
-            let led = stamp(&builder.build(), Offset(5), LeaderEpoch(1), None);
-            let followed = replicated(&[led.head(), led.rest()].concat().into()).unwrap();
-            assert_eq!((led.content, followed[0].content), (content, content), "{key:?}");
+            let at_leader = stamp(&builder.build(), Offset(5), LeaderEpoch(1), None);
+            let at_follower =
+                parse_replicated_batches(&[at_leader.head(), at_leader.rest()].concat().into()).unwrap();
+            assert_eq!((at_leader.content, at_follower[0].content), (content, content), "{key:?}");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Parses and encodes the 61-byte header that precedes a batch's records, and computes the batch's CRC.
 
 use super::compression::Codec;
-use super::{CRC_FROM, HEADER_BYTES, LENGTH_OVERHEAD_BYTES, MAGIC};
+use super::{CRC_COVERAGE_START, HEADER_BYTES, LENGTH_OVERHEAD_BYTES, MAGIC};
 use crate::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 use crate::time::Timestamp;
 
@@ -17,9 +17,9 @@ pub enum TimestampType {
 
 /// The attribute bits of a batch header: the codec, the timestamp type and the flags.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Attributes(pub i16);
+pub struct BatchAttributes(pub i16);
 
-impl Attributes {
+impl BatchAttributes {
     const CODEC: i16 = 0x07;
     const LOG_APPEND_TIME: i16 = 0x08;
     const TRANSACTIONAL: i16 = 0x10;
@@ -123,7 +123,7 @@ pub struct BatchHeader {
     /// The CRC-32C of the batch from the attributes to the end.
     pub crc: u32,
     /// The compression codec, the timestamp type and the flags.
-    pub attributes: Attributes,
+    pub attributes: BatchAttributes,
     /// The last offset minus the base offset. Compaction preserves this value when it removes records.
     pub last_offset_delta: i32,
     /// The timestamp to which the records' timestamp deltas are added.
@@ -147,8 +147,8 @@ impl BatchHeader {
         let Some(bytes) = bytes.first_chunk::<HEADER_BYTES>() else {
             return Err(HeaderError::Short);
         };
-        let batch_length = i32::from_be_bytes(field(bytes, 8));
-        let magic = i8::from_be_bytes(field(bytes, 16));
+        let batch_length = i32::from_be_bytes(read_array(bytes, 8));
+        let magic = i8::from_be_bytes(read_array(bytes, 16));
         if magic != MAGIC {
             return Err(HeaderError::Magic(magic));
         }
@@ -156,18 +156,18 @@ impl BatchHeader {
             return Err(HeaderError::Length(batch_length));
         }
         Ok(Self {
-            base_offset: Offset(i64::from_be_bytes(field(bytes, 0))),
+            base_offset: Offset(i64::from_be_bytes(read_array(bytes, 0))),
             batch_length,
-            leader_epoch: LeaderEpoch(i32::from_be_bytes(field(bytes, 12))),
-            crc: u32::from_be_bytes(field(bytes, 17)),
-            attributes: Attributes(i16::from_be_bytes(field(bytes, 21))),
-            last_offset_delta: i32::from_be_bytes(field(bytes, 23)),
-            base_timestamp: Timestamp(i64::from_be_bytes(field(bytes, 27))),
-            max_timestamp: Timestamp(i64::from_be_bytes(field(bytes, 35))),
-            producer_id: ProducerId(i64::from_be_bytes(field(bytes, 43))),
-            producer_epoch: ProducerEpoch(i16::from_be_bytes(field(bytes, 51))),
-            base_sequence: Sequence(i32::from_be_bytes(field(bytes, 53))),
-            record_count: i32::from_be_bytes(field(bytes, 57)),
+            leader_epoch: LeaderEpoch(i32::from_be_bytes(read_array(bytes, 12))),
+            crc: u32::from_be_bytes(read_array(bytes, 17)),
+            attributes: BatchAttributes(i16::from_be_bytes(read_array(bytes, 21))),
+            last_offset_delta: i32::from_be_bytes(read_array(bytes, 23)),
+            base_timestamp: Timestamp(i64::from_be_bytes(read_array(bytes, 27))),
+            max_timestamp: Timestamp(i64::from_be_bytes(read_array(bytes, 35))),
+            producer_id: ProducerId(i64::from_be_bytes(read_array(bytes, 43))),
+            producer_epoch: ProducerEpoch(i16::from_be_bytes(read_array(bytes, 51))),
+            base_sequence: Sequence(i32::from_be_bytes(read_array(bytes, 53))),
+            record_count: i32::from_be_bytes(read_array(bytes, 57)),
         })
     }
 
@@ -192,9 +192,9 @@ impl BatchHeader {
 
     /// Recomputes the CRC for this header followed by `records`, which are the record bytes as stored
     /// (compressed, if the batch has a codec).
-    pub fn seal(&mut self, records: &[u8]) {
+    pub fn update_crc(&mut self, records: &[u8]) {
         let mut digest = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
-        digest.update(&self.encode()[CRC_FROM..]);
+        digest.update(&self.encode()[CRC_COVERAGE_START..]);
         digest.update(records);
         self.crc = digest.finalize() as u32;
     }
@@ -237,13 +237,14 @@ pub fn crc32c(bytes: &[u8]) -> u32 {
 
 /// Returns whether the CRC in the header of the complete batch `batch` matches its bytes. Returns false if
 /// `batch` is shorter than a header.
-pub fn crc_holds(batch: &[u8]) -> bool {
-    batch.len() >= HEADER_BYTES && u32::from_be_bytes(field(batch, 17)) == crc32c(&batch[CRC_FROM..])
+pub fn is_crc_valid(batch: &[u8]) -> bool {
+    batch.len() >= HEADER_BYTES
+        && u32::from_be_bytes(read_array(batch, 17)) == crc32c(&batch[CRC_COVERAGE_START..])
 }
 
 /// Returns the `N` bytes at `position`. Callers must check the bounds first.
-fn field<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
-    bytes[at..at + N].try_into().expect("the slice has N bytes by construction")
+fn read_array<const N: usize>(bytes: &[u8], position: usize) -> [u8; N] {
+    bytes[position..position + N].try_into().expect("the slice has N bytes by construction")
 }
 
 #[cfg(test)]
@@ -256,7 +257,7 @@ mod tests {
             batch_length: 49,
             leader_epoch: LeaderEpoch(7),
             crc: 0xdead_beef,
-            attributes: Attributes(0).with_codec(Codec::Lz4).transactional(),
+            attributes: BatchAttributes(0).with_codec(Codec::Lz4).transactional(),
             last_offset_delta: 4,
             base_timestamp: Timestamp(1000),
             max_timestamp: Timestamp(1004),
@@ -268,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_reads_back_as_written() {
+    fn header_round_trips() {
         assert_eq!(BatchHeader::parse(&header().encode()), Ok(header()));
     }
 
@@ -282,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn other_bytes_are_refused() {
+    fn invalid_headers_are_rejected() {
         let good = header().encode();
         assert_eq!(BatchHeader::parse(&good[..60]), Err(HeaderError::Short));
         let mut old = good;
@@ -294,12 +295,12 @@ mod tests {
     }
 
     #[test]
-    fn the_crc_is_castagnolis() {
+    fn crc_uses_the_castagnoli_polynomial() {
         assert_eq!(crc32c(b"123456789"), 0xe306_9283);
         let mut h = header();
-        h.seal(b"");
-        assert!(crc_holds(&h.encode()));
+        h.update_crc(b"");
+        assert!(is_crc_valid(&h.encode()));
         h.max_timestamp = Timestamp(0);
-        assert!(!crc_holds(&h.encode()));
+        assert!(!is_crc_valid(&h.encode()));
     }
 }

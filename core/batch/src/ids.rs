@@ -115,9 +115,9 @@ impl std::fmt::Display for TopicId {
         const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
         let mut text = String::with_capacity(22);
         for chunk in self.0.chunks(3) {
-            let word = chunk.iter().fold(0u32, |w, b| (w << 8) | u32::from(*b)) << (8 * (3 - chunk.len()));
+            let bits = chunk.iter().fold(0u32, |w, b| (w << 8) | u32::from(*b)) << (8 * (3 - chunk.len()));
             for i in 0..=chunk.len() {
-                text.push(char::from(ALPHABET[(word >> (18 - 6 * i)) as usize & 63]));
+                text.push(char::from(ALPHABET[(bits >> (18 - 6 * i)) as usize & 63]));
             }
         }
         f.write_str(&text)
@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn topic_ids_print_as_kafkas() {
+    fn topic_ids_display_in_kafka_format() {
         assert_eq!(TopicId([0; 16]).to_string(), "AAAAAAAAAAAAAAAAAAAAAA");
         assert_eq!(TopicId([0xff; 16]).to_string(), "_____________________w");
     }

@@ -45,16 +45,16 @@ mod stamp;
 mod validate;
 pub mod varint;
 
-pub use builder::Builder;
-pub use compression::{Codec, Compression, Scratch};
-pub use content::{Content, Marker, TransactionNumber};
+pub use builder::BatchBuilder;
+pub use compression::{Codec, Compression, DecompressionScratch};
+pub use content::{BatchContent, TransactionMarker, TransactionNumber};
 pub use error::{BatchError, RecordError};
-pub use foreign::{Foreign, ForeignFault, foreign};
-pub use header::{Attributes, BatchHeader, HeaderError, TimestampType, crc_holds, crc32c};
-pub use records::{Header, Record, Records, records, whole_batches};
-pub use replicated::{ReplicatedError, replicated};
+pub use foreign::{ForeignBatchError, ForeignBatches, parse_foreign_batches};
+pub use header::{BatchAttributes, BatchHeader, HeaderError, TimestampType, crc32c, is_crc_valid};
+pub use records::{Header, Record, RecordIter, complete_batches, records};
+pub use replicated::{ReplicatedBatchError, parse_replicated_batches};
 pub use stamp::{StampedBatch, stamp};
-pub use validate::{Recompression, Rules, ValidBatch, validate, validate_borrowing, validate_with};
+pub use validate::{Recompression, ValidBatch, ValidationRules, validate, validate_borrowing, validate_with};
 
 /// The size of a batch header, which precedes the records.
 pub const HEADER_BYTES: usize = 61;
@@ -70,4 +70,4 @@ pub(crate) const LENGTH_OVERHEAD_BYTES: usize = 12;
 pub const MAGIC: i8 = 2;
 
 /// The position in a batch of the first byte that the CRC covers.
-pub(crate) const CRC_FROM: usize = 21;
+pub(crate) const CRC_COVERAGE_START: usize = 21;

@@ -15,32 +15,32 @@ mod flag {
     pub(super) const CONTENT_SIZE: u8 = 0b0000_1000;
     pub(super) const CONTENT_CHECKSUM: u8 = 0b0000_0100;
     /// The reserved bit and the dictionary id bit. Kafka's Java client does not support dictionaries.
-    pub(super) const UNKNOWN: u8 = 0b0000_0011;
+    pub(super) const UNSUPPORTED: u8 = 0b0000_0011;
 }
 
 /// The mask for the length in a block's header. The remaining, highest bit marks an uncompressed block.
-const LENGTH: u32 = 0x7fff_ffff;
+const BLOCK_LENGTH_MASK: u32 = 0x7fff_ffff;
 
 /// Returns whether `bytes` start with a complete LZ4 frame of independent blocks.
 pub(super) fn is_readable(bytes: &[u8]) -> bool {
-    walk(bytes).is_some()
+    skip_frame(bytes).is_some()
 }
 
 /// Returns the bytes after the first LZ4 frame, or `None` if the frame is incomplete or Kafka's Java client
 /// cannot read it.
-fn walk(bytes: &[u8]) -> Option<&[u8]> {
+fn skip_frame(bytes: &[u8]) -> Option<&[u8]> {
     let (magic, rest) = bytes.split_first_chunk()?;
     let ([flags, _block_size], mut rest) = rest.split_first_chunk()?;
     let has = |bits| flags & bits != 0;
-    let is_known = *magic == MAGIC && flags & flag::VERSION == VERSION && !has(flag::UNKNOWN);
-    if !is_known || !has(flag::INDEPENDENT) {
+    let is_supported = *magic == MAGIC && flags & flag::VERSION == VERSION && !has(flag::UNSUPPORTED);
+    if !is_supported || !has(flag::INDEPENDENT) {
         return None;
     }
-    let checksum = 1;
-    rest = rest.get(if has(flag::CONTENT_SIZE) { 8 } else { 0 } + checksum..)?;
+    let header_checksum_bytes = 1;
+    rest = rest.get(if has(flag::CONTENT_SIZE) { 8 } else { 0 } + header_checksum_bytes..)?;
     loop {
         let (length, blocks) = rest.split_first_chunk()?;
-        let length = usize::try_from(u32::from_le_bytes(*length) & LENGTH).ok()?;
+        let length = usize::try_from(u32::from_le_bytes(*length) & BLOCK_LENGTH_MASK).ok()?;
         if length == 0 {
             return blocks.get(if has(flag::CONTENT_CHECKSUM) { 4 } else { 0 }..);
         }
@@ -73,24 +73,24 @@ mod tests {
             independent().block_checksums(true).content_checksum(true),
             independent().content_size(Some(800_000)),
         ] {
-            let whole = frame(info);
-            assert!(is_readable(&whole));
-            for end in 0..whole.len() {
-                assert!(!is_readable(&whole[..end]), "truncated at {end} of {}", whole.len());
+            let complete = frame(info);
+            assert!(is_readable(&complete));
+            for end in 0..complete.len() {
+                assert!(!is_readable(&complete[..end]), "truncated at {end} of {}", complete.len());
             }
         }
     }
 
     #[test]
-    fn what_java_cannot_read_is_refused() {
+    fn frames_that_java_cannot_read_are_rejected() {
         assert!(!is_readable(&frame(FrameInfo::new().block_mode(BlockMode::Linked))));
         let mut legacy = frame(independent());
         legacy[..4].copy_from_slice(&0x184C_2102_u32.to_le_bytes());
         assert!(!is_readable(&legacy));
-        for bit in [flag::UNKNOWN & 1, flag::UNKNOWN & 2, flag::VERSION & 0x80] {
-            let mut odd = frame(independent());
-            odd[4] |= bit;
-            assert!(!is_readable(&odd));
+        for bit in [flag::UNSUPPORTED & 1, flag::UNSUPPORTED & 2, flag::VERSION & 0x80] {
+            let mut modified = frame(independent());
+            modified[4] |= bit;
+            assert!(!is_readable(&modified));
         }
     }
 }

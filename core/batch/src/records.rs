@@ -1,10 +1,10 @@
 //! Reads the records of a stored batch, for replay, timestamp lookups and compaction.
 
 use super::HEADER_BYTES;
-use super::compression::{Codec, DECOMPRESSED_BYTES_MAX, Decoder, WINDOW_BYTES};
+use super::compression::{Codec, CodecDecoder, DECOMPRESSED_BYTES_MAX, WINDOW_BYTES};
 use super::error::BatchError;
 use super::header::{BatchHeader, TimestampType};
-use super::scan::{ByteSource, Fault, Slice, Stream};
+use super::scan::{ByteSource, DecompressingSource, RecordScanError, SliceSource};
 use crate::ids::Offset;
 use crate::time::Timestamp;
 use bytes::Bytes;
@@ -34,22 +34,22 @@ pub struct Record {
 }
 
 /// An iterator over the records of one batch. It ends after the first error.
-pub struct Records {
+pub struct RecordIter {
     header: BatchHeader,
     codec: Codec,
-    source: Source,
+    source: RecordBytes,
     index: i32,
 }
 
 /// The unread part of a batch's records: uncompressed bytes, or a decompressing stream.
-enum Source {
+enum RecordBytes {
     Plain(Bytes),
-    Stream(Box<Stream<'static, Vec<u8>>>),
+    Stream(Box<DecompressingSource<'static, Vec<u8>>>),
 }
 
-impl std::fmt::Debug for Records {
+impl std::fmt::Debug for RecordIter {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Records")
+        f.debug_struct("RecordIter")
             .field("header", &self.header)
             .field("index", &self.index)
             .finish_non_exhaustive()
@@ -62,7 +62,7 @@ impl std::fmt::Debug for Records {
 /// Keys and values of an uncompressed batch share the batch's memory. Compressed records are decompressed one
 /// at a time, each into its own buffer, up to 512 MiB in total. This function does not check the CRC; see
 /// [`super::is_crc_valid`].
-pub fn records(batch: &Bytes) -> Result<Records, BatchError> {
+pub fn records(batch: &Bytes) -> Result<RecordIter, BatchError> {
     let header = BatchHeader::parse(batch)?;
     if header.size_bytes() > batch.len() {
         return Err(BatchError::Missing);
@@ -70,50 +70,50 @@ pub fn records(batch: &Bytes) -> Result<Records, BatchError> {
     let codec = header.attributes.codec().map_err(BatchError::UnknownCodec)?;
     let bytes = batch.slice(HEADER_BYTES..header.size_bytes());
     let source = if codec == Codec::None {
-        Source::Plain(bytes)
+        RecordBytes::Plain(bytes)
     } else {
         let window = vec![0; window_bytes(bytes.len())];
         let decoder =
-            Decoder::new(codec, bytes).map_err(|_| BatchError::Decompression { codec: codec.name() })?;
-        Source::Stream(Box::new(Stream::new(decoder, window, DECOMPRESSED_BYTES_MAX)))
+            CodecDecoder::new(codec, bytes).map_err(|_| BatchError::Decompression { codec: codec.name() })?;
+        RecordBytes::Stream(Box::new(DecompressingSource::new(decoder, window, DECOMPRESSED_BYTES_MAX)))
     };
-    Ok(Records { header, codec, source, index: 0 })
+    Ok(RecordIter { header, codec, source, index: 0 })
 }
 
 /// Chooses the size of the decompression buffer for `compressed_bytes` of input. Zeroing a full-size buffer
 /// takes longer than decompressing a small batch, whereas a buffer that is too small only needs more refills.
 fn window_bytes(compressed_bytes: usize) -> usize {
-    const USUAL_RATIO: usize = 8;
+    const TYPICAL_COMPRESSION_RATIO: usize = 8;
     const WINDOW_BYTES_MIN: usize = 512;
-    compressed_bytes.saturating_mul(USUAL_RATIO).clamp(WINDOW_BYTES_MIN, WINDOW_BYTES)
+    compressed_bytes.saturating_mul(TYPICAL_COMPRESSION_RATIO).clamp(WINDOW_BYTES_MIN, WINDOW_BYTES)
 }
 
-impl Records {
+impl RecordIter {
     /// Returns the header of the batch that is being read.
     pub const fn batch(&self) -> &BatchHeader {
         &self.header
     }
 
-    fn read(&mut self) -> Result<Record, Fault> {
+    fn read(&mut self) -> Result<Record, RecordScanError> {
         let body = match &mut self.source {
-            Source::Plain(bytes) => {
-                let mut slice = Slice { bytes, at: 0 };
-                let size = record_size(&mut slice)?;
-                let at = slice.at;
+            RecordBytes::Plain(bytes) => {
+                let mut slice = SliceSource { bytes, position: 0 };
+                let size = read_record_size(&mut slice)?;
+                let body_start = slice.position;
                 slice.skip(size)?;
-                let taken = bytes.split_to(at + size as usize);
-                taken.slice(at..)
+                let record = bytes.split_to(body_start + size as usize);
+                record.slice(body_start..)
             }
-            Source::Stream(stream) => {
-                let size = record_size(stream.as_mut())?;
-                Bytes::from(stream.take(size)?)
+            RecordBytes::Stream(stream) => {
+                let size = read_record_size(stream.as_mut())?;
+                Bytes::from(stream.read_bytes(size)?)
             }
         };
         parse_record(&self.header, &body)
     }
 }
 
-impl Iterator for Records {
+impl Iterator for RecordIter {
     type Item = Result<Record, BatchError>;
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -125,42 +125,46 @@ impl Iterator for Records {
         Some(self.read().map_err(|fault| {
             self.index = self.header.record_count;
             match fault {
-                Fault::Format(fault) => BatchError::Records { index, fault },
-                Fault::Decompression => BatchError::Decompression { codec: self.codec.name() },
-                Fault::Bomb => BatchError::Bomb { decompressed_bytes_max: DECOMPRESSED_BYTES_MAX },
+                RecordScanError::Malformed(fault) => BatchError::Records { index, fault },
+                RecordScanError::Decompression => BatchError::Decompression { codec: self.codec.name() },
+                RecordScanError::DecompressionLimit => {
+                    BatchError::Bomb { decompressed_bytes_max: DECOMPRESSED_BYTES_MAX }
+                }
             }
         }))
     }
 }
 
-fn record_size(source: &mut impl ByteSource) -> Result<u64, Fault> {
+fn read_record_size(source: &mut impl ByteSource) -> Result<u64, RecordScanError> {
     let size = source.varint()?;
-    let size = u64::try_from(size).map_err(|_| Fault::Format("a record's length is negative"))?;
-    if !source.may_hold(size) {
-        return Err(Fault::Format("a record is longer than its batch"));
+    let size =
+        u64::try_from(size).map_err(|_| RecordScanError::Malformed("a record's length is negative"))?;
+    if !source.can_contain(size) {
+        return Err(RecordScanError::Malformed("a record is longer than its batch"));
     }
     Ok(size)
 }
 
-fn parse_record(batch: &BatchHeader, body: &Bytes) -> Result<Record, Fault> {
-    let mut source = Slice { bytes: body, at: 0 };
+fn parse_record(batch: &BatchHeader, body: &Bytes) -> Result<Record, RecordScanError> {
+    let mut source = SliceSource { bytes: body, position: 0 };
     source.byte()?;
     let timestamp_delta = source.varlong()?;
     let offset_delta = source.varint()?;
-    let key = nullable(&mut source, body)?;
-    let value = nullable(&mut source, body)?;
+    let key = read_nullable_bytes(&mut source, body)?;
+    let value = read_nullable_bytes(&mut source, body)?;
     let header_count = source.varint()?;
     // Each header takes at least two bytes, so the record's size bounds the count and the allocation below.
     if header_count < 0 || header_count as usize > body.len() / 2 {
-        return Err(Fault::Format("a record's header count is impossible"));
+        return Err(RecordScanError::Malformed("a record's header count is impossible"));
     }
     let mut headers = Vec::with_capacity(header_count as usize);
     for _ in 0..header_count {
-        let key = nullable(&mut source, body)?.ok_or(Fault::Format("a header has no key"))?;
-        headers.push(Header { key, value: nullable(&mut source, body)? });
+        let key = read_nullable_bytes(&mut source, body)?
+            .ok_or(RecordScanError::Malformed("a header has no key"))?;
+        headers.push(Header { key, value: read_nullable_bytes(&mut source, body)? });
     }
-    if !source.at_end()? {
-        return Err(Fault::Format("a record's length is not that of its fields"));
+    if !source.is_at_end()? {
+        return Err(RecordScanError::Malformed("a record's length is not that of its fields"));
     }
     let timestamp = match batch.attributes.timestamp_type() {
         TimestampType::CreateTime => Timestamp(batch.base_timestamp.0.wrapping_add(timestamp_delta)),
@@ -170,21 +174,22 @@ fn parse_record(batch: &BatchHeader, body: &Bytes) -> Result<Record, Fault> {
     Ok(Record { offset, timestamp, key, value, headers })
 }
 
-fn nullable(source: &mut Slice<'_>, body: &Bytes) -> Result<Option<Bytes>, Fault> {
+fn read_nullable_bytes(source: &mut SliceSource<'_>, body: &Bytes) -> Result<Option<Bytes>, RecordScanError> {
     match source.varint()? {
         -1 => Ok(None),
         n => {
-            let n = u64::try_from(n).map_err(|_| Fault::Format("a field's length is below -1"))?;
-            let from = source.at;
+            let n =
+                u64::try_from(n).map_err(|_| RecordScanError::Malformed("a field's length is below -1"))?;
+            let start = source.position;
             source.skip(n)?;
-            Ok(Some(body.slice(from..source.at)))
+            Ok(Some(body.slice(start..source.position)))
         }
     }
 }
 
 /// Iterates over the complete batches at the start of `rest`, and yields each batch's header and bytes. Stops
 /// at a truncated batch or an invalid header.
-pub fn whole_batches(mut rest: Bytes) -> impl Iterator<Item = (BatchHeader, Bytes)> {
+pub fn complete_batches(mut rest: Bytes) -> impl Iterator<Item = (BatchHeader, Bytes)> {
     std::iter::from_fn(move || {
         let header = BatchHeader::parse(&rest).ok().filter(|header| header.size_bytes() <= rest.len())?;
         let batch = rest.split_to(header.size_bytes());

@@ -1,30 +1,30 @@
 //! Checks that the batches which a follower fetched from its leader are intact. The follower appends them
 //! unchanged.
 
-use super::{BatchHeader, HEADER_BYTES, StampedBatch, crc_holds};
+use super::{BatchHeader, HEADER_BYTES, StampedBatch, is_crc_valid};
 use crate::ids::Offset;
 use bytes::Bytes;
 use std::fmt;
 
 /// The error for data from a leader that is not a sequence of intact batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ReplicatedError {
+pub struct ReplicatedBatchError {
     /// The base offset in the invalid batch's header, or `None` if the header cannot be parsed.
     pub base_offset: Option<Offset>,
     /// A description of the defect in the batch.
-    pub fault: &'static str,
+    pub reason: &'static str,
 }
 
-impl fmt::Display for ReplicatedError {
+impl fmt::Display for ReplicatedBatchError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.base_offset {
-            Some(offset) => write!(f, "batch at offset {offset}: {}", self.fault),
-            None => f.write_str(self.fault),
+            Some(offset) => write!(f, "batch at offset {offset}: {}", self.reason),
+            None => f.write_str(self.reason),
         }
     }
 }
 
-impl std::error::Error for ReplicatedError {}
+impl std::error::Error for ReplicatedBatchError {}
 
 /// Parses the complete batches at the start of `bytes`, which a follower fetched from its leader. The batches
 /// share the memory of `bytes`. A truncated last batch is left for the next fetch, but a truncated first batch
@@ -32,7 +32,7 @@ impl std::error::Error for ReplicatedError {}
 ///
 /// Checks only headers and CRCs, because the leader has validated the records. The replica checks whether the
 /// batches continue its log.
-pub fn replicated(bytes: &Bytes) -> Result<Vec<StampedBatch>, ReplicatedError> {
+pub fn parse_replicated_batches(bytes: &Bytes) -> Result<Vec<StampedBatch>, ReplicatedBatchError> {
     let mut batches = Vec::new();
     let mut rest = bytes.clone();
     while !rest.is_empty() {
@@ -40,10 +40,12 @@ pub fn replicated(bytes: &Bytes) -> Result<Vec<StampedBatch>, ReplicatedError> {
         let header = match BatchHeader::parse(&rest) {
             Ok(header) => header,
             Err(_) if !is_first && rest.len() < HEADER_BYTES => break,
-            Err(_) => return Err(ReplicatedError { base_offset: None, fault: "no batch header is there" }),
+            Err(_) => {
+                return Err(ReplicatedBatchError { base_offset: None, reason: "no batch header is there" });
+            }
         };
         let size = header.size_bytes();
-        let error = |fault| ReplicatedError { base_offset: Some(header.base_offset), fault };
+        let error = |reason| ReplicatedBatchError { base_offset: Some(header.base_offset), reason };
         if size > rest.len() {
             if is_first {
                 return Err(error("it is cut off"));
@@ -51,13 +53,13 @@ pub fn replicated(bytes: &Bytes) -> Result<Vec<StampedBatch>, ReplicatedError> {
             break;
         }
         let batch = rest.split_to(size);
-        if !crc_holds(&batch) {
+        if !is_crc_valid(&batch) {
             return Err(error("its checksum does not hold"));
         }
         if header.last_offset_delta < 0 || header.base_offset < Offset::ZERO {
             return Err(error("its offsets make no sense"));
         }
-        batches.push(StampedBatch::stored(header, batch));
+        batches.push(StampedBatch::from_stored(header, batch));
     }
     Ok(batches)
 }
@@ -67,31 +69,31 @@ mod tests {
     use super::*;
     use crate::ids::LeaderEpoch;
     use crate::time::Timestamp;
-    use crate::{Builder, Codec, stamp};
+    use crate::{BatchBuilder, Codec, stamp};
 
-    fn stored(base: i64, records: usize) -> Vec<u8> {
-        let mut builder = Builder::new(Codec::None);
+    fn stored_batch(base: i64, records: usize) -> Vec<u8> {
+        let mut builder = BatchBuilder::new(Codec::None);
         (0..records).for_each(|_| builder.push(Timestamp(1), None, Some(b"value"), &[]));
         let stamped = stamp(&builder.build(), Offset(base), LeaderEpoch(3), None);
         [stamped.head(), stamped.rest()].concat()
     }
 
     #[test]
-    fn batches_are_taken_as_they_are() {
-        let bytes = Bytes::from([stored(5, 2), stored(7, 1)].concat());
-        let batches = replicated(&bytes).unwrap();
-        let kept: Vec<u8> = batches.iter().flat_map(|b| [b.head(), b.rest()].concat()).collect();
-        assert_eq!(kept, bytes);
+    fn batches_are_returned_unchanged() {
+        let bytes = Bytes::from([stored_batch(5, 2), stored_batch(7, 1)].concat());
+        let batches = parse_replicated_batches(&bytes).unwrap();
+        let copied: Vec<u8> = batches.iter().flat_map(|b| [b.head(), b.rest()].concat()).collect();
+        assert_eq!(copied, bytes);
         assert_eq!(batches.iter().map(|b| b.header.base_offset.0).collect::<Vec<_>>(), [5, 7]);
     }
 
     #[test]
-    fn a_batch_cut_off_is_left_for_later_unless_it_is_the_first() {
-        let two = [stored(5, 2), stored(7, 1)].concat();
-        let first = stored(5, 2).len();
+    fn a_truncated_batch_is_skipped_unless_it_is_the_first() {
+        let two = [stored_batch(5, 2), stored_batch(7, 1)].concat();
+        let first = stored_batch(5, 2).len();
         for len in 0..two.len() {
-            let cut = replicated(&Bytes::from(two[..len].to_vec()));
-            match cut {
+            let result = parse_replicated_batches(&Bytes::from(two[..len].to_vec()));
+            match result {
                 Ok(batches) => assert_eq!(batches.len(), usize::from(len >= first), "{len} bytes"),
                 Err(_) => assert!(len > 0 && len < first, "{len} bytes"),
             }
@@ -99,10 +101,10 @@ mod tests {
     }
 
     #[test]
-    fn a_flipped_bit_is_noticed() {
-        let mut bytes = stored(5, 2);
+    fn a_flipped_bit_is_detected() {
+        let mut bytes = stored_batch(5, 2);
         *bytes.last_mut().unwrap() ^= 1;
-        let error = replicated(&Bytes::from(bytes)).unwrap_err();
+        let error = parse_replicated_batches(&Bytes::from(bytes)).unwrap_err();
         assert_eq!(error.base_offset, Some(Offset(5)));
     }
 }

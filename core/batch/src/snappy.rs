@@ -18,22 +18,22 @@ const CHUNK_BYTES: usize = 32 << 10;
 const EXPANSION_MAX: usize = 22;
 
 /// Decompresses Snappy data block by block into one reused buffer, which is either owned or borrowed.
-pub(super) struct Reader<B> {
+pub(super) struct SnappyReader<B> {
     rest: Bytes,
-    framed: bool,
+    is_framed: bool,
     block: B,
-    at: usize,
+    position: usize,
 }
 
-impl<B: BorrowMut<Vec<u8>>> Reader<B> {
+impl<B: BorrowMut<Vec<u8>>> SnappyReader<B> {
     /// Creates a reader for `compressed`. `block` is the buffer to decompress into; its contents are discarded.
     pub(super) fn new(mut compressed: Bytes, mut block: B) -> Self {
-        let framed = compressed.len() >= XERIAL_HEADER.len() && compressed.starts_with(XERIAL_MAGIC);
-        if framed {
+        let is_framed = compressed.len() >= XERIAL_HEADER.len() && compressed.starts_with(XERIAL_MAGIC);
+        if is_framed {
             compressed.advance(XERIAL_HEADER.len());
         }
         block.borrow_mut().clear();
-        Self { rest: compressed, framed, block, at: 0 }
+        Self { rest: compressed, is_framed, block, position: 0 }
     }
 
     /// Decompresses the next block into the buffer. Returns false at the end of the input.
@@ -41,7 +41,7 @@ impl<B: BorrowMut<Vec<u8>>> Reader<B> {
         if self.rest.is_empty() {
             return Ok(false);
         }
-        let chunk = if self.framed { self.split_chunk()? } else { std::mem::take(&mut self.rest) };
+        let chunk = if self.is_framed { self.split_chunk()? } else { std::mem::take(&mut self.rest) };
         let size = snap::raw::decompress_len(&chunk).map_err(io::Error::other)?;
         if size > chunk.len().saturating_mul(EXPANSION_MAX) {
             return Err(io::ErrorKind::InvalidData.into());
@@ -49,7 +49,7 @@ impl<B: BorrowMut<Vec<u8>>> Reader<B> {
         let block = self.block.borrow_mut();
         block.resize(size, 0);
         snap::raw::Decoder::new().decompress(&chunk, block).map_err(io::Error::other)?;
-        self.at = 0;
+        self.position = 0;
         Ok(true)
     }
 
@@ -66,17 +66,17 @@ impl<B: BorrowMut<Vec<u8>>> Reader<B> {
     }
 }
 
-impl<B: BorrowMut<Vec<u8>>> Read for Reader<B> {
+impl<B: BorrowMut<Vec<u8>>> Read for SnappyReader<B> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        while self.at == self.block.borrow().len() {
+        while self.position == self.block.borrow().len() {
             if !self.fill()? {
                 return Ok(0);
             }
         }
-        let block = &self.block.borrow()[self.at..];
+        let block = &self.block.borrow()[self.position..];
         let n = out.len().min(block.len());
         out[..n].copy_from_slice(&block[..n]);
-        self.at += n;
+        self.position += n;
         Ok(n)
     }
 }
@@ -92,10 +92,10 @@ pub(super) fn compress(plain: &mut impl Read, out: &mut impl Write) -> io::Resul
         if chunk.is_empty() {
             return Ok(());
         }
-        let packed = encoder.compress_vec(&chunk).map_err(io::Error::other)?;
-        let size = i32::try_from(packed.len()).expect("32 KiB compress to less than 2 GiB");
+        let compressed = encoder.compress_vec(&chunk).map_err(io::Error::other)?;
+        let size = i32::try_from(compressed.len()).expect("32 KiB compress to less than 2 GiB");
         out.write_all(&size.to_be_bytes())?;
-        out.write_all(&packed)?;
+        out.write_all(&compressed)?;
     }
 }
 
@@ -105,12 +105,12 @@ mod tests {
 
     fn read(compressed: &[u8]) -> io::Result<Vec<u8>> {
         let mut plain = Vec::new();
-        Reader::new(Bytes::copy_from_slice(compressed), Vec::new()).read_to_end(&mut plain)?;
+        SnappyReader::new(Bytes::copy_from_slice(compressed), Vec::new()).read_to_end(&mut plain)?;
         Ok(plain)
     }
 
     #[test]
-    fn both_forms_read_back() {
+    fn framed_and_raw_input_both_decompress() {
         let plain: Vec<u8> = (0..100_000u32).flat_map(|i| (i / 7).to_le_bytes()).collect();
         let mut framed = Vec::new();
         compress(&mut &plain[..], &mut framed).unwrap();
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lying_size_allocates_nothing() {
+    fn a_false_size_is_rejected_before_allocation() {
         assert!(read(b"\xff\xff\xff\xff\x0f\x00").is_err(), "4 GiB out of six bytes");
         assert!(read(b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01\x7f\xff\xff\xff\0").is_err(), "a chunk of 2 GiB");
         assert!(read(b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01\0\0\0\x05\0").is_err(), "a truncated chunk");

@@ -2,7 +2,7 @@
 
 use super::header::TimestampType;
 use super::validate::ValidBatch;
-use super::{BatchHeader, Content, HEADER_BYTES, PREFIX_BYTES};
+use super::{BatchContent, BatchHeader, HEADER_BYTES, PREFIX_BYTES};
 use crate::ids::{LeaderEpoch, Offset};
 use crate::time::Timestamp;
 use bytes::Bytes;
@@ -16,7 +16,7 @@ pub struct StampedBatch {
     /// The batch's header, as the log will store it.
     pub header: BatchHeader,
     /// Whether the batch contains data records, a transaction marker or another control record.
-    pub content: Content,
+    pub content: BatchContent,
     head: [u8; HEADER_BYTES],
     head_len: usize,
     rest: Bytes,
@@ -24,10 +24,10 @@ pub struct StampedBatch {
 
 impl StampedBatch {
     /// Wraps a batch from a leader's log, which already has its base offset and leader epoch.
-    pub(super) fn stored(header: BatchHeader, bytes: Bytes) -> Self {
+    pub(super) fn from_stored(header: BatchHeader, bytes: Bytes) -> Self {
         Self {
             header,
-            content: Content::of(&header, &bytes),
+            content: BatchContent::from_batch(&header, &bytes),
             head: [0; HEADER_BYTES],
             head_len: 0,
             rest: bytes,
@@ -38,7 +38,7 @@ impl StampedBatch {
     /// with the local `leader_epoch`.
     pub(super) fn with_epoch(header: BatchHeader, bytes: &Bytes, leader_epoch: LeaderEpoch) -> Self {
         let header = BatchHeader { leader_epoch, ..header };
-        let (content, rest) = (Content::of(&header, bytes), bytes.slice(PREFIX_BYTES..));
+        let (content, rest) = (BatchContent::from_batch(&header, bytes), bytes.slice(PREFIX_BYTES..));
         Self { header, content, head: header.encode(), head_len: PREFIX_BYTES, rest }
     }
 
@@ -76,12 +76,12 @@ pub fn stamp(
         Some(now) => {
             header.attributes = header.attributes.with_timestamp_type(TimestampType::LogAppendTime);
             header.max_timestamp = now;
-            header.seal(&bytes[HEADER_BYTES..]);
+            header.update_crc(&bytes[HEADER_BYTES..]);
             HEADER_BYTES
         }
-        None if batch.is_header_as_sent() => PREFIX_BYTES,
+        None if batch.is_header_unchanged() => PREFIX_BYTES,
         None => HEADER_BYTES,
     };
-    let content = Content::of(&header, bytes);
+    let content = BatchContent::from_batch(&header, bytes);
     StampedBatch { header, content, head: header.encode(), head_len, rest: bytes.slice(head_len..) }
 }

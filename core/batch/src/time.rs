@@ -53,9 +53,9 @@ impl Sub<Duration> for Instant {
 /// Hosts cannot cancel timers. So the machine requests a timer only for a deadline earlier than the tracked
 /// one, and recomputes its next deadline when the tracked one fires.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Alarm(Option<Instant>);
+pub struct ArmedDeadline(Option<Instant>);
 
-impl Alarm {
+impl ArmedDeadline {
     /// Records the machine's `next` deadline. Returns the deadline if the host must start a timer for it, or
     /// `None` if there is no deadline or an armed timer fires no later.
     #[must_use]
@@ -66,8 +66,8 @@ impl Alarm {
     }
 
     /// Records that the host's timer for `deadline` has fired. A later tracked deadline stays armed.
-    pub fn fired(&mut self, at: Instant) {
-        self.0.take_if(|armed| *armed <= at);
+    pub fn on_fired(&mut self, deadline: Instant) {
+        self.0.take_if(|armed| *armed <= deadline);
     }
 }
 
@@ -122,15 +122,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_alarm_is_armed_only_for_an_earlier_deadline_or_after_it_fired() {
-        let (mut alarm, at) = (Alarm::default(), |nanos| Some(Instant(nanos)));
+    fn a_timer_is_armed_only_for_an_earlier_deadline_or_after_firing() {
+        let (mut alarm, at) = (ArmedDeadline::default(), |nanos| Some(Instant(nanos)));
         assert_eq!(
             [at(5), at(5), at(9), None, at(3)].map(|next| alarm.arm(next)),
             [at(5), None, None, None, at(3)]
         );
-        alarm.fired(Instant(3));
+        alarm.on_fired(Instant(3));
         assert_eq!(alarm.arm(at(9)), at(9));
-        alarm.fired(Instant(5));
+        alarm.on_fired(Instant(5));
         assert_eq!(alarm.arm(at(9)), None, "a stale deadline does not disarm it");
     }
 }

@@ -4,10 +4,14 @@
 //! `LogValidator`. This module also checks data that Kafka trusts, such as record lengths and the output of a
 //! codec.
 
-use super::compression::{self, Codec, Compression, DECOMPRESSED_BYTES_MAX, Decoder, Scratch};
+use super::compression::{
+    self, Codec, CodecDecoder, Compression, DECOMPRESSED_BYTES_MAX, DecompressionScratch,
+};
 use super::error::{BatchError, RECORD_ERRORS_MAX, RecordError};
-use super::header::{BatchHeader, TimestampType, crc_holds};
-use super::scan::{ByteSource, Fault, RecordShape, Slice, Stream, pass_record};
+use super::header::{BatchHeader, TimestampType, is_crc_valid};
+use super::scan::{
+    ByteSource, DecompressingSource, RecordScanError, RecordSummary, SliceSource, scan_record,
+};
 use super::{HEADER_BYTES, LENGTH_OVERHEAD_BYTES, lz4_frame};
 use crate::ids::{Offset, ProducerId, Sequence};
 use crate::time::Timestamp;
@@ -27,7 +31,7 @@ pub enum Recompression {
 /// The limits and settings against which a produced batch is validated. They derive from the topic's
 /// configuration and the request.
 #[derive(Clone, Copy, Debug)]
-pub struct Rules {
+pub struct ValidationRules {
     /// The current wall-clock time, against which record timestamps are checked.
     pub now: Timestamp,
     /// The maximum size of a batch (`max.message.bytes`).
@@ -49,12 +53,12 @@ pub struct Rules {
     /// Whether to recompress batches, and with which codec and level (`compression.type`).
     pub recompression: Recompression,
     /// Whether the request's version supports zstd: Produce version 7 and later (KIP-110).
-    pub takes_zstd: bool,
+    pub allow_zstd: bool,
     /// Whether transactional batches are accepted.
-    pub takes_transactional: bool,
+    pub allow_transactional: bool,
 }
 
-impl Default for Rules {
+impl Default for ValidationRules {
     /// Returns Kafka's default topic settings.
     fn default() -> Self {
         Self {
@@ -67,8 +71,8 @@ impl Default for Rules {
             timestamp_before_ms_max: i64::MAX,
             timestamp_after_ms_max: 3_600_000,
             recompression: Recompression::Keep,
-            takes_zstd: true,
-            takes_transactional: false,
+            allow_zstd: true,
+            allow_transactional: false,
         }
     }
 }
@@ -79,14 +83,14 @@ impl Default for Rules {
 pub struct ValidBatch {
     header: BatchHeader,
     bytes: Bytes,
-    is_header_as_sent: bool,
+    is_header_unchanged: bool,
 }
 
 impl ValidBatch {
     /// Wraps a batch that the broker built or recompressed itself, without validating it.
-    pub(super) fn built(header: BatchHeader, bytes: Bytes) -> Self {
+    pub(super) fn from_built(header: BatchHeader, bytes: Bytes) -> Self {
         debug_assert_eq!(header.size_bytes(), bytes.len());
-        Self { header, bytes, is_header_as_sent: true }
+        Self { header, bytes, is_header_unchanged: true }
     }
 
     /// Returns the header as the log will store it, except for the fields that [`super::stamp`] sets, such as
@@ -108,44 +112,48 @@ impl ValidBatch {
 
     /// Whether the CRC-covered header fields in [`ValidBatch::bytes`] can be stored as they are. False if
     /// validation corrected the timestamp type or the maximum timestamp.
-    pub(super) const fn is_header_as_sent(&self) -> bool {
-        self.is_header_as_sent
+    pub(super) const fn is_header_unchanged(&self) -> bool {
+        self.is_header_unchanged
     }
 }
 
 /// Validates the records that a Produce request contains for one partition. Has no side effects, and copies the
 /// bytes only to recompress them.
-pub fn validate(bytes: Bytes, rules: &Rules) -> Result<ValidBatch, BatchError> {
-    validate_with(&mut Scratch::new(), bytes, rules)
+pub fn validate(bytes: Bytes, rules: &ValidationRules) -> Result<ValidBatch, BatchError> {
+    validate_with(&mut DecompressionScratch::new(), bytes, rules)
 }
 
 /// Like [`validate`], but reuses the decompression buffers in `scratch`. For callers that validate many
 /// compressed batches.
-pub fn validate_with(scratch: &mut Scratch, bytes: Bytes, rules: &Rules) -> Result<ValidBatch, BatchError> {
+pub fn validate_with(
+    scratch: &mut DecompressionScratch,
+    bytes: Bytes,
+    rules: &ValidationRules,
+) -> Result<ValidBatch, BatchError> {
     validate_borrowing(move || scratch, bytes, rules)
 }
 
 /// Like [`validate_with`], but calls `borrow` for the decompression buffers only if the batch is compressed.
 /// For callers that share these buffers.
 pub fn validate_borrowing<'a>(
-    borrow: impl FnOnce() -> &'a mut Scratch,
+    borrow: impl FnOnce() -> &'a mut DecompressionScratch,
     bytes: Bytes,
-    rules: &Rules,
+    rules: &ValidationRules,
 ) -> Result<ValidBatch, BatchError> {
     let header = check_header(&bytes, rules)?;
     let codec = header.attributes.codec().map_err(BatchError::UnknownCodec)?;
     let records = bytes.slice(HEADER_BYTES..);
     let mut scratch = (codec != Codec::None).then(borrow);
-    let checked = check_records(scratch.as_deref_mut(), codec, &records, &header, rules);
+    let result = check_records(scratch.as_deref_mut(), codec, &records, &header, rules);
     if let Some(scratch) = scratch {
         scratch.trim();
     }
-    let max_timestamp = checked?;
+    let max_timestamp = result?;
     let batch = match rules.recompression {
         Recompression::To(target) if target.codec != codec => {
             recompress(header, codec, records, target, max_timestamp, rules)?
         }
-        _ => settle(header, bytes, max_timestamp),
+        _ => normalize_header(header, bytes, max_timestamp),
     };
     if batch.size_bytes() > rules.segment_bytes_max {
         return Err(BatchError::LargerThanSegment {
@@ -157,7 +165,7 @@ pub fn validate_borrowing<'a>(
 }
 
 /// Parses the batch header, and runs all checks that need only the header and the CRC.
-fn check_header(bytes: &Bytes, rules: &Rules) -> Result<BatchHeader, BatchError> {
+fn check_header(bytes: &Bytes, rules: &ValidationRules) -> Result<BatchHeader, BatchError> {
     let header = BatchHeader::parse(bytes)?;
     match header.size_bytes() {
         // The connection may have discarded everything after the header of an oversized batch while receiving
@@ -169,7 +177,7 @@ fn check_header(bytes: &Bytes, rules: &Rules) -> Result<BatchHeader, BatchError>
         size if size < bytes.len() => return Err(BatchError::Several),
         _ => {}
     }
-    if header.attributes.codec() == Ok(Codec::Zstd) && !rules.takes_zstd {
+    if header.attributes.codec() == Ok(Codec::Zstd) && !rules.allow_zstd {
         return Err(BatchError::ZstdTooOld);
     }
     if header.base_offset != Offset::ZERO {
@@ -178,7 +186,7 @@ fn check_header(bytes: &Bytes, rules: &Rules) -> Result<BatchHeader, BatchError>
     if header.size_bytes() > rules.batch_bytes_max {
         return Err(too_large(header.size_bytes(), rules));
     }
-    if !crc_holds(bytes) {
+    if !is_crc_valid(bytes) {
         return Err(BatchError::Crc { stated: header.crc });
     }
     let (count, last_offset_delta) = (header.record_count, header.last_offset_delta);
@@ -190,7 +198,7 @@ fn check_header(bytes: &Bytes, rules: &Rules) -> Result<BatchHeader, BatchError>
 }
 
 /// Checks that the batch's attributes and producer fields have values that a client may set.
-fn check_flags(header: &BatchHeader, rules: &Rules) -> Result<(), BatchError> {
+fn check_flags(header: &BatchHeader, rules: &ValidationRules) -> Result<(), BatchError> {
     let attributes = header.attributes;
     if attributes.is_control() {
         return Err(BatchError::Control);
@@ -199,20 +207,20 @@ fn check_flags(header: &BatchHeader, rules: &Rules) -> Result<(), BatchError> {
         return Err(BatchError::DeleteHorizon);
     }
     // On a `CreateTime` topic, a batch's `LogAppendTime` flag is cleared instead of rejected, as in Kafka.
-    let are_both_brokers = rules.timestamp_type == TimestampType::LogAppendTime;
-    if are_both_brokers && attributes.timestamp_type() == TimestampType::LogAppendTime {
+    let uses_log_append_time = rules.timestamp_type == TimestampType::LogAppendTime;
+    if uses_log_append_time && attributes.timestamp_type() == TimestampType::LogAppendTime {
         return Err(BatchError::TimestampType);
     }
-    if attributes.is_transactional() && !rules.takes_transactional {
+    if attributes.is_transactional() && !rules.allow_transactional {
         return Err(BatchError::Transactional);
     }
-    let named = header.has_producer_id();
-    let consistent = if named {
+    let has_producer_id = header.has_producer_id();
+    let is_consistent = if has_producer_id {
         header.base_sequence >= Sequence(0) && header.producer_epoch.0 >= 0
     } else {
         header.producer_id == ProducerId::NONE && !attributes.is_transactional()
     };
-    if !consistent {
+    if !is_consistent {
         return Err(BatchError::Sequence {
             producer_id: header.producer_id.0,
             producer_epoch: header.producer_epoch.0,
@@ -225,67 +233,75 @@ fn check_flags(header: &BatchHeader, rules: &Rules) -> Result<(), BatchError> {
 /// Validates every record and returns the largest timestamp. `scratch` is `Some` exactly if the records are
 /// compressed, and provides the decompression buffers.
 fn check_records(
-    scratch: Option<&mut Scratch>,
+    scratch: Option<&mut DecompressionScratch>,
     codec: Codec,
     records: &Bytes,
     header: &BatchHeader,
-    rules: &Rules,
+    rules: &ValidationRules,
 ) -> Result<Timestamp, BatchError> {
-    let mut check =
-        RecordCheck { header, rules, max_timestamp: Timestamp::NONE, errors: RecordErrors::default() };
+    let mut validator =
+        RecordValidator { header, rules, max_timestamp: Timestamp::NONE, errors: RecordErrors::default() };
     let limit = rules.decompressed_bytes_max.min(DECOMPRESSED_BYTES_MAX);
-    let walked = match scratch {
-        None => check.walk(&mut Slice { bytes: records, at: 0 }),
-        Some(_) if codec == Codec::Lz4 && !lz4_frame::is_readable(records) => Err((0, Fault::Decompression)),
+    let result = match scratch {
+        None => validator.check_all(&mut SliceSource { bytes: records, position: 0 }),
+        Some(_) if codec == Codec::Lz4 && !lz4_frame::is_readable(records) => {
+            Err((0, RecordScanError::Decompression))
+        }
         Some(scratch) => match scratch.decoder(codec, records.clone()) {
-            Err(_) => Err((0, Fault::Decompression)),
-            Ok((decoder, window)) => check.walk(&mut Stream::new(decoder, window, limit)),
+            Err(_) => Err((0, RecordScanError::Decompression)),
+            Ok((decoder, window)) => {
+                validator.check_all(&mut DecompressingSource::new(decoder, window, limit))
+            }
         },
     };
-    walked.map_err(|(index, fault)| match fault {
-        Fault::Format(fault) => BatchError::Records { index, fault },
-        Fault::Decompression => BatchError::Decompression { codec: codec.name() },
-        Fault::Bomb => BatchError::Bomb { decompressed_bytes_max: rules.decompressed_bytes_max },
+    result.map_err(|(index, fault)| match fault {
+        RecordScanError::Malformed(fault) => BatchError::Records { index, fault },
+        RecordScanError::Decompression => BatchError::Decompression { codec: codec.name() },
+        RecordScanError::DecompressionLimit => {
+            BatchError::Bomb { decompressed_bytes_max: rules.decompressed_bytes_max }
+        }
     })?;
-    check.errors.into_result()?;
-    Ok(check.max_timestamp)
+    validator.errors.into_result()?;
+    Ok(validator.max_timestamp)
 }
 
 /// The state of one validation pass over a batch's records.
-struct RecordCheck<'a> {
+struct RecordValidator<'a> {
     header: &'a BatchHeader,
-    rules: &'a Rules,
+    rules: &'a ValidationRules,
     max_timestamp: Timestamp,
     errors: RecordErrors,
 }
 
-impl RecordCheck<'_> {
-    fn walk<S: ByteSource>(&mut self, source: &mut S) -> Result<(), (i32, Fault)> {
+impl RecordValidator<'_> {
+    fn check_all<S: ByteSource>(&mut self, source: &mut S) -> Result<(), (i32, RecordScanError)> {
         let count = self.header.record_count;
         for index in 0..count {
-            let shape = pass_record(source).map_err(|fault| (index, fault))?;
-            if shape.offset_delta != index {
-                return Err((index, Fault::Format("offset deltas do not count up from 0")));
+            let summary = scan_record(source).map_err(|fault| (index, fault))?;
+            if summary.offset_delta != index {
+                return Err((index, RecordScanError::Malformed("offset deltas do not count up from 0")));
             }
-            self.record(index, &shape);
+            self.check_record(index, &summary);
         }
-        match source.at_end() {
+        match source.is_at_end() {
             Ok(true) => Ok(()),
-            Ok(false) => Err((count, Fault::Format("bytes are left after the last record"))),
+            Ok(false) => Err((count, RecordScanError::Malformed("bytes are left after the last record"))),
             Err(fault) => Err((count, fault)),
         }
     }
 
     #[inline(always)]
-    fn record(&mut self, index: i32, shape: &RecordShape) {
-        if self.rules.is_compacted && !shape.has_key {
+    fn check_record(&mut self, index: i32, summary: &RecordSummary) {
+        if self.rules.is_compacted && !summary.has_key {
             return self.errors.push(index, false, || "a record of a compacted topic needs a key".into());
         }
-        let timestamp = Timestamp(self.header.base_timestamp.0.wrapping_add(shape.timestamp_delta));
+        let timestamp = Timestamp(self.header.base_timestamp.0.wrapping_add(summary.timestamp_delta));
         self.max_timestamp = self.max_timestamp.max(timestamp);
-        let Rules { now, timestamp_before_ms_max: before, timestamp_after_ms_max: after, .. } = *self.rules;
-        let checked = self.rules.timestamp_type == TimestampType::CreateTime && timestamp != Timestamp::NONE;
-        if checked && (now.ms_since(timestamp) > before || timestamp.ms_since(now) > after) {
+        let ValidationRules { now, timestamp_before_ms_max: before, timestamp_after_ms_max: after, .. } =
+            *self.rules;
+        let should_check =
+            self.rules.timestamp_type == TimestampType::CreateTime && timestamp != Timestamp::NONE;
+        if should_check && (now.ms_since(timestamp) > before || timestamp.ms_since(now) > after) {
             let (from, to) = (now.0.saturating_sub(before), now.0.saturating_add(after));
             self.errors.push(index, true, || {
                 format!("its timestamp {} is not between {from} and {to}", timestamp.0)
@@ -299,15 +315,15 @@ impl RecordCheck<'_> {
 #[derive(Default)]
 struct RecordErrors {
     errors: Vec<RecordError>,
-    is_timestamp: bool,
+    has_timestamp_error: bool,
 }
 
 impl RecordErrors {
     #[cold]
     fn push(&mut self, index: i32, is_timestamp: bool, message: impl FnOnce() -> String) {
-        self.is_timestamp |= is_timestamp;
-        let listed = self.errors.last().is_some_and(|last| last.index == index);
-        if !listed && self.errors.len() < RECORD_ERRORS_MAX {
+        self.has_timestamp_error |= is_timestamp;
+        let is_listed = self.errors.last().is_some_and(|last| last.index == index);
+        if !is_listed && self.errors.len() < RECORD_ERRORS_MAX {
             self.errors.push(RecordError { index, message: message() });
         }
     }
@@ -315,7 +331,7 @@ impl RecordErrors {
     fn into_result(self) -> Result<(), BatchError> {
         match self.errors {
             errors if errors.is_empty() => Ok(()),
-            errors if self.is_timestamp => Err(BatchError::InvalidTimestamps(errors)),
+            errors if self.has_timestamp_error => Err(BatchError::InvalidTimestamps(errors)),
             errors => Err(BatchError::InvalidRecords(errors)),
         }
     }
@@ -325,14 +341,14 @@ impl RecordErrors {
 /// header if they are wrong.
 ///
 /// For a `LogAppendTime` topic, [`super::stamp`] later overwrites both fields.
-fn settle(header: BatchHeader, bytes: Bytes, max_timestamp: Timestamp) -> ValidBatch {
+fn normalize_header(header: BatchHeader, bytes: Bytes, max_timestamp: Timestamp) -> ValidBatch {
     let attributes = header.attributes.with_timestamp_type(TimestampType::CreateTime);
-    let mut settled = BatchHeader { attributes, max_timestamp, ..header };
-    let is_header_as_sent = settled == header;
-    if !is_header_as_sent {
-        settled.seal(&bytes[HEADER_BYTES..]);
+    let mut normalized = BatchHeader { attributes, max_timestamp, ..header };
+    let is_header_unchanged = normalized == header;
+    if !is_header_unchanged {
+        normalized.update_crc(&bytes[HEADER_BYTES..]);
     }
-    ValidBatch { header: settled, bytes, is_header_as_sent }
+    ValidBatch { header: normalized, bytes, is_header_unchanged }
 }
 
 /// Recompresses the batch's records from `codec` to the topic's codec `target`.
@@ -342,10 +358,10 @@ fn recompress(
     records: Bytes,
     target: Compression,
     max_timestamp: Timestamp,
-    rules: &Rules,
+    rules: &ValidationRules,
 ) -> Result<ValidBatch, BatchError> {
     let plain =
-        Decoder::new(codec, records).map_err(|_| BatchError::Decompression { codec: codec.name() })?;
+        CodecDecoder::new(codec, records).map_err(|_| BatchError::Decompression { codec: codec.name() })?;
     let mut plain = plain.take(rules.decompressed_bytes_max.min(DECOMPRESSED_BYTES_MAX));
     let mut bytes = compression::compress(target, &[0; HEADER_BYTES], &mut plain, rules.batch_bytes_max)
         .map_err(|error| match error.kind() {
@@ -357,11 +373,11 @@ fn recompress(
     let batch_length =
         i32::try_from(bytes.len() - LENGTH_OVERHEAD_BYTES).map_err(|_| too_large(bytes.len(), rules))?;
     let mut header = BatchHeader { attributes, batch_length, max_timestamp, ..header };
-    header.seal(&bytes[HEADER_BYTES..]);
+    header.update_crc(&bytes[HEADER_BYTES..]);
     bytes[..HEADER_BYTES].copy_from_slice(&header.encode());
-    Ok(ValidBatch::built(header, bytes.into()))
+    Ok(ValidBatch::from_built(header, bytes.into()))
 }
 
-fn too_large(size_bytes: usize, rules: &Rules) -> BatchError {
+fn too_large(size_bytes: usize, rules: &ValidationRules) -> BatchError {
     BatchError::TooLarge { size_bytes, size_bytes_max: rules.batch_bytes_max }
 }

@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn small_numbers_take_a_byte_either_side_of_zero() {
+    fn small_positive_and_negative_values_take_one_byte() {
         for (value, bytes) in [
             (0, &[0][..]),
             (-1, &[1]),

@@ -1,7 +1,7 @@
 //! The catalog of a source cluster: its topics, settings, ACLs and quotas, but no records or offsets. The
 //! active controller refreshes the catalog periodically and passes it to `plan::follow`.
 
-use crate::finding::Finding;
+use crate::finding::MirrorFinding;
 use highwater_core::config::ConfigMap;
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::QuotaEntity;
@@ -12,8 +12,8 @@ use std::time::Duration;
 
 /// The delay between two catalog refreshes, per partition, ACL or group that the source lists. Large sources
 /// are refreshed less often because cloud providers bill for traffic.
-const REST_PER_ITEM: Duration = Duration::from_millis(20);
-const REST_MAX: Duration = Duration::from_secs(60);
+const REFRESH_DELAY_PER_ITEM: Duration = Duration::from_millis(20);
+const REFRESH_DELAY_MAX: Duration = Duration::from_secs(60);
 
 /// The minimum number of known topics whose settings each catalog refresh rereads. A refresh rereads more if
 /// that is necessary to cover all topics within `REREAD_ALL_WITHIN`.
@@ -22,7 +22,7 @@ const REREAD_ALL_WITHIN: Duration = Duration::from_secs(300);
 
 /// The topics, settings, ACLs and quotas of a mirror's source cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Catalog {
+pub struct SourceCatalog {
     /// The source's cluster id, or an empty string if the source reports none.
     pub cluster_id: String,
     /// The topics that the mirror selects, sorted by name.
@@ -39,9 +39,9 @@ pub struct Catalog {
     pub group_settings: Option<SortedMap<(String, String), String>>,
     /// A finding for each permission that the mirror's user lacks at the source. `topics` omits the topics that
     /// lack a permission.
-    pub missing_rights: Vec<Finding>,
+    pub missing_permissions: Vec<MirrorFinding>,
     /// The other findings from reading the source, such as topics that the mirror does not copy.
-    pub findings: Vec<Finding>,
+    pub findings: Vec<MirrorFinding>,
     /// The number of partitions, ACLs and groups with settings that the source listed. Partitions and ACLs
     /// count even if they are not selected. Determines the delay before the next refresh.
     pub listed_items: usize,
@@ -63,25 +63,27 @@ pub struct SourceTopic {
     pub defaults: ConfigMap,
 }
 
-impl Catalog {
+impl SourceCatalog {
     /// Returns the selected topic with the given name.
     pub fn topic(&self, name: &str) -> Option<&SourceTopic> {
-        let place = self.topics.binary_search_by_key(&name, |topic| &topic.name).ok()?;
-        Some(&self.topics[place])
+        let index = self.topics.binary_search_by_key(&name, |topic| &topic.name).ok()?;
+        Some(&self.topics[index])
     }
 
     /// Returns the delay before the next catalog refresh. An operator's command can trigger an earlier refresh.
-    pub fn rest(&self) -> Duration {
-        REST_PER_ITEM.saturating_mul(u32::try_from(self.listed_items).unwrap_or(u32::MAX)).min(REST_MAX)
+    pub fn refresh_delay(&self) -> Duration {
+        REFRESH_DELAY_PER_ITEM
+            .saturating_mul(u32::try_from(self.listed_items).unwrap_or(u32::MAX))
+            .min(REFRESH_DELAY_MAX)
     }
 
     /// Returns the topics whose settings the next refresh rereads, given the time since the last refresh.
     /// Topics are chosen round-robin: `cursor` is the index of the first topic, and this call advances it.
-    pub fn topics_to_reread(&self, next: &mut usize, rested: Duration) -> SortedSet<String> {
-        let all = self.topics.len();
-        let share = all as u128 * rested.as_millis() / REREAD_ALL_WITHIN.as_millis();
-        let count = usize::try_from(share).unwrap_or(all).max(REREAD_TOPICS_MIN).min(all);
-        let first = std::mem::replace(next, (*next + count) % all.max(1));
+    pub fn topics_to_reread(&self, cursor: &mut usize, elapsed: Duration) -> SortedSet<String> {
+        let topic_count = self.topics.len();
+        let share = topic_count as u128 * elapsed.as_millis() / REREAD_ALL_WITHIN.as_millis();
+        let count = usize::try_from(share).unwrap_or(topic_count).max(REREAD_TOPICS_MIN).min(topic_count);
+        let first = std::mem::replace(cursor, (*cursor + count) % topic_count.max(1));
         self.topics.iter().cycle().skip(first).take(count).map(|topic| topic.name.clone()).collect()
     }
 }
@@ -100,10 +102,10 @@ impl SourceTopic {
 }
 
 /// Returns the ACL that `promote --fence` creates at the source to deny all writes to `topic`.
-pub fn fence(topic: &str) -> Acl {
+pub fn fence_acl(topic: &str) -> Acl {
     Acl {
         resource_type: ResourceType::Topic,
-        pattern: security::Pattern::Literal,
+        pattern: security::PatternType::Literal,
         name: topic.to_owned(),
         principal: format!("User:{WILDCARD}"),
         host: WILDCARD.to_owned(),

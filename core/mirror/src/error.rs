@@ -23,8 +23,8 @@ impl SourceError {
 
 impl fmt::Display for SourceError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (Self::Unavailable(why) | Self::Denied(why) | Self::Unusable(why)) = self;
-        f.write_str(why)
+        let (Self::Unavailable(message) | Self::Denied(message) | Self::Unusable(message)) = self;
+        f.write_str(message)
     }
 }
 

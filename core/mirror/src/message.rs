@@ -4,12 +4,12 @@
 //! A message is encoded as one version byte followed by postcard data. New enum variants must be appended; any
 //! other change needs a new version.
 
-use crate::catalog::Catalog;
-use crate::finding::Finding;
-use crate::status::{Details, MirrorStatus, PartitionReport};
+use crate::catalog::SourceCatalog;
+use crate::finding::MirrorFinding;
+use crate::status::{MirrorDetails, MirrorStatus, PartitionReport};
 use bytes::Bytes;
 use highwater_core::config::ConfigMap;
-use highwater_core::coordinator::group::HeldGroup;
+use highwater_core::coordinator::group::MirroredGroupStatus;
 use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::metadata::{Mirror, MirrorOptions};
 use highwater_core::security::Secret;
@@ -23,7 +23,7 @@ const VERSION: u8 = 0;
 /// A request from `highwater mirror` to the active controller. Every request is safe to retry. An empty list of
 /// topics means all topics of the mirror.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Command {
+pub enum MirrorControlRequest {
     /// Creates a mirror, or updates the existing mirror with this name. The controller fills in `cluster_id`.
     /// The reply is [`MirrorControlReply::Done`].
     Create {
@@ -39,34 +39,34 @@ pub enum Command {
     },
     /// Pauses the copying of records. If the scope lists no topics, also pauses the copying of new topics,
     /// settings and group offsets. The reply is [`MirrorControlReply::Done`].
-    Pause(Scope),
+    Pause(MirrorScope),
     /// Resumes copying, including partitions that stopped after an error. The reply is
     /// [`MirrorControlReply::Done`].
     Resume {
         /// The mirror and the topics to resume.
-        scope: Scope,
+        scope: MirrorScope,
         /// Whether to truncate stopped partitions, dropping the records that the source does not have
         /// (`--truncate`).
-        truncates: bool,
+        truncate: bool,
     },
     /// Makes one attempt to promote all topics in the scope atomically. The reply is
     /// [`MirrorControlReply::Waiting`] or [`MirrorControlReply::Promoted`]. The promotion expires if no further
     /// attempt arrives within [`crate::promotion::PROMOTION_IDLE_TIMEOUT`].
     Promote {
-        scope: Scope,
+        scope: MirrorScope,
         /// Whether to first create an ACL at the source that denies writes to the topics (`--fence`).
-        fences: bool,
+        fence_source: bool,
     },
     /// Makes the topics writable at once, without waiting for the source. The reply is
     /// [`MirrorControlReply::FailedOver`].
-    Failover(Scope),
+    Failover(MirrorScope),
     /// Deletes a mirror but keeps its promoted topics. The reply is [`MirrorControlReply::Done`].
     Delete {
         /// The name of the mirror to delete.
         name: String,
         /// Whether to delete the topics that are not promoted. If `false` and such topics exist, the controller
         /// rejects the request.
-        deletes_topics: bool,
+        delete_topics: bool,
     },
     /// Queries the status of mirrors together with their details. The reply is
     /// [`MirrorControlReply::Described`]. Earlier releases support neither this request nor the variants after
@@ -82,7 +82,7 @@ pub enum Command {
         name: String,
         /// A random number that distinguishes this request and its retries from earlier requests, so that it
         /// does not join a comparison that started earlier.
-        number: u64,
+        nonce: u64,
     },
     /// Creates or updates a mirror like `Create`, and also sets its `MirrorOptions`.
     Define {
@@ -99,7 +99,7 @@ pub enum Command {
         mirror: Box<Mirror>,
         options: Box<MirrorOptions>,
         /// The catalog that the command-line tool has read from the source.
-        catalog: Box<Catalog>,
+        catalog: Box<SourceCatalog>,
     },
     /// Makes groups that have been active in the target follow the source's offsets again. The reply is
     /// [`MirrorControlReply::Attached`].
@@ -108,11 +108,11 @@ pub enum Command {
         mirror: String,
         groups: Vec<String>,
         /// Whether to replace the offsets. If `false`, the request is a dry run.
-        executes: bool,
+        execute: bool,
     },
     /// Accepts the loss of the offsets that the source deleted before the mirror copied them, and resets the
     /// topics' count of missed offsets. The reply is [`MirrorControlReply::Done`].
-    AcceptMissed(Scope),
+    AcceptMissed(MirrorScope),
 }
 
 /// The error code of a rejection that only means that the controller is still reading the source. A retry of
@@ -135,7 +135,7 @@ pub struct AttachedOffset {
 
 /// The mirror and the topics to which a request applies.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Scope {
+pub struct MirrorScope {
     /// The mirror's name.
     pub mirror: String,
     /// The names of the topics. An empty list means all topics of the mirror.
@@ -144,7 +144,7 @@ pub struct Scope {
 
 /// The active controller's reply to a [`MirrorControlRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Answer {
+pub enum MirrorControlReply {
     /// The request succeeded. Holds messages for the operator.
     Done(Vec<String>),
     /// The status of each requested mirror, sorted by name.
@@ -157,16 +157,16 @@ pub enum Answer {
     /// Topics that failed over in an earlier attempt have no partition reports.
     FailedOver(Box<MirrorStatus>),
     /// The status and the details of each requested mirror, sorted by name.
-    Described(Vec<(MirrorStatus, Details)>),
+    Described(Vec<(MirrorStatus, MirrorDetails)>),
     /// The findings that a `Preview` request produced.
-    Found(Vec<Finding>),
+    Findings(Vec<MirrorFinding>),
     /// The group offsets that an `Attach` request replaced, or would replace in a dry run.
     Attached(Vec<AttachedOffset>),
 }
 
 /// The error with which the controller rejects a mirror request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub struct MirrorRejection {
     /// The Kafka error code. `NOT_CONTROLLER` and `REQUEST_TIMED_OUT` mean that the caller can retry the
     /// request.
     pub code: ErrorCode,
@@ -174,38 +174,38 @@ pub struct Refusal {
     pub message: String,
 }
 
-impl Refusal {
+impl MirrorRejection {
     /// Creates a permanent rejection (`INVALID_REQUEST`), which a retry will not resolve.
     pub fn invalid(message: impl Into<String>) -> Self {
         Self { code: ErrorCode::InvalidRequest, message: message.into() }
     }
 
     /// Creates a temporary rejection (`REQUEST_TIMED_OUT`), after which the caller retries the request.
-    pub fn for_now(message: impl Into<String>) -> Self {
+    pub fn retriable(message: impl Into<String>) -> Self {
         Self { code: ErrorCode::RequestTimedOut, message: message.into() }
     }
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for MirrorRejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.message)
     }
 }
 
-impl std::error::Error for Refusal {}
+impl std::error::Error for MirrorRejection {}
 
 /// A mirror-related message between the active controller and a broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum PeerMessage {
+pub enum MirrorPeerMessage {
     /// A request from the controller, with its correlation id.
-    Question(u64, Question),
+    Request(u64, MirrorBrokerRequest),
     /// The broker's reply to the request with the given correlation id.
-    Reply(u64, Reply),
+    Reply(u64, MirrorBrokerReply),
 }
 
 /// A mirror-related request from the active controller to a broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Question {
+pub enum MirrorBrokerRequest {
     /// Requests a report on each partition of the named mirror that the broker leads.
     Report(String),
     /// Requests that the broker's coordinators commit these offsets, which were copied from the source.
@@ -215,20 +215,20 @@ pub enum Question {
     Attach(Vec<GroupOffsets>),
     /// Queries the offsets that groups have in the named mirror's topics, for all groups in the given
     /// partitions of `__consumer_offsets`.
-    Held(String, Vec<TopicPartition>),
+    GroupStatuses(String, Vec<TopicPartition>),
 }
 
 /// A broker's reply to a [`MirrorBrokerRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Reply {
+pub enum MirrorBrokerReply {
     /// A report for each partition of the mirror that the broker leads.
     Report(Vec<PartitionReport>),
     /// The outcome of committing each group's offsets, in the order of the request.
-    Offsets(Vec<GroupOutcome>),
+    Offsets(Vec<GroupCommitOutcome>),
     /// The broker rejected the request because it considers another node the active controller.
     NotFromController,
     /// The offsets and activity of the queried groups in the mirror's topics, or a Kafka error code.
-    Held(Result<Vec<HeldGroup>, i16>),
+    GroupStatuses(Result<Vec<MirroredGroupStatus>, i16>),
 }
 
 /// The offsets of one group to commit in the target, keyed by the target's partition ids.
@@ -245,11 +245,11 @@ pub struct GroupOffsets {
 
 /// The outcome of committing one group's copied offsets in the target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum GroupOutcome {
+pub enum GroupCommitOutcome {
     /// The coordinator committed the copied offsets.
-    Taken,
+    Committed,
     /// The group has been active in the target, so it keeps its own offsets.
-    WorksHere,
+    ActiveInTarget,
     /// The commit failed with this Kafka error code.
     Failed(i16),
 }
@@ -269,11 +269,11 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
 }
 
 /// Encodes the client settings for the source in the form that [`Mirror::client`] stores.
-pub fn seal_client(settings: &ConfigMap) -> Secret {
+pub fn encode_client_settings(settings: &ConfigMap) -> Secret {
     Secret(encode(settings).into())
 }
 
 /// Decodes the client settings stored in [`Mirror::client`]. Returns `None` if they are malformed.
-pub fn open_client(client: &Secret) -> Option<ConfigMap> {
+pub fn decode_client_settings(client: &Secret) -> Option<ConfigMap> {
     decode(&client.0)
 }

@@ -5,13 +5,13 @@
 //! mirror only checks the group's offsets for conflicts. The active controller calls `TargetOffsets::compare`
 //! in each round.
 
-use crate::finding::{Finding, Verdict};
-use crate::message::{GroupOffsets, Refusal};
-use crate::status::{CopyState, Reports, Stop};
-use highwater_core::coordinator::group::{HeldGroup, HeldTopic, REMOVED_OFFSET};
+use crate::finding::{FindingVerdict, MirrorFinding};
+use crate::message::{GroupOffsets, MirrorRejection};
+use crate::status::{CopyState, PartitionReports, Stop};
+use highwater_core::coordinator::group::{MirroredGroupStatus, MirroredGroupTopic, REMOVED_OFFSET};
 use highwater_core::guard;
 use highwater_core::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
-use highwater_core::metadata::{Doubt, Doubts, MetadataImage, MirrorPhase, MirrorTopic};
+use highwater_core::metadata::{MetadataImage, MirrorPhase, MirrorTopic, OffsetConflict, OffsetConflicts};
 use highwater_core::sorted::{SortedMap, SortedSet};
 
 /// The committed offsets of a group at the source.
@@ -30,7 +30,7 @@ pub struct SourceGroup {
     pub unstable_topics: Vec<String>,
     /// For a share group, an upper bound on the number of acknowledged records after its start offsets, by
     /// topic name.
-    pub acknowledged: SortedMap<String, i64>,
+    pub acknowledged_counts: SortedMap<String, i64>,
 }
 
 /// One committed offset at the source.
@@ -47,32 +47,32 @@ pub struct SourceOffset {
 impl SourceGroup {
     /// Returns a note for each topic in which a share group would receive acknowledged records again if it
     /// moved to the target now. The mirror copies only a share group's start offsets.
-    pub fn repeats(&self) -> impl Iterator<Item = Finding> {
-        self.acknowledged.iter().filter(|(_, count)| **count > 0).map(|(topic, count)| {
+    pub fn redelivery_findings(&self) -> impl Iterator<Item = MirrorFinding> {
+        self.acknowledged_counts.iter().filter(|(_, count)| **count > 0).map(|(topic, count)| {
             let sentence = format!(
                 "The share group {} would get up to {count} records of {topic} again that it has acknowledged. Let it \
                  work off its lag before it moves.",
                 self.id
             );
-            Finding::new(Verdict::Note, sentence).about([topic])
+            MirrorFinding::new(FindingVerdict::Note, sentence).with_topics([topic])
         })
     }
 }
 
 /// The committed offset and commit metadata of one group in each partition of a topic.
-type Positions = SortedMap<PartitionIndex, (Offset, String)>;
+type PartitionOffsets = SortedMap<PartitionIndex, (Offset, String)>;
 
 /// Remembers the offsets of each group and topic at the last comparison, to detect in which cluster a group
 /// commits.
 #[derive(Debug, Default)]
-pub struct Movements(SortedMap<String, SortedMap<TopicId, Stand>>);
+pub struct GroupOffsetTracker(SortedMap<String, SortedMap<TopicId, TrackedOffsets>>);
 
 /// The offsets of one group in one topic, in source and target, as of the last comparison.
 #[derive(Debug)]
-struct Stand {
-    theirs: Positions,
+struct TrackedOffsets {
+    source: PartitionOffsets,
     /// The group's offsets in the target, or `None` while the group follows the source.
-    ours: Option<Positions>,
+    target: Option<PartitionOffsets>,
     /// The number of comparisons since the promotion that found a new commit at the source while the group had
     /// no members there. Reset when the group has members at the source.
     late_commits: u8,
@@ -80,99 +80,109 @@ struct Stand {
 
 /// How one group's offsets in one topic have changed since the last comparison.
 #[derive(Clone, Copy, Debug, Default)]
-struct Movement {
-    has_moved_there: bool,
+struct GroupActivity {
+    has_committed_at_source: bool,
     /// Whether the group keeps committing at the source without members, as Flink does. One commit is not
     /// enough, because it may be the last commit of a member that left.
-    keeps_committing: bool,
-    here: Step,
+    is_committing_without_members: bool,
+    target_change: TargetOffsetChange,
 }
 
 /// How a group's offsets in the target have changed since the last comparison.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Step {
+enum TargetOffsetChange {
     #[default]
-    None,
+    Unchanged,
     /// The group followed the source at the last comparison. If it is active in the target now, it has just
     /// stopped following.
-    Arrived,
-    Forward,
+    Detached,
+    Advanced,
     /// At least one of the group's offsets in the target has decreased, which indicates an offset reset.
-    Back,
+    Rewound,
 }
 
-impl Movements {
+impl GroupOffsetTracker {
     /// Drops the tracked offsets of each group for which `exists` returns `false`.
     pub fn retain(&mut self, exists: impl Fn(&str) -> bool) {
         self.0.retain(|id, _| exists(id));
     }
 
     /// Stores the group's current offsets in one topic, and returns how they changed since the last comparison.
-    fn note(&mut self, pair: &Pair<'_>) -> Movement {
-        let stands = self.0.entry(pair.group.id.clone()).or_default();
-        let ours = pair.ours.works_here.then(|| pair.ours.offsets.clone());
-        let Some(before) = stands.get_mut(&pair.id) else {
-            stands.insert(pair.id, Stand { theirs: pair.committed.clone(), ours, late_commits: 0 });
-            return Movement::default();
+    fn observe(&mut self, pair: &GroupTopicOffsets<'_>) -> GroupActivity {
+        let by_topic = self.0.entry(pair.group.id.clone()).or_default();
+        let target = pair.target.is_active_locally.then(|| pair.target.offsets.clone());
+        let Some(before) = by_topic.get_mut(&pair.topic_id) else {
+            by_topic.insert(
+                pair.topic_id,
+                TrackedOffsets { source: pair.committed.clone(), target, late_commits: 0 },
+            );
+            return GroupActivity::default();
         };
         // The start offset of an idle share group appears to decrease when the group starts to lag.
-        let has_moved_there = pair.committed.iter().any(|(at, now)| {
-            before
-                .theirs
-                .get(at)
-                .is_none_or(|then| now.0 > then.0 || (now.0 < then.0 && !pair.group.is_share))
+        let has_committed_at_source = pair.committed.iter().any(|(partition, current)| {
+            before.source.get(partition).is_none_or(|previous| {
+                current.0 > previous.0 || (current.0 < previous.0 && !pair.group.is_share)
+            })
         });
-        let now = &pair.ours.offsets;
-        let here = match &before.ours {
-            None => Step::Arrived,
-            Some(then) if then == now => Step::None,
-            Some(then) if then.iter().any(|(at, then)| now.get(at).is_some_and(|now| now.0 < then.0)) => {
-                Step::Back
+        let current = &pair.target.offsets;
+        let target_change = match &before.target {
+            None => TargetOffsetChange::Detached,
+            Some(previous) if previous == current => TargetOffsetChange::Unchanged,
+            Some(previous)
+                if previous.iter().any(|(partition, previous)| {
+                    current.get(partition).is_some_and(|current| current.0 < previous.0)
+                }) =>
+            {
+                TargetOffsetChange::Rewound
             }
-            Some(_) => Step::Forward,
+            Some(_) => TargetOffsetChange::Advanced,
         };
         // An offset that expires at the source, or is briefly hidden, must not count as a commit, so old
         // entries are kept.
-        before.theirs.extend(pair.committed.clone());
-        before.ours = ours;
+        before.source.extend(pair.committed.clone());
+        before.target = target;
         if pair.group.has_members {
             before.late_commits = 0;
-        } else if has_moved_there && pair.copy.phase.is_own() {
+        } else if has_committed_at_source && pair.mirror_topic.phase.is_writable() {
             before.late_commits = before.late_commits.saturating_add(1);
         }
-        Movement {
-            has_moved_there,
-            keeps_committing: before.late_commits > 1 && !pair.committed.is_empty(),
-            here,
+        GroupActivity {
+            has_committed_at_source,
+            is_committing_without_members: before.late_commits > 1 && !pair.committed.is_empty(),
+            target_change,
         }
     }
 }
 
-impl Movement {
+impl GroupActivity {
     /// Returns the offset conflict that remains after this activity, for a group whose offsets in the target
     /// are ahead of the source's. A second trial run in the target looks like a migration, so advancing there
     /// does not resolve a conflict that arose from a return to the source.
-    fn doubt(self, before: Option<Doubt>, has_members_here: bool) -> Option<Doubt> {
-        match (before, self.here) {
-            (_, Step::Back) if !self.has_moved_there => None,
-            (Some(Doubt::Returned | Doubt::Truncated), _) => before,
-            (_, Step::Forward) if !self.has_moved_there => None,
-            _ if !self.has_moved_there => before,
+    fn next_conflict(
+        self,
+        before: Option<OffsetConflict>,
+        has_target_members: bool,
+    ) -> Option<OffsetConflict> {
+        match (before, self.target_change) {
+            (_, TargetOffsetChange::Rewound) if !self.has_committed_at_source => None,
+            (Some(OffsetConflict::Returned | OffsetConflict::Truncated), _) => before,
+            (_, TargetOffsetChange::Advanced) if !self.has_committed_at_source => None,
+            _ if !self.has_committed_at_source => before,
             // The group moved to the target right after its last commit at the source.
-            (_, Step::Arrived) if has_members_here => None,
-            (_, Step::None) if !has_members_here => Some(Doubt::Returned),
-            _ => Some(Doubt::BothSides),
+            (_, TargetOffsetChange::Detached) if has_target_members => None,
+            (_, TargetOffsetChange::Unchanged) if !has_target_members => Some(OffsetConflict::Returned),
+            _ => Some(OffsetConflict::BothSides),
         }
     }
 }
 
 /// The result of comparing the groups' offsets in source and target.
 #[derive(Debug, Default)]
-pub struct Compared {
+pub struct OffsetComparison {
     /// The offsets that the target's coordinators must commit.
     pub changes: Vec<GroupOffsets>,
     /// The differences that committing `changes` does not resolve.
-    pub findings: Vec<Finding>,
+    pub findings: Vec<MirrorFinding>,
     /// The ids of the groups that follow the source in at least one topic.
     pub copied: SortedSet<String>,
     /// The ids of the groups that follow the source and still have members there, or keep committing there.
@@ -182,105 +192,115 @@ pub struct Compared {
     /// The ids of the groups whose offsets in the target are wrong, or not known to be correct.
     pub unsettled: SortedSet<String>,
     /// All offset conflicts of the mirror after this comparison. The caller persists them in the metadata.
-    pub doubts: Doubts,
+    pub conflicts: OffsetConflicts,
 }
 
 /// The target cluster's inputs to a comparison of group offsets.
 #[derive(Clone, Copy, Debug)]
-pub struct Here<'a> {
+pub struct TargetOffsets<'a> {
     /// The target's metadata.
     pub image: &'a MetadataImage,
     /// The mirror's name.
     pub mirror: &'a str,
     /// The leaders' reports of how far each partition has been copied.
-    pub reports: &'a Reports,
+    pub reports: &'a PartitionReports,
     /// The offsets and activity of the target's groups, by group id. A group without an entry has no offsets in
     /// the target.
-    pub held: &'a SortedMap<String, HeldGroup>,
+    pub groups: &'a SortedMap<String, MirroredGroupStatus>,
 }
 
 /// The offsets of one group in one topic, in both the source and the target.
-struct Pair<'a> {
+struct GroupTopicOffsets<'a> {
     group: &'a SourceGroup,
-    id: TopicId,
-    name: &'a str,
-    copy: &'a MirrorTopic,
+    topic_id: TopicId,
+    topic_name: &'a str,
+    mirror_topic: &'a MirrorTopic,
     /// The offsets as the group committed them at the source.
-    committed: Positions,
+    committed: PartitionOffsets,
     /// The source's offsets, clamped to the end of the records that the mirror has copied.
-    theirs: Positions,
-    ours: &'a HeldTopic,
+    source: PartitionOffsets,
+    target: &'a MirroredGroupTopic,
 }
 
-const NOTHING_HELD: &HeldTopic = &HeldTopic { works_here: false, offsets: SortedMap::new() };
-const NOTHING_YET: &HeldTopic = &HeldTopic { works_here: true, offsets: SortedMap::new() };
+const FOLLOWING_WITHOUT_OFFSETS: &MirroredGroupTopic =
+    &MirroredGroupTopic { is_active_locally: false, offsets: SortedMap::new() };
+const ACTIVE_WITHOUT_OFFSETS: &MirroredGroupTopic =
+    &MirroredGroupTopic { is_active_locally: true, offsets: SortedMap::new() };
 
-impl<'a> Here<'a> {
+impl<'a> TargetOffsets<'a> {
     /// Compares the offsets of the source's `groups` with the target's, and records the current offsets in
     /// `tracker`.
-    pub fn compare(&self, groups: &'a [SourceGroup], movements: &mut Movements) -> Compared {
-        let mut compared =
-            Compared { doubts: (*self.image.mirrors().doubts(self.mirror)).clone(), ..Compared::default() };
+    pub fn compare(&self, groups: &'a [SourceGroup], tracker: &mut GroupOffsetTracker) -> OffsetComparison {
+        let mut comparison = OffsetComparison {
+            conflicts: (*self.image.mirrors().offset_conflicts(self.mirror)).clone(),
+            ..OffsetComparison::default()
+        };
         for group in groups {
-            let pairs = self.pairs(group);
-            compared.doubts.retain(|(id, topic), _| {
-                *id != group.id || pairs.iter().any(|it| it.ours.works_here && it.name == topic)
+            let pairs = self.topic_offsets(group);
+            comparison.conflicts.retain(|(id, topic), _| {
+                *id != group.id
+                    || pairs.iter().any(|it| it.target.is_active_locally && it.topic_name == topic)
             });
-            if self.held.get(&group.id).is_some_and(|held| held.is_share != group.is_share)
+            if self.groups.get(&group.id).is_some_and(|target_group| target_group.is_share != group.is_share)
                 && !group.offsets.is_empty()
             {
                 let sentence = format!(
                     "The group {} is of another type here. `highwater group delete` makes room for it.",
                     group.id
                 );
-                compared.moved.extend((!pairs.is_empty()).then(|| group.id.clone()));
-                compared.findings.extend(
-                    (!pairs.is_empty()).then(|| {
-                        Finding::new(Verdict::Differs, sentence).about(pairs.iter().map(|it| it.name))
-                    }),
-                );
+                comparison.moved.extend((!pairs.is_empty()).then(|| group.id.clone()));
+                comparison.findings.extend((!pairs.is_empty()).then(|| {
+                    MirrorFinding::new(FindingVerdict::Differs, sentence)
+                        .with_topics(pairs.iter().map(|it| it.topic_name))
+                }));
                 continue;
             }
             let mut changed = Vec::new();
             for pair in &pairs {
-                let movement = movements.note(pair);
-                if pair.ours.works_here {
-                    self.judge_moved(pair, movement, &mut compared);
+                let activity = tracker.observe(pair);
+                if pair.target.is_active_locally {
+                    self.check_moved_group(pair, activity, &mut comparison);
                 } else {
-                    changed.extend(self.follow(pair, &mut compared));
-                    compared.active.extend(movement.keeps_committing.then(|| group.id.clone()));
+                    changed.extend(self.follow_source(pair, &mut comparison));
+                    comparison
+                        .active
+                        .extend(activity.is_committing_without_members.then(|| group.id.clone()));
                 }
             }
             if !changed.is_empty() {
-                compared.changes.push(GroupOffsets {
+                comparison.changes.push(GroupOffsets {
                     group: group.id.clone(),
                     is_share: group.is_share,
                     offsets: changed,
                 });
             }
         }
-        compared
+        comparison
     }
 
     /// Returns the offsets to commit so that a group that has been active in the target follows the source
     /// again (`mirror attach`). Skips promoted topics in which the group has permanently moved to the target.
-    pub fn attachment(&self, group: &'a SourceGroup) -> Result<GroupOffsets, Refusal> {
-        let (id, doubts) = (&group.id, self.image.mirrors().doubts(self.mirror));
+    pub fn offsets_to_attach(&self, group: &'a SourceGroup) -> Result<GroupOffsets, MirrorRejection> {
+        let (id, conflicts) = (&group.id, self.image.mirrors().offset_conflicts(self.mirror));
         let mut offsets = Vec::new();
-        for pair in self.pairs(group).iter().filter(|pair| pair.ours.works_here) {
-            let is_doubted = doubts.contains_key(&(id.clone(), pair.name.to_owned()));
-            let has_moved_for_good =
-                pair.copy.phase.is_own() && !group.has_members && pair.first_behind().is_none();
-            if is_doubted || (!pair.theirs.is_empty() && !has_moved_for_good) {
-                offsets.extend(pair.replacement());
+        for pair in self.topic_offsets(group).iter().filter(|pair| pair.target.is_active_locally) {
+            let has_conflict = conflicts.contains_key(&(id.clone(), pair.topic_name.to_owned()));
+            let has_moved_permanently = pair.mirror_topic.phase.is_writable()
+                && !group.has_members
+                && pair.first_lagging_partition().is_none();
+            if has_conflict || (!pair.source.is_empty() && !has_moved_permanently) {
+                offsets.extend(pair.replacement_offsets());
             }
         }
-        let why = match (self.held.get(id), offsets.iter().find(|(at, ..)| self.shared_end(*at).is_none())) {
+        let reason = match (
+            self.groups.get(id),
+            offsets.iter().find(|(partition, ..)| self.common_end(*partition).is_none()),
+        ) {
             _ if offsets.is_empty() => None,
-            (Some(held), _) if held.has_members => {
+            (Some(target_group), _) if target_group.has_members => {
                 Some(format!("The group {id} has members here. Stop them first."))
             }
-            (Some(held), _) if held.is_share => {
+            (Some(target_group), _) if target_group.is_share => {
                 Some(format!("{id} is a share group. It follows again after `highwater group delete {id}`."))
             }
             (_, Some(_)) => Some(format!(
@@ -288,18 +308,21 @@ impl<'a> Here<'a> {
             )),
             _ => None,
         };
-        why.map_or(Ok(GroupOffsets { group: id.clone(), is_share: false, offsets }), |why| {
-            Err(Refusal::invalid(why))
+        reason.map_or(Ok(GroupOffsets { group: id.clone(), is_share: false, offsets }), |reason| {
+            Err(MirrorRejection::invalid(reason))
         })
     }
 
     /// Returns the source and target offsets for each mirror topic in which the group has offsets or activity
     /// in either cluster. Omits topics in or after a failover, because their offsets can refer to different
     /// records.
-    fn pairs(&self, group: &'a SourceGroup) -> Vec<Pair<'a>> {
-        let held = self.held.get(&group.id);
-        let mut by_topic: SortedMap<TopicId, Positions> =
-            held.iter().flat_map(|held| held.topics.keys()).map(|id| (*id, Positions::new())).collect();
+    fn topic_offsets(&self, group: &'a SourceGroup) -> Vec<GroupTopicOffsets<'a>> {
+        let target_group = self.groups.get(&group.id);
+        let mut by_topic: SortedMap<TopicId, PartitionOffsets> = target_group
+            .iter()
+            .flat_map(|target_group| target_group.topics.keys())
+            .map(|topic_id| (*topic_id, PartitionOffsets::new()))
+            .collect();
         for SourceOffset { topic, partition, offset, metadata } in &group.offsets {
             let Some(topic) =
                 self.image.topic(topic).filter(|topic| topic.partitions.get(partition).is_some())
@@ -308,40 +331,47 @@ impl<'a> Here<'a> {
             };
             by_topic.entry(topic.id).or_default().insert(*partition, (*offset, metadata.clone()));
         }
-        let pair = |(id, committed): (TopicId, Positions)| {
-            let copy = self.image.mirrors().topic(id).filter(|copy| copy.mirror == self.mirror)?;
+        let pair = |(topic_id, committed): (TopicId, PartitionOffsets)| {
+            let mirror_topic = self
+                .image
+                .mirrors()
+                .topic(topic_id)
+                .filter(|mirror_topic| mirror_topic.mirror == self.mirror)?;
             // A share group that is active on any topic in the target counts as active on all topics.
-            let is_used_share =
-                held.is_some_and(|it| it.is_share && it.topics.values().any(|topic| topic.works_here));
-            let unheld = if is_used_share { NOTHING_YET } else { NOTHING_HELD };
-            let ours = held.and_then(|held| held.topics.get(&id)).unwrap_or(unheld);
-            let is_failed_over = matches!(copy.phase, MirrorPhase::FailingOver | MirrorPhase::FailedOver(_));
-            (!is_failed_over).then_some(Pair {
+            let is_active_share_group = target_group
+                .is_some_and(|it| it.is_share && it.topics.values().any(|topic| topic.is_active_locally));
+            let fallback =
+                if is_active_share_group { ACTIVE_WITHOUT_OFFSETS } else { FOLLOWING_WITHOUT_OFFSETS };
+            let target =
+                target_group.and_then(|target_group| target_group.topics.get(&topic_id)).unwrap_or(fallback);
+            let is_failed_over =
+                matches!(mirror_topic.phase, MirrorPhase::FailingOver | MirrorPhase::FailedOver(_));
+            (!is_failed_over).then_some(GroupTopicOffsets {
                 group,
-                id,
-                name: &self.image.topic_by_id(id)?.name,
-                copy,
-                theirs: self.held_back(id, committed.clone()),
+                topic_id,
+                topic_name: &self.image.topic_by_id(topic_id)?.name,
+                mirror_topic,
+                source: self.clamp_to_copied(topic_id, committed.clone()),
                 committed,
-                ours,
+                target,
             })
         };
         by_topic.into_iter().filter_map(pair).collect()
     }
 
-    fn held_back(&self, topic_id: TopicId, mut positions: Positions) -> Positions {
-        for (partition, (offset, _)) in positions.iter_mut() {
-            let end = self.shared_end(TopicPartition { topic_id, partition: *partition }).unwrap_or(*offset);
+    fn clamp_to_copied(&self, topic_id: TopicId, mut offsets: PartitionOffsets) -> PartitionOffsets {
+        for (partition, (offset, _)) in offsets.iter_mut() {
+            let end = self.common_end(TopicPartition { topic_id, partition: *partition }).unwrap_or(*offset);
             if !guard!(CopiedOffsetsHeldBack, *offset <= end) {
                 *offset = end;
             }
         }
-        positions
+        offsets
     }
 
     /// Returns the offset up to which source and target are known to contain the same records, or `None` if
     /// that is unknown.
-    fn shared_end(&self, partition: TopicPartition) -> Option<Offset> {
+    fn common_end(&self, partition: TopicPartition) -> Option<Offset> {
         match &self.image.mirrors().topic(partition.topic_id)?.phase {
             // Consumers may finish reading at the source after the producers have moved.
             MirrorPhase::Promoted(ends) => ends.get(usize::try_from(partition.partition.0).ok()?).copied(),
@@ -354,88 +384,119 @@ impl<'a> Here<'a> {
 
     /// Returns the offsets to commit for a group that is not active on this topic in the target, and records
     /// the group's status in `comparison`.
-    fn follow(&self, pair: &Pair<'_>, compared: &mut Compared) -> Vec<(TopicPartition, Offset, String)> {
+    fn follow_source(
+        &self,
+        pair: &GroupTopicOffsets<'_>,
+        comparison: &mut OffsetComparison,
+    ) -> Vec<(TopicPartition, Offset, String)> {
         let group = pair.group;
-        if !pair.theirs.is_empty() {
-            compared.copied.insert(group.id.clone());
-            compared.active.extend(group.has_members.then(|| group.id.clone()));
-            compared.findings.extend(group.repeats().filter(|finding| finding.topics == [pair.name]));
+        if !pair.source.is_empty() {
+            comparison.copied.insert(group.id.clone());
+            comparison.active.extend(group.has_members.then(|| group.id.clone()));
+            comparison
+                .findings
+                .extend(group.redelivery_findings().filter(|finding| finding.topics == [pair.topic_name]));
         }
         // After a promotion the source may be decommissioned while groups have yet to start in the target, so
         // removals are not copied. An unstable offset is only hidden, not removed.
-        let keeps_all =
-            pair.copy.phase.is_own() || group.unstable_topics.iter().any(|topic| topic == pair.name);
-        let is_paused =
-            pair.copy.is_paused || self.image.mirrors().get(self.mirror).is_none_or(|it| it.is_paused);
-        let mut wanted = pair.replacement();
-        wanted.retain(|(_, offset, _)| *offset != REMOVED_OFFSET || !keeps_all);
-        let can_follow =
-            |(at, ..): &(TopicPartition, Offset, String)| !is_paused && self.shared_end(*at).is_some();
-        let differs = |(at, offset, metadata): &&(TopicPartition, Offset, String)| {
-            pair.ours.offsets.get(&at.partition).is_none_or(|ours| (ours.0, &ours.1) != (*offset, metadata))
+        let skip_removals = pair.mirror_topic.phase.is_writable()
+            || group.unstable_topics.iter().any(|topic| topic == pair.topic_name);
+        let is_paused = pair.mirror_topic.is_paused
+            || self.image.mirrors().get(self.mirror).is_none_or(|it| it.is_paused);
+        let mut desired = pair.replacement_offsets();
+        desired.retain(|(_, offset, _)| *offset != REMOVED_OFFSET || !skip_removals);
+        let can_follow = |(partition, ..): &(TopicPartition, Offset, String)| {
+            !is_paused && self.common_end(*partition).is_some()
         };
-        if let Some((at, ..)) = wanted.iter().filter(differs).find(|it| !can_follow(it)) {
-            let (verdict, why) = if is_paused {
-                (Verdict::Differs, "paused until `highwater mirror resume`")
+        let differs = |(partition, offset, metadata): &&(TopicPartition, Offset, String)| {
+            pair.target
+                .offsets
+                .get(&partition.partition)
+                .is_none_or(|target| (target.0, &target.1) != (*offset, metadata))
+        };
+        if let Some((partition, ..)) = desired.iter().filter(differs).find(|it| !can_follow(it)) {
+            let (verdict, reason) = if is_paused {
+                (FindingVerdict::Differs, "paused until `highwater mirror resume`")
             } else {
-                (Verdict::Pending, "not being copied")
+                (FindingVerdict::Pending, "not being copied")
             };
-            compared.unsettled.insert(group.id.clone());
-            compared.findings.push(pair.finding(verdict, at.partition, &format!(" The partition is {why}.")));
+            comparison.unsettled.insert(group.id.clone());
+            comparison.findings.push(pair.finding(
+                verdict,
+                partition.partition,
+                &format!(" The partition is {reason}."),
+            ));
         }
-        wanted.retain(can_follow);
-        if wanted.iter().any(|it| differs(&it)) { wanted } else { Vec::new() }
+        desired.retain(can_follow);
+        if desired.iter().any(|it| differs(&it)) { desired } else { Vec::new() }
     }
 
     /// Checks a group that is active on this topic in the target, and adds any offset conflict or finding to
     /// `comparison`.
-    fn judge_moved(&self, pair: &Pair<'_>, movement: Movement, compared: &mut Compared) {
+    fn check_moved_group(
+        &self,
+        pair: &GroupTopicOffsets<'_>,
+        activity: GroupActivity,
+        comparison: &mut OffsetComparison,
+    ) {
         let group = pair.group;
-        let key = (group.id.clone(), pair.name.to_owned());
-        let has_members = self.held.get(&group.id).is_some_and(|held| held.has_members);
-        let ahead = pair.first_ahead();
-        let doubt = ahead.and(movement.doubt(compared.doubts.remove(&key), has_members));
-        compared.doubts.extend(doubt.map(|doubt| (key, doubt)));
-        if pair.theirs.is_empty() && doubt.is_none() {
+        let key = (group.id.clone(), pair.topic_name.to_owned());
+        let has_members = self.groups.get(&group.id).is_some_and(|target_group| target_group.has_members);
+        let ahead = pair.first_partition_ahead();
+        let conflict = ahead.and(activity.next_conflict(comparison.conflicts.remove(&key), has_members));
+        comparison.conflicts.extend(conflict.map(|conflict| (key, conflict)));
+        if pair.source.is_empty() && conflict.is_none() {
             return;
         }
-        compared.moved.insert(group.id.clone());
-        let is_working = has_members || matches!(movement.here, Step::Forward | Step::Back);
-        let danger = match doubt {
-            Some(Doubt::BothSides) => Some("has worked in both clusters"),
-            Some(Doubt::Returned) => Some("has worked here, and then at the source again"),
-            Some(Doubt::Truncated) => Some("has read records here that were dropped since"),
-            None if group.has_members && !is_working => {
+        comparison.moved.insert(group.id.clone());
+        let is_active = has_members
+            || matches!(activity.target_change, TargetOffsetChange::Advanced | TargetOffsetChange::Rewound);
+        let risk = match conflict {
+            Some(OffsetConflict::BothSides) => Some("has worked in both clusters"),
+            Some(OffsetConflict::Returned) => Some("has worked here, and then at the source again"),
+            Some(OffsetConflict::Truncated) => Some("has read records here that were dropped since"),
+            None if group.has_members && !is_active => {
                 Some("has worked here, and has members only at the source")
             }
             None => None,
         };
-        let way_out = self.way_out(group);
-        let finding = if let Some((at, danger)) = ahead.zip(danger) {
-            pair.finding(Verdict::Differs, at, &format!(" It {danger}, so it may skip records. {way_out}"))
-        } else if let Some(at) = pair.first_behind() {
-            let may_catch_up = is_working && !movement.has_moved_there;
-            let (verdict, state) =
-                if may_catch_up { (Verdict::Pending, "works") } else { (Verdict::Differs, "has worked") };
-            pair.finding(verdict, at, &format!(" It {state} here, so its offsets do not follow. {way_out}"))
+        let remedy = self.remedy_text(group);
+        let finding = if let Some((partition, risk)) = ahead.zip(risk) {
+            pair.finding(
+                FindingVerdict::Differs,
+                partition,
+                &format!(" It {risk}, so it may skip records. {remedy}"),
+            )
+        } else if let Some(partition) = pair.first_lagging_partition() {
+            let may_catch_up = is_active && !activity.has_committed_at_source;
+            let (verdict, state) = if may_catch_up {
+                (FindingVerdict::Pending, "works")
+            } else {
+                (FindingVerdict::Differs, "has worked")
+            };
+            pair.finding(
+                verdict,
+                partition,
+                &format!(" It {state} here, so its offsets do not follow. {remedy}"),
+            )
         } else if group.has_members {
             let text =
                 format!("the group {} has worked on it here, and has members at the source.", group.id);
-            Finding::of_topic(Verdict::Note, pair.name, text)
-        } else if ahead.is_some() && !has_members && !pair.copy.phase.is_own() {
+            MirrorFinding::for_topic(FindingVerdict::Note, pair.topic_name, text)
+        } else if ahead.is_some() && !has_members && !pair.mirror_topic.phase.is_writable() {
             let text = format!(
-                "the group {} has read further here than at the source. If that was a trial, {way_out}",
+                "the group {} has read further here than at the source. If that was a trial, {remedy}",
                 group.id
             );
-            Finding::of_topic(Verdict::Note, pair.name, text)
+            MirrorFinding::for_topic(FindingVerdict::Note, pair.topic_name, text)
         } else {
             return;
         };
-        compared.unsettled.extend((finding.verdict == Verdict::Differs).then(|| group.id.clone()));
-        compared.findings.push(finding);
+        comparison.unsettled.extend((finding.verdict == FindingVerdict::Differs).then(|| group.id.clone()));
+        comparison.findings.push(finding);
     }
 
-    fn way_out(&self, group: &SourceGroup) -> String {
+    fn remedy_text(&self, group: &SourceGroup) -> String {
         let attach =
             if group.is_share { "group delete".to_owned() } else { format!("mirror attach {}", self.mirror) };
         format!(
@@ -448,9 +509,9 @@ impl<'a> Here<'a> {
     /// Returns the (group id, topic name) pairs for groups that have consumed records in the target which the
     /// new truncations in `after` drop permanently.
     pub fn truncated_groups(&self, after: &MetadataImage) -> Vec<(String, String)> {
-        let is_dropped = |at: TopicPartition, offset: Offset| {
+        let is_dropped = |id: TopicPartition, offset: Offset| {
             let (Some(old), Some(new)) =
-                (self.image.mirrors().topic(at.topic_id), after.mirrors().topic(at.topic_id))
+                (self.image.mirrors().topic(id.topic_id), after.mirrors().topic(id.topic_id))
             else {
                 return false;
             };
@@ -458,70 +519,80 @@ impl<'a> Here<'a> {
             // again.
             let has_diverged = self
                 .reports
-                .get(&at)
+                .get(&id)
                 .is_some_and(|it| matches!(it.state, CopyState::Stopped(Stop::Diverged(_))));
-            let is_cut = new
-                .cuts
-                .iter()
-                .any(|cut| cut.partition == at.partition && cut.to < offset && !old.cuts.contains(cut));
-            is_cut && (has_diverged || old.source_id != new.source_id)
+            let is_truncated = new.truncations.iter().any(|truncation| {
+                truncation.partition == id.partition
+                    && truncation.end_offset < offset
+                    && !old.truncations.contains(truncation)
+            });
+            is_truncated && (has_diverged || old.source_id != new.source_id)
         };
-        let mut groups = Vec::new();
-        for group in self.held.values() {
-            for (&topic_id, held) in group.topics.iter().filter(|(_, held)| held.works_here) {
-                if held.offsets.iter().any(|(&partition, (offset, _))| {
+        let mut affected = Vec::new();
+        for group in self.groups.values() {
+            for (&topic_id, target_topic) in
+                group.topics.iter().filter(|(_, target_topic)| target_topic.is_active_locally)
+            {
+                if target_topic.offsets.iter().any(|(&partition, (offset, _))| {
                     is_dropped(TopicPartition { topic_id, partition }, *offset)
                 }) {
-                    groups.extend(
+                    affected.extend(
                         after.topic_by_id(topic_id).map(|topic| (group.id.clone(), topic.name.to_string())),
                     );
                 }
             }
         }
-        groups
+        affected
     }
 }
 
-impl Pair<'_> {
+impl GroupTopicOffsets<'_> {
     /// Returns the commits that make the group's target offsets equal to its source offsets, sorted by
     /// partition.
-    fn replacement(&self) -> Vec<(TopicPartition, Offset, String)> {
-        let partitions = SortedSet::from_iter(self.theirs.keys().chain(self.ours.offsets.keys()).copied());
+    fn replacement_offsets(&self) -> Vec<(TopicPartition, Offset, String)> {
+        let partitions = SortedSet::from_iter(self.source.keys().chain(self.target.offsets.keys()).copied());
         let entry = |partition| {
             let (offset, metadata) =
-                self.theirs.get(&partition).cloned().unwrap_or((REMOVED_OFFSET, String::new()));
-            (TopicPartition { topic_id: self.id, partition }, offset, metadata)
+                self.source.get(&partition).cloned().unwrap_or((REMOVED_OFFSET, String::new()));
+            (TopicPartition { topic_id: self.topic_id, partition }, offset, metadata)
         };
         partitions.into_iter().map(entry).collect()
     }
 
     /// Returns the first partition with a source offset for which `predicate(target offset, source offset)`
     /// holds.
-    fn first(&self, is_it: impl Fn(Option<Offset>, Offset) -> bool) -> Option<PartitionIndex> {
-        let ours = |index| self.ours.offsets.get(index).map(|(offset, _)| *offset);
-        self.theirs.iter().find(|(index, (theirs, _))| is_it(ours(*index), *theirs)).map(|(index, _)| *index)
+    fn find_partition(&self, predicate: impl Fn(Option<Offset>, Offset) -> bool) -> Option<PartitionIndex> {
+        let target = |index| self.target.offsets.get(index).map(|(offset, _)| *offset);
+        self.source
+            .iter()
+            .find(|(index, (source, _))| predicate(target(*index), *source))
+            .map(|(index, _)| *index)
     }
 
-    fn first_ahead(&self) -> Option<PartitionIndex> {
-        let theirs = |index| self.theirs.get(index).map_or(Offset::ZERO, |(offset, _)| *offset);
-        self.ours.offsets.iter().find(|(index, (ours, _))| *ours > theirs(*index)).map(|(index, _)| *index)
+    fn first_partition_ahead(&self) -> Option<PartitionIndex> {
+        let source = |index| self.source.get(index).map_or(Offset::ZERO, |(offset, _)| *offset);
+        self.target
+            .offsets
+            .iter()
+            .find(|(index, (target, _))| *target > source(*index))
+            .map(|(index, _)| *index)
     }
 
-    fn first_behind(&self) -> Option<PartitionIndex> {
-        self.first(|ours, theirs| ours.unwrap_or(Offset::ZERO) < theirs)
+    fn first_lagging_partition(&self) -> Option<PartitionIndex> {
+        self.find_partition(|target, source| target.unwrap_or(Offset::ZERO) < source)
     }
 
-    fn finding(&self, verdict: Verdict, at: PartitionIndex, rest: &str) -> Finding {
-        let told = |offsets: &Positions, absent: &str| {
-            offsets.get(&at).map_or(absent.to_owned(), |(offset, _)| offset.to_string())
+    fn finding(&self, verdict: FindingVerdict, partition: PartitionIndex, suffix: &str) -> MirrorFinding {
+        let format_offset = |offsets: &PartitionOffsets, absent: &str| {
+            offsets.get(&partition).map_or(absent.to_owned(), |(offset, _)| offset.to_string())
         };
         let sentence = format!(
-            "The group {} in {} partition {at}: its offset is {} at the source, and {} here.{rest}",
+            "The group {} in {} partition {partition}: its offset is {} at the source, and {} here.{suffix}",
             self.group.id,
-            self.name,
-            told(&self.committed, "missing or hidden"),
-            told(&self.ours.offsets, "none"),
+            self.topic_name,
+            format_offset(&self.committed, "missing or hidden"),
+            format_offset(&self.target.offsets, "none"),
         );
-        Finding::new(verdict, sentence).about([self.name])
+        MirrorFinding::new(verdict, sentence).with_topics([self.topic_name])
     }
 }

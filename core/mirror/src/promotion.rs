@@ -1,8 +1,8 @@
 //! Checks whether a mirror topic contains all records of its source topic, so that a promotion can make it
 //! writable.
 
-use crate::finding::{Finding, Verdict};
-use crate::status::{CopyState, PartitionReport, Reports, Stop};
+use crate::finding::{FindingVerdict, MirrorFinding};
+use crate::status::{CopyState, PartitionReport, PartitionReports, Stop};
 use highwater_core::guard;
 use highwater_core::ids::{LeaderEpoch, Offset, TopicId, TopicPartition};
 use highwater_core::metadata::{MetadataImage, PartitionState, Topic};
@@ -10,11 +10,11 @@ use std::time::Duration;
 
 /// How long the source's end offsets must stay unchanged before a promotion. Producers that have stopped may
 /// still have requests in flight.
-pub const STILLNESS: Duration = Duration::from_secs(1);
+pub const SOURCE_QUIET_PERIOD: Duration = Duration::from_secs(1);
 
 /// The controller abandons a promotion if no command retries it for this long. Otherwise an unattended
 /// promotion could complete the next time that the producers pause.
-pub const LAPSE: Duration = Duration::from_secs(15);
+pub const PROMOTION_IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A snapshot of the end offsets of one topic at the source.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,32 +38,38 @@ pub struct SourceEnd {
 
 /// Returns the reasons why a topic cannot be promoted yet, as messages for the operator. The list is empty if
 /// every in-sync replica has all of the source's records.
-pub fn hindrances(image: &MetadataImage, id: TopicId, source: &SourceEnds, reports: &Reports) -> Vec<String> {
-    let (Some(topic), Some(copy)) = (image.topic_by_id(id), image.mirrors().topic(id)) else {
+pub fn promotion_blockers(
+    image: &MetadataImage,
+    id: TopicId,
+    source: &SourceEnds,
+    reports: &PartitionReports,
+) -> Vec<String> {
+    let (Some(topic), Some(mirror_topic)) = (image.topic_by_id(id), image.mirrors().topic(id)) else {
         return vec!["a topic was deleted meanwhile".to_owned()];
     };
     let name = &topic.name;
-    if source.id != copy.source_id && copy.source_id != TopicId::ZERO {
+    if source.id != mirror_topic.source_id && mirror_topic.source_id != TopicId::ZERO {
         return vec![format!("{name}: {}", Stop::Recreated)];
     }
-    let (ours, theirs) = (topic.partitions.len(), source.partitions.len());
-    if ours != theirs {
-        return vec![format!("{name} has {theirs} partitions at the source, and {ours} here")];
+    let (target_count, source_count) = (topic.partitions.len(), source.partitions.len());
+    if target_count != source_count {
+        return vec![format!("{name} has {source_count} partitions at the source, and {target_count} here")];
     }
-    let mut found = Vec::new();
+    let mut blockers = Vec::new();
     for ((index, state), end) in topic.partitions.iter().zip(&source.partitions) {
         let report = reports.get(&TopicPartition { topic_id: id, partition: *index });
-        if let Err(why) = check_partition(state, *end, report) {
-            found.push(format!("{name} partition {index}: {why}"));
+        if let Err(reason) = check_partition(state, *end, report) {
+            blockers.push(format!("{name} partition {index}: {reason}"));
         }
     }
-    found
+    blockers
 }
 
 /// Returns a finding for each stopped partition of a topic. Waiting does not resolve these findings.
-pub fn stops(image: &MetadataImage, id: TopicId, reports: &Reports) -> Vec<Finding> {
+pub fn stop_findings(image: &MetadataImage, id: TopicId, reports: &PartitionReports) -> Vec<MirrorFinding> {
     let Some(topic) = image.topic_by_id(id) else { return Vec::new() };
-    let finding = |(_, stop)| Finding::of_topic(Verdict::Differs, &topic.name, format!("{stop}."));
+    let finding =
+        |(_, stop)| MirrorFinding::for_topic(FindingVerdict::Differs, &topic.name, format!("{stop}."));
     stopped_partitions(topic, reports).into_iter().map(finding).collect()
 }
 
@@ -71,13 +77,13 @@ pub fn stops(image: &MetadataImage, id: TopicId, reports: &Reports) -> Vec<Findi
 /// copying.
 pub(crate) fn stopped_partitions<'a>(
     topic: &Topic,
-    reports: &'a Reports,
+    reports: &'a PartitionReports,
 ) -> Vec<(&'a PartitionReport, &'a Stop)> {
     let mut stops = Vec::new();
     for (index, state) in topic.partitions.iter() {
         if let Some(report) = reports.get(&TopicPartition { topic_id: topic.id, partition: *index })
             && let CopyState::Stopped(stop) = &report.state
-            && is_current(report, state)
+            && is_from_current_leader(report, state)
         {
             stops.push((report, stop));
         }
@@ -87,7 +93,7 @@ pub(crate) fn stopped_partitions<'a>(
 
 /// Whether a report comes from the partition's current leader epoch. An earlier leader may have had a different
 /// log.
-pub(crate) fn is_current(report: &PartitionReport, state: &PartitionState) -> bool {
+pub(crate) fn is_from_current_leader(report: &PartitionReport, state: &PartitionState) -> bool {
     guard!(MirrorReportEpoch, report.leader_epoch == state.leader_epoch)
 }
 
@@ -96,18 +102,19 @@ fn check_partition(
     source: SourceEnd,
     report: Option<&PartitionReport>,
 ) -> Result<(), String> {
-    let report =
-        report.filter(|report| is_current(report, state)).ok_or("its leader here has not reported")?;
-    let compares = || Err("its leader here compares the copy with the source".to_owned());
+    let report = report
+        .filter(|report| is_from_current_leader(report, state))
+        .ok_or("its leader here has not reported")?;
+    let still_comparing = || Err("its leader here compares the copy with the source".to_owned());
     match &report.state {
         CopyState::Copying => {}
-        CopyState::Starting | CopyState::Paused => return compares(),
-        CopyState::Waiting(trouble) => return Err(trouble.why.clone()),
+        CopyState::Starting | CopyState::Paused => return still_comparing(),
+        CopyState::Waiting(failure) => return Err(failure.reason.clone()),
         CopyState::Stopped(stop) => return Err(stop.to_string()),
     }
     let has_same_leader = report.source.is_some_and(|known| known.leader_epoch == source.leader_epoch);
     if !has_same_leader || report.end > source.end {
-        return compares();
+        return still_comparing();
     }
     if source.stable < source.end {
         return Err(format!("a transaction is open at the source, from offset {} on", source.stable));

@@ -1,8 +1,8 @@
 //! Decides which topics, groups and ACLs of the source a mirror copies, from the patterns in the mirror's
 //! definition.
 
-use crate::finding::{Finding, Verdict};
-use crate::message::Refusal;
+use crate::finding::{FindingVerdict, MirrorFinding};
+use crate::message::MirrorRejection;
 use highwater_core::metadata::{Mirror, MirrorOptions, is_internal, validate_topic_name};
 use highwater_core::pattern::{Pattern, PatternLimits};
 use highwater_core::security::Acl;
@@ -28,7 +28,7 @@ const VENDOR_PREFIXES: [(&str, &str); 10] = [
 
 /// The compiled patterns that select the topics, groups and ACLs that a mirror copies.
 #[derive(Clone, Debug)]
-pub struct Selection {
+pub struct MirrorSelection {
     topics: Pattern,
     groups: Pattern,
     excluded_topics: Option<Pattern>,
@@ -36,19 +36,19 @@ pub struct Selection {
     excluded_acls: Option<Pattern>,
     /// The literal prefix of each alternative in the topic pattern. A vendor's topic is copied only if it
     /// starts with one of these prefixes.
-    beginnings: Vec<String>,
+    literal_prefixes: Vec<String>,
     /// The topics that the topic pattern names literally. The mirror queries them by name, because the source
     /// lists only the topics that the mirror's user may describe.
     pub named_topics: Vec<String>,
     /// Whether the mirror copies ACLs and quotas.
-    pub copies_rules: bool,
+    pub copy_acls_and_quotas: bool,
     /// Whether the mirror copies a schema registry.
-    pub copies_schemas: bool,
+    pub copy_schemas: bool,
 }
 
 /// Whether a mirror copies a topic of the source, and if not, why.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Choice {
+pub enum TopicDecision {
     Copied,
     /// The topic is not copied because it is internal: each cluster has its own.
     Internal,
@@ -59,104 +59,112 @@ pub enum Choice {
     Vendor(&'static str),
 }
 
-impl Selection {
+impl MirrorSelection {
     /// Compiles the patterns of a mirror. Returns a rejection if a pattern is invalid.
-    pub fn of(mirror: &Mirror, options: &MirrorOptions) -> Result<Self, Refusal> {
-        let compile = |what: &str, text: &str| {
+    pub fn compile(mirror: &Mirror, options: &MirrorOptions) -> Result<Self, MirrorRejection> {
+        let compile_pattern = |subject: &str, text: &str| {
             Pattern::compile(text, PatternLimits::FILTER).map_err(|error| {
-                Refusal::invalid(format!("The pattern for {what} is no regular expression: {error}"))
+                MirrorRejection::invalid(format!(
+                    "The pattern for {subject} is no regular expression: {error}"
+                ))
             })
         };
-        let optional = |what, text: &str| (!text.is_empty()).then(|| compile(what, text)).transpose();
-        let topics = compile("topics", &mirror.topics)?;
-        let words = || mirror.topics.split('|').map(|word| word.replace("\\.", "."));
-        let is_plain = |sign: &char| sign.is_ascii_alphanumeric() || matches!(sign, '_' | '-');
-        let beginnings = words().map(|word| String::from_iter(word.chars().take_while(is_plain)));
+        let optional =
+            |subject, text: &str| (!text.is_empty()).then(|| compile_pattern(subject, text)).transpose();
+        let topics = compile_pattern("topics", &mirror.topics)?;
+        let alternatives = || mirror.topics.split('|').map(|alternative| alternative.replace("\\.", "."));
+        let is_literal =
+            |character: &char| character.is_ascii_alphanumeric() || matches!(character, '_' | '-');
+        let literal_prefixes =
+            alternatives().map(|alternative| String::from_iter(alternative.chars().take_while(is_literal)));
         Ok(Self {
-            named_topics: words()
+            named_topics: alternatives()
                 .filter(|name| validate_topic_name(name).is_ok() && topics.matches(name))
                 .collect(),
-            beginnings: beginnings.filter(|beginning| !beginning.is_empty()).collect(),
+            literal_prefixes: literal_prefixes.filter(|prefix| !prefix.is_empty()).collect(),
             topics,
-            groups: compile("groups", &mirror.groups)?,
+            groups: compile_pattern("groups", &mirror.groups)?,
             excluded_topics: optional("excluded topics", &options.excluded_topics)?,
             excluded_groups: optional("excluded groups", &options.excluded_groups)?,
             excluded_acls: optional("excluded ACLs", &options.excluded_acls)?,
-            copies_rules: mirror.copies_rules,
-            copies_schemas: mirror.schemas_url.is_some(),
+            copy_acls_and_quotas: mirror.should_copy_rules,
+            copy_schemas: mirror.schemas_url.is_some(),
         })
     }
 
     /// Decides whether the mirror copies the topic `name`. `has_mirror_maker` indicates whether the source has
     /// any [MirrorMaker state topic](is_mirror_maker_topic).
-    pub fn choice(&self, name: &str, has_mirror_maker: bool) -> Choice {
+    pub fn decide_topic(&self, name: &str, has_mirror_maker: bool) -> TopicDecision {
         if is_internal(name) || name == REMOTE_LOG_METADATA {
-            return Choice::Internal;
+            return TopicDecision::Internal;
         }
-        if !self.topics.matches(name) || self.excludes_topic(name) {
-            return Choice::Excluded;
+        if !self.topics.matches(name) || self.is_topic_excluded(name) {
+            return TopicDecision::Excluded;
         }
-        self.unnamed_vendor(name, has_mirror_maker).map_or(Choice::Copied, Choice::Vendor)
+        self.vendor_unless_named(name, has_mirror_maker).map_or(TopicDecision::Copied, TopicDecision::Vendor)
     }
 
     /// Whether `--exclude-topics` matches a topic. Returns `false` for a topic that merely does not match
     /// `--topics`, such as a topic from an earlier wave of the migration.
-    pub fn excludes_topic(&self, name: &str) -> bool {
+    pub fn is_topic_excluded(&self, name: &str) -> bool {
         matches(self.excluded_topics.as_ref(), name)
     }
 
     /// Returns the vendor whose software owns the topic. Returns `None` for other topics, and if the operator
     /// has selected the topic explicitly by its name or a prefix.
-    pub fn unnamed_vendor(&self, name: &str, has_mirror_maker: bool) -> Option<&'static str> {
+    pub fn vendor_unless_named(&self, name: &str, has_mirror_maker: bool) -> Option<&'static str> {
         // Applications also use the name `heartbeats`, so it indicates MirrorMaker only if the source has
         // MirrorMaker's other topics.
         let is_heartbeats = has_mirror_maker && name.rsplit('.').next() == Some("heartbeats");
-        let vendor = if is_heartbeats || is_of_mirror_maker(name) {
+        let vendor = if is_heartbeats || is_mirror_maker_topic(name) {
             "MirrorMaker"
         } else {
             VENDOR_PREFIXES.iter().find(|(prefix, _)| name.starts_with(prefix))?.1
         };
-        let is_named = self.topics.matches(name) && self.beginnings.iter().any(|it| name.starts_with(it));
+        let is_named =
+            self.topics.matches(name) && self.literal_prefixes.iter().any(|it| name.starts_with(it));
         (!is_named).then_some(vendor)
     }
 
     /// Whether the mirror copies the offsets and settings of this group.
-    pub fn has_group(&self, id: &str) -> bool {
+    pub fn is_group_selected(&self, id: &str) -> bool {
         self.groups.matches(id) && !matches(self.excluded_groups.as_ref(), id)
     }
 
     /// Whether a group matches neither `--groups` nor `--exclude-groups`, so that it is not copied although the
     /// operator has not excluded it explicitly.
-    pub fn overlooks_group(&self, id: &str) -> bool {
+    pub fn is_group_unmatched(&self, id: &str) -> bool {
         !self.groups.matches(id) && !matches(self.excluded_groups.as_ref(), id)
     }
 
     /// Whether the mirror copies an ACL: `--exclude-acls` matches neither its principal nor its resource name.
-    pub fn has_acl(&self, acl: &Acl) -> bool {
+    pub fn is_acl_selected(&self, acl: &Acl) -> bool {
         let user = acl.principal.strip_prefix("User:").unwrap_or(&acl.principal);
         [&*acl.principal, user, &*acl.name].iter().all(|text| !matches(self.excluded_acls.as_ref(), text))
     }
 }
 
-impl Choice {
+impl TopicDecision {
     /// Returns the finding that explains why `topic` is not copied, or `None` for a copied or internal topic.
-    pub fn finding(self, topic: &str) -> Option<Finding> {
+    pub fn finding(self, topic: &str) -> Option<MirrorFinding> {
         let (verdict, text) = match self {
             Self::Copied | Self::Internal => return None,
-            Self::Excluded => (Verdict::Excluded, "left out by --topics or --exclude-topics.".to_owned()),
+            Self::Excluded => {
+                (FindingVerdict::Excluded, "left out by --topics or --exclude-topics.".to_owned())
+            }
             Self::Vendor(vendor) => (
-                Verdict::Note,
+                FindingVerdict::Note,
                 format!(
                     "left behind as a part of {vendor}. To copy such a topic, name it: --topics '*,TOPIC'."
                 ),
             ),
         };
-        Some(Finding::of_topic(verdict, topic, text))
+        Some(MirrorFinding::for_topic(verdict, topic, text))
     }
 }
 
 /// Whether `name` is one of the topics in which MirrorMaker 2 stores its state.
-pub fn is_of_mirror_maker(name: &str) -> bool {
+pub fn is_mirror_maker_topic(name: &str) -> bool {
     name.ends_with(".checkpoints.internal") || (name.starts_with("mm2-") && name.ends_with(".internal"))
 }
 

@@ -1,7 +1,7 @@
 //! The status of a mirror: the reports of the partition leaders, and the summary that `mirror status`, the web
 //! UI and the metrics display.
 
-use crate::finding::{Finding, Verdict};
+use crate::finding::{FindingVerdict, MirrorFinding};
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, ProducerId, TopicPartition};
 use highwater_core::metadata::{Mirror, MirrorOptions, MirrorPhase};
 use highwater_core::sorted::SortedMap;
@@ -12,7 +12,7 @@ pub use highwater_core::metadata::MirrorStop as Stop;
 
 /// The reports of the mirror's partition leaders, by partition. A partition has no entry if its leader has not
 /// replied.
-pub type Reports = SortedMap<TopicPartition, PartitionReport>;
+pub type PartitionReports = SortedMap<TopicPartition, PartitionReport>;
 
 /// The status of a mirror, as the active controller reports it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,7 +26,7 @@ pub struct MirrorStatus {
     pub synced_at: Option<Timestamp>,
     /// The failure that currently prevents the controller from copying topics, settings and group offsets, if
     /// any.
-    pub trouble: Option<Failure>,
+    pub sync_failure: Option<OngoingFailure>,
     /// Messages for the operator about items that the mirror cannot copy.
     pub notes: Vec<String>,
     /// The ids of the groups whose offsets follow the source.
@@ -38,17 +38,17 @@ pub struct MirrorStatus {
     /// The fields that the command-line tools of earlier releases cannot decode. They are not serialized with
     /// the status; the reply to `Describe` carries them separately.
     #[serde(skip)]
-    pub details: Details,
+    pub details: MirrorDetails,
 }
 
 /// The part of a [`MirrorStatus`] that is sent separately, because earlier releases cannot decode it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Details {
+pub struct MirrorDetails {
     /// The mirror's exclusions and its tiering option.
     pub options: MirrorOptions,
     /// The findings of the last comparison of source and target. `None` if this controller has not compared
     /// them yet, or runs an earlier release.
-    pub findings: Option<Vec<Finding>>,
+    pub findings: Option<Vec<MirrorFinding>>,
     /// The ids of the groups that follow the source and still have members there, or keep committing there.
     pub active_groups: Vec<String>,
     /// The ids of the groups whose offsets in the target are wrong, or not known to be correct.
@@ -58,24 +58,24 @@ pub struct Details {
     pub topics_with_gaps: Vec<String>,
     /// For each topic name, the latest time at which the topic is known to have been caught up with the source,
     /// according to the metadata.
-    pub current_at: SortedMap<String, Timestamp>,
+    pub caught_up_at: SortedMap<String, Timestamp>,
 }
 
 impl MirrorStatus {
     /// Returns the findings of the last comparison. Prepends a finding with the verdict `Unknown` if the
     /// comparison failed or has not run yet.
-    pub fn findings(&self) -> Vec<Finding> {
+    pub fn findings(&self) -> Vec<MirrorFinding> {
         let mut findings = self.details.findings.clone().unwrap_or_default();
-        let why = match (&self.trouble, &self.details.findings) {
-            (Some(trouble), _) => &trouble.why,
+        let reason = match (&self.sync_failure, &self.details.findings) {
+            (Some(failure), _) => &failure.reason,
             (None, None) => "the active controller has not compared them",
             (None, Some(_)) => return findings,
         };
-        let why = why.trim_end_matches('.');
-        if !findings.iter().any(|finding| finding.to_string().contains(why)) {
+        let reason = reason.trim_end_matches('.');
+        if !findings.iter().any(|finding| finding.to_string().contains(reason)) {
             let sentence =
-                format!("Topics, settings, ACLs and the offsets of groups could not be compared: {why}.");
-            findings.insert(0, Finding::new(Verdict::Unknown, sentence));
+                format!("Topics, settings, ACLs and the offsets of groups could not be compared: {reason}.");
+            findings.insert(0, MirrorFinding::new(FindingVerdict::Unknown, sentence));
         }
         findings
     }
@@ -92,7 +92,7 @@ pub struct TopicStatus {
     pub is_paused: bool,
     /// The number of offsets that were appended at the source beyond the end offsets at which the topic became
     /// writable in the target.
-    pub grown: i64,
+    pub source_growth: i64,
     /// The status of each partition, in order of partition index.
     pub partitions: Vec<PartitionStatus>,
 }
@@ -125,10 +125,10 @@ pub struct PartitionReport {
     /// determined it.
     pub committed: Option<Offset>,
     /// The source partition's offsets as this leader last received them. `None` if it has received none yet.
-    pub source: Option<SourceLog>,
+    pub source: Option<SourceLogStatus>,
     /// The latest time for which the copy contains all records that the source had at that time. `None` if this
     /// leader has never caught up.
-    pub current_at: Option<Timestamp>,
+    pub caught_up_at: Option<Timestamp>,
     /// The number of offsets that the source deleted before this leader could fetch them.
     pub missed: i64,
     /// The most recent range of offsets that the source deleted before they were fetched, as (inclusive start,
@@ -142,7 +142,7 @@ pub struct PartitionReport {
 
 /// The offset range of a source partition, as its leader reported it at one time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SourceLog {
+pub struct SourceLogStatus {
     /// The log start offset at the source.
     pub start: Offset,
     /// The high watermark at the source.
@@ -150,7 +150,7 @@ pub struct SourceLog {
     /// The leader epoch of the source leader that reported these offsets.
     pub leader_epoch: LeaderEpoch,
     /// When the mirror sent the request that returned these offsets.
-    pub at: Timestamp,
+    pub requested_at: Timestamp,
 }
 
 /// The state of the copying of one partition, as its target leader reports it.
@@ -166,26 +166,26 @@ pub enum CopyState {
     /// Copying is suspended, because the operator paused the topic or mirror, or started a failover.
     Paused,
     /// The target leader cannot fetch from the source, and retries automatically.
-    Waiting(Failure),
+    Waiting(OngoingFailure),
     /// Copying has stopped and needs an operator's action. The partition keeps its records.
     Stopped(Stop),
 }
 
 /// A failure of a mirror operation that is being retried.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Failure {
+pub struct OngoingFailure {
     /// When the first attempt in this series of failures failed.
     pub since: Timestamp,
     /// The error message of the most recent attempt.
-    pub why: String,
+    pub reason: String,
 }
 
-impl Failure {
+impl OngoingFailure {
     /// Records another failed attempt in `failure`, keeping the time of the first attempt. Returns `true` if
     /// this attempt is the first to fail.
-    pub fn note(trouble: &mut Option<Self>, now: Timestamp, why: String) -> bool {
-        let before = trouble.take();
-        *trouble = Some(Self { since: before.as_ref().map_or(now, |before| before.since), why });
+    pub fn record(failure: &mut Option<Self>, now: Timestamp, reason: String) -> bool {
+        let before = failure.take();
+        *failure = Some(Self { since: before.as_ref().map_or(now, |before| before.since), reason });
         before.is_none()
     }
 }
@@ -198,7 +198,7 @@ impl PartitionReport {
     }
 
     /// Whether the target has deleted records that the source still had when it last reported its offsets.
-    pub fn starts_later(&self) -> bool {
+    pub fn has_later_start(&self) -> bool {
         self.source.is_some_and(|source| source.start < self.start)
     }
 
@@ -208,6 +208,6 @@ impl PartitionReport {
         if self.state == CopyState::Copying && self.lag_records() == Some(0) {
             return Some(0);
         }
-        self.current_at.map(|at| now.ms_since(at).max(0))
+        self.caught_up_at.map(|caught_up_at| now.ms_since(caught_up_at).max(0))
     }
 }

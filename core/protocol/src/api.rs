@@ -58,7 +58,7 @@ impl Api {
     }
 
     /// Looks up the API with this key. Returns `None` if the API is not declared.
-    pub fn of(key: ApiKey) -> Option<&'static Self> {
+    pub fn for_key(key: ApiKey) -> Option<&'static Self> {
         API_TABLE.iter().find(|api| api.key == key)
     }
 }
@@ -237,7 +237,7 @@ pub struct IncomingRequest {
     pub body: RequestBody,
     /// The number of unread bytes after the body. Like Kafka, the broker tolerates them; they merit only a
     /// debug log message.
-    pub left_over: usize,
+    pub trailing_bytes: usize,
 }
 
 impl IncomingRequest {
@@ -246,13 +246,13 @@ impl IncomingRequest {
         let mut r = Reader::new(frame);
         let header = RequestHeader::decode(&mut r)?;
         let body = RequestBody::decode(&mut r, header.key, header.version)?;
-        Ok(Self { header, body, left_over: r.remaining() })
+        Ok(Self { header, body, trailing_bytes: r.remaining() })
     }
 }
 
 /// The supported and finalized features that a broker reports in ApiVersions responses (KIP-584).
 #[derive(Clone, Debug, PartialEq)]
-pub struct Features {
+pub struct BrokerFeatures {
     /// The features and level ranges that this broker supports.
     pub supported: Vec<SupportedFeatureKey>,
     /// The metadata offset at which `finalized` was read, or −1 if there is none.
@@ -261,19 +261,19 @@ pub struct Features {
     pub finalized: Vec<FinalizedFeatureKey>,
 }
 
-impl Default for Features {
+impl Default for BrokerFeatures {
     fn default() -> Self {
         Self { supported: Vec::new(), finalized_epoch: -1, finalized: Vec::new() }
     }
 }
 
 /// Builds the response to an ApiVersions request of `version`.
-pub fn api_versions_response(version: i16, features: &Features) -> ApiVersionsResponse {
+pub fn api_versions_response(version: i16, features: &BrokerFeatures) -> ApiVersionsResponse {
     // Clients before version 4 fail on a feature whose minimum level is 0 (KAFKA-17492).
-    let readable = |feature: &&SupportedFeatureKey| version >= 4 || feature.min_version > 0;
+    let is_compatible = |feature: &&SupportedFeatureKey| version >= 4 || feature.min_version > 0;
     ApiVersionsResponse {
-        api_keys: advertised(),
-        supported_features: features.supported.iter().filter(readable).cloned().collect(),
+        api_keys: advertised_apis(),
+        supported_features: features.supported.iter().filter(is_compatible).cloned().collect(),
         finalized_features_epoch: features.finalized_epoch,
         finalized_features: features.finalized.clone(),
         ..Default::default()
@@ -285,14 +285,14 @@ pub fn api_versions_response(version: i16, features: &Features) -> ApiVersionsRe
 pub fn api_versions_unsupported(correlation_id: i32) -> Bytes {
     let body = ApiVersionsResponse {
         error_code: ErrorCode::UnsupportedVersion,
-        api_keys: advertised(),
+        api_keys: advertised_apis(),
         ..Default::default()
     };
     let header = ResponseHeader { key: ApiKey::ApiVersions, version: 0, correlation_id };
     header.frame(&body).expect("no field of this response can be too long")
 }
 
-fn advertised() -> Vec<ApiVersion> {
+fn advertised_apis() -> Vec<ApiVersion> {
     let mut keys: Vec<_> = API_TABLE
         .iter()
         .filter_map(|api| {

@@ -378,7 +378,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_number_that_kafka_has_given_out_is_a_code() {
+    fn every_kafka_error_number_has_a_variant() {
         let numbers: Vec<_> = ErrorCode::ALL.iter().map(|error| error.code()).collect();
         assert_eq!(numbers, (-1..=133).collect::<Vec<_>>());
         for error in ErrorCode::ALL {
@@ -388,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_print_as_kafka_names_them() {
+    fn errors_display_with_kafka_names() {
         assert_eq!(ErrorCode::NotLeaderOrFollower.to_string(), "NOT_LEADER_OR_FOLLOWER (6)");
         assert!(
             ErrorCode::NotLeaderOrFollower.is_retriable() && !ErrorCode::TopicAlreadyExists.is_retriable()

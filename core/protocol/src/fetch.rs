@@ -15,18 +15,18 @@ use crate::messages::{
 };
 use crate::produce::write_node_endpoints;
 use crate::reader::{DecodeError, Length, Reader};
-use crate::text::Text;
-use crate::topics::{InTopic, Partitions, TopicRef, TopicsAt, TopicsWriter};
+use crate::text::FrameStr;
+use crate::topics::{PartitionIter, RequestPartition, TopicArray, TopicRef, TopicsWriter};
 use crate::writer::{EncodeError, Writer};
 
 /// A decoded Fetch request that reads its topics and partitions directly from the frame, without allocating.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FetchView {
     frame: Bytes,
-    topics: TopicsAt,
-    forgotten: Option<TopicsAt>,
+    topics: TopicArray,
+    forgotten: Option<TopicArray>,
     /// The id of the cluster that the sender expects to reach, if it sent one.
-    pub cluster_id: Option<Text>,
+    pub cluster_id: Option<FrameStr>,
     /// The id and broker epoch of the fetching follower. The id is −1 for a consumer.
     pub replica: ReplicaState,
     /// The maximum time to wait for `min_bytes`.
@@ -44,7 +44,7 @@ pub struct FetchView {
     /// The epoch of the fetch session. 0 creates a session, and −1 closes the session or fetches without one.
     pub session_epoch: i32,
     /// The client's rack (KIP-392).
-    pub rack_id: Text,
+    pub rack_id: FrameStr,
 }
 
 impl FetchView {
@@ -60,17 +60,17 @@ impl FetchView {
         }
         let (max_wait_ms, min_bytes, max_bytes, isolation_level) = (r.i32()?, r.i32()?, r.i32()?, r.i8()?);
         let (session_id, session_epoch) = if version >= 7 { (r.i32()?, r.i32()?) } else { (0, -1) };
-        let topics = TopicsAt::check::<FetchPartition>(r, format)?;
-        let forgotten = if version >= 7 { Some(TopicsAt::check::<i32>(r, format)?) } else { None };
+        let topics = TopicArray::validate::<FetchPartition>(r, format)?;
+        let forgotten = if version >= 7 { Some(TopicArray::validate::<i32>(r, format)?) } else { None };
         let rack_id = match version >= 11 {
-            true => Text::read_nullable(r, format)?.ok_or(DecodeError::NullNotAllowed)?,
-            false => Text::default(),
+            true => FrameStr::read_nullable(r, format)?.ok_or(DecodeError::NullNotAllowed)?,
+            false => FrameStr::default(),
         };
         let mut cluster_id = None;
         if format.flexible {
             r.tagged_fields(|tag, r| {
                 match tag {
-                    0 => cluster_id = Text::read_nullable(r, format)?,
+                    0 => cluster_id = FrameStr::read_nullable(r, format)?,
                     1 if version >= 15 => replica = ReplicaState::read(r, format)?,
                     _ => {}
                 }
@@ -99,24 +99,24 @@ impl FetchView {
     }
 
     /// Iterates over the partitions to fetch, in request order.
-    pub fn partitions(&self) -> Partitions<'_, FetchPartition> {
-        self.topics.walk(&self.frame)
+    pub fn partitions(&self) -> PartitionIter<'_, FetchPartition> {
+        self.topics.partitions(&self.frame)
     }
 
     /// Iterates over the partitions to remove from the fetch session.
-    pub fn forgotten(&self) -> impl Iterator<Item = InTopic<'_, i32>> {
-        self.forgotten.iter().flat_map(|topics| topics.walk(&self.frame))
+    pub fn forgotten(&self) -> impl Iterator<Item = RequestPartition<'_, i32>> {
+        self.forgotten.iter().flat_map(|topics| topics.partitions(&self.frame))
     }
 }
 
 /// A contiguous part of an encoded response: bytes in memory, or a reference to bytes elsewhere, such as a file
 /// region.
-pub trait Piece: From<Bytes> {
+pub trait ResponsePart: From<Bytes> {
     /// Returns the number of bytes that this part contributes to the response.
     fn size(&self) -> usize;
 }
 
-impl Piece for Bytes {
+impl ResponsePart for Bytes {
     fn size(&self) -> usize {
         self.len()
     }
@@ -134,7 +134,7 @@ pub struct FetchResponseWriter<P> {
     records_size: usize,
 }
 
-impl<P: Piece> FetchResponseWriter<P> {
+impl<P: ResponsePart> FetchResponseWriter<P> {
     /// Starts a response that will contain `topics` topics. `error_code` and `session_id` refer to the fetch
     /// session.
     pub fn new(
@@ -145,13 +145,13 @@ impl<P: Piece> FetchResponseWriter<P> {
         topics: usize,
     ) -> Self {
         let format = FetchResponse::format(header.version);
-        let mut writer = header.begin_frame();
+        let mut writer = header.start_frame();
         writer.put_i32(throttle_time_ms);
         if format.version >= 7 {
             writer.put_i16(error_code.code());
             writer.put_i32(session_id);
         }
-        let topics = TopicsWriter::begin(&mut writer, format, topics);
+        let topics = TopicsWriter::start(&mut writer, format, topics);
         Self { writer, format, topics, records: Vec::new(), records_size: 0 }
     }
 
@@ -166,12 +166,12 @@ impl<P: Piece> FetchResponseWriter<P> {
     pub fn partition(&mut self, data: &PartitionData, records: impl IntoIterator<Item = P>) {
         self.topics.partition();
         let first = self.records.len();
-        self.records.extend(records.into_iter().filter(|piece| piece.size() > 0).map(|piece| (0, piece)));
-        let size: usize = self.records[first..].iter().map(|(_, piece)| piece.size()).sum();
+        self.records.extend(records.into_iter().filter(|part| part.size() > 0).map(|part| (0, part)));
+        let size: usize = self.records[first..].iter().map(|(_, part)| part.size()).sum();
         self.records_size += size;
         self.write_partition(data, size);
-        for (place, _) in &mut self.records[first..] {
-            *place = self.writer.len();
+        for (position, _) in &mut self.records[first..] {
+            *position = self.writer.len();
         }
         if self.format.flexible {
             write_partition_tags(&mut self.writer, self.format, data);
@@ -207,30 +207,30 @@ impl<P: Piece> FetchResponseWriter<P> {
         }
         self.writer.patch_frame_length(self.records_size);
         let buffer = self.writer.finish()?;
-        let mut pieces = Vec::with_capacity(2 * self.records.len() + 1);
+        let mut parts = Vec::with_capacity(2 * self.records.len() + 1);
         let mut written = 0;
-        for (at, records) in self.records {
-            if at > written {
-                pieces.push(P::from(buffer.slice(written..at)));
-                written = at;
+        for (position, records) in self.records {
+            if position > written {
+                parts.push(P::from(buffer.slice(written..position)));
+                written = position;
             }
-            pieces.push(records);
+            parts.push(records);
         }
         if written < buffer.len() {
-            pieces.push(P::from(buffer.slice(written..)));
+            parts.push(P::from(buffer.slice(written..)));
         }
-        Ok(pieces)
+        Ok(parts)
     }
 }
 
 /// Writes the tagged fields of a partition in a Fetch response: the diverging epoch, the current leader, the
 /// snapshot id, and Highwater's `readable_from` offset.
 fn write_partition_tags(w: &mut Writer, format: Format, data: &PartitionData) {
-    let none = PartitionData::default();
-    let diverging = data.diverging_epoch != none.diverging_epoch;
-    let leader = data.current_leader != none.current_leader;
-    let snapshot = data.snapshot_id != none.snapshot_id;
-    let readable = data.readable_from != none.readable_from;
+    let defaults = PartitionData::default();
+    let diverging = data.diverging_epoch != defaults.diverging_epoch;
+    let leader = data.current_leader != defaults.current_leader;
+    let snapshot = data.snapshot_id != defaults.snapshot_id;
+    let readable = data.readable_from != defaults.readable_from;
     w.put_uvarint(u32::from(diverging) + u32::from(leader) + u32::from(snapshot) + u32::from(readable));
     if diverging {
         w.put_tagged(0, |w| data.diverging_epoch.write(w, format));

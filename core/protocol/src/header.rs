@@ -5,7 +5,7 @@ use bytes::Bytes;
 use crate::api::Api;
 use crate::message::{Message, Request};
 use crate::reader::{DecodeError, Length, Reader};
-use crate::text::Text;
+use crate::text::FrameStr;
 use crate::writer::{EncodeError, Writer};
 use crate::{API_TABLE, ApiKey};
 
@@ -19,7 +19,7 @@ pub struct RequestHeader {
     /// The id that the client chose for the request. The response repeats it.
     pub correlation_id: i32,
     /// The client's `client.id`, or `None` if it is null.
-    pub client_id: Option<Text>,
+    pub client_id: Option<FrameStr>,
 }
 
 /// The fields of a request that are needed to encode its response and the response header (header versions 0
@@ -89,7 +89,7 @@ impl RequestHeader {
         };
         // The client id keeps its 16-bit length even in flexible headers (KIP-482).
         let client_id = match r.length(Length::Short)? {
-            Some(n) => Some(Text::read(r, n)?),
+            Some(n) => Some(FrameStr::read(r, n)?),
             None => None,
         };
         if api.flexible.contains(version) {
@@ -106,7 +106,7 @@ impl RequestHeader {
 
 impl ResponseHeader {
     /// Returns a writer that contains a placeholder for the frame's length, followed by the response header.
-    pub(crate) fn begin_frame(&self) -> Writer {
+    pub(crate) fn start_frame(&self) -> Writer {
         let mut w = Writer::with_capacity(128);
         w.put_i32(0);
         w.put_i32(self.correlation_id);
@@ -118,7 +118,7 @@ impl ResponseHeader {
 
     /// Encodes the complete response frame for `body`, including its length prefix.
     pub fn frame(&self, body: &impl Message) -> Result<Bytes, EncodeError> {
-        let mut w = self.begin_frame();
+        let mut w = self.start_frame();
         body.encode(&mut w, self.version);
         w.patch_frame_length(0);
         w.finish()
@@ -161,5 +161,5 @@ pub fn decode_response<R: Request>(frame: &Bytes, version: i16) -> Result<(i32, 
 /// Returns whether the response header has tagged fields. Flexible versions have them, except in ApiVersions,
 /// whose response a client must parse before it knows the broker's versions (KIP-511).
 fn has_response_tags(key: ApiKey, version: i16) -> bool {
-    key != ApiKey::ApiVersions && Api::of(key).is_some_and(|api| api.flexible.contains(version))
+    key != ApiKey::ApiVersions && Api::for_key(key).is_some_and(|api| api.flexible.contains(version))
 }

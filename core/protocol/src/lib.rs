@@ -33,7 +33,7 @@ mod uuid;
 mod writer;
 
 pub use api::{
-    API_TABLE, Api, Features, IncomingRequest, RequestBody, ResponseBody, api_versions_response,
+    API_TABLE, Api, BrokerFeatures, IncomingRequest, RequestBody, ResponseBody, api_versions_response,
     api_versions_unsupported,
 };
 pub use api_key::ApiKey;
@@ -42,6 +42,6 @@ pub use header::{RequestError, RequestHeader, ResponseHeader, decode_response, r
 pub use highwater_protocol_derive::Message;
 pub use message::{Message, Request};
 pub use reader::{DecodeError, Length, Reader};
-pub use text::Text;
+pub use text::FrameStr;
 pub use uuid::{Uuid, UuidError};
 pub use writer::{EncodeError, Writer};

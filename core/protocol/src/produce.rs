@@ -12,8 +12,8 @@ use crate::messages::{
     NodeEndpoint, PartitionProduceData, PartitionProduceResponse, ProduceRequest, ProduceResponse,
 };
 use crate::reader::{DecodeError, Length, Reader};
-use crate::text::Text;
-use crate::topics::{Partitions, TopicRef, TopicsAt, TopicsWriter};
+use crate::text::FrameStr;
+use crate::topics::{PartitionIter, TopicArray, TopicRef, TopicsWriter};
 use crate::writer::{EncodeError, Writer};
 
 /// A decoded Produce request that reads its topics and partitions directly from the frame, without allocating.
@@ -21,9 +21,9 @@ use crate::writer::{EncodeError, Writer};
 #[derive(Clone, Debug, PartialEq)]
 pub struct ProduceView {
     frame: Bytes,
-    topics: TopicsAt,
+    topics: TopicArray,
     /// The producer's transactional id, or `None` if the producer is not transactional.
-    pub transactional_id: Option<Text>,
+    pub transactional_id: Option<FrameStr>,
     /// The required acknowledgements: 0 (no response), 1 (the leader) or −1 (all in-sync replicas). Decoding
     /// does not validate the value.
     pub acks: i16,
@@ -39,9 +39,9 @@ impl ProduceView {
             return Err(DecodeError::UnsupportedVersion);
         }
         let format = ProduceRequest::format(version);
-        let transactional_id = Text::read_nullable(r, format)?;
+        let transactional_id = FrameStr::read_nullable(r, format)?;
         let (acks, timeout_ms) = (r.i16()?, r.i32()?);
-        let topics = TopicsAt::check::<PartitionProduceData>(r, format)?;
+        let topics = TopicArray::validate::<PartitionProduceData>(r, format)?;
         if format.flexible {
             r.skip_tagged_fields()?;
         }
@@ -54,8 +54,8 @@ impl ProduceView {
     }
 
     /// Iterates over the partitions and their records, in request order.
-    pub fn partitions(&self) -> Partitions<'_, PartitionProduceData> {
-        self.topics.walk(&self.frame)
+    pub fn partitions(&self) -> PartitionIter<'_, PartitionProduceData> {
+        self.topics.partitions(&self.frame)
     }
 }
 
@@ -71,8 +71,8 @@ impl ProduceResponseWriter {
     /// Starts a response that will contain `topics` topics.
     pub fn new(header: ResponseHeader, topics: usize) -> Self {
         let format = ProduceResponse::format(header.version);
-        let mut writer = header.begin_frame();
-        let topics = TopicsWriter::begin(&mut writer, format, topics);
+        let mut writer = header.start_frame();
+        let topics = TopicsWriter::start(&mut writer, format, topics);
         Self { writer, format, topics }
     }
 
@@ -111,16 +111,16 @@ pub(crate) fn write_node_endpoints(
     w: &mut Writer,
     format: Format,
     endpoints: &Vec<NodeEndpoint>,
-    since: i16,
+    first_version: i16,
 ) {
-    if format.version < since || endpoints.is_empty() {
+    if format.version < first_version || endpoints.is_empty() {
         return w.put_uvarint(0);
     }
     w.put_uvarint(1);
     w.put_tagged(0, |w| endpoints.write(w, format));
 }
 
-impl Text {
+impl FrameStr {
     pub(crate) fn read_nullable(r: &mut Reader<'_>, format: Format) -> Result<Option<Self>, DecodeError> {
         let length = if format.flexible { Length::Compact } else { Length::Short };
         match r.length(length)? {

@@ -52,17 +52,17 @@ pub struct Reader<'a> {
     frame: &'a Bytes,
     position: usize,
     end: usize,
-    memory_left: usize,
+    memory_budget: usize,
 }
 
 impl<'a> Reader<'a> {
     /// Creates a reader at the start of `frame`.
     pub fn new(frame: &'a Bytes) -> Self {
-        Self { frame, position: 0, end: frame.len(), memory_left: Self::memory_max(frame.len()) }
+        Self { frame, position: 0, end: frame.len(), memory_budget: Self::memory_max(frame.len()) }
     }
 
     /// Creates a reader at `position` in `frame`.
-    pub(crate) fn at(frame: &'a Bytes, position: usize) -> Self {
+    pub(crate) fn at_position(frame: &'a Bytes, position: usize) -> Self {
         Self { position, ..Self::new(frame) }
     }
 
@@ -98,9 +98,9 @@ impl<'a> Reader<'a> {
         if n > self.remaining() {
             return Err(DecodeError::Truncated);
         }
-        let taken = &self.frame[self.position..self.position + n];
+        let bytes = &self.frame[self.position..self.position + n];
         self.position += n;
-        Ok(taken)
+        Ok(bytes)
     }
 
     /// Reads the next `n` bytes as a `Bytes` that shares the frame's memory.
@@ -190,7 +190,7 @@ impl<'a> Reader<'a> {
     /// `read_field` leaves unread, so the callback can ignore unknown tags.
     pub fn tagged_fields(
         &mut self,
-        mut known: impl FnMut(u32, &mut Self) -> Result<(), DecodeError>,
+        mut read_field: impl FnMut(u32, &mut Self) -> Result<(), DecodeError>,
     ) -> Result<(), DecodeError> {
         for _ in 0..self.uvarint()? {
             let tag = self.uvarint()?;
@@ -200,7 +200,7 @@ impl<'a> Reader<'a> {
             }
             let value_end = self.position + size;
             let outer_end = std::mem::replace(&mut self.end, value_end);
-            known(tag, self)?;
+            read_field(tag, self)?;
             self.end = outer_end;
             self.position = value_end;
         }
@@ -215,7 +215,7 @@ impl<'a> Reader<'a> {
     /// Deducts `bytes` from the memory budget for this frame's arrays. Call this before allocating an array; it
     /// fails with `TooLarge` if the budget is exhausted.
     pub(crate) fn charge(&mut self, bytes: usize) -> Result<(), DecodeError> {
-        self.memory_left = self.memory_left.checked_sub(bytes).ok_or(DecodeError::TooLarge)?;
+        self.memory_budget = self.memory_budget.checked_sub(bytes).ok_or(DecodeError::TooLarge)?;
         Ok(())
     }
 }

@@ -7,9 +7,9 @@ use crate::reader::{DecodeError, Reader};
 /// A UTF-8 string that shares its request frame's memory, and so keeps the frame allocated. Convert it to a
 /// `String` to retain it beyond the request.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Text(Bytes);
+pub struct FrameStr(Bytes);
 
-impl Text {
+impl FrameStr {
     /// Reads the next `n` bytes as a UTF-8 string, without copying them.
     pub(crate) fn read(r: &mut Reader<'_>, n: usize) -> Result<Self, DecodeError> {
         let bytes = r.take_shared(n)?;
@@ -20,7 +20,7 @@ impl Text {
     }
 }
 
-impl std::ops::Deref for Text {
+impl std::ops::Deref for FrameStr {
     type Target = str;
 
     fn deref(&self) -> &str {
@@ -28,25 +28,25 @@ impl std::ops::Deref for Text {
     }
 }
 
-impl From<&'static str> for Text {
+impl From<&'static str> for FrameStr {
     fn from(text: &'static str) -> Self {
         Self(Bytes::from_static(text.as_bytes()))
     }
 }
 
-impl From<String> for Text {
+impl From<String> for FrameStr {
     fn from(text: String) -> Self {
         Self(text.into())
     }
 }
 
-impl std::fmt::Display for Text {
+impl std::fmt::Display for FrameStr {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         std::fmt::Display::fmt(&**self, f)
     }
 }
 
-impl std::fmt::Debug for Text {
+impl std::fmt::Debug for FrameStr {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         std::fmt::Debug::fmt(&**self, f)
     }

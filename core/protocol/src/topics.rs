@@ -12,7 +12,7 @@ use crate::reader::{DecodeError, Length, Reader};
 use crate::writer::Writer;
 
 /// The first version of Produce and Fetch that identifies topics by id.
-pub(crate) const IDS_SINCE: i16 = 13;
+pub(crate) const TOPIC_ID_VERSION_MIN: i16 = 13;
 
 /// A topic's name or id, whichever the request's version uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,7 +25,7 @@ pub enum TopicRef<'a> {
 
 impl<'a> TopicRef<'a> {
     fn read(r: &mut Reader<'a>, format: Format) -> Result<Self, DecodeError> {
-        if format.version >= IDS_SINCE {
+        if format.version >= TOPIC_ID_VERSION_MIN {
             return Ok(Self::Id(Uuid(r.take_array()?)));
         }
         let length = if format.flexible { Length::Compact } else { Length::Short };
@@ -35,8 +35,8 @@ impl<'a> TopicRef<'a> {
 
     fn write(self, w: &mut Writer, format: Format) {
         match self {
-            Self::Id(id) if format.version >= IDS_SINCE => w.put(&id.0),
-            Self::Name(name) if format.version < IDS_SINCE => {
+            Self::Id(id) if format.version >= TOPIC_ID_VERSION_MIN => w.put(&id.0),
+            Self::Name(name) if format.version < TOPIC_ID_VERSION_MIN => {
                 w.put_length(if format.flexible { Length::Compact } else { Length::Short }, Some(name.len()));
                 w.put(name.as_bytes());
             }
@@ -51,7 +51,7 @@ fn count_length(format: Format) -> Length {
 
 /// One partition entry of a Produce or Fetch request, together with its topic.
 #[derive(Clone, Debug, PartialEq)]
-pub struct InTopic<'a, T> {
+pub struct RequestPartition<'a, T> {
     /// The zero-based index of the topic in the request's topic array.
     pub topic_index: usize,
     /// The name or id of the partition's topic.
@@ -62,86 +62,86 @@ pub struct InTopic<'a, T> {
 
 /// The location of a validated topic array in a request frame.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct TopicsAt {
+pub(crate) struct TopicArray {
     position: usize,
     format: Format,
     /// The number of topics in the array.
     pub(crate) count: usize,
 }
 
-impl TopicsAt {
+impl TopicArray {
     /// Reads past the topic array and checks that it is well formed, so that later iterations over it cannot
     /// fail.
-    pub(crate) fn check<T: Field>(r: &mut Reader<'_>, format: Format) -> Result<Self, DecodeError> {
+    pub(crate) fn validate<T: Field>(r: &mut Reader<'_>, format: Format) -> Result<Self, DecodeError> {
         let position = r.position();
-        let mut walk = Partitions::<T>::begin(r.clone(), format)?;
-        let count = walk.topics_left;
-        while walk.read_next()?.is_some() {}
-        *r = walk.reader;
+        let mut iter = PartitionIter::<T>::start(r.clone(), format)?;
+        let count = iter.topics_remaining;
+        while iter.read_next()?.is_some() {}
+        *r = iter.reader;
         Ok(Self { position, format, count })
     }
 
-    pub(crate) fn walk<'a, T: Field>(&self, frame: &'a Bytes) -> Partitions<'a, T> {
-        Partitions::begin(Reader::at(frame, self.position), self.format).expect(CHECKED)
+    pub(crate) fn partitions<'a, T: Field>(&self, frame: &'a Bytes) -> PartitionIter<'a, T> {
+        PartitionIter::start(Reader::at_position(frame, self.position), self.format).expect(ALREADY_VALIDATED)
     }
 }
 
-const CHECKED: &str = "the array was walked over when the request was decoded";
+const ALREADY_VALIDATED: &str = "the array was walked over when the request was decoded";
 
 /// An iterator that decodes the partitions of all topics in a Produce or Fetch request, in request order.
 #[derive(Debug)]
-pub struct Partitions<'a, T> {
+pub struct PartitionIter<'a, T> {
     reader: Reader<'a>,
     format: Format,
-    topics_left: usize,
-    topics_begun: usize,
+    topics_remaining: usize,
+    topics_started: usize,
     topic: TopicRef<'a>,
-    partitions_left: usize,
+    partitions_remaining: usize,
     partition: PhantomData<T>,
 }
 
-impl<'a, T: Field> Partitions<'a, T> {
-    fn begin(mut reader: Reader<'a>, format: Format) -> Result<Self, DecodeError> {
-        let topics_left = reader.length(count_length(format))?.ok_or(DecodeError::NullNotAllowed)?;
+impl<'a, T: Field> PartitionIter<'a, T> {
+    fn start(mut reader: Reader<'a>, format: Format) -> Result<Self, DecodeError> {
+        let topics_remaining = reader.length(count_length(format))?.ok_or(DecodeError::NullNotAllowed)?;
         Ok(Self {
             reader,
             format,
-            topics_left,
-            topics_begun: 0,
+            topics_remaining,
+            topics_started: 0,
             topic: TopicRef::Id(Uuid::ZERO),
-            partitions_left: 0,
+            partitions_remaining: 0,
             partition: PhantomData,
         })
     }
 
-    fn read_next(&mut self) -> Result<Option<InTopic<'a, T>>, DecodeError> {
-        while self.partitions_left == 0 {
-            if self.topics_begun > 0 && self.format.flexible {
+    fn read_next(&mut self) -> Result<Option<RequestPartition<'a, T>>, DecodeError> {
+        while self.partitions_remaining == 0 {
+            if self.topics_started > 0 && self.format.flexible {
                 self.reader.skip_tagged_fields()?;
             }
-            if self.topics_left == 0 {
+            if self.topics_remaining == 0 {
                 // The last topic's tagged fields have been consumed, so a further call must not read them
                 // again.
-                self.topics_begun = 0;
+                self.topics_started = 0;
                 return Ok(None);
             }
-            self.topics_left -= 1;
-            self.topics_begun += 1;
+            self.topics_remaining -= 1;
+            self.topics_started += 1;
             self.topic = TopicRef::read(&mut self.reader, self.format)?;
-            self.partitions_left =
+            self.partitions_remaining =
                 self.reader.length(count_length(self.format))?.ok_or(DecodeError::NullNotAllowed)?;
         }
-        self.partitions_left -= 1;
+        self.partitions_remaining -= 1;
         let partition = T::read(&mut self.reader, self.format)?;
-        Ok(Some(InTopic { topic_index: self.topics_begun - 1, topic: self.topic, partition }))
+        Ok(Some(RequestPartition { topic_index: self.topics_started - 1, topic: self.topic, partition }))
     }
 }
 
-impl<'a, T: Field> Iterator for Partitions<'a, T> {
-    type Item = InTopic<'a, T>;
+impl<'a, T: Field> Iterator for PartitionIter<'a, T> {
+    type Item = RequestPartition<'a, T>;
 
-    fn next(&mut self) -> Option<InTopic<'a, T>> {
-        self.read_next().expect(CHECKED)
+    fn next(&mut self) -> Option<RequestPartition<'a, T>> {
+        self.read_next().expect(ALREADY_VALIDATED)
     }
 }
 
@@ -151,40 +151,40 @@ impl<'a, T: Field> Iterator for Partitions<'a, T> {
 #[derive(Debug)]
 pub(crate) struct TopicsWriter {
     format: Format,
-    topics_left: usize,
-    partitions_left: usize,
+    topics_remaining: usize,
+    partitions_remaining: usize,
     in_topic: bool,
 }
 
 impl TopicsWriter {
-    pub(crate) fn begin(w: &mut Writer, format: Format, topics: usize) -> Self {
+    pub(crate) fn start(w: &mut Writer, format: Format, topics: usize) -> Self {
         w.put_length(count_length(format), Some(topics));
-        Self { format, topics_left: topics, partitions_left: 0, in_topic: false }
+        Self { format, topics_remaining: topics, partitions_remaining: 0, in_topic: false }
     }
 
     pub(crate) fn topic(&mut self, w: &mut Writer, topic: TopicRef<'_>, partitions: usize) {
         self.end_topic(w);
-        assert!(self.topics_left > 0, "more topics than announced");
-        self.topics_left -= 1;
+        assert!(self.topics_remaining > 0, "more topics than announced");
+        self.topics_remaining -= 1;
         self.in_topic = true;
         topic.write(w, self.format);
         w.put_length(count_length(self.format), Some(partitions));
-        self.partitions_left = partitions;
+        self.partitions_remaining = partitions;
     }
 
     /// Counts one partition against the announced number. Must be called before each partition is written.
     pub(crate) fn partition(&mut self) {
-        assert!(self.partitions_left > 0, "more partitions than announced");
-        self.partitions_left -= 1;
+        assert!(self.partitions_remaining > 0, "more partitions than announced");
+        self.partitions_remaining -= 1;
     }
 
     pub(crate) fn end(&mut self, w: &mut Writer) {
         self.end_topic(w);
-        assert_eq!(self.topics_left, 0, "fewer topics than announced");
+        assert_eq!(self.topics_remaining, 0, "fewer topics than announced");
     }
 
     fn end_topic(&mut self, w: &mut Writer) {
-        assert_eq!(self.partitions_left, 0, "fewer partitions than announced");
+        assert_eq!(self.partitions_remaining, 0, "fewer partitions than announced");
         if std::mem::take(&mut self.in_topic) && self.format.flexible {
             w.put_uvarint(0);
         }

@@ -22,8 +22,8 @@ impl std::fmt::Display for Uuid {
         let bits = u128::from_be_bytes(self.0);
         // Write 21 digits of six bits each, then the last two bits as the high bits of a final digit.
         for digit in 0..21 {
-            let at = (bits >> (122 - 6 * digit)) & 63;
-            write!(f, "{}", char::from(ALPHABET[at as usize]))?;
+            let index = (bits >> (122 - 6 * digit)) & 63;
+            write!(f, "{}", char::from(ALPHABET[index as usize]))?;
         }
         write!(f, "{}", char::from(ALPHABET[((bits & 3) << 4) as usize]))
     }
@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn prints_and_reads_as_kafka_does() {
+    fn formats_and_parses_like_kafka() {
         // Observed in a running Kafka: the cluster metadata topic has the fixed id ...0001.
         let one = Uuid(1u128.to_be_bytes());
         assert_eq!(one.to_string(), "AAAAAAAAAAAAAAAAAAAAAQ");

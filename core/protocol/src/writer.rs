@@ -115,22 +115,22 @@ impl Writer {
     }
 
     /// Overwrites the four bytes at `position` with `value`.
-    pub(crate) fn patch_i32(&mut self, at: usize, value: i32) {
-        self.buffer[at..at + 4].copy_from_slice(&value.to_be_bytes());
+    pub(crate) fn patch_i32(&mut self, position: usize, value: i32) {
+        self.buffer[position..position + 4].copy_from_slice(&value.to_be_bytes());
     }
 
     /// Fills in the frame's four-byte length prefix. The length covers the rest of the buffer plus
     /// `external_bytes`, the size of the records that are sent from outside the buffer.
-    pub(crate) fn patch_frame_length(&mut self, beyond: usize) {
-        let length = self.buffer.len().checked_sub(4).and_then(|n| n.checked_add(beyond));
+    pub(crate) fn patch_frame_length(&mut self, external_bytes: usize) {
+        let length = self.buffer.len().checked_sub(4).and_then(|n| n.checked_add(external_bytes));
         let length = self.or_overflow(length.and_then(|n| i32::try_from(n).ok()));
         self.patch_i32(0, length);
     }
 
     /// Unwraps a converted length. For `None`, records an overflow and returns zero.
-    fn or_overflow<T: Default>(&mut self, fitted: Option<T>) -> T {
-        self.overflowed |= fitted.is_none();
-        fitted.unwrap_or_default()
+    fn or_overflow<T: Default>(&mut self, value: Option<T>) -> T {
+        self.overflowed |= value.is_none();
+        value.unwrap_or_default()
     }
 }
 
@@ -139,14 +139,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tagged_field_leaves_what_was_written_before_in_its_place() {
+    fn writing_a_tagged_field_does_not_move_earlier_bytes() {
         let mut writer = Writer::with_capacity(1000);
         writer.put(b"head");
-        let place = writer.buffer.as_ptr();
+        let address = writer.buffer.as_ptr();
         writer.put_tagged(7, |outer| outer.put_tagged(300, |inner| inner.put(&[9; 200])));
         assert_eq!(
             writer.buffer.as_ptr(),
-            place,
+            address,
             "copying the buffer for each field would take quadratic time"
         );
         let expected = [b"head".as_slice(), &[7, 204, 1, 172, 2, 200, 1], &[9; 200]].concat();

@@ -2,22 +2,24 @@
 //! both.
 
 use crate::tags::TagEdits;
-use crate::{Code, Problem, contracts};
-use highwater_core::coordinator::schemas::{Reference, StoredSchema};
+use crate::{RegistryApiError, RegistryErrorCode, contracts};
+use highwater_core::coordinator::schemas::{SchemaReference, StoredSchema};
 use highwater_schema::json::{self, Json};
-use highwater_schema::{Kind, limits, parse_guid};
+use highwater_schema::{SchemaType, limits, parse_guid};
 
 /// A request body that has been parsed as a JSON object.
-pub(crate) struct Body(Json);
+pub(crate) struct JsonBody(Json);
 
-impl Body {
-    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, Problem> {
-        let bad = |why: String| Problem::new(Code::BadRequest, format!("The body of the request {why}."));
-        let text = str::from_utf8(bytes).map_err(|_| bad("is not UTF-8".to_owned()))?;
+impl JsonBody {
+    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, RegistryApiError> {
+        let bad_request = |reason: String| {
+            RegistryApiError::new(RegistryErrorCode::BadRequest, format!("The body of the request {reason}."))
+        };
+        let text = str::from_utf8(bytes).map_err(|_| bad_request("is not UTF-8".to_owned()))?;
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-        let json = json::parse(text).map_err(|invalid| bad(format!("is not JSON: {invalid}")))?;
+        let json = json::parse(text).map_err(|invalid| bad_request(format!("is not JSON: {invalid}")))?;
         if json.as_object().is_none() {
-            return Err(bad(format!("must be a JSON object, and is {}", json.describe())));
+            return Err(bad_request(format!("must be a JSON object, and is {}", json.describe())));
         }
         Ok(Self(json))
     }
@@ -32,14 +34,14 @@ impl Body {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.as_object().is_some_and(json::Object::is_empty)
+        self.0.as_object().is_some_and(json::JsonObject::is_empty)
     }
 
-    pub(crate) fn number(&self, name: &str) -> Result<Option<i32>, Problem> {
+    pub(crate) fn number(&self, name: &str) -> Result<Option<i32>, RegistryApiError> {
         number(&self.0, name)
     }
 
-    pub(crate) fn text(&self, name: &str) -> Result<Option<&str>, Problem> {
+    pub(crate) fn text(&self, name: &str) -> Result<Option<&str>, RegistryApiError> {
         text(&self.0, name)
     }
 }
@@ -49,21 +51,21 @@ pub(crate) fn field<'a>(object: &'a Json, name: &str) -> Option<&'a Json> {
     object.get(name).filter(|value| !value.is_null())
 }
 
-pub(crate) fn wrong_type(name: &str, expected: &str, found: &Json) -> Problem {
-    Problem::new(
-        Code::BadRequest,
-        format!("The field {name} must be {expected}, and is {}.", found.describe()),
+pub(crate) fn wrong_type(name: &str, expected: &str, actual: &Json) -> RegistryApiError {
+    RegistryApiError::new(
+        RegistryErrorCode::BadRequest,
+        format!("The field {name} must be {expected}, and is {}.", actual.describe()),
     )
 }
 
-fn text<'a>(object: &'a Json, name: &str) -> Result<Option<&'a str>, Problem> {
+fn text<'a>(object: &'a Json, name: &str) -> Result<Option<&'a str>, RegistryApiError> {
     field(object, name)
         .map(|value| value.as_str().ok_or_else(|| wrong_type(name, "a string", value)))
         .transpose()
 }
 
 /// Reads the optional integer field `name`. Like Jackson, also accepts a number in a string.
-fn number(object: &Json, name: &str) -> Result<Option<i32>, Problem> {
+fn number(object: &Json, name: &str) -> Result<Option<i32>, RegistryApiError> {
     let Some(value) = field(object, name) else { return Ok(None) };
     let digits = value.as_number().map(|number| number.as_str()).or_else(|| value.as_str());
     let number = digits.and_then(|digits| digits.parse().ok());
@@ -71,12 +73,12 @@ fn number(object: &Json, name: &str) -> Result<Option<i32>, Problem> {
 }
 
 /// The schema in the body of a registration, lookup or compatibility check, before its text is parsed.
-pub(crate) struct Submitted {
-    pub(crate) kind: Kind,
+pub(crate) struct SubmittedSchema {
+    pub(crate) kind: SchemaType,
     /// The schema text. In a registration, `None` reuses the subject's latest schema with new metadata or
     /// rules.
     pub(crate) text: Option<String>,
-    pub(crate) references: Vec<Reference>,
+    pub(crate) references: Vec<SchemaReference>,
     pub(crate) metadata: Option<Json>,
     pub(crate) rule_set: Option<Json>,
     pub(crate) id: Option<i32>,
@@ -88,38 +90,38 @@ pub(crate) struct Submitted {
     pub(crate) version: i32,
 }
 
-impl Submitted {
-    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, Problem> {
-        let whole @ Body(body) = &Body::parse(bytes)?;
+impl SubmittedSchema {
+    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, RegistryApiError> {
+        let json_body @ JsonBody(body) = &JsonBody::parse(bytes)?;
         if let Some(schema) = field(body, "schema").filter(|schema| schema.as_str().is_none()) {
             return Err(wrong_type("schema", "a string that holds the schema's text", schema));
         }
         let kind = match text(body, "schemaType")?.filter(|name| !name.is_empty()) {
-            Some(name) => name.parse().map_err(Problem::invalid_schema)?,
-            None => Kind::Avro,
+            Some(name) => name.parse().map_err(RegistryApiError::invalid_schema)?,
+            None => SchemaType::Avro,
         };
         let guid = |text| parse_guid(text).ok_or_else(|| wrong_type("guid", "a UUID", &Json::from(text)));
         Ok(Self {
             kind,
             text: text(body, "schema")?.filter(|text| !text.trim().is_empty()).map(str::to_owned),
-            references: field(body, "references").map(references).transpose()?.unwrap_or_default(),
-            metadata: field(body, "metadata").map(contracts::metadata).transpose()?,
-            rule_set: field(body, "ruleSet").map(contracts::rule_set).transpose()?,
+            references: field(body, "references").map(parse_references).transpose()?.unwrap_or_default(),
+            metadata: field(body, "metadata").map(contracts::parse_metadata).transpose()?,
+            rule_set: field(body, "ruleSet").map(contracts::parse_rule_set).transpose()?,
             // Go clients send 0 to mean "no id".
             id: number(body, "id")?.filter(|id| *id > 0),
             guid: text(body, "guid")?.filter(|text| !text.is_empty()).map(guid).transpose()?,
-            tags: TagEdits::read(whole, "schemaTagsToAdd", "schemaTagsToRemove")?,
+            tags: TagEdits::parse(json_body, "schemaTagsToAdd", "schemaTagsToRemove")?,
             version: number(body, "version")?.unwrap_or(0).max(-1),
         })
     }
 
-    pub(crate) fn text(&self) -> Result<&str, Problem> {
-        self.text.as_deref().ok_or_else(|| Problem::invalid_schema("the field `schema` is empty"))
+    pub(crate) fn text(&self) -> Result<&str, RegistryApiError> {
+        self.text.as_deref().ok_or_else(|| RegistryApiError::invalid_schema("the field `schema` is empty"))
     }
 
     /// Replaces the schema type, text and references with those of `stored`.
-    pub(crate) fn repeat(&mut self, stored: &StoredSchema) -> Result<(), Problem> {
-        self.kind = stored.kind.parse().map_err(Problem::invalid_schema)?;
+    pub(crate) fn copy_schema_from(&mut self, stored: &StoredSchema) -> Result<(), RegistryApiError> {
+        self.kind = stored.kind.parse().map_err(RegistryApiError::invalid_schema)?;
         self.text = Some(stored.text.clone());
         self.references.clone_from(&stored.references);
         Ok(())
@@ -127,15 +129,16 @@ impl Submitted {
 
     /// Whether registering this schema twice has the same effect as registering it once. A repeated request for
     /// a numbered version would be rejected, or would add another version.
-    pub(crate) fn is_repeatable(&self) -> bool {
-        self.id.is_some() || (self.version <= 0 && contracts::version(self.metadata.as_ref()).is_none())
+    pub(crate) fn is_idempotent(&self) -> bool {
+        self.id.is_some()
+            || (self.version <= 0 && contracts::version_property(self.metadata.as_ref()).is_none())
     }
 }
 
-fn references(json: &Json) -> Result<Vec<Reference>, Problem> {
+fn parse_references(json: &Json) -> Result<Vec<SchemaReference>, RegistryApiError> {
     let items = json.as_array().ok_or_else(|| wrong_type("references", "an array", json))?;
     if items.len() > limits::REFERENCES_MAX {
-        return Err(Problem::invalid_schema(format!(
+        return Err(RegistryApiError::invalid_schema(format!(
             "it has more than {} references",
             limits::REFERENCES_MAX
         )));
@@ -143,9 +146,11 @@ fn references(json: &Json) -> Result<Vec<Reference>, Problem> {
     let reference =
         |item: &Json| match (text(item, "name")?, text(item, "subject")?, number(item, "version")?) {
             (Some(name), Some(subject), Some(version)) => {
-                Ok(Reference { name: name.to_owned(), subject: subject.to_owned(), version })
+                Ok(SchemaReference { name: name.to_owned(), subject: subject.to_owned(), version })
             }
-            _ => Err(Problem::invalid_schema("each reference needs a name, a subject and a version")),
+            _ => {
+                Err(RegistryApiError::invalid_schema("each reference needs a name, a subject and a version"))
+            }
         };
     items.iter().map(reference).collect()
 }

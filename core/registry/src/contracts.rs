@@ -5,43 +5,43 @@
 //! empty values are omitted.
 
 use crate::body::{field, wrong_type};
-use crate::{Code, Problem};
-use highwater_core::coordinator::schemas::{Settings, StoredSchema};
+use crate::{RegistryApiError, RegistryErrorCode};
+use highwater_core::coordinator::schemas::{StoredSchema, SubjectSettings};
 use highwater_core::sorted::{SortedMap, SortedSet};
-use highwater_schema::json::{self, Json, Object, Value};
+use highwater_schema::json::{self, Json, JsonObject, JsonValue};
 
 const VERSION_PROPERTY: &str = StoredSchema::VERSION_PROPERTY;
 
 const RULE_LISTS: [&str; 3] = ["migrationRules", "domainRules", "encodingRules"];
 
 /// Parses JSON text that this crate stored earlier. Returns `None` if the text is absent or invalid.
-pub(crate) fn stored(text: Option<&String>) -> Option<Json> {
+pub(crate) fn parse_stored_json(text: Option<&String>) -> Option<Json> {
     json::parse(text?).ok()
 }
 
 /// Returns the value of the setting `name`, which can be any setting except the compatibility level.
-pub(crate) fn setting(settings: &Settings, name: &str) -> Option<Json> {
-    stored(settings.others.get(name))
+pub(crate) fn setting(settings: &SubjectSettings, name: &str) -> Option<Json> {
+    parse_stored_json(settings.others.get(name))
 }
 
-pub(crate) fn flag(settings: &Settings, name: &str) -> Option<bool> {
+pub(crate) fn flag(settings: &SubjectSettings, name: &str) -> Option<bool> {
     setting(settings, name)?.as_bool()
 }
 
 /// Returns the version number that `metadata` declares in its [`VERSION_PROPERTY`], if any.
-pub(crate) fn version(metadata: Option<&Json>) -> Option<&str> {
+pub(crate) fn version_property(metadata: Option<&Json>) -> Option<&str> {
     property(metadata, VERSION_PROPERTY)
 }
 
-pub(crate) fn is_numbered(schema: &StoredSchema) -> bool {
-    version(stored(schema.metadata.as_ref()).as_ref()).is_some()
+pub(crate) fn has_version_property(schema: &StoredSchema) -> bool {
+    version_property(parse_stored_json(schema.metadata.as_ref()).as_ref()).is_some()
 }
 
 /// Returns all rules of a rule set, each with the name of the list that contains it, such as `domainRules`.
 pub(crate) fn rules(rule_set: Option<&Json>) -> impl Iterator<Item = (&'static str, &Json)> {
-    let of_list =
+    let rules_in_list =
         move |list| items(rule_set.and_then(|set| set.get(list))).iter().map(move |rule| (list, rule));
-    RULE_LISTS.into_iter().flat_map(of_list)
+    RULE_LISTS.into_iter().flat_map(rules_in_list)
 }
 
 pub(crate) fn property<'a>(metadata: Option<&'a Json>, name: &str) -> Option<&'a str> {
@@ -49,37 +49,40 @@ pub(crate) fn property<'a>(metadata: Option<&'a Json>, name: &str) -> Option<&'a
 }
 
 fn members(json: Option<&Json>) -> impl Iterator<Item = (&str, &Json)> {
-    json.and_then(Json::as_object).into_iter().flat_map(Object::iter).filter(|(_, value)| !value.is_null())
+    json.and_then(Json::as_object)
+        .into_iter()
+        .flat_map(JsonObject::iter)
+        .filter(|(_, value)| !value.is_null())
 }
 
 fn items(json: Option<&Json>) -> &[Json] {
     json.and_then(Json::as_array).unwrap_or_default()
 }
 
-fn scalar(json: &Json) -> String {
+fn scalar_text(json: &Json) -> String {
     json.as_str().map_or_else(|| json.to_string(), str::to_owned)
 }
 
 /// Builds a JSON object with sorted keys from `members`, omitting empty objects and empty arrays.
-fn object<'a>(members: impl IntoIterator<Item = (&'a str, Json)>) -> Json {
-    let mut object = Object::default();
+fn canonical_object<'a>(members: impl IntoIterator<Item = (&'a str, Json)>) -> Json {
+    let mut object = JsonObject::default();
     for (name, value) in members {
-        let is_empty =
-            value.as_object().is_some_and(Object::is_empty) || value.as_array().is_some_and(<[_]>::is_empty);
+        let is_empty = value.as_object().is_some_and(JsonObject::is_empty)
+            || value.as_array().is_some_and(<[_]>::is_empty);
         if !is_empty {
             object.insert(name, value);
         }
     }
     object.sort_keys();
-    Value::Object(object).into()
+    JsonValue::Object(object).into()
 }
 
-fn strings(set: &SortedSet<String>) -> Json {
-    Value::Array(set.iter().map(|text| text.as_str().into()).collect()).into()
+fn string_array(set: &SortedSet<String>) -> Json {
+    JsonValue::Array(set.iter().map(|text| text.as_str().into()).collect()).into()
 }
 
 /// Validates the `metadata` field of a request and returns it in canonical form.
-pub(crate) fn metadata(json: &Json) -> Result<Json, Problem> {
+pub(crate) fn parse_metadata(json: &Json) -> Result<Json, RegistryApiError> {
     let objects =
         [("metadata", Some(json)), ("tags", field(json, "tags")), ("properties", field(json, "properties"))];
     for (name, value) in objects {
@@ -103,47 +106,55 @@ pub(crate) fn merge_metadata(layers: &[Option<&Json>]) -> Option<Json> {
     let (mut tags, mut properties, mut sensitive) = (SortedMap::new(), SortedMap::new(), SortedSet::new());
     for layer in layers.iter().flatten() {
         for (path, list) in members(layer.get("tags")) {
-            tags.insert(path, strings(&items(Some(list)).iter().map(scalar).collect()));
+            tags.insert(path, string_array(&items(Some(list)).iter().map(scalar_text).collect()));
         }
         for (name, value) in members(layer.get("properties")) {
-            properties.insert(name, Json::from(scalar(value).as_str()));
+            properties.insert(name, Json::from(scalar_text(value).as_str()));
         }
-        sensitive.extend(items(layer.get("sensitive")).iter().map(scalar));
+        sensitive.extend(items(layer.get("sensitive")).iter().map(scalar_text));
     }
-    let merged =
-        [("tags", object(tags)), ("properties", object(properties)), ("sensitive", strings(&sensitive))];
-    layers.iter().any(Option::is_some).then(|| object(merged))
+    let merged = [
+        ("tags", canonical_object(tags)),
+        ("properties", canonical_object(properties)),
+        ("sensitive", string_array(&sensitive)),
+    ];
+    layers.iter().any(Option::is_some).then(|| canonical_object(merged))
 }
 
 /// Returns a copy of `metadata` with [`VERSION_PROPERTY`] set to `version`.
 pub(crate) fn with_version(metadata: Option<&Json>, version: i32) -> Option<Json> {
-    let number = object([("properties", object([(VERSION_PROPERTY, version.to_string().as_str().into())]))]);
+    let number = canonical_object([(
+        "properties",
+        canonical_object([(VERSION_PROPERTY, version.to_string().as_str().into())]),
+    )]);
     merge_metadata(&[metadata, Some(&number)])
 }
 
 /// Returns a copy of `metadata` without [`VERSION_PROPERTY`].
 pub(crate) fn without_version(metadata: &Json) -> Json {
     let properties = members(metadata.get("properties")).filter(|(name, _)| *name != VERSION_PROPERTY);
-    let properties = object(properties.map(|(name, value)| (name, value.clone())));
+    let properties = canonical_object(properties.map(|(name, value)| (name, value.clone())));
     let others = members(Some(metadata)).filter(|(name, _)| *name != "properties");
-    object(others.map(|(name, value)| (name, value.clone())).chain([("properties", properties)]))
+    canonical_object(others.map(|(name, value)| (name, value.clone())).chain([("properties", properties)]))
 }
 
 /// Returns a copy of `rule_set` without the rules whose names are in `names`.
 pub(crate) fn without_rules(rule_set: &Json, names: &SortedSet<String>) -> Json {
     let remaining = |value: &Json| match value.as_array() {
         Some(rules) => {
-            Value::Array(rules.iter().filter(|rule| !names.contains(rule_name(rule))).cloned().collect())
+            JsonValue::Array(rules.iter().filter(|rule| !names.contains(rule_name(rule))).cloned().collect())
                 .into()
         }
         None => value.clone(),
     };
-    object(members(Some(rule_set)).map(|(name, value)| (name, remaining(value))))
+    canonical_object(members(Some(rule_set)).map(|(name, value)| (name, remaining(value))))
 }
 
 /// Validates the structure of a request's rule set and returns the rule set in canonical form.
-pub(crate) fn rule_set(json: &Json) -> Result<Json, Problem> {
-    let invalid = |why: String| Err(Problem::new(Code::InvalidRuleSet, format!("Invalid rule set: {why}.")));
+pub(crate) fn parse_rule_set(json: &Json) -> Result<Json, RegistryApiError> {
+    let invalid = |reason: String| {
+        Err(RegistryApiError::new(RegistryErrorCode::InvalidRuleSet, format!("Invalid rule set: {reason}.")))
+    };
     if json.as_object().is_none() {
         return Err(wrong_type("ruleSet", "an object", json));
     }
@@ -181,22 +192,25 @@ pub(crate) fn merge_rule_sets(layers: &[Option<&Json>]) -> Option<Json> {
             }
             let later = items(Some(value));
             let replaced: SortedSet<&str> = later.iter().map(rule_name).collect();
-            let kept = items(merged.get(name)).iter().filter(|rule| !replaced.contains(rule_name(rule)));
-            let rules = kept.chain(later).map(stored_rule).collect();
-            merged.insert(name, Value::Array(rules).into());
+            let retained = items(merged.get(name)).iter().filter(|rule| !replaced.contains(rule_name(rule)));
+            let rules = retained.chain(later).map(canonical_rule).collect();
+            merged.insert(name, JsonValue::Array(rules).into());
         }
     }
-    let mut merged = object(merged);
+    let mut merged = canonical_object(merged);
     merged.sort_keys();
     layers.iter().any(Option::is_some).then_some(merged)
 }
 
 /// Returns `rule` in canonical form, with all default fields explicit, because clients differ in which defaults
 /// they send.
-fn stored_rule(rule: &Json) -> Json {
-    let defaults =
-        [("kind", "TRANSFORM".into()), ("mode", "WRITEREAD".into()), ("disabled", Value::Bool(false).into())];
+fn canonical_rule(rule: &Json) -> Json {
+    let defaults = [
+        ("kind", "TRANSFORM".into()),
+        ("mode", "WRITEREAD".into()),
+        ("disabled", JsonValue::Bool(false).into()),
+    ];
     let mut all = SortedMap::from(defaults);
     all.extend(members(Some(rule)).map(|(name, value)| (name, value.clone())));
-    object(all)
+    canonical_object(all)
 }

@@ -1,10 +1,12 @@
 //! Handles `/subjects`, `/schemas` and `/contexts`. A listing scans the catalog over several task steps, and
 //! omits the subjects that the client may not read.
 
-use crate::output::{Object, array, string};
-use crate::task::{Asked, Stage};
-use crate::{Code, Problem, RESPONSE_BYTES_MAX, Request, Response, contracts};
-use highwater_core::coordinator::schemas::{StoredSchema, Subject, Versions};
+use crate::output::{JsonObjectWriter, json_array, json_string};
+use crate::task::{RequestContext, TaskStage};
+use crate::{
+    RESPONSE_BYTES_MAX, RegistryApiError, RegistryErrorCode, RegistryRequest, RegistryResponse, contracts,
+};
+use highwater_core::coordinator::schemas::{StoredSchema, Subject, SubjectVersions};
 use highwater_schema::json::Json;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +17,7 @@ const SUBJECTS_PER_STEP: usize = 256;
 const ANY_CONTEXT: &str = ":*:";
 
 /// The kind of row that a listing returns.
-enum Rows {
+enum ListingKind {
     Subjects,
     Schemas,
     /// Lists contexts. Holds the most recently listed context, so that each context appears only once.
@@ -23,14 +25,14 @@ enum Rows {
 }
 
 /// A range of consecutive subjects in the catalog's order.
-struct Span {
+struct SubjectRange {
     /// The subject at which the next step resumes the scan (inclusive).
     next: Subject,
     /// The exclusive end of the range, or `None` to scan to the end of the catalog.
     end: Option<Subject>,
 }
 
-impl Span {
+impl SubjectRange {
     fn with_prefix(prefix: &Subject) -> Self {
         let end = Subject::new(&prefix.context, &format!("{}{}", prefix.name, char::MAX));
         Self { next: prefix.clone(), end: Some(end) }
@@ -53,33 +55,37 @@ impl Span {
 
 /// A listing of subjects, schemas or contexts in progress: the scan position, the pagination state and the JSON
 /// array built so far.
-pub(crate) struct Listing {
-    rows: Rows,
+pub(crate) struct CatalogListing {
+    kind: ListingKind,
     /// The filter for subjects: the context to list, and the prefix that subject names must start with.
     prefix: Subject,
-    is_in_any_context: bool,
+    match_any_context: bool,
     /// The aliases that match the prefix, as JSON strings, keyed by their target subject. Empty unless the
     /// request has `aliases=true`.
     aliases: BTreeMap<Subject, Vec<String>>,
     /// The subject ranges that remain to be scanned, as a stack: the last element is scanned next.
-    spans: Vec<Span>,
+    ranges: Vec<SubjectRange>,
     to_skip: usize,
     to_take: usize,
     json: String,
 }
 
-impl Listing {
-    pub(crate) fn of_subjects(request: &Request) -> Result<Self, Problem> {
-        let all = if request.context.is_some() { "" } else { ANY_CONTEXT };
-        Self::new(request, Rows::Subjects, request.parameter("subjectPrefix").unwrap_or(all))
+impl CatalogListing {
+    pub(crate) fn for_subjects(request: &RegistryRequest) -> Result<Self, RegistryApiError> {
+        let default_prefix = if request.context.is_some() { "" } else { ANY_CONTEXT };
+        Self::new(
+            request,
+            ListingKind::Subjects,
+            request.parameter("subjectPrefix").unwrap_or(default_prefix),
+        )
     }
 
-    pub(crate) fn of_schemas(asked: &Asked) -> Result<Self, Problem> {
-        let request = &asked.request;
+    pub(crate) fn for_schemas(request_context: &RequestContext) -> Result<Self, RegistryApiError> {
+        let request = &request_context.request;
         let mut listing =
-            Self::new(request, Rows::Schemas, request.parameter("subjectPrefix").unwrap_or_default())?;
+            Self::new(request, ListingKind::Schemas, request.parameter("subjectPrefix").unwrap_or_default())?;
         if request.flag("aliases") {
-            listing.find_aliases(asked);
+            listing.find_aliases(request_context);
         }
         let filters_by_association = ["resourceType", "associationType", "lifecycle"]
             .iter()
@@ -88,108 +94,121 @@ impl Listing {
         if filters_by_association
             && !request.parameters("lifecycle").any(|name| name.eq_ignore_ascii_case("NONE"))
         {
-            listing.spans.clear();
+            listing.ranges.clear();
         }
         Ok(listing)
     }
 
-    fn find_aliases(&mut self, asked: &Asked) {
-        for alias in asked.catalog.scopes_with_settings() {
-            let target = asked.without_alias(alias);
-            if target != *alias && self.has_prefix(alias) && asked.shows(alias) {
-                self.aliases.entry(target).or_default().push(string(&alias.to_string()));
+    fn find_aliases(&mut self, request_context: &RequestContext) {
+        for alias in request_context.catalog.scopes_with_settings() {
+            let target = request_context.resolve_alias(alias);
+            if target != *alias && self.has_prefix(alias) && request_context.can_read(alias) {
+                self.aliases.entry(target).or_default().push(json_string(&alias.to_string()));
             }
         }
         if self.aliases.keys().any(|target| !self.has_prefix(target)) {
-            self.spans = Span::all();
+            self.ranges = SubjectRange::all();
         }
     }
 
     fn has_prefix(&self, subject: &Subject) -> bool {
-        (self.is_in_any_context || subject.context == self.prefix.context)
+        (self.match_any_context || subject.context == self.prefix.context)
             && subject.name.starts_with(&*self.prefix.name)
     }
 
-    pub(crate) fn of_contexts(request: &Request) -> Result<Self, Problem> {
-        let mut listing = Self::new(request, Rows::Contexts(Subject::DEFAULT_CONTEXT.into()), ANY_CONTEXT)?;
+    pub(crate) fn for_contexts(request: &RegistryRequest) -> Result<Self, RegistryApiError> {
+        let mut listing =
+            Self::new(request, ListingKind::Contexts(Subject::DEFAULT_CONTEXT.into()), ANY_CONTEXT)?;
         listing.add_context(request, Subject::DEFAULT_CONTEXT)?;
         Ok(listing)
     }
 
-    fn new(request: &Request, rows: Rows, prefix: &str) -> Result<Self, Problem> {
-        let in_any = prefix.strip_prefix(ANY_CONTEXT);
-        let is_in_any_context = in_any.is_some();
-        let prefix = request.subject(in_any.unwrap_or(prefix));
-        let (to_skip, to_take) = request.page()?;
+    fn new(request: &RegistryRequest, kind: ListingKind, prefix: &str) -> Result<Self, RegistryApiError> {
+        let any_context_prefix = prefix.strip_prefix(ANY_CONTEXT);
+        let match_any_context = any_context_prefix.is_some();
+        let prefix = request.parse_subject(any_context_prefix.unwrap_or(prefix));
+        let (to_skip, to_take) = request.offset_and_limit()?;
         Ok(Self {
-            rows,
+            kind,
             aliases: BTreeMap::new(),
-            spans: if is_in_any_context { Span::all() } else { vec![Span::with_prefix(&prefix)] },
+            ranges: if match_any_context {
+                SubjectRange::all()
+            } else {
+                vec![SubjectRange::with_prefix(&prefix)]
+            },
             prefix,
-            is_in_any_context,
+            match_any_context,
             to_skip,
             to_take,
             json: "[".to_owned(),
         })
     }
 
-    pub(crate) fn too_long() -> Problem {
+    pub(crate) fn too_large_error() -> RegistryApiError {
         let message = format!(
             "The answer would have more than {RESPONSE_BYTES_MAX} bytes: ask for less, with offset and limit."
         );
-        Problem::new(Code::TooLarge, message)
+        RegistryApiError::new(RegistryErrorCode::TooLarge, message)
     }
 
     /// Scans the next batch of subjects. Returns the response if the scan is complete, and otherwise the
     /// listing to resume.
-    pub(crate) fn step(mut self, asked: &Asked) -> Result<Stage, Problem> {
-        while let Some(Span { next, end }) = self.spans.pop() {
-            for (count, (subject, versions)) in asked.catalog.subjects_from(&next).enumerate() {
+    pub(crate) fn step(mut self, request_context: &RequestContext) -> Result<TaskStage, RegistryApiError> {
+        while let Some(SubjectRange { next, end }) = self.ranges.pop() {
+            for (count, (subject, versions)) in request_context.catalog.subjects_from(&next).enumerate() {
                 if end.as_ref().is_some_and(|end| subject >= end) || self.to_take == 0 {
                     break;
                 }
                 if count == SUBJECTS_PER_STEP {
-                    self.spans.push(Span { next: subject.clone(), end });
-                    return Ok(Stage::Listing(self));
+                    self.ranges.push(SubjectRange { next: subject.clone(), end });
+                    return Ok(TaskStage::Listing(self));
                 }
-                if (self.has_prefix(subject) || self.aliases.contains_key(subject)) && asked.shows(subject) {
-                    self.visit(asked, subject, versions)?;
+                if (self.has_prefix(subject) || self.aliases.contains_key(subject))
+                    && request_context.can_read(subject)
+                {
+                    self.visit(request_context, subject, versions)?;
                 }
             }
         }
         self.json.push(']');
-        Ok(Response::ok(self.json).into())
+        Ok(RegistryResponse::ok(self.json).into())
     }
 
-    fn visit(&mut self, asked: &Asked, subject: &Subject, versions: &Versions) -> Result<(), Problem> {
-        let request = &asked.request;
+    fn visit(
+        &mut self,
+        request_context: &RequestContext,
+        subject: &Subject,
+        versions: &SubjectVersions,
+    ) -> Result<(), RegistryApiError> {
+        let request = &request_context.request;
         let with_deleted = request.flag("deleted");
-        match &mut self.rows {
-            Rows::Subjects => {
-                let is_wanted = if request.flag("deletedOnly") {
+        match &mut self.kind {
+            ListingKind::Subjects => {
+                let is_included = if request.flag("deletedOnly") {
                     !versions.has_live()
                 } else {
                     with_deleted || versions.has_live()
                 };
-                if is_wanted {
-                    self.add(|| string(&subject.to_string()))?;
+                if is_included {
+                    self.add_row(|| json_string(&subject.to_string()))?;
                 }
             }
-            Rows::Schemas => {
-                let wanted = if request.flag("latestOnly") {
+            ListingKind::Schemas => {
+                let selected = if request.flag("latestOnly") {
                     Vec::from_iter(versions.latest(with_deleted))
                 } else {
                     versions.list(with_deleted)
                 };
                 let rule_type = request.parameter("ruleType").filter(|name| !name.is_empty());
-                let aliases = self.aliases.get(subject).map(array);
-                for found in wanted {
-                    let schema = asked.schema_of(subject, found.1)?;
+                let aliases = self.aliases.get(subject).map(json_array);
+                for version in selected {
+                    let schema = request_context.schema_of(subject, version.1)?;
                     if rule_type.is_some_and(|name| !has_rule_of_type(schema, name)) {
                         continue;
                     }
-                    self.add(|| {
-                        let mut row = Object::version(subject, found).value("id", found.1.id);
+                    self.add_row(|| {
+                        let mut row =
+                            JsonObjectWriter::for_version(subject, version).value("id", version.1.id);
                         if let Some(aliases) = &aliases {
                             row = row.value("aliases", aliases);
                         }
@@ -197,8 +216,8 @@ impl Listing {
                     })?;
                 }
             }
-            Rows::Contexts(last) if *last == subject.context || subject.is_in_default_context() => {}
-            Rows::Contexts(last) => {
+            ListingKind::Contexts(last) if *last == subject.context || subject.is_in_default_context() => {}
+            ListingKind::Contexts(last) => {
                 *last = subject.context.clone();
                 self.add_context(request, &subject.context)?;
             }
@@ -206,16 +225,16 @@ impl Listing {
         Ok(())
     }
 
-    fn add_context(&mut self, request: &Request, context: &str) -> Result<(), Problem> {
+    fn add_context(&mut self, request: &RegistryRequest, context: &str) -> Result<(), RegistryApiError> {
         if !context.starts_with(request.parameter("contextPrefix").unwrap_or_default()) {
             return Ok(());
         }
-        self.add(|| string(context))
+        self.add_row(|| json_string(context))
     }
 
     /// Appends a row to the response if the row is within the requested `offset` and `limit`. Fails if the
     /// response grows too large.
-    fn add(&mut self, row: impl FnOnce() -> String) -> Result<(), Problem> {
+    fn add_row(&mut self, row: impl FnOnce() -> String) -> Result<(), RegistryApiError> {
         if self.to_skip > 0 {
             self.to_skip -= 1;
         } else if self.to_take > 0 {
@@ -225,11 +244,11 @@ impl Listing {
             }
             self.json.push_str(&row());
         }
-        if self.json.len() > RESPONSE_BYTES_MAX { Err(Self::too_long()) } else { Ok(()) }
+        if self.json.len() > RESPONSE_BYTES_MAX { Err(Self::too_large_error()) } else { Ok(()) }
     }
 }
 
 fn has_rule_of_type(schema: &StoredSchema, name: &str) -> bool {
-    let rule_set = contracts::stored(schema.rule_set.as_ref());
+    let rule_set = contracts::parse_stored_json(schema.rule_set.as_ref());
     contracts::rules(rule_set.as_ref()).any(|(_, rule)| rule.get("type").and_then(Json::as_str) == Some(name))
 }

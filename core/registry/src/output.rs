@@ -1,8 +1,8 @@
 //! The registry's HTTP response type, and helpers that write its JSON body.
 
-use crate::Code;
+use crate::RegistryErrorCode;
 use bytes::Bytes;
-use highwater_core::coordinator::schemas::{StoredSchema, Subject, Version};
+use highwater_core::coordinator::schemas::{StoredSchema, Subject, SubjectVersion};
 use highwater_schema::format_guid;
 use highwater_schema::json::write_string;
 use std::fmt::{Display, Write};
@@ -12,45 +12,46 @@ pub const RESPONSE_BYTES_MAX: usize = 32 << 20;
 
 /// An HTTP response of the schema registry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Response {
+pub struct RegistryResponse {
     pub status: u16,
     /// The response body: JSON, or the plain text of a schema.
     pub body: Bytes,
     /// Set if the response resolves a schema id or GUID, and therefore never becomes stale. The broker may
     /// cache such a response and serve it to any client with `Describe` permission on this topic.
-    pub lasting_for: Option<String>,
+    pub cacheable_for_topic: Option<String>,
 }
 
-impl Response {
+impl RegistryResponse {
     /// Whether the request failed for a transient reason (no leader, or busy) without changing anything, so
     /// that the same request can be retried.
-    pub fn is_worth_repeating(&self) -> bool {
-        let has_code =
-            |code: Code| self.body.starts_with(format!("{{\"error_code\":{},", code as i32).as_bytes());
-        self.status >= 400 && (has_code(Code::NoLeader) || has_code(Code::Busy))
+    pub fn is_retriable(&self) -> bool {
+        let has_code = |code: RegistryErrorCode| {
+            self.body.starts_with(format!("{{\"error_code\":{},", code as i32).as_bytes())
+        };
+        self.status >= 400 && (has_code(RegistryErrorCode::NoLeader) || has_code(RegistryErrorCode::Busy))
     }
 
     pub(crate) fn ok(body: impl Into<String>) -> Self {
-        Self { status: 200, body: body.into().into(), lasting_for: None }
+        Self { status: 200, body: body.into().into(), cacheable_for_topic: None }
     }
 }
 
 /// A builder that serializes a JSON object into a string, field by field.
-pub(crate) struct Object(String);
+pub(crate) struct JsonObjectWriter(String);
 
-impl Object {
+impl JsonObjectWriter {
     pub(crate) fn new() -> Self {
         Self("{".to_owned())
     }
 
     /// Starts an object that describes a subject version, with the fields `subject`, `version`, `ts` and
     /// `deleted`. The caller adds the id and the schema.
-    pub(crate) fn version(subject: &Subject, (number, version): (i32, Version)) -> Self {
-        let named = Self::new().text("subject", &subject.to_string()).value("version", number);
-        named.value("ts", version.registered.0).value("deleted", version.is_deleted)
+    pub(crate) fn for_version(subject: &Subject, (number, version): (i32, SubjectVersion)) -> Self {
+        let partial = Self::new().text("subject", &subject.to_string()).value("version", number);
+        partial.value("ts", version.registered.0).value("deleted", version.is_deleted)
     }
 
-    fn key(&mut self, key: &str) {
+    fn write_key(&mut self, key: &str) {
         if self.0.len() > 1 {
             self.0.push(',');
         }
@@ -60,14 +61,14 @@ impl Object {
 
     /// Adds a field with a string value, which is quoted and escaped.
     pub(crate) fn text(mut self, key: &str, text: &str) -> Self {
-        self.key(key);
+        self.write_key(key);
         write_string(&mut self.0, text);
         self
     }
 
     /// Adds a field whose value is written verbatim: a number, a boolean, or serialized JSON.
     pub(crate) fn value(mut self, key: &str, json: impl Display) -> Self {
-        self.key(key);
+        self.write_key(key);
         write!(self.0, "{json}").expect("writing to a String cannot fail");
         self
     }
@@ -78,10 +79,10 @@ impl Object {
         let mut object = self.text("guid", &format_guid(&schema.guid)).text("schemaType", &schema.kind);
         if !schema.references.is_empty() {
             let references = schema.references.iter().map(|reference| {
-                let named = Self::new().text("name", &reference.name).text("subject", &reference.subject);
-                named.value("version", reference.version).finish()
+                let partial = Self::new().text("name", &reference.name).text("subject", &reference.subject);
+                partial.value("version", reference.version).finish()
             });
-            object = object.value("references", array(references));
+            object = object.value("references", json_array(references));
         }
         if let Some(metadata) = &schema.metadata {
             object = object.value("metadata", metadata);
@@ -99,7 +100,7 @@ impl Object {
 }
 
 /// Serializes a JSON array. The items are written verbatim, so they must be numbers or serialized JSON.
-pub(crate) fn array(items: impl IntoIterator<Item = impl Display>) -> String {
+pub(crate) fn json_array(items: impl IntoIterator<Item = impl Display>) -> String {
     let mut json = "[".to_owned();
     for item in items {
         let comma = if json.len() > 1 { "," } else { "" };
@@ -110,7 +111,7 @@ pub(crate) fn array(items: impl IntoIterator<Item = impl Display>) -> String {
 }
 
 /// Serializes `text` as a quoted and escaped JSON string.
-pub(crate) fn string(text: &str) -> String {
+pub(crate) fn json_string(text: &str) -> String {
     let mut json = String::new();
     write_string(&mut json, text);
     json

@@ -1,46 +1,50 @@
 //! Renders a stored schema for a response, according to the query parameters `format`, `referenceFormat` and
 //! `findTags`.
 
-use crate::Problem;
-use crate::output::Object;
+use crate::RegistryApiError;
+use crate::output::JsonObjectWriter;
 use crate::sources::parse_stored;
-use crate::task::Asked;
-use highwater_core::coordinator::schemas::{StoredSchema, Subject, Version};
-use highwater_schema::Format;
+use crate::task::RequestContext;
+use highwater_core::coordinator::schemas::{StoredSchema, Subject, SubjectVersion};
+use highwater_schema::SchemaFormat;
 use std::borrow::Cow;
 
-impl Asked {
+impl RequestContext {
     /// Returns the schema's text in the format that the `format` parameter requests. Clients request a format
     /// before they know the schema type, so a format that the type does not support yields the stored text.
-    pub(crate) fn formatted<'a>(
+    pub(crate) fn format_schema<'a>(
         &self,
         context: &str,
         schema: &'a StoredSchema,
-    ) -> Result<Cow<'a, str>, Problem> {
-        match self.request.parameter("format").and_then(|name| Format::of(schema.kind.parse().ok()?, name)) {
+    ) -> Result<Cow<'a, str>, RegistryApiError> {
+        match self
+            .request
+            .parameter("format")
+            .and_then(|name| SchemaFormat::from_name(schema.kind.parse().ok()?, name))
+        {
             Some(format) => Ok(parse_stored(&self.catalog, context, schema)?.formatted(format)?.into()),
             None => Ok(schema.text.as_str().into()),
         }
     }
 
     /// Renders a subject version and its schema as an unfinished JSON object, without the schema id.
-    pub(crate) fn presented(
+    pub(crate) fn render_version(
         &self,
         subject: &Subject,
-        (number, version): (i32, Version),
-    ) -> Result<Object, Problem> {
+        (number, version): (i32, SubjectVersion),
+    ) -> Result<JsonObjectWriter, RegistryApiError> {
         let stored = &**self.schema_of(subject, version)?;
-        let mut shown = Cow::Borrowed(stored);
+        let mut rendered = Cow::Borrowed(stored);
         if self.request.parameter("referenceFormat") == Some("qualified") && !subject.is_in_default_context()
         {
-            for reference in &mut shown.to_mut().references {
+            for reference in &mut rendered.to_mut().references {
                 let Subject { context, name } = Subject::parse_in(&subject.context, &reference.subject);
                 reference.subject = format!(":{context}:{name}");
             }
         }
-        let mut object = Object::version(subject, (number, version))
-            .schema(&shown, &self.formatted(&subject.context, stored)?);
-        if let Some(tags) = self.found_tags(&subject.context, stored)? {
+        let mut object = JsonObjectWriter::for_version(subject, (number, version))
+            .schema(&rendered, &self.format_schema(&subject.context, stored)?);
+        if let Some(tags) = self.find_tags(&subject.context, stored)? {
             object = object.value("schemaTags", tags);
         }
         Ok(object)

@@ -1,78 +1,91 @@
 //! A change that a task proposes to the coordinator, and the conversion of the coordinator's reply into an HTTP
 //! response.
 
-use crate::output::{Object, array};
-use crate::{Problem, Response, settings};
-use highwater_core::coordinator::schemas::{Change, Changed, Registration, SchemaRefusal, StoredSchema};
+use crate::output::{JsonObjectWriter, json_array};
+use crate::{RegistryApiError, RegistryResponse, settings};
+use highwater_core::coordinator::schemas::{
+    SchemaChange, SchemaChangeOutcome, SchemaRegistration, SchemaRejection, StoredSchema,
+};
 
 /// An authorized change to the registry that awaits the coordinator's decision. The change has passed all
 /// checks that require parsing a schema.
 #[derive(Debug)]
-pub struct Proposal {
-    change: Change,
+pub struct ChangeProposal {
+    change: SchemaChange,
     /// Text that the task prepared for the success response: a new schema in the client's requested format, or
     /// the JSON of the cleared settings or mode. Empty for other changes.
-    shown: String,
+    response_text: String,
 }
 
-impl Proposal {
-    pub(crate) const fn new(change: Change) -> Self {
-        Self { change, shown: String::new() }
+impl ChangeProposal {
+    pub(crate) const fn new(change: SchemaChange) -> Self {
+        Self { change, response_text: String::new() }
     }
 
-    pub(crate) const fn clear(change: Change, shown: String) -> Self {
-        Self { change, shown }
+    pub(crate) const fn clear(change: SchemaChange, response_text: String) -> Self {
+        Self { change, response_text }
     }
 
-    pub(crate) fn register(registration: Registration, shown: String) -> Self {
-        Self { change: Change::Register(Box::new(registration)), shown }
+    pub(crate) fn register(registration: SchemaRegistration, response_text: String) -> Self {
+        Self { change: SchemaChange::Register(Box::new(registration)), response_text }
     }
 
     /// Builds the response to a successful registration, whether the version is new or already existed.
-    pub(crate) fn registered(id: i32, version: i32, schema: &StoredSchema, text: &str) -> Response {
-        Response::ok(Object::new().value("id", id).value("version", version).schema(schema, text).finish())
+    pub(crate) fn registration_response(
+        id: i32,
+        version: i32,
+        schema: &StoredSchema,
+        text: &str,
+    ) -> RegistryResponse {
+        RegistryResponse::ok(
+            JsonObjectWriter::new().value("id", id).value("version", version).schema(schema, text).finish(),
+        )
     }
 
     /// Returns the change to submit to the coordinator.
-    pub const fn change(&self) -> &Change {
+    pub const fn change(&self) -> &SchemaChange {
         &self.change
     }
 
     /// Builds the HTTP response from the coordinator's reply to this proposal.
-    pub fn respond(&self, answer: Result<Changed, SchemaRefusal>) -> Response {
-        let changed = match answer {
-            Ok(changed) => changed,
-            Err(refusal) => return self.problem(refusal).into(),
+    pub fn respond(&self, reply: Result<SchemaChangeOutcome, SchemaRejection>) -> RegistryResponse {
+        let outcome = match reply {
+            Ok(outcome) => outcome,
+            Err(rejection) => return self.rejection_error(rejection).into(),
         };
-        match (&self.change, changed) {
-            (Change::Register(new), Changed::Registered { id, version }) => {
-                Self::registered(id, version, &new.schema, &self.shown)
+        match (&self.change, outcome) {
+            (SchemaChange::Register(new), SchemaChangeOutcome::Registered { id, version }) => {
+                Self::registration_response(id, version, &new.schema, &self.response_text)
             }
-            (Change::DeleteVersion { .. }, Changed::Deleted(versions)) => {
-                Response::ok(versions[0].to_string())
+            (SchemaChange::DeleteVersion { .. }, SchemaChangeOutcome::Deleted(versions)) => {
+                RegistryResponse::ok(versions[0].to_string())
             }
-            (_, Changed::Deleted(versions)) => Response::ok(array(versions)),
-            (_, Changed::Settings(own)) => Response::ok(settings::describe_update(&own)),
-            (_, Changed::Mode(mode)) => Response::ok(settings::describe_mode(Some(mode))),
-            (_, Changed::Cleared) => Response::ok(&self.shown),
-            (_, Changed::Registered { .. }) => unreachable!("only a registration adds a version"),
+            (_, SchemaChangeOutcome::Deleted(versions)) => RegistryResponse::ok(json_array(versions)),
+            (_, SchemaChangeOutcome::Settings(settings)) => {
+                RegistryResponse::ok(settings::describe_update(&settings))
+            }
+            (_, SchemaChangeOutcome::Mode(mode)) => RegistryResponse::ok(settings::describe_mode(Some(mode))),
+            (_, SchemaChangeOutcome::Cleared) => RegistryResponse::ok(&self.response_text),
+            (_, SchemaChangeOutcome::Registered { .. }) => unreachable!("only a registration adds a version"),
         }
     }
 
-    fn problem(&self, refusal: SchemaRefusal) -> Problem {
+    fn rejection_error(&self, rejection: SchemaRejection) -> RegistryApiError {
         let scope = match &self.change {
-            Change::DeleteVersion { subject, version: Some(number), .. }
-                if refusal == SchemaRefusal::VersionNotFound =>
+            SchemaChange::DeleteVersion { subject, version: Some(number), .. }
+                if rejection == SchemaRejection::VersionNotFound =>
             {
-                return Problem::version_not_found(subject, *number);
+                return RegistryApiError::version_not_found(subject, *number);
             }
-            Change::Register(registration) => &registration.subject,
-            Change::DeleteVersion { subject, .. } | Change::DeleteSubject { subject, .. } => subject,
-            Change::UpdateSettings { scope, .. }
-            | Change::DeleteSettings(scope, _)
-            | Change::SetMode { scope, .. }
-            | Change::DeleteMode(scope, _) => scope,
+            SchemaChange::Register(registration) => &registration.subject,
+            SchemaChange::DeleteVersion { subject, .. } | SchemaChange::DeleteSubject { subject, .. } => {
+                subject
+            }
+            SchemaChange::UpdateSettings { scope, .. }
+            | SchemaChange::DeleteSettings(scope, _)
+            | SchemaChange::SetMode { scope, .. }
+            | SchemaChange::DeleteMode(scope, _) => scope,
         };
-        Problem::of_refusal(refusal, scope)
+        RegistryApiError::from_rejection(rejection, scope)
     }
 }

@@ -1,12 +1,12 @@
 //! Parses an HTTP method and request target into a route and its parameters.
 
-use crate::body::Submitted;
-use crate::output::{Object, array};
-use crate::{Code, Problem, Response, output};
+use crate::body::SubmittedSchema;
+use crate::output::{JsonObjectWriter, json_array};
+use crate::{RegistryApiError, RegistryErrorCode, RegistryResponse, output};
 use bytes::Bytes;
 use highwater_core::coordinator::schemas::Subject;
 use highwater_schema::json::shortened;
-use highwater_schema::{Kind, parse_guid};
+use highwater_schema::{SchemaType, parse_guid};
 
 /// The maximum size of a request body: the largest allowed schema, plus headroom for JSON escapes.
 pub const BODY_BYTES_MAX: usize = 8 << 20;
@@ -15,8 +15,8 @@ const TARGET_BYTES_MAX: usize = 16 << 10;
 
 /// A request to the registry's REST API that matched a route.
 #[derive(Debug)]
-pub struct Request {
-    pub(crate) route: Route,
+pub struct RegistryRequest {
+    pub(crate) route: RegistryRoute,
     /// The context from a `/contexts/C/...` path prefix, if any. It applies to subject names that do not
     /// specify a context.
     pub(crate) context: Option<String>,
@@ -26,16 +26,16 @@ pub struct Request {
 
 /// A subject version as selected in a request path: `latest` or a version number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Which {
+pub(crate) enum VersionSelector {
     Latest,
     Number(i32),
 }
 
 /// An endpoint of the REST API, with the parameters from its path.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Route {
+pub(crate) enum RegistryRoute {
     /// A route whose response does not depend on the registry's state. Holds the response body.
-    Fixed(String),
+    StaticResponse(String),
     ClusterId,
     MaxIds,
     Schema(i32),
@@ -49,16 +49,16 @@ pub(crate) enum Route {
     Contexts,
     DeleteContext(Subject),
     Versions(Subject),
-    Version(Subject, Which),
-    VersionText(Subject, Which),
-    ReferencedBy(Subject, Which),
+    Version(Subject, VersionSelector),
+    VersionText(Subject, VersionSelector),
+    ReferencedBy(Subject, VersionSelector),
     ByMetadata(Subject),
-    LookUp(Subject),
+    Lookup(Subject),
     Register(Subject),
-    Retag(Subject, Which),
-    Check(Subject, Option<Which>),
+    EditTags(Subject, VersionSelector),
+    CheckCompatibility(Subject, Option<VersionSelector>),
     DeleteSubject(Subject),
-    DeleteVersion(Subject, Which),
+    DeleteVersion(Subject, VersionSelector),
     Settings(Subject),
     UpdateSettings(Subject),
     DeleteSettings(Subject),
@@ -67,121 +67,144 @@ pub(crate) enum Route {
     DeleteMode(Subject),
 }
 
-impl Request {
+impl RegistryRequest {
     /// Matches the method and target to a route, and decodes the query. Checks the size of the body, but does
     /// not parse it yet.
-    pub fn parse(method: &str, target: &str, body: Bytes) -> Result<Self, Problem> {
+    pub fn parse(method: &str, target: &str, body: Bytes) -> Result<Self, RegistryApiError> {
         if body.len() > BODY_BYTES_MAX {
             return Err(Self::body_too_large());
         }
         if target.len() > TARGET_BYTES_MAX {
-            return Err(Problem::new(
-                Code::BadRequest,
+            return Err(RegistryApiError::new(
+                RegistryErrorCode::BadRequest,
                 format!("A path may have {TARGET_BYTES_MAX} bytes with its query."),
             ));
         }
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
-        let segments = path.trim_matches('/').split('/').map(decode).collect::<Result<Vec<_>, _>>()?;
+        let segments =
+            path.trim_matches('/').split('/').map(percent_decode).collect::<Result<Vec<_>, _>>()?;
         let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
         let (context, segments) = match &segments[..] {
-            ["contexts", context, rest @ ..] if !rest.is_empty() => (Some(context_name(context)), rest),
+            ["contexts", context, rest @ ..] if !rest.is_empty() => {
+                (Some(normalize_context_name(context)), rest)
+            }
             all => (None, all),
         };
-        let within = context.as_deref().unwrap_or(Subject::DEFAULT_CONTEXT);
-        let Some(route) = route(method, segments, within)? else {
-            let has_route = |other: &&str| !matches!(route(other, segments, within), Ok(None));
-            let others: Vec<&str> = ["GET", "POST", "PUT", "DELETE"].into_iter().filter(has_route).collect();
+        let default_context = context.as_deref().unwrap_or(Subject::DEFAULT_CONTEXT);
+        let Some(route) = match_route(method, segments, default_context)? else {
+            let has_route = |other: &&str| !matches!(match_route(other, segments, default_context), Ok(None));
+            let allowed_methods: Vec<&str> =
+                ["GET", "POST", "PUT", "DELETE"].into_iter().filter(has_route).collect();
             let path = shortened(path);
-            return Err(if others.is_empty() {
-                Problem::new(Code::NoSuchRoute, format!("The schema registry has no route {path}."))
+            return Err(if allowed_methods.is_empty() {
+                RegistryApiError::new(
+                    RegistryErrorCode::NoSuchRoute,
+                    format!("The schema registry has no route {path}."),
+                )
             } else {
-                Problem::new(Code::WrongMethod, format!("{path} takes only {}.", others.join(", ")))
+                RegistryApiError::new(
+                    RegistryErrorCode::WrongMethod,
+                    format!("{path} takes only {}.", allowed_methods.join(", ")),
+                )
             });
         };
         let pair = |pair: &str| {
             let pair = pair.replace('+', " ");
             let (name, value) = pair.split_once('=').unwrap_or((&pair, ""));
-            Ok((decode(name)?, decode(value)?))
+            Ok((percent_decode(name)?, percent_decode(value)?))
         };
-        let query =
-            query.split('&').filter(|pair| !pair.is_empty()).map(pair).collect::<Result<_, Problem>>()?;
+        let query = query
+            .split('&')
+            .filter(|pair| !pair.is_empty())
+            .map(pair)
+            .collect::<Result<_, RegistryApiError>>()?;
         Ok(Self { route, context, query, body })
     }
 
     /// Returns the error for a body larger than [`BODY_BYTES_MAX`].
-    pub fn body_too_large() -> Problem {
-        Problem::new(Code::BodyTooLarge, format!("A request may have {BODY_BYTES_MAX} bytes."))
+    pub fn body_too_large() -> RegistryApiError {
+        RegistryApiError::new(
+            RegistryErrorCode::BodyTooLarge,
+            format!("A request may have {BODY_BYTES_MAX} bytes."),
+        )
     }
 
     /// Returns the response if the route needs neither registry state nor authorization, and `None` otherwise.
-    pub fn fixed_response(&self) -> Option<Response> {
-        if let Route::Fixed(body) = &self.route { Some(Response::ok(body)) } else { None }
+    pub fn static_response(&self) -> Option<RegistryResponse> {
+        if let RegistryRoute::StaticResponse(body) = &self.route {
+            Some(RegistryResponse::ok(body))
+        } else {
+            None
+        }
     }
 
     /// Whether the request queries the cluster id. The registry's state does not contain that id, so the caller
     /// passes it to `cluster_id_response`.
-    pub const fn asks_for_cluster(&self) -> bool {
-        matches!(self.route, Route::ClusterId)
+    pub const fn is_cluster_id_query(&self) -> bool {
+        matches!(self.route, RegistryRoute::ClusterId)
     }
 
     /// Builds the response to `GET /v1/metadata/id`. The registry reports Confluent's default name,
     /// `schema-registry`.
-    pub fn cluster_response(cluster_id: Option<&str>) -> Response {
-        let clusters = Object::new()
+    pub fn cluster_id_response(cluster_id: Option<&str>) -> RegistryResponse {
+        let clusters = JsonObjectWriter::new()
             .text("kafka-cluster", cluster_id.unwrap_or_default())
             .text("schema-registry-cluster", "schema-registry");
-        let scope = Object::new().value("path", "[]").value("clusters", clusters.finish());
-        Response::ok(Object::new().text("id", "").value("scope", scope.finish()).finish())
+        let scope = JsonObjectWriter::new().value("path", "[]").value("clusters", clusters.finish());
+        RegistryResponse::ok(JsonObjectWriter::new().text("id", "").value("scope", scope.finish()).finish())
     }
 
     /// Whether the request may modify the registry.
     pub fn is_write(&self) -> bool {
-        matches!(self.route, Route::Register(_)) || !self.is_repeatable()
+        matches!(self.route, RegistryRoute::Register(_)) || !self.is_idempotent()
     }
 
     /// Whether the request can safely be retried when its outcome is unknown. For example, a second deletion of
     /// `latest` would delete another version, and a delayed duplicate of a settings update would overwrite a
     /// newer update.
-    pub fn is_repeatable(&self) -> bool {
-        if let Route::Register(_) = self.route {
-            return Submitted::parse(&self.body).ok().is_none_or(|submitted| submitted.is_repeatable());
+    pub fn is_idempotent(&self) -> bool {
+        if let RegistryRoute::Register(_) = self.route {
+            return SubmittedSchema::parse(&self.body).ok().is_none_or(|submitted| submitted.is_idempotent());
         }
         !matches!(
             self.route,
-            Route::DeleteSubject(_)
-                | Route::DeleteVersion(..)
-                | Route::UpdateSettings(_)
-                | Route::DeleteSettings(_)
-                | Route::Retag(..)
-                | Route::SetMode(_)
-                | Route::DeleteMode(_)
+            RegistryRoute::DeleteSubject(_)
+                | RegistryRoute::DeleteVersion(..)
+                | RegistryRoute::UpdateSettings(_)
+                | RegistryRoute::DeleteSettings(_)
+                | RegistryRoute::EditTags(..)
+                | RegistryRoute::SetMode(_)
+                | RegistryRoute::DeleteMode(_)
         )
     }
 
     /// Whether the request fetches a schema by id or GUID. A leader without a lease may serve such a request if
     /// it knows the id.
-    pub const fn is_by_id(&self) -> bool {
-        matches!(self.route, Route::Schema(_) | Route::SchemaText(_) | Route::Guid(_))
+    pub const fn is_lookup_by_id(&self) -> bool {
+        matches!(self.route, RegistryRoute::Schema(_) | RegistryRoute::SchemaText(_) | RegistryRoute::Guid(_))
     }
 
     /// Whether the request may be expensive, because it can involve parsing a schema or building a listing.
     pub(crate) fn is_costly(&self) -> bool {
-        let is_one_look_up = self.is_by_id()
+        let is_single_lookup = self.is_lookup_by_id()
             || matches!(
                 self.route,
-                Route::Version(..) | Route::VersionText(..) | Route::Settings(_) | Route::Mode(_)
+                RegistryRoute::Version(..)
+                    | RegistryRoute::VersionText(..)
+                    | RegistryRoute::Settings(_)
+                    | RegistryRoute::Mode(_)
             );
         let has_format = self.parameter("format").is_some_and(|format| !format.is_empty());
-        !is_one_look_up || has_format || self.parameter("findTags").is_some()
+        !is_single_lookup || has_format || self.parameter("findTags").is_some()
     }
 
     /// Parses a subject name from a query parameter. An unqualified name belongs to the request's context.
-    pub(crate) fn subject(&self, text: &str) -> Subject {
+    pub(crate) fn parse_subject(&self, text: &str) -> Subject {
         Subject::parse_in(self.context.as_deref().unwrap_or(Subject::DEFAULT_CONTEXT), text)
     }
 
     pub(crate) fn parameters<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
-        self.query.iter().filter(move |(given, _)| given == name).map(|(_, value)| value.as_str())
+        self.query.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
     pub(crate) fn parameter<'a>(&'a self, name: &'a str) -> Option<&'a str> {
@@ -196,142 +219,164 @@ impl Request {
 
     /// Returns the pagination parameters: the number of items to skip, and the maximum number to return. A
     /// `limit` that is absent or below 1 means no limit.
-    pub(crate) fn page(&self) -> Result<(usize, usize), Problem> {
+    pub(crate) fn offset_and_limit(&self) -> Result<(usize, usize), RegistryApiError> {
         let number = |name: &str| match self.parameter(name).filter(|text| !text.is_empty()) {
             None => Ok(0),
-            Some(text) => text
-                .parse::<i64>()
-                .map(|number| usize::try_from(number).unwrap_or(0))
-                .map_err(|_| Problem::new(Code::BadRequest, format!("{name} must be a whole number."))),
+            Some(text) => {
+                text.parse::<i64>().map(|number| usize::try_from(number).unwrap_or(0)).map_err(|_| {
+                    RegistryApiError::new(
+                        RegistryErrorCode::BadRequest,
+                        format!("{name} must be a whole number."),
+                    )
+                })
+            }
         };
         let limit = number("limit")?;
         Ok((number("offset")?, if limit == 0 { usize::MAX } else { limit }))
     }
 
     /// Builds a JSON array response from the part of `items` that the `offset` and `limit` parameters select.
-    pub(crate) fn paged(
+    pub(crate) fn paginated_response(
         &self,
         items: impl IntoIterator<Item = impl std::fmt::Display>,
-    ) -> Result<Response, Problem> {
-        let (offset, limit) = self.page()?;
-        Ok(Response::ok(array(items.into_iter().skip(offset).take(limit))))
+    ) -> Result<RegistryResponse, RegistryApiError> {
+        let (offset, limit) = self.offset_and_limit()?;
+        Ok(RegistryResponse::ok(json_array(items.into_iter().skip(offset).take(limit))))
     }
 }
 
 /// Returns the route for `method` and the path `segments`, or `None` if no route matches. Unqualified subject
 /// names belong to `context`.
-fn route(method: &str, segments: &[&str], context: &str) -> Result<Option<Route>, Problem> {
+fn match_route(
+    method: &str,
+    segments: &[&str],
+    context: &str,
+) -> Result<Option<RegistryRoute>, RegistryApiError> {
     let subject = |text: &str| Subject::parse_in(context, text);
     let scope = |rest: &[&str]| subject(rest.first().unwrap_or(&""));
     Ok(Some(match (method, segments) {
-        ("GET" | "POST", [""]) => Route::Fixed("{}".to_owned()),
-        ("GET", ["schemas", "types"]) => {
-            Route::Fixed(array(Kind::ALL.map(|kind| output::string(kind.name()))))
-        }
+        ("GET" | "POST", [""]) => RegistryRoute::StaticResponse("{}".to_owned()),
+        ("GET", ["schemas", "types"]) => RegistryRoute::StaticResponse(json_array(
+            SchemaType::ALL.map(|kind| output::json_string(kind.name())),
+        )),
         // Confluent's serializers send this query first. If there are no associations, they derive subject
         // names from topic names.
-        ("GET", ["associations", "resources" | "subjects", _, ..]) => Route::Fixed("[]".to_owned()),
+        ("GET", ["associations", "resources" | "subjects", _, ..]) => {
+            RegistryRoute::StaticResponse("[]".to_owned())
+        }
         (_, [feature @ ("associations" | "exporters" | "dek-registry"), ..]) => {
             let message = format!(
                 "This registry has no /{feature}. For that, run Confluent's registry on this cluster."
             );
-            return Err(Problem::new(Code::NoSuchRoute, message));
+            return Err(RegistryApiError::new(RegistryErrorCode::NoSuchRoute, message));
         }
-        ("GET", ["v1", "metadata", "id"]) => Route::ClusterId,
-        ("GET", ["v1", "metadata", "maxIds"]) => Route::MaxIds,
-        ("GET", ["v1", "metadata", "version"]) => Route::Fixed(
-            Object::new().text("version", env!("CARGO_PKG_VERSION")).text("commitId", "unknown").finish(),
+        ("GET", ["v1", "metadata", "id"]) => RegistryRoute::ClusterId,
+        ("GET", ["v1", "metadata", "maxIds"]) => RegistryRoute::MaxIds,
+        ("GET", ["v1", "metadata", "version"]) => RegistryRoute::StaticResponse(
+            JsonObjectWriter::new()
+                .text("version", env!("CARGO_PKG_VERSION"))
+                .text("commitId", "unknown")
+                .finish(),
         ),
         ("GET", ["v1", "metadata", "deployment"]) => {
-            Route::Fixed(Object::new().value("attributes", "[]").finish())
+            RegistryRoute::StaticResponse(JsonObjectWriter::new().value("attributes", "[]").finish())
         }
-        ("GET", ["schemas"]) => Route::Schemas,
-        ("GET", ["schemas", "ids", number]) => Route::Schema(id(number)?),
-        ("GET", ["schemas", "ids", number, "schema"]) => Route::SchemaText(id(number)?),
-        ("GET", ["schemas", "ids", number, "subjects"]) => Route::SubjectsOfId(id(number)?),
-        ("GET", ["schemas", "ids", number, "versions"]) => Route::VersionsOfId(id(number)?),
-        ("GET", ["schemas", "guids", text]) => Route::Guid(guid(text)?),
-        ("GET", ["schemas", "guids", text, "ids"]) => Route::IdsOfGuid(guid(text)?),
-        ("GET", ["contexts"]) => Route::Contexts,
-        ("DELETE", ["contexts", name]) => Route::DeleteContext(Subject::new(&context_name(name), "")),
-        ("GET", ["subjects"]) => Route::Subjects,
-        ("POST", ["subjects", name]) => Route::LookUp(subject(name)),
-        ("DELETE", ["subjects", name]) => Route::DeleteSubject(subject(name)),
-        ("GET", ["subjects", name, "metadata"]) => Route::ByMetadata(subject(name)),
-        ("GET", ["subjects", name, "versions"]) => Route::Versions(subject(name)),
-        ("POST", ["subjects", name, "versions"]) => Route::Register(subject(name)),
-        ("GET", ["subjects", name, "versions", version]) => Route::Version(subject(name), which(version)?),
+        ("GET", ["schemas"]) => RegistryRoute::Schemas,
+        ("GET", ["schemas", "ids", number]) => RegistryRoute::Schema(parse_id(number)?),
+        ("GET", ["schemas", "ids", number, "schema"]) => RegistryRoute::SchemaText(parse_id(number)?),
+        ("GET", ["schemas", "ids", number, "subjects"]) => RegistryRoute::SubjectsOfId(parse_id(number)?),
+        ("GET", ["schemas", "ids", number, "versions"]) => RegistryRoute::VersionsOfId(parse_id(number)?),
+        ("GET", ["schemas", "guids", text]) => RegistryRoute::Guid(parse_guid_segment(text)?),
+        ("GET", ["schemas", "guids", text, "ids"]) => RegistryRoute::IdsOfGuid(parse_guid_segment(text)?),
+        ("GET", ["contexts"]) => RegistryRoute::Contexts,
+        ("DELETE", ["contexts", name]) => {
+            RegistryRoute::DeleteContext(Subject::new(&normalize_context_name(name), ""))
+        }
+        ("GET", ["subjects"]) => RegistryRoute::Subjects,
+        ("POST", ["subjects", name]) => RegistryRoute::Lookup(subject(name)),
+        ("DELETE", ["subjects", name]) => RegistryRoute::DeleteSubject(subject(name)),
+        ("GET", ["subjects", name, "metadata"]) => RegistryRoute::ByMetadata(subject(name)),
+        ("GET", ["subjects", name, "versions"]) => RegistryRoute::Versions(subject(name)),
+        ("POST", ["subjects", name, "versions"]) => RegistryRoute::Register(subject(name)),
+        ("GET", ["subjects", name, "versions", version]) => {
+            RegistryRoute::Version(subject(name), parse_version_selector(version)?)
+        }
         ("DELETE", ["subjects", name, "versions", version]) => {
-            Route::DeleteVersion(subject(name), which(version)?)
+            RegistryRoute::DeleteVersion(subject(name), parse_version_selector(version)?)
         }
         ("GET", ["subjects", name, "versions", version, "schema"]) => {
-            Route::VersionText(subject(name), which(version)?)
+            RegistryRoute::VersionText(subject(name), parse_version_selector(version)?)
         }
         ("GET", ["subjects", name, "versions", version, "referencedby"]) => {
-            Route::ReferencedBy(subject(name), which(version)?)
+            RegistryRoute::ReferencedBy(subject(name), parse_version_selector(version)?)
         }
         ("POST", ["subjects", name, "versions", version, "tags"]) => {
-            Route::Retag(subject(name), which(version)?)
+            RegistryRoute::EditTags(subject(name), parse_version_selector(version)?)
         }
-        ("POST", ["compatibility", "subjects", name, "versions"]) => Route::Check(subject(name), None),
+        ("POST", ["compatibility", "subjects", name, "versions"]) => {
+            RegistryRoute::CheckCompatibility(subject(name), None)
+        }
         ("POST", ["compatibility", "subjects", name, "versions", version]) => {
-            Route::Check(subject(name), Some(which(version)?))
+            RegistryRoute::CheckCompatibility(subject(name), Some(parse_version_selector(version)?))
         }
-        ("GET", ["config", rest @ ..]) if rest.len() <= 1 => Route::Settings(scope(rest)),
-        ("PUT", ["config", rest @ ..]) if rest.len() <= 1 => Route::UpdateSettings(scope(rest)),
-        ("DELETE", ["config", rest @ ..]) if rest.len() <= 1 => Route::DeleteSettings(scope(rest)),
-        ("GET", ["mode", rest @ ..]) if rest.len() <= 1 => Route::Mode(scope(rest)),
-        ("PUT", ["mode", rest @ ..]) if rest.len() <= 1 => Route::SetMode(scope(rest)),
-        ("DELETE", ["mode", rest @ ..]) if rest.len() <= 1 => Route::DeleteMode(scope(rest)),
+        ("GET", ["config", rest @ ..]) if rest.len() <= 1 => RegistryRoute::Settings(scope(rest)),
+        ("PUT", ["config", rest @ ..]) if rest.len() <= 1 => RegistryRoute::UpdateSettings(scope(rest)),
+        ("DELETE", ["config", rest @ ..]) if rest.len() <= 1 => RegistryRoute::DeleteSettings(scope(rest)),
+        ("GET", ["mode", rest @ ..]) if rest.len() <= 1 => RegistryRoute::Mode(scope(rest)),
+        ("PUT", ["mode", rest @ ..]) if rest.len() <= 1 => RegistryRoute::SetMode(scope(rest)),
+        ("DELETE", ["mode", rest @ ..]) if rest.len() <= 1 => RegistryRoute::DeleteMode(scope(rest)),
         _ => return Ok(None),
     }))
 }
 
 /// Converts a context name to the form `.c`. Users may write `c`, `.c` or `:.c:`.
-fn context_name(text: &str) -> String {
+fn normalize_context_name(text: &str) -> String {
     let name = text.trim_matches(':');
     format!(".{}", name.strip_prefix('.').unwrap_or(name))
 }
 
-fn id(text: &str) -> Result<i32, Problem> {
+fn parse_id(text: &str) -> Result<i32, RegistryApiError> {
     let not_found = |_| {
-        Problem::new(
-            Code::SchemaNotFound,
+        RegistryApiError::new(
+            RegistryErrorCode::SchemaNotFound,
             format!("Schema {} not found: an id is a number.", shortened(text)),
         )
     };
     text.parse().map_err(not_found)
 }
 
-fn guid(text: &str) -> Result<[u8; 16], Problem> {
+fn parse_guid_segment(text: &str) -> Result<[u8; 16], RegistryApiError> {
     let not_found = || {
-        Problem::new(Code::SchemaNotFound, format!("Schema {} not found: that is no GUID.", shortened(text)))
+        RegistryApiError::new(
+            RegistryErrorCode::SchemaNotFound,
+            format!("Schema {} not found: that is no GUID.", shortened(text)),
+        )
     };
     parse_guid(text).ok_or_else(not_found)
 }
 
-fn which(text: &str) -> Result<Which, Problem> {
+fn parse_version_selector(text: &str) -> Result<VersionSelector, RegistryApiError> {
     match text.trim().parse::<i32>() {
-        Ok(-1) => Ok(Which::Latest),
-        Ok(number) if number > 0 => Ok(Which::Number(number)),
-        _ if text.trim().eq_ignore_ascii_case("latest") => Ok(Which::Latest),
+        Ok(-1) => Ok(VersionSelector::Latest),
+        Ok(number) if number > 0 => Ok(VersionSelector::Number(number)),
+        _ if text.trim().eq_ignore_ascii_case("latest") => Ok(VersionSelector::Latest),
         _ => {
             let message = format!(
                 "'{}' is not a version: use a number from 1 to {}, or latest.",
                 shortened(text),
                 i32::MAX
             );
-            Err(Problem::new(Code::InvalidVersion, message))
+            Err(RegistryApiError::new(RegistryErrorCode::InvalidVersion, message))
         }
     }
 }
 
 /// Decodes percent-encoded text. Fails if an escape is malformed or the result is not UTF-8.
-fn decode(text: &str) -> Result<String, Problem> {
+fn percent_decode(text: &str) -> Result<String, RegistryApiError> {
     let malformed = || {
         let message =
             format!("'{}' is not percent-encoded UTF-8. Write a percent sign as %25.", shortened(text));
-        Problem::new(Code::BadRequest, message)
+        RegistryApiError::new(RegistryErrorCode::BadRequest, message)
     };
     let mut decoded = Vec::with_capacity(text.len());
     let mut bytes = text.bytes();

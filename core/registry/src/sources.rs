@@ -1,71 +1,75 @@
 //! Resolves and authorizes schema references, and parses a schema together with all schemas that it references
 //! transitively.
 
-use crate::Problem;
-use crate::request::Route;
-use crate::task::Asked;
-use highwater_core::coordinator::schemas::{Catalog, Reference, StoredSchema, Subject};
+use crate::RegistryApiError;
+use crate::request::RegistryRoute;
+use crate::task::RequestContext;
+use highwater_core::coordinator::schemas::{Catalog, SchemaReference, StoredSchema, Subject};
 use highwater_core::security::Operation;
 use highwater_core::sorted::SortedSet;
 use highwater_schema::json::shortened;
-use highwater_schema::{Schema, Source, limits};
+use highwater_schema::{ResolvedReference, Schema, limits};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The maximum number of versions that one search visits to find a readable schema that references a given
 /// version.
-const IMPORTERS_MAX: usize = 1_000_000;
+const REFERRER_VISITS_MAX: usize = 1_000_000;
 
 /// Collects the texts of a schema's direct and transitive references.
-struct Sources<'a> {
+struct ReferenceResolver<'a> {
     catalog: &'a Catalog,
     /// The referenced schemas collected so far, in dependency order: each follows the schemas that it
     /// references.
-    found: Vec<Source<'a>>,
-    names: SortedSet<&'a str>,
+    resolved: Vec<ResolvedReference<'a>>,
+    visited_names: SortedSet<&'a str>,
 }
 
-impl<'a> Sources<'a> {
+impl<'a> ReferenceResolver<'a> {
     /// Collects the schemas that `references` point to, depth first. Only the first reference with a given name
     /// is followed, which also breaks cycles. The limit on the number of references bounds the recursion depth.
-    fn follow(&mut self, context: &str, references: &'a [Reference]) -> Result<(), Problem> {
+    fn resolve(&mut self, context: &str, references: &'a [SchemaReference]) -> Result<(), RegistryApiError> {
         for reference in references {
-            if !self.names.insert(&reference.name) {
+            if !self.visited_names.insert(&reference.name) {
                 continue;
             }
-            if self.names.len() > limits::REFERENCES_MAX {
-                return Err(Problem::invalid_schema(format!(
+            if self.visited_names.len() > limits::REFERENCES_MAX {
+                return Err(RegistryApiError::invalid_schema(format!(
                     "it uses more than {} others",
                     limits::REFERENCES_MAX
                 )));
             }
             let subject = Subject::parse_in(context, &reference.subject);
-            let version =
-                self.catalog.version(&subject, reference.version).ok_or_else(|| missing(reference))?;
-            let schema =
-                self.catalog.schema(&subject.id(version.id)).ok_or_else(|| Problem::lost(version.id))?;
-            self.follow(&subject.context, &schema.references)?;
-            self.found.push(Source { name: &reference.name, text: &schema.text });
+            let version = self
+                .catalog
+                .version(&subject, reference.version)
+                .ok_or_else(|| missing_reference_error(reference))?;
+            let schema = self
+                .catalog
+                .schema(&subject.id(version.id))
+                .ok_or_else(|| RegistryApiError::schema_lost(version.id))?;
+            self.resolve(&subject.context, &schema.references)?;
+            self.resolved.push(ResolvedReference { name: &reference.name, text: &schema.text });
         }
         Ok(())
     }
 }
 
 /// Returns the texts of the schemas that `references` point to, directly or transitively, in dependency order.
-pub(crate) fn sources_of<'a>(
+pub(crate) fn resolve_sources<'a>(
     catalog: &'a Catalog,
     context: &str,
-    references: &'a [Reference],
-) -> Result<Vec<Source<'a>>, Problem> {
-    let mut sources = Sources { catalog, found: Vec::new(), names: SortedSet::new() };
-    sources.follow(context, references)?;
-    Ok(sources.found)
+    references: &'a [SchemaReference],
+) -> Result<Vec<ResolvedReference<'a>>, RegistryApiError> {
+    let mut resolver = ReferenceResolver { catalog, resolved: Vec::new(), visited_names: SortedSet::new() };
+    resolver.resolve(context, references)?;
+    Ok(resolver.resolved)
 }
 
-pub(crate) fn missing(reference: &Reference) -> Problem {
+pub(crate) fn missing_reference_error(reference: &SchemaReference) -> RegistryApiError {
     let (name, subject, version) =
         (shortened(&reference.name), shortened(&reference.subject), reference.version);
-    Problem::invalid_schema(format!(
+    RegistryApiError::invalid_schema(format!(
         "the reference `{name}` needs version {version} of subject '{subject}', which does not exist: register that first"
     ))
 }
@@ -75,29 +79,31 @@ pub(crate) fn parse_stored(
     catalog: &Catalog,
     context: &str,
     schema: &StoredSchema,
-) -> Result<Schema, Problem> {
-    let kind = schema.kind.parse().map_err(Problem::invalid_schema)?;
-    Ok(Schema::parse(kind, &schema.text, &sources_of(catalog, context, &schema.references)?)?)
+) -> Result<Schema, RegistryApiError> {
+    let kind = schema.kind.parse().map_err(RegistryApiError::invalid_schema)?;
+    Ok(Schema::parse(kind, &schema.text, &resolve_sources(catalog, context, &schema.references)?)?)
 }
 
-impl Asked {
+impl RequestContext {
     /// Returns `references` with each version -1 (latest) replaced by the actual number. Fails if a referenced
     /// version does not exist or the client may not read it.
-    pub(crate) fn settled_references(
+    pub(crate) fn pin_references(
         &self,
         context: &str,
-        references: &[Reference],
-    ) -> Result<Vec<Reference>, Problem> {
+        references: &[SchemaReference],
+    ) -> Result<Vec<SchemaReference>, RegistryApiError> {
         let mut references = references.to_vec();
-        let mut tries = IMPORTERS_MAX;
+        let mut remaining_visits = REFERRER_VISITS_MAX;
         for reference in &mut references {
             let subject = Subject::parse_in(context, &reference.subject);
-            self.demand_reference(&subject, reference.version, &mut tries)?;
-            let versions = self.catalog.versions(&subject).ok_or_else(|| missing(reference))?;
+            self.authorize_reference(&subject, reference.version, &mut remaining_visits)?;
+            let versions =
+                self.catalog.versions(&subject).ok_or_else(|| missing_reference_error(reference))?;
             if reference.version == -1 {
-                reference.version = versions.latest(false).ok_or_else(|| missing(reference))?.0;
+                reference.version =
+                    versions.latest(false).ok_or_else(|| missing_reference_error(reference))?.0;
             }
-            versions.get(reference.version).ok_or_else(|| missing(reference))?;
+            versions.get(reference.version).ok_or_else(|| missing_reference_error(reference))?;
         }
         Ok(references)
     }
@@ -107,36 +113,45 @@ impl Asked {
     pub(crate) fn readable_sources<'a>(
         &'a self,
         context: &str,
-        references: &'a [Reference],
-    ) -> Result<Vec<Source<'a>>, Problem> {
+        references: &'a [SchemaReference],
+    ) -> Result<Vec<ResolvedReference<'a>>, RegistryApiError> {
         // The parser skips a second reference with the same name. This traversal must not, because a client
         // that registers a schema gains read access to everything that the schema references.
         let mut seen = BTreeSet::new();
-        let mut tries = IMPORTERS_MAX;
-        let mut waiting = vec![(Arc::<str>::from(context), references)];
-        while let Some((context, references)) = waiting.pop() {
+        let mut remaining_visits = REFERRER_VISITS_MAX;
+        let mut pending = vec![(Arc::<str>::from(context), references)];
+        while let Some((context, references)) = pending.pop() {
             for reference in references {
                 let subject = Subject::parse_in(&context, &reference.subject);
-                self.demand_reference(&subject, reference.version, &mut tries)?;
+                self.authorize_reference(&subject, reference.version, &mut remaining_visits)?;
                 if let Some(version) = self.catalog.version(&subject, reference.version)
                     && seen.insert(subject.id(version.id))
                 {
-                    waiting.push((subject.context.clone(), &self.schema_of(&subject, version)?.references));
+                    pending.push((subject.context.clone(), &self.schema_of(&subject, version)?.references));
                 }
             }
         }
-        sources_of(&self.catalog, context, references)
+        resolve_sources(&self.catalog, context, references)
     }
 
     /// Checks that the client may reference version `number` of `subject`, which normally requires `Describe`
     /// permission. A lookup or compatibility check stores nothing, so it may also use a version that a readable
     /// schema references.
-    fn demand_reference(&self, subject: &Subject, number: i32, tries: &mut usize) -> Result<(), Problem> {
-        let only_reads = matches!(self.request.route, Route::LookUp(_) | Route::Check(..));
-        if only_reads && !self.shows(subject) && self.has_readable_importer(subject, number, tries) {
+    fn authorize_reference(
+        &self,
+        subject: &Subject,
+        number: i32,
+        remaining_visits: &mut usize,
+    ) -> Result<(), RegistryApiError> {
+        let is_query =
+            matches!(self.request.route, RegistryRoute::Lookup(_) | RegistryRoute::CheckCompatibility(..));
+        if is_query
+            && !self.can_read(subject)
+            && self.has_readable_referrer(subject, number, remaining_visits)
+        {
             return Ok(());
         }
-        self.demand(Operation::Describe, subject)
+        self.authorize_subject(Operation::Describe, subject)
     }
 
     /// Whether a schema that the client may read references version `number` of `subject`, directly or
@@ -144,25 +159,25 @@ impl Asked {
     ///
     /// A client cannot exploit this to read other schemas, because registering a reference requires permission
     /// on the referenced subject.
-    pub(crate) fn is_imported_by_readable(&self, subject: &Subject, number: i32) -> bool {
-        let mut tries = IMPORTERS_MAX;
-        self.has_readable_importer(subject, number, &mut tries)
+    pub(crate) fn is_referenced_by_readable_schema(&self, subject: &Subject, number: i32) -> bool {
+        let mut remaining_visits = REFERRER_VISITS_MAX;
+        self.has_readable_referrer(subject, number, &mut remaining_visits)
     }
 
-    fn has_readable_importer(&self, subject: &Subject, number: i32, tries: &mut usize) -> bool {
+    fn has_readable_referrer(&self, subject: &Subject, number: i32, remaining_visits: &mut usize) -> bool {
         let mut seen = BTreeSet::new();
-        let mut waiting = vec![(subject.clone(), number)];
-        while let Some((subject, number)) = waiting.pop() {
+        let mut pending = vec![(subject.clone(), number)];
+        while let Some((subject, number)) = pending.pop() {
             let referrers = self.catalog.referrers(&subject, number).filter(|&id| seen.insert(id.clone()));
-            for found in referrers.flat_map(|id| self.catalog.uses(id)) {
-                if self.shows(&found.subject) {
+            for schema_use in referrers.flat_map(|id| self.catalog.uses(id)) {
+                if self.can_read(&schema_use.subject) {
                     return true;
                 }
-                if *tries == 0 {
+                if *remaining_visits == 0 {
                     return false;
                 }
-                *tries -= 1;
-                waiting.push((found.subject, found.version));
+                *remaining_visits -= 1;
+                pending.push((schema_use.subject, schema_use.version));
             }
         }
         false

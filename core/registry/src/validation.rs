@@ -1,11 +1,11 @@
 //! Validation that applies only to new versions. Imports and already stored versions are never subject to these
 //! checks.
 
-use crate::candidate::Candidate;
-use crate::sources::{missing, sources_of};
-use crate::task::Asked;
-use crate::{Code, Problem, contracts};
-use highwater_core::coordinator::schemas::{Settings, Subject};
+use crate::candidate::CandidateSchema;
+use crate::sources::{missing_reference_error, resolve_sources};
+use crate::task::RequestContext;
+use crate::{RegistryApiError, RegistryErrorCode, contracts};
+use highwater_core::coordinator::schemas::{Subject, SubjectSettings};
 use highwater_schema::Schema;
 use highwater_schema::json::{Json, shortened};
 use std::collections::BTreeSet;
@@ -14,28 +14,28 @@ use std::collections::BTreeSet;
 const RESERVED_PROPERTY: &str = "confluent:reserved";
 const RULE_NAME_CHARS_MAX: usize = 256;
 
-impl Asked {
+impl RequestContext {
     pub(crate) fn validate(
         &self,
         subject: &Subject,
-        candidate: &Candidate,
-        settings: &Settings,
-    ) -> Result<(), Problem> {
+        candidate: &CandidateSchema,
+        settings: &SubjectSettings,
+    ) -> Result<(), RegistryApiError> {
         for reference in &candidate.references {
             let target = Subject::parse_in(&subject.context, &reference.subject);
             if self.catalog.version(&target, reference.version).is_none_or(|version| version.is_deleted) {
-                return Err(missing(reference));
+                return Err(missing_reference_error(reference));
             }
         }
         if contracts::flag(settings, "validateNewSchemas") != Some(false) {
             candidate.parsed.validate().map_err(|invalid| {
-                Problem::invalid_schema(format!(
+                RegistryApiError::invalid_schema(format!(
                     "{invalid}. Correct that, or set validateNewSchemas to false with PUT /config/{subject}"
                 ))
             })?;
         }
-        if validates_fields(settings) {
-            candidate.parsed.validate_fields(&sources_of(
+        if should_validate_fields(settings) {
+            candidate.parsed.validate_fields(&resolve_sources(
                 &self.catalog,
                 &subject.context,
                 &candidate.references,
@@ -45,42 +45,44 @@ impl Asked {
     }
 }
 
-pub(crate) fn validates_fields(settings: &Settings) -> bool {
+pub(crate) fn should_validate_fields(settings: &SubjectSettings) -> bool {
     contracts::flag(settings, "validateFields") == Some(true)
 }
 
 /// Returns one message per violation of the rules for reserved field names: a reserved name must stay reserved,
 /// and no top-level field may use one. `previous` is the metadata of the preceding version.
-pub(crate) fn reserved_fields(
+pub(crate) fn reserved_field_violations(
     schema: &Schema,
     metadata: Option<&Json>,
-    before: Option<&Json>,
+    previous: Option<&Json>,
 ) -> Vec<String> {
-    let [reserved, before] = [metadata, before].map(|metadata| {
+    let [reserved, previous] = [metadata, previous].map(|metadata| {
         let names = contracts::property(metadata, RESERVED_PROPERTY).unwrap_or_default().split(',');
         names.map(str::trim).filter(|name| !name.is_empty()).collect::<BTreeSet<_>>()
     });
-    let freed = before
+    let unreserved = previous
         .difference(&reserved)
         .map(|name| format!("`{name}` is no longer reserved: keep it in {RESERVED_PROPERTY}"));
     let used = schema.top_level_fields().into_iter().filter(|name| reserved.contains(name.as_str()));
-    freed.chain(used.map(|name| format!("the field `{name}` is in {RESERVED_PROPERTY}: rename it"))).collect()
+    unreserved
+        .chain(used.map(|name| format!("the field `{name}` is in {RESERVED_PROPERTY}: rename it")))
+        .collect()
 }
 
 /// Rejects rules that no client could execute: those with an invalid or duplicate name, no type, or an
 /// unsuitable mode.
-pub(crate) fn rules(rule_set: Option<&Json>) -> Result<(), Problem> {
+pub(crate) fn validate_rules(rule_set: Option<&Json>) -> Result<(), RegistryApiError> {
     let mut names = BTreeSet::new();
     for (list, rule) in contracts::rules(rule_set) {
         let name = contracts::rule_name(rule);
         let text = |key| rule.get(key).and_then(Json::as_str).unwrap_or_default();
-        let modes @ [.., both_ways] = if list == "migrationRules" {
+        let modes @ [.., bidirectional_mode] = if list == "migrationRules" {
             ["UPGRADE", "DOWNGRADE", "UPDOWN"]
         } else {
             ["WRITE", "READ", "WRITEREAD"]
         };
         let has_two_actions = text("onSuccess").contains(',') || text("onFailure").contains(',');
-        let need = if !is_rule_name(name) {
+        let requirement = if !is_rule_name(name) {
             format!(
                 "a name of up to {RULE_NAME_CHARS_MAX} letters, digits, `_` and `-` that begins with a letter or `_`"
             )
@@ -90,19 +92,20 @@ pub(crate) fn rules(rule_set: Option<&Json>) -> Result<(), Problem> {
             "a type, such as CEL".to_owned()
         } else if !modes.contains(&text("mode")) {
             format!("one of the modes {}", modes.join(", "))
-        } else if has_two_actions && text("mode") != both_ways {
-            format!("the mode {both_ways} to have two actions")
+        } else if has_two_actions && text("mode") != bidirectional_mode {
+            format!("the mode {bidirectional_mode} to have two actions")
         } else {
             continue;
         };
-        let message = format!("Invalid rule set: the rule {} of {list} needs {need}.", shortened(name));
-        return Err(Problem::new(Code::InvalidRuleSet, message));
+        let message =
+            format!("Invalid rule set: the rule {} of {list} needs {requirement}.", shortened(name));
+        return Err(RegistryApiError::new(RegistryErrorCode::InvalidRuleSet, message));
     }
     Ok(())
 }
 
 fn is_rule_name(name: &str) -> bool {
     name.starts_with(|first: char| first.is_alphabetic() || first == '_')
-        && name.chars().all(|sign| sign.is_alphanumeric() || matches!(sign, '_' | '-'))
+        && name.chars().all(|c| c.is_alphanumeric() || matches!(c, '_' | '-'))
         && name.chars().count() <= RULE_NAME_CHARS_MAX
 }

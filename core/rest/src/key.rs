@@ -10,7 +10,7 @@
 use crate::formats::{framed_string, string_payload};
 use highwater_core::batch::{Header, Record};
 use highwater_schema::frame::KEY_HEADER;
-use highwater_schema::json::{self, Value};
+use highwater_schema::json::{self, JsonValue};
 use std::borrow::Cow;
 use std::fmt::Write;
 
@@ -23,7 +23,9 @@ pub fn is_usual_spelling(sent: &[u8], name: &str) -> bool {
     let mut stored = String::new();
     for character in quoted.chars() {
         match character.encode_utf16(&mut [0; 2]) {
-            [high, low] => write!(stored, "\\u{high:04X}\\u{low:04X}").expect("writing to a String cannot fail"),
+            [high, low] => {
+                write!(stored, "\\u{high:04X}\\u{low:04X}").expect("writing to a String cannot fail")
+            }
             _ => stored.push(character),
         }
     }
@@ -37,7 +39,7 @@ pub fn has_schema_header(headers: &[Header]) -> bool {
 
 /// Returns the [`name`] of a record's key, whether the key's schema id is a prefix or in a header. Returns
 /// `None` for a null key.
-pub fn name_in(record: &Record) -> Option<Cow<'_, [u8]>> {
+pub fn record_key_name(record: &Record) -> Option<Cow<'_, [u8]>> {
     let stored = record.key.as_deref()?;
     let text = if has_schema_header(&record.headers) { string_payload(stored) } else { None };
     Some(text.map_or_else(|| name(stored), Cow::Borrowed))
@@ -51,7 +53,7 @@ pub fn name(stored: &[u8]) -> Cow<'_, [u8]> {
         return text.into();
     }
     match str::from_utf8(stored).ok().and_then(|text| json::parse(text).ok()).map(|json| json.value) {
-        Some(Value::String(text)) => text.into_bytes().into(),
+        Some(JsonValue::String(text)) => text.into_bytes().into(),
         _ => stored.into(),
     }
 }

@@ -4,18 +4,18 @@
 #![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![forbid(unsafe_code)]
 
+mod error;
 pub mod events;
 pub mod formats;
 pub mod instances;
 pub mod key;
 pub mod media;
-mod problem;
 mod query;
 mod route;
 pub mod topics;
 pub mod write;
 
-pub use media::Format;
-pub use problem::{Code, Problem};
-pub use query::Query;
+pub use error::{RestApiError, RestErrorCode};
+pub use media::EmbeddedFormat;
+pub use query::QueryParameters;
 pub use route::{ConsumerRoute, InstanceAction, MetadataRoute, Route};

@@ -1,7 +1,7 @@
 //! Media types and content negotiation. In version 2 of the REST API, the media type specifies how keys and
 //! values are embedded in a body.
 
-use crate::{Code, Problem};
+use crate::{RestApiError, RestErrorCode};
 use highwater_schema::json::shortened;
 
 /// The media type of version 2 bodies that contain no records.
@@ -13,7 +13,7 @@ pub const EVENTS: &str = "text/event-stream";
 
 /// The encoding of record keys and values inside a JSON request or response body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Format {
+pub enum EmbeddedFormat {
     /// Keys and values are Base64 strings.
     Binary,
     Json,
@@ -22,7 +22,7 @@ pub enum Format {
     Protobuf,
 }
 
-impl Format {
+impl EmbeddedFormat {
     const ALL: [Self; 5] = [Self::Binary, Self::Json, Self::Avro, Self::JsonSchema, Self::Protobuf];
 
     /// Returns the value that selects this format in the `format` setting of a consumer instance.
@@ -37,7 +37,7 @@ impl Format {
     }
 
     /// Returns the format with the given name, ignoring case.
-    pub fn named(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|format| format.name().eq_ignore_ascii_case(name))
     }
 
@@ -54,26 +54,30 @@ impl Format {
 }
 
 /// Returns whether the header value names the media type `media`, ignoring case and parameters.
-fn is(value: &str, media: &str) -> bool {
+fn is_media_type(value: &str, media: &str) -> bool {
     value.split(';').next().unwrap_or_default().trim().eq_ignore_ascii_case(media)
 }
 
-fn format_of(content_type: &str) -> Option<Format> {
-    if is(content_type, JSON) {
-        return Some(Format::Json);
+fn format_of(content_type: &str) -> Option<EmbeddedFormat> {
+    if is_media_type(content_type, JSON) {
+        return Some(EmbeddedFormat::Json);
     }
-    Format::ALL.into_iter().find(|format| is(content_type, format.media_type()))
+    EmbeddedFormat::ALL.into_iter().find(|format| is_media_type(content_type, format.media_type()))
 }
 
 /// Returns the format of a version 1 media type. In version 1, a media type that names no format means Base64.
-fn format_of_v1(content_type: &str) -> Option<Format> {
-    if is(content_type, "application/vnd.kafka.v1+json") || is(content_type, "application/vnd.kafka+json") {
-        return Some(Format::Binary);
+fn format_of_v1(content_type: &str) -> Option<EmbeddedFormat> {
+    if is_media_type(content_type, "application/vnd.kafka.v1+json")
+        || is_media_type(content_type, "application/vnd.kafka+json")
+    {
+        return Some(EmbeddedFormat::Binary);
     }
-    Format::ALL.into_iter().find(|format| is(content_type, &format.media_type().replace(".v2", ".v1")))
+    EmbeddedFormat::ALL
+        .into_iter()
+        .find(|format| is_media_type(content_type, &format.media_type().replace(".v2", ".v1")))
 }
 
-fn unsupported(content_type: Option<&str>, advice: &str) -> Problem {
+fn unsupported(content_type: Option<&str>, advice: &str) -> RestApiError {
     let message = match content_type {
         Some(given) if let Some(format) = format_of_v1(given) => format!(
             "Version 1 of the API is not supported. Use version 2, in which this Content-Type is {}.",
@@ -82,20 +86,20 @@ fn unsupported(content_type: Option<&str>, advice: &str) -> Problem {
         Some(given) => format!("The Content-Type '{}' is not supported here. {advice}", shortened(given)),
         None => format!("The request has no Content-Type. {advice}"),
     };
-    Problem::new(Code::WrongMediaType, message)
+    RestApiError::new(RestErrorCode::UnsupportedMediaType, message)
 }
 
 /// Returns the format of the records in a produce request, from its `Content-Type`. The format is never
 /// guessed, because a string can be both valid JSON and Base64.
-pub fn format_of_records(content_type: Option<&str>) -> Result<Format, Problem> {
+pub fn format_of_records(content_type: Option<&str>) -> Result<EmbeddedFormat, RestApiError> {
     let advice = "For keys and values in JSON send Content-Type: application/json, and for Base64 \
                   application/vnd.kafka.binary.v2+json. With a schema, write avro, jsonschema or protobuf for binary.";
     content_type.and_then(format_of).ok_or_else(|| unsupported(content_type, advice))
 }
 
 /// Rejects a body whose `Content-Type` is not a supported JSON type. A missing header is accepted.
-pub fn expect_json(content_type: Option<&str>) -> Result<(), Problem> {
-    if content_type.is_none_or(|given| is(given, V2) || format_of(given).is_some()) {
+pub fn expect_json(content_type: Option<&str>) -> Result<(), RestApiError> {
+    if content_type.is_none_or(|given| is_media_type(given, V2) || format_of(given).is_some()) {
         return Ok(());
     }
     Err(unsupported(content_type, "Send Content-Type: application/json."))
@@ -103,26 +107,27 @@ pub fn expect_json(content_type: Option<&str>) -> Result<(), Problem> {
 
 /// Returns whether an `Accept` header lists exactly the type `media` with a weight above zero. Wildcards are
 /// not expanded.
-pub fn lists(accept: &str, media: &str) -> bool {
+pub fn is_listed(accept: &str, media: &str) -> bool {
     let is_zero_weight = |parameter: &str| {
         let weight = parameter.trim().strip_prefix("q=");
         weight.is_some_and(|weight| weight.bytes().all(|digit| matches!(digit, b'0' | b'.')))
     };
-    accept.split(',').any(|range| is(range, media) && !range.split(';').any(is_zero_weight))
+    accept.split(',').any(|range| is_media_type(range, media) && !range.split(';').any(is_zero_weight))
 }
 
 /// Returns whether the `Accept` header allows records of this format. A missing header or a generic type allows
 /// every format.
-pub fn accepts_records(accept: Option<&str>, format: Format) -> bool {
+pub fn accepts_records(accept: Option<&str>, format: EmbeddedFormat) -> bool {
     let accept = accept.unwrap_or_default();
-    let fitting = [format.media_type(), V2, JSON, "application/*", "*/*"];
-    accept.trim().is_empty() || fitting.iter().any(|media| lists(accept, media))
+    let acceptable = [format.media_type(), V2, JSON, "application/*", "*/*"];
+    accept.trim().is_empty() || acceptable.iter().any(|media| is_listed(accept, media))
 }
 
 /// Chooses the `Content-Type` of a JSON response: the first supported type that `accept` lists, starting with
 /// `preferred`, which is also the fallback. Some HTTP libraries decode only the type that they requested.
-pub fn negotiate(accept: Option<&str>, own: &'static str) -> &'static str {
-    let Some(accept) = accept else { return own };
-    let mut offered = [own, V2, JSON].into_iter().chain(Format::ALL.map(Format::media_type));
-    offered.find(|media| lists(accept, media)).unwrap_or(own)
+pub fn negotiate(accept: Option<&str>, preferred: &'static str) -> &'static str {
+    let Some(accept) = accept else { return preferred };
+    let mut offered =
+        [preferred, V2, JSON].into_iter().chain(EmbeddedFormat::ALL.map(EmbeddedFormat::media_type));
+    offered.find(|media| is_listed(accept, media)).unwrap_or(preferred)
 }

@@ -1,18 +1,18 @@
 //! Parses the query string of a URL.
 
-use crate::{Code, Problem};
+use crate::{RestApiError, RestErrorCode};
 use percent_encoding::percent_decode_str;
 use std::fmt;
 
 /// The decoded names and values of a URL's query string, in their original order. Values are bytes, because a
 /// value can be a record key.
 #[derive(Clone, Default)]
-pub struct Query(Vec<(String, Vec<u8>)>);
+pub struct QueryParameters(Vec<(String, Vec<u8>)>);
 
 /// Omits all parameters, because a parameter can contain an access token.
-impl fmt::Debug for Query {
+impl fmt::Debug for QueryParameters {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Query")
+        f.write_str("QueryParameters")
     }
 }
 
@@ -20,7 +20,7 @@ fn decode(text: &str) -> Vec<u8> {
     percent_decode_str(&text.replace('+', " ")).collect()
 }
 
-impl Query {
+impl QueryParameters {
     /// Parses a query string in the same way as `URLSearchParams` in browsers.
     pub fn parse(query: &str) -> Self {
         let mut parameters = Vec::new();
@@ -47,16 +47,21 @@ impl Query {
     }
 
     /// Returns the first value of the parameter `name` as text. Fails if the value is not UTF-8.
-    pub fn text(&self, name: &str) -> Result<Option<&str>, Problem> {
+    pub fn text(&self, name: &str) -> Result<Option<&str>, RestApiError> {
         let text = self.bytes(name).map(str::from_utf8).transpose();
-        text.map_err(|_| Problem::new(Code::BadRequest, format!("The parameter {name} must be UTF-8.")))
+        text.map_err(|_| {
+            RestApiError::new(RestErrorCode::BadRequest, format!("The parameter {name} must be UTF-8."))
+        })
     }
 
     /// Returns the first value of the parameter `name` as an integer. Fails if the value is not an integer.
-    pub fn number(&self, name: &str) -> Result<Option<i64>, Problem> {
+    pub fn number(&self, name: &str) -> Result<Option<i64>, RestApiError> {
         let number = self.text(name)?.map(|text| text.trim().parse()).transpose();
         number.map_err(|_| {
-            Problem::new(Code::BadRequest, format!("The parameter {name} must be a whole number."))
+            RestApiError::new(
+                RestErrorCode::BadRequest,
+                format!("The parameter {name} must be a whole number."),
+            )
         })
     }
 }

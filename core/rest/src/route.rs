@@ -1,6 +1,6 @@
 //! Maps the method and path of an HTTP request to a [`Route`].
 
-use crate::{Code, Problem};
+use crate::{RestApiError, RestErrorCode};
 use highwater_schema::json::shortened;
 use percent_encoding::percent_decode_str;
 
@@ -68,26 +68,26 @@ pub enum InstanceAction {
 impl Route {
     /// Finds the route for a method and a path without its query string. Fails with 404 for an unknown path,
     /// and with 405 if the path does not support the method.
-    pub fn parse(method: &str, path: &str) -> Result<Self, Problem> {
+    pub fn parse(method: &str, path: &str) -> Result<Self, RestApiError> {
         if let Some(route) = Self::find(method, path)? {
             return Ok(route);
         }
-        let methods = Self::methods(path);
+        let methods = Self::allowed_methods(path);
         if methods.is_empty() {
-            return Err(Problem::new(
-                Code::NotFound,
+            return Err(RestApiError::new(
+                RestErrorCode::NotFound,
                 "There is no such route. This port serves /topics, /topics/TOPIC, /topics/TOPIC/partitions, \
                  /topics/TOPIC/events, /consumers/GROUP, /brokers, /v3/clusters and /v3/clusters/ID/topics/TOPIC/records.",
             ));
         }
-        Err(Problem::new(
-            Code::WrongMethod,
+        Err(RestApiError::new(
+            RestErrorCode::MethodNotAllowed,
             format!("This route takes {methods}, not {}.", shortened(method)),
         ))
     }
 
     /// Returns the methods that `path` supports, formatted for the `Allow` header.
-    pub fn methods(path: &str) -> String {
+    pub fn allowed_methods(path: &str) -> String {
         let mut methods = vec!["GET", "HEAD", "POST", "DELETE"];
         methods.retain(|method| matches!(Self::find(method, path), Ok(Some(_))));
         methods.join(", ")
@@ -103,7 +103,7 @@ impl Route {
         }
     }
 
-    fn find(method: &str, path: &str) -> Result<Option<Self>, Problem> {
+    fn find(method: &str, path: &str) -> Result<Option<Self>, RestApiError> {
         // Tolerate extra slashes at either end, which tools produce when they join a base URL and a path. An
         // empty segment in the middle is a missing name.
         let segments = Vec::from_iter(path.trim_matches('/').split_terminator('/'));
@@ -116,25 +116,26 @@ impl Route {
             all => all,
         };
         Ok(Some(match (method, segments) {
-            ("POST", ["topics", topic]) => Self::Produce { topic: name(topic)?, partition: None },
-            ("POST", ["topics", topic, "partitions", partition]) => {
-                Self::Produce { topic: name(topic)?, partition: Some(index(partition)?) }
-            }
+            ("POST", ["topics", topic]) => Self::Produce { topic: decode_name(topic)?, partition: None },
+            ("POST", ["topics", topic, "partitions", partition]) => Self::Produce {
+                topic: decode_name(topic)?,
+                partition: Some(parse_partition_index(partition)?),
+            },
             ("POST", ["v3", "clusters", cluster, "topics", topic, "records"]) => {
-                Self::ProduceV3 { cluster: name(cluster)?, topic: name(topic)? }
+                Self::ProduceV3 { cluster: decode_name(cluster)?, topic: decode_name(topic)? }
             }
             ("POST", ["consumers", group]) => {
-                Self::Consumers { group: name(group)?, call: ConsumerRoute::Create }
+                Self::Consumers { group: decode_name(group)?, call: ConsumerRoute::Create }
             }
             (_, ["consumers", group, "instances", instance, rest @ ..]) => {
                 let Some(action) = InstanceAction::find(method, rest) else { return Ok(None) };
                 Self::Consumers {
-                    group: name(group)?,
-                    call: ConsumerRoute::Instance { name: name(instance)?, action },
+                    group: decode_name(group)?,
+                    call: ConsumerRoute::Instance { name: decode_name(instance)?, action },
                 }
             }
             ("GET" | "HEAD", []) => Self::Root,
-            ("GET" | "HEAD", ["topics", topic, "events"]) => Self::Events { topic: name(topic)? },
+            ("GET" | "HEAD", ["topics", topic, "events"]) => Self::Events { topic: decode_name(topic)? },
             ("GET" | "HEAD", _) => return Ok(MetadataRoute::find(segments)?.map(Self::Metadata)),
             _ => return Ok(None),
         }))
@@ -142,20 +143,20 @@ impl Route {
 }
 
 impl MetadataRoute {
-    fn find(segments: &[&str]) -> Result<Option<Self>, Problem> {
+    fn find(segments: &[&str]) -> Result<Option<Self>, RestApiError> {
         Ok(Some(match segments {
             ["topics"] => Self::Topics,
-            ["topics", topic] => Self::Topic { topic: name(topic)? },
-            ["topics", topic, "partitions"] => Self::Partitions { topic: name(topic)? },
+            ["topics", topic] => Self::Topic { topic: decode_name(topic)? },
+            ["topics", topic, "partitions"] => Self::Partitions { topic: decode_name(topic)? },
             ["topics", topic, "partitions", partition] => {
-                Self::Partition { topic: name(topic)?, partition: index(partition)? }
+                Self::Partition { topic: decode_name(topic)?, partition: parse_partition_index(partition)? }
             }
             ["topics", topic, "partitions", partition, "offsets"] => {
-                Self::Offsets { topic: name(topic)?, partition: index(partition)? }
+                Self::Offsets { topic: decode_name(topic)?, partition: parse_partition_index(partition)? }
             }
             ["brokers"] => Self::Brokers,
             ["v3", "clusters"] => Self::Clusters,
-            ["v3", "clusters", cluster] => Self::Cluster { cluster: name(cluster)? },
+            ["v3", "clusters", cluster] => Self::Cluster { cluster: decode_name(cluster)? },
             _ => return Ok(None),
         }))
     }
@@ -183,20 +184,20 @@ impl InstanceAction {
     }
 }
 
-fn name(segment: &str) -> Result<String, Problem> {
+fn decode_name(segment: &str) -> Result<String, RestApiError> {
     let decoded = percent_decode_str(segment).decode_utf8().map_err(|_| {
-        Problem::new(
-            Code::BadRequest,
+        RestApiError::new(
+            RestErrorCode::BadRequest,
             format!("'{}' in the path must be percent-encoded UTF-8.", shortened(segment)),
         )
     })?;
     Ok(decoded.into_owned())
 }
 
-fn index(segment: &str) -> Result<i32, Problem> {
+fn parse_partition_index(segment: &str) -> Result<i32, RestApiError> {
     segment.parse().ok().filter(|index| *index >= 0).ok_or_else(|| {
         let message =
             format!("There is no partition '{}': partitions are numbered from 0.", shortened(segment));
-        Problem::new(Code::PartitionNotFound, message)
+        RestApiError::new(RestErrorCode::PartitionNotFound, message)
     })
 }

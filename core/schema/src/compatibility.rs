@@ -3,11 +3,11 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::{Schema, UnknownName};
+use crate::{Schema, UnknownNameError};
 
 /// A schema change that breaks compatibility or deserves a warning.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Finding {
+pub struct CompatibilityFinding {
     /// The code for the kind of change. Uses Confluent's name where one exists.
     pub code: &'static str,
     /// The path of the field or type that changed. Empty if the change affects the entire schema.
@@ -15,32 +15,36 @@ pub struct Finding {
     /// A description of the problem, as a clause without a final period.
     pub problem: String,
     /// The suggested fix, phrased as an imperative.
-    pub cure: Option<String>,
+    pub remedy: Option<String>,
 }
 
-impl Finding {
+impl CompatibilityFinding {
     /// Creates a finding without a suggested fix.
-    pub fn new(code: &'static str, path: impl Into<String>, problem: impl Into<String>) -> Finding {
-        Finding { code, path: path.into(), problem: problem.into(), cure: None }
+    pub fn new(
+        code: &'static str,
+        path: impl Into<String>,
+        problem: impl Into<String>,
+    ) -> CompatibilityFinding {
+        CompatibilityFinding { code, path: path.into(), problem: problem.into(), remedy: None }
     }
 
     /// Attaches a suggested fix to the finding.
-    pub fn with_cure(self, cure: impl Into<String>) -> Finding {
-        Finding { cure: Some(cure.into()), ..self }
+    pub fn with_remedy(self, remedy: impl Into<String>) -> CompatibilityFinding {
+        CompatibilityFinding { remedy: Some(remedy.into()), ..self }
     }
 }
 
 /// Formats the finding as one sentence, which starts with the path unless the problem text already quotes the
 /// path in backticks.
-impl fmt::Display for Finding {
+impl fmt::Display for CompatibilityFinding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let quoted = format!("`{}`", self.path);
         if !self.path.is_empty() && !self.problem.contains(&quoted) {
             write!(f, "at {quoted}, ")?;
         }
         f.write_str(&self.problem)?;
-        match &self.cure {
-            Some(cure) => write!(f, ": {cure}"),
+        match &self.remedy {
+            Some(remedy) => write!(f, ": {remedy}"),
             None => Ok(()),
         }
     }
@@ -49,7 +53,7 @@ impl fmt::Display for Finding {
 /// Whether the new schema is the reader or the writer in a comparison. Affects only the wording of a finding,
 /// never the verdict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Direction {
+pub enum CompatibilityDirection {
     /// The new schema reads records written with the earlier schema.
     Backward,
     /// The earlier schema reads records written with the new schema.
@@ -58,7 +62,7 @@ pub enum Direction {
 
 /// The value of the `compatibilityPolicy` setting. Only JSON Schema comparisons distinguish the two policies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Policy {
+pub enum CompatibilityPolicy {
     /// The reader's schema must accept every document that the writer's schema allows.
     Strict,
     /// Optional properties may be added or removed, regardless of how an object's schema treats unlisted
@@ -68,7 +72,7 @@ pub enum Policy {
 
 /// The compatibility that a subject requires between a new schema version and its earlier versions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Level {
+pub enum CompatibilityLevel {
     /// No compatibility check.
     None,
     /// The new schema can read records written with the latest version.
@@ -86,60 +90,78 @@ pub enum Level {
     FullTransitive,
 }
 
-impl Level {
+impl CompatibilityLevel {
     /// All compatibility levels.
-    pub const ALL: [Level; 7] = [
-        Level::None,
-        Level::Backward,
-        Level::BackwardTransitive,
-        Level::Forward,
-        Level::ForwardTransitive,
-        Level::Full,
-        Level::FullTransitive,
+    pub const ALL: [CompatibilityLevel; 7] = [
+        CompatibilityLevel::None,
+        CompatibilityLevel::Backward,
+        CompatibilityLevel::BackwardTransitive,
+        CompatibilityLevel::Forward,
+        CompatibilityLevel::ForwardTransitive,
+        CompatibilityLevel::Full,
+        CompatibilityLevel::FullTransitive,
     ];
 
     /// Returns the level's name in the registry's REST API.
     pub fn name(self) -> &'static str {
         match self {
-            Level::None => "NONE",
-            Level::Backward => "BACKWARD",
-            Level::BackwardTransitive => "BACKWARD_TRANSITIVE",
-            Level::Forward => "FORWARD",
-            Level::ForwardTransitive => "FORWARD_TRANSITIVE",
-            Level::Full => "FULL",
-            Level::FullTransitive => "FULL_TRANSITIVE",
+            CompatibilityLevel::None => "NONE",
+            CompatibilityLevel::Backward => "BACKWARD",
+            CompatibilityLevel::BackwardTransitive => "BACKWARD_TRANSITIVE",
+            CompatibilityLevel::Forward => "FORWARD",
+            CompatibilityLevel::ForwardTransitive => "FORWARD_TRANSITIVE",
+            CompatibilityLevel::Full => "FULL",
+            CompatibilityLevel::FullTransitive => "FULL_TRANSITIVE",
         }
     }
 
     /// Whether the level checks against all earlier versions instead of only the latest.
     pub fn is_transitive(self) -> bool {
-        matches!(self, Level::BackwardTransitive | Level::ForwardTransitive | Level::FullTransitive)
+        matches!(
+            self,
+            CompatibilityLevel::BackwardTransitive
+                | CompatibilityLevel::ForwardTransitive
+                | CompatibilityLevel::FullTransitive
+        )
     }
 
     /// Returns the directions in which this level compares schemas.
-    pub fn directions(self) -> &'static [Direction] {
+    pub fn directions(self) -> &'static [CompatibilityDirection] {
         match self {
-            Level::None => &[],
-            Level::Backward | Level::BackwardTransitive => &[Direction::Backward],
-            Level::Forward | Level::ForwardTransitive => &[Direction::Forward],
-            Level::Full | Level::FullTransitive => &[Direction::Backward, Direction::Forward],
+            CompatibilityLevel::None => &[],
+            CompatibilityLevel::Backward | CompatibilityLevel::BackwardTransitive => {
+                &[CompatibilityDirection::Backward]
+            }
+            CompatibilityLevel::Forward | CompatibilityLevel::ForwardTransitive => {
+                &[CompatibilityDirection::Forward]
+            }
+            CompatibilityLevel::Full | CompatibilityLevel::FullTransitive => {
+                &[CompatibilityDirection::Backward, CompatibilityDirection::Forward]
+            }
         }
     }
 }
 
-impl fmt::Display for Level {
+impl fmt::Display for CompatibilityLevel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(self.name())
     }
 }
 
-impl FromStr for Level {
-    type Err = UnknownName;
+impl FromStr for CompatibilityLevel {
+    type Err = UnknownNameError;
 
     /// Parses a level's name case-insensitively, as Confluent does.
-    fn from_str(name: &str) -> Result<Level, UnknownName> {
-        let found = Level::ALL.into_iter().find(|level| level.name().eq_ignore_ascii_case(name));
-        found.ok_or_else(|| UnknownName::new("compatibility level", name, &Level::ALL.map(Level::name)))
+    fn from_str(name: &str) -> Result<CompatibilityLevel, UnknownNameError> {
+        let level_match =
+            CompatibilityLevel::ALL.into_iter().find(|level| level.name().eq_ignore_ascii_case(name));
+        level_match.ok_or_else(|| {
+            UnknownNameError::new(
+                "compatibility level",
+                name,
+                &CompatibilityLevel::ALL.map(CompatibilityLevel::name),
+            )
+        })
     }
 }
 
@@ -149,16 +171,20 @@ impl FromStr for Level {
 /// Each finding is paired with the index of its version in `earlier`. Like Confluent, the check runs from the
 /// newest version to the oldest and stops at the first incompatible version, because older versions would
 /// mostly repeat the same findings.
-pub fn check(level: Level, new: &Schema, earlier: &[&Schema]) -> Vec<(usize, Finding)> {
-    let asked = if level.is_transitive() { earlier.len() } else { 1 };
-    for (index, old) in earlier.iter().enumerate().rev().take(asked) {
+pub fn check(
+    level: CompatibilityLevel,
+    new: &Schema,
+    earlier: &[&Schema],
+) -> Vec<(usize, CompatibilityFinding)> {
+    let versions_to_check = if level.is_transitive() { earlier.len() } else { 1 };
+    for (index, old) in earlier.iter().enumerate().rev().take(versions_to_check) {
         let mut findings = Vec::new();
         for direction in level.directions() {
-            let found = match direction {
-                Direction::Backward => new.reads(old),
-                Direction::Forward => new.is_read_by(old),
+            let direction_findings = match direction {
+                CompatibilityDirection::Backward => new.check_backward(old),
+                CompatibilityDirection::Forward => new.check_forward(old),
             };
-            for finding in found {
+            for finding in direction_findings {
                 if !findings.contains(&finding) {
                     findings.push(finding);
                 }

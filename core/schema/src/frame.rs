@@ -19,12 +19,12 @@ const MAGIC_GUID: u8 = 1;
 
 /// Selects a record's key or its value, each of which can have a schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Part {
+pub enum RecordPart {
     Key,
     Value,
 }
 
-impl Part {
+impl RecordPart {
     /// Returns `key` or `value`.
     pub const fn name(self) -> &'static str {
         match self {

@@ -7,7 +7,7 @@ use crate::json::{Json, java_order};
 
 /// A reference to another schema, in the REST API's form, as input to the GUID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Reference<'a> {
+pub struct GuidReference<'a> {
     /// The name under which the referring schema uses the referenced schema.
     pub name: &'a str,
     /// The subject of the referenced schema.
@@ -23,7 +23,7 @@ pub struct Reference<'a> {
 /// schemas are equal.
 pub fn guid(
     text: &str,
-    references: &[Reference<'_>],
+    references: &[GuidReference<'_>],
     metadata: Option<&Json>,
     rule_set: Option<&Json>,
 ) -> [u8; 16] {

@@ -13,15 +13,17 @@ pub mod frame;
 mod guid;
 pub mod json;
 pub mod json_schema;
-mod kind;
 pub mod limits;
 pub mod protobuf;
 mod schema;
+mod schema_type;
 mod tags;
 
-pub use compatibility::{Direction, Finding, Level, Policy, check};
-pub use error::{Invalid, Position, Undecodable, Unencodable, UnknownName};
-pub use guid::{Reference, format_guid, guid, parse_guid};
-pub use kind::{Kind, Source};
-pub use schema::{Format, Schema};
-pub use tags::{Entity, Tagged};
+pub use compatibility::{
+    CompatibilityDirection, CompatibilityFinding, CompatibilityLevel, CompatibilityPolicy, check,
+};
+pub use error::{RecordDecodeError, RecordEncodeError, SchemaError, TextPosition, UnknownNameError};
+pub use guid::{GuidReference, format_guid, guid, parse_guid};
+pub use schema::{Schema, SchemaFormat};
+pub use schema_type::{ResolvedReference, SchemaType};
+pub use tags::{EntityTags, EntityType};

@@ -1,6 +1,6 @@
 //! Limits on the work that a schema or record can cause. Each limit is well above what real schemas need.
 
-use crate::{Finding, Invalid, Source};
+use crate::{CompatibilityFinding, ResolvedReference, SchemaError};
 
 /// The maximum size of one schema's text. For comparison, Confluent Cloud allows 1 MB.
 pub const SCHEMA_BYTES_MAX: usize = 4 << 20;
@@ -21,24 +21,24 @@ pub const FINDINGS_MAX: usize = 100;
 pub const RECORD_BYTES_MAX: usize = 64 << 20;
 
 /// Returns an error if the schema text or its references exceed the limits on size or count.
-pub fn check_sizes(text: &str, references: &[Source<'_>]) -> Result<(), Invalid> {
+pub fn check_sizes(text: &str, references: &[ResolvedReference<'_>]) -> Result<(), SchemaError> {
     if text.len() > SCHEMA_BYTES_MAX {
         let size = text.len();
-        return Err(Invalid::new(format!(
+        return Err(SchemaError::new(format!(
             "the schema has {size} bytes, and the limit is {SCHEMA_BYTES_MAX}"
         )));
     }
     if references.len() > REFERENCES_MAX {
         let count = references.len();
-        return Err(Invalid::new(format!(
+        return Err(SchemaError::new(format!(
             "the schema refers to {count} others, and the limit is {REFERENCES_MAX}"
         )));
     }
-    let size: usize = references.iter().map(|source| source.text.len()).sum();
+    let size: usize = references.iter().map(|reference| reference.text.len()).sum();
     if size > REFERENCES_BYTES_MAX {
         let message =
             format!("the referenced schemas have {size} bytes, and the limit is {REFERENCES_BYTES_MAX}");
-        return Err(Invalid::new(message));
+        return Err(SchemaError::new(message));
     }
     Ok(())
 }
@@ -46,52 +46,52 @@ pub fn check_sizes(text: &str, references: &[Source<'_>]) -> Result<(), Invalid>
 /// The remaining work steps and recursion depth of one operation on untrusted input, such as a parse or
 /// comparison.
 #[derive(Debug)]
-pub struct Budget {
-    steps_left: u64,
+pub struct WorkBudget {
+    remaining_steps: u64,
     depth: usize,
     depth_max: usize,
 }
 
 /// The error for an operation that has used up its [`WorkBudget`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Exhausted {
+pub enum BudgetExhausted {
     /// The operation exceeded its limit on work steps.
     Steps,
     /// The operation exceeded its limit on recursion depth.
     Depth,
 }
 
-impl Default for Budget {
-    fn default() -> Budget {
-        Budget::new(STEPS_MAX)
+impl Default for WorkBudget {
+    fn default() -> WorkBudget {
+        WorkBudget::new(STEPS_MAX)
     }
 }
 
-impl Budget {
+impl WorkBudget {
     /// Creates a budget of `steps` work steps. The default budget has [`STEPS_MAX`].
-    pub fn new(steps: u64) -> Budget {
-        Budget { steps_left: steps, depth: 0, depth_max: DEPTH_MAX }
+    pub fn new(steps: u64) -> WorkBudget {
+        WorkBudget { remaining_steps: steps, depth: 0, depth_max: DEPTH_MAX }
     }
 
     /// Lowers the depth limit below [`DEPTH_MAX`], for recursion with large stack frames.
-    pub fn with_depth_max(self, depth_max: usize) -> Budget {
+    pub fn with_depth_max(self, depth_max: usize) -> WorkBudget {
         assert!(depth_max <= DEPTH_MAX, "a depth above DEPTH_MAX could overflow the stack");
-        Budget { depth_max, ..self }
+        WorkBudget { depth_max, ..self }
     }
 
     /// Deducts `steps` from the budget, and fails once no steps remain. After one failure, every later call
     /// fails too.
-    pub fn spend(&mut self, steps: usize) -> Result<(), Exhausted> {
-        self.steps_left = self.steps_left.saturating_sub(steps as u64);
-        if self.steps_left == 0 { Err(Exhausted::Steps) } else { Ok(()) }
+    pub fn spend(&mut self, steps: usize) -> Result<(), BudgetExhausted> {
+        self.remaining_steps = self.remaining_steps.saturating_sub(steps as u64);
+        if self.remaining_steps == 0 { Err(BudgetExhausted::Steps) } else { Ok(()) }
     }
 
     /// Deducts one step and enters a nesting level. After a successful call, [`WorkBudget::leave`] exits the
     /// level.
-    pub fn enter(&mut self) -> Result<(), Exhausted> {
+    pub fn enter(&mut self) -> Result<(), BudgetExhausted> {
         self.spend(1)?;
         if self.depth == self.depth_max {
-            return Err(Exhausted::Depth);
+            return Err(BudgetExhausted::Depth);
         }
         self.depth += 1;
         Ok(())
@@ -104,28 +104,28 @@ impl Budget {
     }
 }
 
-impl std::fmt::Display for Exhausted {
+impl std::fmt::Display for BudgetExhausted {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Exhausted::Steps => f.write_str("it takes too many steps"),
-            Exhausted::Depth => f.write_str("it nests too many levels deep"),
+            BudgetExhausted::Steps => f.write_str("it takes too many steps"),
+            BudgetExhausted::Depth => f.write_str("it nests too many levels deep"),
         }
     }
 }
 
-impl From<Exhausted> for Invalid {
-    fn from(exhausted: Exhausted) -> Invalid {
-        Invalid::new(format!("the schema is too complex: {exhausted}"))
+impl From<BudgetExhausted> for SchemaError {
+    fn from(exhausted: BudgetExhausted) -> SchemaError {
+        SchemaError::new(format!("the schema is too complex: {exhausted}"))
     }
 }
 
-impl From<Exhausted> for Finding {
-    fn from(exhausted: Exhausted) -> Finding {
-        Finding::new(
+impl From<BudgetExhausted> for CompatibilityFinding {
+    fn from(exhausted: BudgetExhausted) -> CompatibilityFinding {
+        CompatibilityFinding::new(
             "TOO_COMPLEX",
             "",
             format!("the comparison of the schemas was given up, because {exhausted}"),
         )
-        .with_cure("simplify the schema, or set the subject's compatibility to NONE")
+        .with_remedy("simplify the schema, or set the subject's compatibility to NONE")
     }
 }

@@ -4,15 +4,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::json::shortened;
-use crate::limits::Budget;
-use crate::{Invalid, Kind, Schema};
+use crate::limits::WorkBudget;
+use crate::{Schema, SchemaError, SchemaType};
 
 /// The attribute that contains the tags in Avro and JSON Schema.
 pub(crate) const TAGS_KEY: &str = "confluent:tags";
 
 /// The kind of schema element that can have tags.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Entity {
+pub enum EntityType {
     /// An Avro record or a Protobuf message.
     Record,
     Field,
@@ -20,8 +20,8 @@ pub enum Entity {
 
 /// The tags of one record or field.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Tagged {
-    pub entity: Entity,
+pub struct EntityTags {
+    pub entity: EntityType,
     /// The path of the tagged record or field, such as `shop.Order.buyer`. An Avro namespace is optional, and a
     /// Protobuf package is always omitted.
     pub path: String,
@@ -30,43 +30,44 @@ pub struct Tagged {
 
 /// A callback that receives a record's or field's entity type, its alternative paths (most qualified first) and
 /// its tags, which it may modify.
-pub(crate) type Visit<'a> = dyn FnMut(Entity, &[String], &mut Vec<String>) -> Result<(), Invalid> + 'a;
+pub(crate) type TagVisitor<'a> =
+    dyn FnMut(EntityType, &[String], &mut Vec<String>) -> Result<(), SchemaError> + 'a;
 
 /// The tags to add and remove at one path.
 #[derive(Default)]
-struct Edit<'a> {
+struct TagEdit<'a> {
     added: Vec<&'a String>,
     removed: BTreeSet<&'a String>,
 }
 
-impl Tagged {
-    fn key(&self) -> (Entity, String) {
+impl EntityTags {
+    fn key(&self) -> (EntityType, String) {
         (self.entity, self.path.trim_start_matches('.').to_owned())
     }
 }
 
 impl Schema {
     /// Returns the tagged records and fields that this schema defines, excluding those of referenced schemas.
-    pub fn tags(&self) -> Result<Vec<Tagged>, Invalid> {
-        let mut found = Vec::new();
-        if self.kind() == Kind::Json && !self.text().contains(TAGS_KEY) {
-            return Ok(found);
+    pub fn tags(&self) -> Result<Vec<EntityTags>, SchemaError> {
+        let mut tagged_entities = Vec::new();
+        if self.schema_type() == SchemaType::Json && !self.text().contains(TAGS_KEY) {
+            return Ok(tagged_entities);
         }
-        let mut budget = Budget::default();
+        let mut budget = WorkBudget::default();
         self.visit_tags(&mut |entity, paths, tags| {
             if !tags.is_empty() {
                 budget.spend(paths[0].len())?;
-                found.push(Tagged { entity, path: paths[0].clone(), tags: tags.clone() });
+                tagged_entities.push(EntityTags { entity, path: paths[0].clone(), tags: tags.clone() });
             }
             Ok(())
         })?;
-        Ok(found)
+        Ok(tagged_entities)
     }
 
     /// Returns the schema's text after adding the `added` tags and then removing the `removed` tags. Fails if a
     /// path matches no record or field.
-    pub fn retagged(&self, added: &[Tagged], removed: &[Tagged]) -> Result<String, Invalid> {
-        let mut edits: BTreeMap<_, Edit<'_>> = BTreeMap::new();
+    pub fn retagged(&self, added: &[EntityTags], removed: &[EntityTags]) -> Result<String, SchemaError> {
+        let mut edits: BTreeMap<_, TagEdit<'_>> = BTreeMap::new();
         for tagged in added {
             edits.entry(tagged.key()).or_default().added.extend(&tagged.tags);
         }
@@ -83,7 +84,7 @@ impl Schema {
         })?;
         match edits.keys().next() {
             None => Ok(text),
-            Some((_, path)) => Err(Invalid::new(format!(
+            Some((_, path)) => Err(SchemaError::new(format!(
                 "it has no `{}` to tag: name a record as `Order`, and a field as `Order.buyer`",
                 shortened(path)
             ))),

@@ -9,8 +9,8 @@ use crate::batch::StampedBatch;
 use crate::ids::BrokerId;
 use crate::machine::{Machine, Outbox};
 use crate::replica::{
-    FetchOutcome, Fetcher, FetcherEffect, FetcherInput, PartitionAnswer, ReplicaFetch, Replicated,
-    ReplicatedOutcome,
+    FetchOutcome, FetcherEffect, FetcherInput, LeaderFetchOutcome, LeaderFetchResult, PartitionFetchReply,
+    ReplicaFetch, ReplicaFetcher,
 };
 use crate::time::Now;
 use std::collections::VecDeque;
@@ -22,53 +22,54 @@ pub enum FetcherTask<P> {
     Send(ReplicaFetch),
     /// Deliver the leader's result to its partition. The second field is `None` if the result announces no
     /// batches, and `Some(None)` if the announced batches are missing from the reply.
-    Deliver(PartitionAnswer, Option<Option<P>>),
+    Deliver(PartitionFetchReply, Option<Option<P>>),
 }
 
 /// The state machine that fetches from one leader, together with its queue of tasks for the host.
 #[derive(Debug)]
 pub struct FetcherCell<P> {
-    machine: Fetcher,
+    machine: ReplicaFetcher,
     outbox: Outbox<FetcherEffect>,
     tasks: VecDeque<FetcherTask<P>>,
     /// Whether a thread is currently executing the queued tasks.
-    has_turn: bool,
+    is_draining: bool,
 }
 
 impl<P: Clone> FetcherCell<P> {
     /// Creates a cell with an empty task queue.
-    pub fn new(machine: Fetcher) -> Self {
-        Self { machine, outbox: Outbox::new(), tasks: VecDeque::new(), has_turn: false }
+    pub fn new(machine: ReplicaFetcher) -> Self {
+        Self { machine, outbox: Outbox::new(), tasks: VecDeque::new(), is_draining: false }
     }
 
     /// Returns the fetcher's state machine.
-    pub const fn fetcher(&self) -> &Fetcher {
+    pub const fn fetcher(&self) -> &ReplicaFetcher {
         &self.machine
     }
 
     /// Passes an input to the state machine. `payload` contains the batches if the input is a reply. The
     /// resulting tasks are queued with their batches in the same step, so that any thread can execute them.
-    pub fn input(&mut self, now: Now, input: FetcherInput, payload: &[P]) {
+    pub fn handle_input(&mut self, now: Now, input: FetcherInput, payload: &[P]) {
         self.machine.handle(now, input, &mut self.outbox);
-        self.note(payload);
+        self.queue_tasks(payload);
     }
 
     /// Runs the state machine's timeout if its deadline has passed. Returns whether it had passed.
-    pub fn due(&mut self, now: Now) -> bool {
+    pub fn handle_timeout(&mut self, now: Now) -> bool {
         let is_due = self.machine.next_timeout().is_some_and(|at| at <= now.mono);
         if is_due {
             self.machine.handle_timeout(now, &mut self.outbox);
-            self.note(&[]);
+            self.queue_tasks(&[]);
         }
         is_due
     }
 
-    fn note(&mut self, payload: &[P]) {
+    fn queue_tasks(&mut self, payload: &[P]) {
         let task = |effect| match effect {
             FetcherEffect::Send(fetch) => FetcherTask::Send(fetch),
-            FetcherEffect::Deliver { answer, part } => {
-                FetcherTask::Deliver(answer, part.map(|part| payload.get(part).cloned()))
-            }
+            FetcherEffect::Deliver { partition_reply: result, payload_index } => FetcherTask::Deliver(
+                result,
+                payload_index.map(|payload_index| payload.get(payload_index).cloned()),
+            ),
         };
         self.tasks.extend(self.outbox.drain().map(task));
         #[cfg(any(debug_assertions, sim))]
@@ -79,38 +80,42 @@ impl<P: Clone> FetcherCell<P> {
     ///
     /// `is_drainer` tracks whether the caller is the draining thread. It starts as `false`, is set when tasks
     /// are returned, and is cleared when the queue is empty.
-    pub fn take_tasks(&mut self, is_mine: &mut bool) -> Option<VecDeque<FetcherTask<P>>> {
-        if !*is_mine && self.has_turn {
+    pub fn take_tasks(&mut self, is_drainer: &mut bool) -> Option<VecDeque<FetcherTask<P>>> {
+        if !*is_drainer && self.is_draining {
             return None;
         }
         let tasks = std::mem::take(&mut self.tasks);
-        *is_mine = !tasks.is_empty();
-        self.has_turn = *is_mine;
-        is_mine.then_some(tasks)
+        *is_drainer = !tasks.is_empty();
+        self.is_draining = *is_drainer;
+        is_drainer.then_some(tasks)
     }
 
     /// Lets another thread drain the task queue, even if tasks remain.
-    pub const fn end_turn(&mut self) {
-        self.has_turn = false;
+    pub const fn stop_draining(&mut self) {
+        self.is_draining = false;
     }
 }
 
 /// Converts a leader's fetch result for one partition, with its batches if any, into the input for the
 /// follower's replica.
-pub fn replicated(leader: BrokerId, answer: &PartitionAnswer, batches: Vec<StampedBatch>) -> Replicated {
-    let PartitionAnswer { leader_epoch, offset, last_epoch, .. } = *answer;
-    let outcome = match answer.outcome {
+pub fn to_replicated(
+    leader: BrokerId,
+    result: &PartitionFetchReply,
+    batches: Vec<StampedBatch>,
+) -> LeaderFetchResult {
+    let PartitionFetchReply { leader_epoch, offset, last_epoch, .. } = *result;
+    let outcome = match result.outcome {
         FetchOutcome::Data { high_watermark, log_start, .. } => {
-            ReplicatedOutcome::Data { high_watermark, log_start, batches }
+            LeaderFetchOutcome::Data { high_watermark, log_start, batches }
         }
-        FetchOutcome::Diverging(end) => ReplicatedOutcome::Diverging(end),
+        FetchOutcome::Diverging(end) => LeaderFetchOutcome::Diverging(end),
         FetchOutcome::OutOfRange { log_start, log_end } => {
-            ReplicatedOutcome::OutOfRange { log_start, log_end }
+            LeaderFetchOutcome::OutOfRange { log_start, log_end }
         }
-        FetchOutcome::InStore => ReplicatedOutcome::InStore,
-        FetchOutcome::Refused(_) => unreachable!("the fetcher never delivers a rejection"),
+        FetchOutcome::InStore => LeaderFetchOutcome::InStore,
+        FetchOutcome::Rejected(_) => unreachable!("the fetcher never delivers a rejection"),
     };
-    Replicated { leader, leader_epoch, offset, last_epoch, outcome }
+    LeaderFetchResult { leader, leader_epoch, offset, last_epoch, outcome }
 }
 
 #[cfg(test)]
@@ -118,14 +123,14 @@ mod tests {
     use super::*;
     use crate::ids::{BrokerEpoch, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
     use crate::replica::{
-        FetchPosition, FetcherConfig, PartitionChange, ReplicaFetchBody, ReplicaFetchReply,
+        FetchPartitionChange, FetchPosition, FetcherConfig, ReplicaFetchBody, ReplicaFetchReply,
     };
     use crate::time::{Instant, Timestamp};
     use std::time::Duration;
 
     /// The connection's thread passes a reply in, but the fetcher's thread takes the resulting task first.
     #[test]
-    fn whoever_delivers_an_answer_has_its_batches() {
+    fn delivery_task_carries_its_batches_to_any_thread() {
         let partition = TopicPartition { topic_id: TopicId([1; 16]), partition: PartitionIndex(0) };
         let (leader_epoch, start) = (LeaderEpoch(1), Offset(0));
         let position = FetchPosition {
@@ -136,31 +141,35 @@ mod tests {
             log_start: start,
         };
         let now = Now { mono: Instant::ZERO, wall: Timestamp(0) };
-        let pause = Duration::from_secs(3);
-        let config = FetcherConfig { response_max: pause, backoff_max: pause };
-        let mut cell = FetcherCell::new(Fetcher::new(config, BrokerEpoch(1), 0));
-        let follow = PartitionChange::Follow { partition, position };
-        cell.input(now, FetcherInput::Changed(vec![follow]), &[]);
+        let timeout = Duration::from_secs(3);
+        let config = FetcherConfig { response_timeout: timeout, backoff_max: timeout };
+        let mut cell = FetcherCell::new(ReplicaFetcher::new(config, BrokerEpoch(1), 0));
+        let follow = FetchPartitionChange::Follow { partition, position };
+        cell.handle_input(now, FetcherInput::Changed(vec![follow]), &[]);
         let mut is_first = false;
         let tasks = cell.take_tasks(&mut is_first).expect("a fetch is queued");
         let Some(FetcherTask::Send(fetch)) = tasks.front() else { panic!("a fetch is queued") };
         assert!(cell.take_tasks(&mut is_first).is_none() && !is_first, "the queue is drained");
 
         let outcome = FetchOutcome::Data { high_watermark: start, log_start: start, bytes: 5 };
-        let answer =
-            PartitionAnswer { partition, leader_epoch, offset: start, last_epoch: leader_epoch, outcome };
+        let result =
+            PartitionFetchReply { partition, leader_epoch, offset: start, last_epoch: leader_epoch, outcome };
         let reply = ReplicaFetchReply {
             broker_epoch: BrokerEpoch(2),
             session: fetch.session,
             sequence: fetch.sequence,
-            body: ReplicaFetchBody::Answers(vec![answer]),
+            body: ReplicaFetchBody::Partitions(vec![result]),
         };
-        cell.input(now, FetcherInput::Reply(reply), &["batch"]);
+        cell.handle_input(now, FetcherInput::Reply(reply), &["batch"]);
 
         let (mut is_faster, mut is_other) = (false, false);
         let tasks = cell.take_tasks(&mut is_faster).expect("there is a result to deliver");
         assert!(matches!(&tasks[0], FetcherTask::Deliver(_, Some(Some("batch")))));
-        cell.input(now, FetcherInput::Changed(vec![PartitionChange::Moved { partition, position }]), &[]);
+        cell.handle_input(
+            now,
+            FetcherInput::Changed(vec![FetchPartitionChange::Moved { partition, position }]),
+            &[],
+        );
         assert!(
             cell.take_tasks(&mut is_other).is_none(),
             "only one thread drains, so that fetches are sent in order"
@@ -170,7 +179,7 @@ mod tests {
             Some(1),
             "the draining thread takes tasks that were queued meanwhile"
         );
-        cell.end_turn();
-        assert!(!cell.has_turn, "another thread may drain the queue");
+        cell.stop_draining();
+        assert!(!cell.is_draining, "another thread may drain the queue");
     }
 }

@@ -35,38 +35,45 @@ mod session;
 mod share;
 mod share_fetch;
 mod transactions;
-mod vote_return;
+mod voter_restore;
 
 use std::collections::VecDeque;
 
 use crate::batch::StampedBatch;
-use crate::coordinator::transaction::{Decision, TxnMessage};
-use crate::coordinator::{Asked, Coordinators, OwnAppend};
+use crate::coordinator::transaction::{TransactionDecision, TxnMessage};
+use crate::coordinator::{CoordinatorAppend, CoordinatorEffects, Coordinators};
 use crate::ids::{BrokerId, Offset, PartitionEpoch, Token};
 use crate::machine::{Machine, Outbox};
 use crate::metadata::PartitionState;
 use crate::replica::{
-    Acks, CutReason, Effect, FetchPosition, Input, Leadership, Offline, Producers, Replica, Reply, Role,
+    Acks, FetchPosition, LeaderAssignment, OfflineReason, Producers, Replica, ReplicaEffect, ReplicaInput,
+    ReplicaReply, ReplicaRole, TruncationReason,
 };
 use crate::sorted::SortedMap;
-use crate::time::{Alarm, Instant, Now, Timestamp};
-use transactions::{Verifications, is_marked};
+use crate::time::{ArmedDeadline, Instant, Now, Timestamp};
+use transactions::{TransactionVerifications, is_marker_complete};
 
-pub use deliveries::{Deliveries, Delivery, FollowChange, IsrProposal};
+pub use deliveries::{CellDeliveries, CellDelivery, FollowChange, IsrProposal};
 pub use fetch::{
-    Awaited, FetchCell, FetchHome, FetchReply, FetchSessionCell, FetchStep, FetchWanted, Origin,
-    PartitionRead, Readable, SessionLock, ToWatch,
+    ClientFetchReply, FetchCell, FetchHost, FetchParams, FetchScope, FetchSessionCell, FetchStepOutput,
+    PartitionRead, RecordSource, SessionLock, WatchCondition, WatchRequest,
 };
-pub use fetcher::{FetcherCell, FetcherTask, replicated};
-pub use replication::{Delivered, Served};
-pub use session::{Ask, Leader, Loaded, SessionCell, SessionReply};
-pub use share::{Claimed, ShareCell, ShareTask, ShareView, share_begins_at, share_isolation};
-pub use share_fetch::{ShareAnswer, ShareAnswers, ShareFetchCell, ShareLeader, ShareWanted};
-pub use transactions::InTransaction;
+pub use fetcher::{FetcherCell, FetcherTask, to_replicated};
+pub use replication::{FollowerRead, ReplicateOutcome};
+pub use session::{
+    BatchLoadResult, ReplicaSessionCell, ReplicaSessionHost, ReplicaSessionReply, SessionPartitionRequest,
+};
+pub use share::{
+    ShareCell, ShareCellStatus, ShareClaimOutcome, ShareTask, share_isolation, share_start_offset,
+};
+pub use share_fetch::{
+    ShareFetchCell, ShareFetchHost, ShareFetchParams, ShareFetchResults, SharePartitionResult,
+};
+pub use transactions::TransactionContext;
 
 /// The maximum number of batches passed to the log in one append. Each batch uses two of the 1,024 buffers that
 /// Linux allows in one vectored write.
-const APPENDED_TOGETHER_MAX: usize = 256;
+const BATCHES_PER_APPEND_MAX: usize = 256;
 
 /// The result of an operation on a partition's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,11 +83,11 @@ pub enum LogResult<T> {
     Failed,
     /// The disk I/O is still in progress. When it completes, the host passes the result to
     /// [`PartitionCell::handle_append_result`].
-    Owed,
+    Pending,
 }
 
 /// The storage operations that a partition's cell needs from its log. The host implements them.
-pub trait Log {
+pub trait PartitionLog {
     /// Appends the first batch, and as many of the following batches as fit into the same write. Returns the
     /// number of batches accepted, and the log end offset after them.
     fn append(&mut self, now: Now, batches: &[StampedBatch]) -> (usize, LogResult<Offset>);
@@ -91,42 +98,42 @@ pub trait Log {
         &mut self,
         now: Now,
         to: Offset,
-        rebuilds_producers: bool,
-        reason: CutReason,
+        rebuild_producers: bool,
+        reason: TruncationReason,
     ) -> LogResult<(Offset, Option<Producers>)>;
 
     /// Deletes all records, and restarts the empty log at offset `at`.
-    fn start_over(&mut self, now: Now, at: Offset, reason: CutReason) -> LogResult<()>;
+    fn reset(&mut self, now: Now, at: Offset, reason: TruncationReason) -> LogResult<()>;
 
     /// Advances the log start offset to `to`. Returns whether the new start is already durable. If it is not,
-    /// the host later sends [`Input::LogStartKept`] to the replica.
+    /// the host later sends [`ReplicaInput::LogStartPersisted`] to the replica.
     fn advance_start(&mut self, now: Now, to: Offset, is_leader: bool) -> LogResult<bool>;
 
     /// Starts flushing the log up to its end. The host reports completion to the replica with
-    /// [`Input::Flushed`].
+    /// [`ReplicaInput::Flushed`].
     fn flush(&mut self);
 }
 
 /// The requester that awaits the replica's reply or wake-up for a token.
 #[derive(Debug)]
-enum Waiting<W> {
+enum CellWaiter<W> {
     /// A client or follower, represented by the host's waiter type.
-    Outside(W),
+    External(W),
     /// A coordinator hosted in this cell, which awaits the result of its append.
-    Own(OwnAppend),
+    Coordinator(CoordinatorAppend),
     /// A transaction coordinator, which awaits the commit of the marker for this decision.
-    Marker(Box<Decision>),
+    Marker(Box<TransactionDecision>),
 }
 
 /// Returns the input that makes `broker`'s replica the leader or a follower, according to the partition's
 /// metadata.
-fn role_of(broker: BrokerId, state: &PartitionState) -> Input {
+fn role_input(broker: BrokerId, state: &PartitionState) -> ReplicaInput {
     let PartitionState { leader, leader_epoch, partition_epoch, .. } = *state;
     if leader != Some(broker) {
-        return Input::Follow { leader, leader_epoch, partition_epoch };
+        return ReplicaInput::Follow { leader, leader_epoch, partition_epoch };
     }
     let PartitionState { replicas, isr, elr, .. } = state.clone();
-    Input::Lead(Leadership { leader_epoch, partition_epoch, replicas, isr, elr })
+    ReplicaInput::Lead(LeaderAssignment { leader_epoch, partition_epoch, replicas, isr, elr })
 }
 
 /// A partition's replica, the coordinators that it hosts, and the requesters that wait for them.
@@ -134,39 +141,39 @@ fn role_of(broker: BrokerId, state: &PartitionState) -> Input {
 /// `W` is the host's waiter type. `L` is the context that the host passes to the callbacks that receive
 /// coordinator replies.
 #[derive(Debug)]
-pub struct Cell<W, L> {
+pub struct PartitionCell<W, L> {
     replica: Replica,
     coordinators: Coordinators<L>,
-    verifications: Verifications<L>,
-    outbox: Outbox<Effect>,
-    queue: VecDeque<Effect>,
-    waiting: SortedMap<Token, Waiting<W>>,
-    token_last: Token,
+    verifications: TransactionVerifications<L>,
+    outbox: Outbox<ReplicaEffect>,
+    queue: VecDeque<ReplicaEffect>,
+    waiters: SortedMap<Token, CellWaiter<W>>,
+    last_token: Token,
     /// Whether a log operation is in progress. No effect is executed until the host reports its result.
-    is_owed: bool,
+    is_io_pending: bool,
     /// The earliest deadline for which the host has set a timer.
-    alarm: Alarm,
+    alarm: ArmedDeadline,
     /// The followed leader and the fetch position that the cell last reported to the host.
-    follows: (Option<BrokerId>, Option<FetchPosition>),
+    reported_following: (Option<BrokerId>, Option<FetchPosition>),
     /// Whether the cell has already reported the failure of its log to the host.
-    is_failure_told: bool,
+    is_failure_reported: bool,
 }
 
-impl<W, L: 'static> Cell<W, L> {
+impl<W, L: 'static> PartitionCell<W, L> {
     /// Creates the cell of a partition that has just been opened.
     pub fn new(replica: Replica, coordinators: Coordinators<L>) -> Self {
         Self {
             replica,
             coordinators,
-            verifications: Verifications::new(),
+            verifications: TransactionVerifications::new(),
             outbox: Outbox::new(),
             queue: VecDeque::new(),
-            waiting: SortedMap::new(),
-            token_last: Token(0),
-            is_owed: false,
-            alarm: Alarm::default(),
-            follows: (None, None),
-            is_failure_told: false,
+            waiters: SortedMap::new(),
+            last_token: Token(0),
+            is_io_pending: false,
+            alarm: ArmedDeadline::default(),
+            reported_following: (None, None),
+            is_failure_reported: false,
         }
     }
 
@@ -187,72 +194,72 @@ impl<W, L: 'static> Cell<W, L> {
 
     /// Whether the replica is offline because its log has failed or is damaged.
     pub const fn has_failed(&self) -> bool {
-        matches!(self.replica.role(), Role::Offline(Offline::Storage | Offline::Damaged))
+        matches!(self.replica.role(), ReplicaRole::Offline(OfflineReason::Storage | OfflineReason::Damaged))
     }
 
     /// Whether the log contains damaged records of which another replica has a copy, so that the log must be
     /// replicated again.
     pub const fn is_damaged(&self) -> bool {
-        matches!(self.replica.role(), Role::Offline(Offline::Damaged))
+        matches!(self.replica.role(), ReplicaRole::Offline(OfflineReason::Damaged))
     }
 
     /// Allocates a new token, for which no waiter is registered yet.
-    pub const fn token(&mut self) -> Token {
-        self.token_last.0 += 1;
-        self.token_last
+    pub const fn next_token(&mut self) -> Token {
+        self.last_token.0 += 1;
+        self.last_token
     }
 
     /// Registers `waiter` to receive the reply or wake-up for `token`.
-    pub fn wait(&mut self, token: Token, waiter: W) {
-        self.remember(token, Waiting::Outside(waiter));
+    pub fn add_waiter(&mut self, token: Token, waiter: W) {
+        self.insert_waiter(token, CellWaiter::External(waiter));
     }
 
-    fn remember(&mut self, token: Token, waiting: Waiting<W>) {
-        let before = self.waiting.insert(token, waiting);
-        assert!(before.is_none(), "a token has at most one waiter");
+    fn insert_waiter(&mut self, token: Token, waiter: CellWaiter<W>) {
+        let previous = self.waiters.insert(token, waiter);
+        assert!(previous.is_none(), "a token has at most one waiter");
     }
 
     /// Returns the number of waiters that await a reply, and the number of watches. `is_watch` identifies the
     /// watches among the host's waiters.
-    pub fn waiting(&self, is_watch: impl Fn(&W) -> bool) -> (usize, usize) {
+    pub fn waiter_counts(&self, is_watch: impl Fn(&W) -> bool) -> (usize, usize) {
         let is_watch =
-            |waiting: &&Waiting<W>| matches!(waiting, Waiting::Outside(waiter) if is_watch(waiter));
-        let watching = self.waiting.values().filter(is_watch).count();
-        (self.waiting.len() - watching + self.coordinators.waiting(), watching)
+            |entry: &&CellWaiter<W>| matches!(entry, CellWaiter::External(waiter) if is_watch(waiter));
+        let watch_count = self.waiters.values().filter(is_watch).count();
+        (self.waiters.len() - watch_count + self.coordinators.pending_request_count(), watch_count)
     }
 
     /// Passes one input to the replica, and updates the coordinators with the replica's leadership. Call
     /// [`PartitionCell::run`] afterwards to execute the resulting effects.
-    pub fn input(&mut self, now: Now, input: Input) {
+    pub fn handle_input(&mut self, now: Now, input: ReplicaInput) {
         self.replica.handle(now, input, &mut self.outbox);
-        self.coordinators.see_leadership(now, self.replica.leader_epoch());
+        self.coordinators.observe_leadership(now, self.replica.leader_epoch());
     }
 
     /// Applies the partition's metadata to the replica: its role as leader or follower, or a changed ISR.
     /// `inactive` returns the replicas that are ineligible for the ISR, and is called only on the leader.
-    pub fn take_role(
+    pub fn apply_partition_state(
         &mut self,
         now: Now,
         broker: BrokerId,
         state: &PartitionState,
         inactive: impl FnOnce() -> Vec<BrokerId>,
     ) {
-        self.input(now, role_of(broker, state));
+        self.handle_input(now, role_input(broker, state));
         if state.leader == Some(broker) {
             let inactive = inactive();
             if !inactive.is_empty() {
-                self.input(now, Input::Inactive(inactive));
+                self.handle_input(now, ReplicaInput::Inactive(inactive));
             }
         }
     }
 
     /// Cancels the request or watch of `token`. Returns its waiter if the host had registered one.
-    pub fn forget(&mut self, now: Now, token: Token) -> Option<W> {
-        let waiting = self.waiting.remove(&token);
-        self.input(now, Input::Forget { token });
-        match waiting {
-            Some(Waiting::Outside(waiter)) => Some(waiter),
-            Some(Waiting::Own(_) | Waiting::Marker(_)) | None => None,
+    pub fn remove_waiter(&mut self, now: Now, token: Token) -> Option<W> {
+        let removed = self.waiters.remove(&token);
+        self.handle_input(now, ReplicaInput::CancelWaiter { token });
+        match removed {
+            Some(CellWaiter::External(waiter)) => Some(waiter),
+            Some(CellWaiter::Coordinator(_) | CellWaiter::Marker(_)) | None => None,
         }
     }
 
@@ -260,18 +267,21 @@ impl<W, L: 'static> Cell<W, L> {
     pub fn resign(&mut self, now: Now) {
         if let Some(epoch) = self.replica.leader_epoch() {
             let partition_epoch = PartitionEpoch(i32::MAX);
-            self.input(now, Input::Follow { leader: None, leader_epoch: epoch.next(), partition_epoch });
+            self.handle_input(
+                now,
+                ReplicaInput::Follow { leader: None, leader_epoch: epoch.next(), partition_epoch },
+            );
         }
     }
 
     /// Handles the timer that the host set for `deadline`. Stale timers have no effect. Producers, offsets and
     /// transactional ids expire by `ageing_time` (see [`crate::ageing`]).
-    pub fn due(&mut self, now: Now, ageing_time: Timestamp, at: Instant) {
-        self.alarm.fired(at);
+    pub fn handle_timeout(&mut self, now: Now, ageing_time: Timestamp, deadline: Instant) {
+        self.alarm.on_fired(deadline);
         // The replica creates no timestamps on a timeout, so the ageing time can replace the wall clock.
         self.replica.handle_timeout(Now { wall: ageing_time, ..now }, &mut self.outbox);
         self.coordinators.handle_timeout(now, ageing_time);
-        self.verifications_due(now);
+        self.handle_verification_timeouts(now);
     }
 
     /// Returns the next deadline for which the host must set a timer. Returns `None` if there is no deadline,
@@ -285,184 +295,217 @@ impl<W, L: 'static> Cell<W, L> {
 
     /// Passes the result of an append to the replica. The host also calls this when an append that returned
     /// [`LogResult::Pending`] completes.
-    pub fn appended(&mut self, now: Now, outcome: LogResult<Offset>) {
-        let outcome = self.settled(outcome);
+    pub fn handle_append_result(&mut self, now: Now, outcome: LogResult<Offset>) {
+        let outcome = self.resolve_log_result(outcome);
         if let Some(end) = outcome {
-            self.input(now, end.map_or(Input::AppendFailed, |through| Input::Appended { through }));
+            self.handle_input(
+                now,
+                end.map_or(ReplicaInput::AppendFailed, |through| ReplicaInput::Appended { through }),
+            );
         }
     }
 
     /// Records whether a log operation is still pending. Returns `None` if it is pending, `Some(None)` if it
     /// failed, and `Some(Some(value))` if it succeeded.
-    fn settled<T>(&mut self, outcome: LogResult<T>) -> Option<Option<T>> {
-        self.is_owed = matches!(outcome, LogResult::Owed);
+    fn resolve_log_result<T>(&mut self, outcome: LogResult<T>) -> Option<Option<T>> {
+        self.is_io_pending = matches!(outcome, LogResult::Pending);
         match outcome {
             LogResult::Done(done) => Some(Some(done)),
             LogResult::Failed => Some(None),
-            LogResult::Owed => None,
+            LogResult::Pending => None,
         }
     }
 
     /// Executes effects until none remain or a log operation is pending, and collects their results in
     /// `deliveries`.
-    pub fn run(&mut self, now: Now, log: &mut impl Log, deliveries: &mut Deliveries<W, L>) {
+    pub fn run(&mut self, now: Now, log: &mut impl PartitionLog, deliveries: &mut CellDeliveries<W, L>) {
         deliveries.ready.extend(
-            self.verifications.unsent.drain(..).map(|message| Delivery::Transaction(Box::new(message))),
+            self.verifications.unsent.drain(..).map(|message| CellDelivery::Transaction(Box::new(message))),
         );
         loop {
             self.queue.extend(self.outbox.drain());
-            if self.is_owed {
+            if self.is_io_pending {
                 return;
             }
             if let Some(effect) = self.queue.pop_front() {
-                self.carry_out(now, effect, log, deliveries);
+                self.execute_effect(now, effect, log, deliveries);
             } else if !self.run_coordinators(now, deliveries) {
                 break;
             }
         }
-        self.note_following(deliveries);
-        if self.has_failed() && !std::mem::replace(&mut self.is_failure_told, true) {
+        self.report_follow_change(deliveries);
+        if self.has_failed() && !std::mem::replace(&mut self.is_failure_reported, true) {
             deliveries.has_failed = true;
             deliveries.is_damaged = self.is_damaged();
         }
     }
 
-    fn carry_out(&mut self, now: Now, effect: Effect, log: &mut impl Log, deliveries: &mut Deliveries<W, L>) {
-        let is_answer = matches!(effect, Effect::Reply { .. } | Effect::Wake { .. });
-        if !is_answer && matches!(self.replica.role(), Role::Offline(Offline::Deleted)) {
+    fn execute_effect(
+        &mut self,
+        now: Now,
+        effect: ReplicaEffect,
+        log: &mut impl PartitionLog,
+        deliveries: &mut CellDeliveries<W, L>,
+    ) {
+        let is_for_waiter = matches!(effect, ReplicaEffect::Reply { .. } | ReplicaEffect::Wake { .. });
+        if !is_for_waiter && matches!(self.replica.role(), ReplicaRole::Offline(OfflineReason::Deleted)) {
             return;
         }
         match effect {
-            Effect::Append(batch) => self.append(now, batch, log),
-            Effect::AdvanceLogStart { to } => {
+            ReplicaEffect::Append(batch) => self.append(now, batch, log),
+            ReplicaEffect::AdvanceLogStart { to } => {
                 // A mirror partition's leader copies the source's log start, so it must persist the start as a
                 // follower does: nothing else would.
-                let is_leader = matches!(self.replica.role(), Role::Leader(_)) && !self.replica.is_copying();
+                let is_leader =
+                    matches!(self.replica.role(), ReplicaRole::Leader(_)) && !self.replica.is_copying();
                 let outcome = log.advance_start(now, to, is_leader);
-                match self.settled(outcome) {
-                    Some(None) => self.input(now, Input::AppendFailed),
-                    Some(Some(true)) => self.input(now, Input::LogStartKept { through: to }),
+                match self.resolve_log_result(outcome) {
+                    Some(None) => self.handle_input(now, ReplicaInput::AppendFailed),
+                    Some(Some(true)) => {
+                        self.handle_input(now, ReplicaInput::LogStartPersisted { through: to })
+                    }
                     Some(Some(false)) | None => {}
                 }
             }
-            Effect::Truncate { to, rebuilds_producers, reason } => {
+            ReplicaEffect::Truncate { to, rebuild_producers: rebuilds_producers, reason } => {
                 let outcome = log.truncate(now, to, rebuilds_producers, reason);
-                self.truncated(now, outcome);
+                self.handle_truncate_result(now, outcome);
             }
-            Effect::StartOver { at, reason } => {
-                let outcome = match log.start_over(now, at, reason) {
+            ReplicaEffect::ResetLog { at, reason } => {
+                let outcome = match log.reset(now, at, reason) {
                     LogResult::Done(()) => LogResult::Done((at, Some(Producers::new()))),
                     LogResult::Failed => LogResult::Failed,
-                    LogResult::Owed => LogResult::Owed,
+                    LogResult::Pending => LogResult::Pending,
                 };
-                self.truncated(now, outcome);
+                self.handle_truncate_result(now, outcome);
             }
-            Effect::ProposeIsr { leader_epoch, partition_epoch, isr } => {
-                deliveries.isr = Some(IsrProposal { leader_epoch, partition_epoch, isr });
+            ReplicaEffect::ProposeIsr { leader_epoch, partition_epoch, isr } => {
+                deliveries.isr_proposal = Some(IsrProposal { leader_epoch, partition_epoch, isr });
             }
-            Effect::Flush { .. } => log.flush(),
-            Effect::Wake { token } => {
-                if let Some(Waiting::Outside(waiter)) = self.waiting.remove(&token) {
-                    deliveries.ready.push(Delivery::Woken(waiter));
+            ReplicaEffect::Flush { .. } => log.flush(),
+            ReplicaEffect::Wake { token } => {
+                if let Some(CellWaiter::External(waiter)) = self.waiters.remove(&token) {
+                    deliveries.ready.push(CellDelivery::Wake(waiter));
                 }
             }
-            Effect::Reply { token, reply } => self.reply(now, token, reply, deliveries),
+            ReplicaEffect::Reply { token, reply } => self.route_reply(now, token, reply, deliveries),
         }
     }
 
     /// Appends `first` together with the batches queued directly after it, because one large write is cheaper
     /// than several small ones.
-    fn append(&mut self, now: Now, first: StampedBatch, log: &mut impl Log) {
-        if !matches!(self.queue.front(), Some(Effect::Append(_))) {
+    fn append(&mut self, now: Now, first: StampedBatch, log: &mut impl PartitionLog) {
+        if !matches!(self.queue.front(), Some(ReplicaEffect::Append(_))) {
             let (_, outcome) = log.append(now, &[first]);
-            return self.appended(now, outcome);
+            return self.handle_append_result(now, outcome);
         }
         let mut batches = vec![first];
-        while batches.len() < APPENDED_TOGETHER_MAX
-            && let Some(Effect::Append(next)) =
-                self.queue.pop_front_if(|effect| matches!(effect, Effect::Append(_)))
+        while batches.len() < BATCHES_PER_APPEND_MAX
+            && let Some(ReplicaEffect::Append(next)) =
+                self.queue.pop_front_if(|effect| matches!(effect, ReplicaEffect::Append(_)))
         {
             batches.push(next);
         }
-        let (taken, outcome) = log.append(now, &batches);
-        assert!((1..=batches.len()).contains(&taken), "a log accepts at least the first batch");
-        for left in batches.drain(taken..).rev() {
-            self.queue.push_front(Effect::Append(left));
+        let (accepted, outcome) = log.append(now, &batches);
+        assert!((1..=batches.len()).contains(&accepted), "a log accepts at least the first batch");
+        for remaining in batches.drain(accepted..).rev() {
+            self.queue.push_front(ReplicaEffect::Append(remaining));
         }
-        self.appended(now, outcome);
+        self.handle_append_result(now, outcome);
     }
 
-    fn truncated(&mut self, now: Now, outcome: LogResult<(Offset, Option<Producers>)>) {
-        match self.settled(outcome) {
-            Some(Some((end, producers))) => self.input(now, Input::Truncated { end, producers }),
-            Some(None) => self.input(now, Input::AppendFailed),
+    fn handle_truncate_result(&mut self, now: Now, outcome: LogResult<(Offset, Option<Producers>)>) {
+        match self.resolve_log_result(outcome) {
+            Some(Some((end, producers))) => {
+                self.handle_input(now, ReplicaInput::Truncated { end, producers })
+            }
+            Some(None) => self.handle_input(now, ReplicaInput::AppendFailed),
             None => {}
         }
     }
 
-    fn reply(&mut self, now: Now, token: Token, reply: Reply, deliveries: &mut Deliveries<W, L>) {
-        match (self.waiting.remove(&token), reply) {
-            (Some(Waiting::Outside(waiter)), reply) => {
-                deliveries.ready.push(Delivery::Replied(waiter, reply));
+    fn route_reply(
+        &mut self,
+        now: Now,
+        token: Token,
+        reply: ReplicaReply,
+        deliveries: &mut CellDeliveries<W, L>,
+    ) {
+        match (self.waiters.remove(&token), reply) {
+            (Some(CellWaiter::External(waiter)), reply) => {
+                deliveries.ready.push(CellDelivery::Reply(waiter, reply));
             }
-            (Some(Waiting::Own(append)), Reply::Produced(result)) => {
-                self.coordinators.appended(now, append, result);
+            (Some(CellWaiter::Coordinator(append)), ReplicaReply::Produced(result)) => {
+                self.coordinators.handle_append_result(now, append, result);
             }
-            (Some(Waiting::Own(_)), Reply::RecordsDeleted(_)) => {
+            (Some(CellWaiter::Coordinator(_)), ReplicaReply::RecordsDeleted(_)) => {
                 panic!("a coordinator's append must receive a produce reply")
             }
-            (Some(Waiting::Marker(decision)), reply) => {
-                let marked = TxnMessage::Marked(*decision, self.replica.partition());
-                deliveries.ready.extend(is_marked(&reply).then(|| Delivery::Transaction(Box::new(marked))));
+            (Some(CellWaiter::Marker(decision)), reply) => {
+                let marked = TxnMessage::MarkerWritten(*decision, self.replica.partition());
+                deliveries
+                    .ready
+                    .extend(is_marker_complete(&reply).then(|| CellDelivery::Transaction(Box::new(marked))));
             }
-            (None, reply) => deliveries.direct.push((token, reply)),
+            (None, reply) => deliveries.immediate_replies.push((token, reply)),
         }
     }
 
     /// Executes the next effect of the coordinators. Returns `false` if they had none.
-    fn run_coordinators(&mut self, now: Now, deliveries: &mut Deliveries<W, L>) -> bool {
-        let Some(asked) = self.coordinators.next(now, self.replica.high_watermark()) else { return false };
-        match asked {
-            Asked::Append(append, epoch, batch) => {
-                let token = self.token();
-                self.remember(token, Waiting::Own(append));
-                self.input(now, Input::Produce { token, batch, acks: Acks::All, leader_epoch: Some(epoch) });
+    fn run_coordinators(&mut self, now: Now, deliveries: &mut CellDeliveries<W, L>) -> bool {
+        let Some(effect) = self.coordinators.next_effect(now, self.replica.high_watermark()) else {
+            return false;
+        };
+        match effect {
+            CoordinatorEffects::Append(append, epoch, batch) => {
+                let token = self.next_token();
+                self.insert_waiter(token, CellWaiter::Coordinator(append));
+                self.handle_input(
+                    now,
+                    ReplicaInput::Produce { token, batch, acks: Acks::All, leader_epoch: Some(epoch) },
+                );
             }
-            Asked::Markers(decision, partitions) => {
+            CoordinatorEffects::SendMarkers(decision, partitions) => {
                 let mark = |partition| {
-                    Delivery::Transaction(Box::new(TxnMessage::Mark(decision.clone(), partition)))
+                    CellDelivery::Transaction(Box::new(TxnMessage::WriteMarker(decision.clone(), partition)))
                 };
                 deliveries.ready.extend(partitions.into_iter().map(mark));
             }
-            Asked::Send(message) => deliveries.ready.push(Delivery::Transaction(Box::new(message))),
-            Asked::Answer(answer) => deliveries.ready.push(Delivery::Coordinated(answer)),
-            Asked::Event(event) => deliveries.ready.push(Delivery::Event(event)),
-            Asked::ReplayFailed(error) => deliveries.ready.push(Delivery::ReplayFailed(error)),
+            CoordinatorEffects::Send(message) => {
+                deliveries.ready.push(CellDelivery::Transaction(Box::new(message)))
+            }
+            CoordinatorEffects::Reply(reply) => deliveries.ready.push(CellDelivery::CoordinatorReply(reply)),
+            CoordinatorEffects::Event(event) => deliveries.ready.push(CellDelivery::Event(event)),
+            CoordinatorEffects::ReplayFailed(error) => {
+                deliveries.ready.push(CellDelivery::ReplayFailed(error))
+            }
         }
         true
     }
 
     /// Adds a [`FollowChange`] to `deliveries` if the replica's leader or fetch position has changed since the
     /// last report.
-    fn note_following(&mut self, deliveries: &mut Deliveries<W, L>) {
-        let Role::Follower(follower) = self.replica.role() else {
-            if let Some(left) = self.follows.0.take() {
-                self.follows.1 = None;
-                deliveries.following = Some(FollowChange { left: Some(left), at: None });
+    fn report_follow_change(&mut self, deliveries: &mut CellDeliveries<W, L>) {
+        let ReplicaRole::Follower(follower) = self.replica.role() else {
+            if let Some(previous_leader) = self.reported_following.0.take() {
+                self.reported_following.1 = None;
+                deliveries.follow_change =
+                    Some(FollowChange { previous_leader: Some(previous_leader), current: None });
             }
             return;
         };
-        if self.replica.waits_to_follow() {
+        if self.replica.is_waiting_to_follow() {
             // The fetcher needs the next position, even if it equals the previous one.
-            self.follows.1 = None;
+            self.reported_following.1 = None;
         }
         let position = self.replica.fetch_position();
-        let at = position.map(|(_, position)| position);
-        let has_moved = follower.leader != self.follows.0 || (at.is_some() && at != self.follows.1);
+        let new_position = position.map(|(_, position)| position);
+        let has_moved = follower.leader != self.reported_following.0
+            || (new_position.is_some() && new_position != self.reported_following.1);
         if has_moved {
-            let left = self.follows.0.filter(|known| Some(*known) != follower.leader);
-            self.follows = (follower.leader, at);
-            deliveries.following = Some(FollowChange { left, at: position });
+            let previous_leader = self.reported_following.0.filter(|known| Some(*known) != follower.leader);
+            self.reported_following = (follower.leader, new_position);
+            deliveries.follow_change = Some(FollowChange { previous_leader, current: position });
         }
     }
 

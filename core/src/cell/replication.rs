@@ -1,67 +1,67 @@
 //! The replication methods of a partition's cell: a leader serves followers' fetches, and a follower applies
 //! its leader's replies.
 
-use super::{Cell, Deliveries, FollowChange, Log};
+use super::{CellDeliveries, FollowChange, PartitionCell, PartitionLog};
 use crate::error_code::ErrorCode;
 use crate::ids::{BrokerId, Offset, Token, TopicPartition};
 use crate::replica::{
-    FetchOutcome, FetchPosition, FollowerFetch, Input, NotReplicated, PartitionChange, Replicated,
-    ReplicatedOutcome,
+    FetchOutcome, FetchPartitionChange, FetchPosition, FollowerFetch, LeaderFetchOutcome, LeaderFetchResult,
+    ReplicaInput, ReplicationRejection,
 };
 use crate::time::Now;
 
 /// The result of a leader's read of one partition for a follower. `B` locates the batches, and `W` is the
 /// handle that removes a watch.
 #[derive(Debug)]
-pub struct Served<B, W = Token> {
+pub struct FollowerRead<B, W = Token> {
     /// The partition's fetch result, to be sent to the follower.
     pub outcome: FetchOutcome,
     /// The location of the batches to send.
     pub batches: B,
     /// Whether batches are available, but none fitted into the reply's size limit.
-    pub is_cut: bool,
+    pub is_size_limited: bool,
     /// The watch that was registered because there was nothing to read.
     pub watch: Option<W>,
 }
 
-impl<B: Default, W> Served<B, W> {
+impl<B: Default, W> FollowerRead<B, W> {
     /// Creates a result that contains only the error `code`.
-    pub fn refused(code: ErrorCode) -> Self {
-        Self::only(FetchOutcome::refused(code))
+    pub fn rejected(code: ErrorCode) -> Self {
+        Self::without_batches(FetchOutcome::rejected(code))
     }
 
     /// Creates a result without batches and without a watch.
-    fn only(outcome: FetchOutcome) -> Self {
-        Self { outcome, batches: B::default(), is_cut: false, watch: None }
+    fn without_batches(outcome: FetchOutcome) -> Self {
+        Self { outcome, batches: B::default(), is_size_limited: false, watch: None }
     }
 }
 
 /// The state of a follower's replica after it has handled a fetch result from its leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Delivered {
+pub enum ReplicateOutcome {
     /// The replica follows this leader, and fetches next from this position.
-    At(BrokerId, FetchPosition),
+    Following(BrokerId, FetchPosition),
     /// The replica has no leader, or is still waiting for its disk. It reports its position to the fetcher
     /// later.
-    Later,
+    Deferred,
     /// The replica rejected the fetched batches, for the given reason.
-    Misfit(&'static str),
+    InvalidBatches(&'static str),
 }
 
-impl Delivered {
+impl ReplicateOutcome {
     /// Converts this outcome into the update for the fetcher that fetches from `leader`.
-    pub fn change(self, partition: TopicPartition, leader: BrokerId) -> PartitionChange {
+    pub fn to_partition_change(self, partition: TopicPartition, leader: BrokerId) -> FetchPartitionChange {
         match self {
-            Self::At(followed, position) if followed == leader => {
-                PartitionChange::Moved { partition, position }
+            Self::Following(followed, position) if followed == leader => {
+                FetchPartitionChange::Moved { partition, position }
             }
-            Self::At(..) | Self::Later => PartitionChange::Busy { partition },
-            Self::Misfit(_) => PartitionChange::Failed { partition },
+            Self::Following(..) | Self::Deferred => FetchPartitionChange::Busy { partition },
+            Self::InvalidBatches(_) => FetchPartitionChange::Failed { partition },
         }
     }
 }
 
-impl<W, L: 'static> Cell<W, L> {
+impl<W, L: 'static> PartitionCell<W, L> {
     /// Serves a follower's fetch from this partition.
     ///
     /// Records the follower's progress if `is_new` is set. Then calls `read`, which plans a read between two
@@ -74,52 +74,54 @@ impl<W, L: 'static> Cell<W, L> {
         is_new: bool,
         watch: Option<W>,
         read: impl FnOnce(Offset, Offset) -> Result<(B, u32), ErrorCode>,
-    ) -> Served<B> {
+    ) -> FollowerRead<B> {
         if is_new {
-            self.input(now, Input::FollowerFetched(*fetch));
+            self.handle_input(now, ReplicaInput::FollowerFetched(*fetch));
         }
         let bounds = match self.replica.follower_bounds(fetch) {
             Ok(bounds) => bounds,
-            Err(outcome) => return Served::only(outcome),
+            Err(outcome) => return FollowerRead::without_batches(outcome),
         };
         let from = fetch.position.offset;
         let (batches, bytes) = match read(from, bounds.end) {
             Ok(read) => read,
-            Err(code) => return Served::refused(code),
+            Err(code) => return FollowerRead::rejected(code),
         };
         let (high_watermark, log_start) = (bounds.high_watermark, bounds.log_start);
         let watch = watch.filter(|_| bytes == 0).map(|waiter| {
-            let token = self.token();
-            self.wait(token, waiter);
+            let token = self.next_token();
+            self.add_waiter(token, waiter);
             let watch =
-                Input::WatchReplica { token, end_beyond: from, high_watermark_beyond: high_watermark };
-            self.input(now, watch);
+                ReplicaInput::WatchReplica { token, end_beyond: from, high_watermark_beyond: high_watermark };
+            self.handle_input(now, watch);
             token
         });
         let outcome = FetchOutcome::Data { high_watermark, log_start, bytes };
-        Served { outcome, batches, is_cut: bytes == 0 && bounds.end > from, watch }
+        FollowerRead { outcome, batches, is_size_limited: bytes == 0 && bounds.end > from, watch }
     }
 
     /// Applies the leader's result for this follower's fetch, and executes the resulting effects.
     pub fn replicate(
         &mut self,
         now: Now,
-        replicated: Replicated,
-        log: &mut impl Log,
-        deliveries: &mut Deliveries<W, L>,
-    ) -> Delivered {
+        replicated: LeaderFetchResult,
+        log: &mut impl PartitionLog,
+        deliveries: &mut CellDeliveries<W, L>,
+    ) -> ReplicateOutcome {
         let has_batches =
-            matches!(&replicated.outcome, ReplicatedOutcome::Data { batches, .. } if !batches.is_empty());
+            matches!(&replicated.outcome, LeaderFetchOutcome::Data { batches, .. } if !batches.is_empty());
         let checked = self.replica.check_replicated(&replicated);
-        self.input(now, Input::Replicate(replicated));
+        self.handle_input(now, ReplicaInput::Replicate(replicated));
         self.run(now, log, deliveries);
         // The return value carries the new position. The host needs a separate report only if the replica has
         // left a leader.
-        deliveries.following.take_if(|FollowChange { left, .. }| left.is_none());
+        deliveries.follow_change.take_if(|FollowChange { previous_leader, .. }| previous_leader.is_none());
         match (checked, self.replica.fetch_position()) {
-            (Err(NotReplicated::Misfit(why)), _) if has_batches => Delivered::Misfit(why),
-            (_, Some((leader, position))) => Delivered::At(leader, position),
-            (_, None) => Delivered::Later,
+            (Err(ReplicationRejection::InvalidBatches(reason)), _) if has_batches => {
+                ReplicateOutcome::InvalidBatches(reason)
+            }
+            (_, Some((leader, position))) => ReplicateOutcome::Following(leader, position),
+            (_, None) => ReplicateOutcome::Deferred,
         }
     }
 }

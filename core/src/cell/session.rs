@@ -10,19 +10,19 @@
 //! The host provides a [`ReplicaSessionHost`], which accesses the partitions, each under its own lock, and
 //! loads their batches.
 
-use super::Served;
+use super::FollowerRead;
 use crate::error_code::ErrorCode;
-use crate::fetch::{Budget, ReadLimit, Slot, SlotWatches, WatchNumber};
+use crate::fetch::{FetchBudget, FetchSlot, ReadLimit, SlotWatches, WatchNumber};
 use crate::ids::{BrokerId, TopicPartition};
 use crate::replica::{
-    Dirty, FetchOutcome, FollowerFetch, Look, PartitionAnswer, ReplicaFetch, ReplicaSession, SessionConfig,
-    SessionRefusal, Told, Weighed,
+    DirtyPartition, FetchOutcome, FollowerFetch, PartitionFetchReply, PartitionUpdate, ReplicaFetch,
+    ReplicaSession, ReplicaSessionConfig, ScanDecision, SessionRejection, SessionScan,
 };
 use crate::time::Instant;
 
 /// A replica session's request to read one partition for its follower.
 #[derive(Clone, Copy, Debug)]
-pub struct Ask {
+pub struct SessionPartitionRequest {
     pub partition: TopicPartition,
     /// The follower's identity and fetch position.
     pub fetch: FollowerFetch,
@@ -32,24 +32,24 @@ pub struct Ask {
     pub limit: ReadLimit,
     /// The slot and number of a watch to register if there is nothing to read. `None` if no new watch is
     /// needed.
-    pub watch: Option<(Slot, WatchNumber)>,
+    pub watch: Option<(FetchSlot, WatchNumber)>,
 }
 
 /// The result of loading one partition's batches for a reply to a follower.
 #[derive(Debug)]
-pub enum Loaded<P> {
+pub enum BatchLoadResult<P> {
     /// The loaded batches, and their size in bytes.
-    Now(P, u32),
+    Ready(P, u32),
     /// A disk read has started. The host calls [`ReplicaSessionCell::handle_batches_loaded`] when it completes.
-    Later,
+    Pending,
     /// The reply has reached its size limit, so the batches must wait for the next reply.
-    Full,
+    ReplyFull,
     /// The batches cannot be read.
     Failed(ErrorCode),
 }
 
 /// The interface through which a replica session reads the partitions that this broker leads.
-pub trait Leader {
+pub trait ReplicaSessionHost {
     /// The handle that removes a watch from a partition.
     type Watch;
     /// The location of batches that are not loaded yet.
@@ -59,18 +59,22 @@ pub trait Leader {
 
     /// Called before each scan of the session's partitions. `is_second` is set when one `advance` call scans
     /// again. Return `false` to yield to other work, and call [`ReplicaSessionCell::advance`] again later.
-    fn begin_look(&mut self, is_second: bool) -> bool;
+    fn start_scan(&mut self, is_second: bool) -> bool;
 
     /// Returns the time until which the replication quota withholds this partition's records from the follower
     /// (KIP-73), or `None` if it is not throttled. Called before each [`ReplicaSessionHost::serve`].
-    fn held_until(&mut self, partition: TopicPartition) -> Option<Instant>;
+    fn throttled_until(&mut self, partition: TopicPartition) -> Option<Instant>;
 
     /// Plans the read of one partition for the follower.
-    fn serve(&mut self, ask: &Ask) -> Served<Self::Batches, Self::Watch>;
+    fn serve(&mut self, request: &SessionPartitionRequest) -> FollowerRead<Self::Batches, Self::Watch>;
 
     /// Loads the batches that a partition's fetch result announces.
-    fn load(&mut self, slot: Slot, answer: &PartitionAnswer, batches: Self::Batches)
-    -> Loaded<Self::Payload>;
+    fn load(
+        &mut self,
+        slot: FetchSlot,
+        result: &PartitionFetchReply,
+        batches: Self::Batches,
+    ) -> BatchLoadResult<Self::Payload>;
 
     /// Removes a watch from its partition.
     fn unwatch(&mut self, watch: Self::Watch);
@@ -78,13 +82,13 @@ pub trait Leader {
 
 /// A leader's reply to a follower's fetch.
 #[derive(Debug)]
-pub struct SessionReply<P> {
+pub struct ReplicaSessionReply<P> {
     /// The id of the session to which the fetch belongs.
     pub session: u64,
     /// The sequence number of the fetch within its session.
     pub sequence: u64,
     /// The fetch results of the partitions that have updates for the follower.
-    pub answers: Vec<PartitionAnswer>,
+    pub results: Vec<PartitionFetchReply>,
     /// The batches of each result that has any, in the order of the results.
     pub payload: Vec<P>,
 }
@@ -92,16 +96,16 @@ pub struct SessionReply<P> {
 /// The leader's session for all partitions that one follower replicates from this broker. `W` is the handle
 /// that removes a watch.
 #[derive(Debug)]
-pub struct SessionCell<W> {
+pub struct ReplicaSessionCell<W> {
     follower: BrokerId,
     session: ReplicaSession,
     /// The handle of the registered watch for each armed slot.
-    watches: SlotWatches<Slot, W>,
+    watches: SlotWatches<FetchSlot, W>,
 }
 
-impl<W> SessionCell<W> {
+impl<W> ReplicaSessionCell<W> {
     /// Creates the cell for `follower`. The follower's first fetch opens the session.
-    pub fn new(follower: BrokerId, config: SessionConfig) -> Self {
+    pub fn new(follower: BrokerId, config: ReplicaSessionConfig) -> Self {
         Self { follower, session: ReplicaSession::new(config), watches: SlotWatches::default() }
     }
 
@@ -111,44 +115,48 @@ impl<W> SessionCell<W> {
     }
 
     /// Applies new settings to the session.
-    pub fn configure(&mut self, config: SessionConfig) {
+    pub fn configure(&mut self, config: ReplicaSessionConfig) {
         self.session.configure(config);
     }
 
-    /// Accepts a follower's fetch; see [`ReplicaSession::begin`]. Call [`ReplicaSessionCell::advance`]
+    /// Accepts a follower's fetch; see [`ReplicaSession::accept_fetch`]. Call [`ReplicaSessionCell::advance`]
     /// afterwards, which may reply to it.
-    pub fn begin(&mut self, now: Instant, fetch: &ReplicaFetch) -> Result<Option<u64>, SessionRefusal> {
-        self.session.begin(now, fetch)
+    pub fn start_fetch(
+        &mut self,
+        now: Instant,
+        fetch: &ReplicaFetch,
+    ) -> Result<Option<u64>, SessionRejection> {
+        self.session.accept_fetch(now, fetch)
     }
 
     /// Releases all throttled partitions, because the replication quota has changed.
-    pub fn unhold(&mut self) {
-        self.session.release_all_held();
+    pub fn clear_throttling(&mut self) {
+        self.session.unthrottle_all();
     }
 
     /// Marks the slot of a fired watch to be read again. Ignores a stale watch, whose slot may have been
     /// reused.
-    pub fn fired(&mut self, slot: Slot, number: WatchNumber) {
-        if self.watches.fired(slot, number) {
+    pub fn handle_watch_fired(&mut self, slot: FetchSlot, number: WatchNumber) {
+        if self.watches.handle_fired(slot, number) {
             self.session.wake(slot);
         }
     }
 
     /// Handles a completed disk read: removes the slot's watch, and marks the slot to be read again, which
     /// registers a new watch if needed.
-    pub fn loaded(&mut self, slot: Slot, host: &mut impl Leader<Watch = W>) {
+    pub fn handle_batches_loaded(&mut self, slot: FetchSlot, host: &mut impl ReplicaSessionHost<Watch = W>) {
         self.unwatch(slot, host);
         self.session.wake(slot);
     }
 
-    fn unwatch(&mut self, slot: Slot, host: &mut impl Leader<Watch = W>) {
+    fn unwatch(&mut self, slot: FetchSlot, host: &mut impl ReplicaSessionHost<Watch = W>) {
         if let Some(watch) = self.watches.take(slot) {
             host.unwatch(watch);
         }
     }
 
     /// Removes the watches of partitions that have left the session.
-    fn release(&mut self, host: &mut impl Leader<Watch = W>) {
+    fn remove_released_watches(&mut self, host: &mut impl ReplicaSessionHost<Watch = W>) {
         for slot in self.session.take_released() {
             self.unwatch(slot, host);
         }
@@ -156,115 +164,120 @@ impl<W> SessionCell<W> {
 
     /// Reads the partitions that have updates. Returns the reply to the waiting fetch if there is enough to
     /// send or its deadline has passed.
-    pub fn advance<H: Leader<Watch = W>>(
+    pub fn advance<H: ReplicaSessionHost<Watch = W>>(
         &mut self,
         now: Instant,
         host: &mut H,
-    ) -> Option<SessionReply<H::Payload>> {
-        self.release(host);
-        let (session, sequence) = self.session.waiting()?;
-        self.session.release_held(now);
+    ) -> Option<ReplicaSessionReply<H::Payload>> {
+        self.remove_released_watches(host);
+        let (session, sequence) = self.session.pending_fetch()?;
+        self.session.unthrottle_expired(now);
         let mut is_second = false;
-        let found = loop {
-            if !host.begin_look(is_second) {
+        let updates = loop {
+            if !host.start_scan(is_second) {
                 return None;
             }
-            let look = self.look(host);
-            match self.session.weigh(now, look) {
-                Weighed::Wait => return None,
-                Weighed::LookAgain => is_second = true,
-                Weighed::Reply(found) => break found,
+            let scan = self.scan(host);
+            match self.session.finish_scan(now, scan) {
+                ScanDecision::Wait => return None,
+                ScanDecision::Rescan => is_second = true,
+                ScanDecision::Reply(updates) => break updates,
             }
         };
-        let (answers, payload) = self.answers(host, found);
-        if answers.is_empty() && !self.session.is_due(now) {
+        let (results, payload) = self.load_results(host, updates);
+        if results.is_empty() && !self.session.is_due(now) {
             return None; // all available batches are still being read from disk
         }
-        self.session.replied();
-        self.release(host);
+        self.session.complete_fetch();
+        self.remove_released_watches(host);
         #[cfg(any(debug_assertions, sim))]
         self.session.assert_invariants();
-        Some(SessionReply { session, sequence, answers, payload })
+        Some(ReplicaSessionReply { session, sequence, results, payload })
     }
 
     /// Plans a read of every partition that may have updates for the follower.
-    fn look<H: Leader<Watch = W>>(&mut self, host: &mut H) -> Look<H::Batches> {
-        let mut look = Look::default();
-        let mut budget = Budget::new(self.session.response_bytes_max(), usize::MAX);
+    fn scan<H: ReplicaSessionHost<Watch = W>>(&mut self, host: &mut H) -> SessionScan<H::Batches> {
+        let mut scan = SessionScan::default();
+        let mut budget = FetchBudget::new(self.session.response_bytes_max(), usize::MAX);
         let (broker, broker_epoch) = (self.follower, self.session.broker_epoch());
-        for Dirty { slot, partition, position, is_new } in self.session.take_dirty() {
-            let held_until = host.held_until(partition);
-            if held_until.is_none() {
-                self.session.unhold(slot);
+        for DirtyPartition { slot, partition, position, is_new } in self.session.take_dirty() {
+            let throttled_until = host.throttled_until(partition);
+            if throttled_until.is_none() {
+                self.session.unthrottle(slot);
             }
             // A throttled partition reports only its offsets. It needs no watch, because it is read again when
             // the throttle ends.
-            let limit = match held_until {
+            let limit = match throttled_until {
                 None => budget.limit(self.session.partition_bytes_max()),
                 Some(_) => ReadLimit { bytes_max: 0, at_least_one_batch: false },
             };
-            let wants_watch = held_until.is_none() && !self.session.is_armed(slot);
-            let number = self.watches.number();
-            let watch = wants_watch.then_some((slot, number));
+            let needs_watch = throttled_until.is_none() && !self.session.is_armed(slot);
+            let number = self.watches.next_number();
+            let watch = needs_watch.then_some((slot, number));
             let fetch = FollowerFetch { broker, broker_epoch, position };
-            let served = host.serve(&Ask { partition, fetch, is_new, limit, watch });
-            if let Some(watch) = served.watch {
+            let read = host.serve(&SessionPartitionRequest { partition, fetch, is_new, limit, watch });
+            if let Some(watch) = read.watch {
                 self.session.arm(slot);
                 self.watches.insert(slot, number, watch);
             }
-            if let Some(until) = held_until {
-                self.session.hold(slot, until);
+            if let Some(until) = throttled_until {
+                self.session.throttle(slot, until);
             }
-            if let FetchOutcome::Data { bytes, .. } = served.outcome {
+            if let FetchOutcome::Data { bytes, .. } = read.outcome {
                 budget.spend(bytes as usize);
             }
-            let answer = PartitionAnswer {
+            let result = PartitionFetchReply {
                 partition,
                 leader_epoch: position.leader_epoch,
                 offset: position.offset,
                 last_epoch: position.last_epoch,
-                outcome: served.outcome,
+                outcome: read.outcome,
             };
-            let is_cut = served.is_cut && held_until.is_none();
-            self.session.found(&mut look, Told { slot, answer, is_cut, with: served.batches });
+            let is_size_limited = read.is_size_limited && throttled_until.is_none();
+            self.session.record_update(
+                &mut scan,
+                PartitionUpdate { slot, reply: result, has_more: is_size_limited, batches: read.batches },
+            );
         }
-        look
+        scan
     }
 
     /// Loads the batches for `updates`, and returns the results that are new to the follower, with their
     /// batches. Partitions whose batches are not in memory are left for a later reply.
-    fn answers<H: Leader<Watch = W>>(
+    fn load_results<H: ReplicaSessionHost<Watch = W>>(
         &mut self,
         host: &mut H,
-        found: Vec<Told<H::Batches>>,
-    ) -> (Vec<PartitionAnswer>, Vec<H::Payload>) {
-        let (mut answers, mut payload) = (Vec::with_capacity(found.len()), Vec::new());
+        updates: Vec<PartitionUpdate<H::Batches>>,
+    ) -> (Vec<PartitionFetchReply>, Vec<H::Payload>) {
+        let (mut results, mut payload) = (Vec::with_capacity(updates.len()), Vec::new());
         let mut is_full = false;
-        for Told { slot, mut answer, is_cut, with } in found {
-            if let FetchOutcome::Data { bytes: 1.., high_watermark, log_start } = answer.outcome {
-                match host.load(slot, &answer, with) {
-                    Loaded::Now(batches, bytes) => {
-                        answer.outcome = FetchOutcome::Data { bytes, high_watermark, log_start };
+        for PartitionUpdate { slot, reply: mut result, has_more: is_size_limited, batches: location } in
+            updates
+        {
+            if let FetchOutcome::Data { bytes: 1.., high_watermark, log_start } = result.outcome {
+                match host.load(slot, &result, location) {
+                    BatchLoadResult::Ready(batches, bytes) => {
+                        result.outcome = FetchOutcome::Data { bytes, high_watermark, log_start };
                         payload.push(batches);
                     }
-                    Loaded::Later => {
+                    BatchLoadResult::Pending => {
                         self.session.arm(slot);
                         continue;
                     }
-                    Loaded::Full => {
+                    BatchLoadResult::ReplyFull => {
                         is_full = true; // sent with the next reply
                         continue;
                     }
-                    Loaded::Failed(code) => answer.outcome = FetchOutcome::refused(code),
+                    BatchLoadResult::Failed(code) => result.outcome = FetchOutcome::rejected(code),
                 }
             }
-            if self.session.answer(slot, &answer, is_cut) {
-                answers.push(answer);
+            if self.session.record_reply(slot, &result, is_size_limited) {
+                results.push(result);
             }
         }
         if is_full {
-            self.session.retake();
+            self.session.requeue_unreplied();
         }
-        (answers, payload)
+        (results, payload)
     }
 }

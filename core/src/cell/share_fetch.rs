@@ -12,65 +12,65 @@
 use crate::error_code::ErrorCode;
 use crate::fetch::ReadLimit;
 use crate::ids::TopicPartition;
-use crate::share::{AcquireLimits, Acquired, Holder};
+use crate::share::{AcquireLimits, AcquiredRange, HolderId};
 use crate::sorted::SortedMap;
 use crate::time::Instant;
 
 /// The interface through which one ShareFetch accesses the share partitions that this broker leads.
-pub trait ShareLeader {
+pub trait ShareFetchHost {
     /// The handle to which the host sends the reply.
-    type Asker;
+    type Requester;
     /// The state of one partition as the fetch saw it before acquiring records.
-    type Look;
+    type PartitionView;
     /// The location of the acquired batches.
     type Records: Default;
 
     /// Runs `step` under the fetch's lock.
-    fn with_fetch<T>(&mut self, step: impl FnOnce(&mut ShareFetchCell<Self::Asker>) -> T) -> T;
+    fn with_fetch<T>(&mut self, step: impl FnOnce(&mut ShareFetchCell<Self::Requester>) -> T) -> T;
 
     /// Returns the current time, which can advance while partitions are read.
     fn now(&self) -> Instant;
 
     /// Finds up to `records_max` available records in a partition without acquiring them. Returns a view of the
     /// records, and their size in bytes.
-    fn look(
+    fn peek(
         &mut self,
-        at: TopicPartition,
+        partition: TopicPartition,
         records_max: usize,
         limit: ReadLimit,
-    ) -> Result<(Self::Look, usize), ErrorCode>;
+    ) -> Result<(Self::PartitionView, usize), ErrorCode>;
 
     /// Acquires the records in `view` that are still available for the member, within `limits`.
     fn acquire(
         &mut self,
-        look: &Self::Look,
-        by: Holder,
+        view: &Self::PartitionView,
+        holder: HolderId,
         limits: AcquireLimits,
-    ) -> (Vec<Acquired>, Self::Records);
+    ) -> (Vec<AcquiredRange>, Self::Records);
 
     /// Registers the fetch to be woken when the partition has more records than `view` shows. Returns `false`
     /// if the partition has already changed.
-    fn wait(&mut self, look: &Self::Look) -> bool;
+    fn wait(&mut self, view: &Self::PartitionView) -> bool;
 
     /// Releases acquired records that will not be sent to the member.
-    fn give_back(&mut self, at: TopicPartition, by: Holder, acquired: Vec<Acquired>);
+    fn release_unsent(&mut self, partition: TopicPartition, holder: HolderId, acquired: Vec<AcquiredRange>);
 }
 
 /// The result of a ShareFetch for one partition. `R` locates the batches.
 #[derive(Debug, Default)]
-pub struct ShareAnswer<R> {
+pub struct SharePartitionResult<R> {
     /// The error that prevented reading the partition, or `ErrorCode::None`.
     pub error: ErrorCode,
     /// The error of the member's acknowledgements for this partition, or `ErrorCode::None`.
-    pub acknowledged: ErrorCode,
+    pub acknowledge_error: ErrorCode,
     /// The offset ranges that this fetch acquired for the member.
-    pub acquired: Vec<Acquired>,
+    pub acquired: Vec<AcquiredRange>,
     /// The location of the batches that contain the acquired records.
     pub records: R,
 }
 
 /// The reply to a ShareFetch: a result for each partition that has records, an error or acknowledgements.
-pub type ShareAnswers<R> = SortedMap<TopicPartition, ShareAnswer<R>>;
+pub type ShareFetchResults<R> = SortedMap<TopicPartition, SharePartitionResult<R>>;
 
 /// The mutable state of a ShareFetch. `A` is the handle to which the reply is sent. The host calls
 /// [`ShareFetchParams::advance`] after each change.
@@ -78,22 +78,22 @@ pub type ShareAnswers<R> = SortedMap<TopicPartition, ShareAnswer<R>>;
 pub struct ShareFetchCell<A> {
     /// The handle to which the reply is sent. Present from the start of the fetch until it replies or is
     /// cancelled.
-    asker: Option<A>,
+    requester: Option<A>,
     /// The number of partitions whose acknowledgements are not persisted yet.
-    acknowledging: usize,
+    pending_acknowledgements: usize,
     /// The result of each partition whose acknowledgements have completed.
-    acknowledged: Vec<(TopicPartition, ErrorCode)>,
+    acknowledgement_results: Vec<(TopicPartition, ErrorCode)>,
     is_reading: bool,
     /// Whether another thread tried to advance the fetch during the current read.
-    has_news: bool,
+    should_read_again: bool,
     /// Whether the fetch must reply without records, because the member has sent a later request or closed its
     /// session.
-    is_hurried: bool,
+    is_superseded: bool,
 }
 
 /// The next action of a thread that advances a ShareFetch.
-enum Next<A> {
-    Leave,
+enum ShareFetchAction<A> {
+    Stop,
     /// Read the partitions. If the request contained acknowledgements, the fetch does not wait for records,
     /// which would delay their results.
     Read {
@@ -103,18 +103,18 @@ enum Next<A> {
     Reply(A, Vec<(TopicPartition, ErrorCode)>),
     /// Release the records that were just acquired, because they cannot be sent, and determine the next action
     /// again.
-    GiveBack,
+    ReleaseUnsent,
 }
 
 impl<A> Default for ShareFetchCell<A> {
     fn default() -> Self {
         Self {
-            asker: None,
-            acknowledging: 0,
-            acknowledged: Vec::new(),
+            requester: None,
+            pending_acknowledgements: 0,
+            acknowledgement_results: Vec::new(),
             is_reading: false,
-            has_news: false,
-            is_hurried: false,
+            should_read_again: false,
+            is_superseded: false,
         }
     }
 }
@@ -122,74 +122,82 @@ impl<A> Default for ShareFetchCell<A> {
 impl<A> ShareFetchCell<A> {
     /// Makes the reply wait for the acknowledgements of one more partition.
     pub const fn expect_acknowledgement(&mut self) {
-        self.acknowledging += 1;
+        self.pending_acknowledgements += 1;
     }
 
     /// Records the result of one partition's acknowledgements. Returns `true` if they were the last pending
     /// ones of a started fetch, which can now advance.
-    pub fn acknowledged(&mut self, at: TopicPartition, result: Result<(), ErrorCode>) -> bool {
-        self.acknowledging -= 1;
-        self.acknowledged.push((at, result.err().unwrap_or_default()));
-        self.acknowledging == 0 && self.asker.is_some()
+    pub fn complete_acknowledgement(
+        &mut self,
+        partition: TopicPartition,
+        result: Result<(), ErrorCode>,
+    ) -> bool {
+        self.pending_acknowledgements -= 1;
+        self.acknowledgement_results.push((partition, result.err().unwrap_or_default()));
+        self.pending_acknowledgements == 0 && self.requester.is_some()
     }
 
     /// Starts the fetch. Call it after [`ShareFetchCell::expect_acknowledgement`] was called for every
     /// partition with acknowledgements.
-    pub fn start(&mut self, asker: A) {
-        self.asker = Some(asker);
+    pub fn start(&mut self, requester: A) {
+        self.requester = Some(requester);
     }
 
     /// Makes the fetch reply without records, because the member is waiting for the reply to a later request,
     /// or has closed its session.
-    pub const fn hurry(&mut self) {
-        self.is_hurried = true;
+    pub const fn supersede(&mut self) {
+        self.is_superseded = true;
     }
 
     /// Cancels the fetch, because the client no longer waits for the reply.
     pub fn cancel(&mut self) {
-        self.asker = None;
+        self.requester = None;
     }
 
     /// Whether a started fetch has replied or was cancelled.
-    pub const fn is_over(&self) -> bool {
-        self.asker.is_none()
+    pub const fn is_finished(&self) -> bool {
+        self.requester.is_none()
     }
 
-    fn begin_read(&mut self) -> Next<A> {
-        if self.asker.is_none() || self.acknowledging > 0 {
-            return Next::Leave;
+    fn start_read(&mut self) -> ShareFetchAction<A> {
+        if self.requester.is_none() || self.pending_acknowledgements > 0 {
+            return ShareFetchAction::Stop;
         }
-        self.has_news = std::mem::replace(&mut self.is_reading, true);
-        match (self.has_news, self.is_hurried) {
-            (true, _) => Next::Leave,
+        self.should_read_again = std::mem::replace(&mut self.is_reading, true);
+        match (self.should_read_again, self.is_superseded) {
+            (true, _) => ShareFetchAction::Stop,
             (false, true) => self.reply(),
-            (false, false) => Next::Read { has_acknowledged: !self.acknowledged.is_empty() },
+            (false, false) => {
+                ShareFetchAction::Read { has_acknowledged: !self.acknowledgement_results.is_empty() }
+            }
         }
     }
 
-    fn end_read(&mut self, is_enough: bool) -> Next<A> {
+    fn finish_read(&mut self, is_enough: bool) -> ShareFetchAction<A> {
         self.is_reading = false;
         match is_enough {
-            true if self.is_hurried => Next::GiveBack,
+            true if self.is_superseded => ShareFetchAction::ReleaseUnsent,
             true => self.reply(),
-            false if self.has_news => self.begin_read(),
-            false => Next::Leave,
+            false if self.should_read_again => self.start_read(),
+            false => ShareFetchAction::Stop,
         }
     }
 
-    fn reply(&mut self) -> Next<A> {
-        match self.asker.take() {
-            Some(asker) => Next::Reply(asker, std::mem::take(&mut self.acknowledged)),
-            None => Next::GiveBack, // the fetch was cancelled while its records were being read
+    fn reply(&mut self) -> ShareFetchAction<A> {
+        match self.requester.take() {
+            Some(requester) => {
+                ShareFetchAction::Reply(requester, std::mem::take(&mut self.acknowledgement_results))
+            }
+            None => ShareFetchAction::ReleaseUnsent, // the fetch was cancelled while its records were being read
         }
     }
 }
 
 /// The parameters of a ShareFetch. They are immutable, so they are stored outside the fetch's lock.
 #[derive(Debug)]
-pub struct ShareWanted {
+pub struct ShareFetchParams {
     /// The member for which records are acquired.
-    pub holder: Holder,
+    pub holder: HolderId,
     /// The partitions to fetch, in the order in which they are read.
     pub partitions: Vec<TopicPartition>,
     /// The limit on the number of records to acquire.
@@ -202,61 +210,68 @@ pub struct ShareWanted {
     pub deadline: Instant,
 }
 
-impl ShareWanted {
+impl ShareFetchParams {
     /// Reads the partitions. Returns the requester and the results if the fetch is complete, and `None` if it
     /// continues to wait or was already finished.
-    pub fn advance<H: ShareLeader>(&self, host: &mut H) -> Option<(H::Asker, ShareAnswers<H::Records>)> {
-        let mut answers = ShareAnswers::new();
-        let mut next = host.with_fetch(ShareFetchCell::begin_read);
+    pub fn advance<H: ShareFetchHost>(
+        &self,
+        host: &mut H,
+    ) -> Option<(H::Requester, ShareFetchResults<H::Records>)> {
+        let mut results = ShareFetchResults::new();
+        let mut next = host.with_fetch(ShareFetchCell::start_read);
         loop {
             next = match next {
-                Next::Leave => return None,
-                Next::Read { has_acknowledged } => {
-                    let is_enough = self.read(host, has_acknowledged, &mut answers);
-                    host.with_fetch(|fetch| fetch.end_read(is_enough))
+                ShareFetchAction::Stop => return None,
+                ShareFetchAction::Read { has_acknowledged } => {
+                    let is_enough = self.read(host, has_acknowledged, &mut results);
+                    host.with_fetch(|fetch| fetch.finish_read(is_enough))
                 }
-                Next::GiveBack => {
-                    self.give_back(host, &mut std::mem::take(&mut answers));
-                    host.with_fetch(ShareFetchCell::begin_read)
+                ShareFetchAction::ReleaseUnsent => {
+                    self.release_unsent(host, &mut std::mem::take(&mut results));
+                    host.with_fetch(ShareFetchCell::start_read)
                 }
-                Next::Reply(asker, acknowledged) => {
-                    for (at, code) in acknowledged {
-                        answers.entry(at).or_default().acknowledged = code;
+                ShareFetchAction::Reply(requester, acknowledgement_results) => {
+                    for (partition, code) in acknowledgement_results {
+                        results.entry(partition).or_default().acknowledge_error = code;
                     }
-                    return Some((asker, answers));
+                    return Some((requester, results));
                 }
             };
         }
     }
 
     /// Removes the acquired records from `results` and releases them, so that other members can acquire them.
-    pub fn give_back<H: ShareLeader>(&self, host: &mut H, answers: &mut ShareAnswers<H::Records>) {
-        for (at, answer) in answers.iter_mut().filter(|(_, answer)| !answer.acquired.is_empty()) {
-            answer.records = H::Records::default();
-            host.give_back(*at, self.holder, std::mem::take(&mut answer.acquired));
+    pub fn release_unsent<H: ShareFetchHost>(
+        &self,
+        host: &mut H,
+        results: &mut ShareFetchResults<H::Records>,
+    ) {
+        for (partition, result) in results.iter_mut().filter(|(_, result)| !result.acquired.is_empty()) {
+            result.records = H::Records::default();
+            host.release_unsent(*partition, self.holder, std::mem::take(&mut result.acquired));
         }
     }
 
     /// Reads the partitions, and acquires records if enough are available. Returns `true` if there is a result
     /// to send or no reason to wait. Otherwise registers the fetch to wait on its partitions, and returns
     /// `false`.
-    fn read<H: ShareLeader>(
+    fn read<H: ShareFetchHost>(
         &self,
         host: &mut H,
         has_acknowledged: bool,
-        answers: &mut ShareAnswers<H::Records>,
+        results: &mut ShareFetchResults<H::Records>,
     ) -> bool {
         loop {
             let is_due = has_acknowledged || self.deadline <= host.now();
-            let (looks, bytes) = self.look(host, answers);
+            let (views, bytes) = self.peek_partitions(host, results);
             if bytes >= self.bytes_min || is_due {
-                self.acquire(host, &looks, answers);
+                self.acquire(host, &views, results);
             }
             // The acquisition can be empty if other members acquired the records first.
-            if is_due || !answers.is_empty() || looks.is_empty() {
+            if is_due || !results.is_empty() || views.is_empty() {
                 return true;
             }
-            if looks.iter().all(|(_, look)| host.wait(look)) {
+            if views.iter().all(|(_, view)| host.wait(view)) {
                 return false;
             }
         }
@@ -264,45 +279,50 @@ impl ShareWanted {
 
     /// Returns a view of the available records in each partition, and their total size in bytes. Records an
     /// error in `results` for each partition that cannot be read.
-    fn look<H: ShareLeader>(
+    fn peek_partitions<H: ShareFetchHost>(
         &self,
         host: &mut H,
-        answers: &mut ShareAnswers<H::Records>,
-    ) -> (Vec<(TopicPartition, H::Look)>, usize) {
-        let (mut looks, mut sum) = (Vec::with_capacity(self.partitions.len()), 0);
-        for at in &self.partitions {
+        results: &mut ShareFetchResults<H::Records>,
+    ) -> (Vec<(TopicPartition, H::PartitionView)>, usize) {
+        let (mut views, mut total_bytes) = (Vec::with_capacity(self.partitions.len()), 0);
+        for partition in &self.partitions {
             // Only the first batch of the reply may exceed the size limit (KIP-74).
-            let limit =
-                ReadLimit { bytes_max: self.bytes_max.saturating_sub(sum), at_least_one_batch: sum == 0 };
-            match host.look(*at, self.limits.records_max, limit) {
-                Ok((look, bytes)) => {
-                    sum += bytes;
-                    looks.push((*at, look));
+            let limit = ReadLimit {
+                bytes_max: self.bytes_max.saturating_sub(total_bytes),
+                at_least_one_batch: total_bytes == 0,
+            };
+            match host.peek(*partition, self.limits.records_max, limit) {
+                Ok((view, bytes)) => {
+                    total_bytes += bytes;
+                    views.push((*partition, view));
                 }
-                Err(error) => answers.entry(*at).or_default().error = error,
+                Err(error) => results.entry(*partition).or_default().error = error,
             }
         }
-        (looks, sum)
+        (views, total_bytes)
     }
 
-    fn acquire<H: ShareLeader>(
+    fn acquire<H: ShareFetchHost>(
         &self,
         host: &mut H,
-        looks: &[(TopicPartition, H::Look)],
-        answers: &mut ShareAnswers<H::Records>,
+        views: &[(TopicPartition, H::PartitionView)],
+        results: &mut ShareFetchResults<H::Records>,
     ) {
         let mut limits = self.limits;
-        for (at, look) in looks {
+        for (partition, view) in views {
             if limits.records_max == 0 {
                 break;
             }
-            let (acquired, records) = host.acquire(look, self.holder, limits);
+            let (acquired, records) = host.acquire(view, self.holder, limits);
             if acquired.is_empty() {
                 continue;
             }
             let count = acquired.iter().map(|run| run.last.0 - run.first.0 + 1).sum::<i64>();
             limits.records_max = limits.records_max.saturating_sub(usize::try_from(count).unwrap_or(0));
-            answers.insert(*at, ShareAnswer { acquired, records, ..ShareAnswer::default() });
+            results.insert(
+                *partition,
+                SharePartitionResult { acquired, records, ..SharePartitionResult::default() },
+            );
         }
     }
 }
@@ -315,20 +335,20 @@ mod tests {
 
     /// A mock host with two partitions, whose records are one byte each.
     #[derive(Default)]
-    struct Broker {
+    struct MockBroker {
         fetch: ShareFetchCell<()>,
-        is_late: bool,
+        is_past_deadline: bool,
         available: [usize; 2],
         /// An action that simulates another thread, and runs directly after the next acquisition or wait.
-        meanwhile: Option<fn(&mut Self)>,
+        concurrent_action: Option<fn(&mut Self)>,
     }
 
-    fn at(index: i32) -> TopicPartition {
+    fn topic_partition(index: i32) -> TopicPartition {
         TopicPartition { partition: PartitionIndex(index), ..TopicPartition::default() }
     }
 
-    impl Broker {
-        fn with(available: [usize; 2]) -> Self {
+    impl MockBroker {
+        fn with_records(available: [usize; 2]) -> Self {
             let mut broker = Self { available, ..Self::default() };
             broker.fetch.start(());
             broker
@@ -337,29 +357,29 @@ mod tests {
         /// Advances a fetch for three to five records. Returns each partition's number of acquired records and
         /// acknowledgement error, or `None` if there is no reply.
         fn advance(&mut self) -> Option<Vec<(usize, ErrorCode)>> {
-            let wanted = ShareWanted {
-                holder: Holder(1),
-                partitions: vec![at(0), at(1)],
+            let params = ShareFetchParams {
+                holder: HolderId(1),
+                partitions: vec![topic_partition(0), topic_partition(1)],
                 limits: AcquireLimits { records_max: 5, is_strict: true },
                 bytes_min: 3,
                 bytes_max: 100,
                 deadline: Instant::ZERO + Duration::from_secs(1),
             };
-            let ((), answers) = wanted.advance(self)?;
-            Some(answers.values().map(|answer| (answer.records, answer.acknowledged)).collect())
+            let ((), results) = params.advance(self)?;
+            Some(results.values().map(|result| (result.records, result.acknowledge_error)).collect())
         }
 
-        fn let_others_run(&mut self) {
-            if let Some(other) = self.meanwhile.take() {
+        fn run_concurrent_action(&mut self) {
+            if let Some(other) = self.concurrent_action.take() {
                 other(self);
                 assert_eq!(self.advance(), None, "one thread reads at a time");
             }
         }
     }
 
-    impl ShareLeader for Broker {
-        type Asker = ();
-        type Look = usize;
+    impl ShareFetchHost for MockBroker {
+        type Requester = ();
+        type PartitionView = usize;
         type Records = usize;
 
         fn with_fetch<T>(&mut self, step: impl FnOnce(&mut ShareFetchCell<()>) -> T) -> T {
@@ -367,63 +387,71 @@ mod tests {
         }
 
         fn now(&self) -> Instant {
-            Instant::ZERO + Duration::from_secs(self.is_late.into())
+            Instant::ZERO + Duration::from_secs(self.is_past_deadline.into())
         }
 
-        fn look(&mut self, at: TopicPartition, _: usize, _: ReadLimit) -> Result<(usize, usize), ErrorCode> {
+        fn peek(&mut self, at: TopicPartition, _: usize, _: ReadLimit) -> Result<(usize, usize), ErrorCode> {
             let index = at.partition.0 as usize;
             Ok((index, self.available[index]))
         }
 
-        fn acquire(&mut self, index: &usize, _: Holder, limits: AcquireLimits) -> (Vec<Acquired>, usize) {
+        fn acquire(
+            &mut self,
+            index: &usize,
+            _: HolderId,
+            limits: AcquireLimits,
+        ) -> (Vec<AcquiredRange>, usize) {
             let count = self.available[*index].min(limits.records_max);
             self.available[*index] -= count;
-            self.let_others_run();
-            (vec![Acquired { first: Offset::ZERO, last: Offset::ZERO, deliveries: 1 }; count], count)
+            self.run_concurrent_action();
+            (vec![AcquiredRange { first: Offset::ZERO, last: Offset::ZERO, deliveries: 1 }; count], count)
         }
 
         fn wait(&mut self, _: &usize) -> bool {
-            self.let_others_run();
+            self.run_concurrent_action();
             true
         }
 
-        fn give_back(&mut self, at: TopicPartition, _: Holder, acquired: Vec<Acquired>) {
+        fn release_unsent(&mut self, at: TopicPartition, _: HolderId, acquired: Vec<AcquiredRange>) {
             self.available[at.partition.0 as usize] += acquired.len();
         }
     }
 
     #[test]
-    fn too_few_records_are_left_to_others_until_the_deadline() {
-        let mut broker = Broker::with([2, 0]);
+    fn records_below_min_bytes_are_not_acquired_until_the_deadline() {
+        let mut broker = MockBroker::with_records([2, 0]);
         assert_eq!((broker.advance(), broker.available), (None, [2, 0]));
-        broker.is_late = true;
+        broker.is_past_deadline = true;
         assert_eq!(broker.advance(), Some(vec![(2, ErrorCode::None)]));
         assert_eq!(broker.advance(), None, "the fetch replies only once");
     }
 
     #[test]
-    fn a_fetch_waits_for_its_acknowledgements_and_then_for_nothing() {
-        let mut broker = Broker::with([9, 0]);
+    fn fetch_completes_as_soon_as_its_acknowledgements_complete() {
+        let mut broker = MockBroker::with_records([9, 0]);
         broker.fetch.expect_acknowledgement();
         assert_eq!(broker.advance(), None);
         broker.available = [1, 0];
-        assert!(broker.fetch.acknowledged(at(0), Err(ErrorCode::InvalidRecordState)));
+        assert!(
+            broker.fetch.complete_acknowledgement(topic_partition(0), Err(ErrorCode::InvalidRecordState))
+        );
         assert_eq!(broker.advance(), Some(vec![(1, ErrorCode::InvalidRecordState)]));
     }
 
     #[test]
-    fn records_that_arrive_during_a_read_are_taken_up_to_the_limit() {
-        let mut broker = Broker::with([0, 0]);
-        broker.meanwhile = Some(|broker| broker.available = [4, 4]);
+    fn records_that_arrive_during_a_read_are_acquired_up_to_the_limit() {
+        let mut broker = MockBroker::with_records([0, 0]);
+        broker.concurrent_action = Some(|broker| broker.available = [4, 4]);
         assert_eq!(broker.advance(), Some(vec![(4, ErrorCode::None), (1, ErrorCode::None)]));
     }
 
     #[test]
-    fn records_go_back_if_the_member_leaves_or_hurries_while_they_are_taken() {
-        let (mut left, mut hurried) = (Broker::with([4, 4]), Broker::with([4, 4]));
-        left.meanwhile = Some(|broker| broker.fetch.cancel());
-        hurried.meanwhile = Some(|broker| broker.fetch.hurry());
-        assert_eq!((left.advance(), left.available), (None, [4, 4]));
-        assert_eq!((hurried.advance(), hurried.available), (Some(Vec::new()), [4, 4]));
+    fn records_are_released_if_the_fetch_is_cancelled_or_superseded_during_acquisition() {
+        let (mut cancelled, mut superseded) =
+            (MockBroker::with_records([4, 4]), MockBroker::with_records([4, 4]));
+        cancelled.concurrent_action = Some(|broker| broker.fetch.cancel());
+        superseded.concurrent_action = Some(|broker| broker.fetch.supersede());
+        assert_eq!((cancelled.advance(), cancelled.available), (None, [4, 4]));
+        assert_eq!((superseded.advance(), superseded.available), (Some(Vec::new()), [4, 4]));
     }
 }

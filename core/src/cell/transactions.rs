@@ -12,201 +12,224 @@ use std::time::Duration;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::OffsetCommitResponse;
 
-use super::{Cell, Waiting};
-use crate::batch::{Marker, TransactionNumber, ValidBatch};
-use crate::coordinator::group::questions::TxnOffsetCommit;
+use super::{CellWaiter, PartitionCell};
+use crate::batch::{TransactionMarker, TransactionNumber, ValidBatch};
+use crate::coordinator::group::requests::TxnOffsetCommit;
 use crate::coordinator::group::{GroupCoordinator, GroupReply, GroupRequest};
-use crate::coordinator::transaction::questions::{AdditionKind, Marked};
-use crate::coordinator::transaction::{AddPartition, Asking, TransactionCoordinator, TxnMessage};
-use crate::coordinator::{Producer, Question};
+use crate::coordinator::transaction::requests::{AdditionKind, Marked};
+use crate::coordinator::transaction::{AddPartition, AddPartitionOrigin, TransactionCoordinator, TxnMessage};
+use crate::coordinator::{CoordinatorRequest, ProducerIdAndEpoch};
 use crate::guard;
 use crate::ids::{Sequence, Token};
 use crate::replica::producers::SequenceError;
-use crate::replica::{Acks, Effect, Input, ProduceError, Reply};
+use crate::replica::{Acks, ProduceError, ReplicaEffect, ReplicaInput, ReplicaReply};
 use crate::sorted::SortedMap;
 use crate::time::{Instant, Now};
 
 /// The interval at which a verification request is resent to the transaction coordinator.
-const ASK_INTERVAL: Duration = Duration::from_millis(100);
+const VERIFY_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How long writes wait for the transaction coordinator's verification before they are rejected.
-const WAIT_MAX: Duration = Duration::from_millis(1500);
+const VERIFY_TIMEOUT: Duration = Duration::from_millis(1500);
 /// The maximum number of writes per producer that can wait for verification. Clients have at most five requests
 /// in flight.
-const WAITING_MAX: usize = 16;
+const PENDING_WRITES_MAX: usize = 16;
 /// The maximum number of producers for which the sequence of a rejected first batch is remembered.
-const REFUSED_MAX: usize = 1000;
+const REJECTED_PRODUCERS_MAX: usize = 1000;
 
 /// Identifies the transaction to which a produce or offset commit request belongs.
 #[derive(Clone, Copy, Debug)]
-pub struct InTransaction<'a> {
+pub struct TransactionContext<'a> {
     /// The producer's transactional id.
     pub id: &'a str,
     /// Whether the broker adds the partition to the transaction on the client's behalf (KIP-890). Such a client
     /// uses a new producer epoch for each transaction.
-    pub is_implied: bool,
+    pub has_implicit_add: bool,
 }
 
-type Committed<L> = Box<dyn FnOnce(&mut L, GroupReply) + Send>;
+type OffsetCommitCallback<L> = Box<dyn FnOnce(&mut L, GroupReply) + Send>;
 
 /// A produced batch or an offset commit that belongs to a transaction.
-enum Write<L> {
+enum TransactionalWrite<L> {
     Batch(Token, ValidBatch, Acks),
-    Offsets(Box<GroupRequest>, Committed<L>),
+    Offsets(Box<GroupRequest>, OffsetCommitCallback<L>),
 }
 
 /// A verification in progress at the transaction coordinator, with the producer's writes that wait for it.
-struct Waits<L> {
-    asking: Asking,
+struct PendingVerification<L> {
+    key: AddPartitionOrigin,
     id: String,
-    is_implied: bool,
-    writes: VecDeque<Write<L>>,
-    ask_at: Instant,
-    until: Instant,
+    has_implicit_add: bool,
+    writes: VecDeque<TransactionalWrite<L>>,
+    retry_at: Instant,
+    deadline: Instant,
 }
 
-impl<L> Waits<L> {
-    fn ask(&mut self, now: Now) -> TxnMessage {
-        self.ask_at = now.mono + ASK_INTERVAL;
-        let kind = if self.is_implied { AdditionKind::Implied } else { AdditionKind::Verified };
-        TxnMessage::AddPartition(AddPartition::new(self.asking, self.id.clone(), kind))
+impl<L> PendingVerification<L> {
+    fn next_request(&mut self, now: Now) -> TxnMessage {
+        self.retry_at = now.mono + VERIFY_RETRY_INTERVAL;
+        let kind = if self.has_implicit_add { AdditionKind::Implied } else { AdditionKind::Verified };
+        TxnMessage::AddPartition(AddPartition::new(self.key, self.id.clone(), kind))
     }
 }
 
 /// A partition's state for verifying transactions with their coordinators before it accepts their writes.
-pub(super) struct Verifications<L> {
-    waiting: SortedMap<Producer, Waits<L>>,
+pub(super) struct TransactionVerifications<L> {
+    pending: SortedMap<ProducerIdAndEpoch, PendingVerification<L>>,
     /// For each producer that the log does not know yet, the base sequence of its first rejected batch. The
     /// producer will retry that batch, so a later batch must not be appended before it.
-    refused: SortedMap<Producer, Sequence>,
+    rejected_sequences: SortedMap<ProducerIdAndEpoch, Sequence>,
     pub(super) due_at: Option<Instant>,
     pub(super) unsent: Vec<TxnMessage>,
 }
 
-impl<L> Verifications<L> {
+impl<L> TransactionVerifications<L> {
     pub(super) const fn new() -> Self {
-        Self { waiting: SortedMap::new(), refused: SortedMap::new(), due_at: None, unsent: Vec::new() }
+        Self {
+            pending: SortedMap::new(),
+            rejected_sequences: SortedMap::new(),
+            due_at: None,
+            unsent: Vec::new(),
+        }
     }
 }
 
-impl<L> fmt::Debug for Verifications<L> {
+impl<L> fmt::Debug for TransactionVerifications<L> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_set().entries(self.waiting.keys()).finish()
+        f.debug_set().entries(self.pending.keys()).finish()
     }
 }
 
-impl<W, L: 'static> Cell<W, L> {
-    /// Like [`Input::Produce`], but first verifies the batch's transaction with its coordinator if necessary.
-    pub fn produce_in(
+impl<W, L: 'static> PartitionCell<W, L> {
+    /// Like [`ReplicaInput::Produce`], but first verifies the batch's transaction with its coordinator if necessary.
+    pub fn produce_in_transaction(
         &mut self,
         now: Now,
-        transaction: InTransaction<'_>,
+        transaction: TransactionContext<'_>,
         token: Token,
         batch: ValidBatch,
         acks: Acks,
     ) {
-        let producer = Producer { id: batch.header().producer_id, epoch: batch.header().producer_epoch };
-        self.write_in(now, transaction, producer, Write::Batch(token, batch, acks));
+        let producer =
+            ProducerIdAndEpoch { id: batch.header().producer_id, epoch: batch.header().producer_epoch };
+        self.verify_and_write(now, transaction, producer, TransactionalWrite::Batch(token, batch, acks));
     }
 
     /// Passes a transactional offset commit to the group coordinator in this cell, after verifying the
     /// transaction if necessary. `callback` receives the response exactly once.
-    pub fn commit_offsets_in(
+    pub fn commit_offsets_in_transaction(
         &mut self,
         now: Now,
-        transaction: InTransaction<'_>,
+        transaction: TransactionContext<'_>,
         commit: TxnOffsetCommit,
-        then: impl FnOnce(&mut L, OffsetCommitResponse) + Send + 'static,
+        callback: impl FnOnce(&mut L, OffsetCommitResponse) + Send + 'static,
     ) {
         let (producer, request) = (commit.0, Box::new(commit.into_request()));
-        let then: Committed<L> = Box::new(|host, reply| then(host, TxnOffsetCommit::answer(reply)));
-        self.write_in(now, transaction, producer, Write::Offsets(request, then));
+        let callback: OffsetCommitCallback<L> =
+            Box::new(|host, reply| callback(host, TxnOffsetCommit::from_reply(reply)));
+        self.verify_and_write(now, transaction, producer, TransactionalWrite::Offsets(request, callback));
     }
 
-    fn write_in(&mut self, now: Now, transaction: InTransaction<'_>, producer: Producer, write: Write<L>) {
-        if let Some(waits) = self.verifications.waiting.get_mut(&producer) {
-            return match waits.writes.len() < WAITING_MAX {
-                true => waits.writes.push_back(write),
-                false => self.refuse_write(producer, write, ErrorCode::CoordinatorNotAvailable),
+    fn verify_and_write(
+        &mut self,
+        now: Now,
+        transaction: TransactionContext<'_>,
+        producer: ProducerIdAndEpoch,
+        write: TransactionalWrite<L>,
+    ) {
+        if let Some(verification) = self.verifications.pending.get_mut(&producer) {
+            return match verification.writes.len() < PENDING_WRITES_MAX {
+                true => verification.writes.push_back(write),
+                false => self.reject_write(producer, write, ErrorCode::CoordinatorNotAvailable),
             };
         }
-        let known = self.replica.producers().get(producer.id);
+        let state = self.replica.producers().get(producer.id);
         let is_open =
-            known.is_some_and(|known| known.epoch == producer.epoch && known.open_transaction.is_some());
+            state.is_some_and(|state| state.epoch == producer.epoch && state.open_transaction.is_some());
         // A replica that is not the leader needs no verification, because it rejects the write anyway.
         let Some(leader_epoch) =
             self.replica.leader_epoch().filter(|_| !guard!(TransactionVerified, is_open))
         else {
-            return self.take_write(now, producer, transaction.is_implied, write);
+            return self.apply_write(now, producer, transaction.has_implicit_add, write);
         };
-        let asking =
-            Asking { partition: self.replica.partition(), producer, question: (leader_epoch, self.token()) };
-        let mut waits = Waits {
-            asking,
+        let key = AddPartitionOrigin {
+            partition: self.replica.partition(),
+            producer,
+            request_id: (leader_epoch, self.next_token()),
+        };
+        let mut verification = PendingVerification {
+            key,
             id: transaction.id.to_owned(),
-            is_implied: transaction.is_implied,
+            has_implicit_add: transaction.has_implicit_add,
             writes: VecDeque::from([write]),
-            ask_at: now.mono,
-            until: now.mono + WAIT_MAX,
+            retry_at: now.mono,
+            deadline: now.mono + VERIFY_TIMEOUT,
         };
-        self.verifications.unsent.push(waits.ask(now));
-        self.verifications.due_at.get_or_insert(waits.ask_at);
-        self.verifications.waiting.insert(producer, waits);
+        self.verifications.unsent.push(verification.next_request(now));
+        self.verifications.due_at.get_or_insert(verification.retry_at);
+        self.verifications.pending.insert(producer, verification);
     }
 
-    fn take_write(&mut self, now: Now, producer: Producer, is_implied: bool, write: Write<L>) {
-        let known = self.replica.producers().get(producer.id).map(|known| known.epoch);
-        let leads = self.replica.leader_epoch().is_some();
+    fn apply_write(
+        &mut self,
+        now: Now,
+        producer: ProducerIdAndEpoch,
+        has_implicit_add: bool,
+        write: TransactionalWrite<L>,
+    ) {
+        let known_epoch = self.replica.producers().get(producer.id).map(|known_epoch| known_epoch.epoch);
+        let is_leader = self.replica.leader_epoch().is_some();
         match write {
-            Write::Batch(token, batch, acks) => {
+            TransactionalWrite::Batch(token, batch, acks) => {
                 let base_sequence = batch.header().base_sequence;
-                let first = if is_implied {
+                let first = if has_implicit_add {
                     Some(Sequence(0))
                 } else {
-                    self.verifications.refused.get(&producer).copied()
+                    self.verifications.rejected_sequences.get(&producer).copied()
                 };
-                if let Some(first) = first.filter(|first| leads && known.is_none() && *first < base_sequence)
+                if let Some(first) =
+                    first.filter(|first| is_leader && known_epoch.is_none() && *first < base_sequence)
                 {
                     let error =
                         SequenceError::OutOfOrder { base_sequence, last_sequence: Sequence(first.0 - 1) };
-                    return self.refuse_batch(token, error.into());
+                    return self.reject_batch(token, error.into());
                 }
-                self.verifications.refused.remove(&producer);
-                self.input(now, Input::Produce { token, batch, acks, leader_epoch: None });
+                self.verifications.rejected_sequences.remove(&producer);
+                self.handle_input(now, ReplicaInput::Produce { token, batch, acks, leader_epoch: None });
             }
             // Check the epoch first: if the replica rejected the append, the coordinator would reload its log.
-            _ if leads && !guard!(ProducerEpochNotStale, known <= Some(producer.epoch)) => {
-                self.refuse_write(producer, write, ErrorCode::ProducerFenced);
+            _ if is_leader && !guard!(ProducerEpochNotStale, known_epoch <= Some(producer.epoch)) => {
+                self.reject_write(producer, write, ErrorCode::ProducerFenced);
             }
             _ if self
                 .coordinators
                 .get::<GroupCoordinator>()
-                .is_some_and(|groups| groups.awaits_marker_of(producer.id)) =>
+                .is_some_and(|groups| groups.has_unreplayed_marker_for(producer.id)) =>
             {
-                self.refuse_write(producer, write, ErrorCode::CoordinatorLoadInProgress);
+                self.reject_write(producer, write, ErrorCode::CoordinatorLoadInProgress);
             }
-            Write::Offsets(request, then) => {
-                self.coordinators.request::<GroupCoordinator>(now, *request, then);
+            TransactionalWrite::Offsets(request, callback) => {
+                self.coordinators.request::<GroupCoordinator>(now, *request, callback);
             }
         }
     }
 
     /// Rejects a write, and translates the transaction coordinator's error into a code that clients expect for
     /// this request type.
-    fn refuse_write(&mut self, producer: Producer, write: Write<L>, error: ErrorCode) {
+    fn reject_write(&mut self, producer: ProducerIdAndEpoch, write: TransactionalWrite<L>, error: ErrorCode) {
         let code = if error == ErrorCode::ProducerFenced { ErrorCode::InvalidProducerEpoch } else { error };
         let (token, batch) = match write {
-            Write::Batch(token, batch, _) => (token, batch),
-            Write::Offsets(request, then) => {
-                return self.coordinators.refuse::<GroupCoordinator>(*request, code, then);
+            TransactionalWrite::Batch(token, batch, _) => (token, batch),
+            TransactionalWrite::Offsets(request, callback) => {
+                return self.coordinators.reject::<GroupCoordinator>(*request, code, callback);
             }
         };
         let (code, message) = match code {
             ErrorCode::CoordinatorNotAvailable => {
-                let refused = &mut self.verifications.refused;
-                if refused.len() >= REFUSED_MAX {
-                    refused.pop_first();
+                let rejected_sequences = &mut self.verifications.rejected_sequences;
+                if rejected_sequences.len() >= REJECTED_PRODUCERS_MAX {
+                    rejected_sequences.pop_first();
                 }
-                let first = refused.entry(producer).or_insert(batch.header().base_sequence);
+                let first = rejected_sequences.entry(producer).or_insert(batch.header().base_sequence);
                 *first = batch.header().base_sequence.min(*first);
                 // Producers retry after this code. They do not expect coordinator errors in a produce response.
                 (ErrorCode::NotEnoughReplicas, "the coordinator of the transaction has not confirmed it yet")
@@ -223,28 +246,28 @@ impl<W, L: 'static> Cell<W, L> {
             ErrorCode::RecordListTooLarge => (code, "the transaction has too many partitions"),
             _ => (code, "the coordinator has refused the transaction"),
         };
-        self.refuse_batch(token, ProduceError { code, message: message.to_owned() });
+        self.reject_batch(token, ProduceError { code, message: message.to_owned() });
     }
 
-    fn refuse_batch(&mut self, token: Token, error: ProduceError) {
-        self.outbox.push(Effect::Reply { token, reply: Reply::Produced(Err(error)) });
+    fn reject_batch(&mut self, token: Token, error: ProduceError) {
+        self.outbox.push(ReplicaEffect::Reply { token, reply: ReplicaReply::Produced(Err(error)) });
     }
 
     /// Handles a message from a transaction coordinator to this partition, or from a partition to the
     /// transaction coordinator in this cell.
-    pub fn transaction_message(&mut self, now: Now, message: TxnMessage) {
+    pub fn handle_transaction_message(&mut self, now: Now, message: TxnMessage) {
         match message {
             TxnMessage::AddPartition(message) => self.coordinators.add_partition(now, message),
-            TxnMessage::PartitionAdded(asking, answer) => {
-                self.partition_added(
+            TxnMessage::PartitionAdded(key, result) => {
+                self.handle_verification_result(
                     now,
-                    asking,
-                    answer
+                    key,
+                    result
                         .map_err(|code| ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError)),
                 );
             }
-            TxnMessage::Mark(decision, _) => {
-                let token = self.token();
+            TxnMessage::WriteMarker(decision, _) => {
+                let token = self.next_token();
                 self.write_marker(
                     now,
                     token,
@@ -252,9 +275,9 @@ impl<W, L: 'static> Cell<W, L> {
                     decision.marker,
                     decision.transaction_number,
                 );
-                self.remember(token, Waiting::Marker(Box::new(decision)));
+                self.insert_waiter(token, CellWaiter::Marker(Box::new(decision)));
             }
-            TxnMessage::Marked(decision, partition) => {
+            TxnMessage::MarkerWritten(decision, partition) => {
                 self.coordinators.request::<TransactionCoordinator>(
                     now,
                     Marked(decision, partition).into_request(),
@@ -264,81 +287,99 @@ impl<W, L: 'static> Cell<W, L> {
         }
     }
 
-    fn partition_added(&mut self, now: Now, asking: Asking, answer: Result<TransactionNumber, ErrorCode>) {
-        let producer = asking.producer;
-        let is_final = match answer {
+    fn handle_verification_result(
+        &mut self,
+        now: Now,
+        key: AddPartitionOrigin,
+        result: Result<TransactionNumber, ErrorCode>,
+    ) {
+        let producer = key.producer;
+        let is_final = match result {
             Ok(transaction_number) => {
                 let last = self.replica.producers().last_marker(producer.id);
                 guard!(
                     TransactionStillOpen,
-                    last.is_none_or(|last| transaction_number.follows(last.transaction_number))
+                    last.is_none_or(|last| transaction_number.is_after(last.transaction_number))
                 )
             }
             Err(error) => !error.is_coordinator_missing() && error != ErrorCode::ConcurrentTransactions,
         };
-        let waiting = &mut self.verifications.waiting;
-        let is_awaited = waiting.get(&producer).is_some_and(|waits| waits.asking == asking);
+        let pending = &mut self.verifications.pending;
+        let is_awaited = pending.get(&producer).is_some_and(|verification| verification.key == key);
         if !is_final || !is_awaited {
             return;
         }
-        let Waits { id, is_implied, mut writes, .. } = waiting.remove(&producer).expect("the verification was just found");
-        let Err(error) = answer else {
-            return writes.into_iter().for_each(|write| self.take_write(now, producer, is_implied, write));
+        let PendingVerification { id, has_implicit_add, mut writes, .. } =
+            pending.remove(&producer).expect("the verification was just found");
+        let Err(error) = result else {
+            return writes
+                .into_iter()
+                .for_each(|write| self.apply_write(now, producer, has_implicit_add, write));
         };
         // The other writes arrived after the verification request and may belong to the next transaction, so
         // they are verified again.
         if let Some(first) = writes.pop_front() {
-            self.refuse_write(producer, first, error);
+            self.reject_write(producer, first, error);
         }
         for write in writes {
-            self.write_in(now, InTransaction { id: &id, is_implied }, producer, write);
+            self.verify_and_write(now, TransactionContext { id: &id, has_implicit_add }, producer, write);
         }
     }
 
     /// Resends the verification requests that are due, and rejects the writes whose verification has timed out.
-    pub(super) fn verifications_due(&mut self, now: Now) {
-        let Verifications { waiting, due_at, unsent, .. } = &mut self.verifications;
+    pub(super) fn handle_verification_timeouts(&mut self, now: Now) {
+        let TransactionVerifications { pending, due_at, unsent, .. } = &mut self.verifications;
         if due_at.is_none_or(|at| at > now.mono) {
             return;
         }
-        let over = waiting.take_if(|_, waits| waits.until <= now.mono);
+        let expired = pending.take_if(|_, verification| verification.deadline <= now.mono);
         unsent.extend(
-            waiting.values_mut().filter(|waits| waits.ask_at <= now.mono).map(|waits| waits.ask(now)),
+            pending
+                .values_mut()
+                .filter(|verification| verification.retry_at <= now.mono)
+                .map(|verification| verification.next_request(now)),
         );
-        *due_at = waiting.values().map(|waits| waits.ask_at).min();
-        for (producer, waits) in over {
-            for write in waits.writes {
-                self.refuse_write(producer, write, ErrorCode::CoordinatorNotAvailable);
+        *due_at = pending.values().map(|verification| verification.retry_at).min();
+        for (producer, verification) in expired {
+            for write in verification.writes {
+                self.reject_write(producer, write, ErrorCode::CoordinatorNotAvailable);
             }
         }
     }
 
-    /// Appends a transaction marker. As for [`Input::Produce`], `token` receives a reply once the marker is
+    /// Appends a transaction marker. As for [`ReplicaInput::Produce`], `token` receives a reply once the marker is
     /// committed.
     pub fn write_marker(
         &mut self,
         now: Now,
         token: Token,
-        producer: Producer,
-        marker: Marker,
+        producer: ProducerIdAndEpoch,
+        marker: TransactionMarker,
         transaction_number: TransactionNumber,
     ) {
-        if self.coordinators.get::<GroupCoordinator>().is_some_and(|groups| groups.appends_for(producer.id)) {
-            return self.refuse_batch(token, ErrorCode::ConcurrentTransactions.into());
+        if self
+            .coordinators
+            .get::<GroupCoordinator>()
+            .is_some_and(|groups| groups.has_pending_append_for(producer.id))
+        {
+            return self.reject_batch(token, ErrorCode::ConcurrentTransactions.into());
         }
-        let (batch, before) = (
+        let (batch, previous_end) = (
             marker.batch((producer.id, producer.epoch), transaction_number, now.wall),
             self.replica.next_offset(),
         );
-        self.input(now, Input::Produce { token, batch, acks: Acks::All, leader_epoch: None });
-        if self.replica.next_offset() > before {
-            self.coordinators.see_marker(now, self.replica.next_offset(), marker, producer);
+        self.handle_input(now, ReplicaInput::Produce { token, batch, acks: Acks::All, leader_epoch: None });
+        if self.replica.next_offset() > previous_end {
+            self.coordinators.observe_marker(now, self.replica.next_offset(), marker, producer);
         }
     }
 }
 
 /// Whether `reply` to a marker write means that the coordinator can stop resending the marker: the partition
 /// has either committed it, or knows a later producer epoch and will never accept it.
-pub(super) const fn is_marked(reply: &Reply) -> bool {
-    matches!(reply, Reply::Produced(Ok(_) | Err(ProduceError { code: ErrorCode::InvalidProducerEpoch, .. })))
+pub(super) const fn is_marker_complete(reply: &ReplicaReply) -> bool {
+    matches!(
+        reply,
+        ReplicaReply::Produced(Ok(_) | Err(ProduceError { code: ErrorCode::InvalidProducerEpoch, .. }))
+    )
 }

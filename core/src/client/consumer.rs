@@ -10,7 +10,7 @@ use crate::sorted::{SortedMap, SortedSet};
 use bytes::Bytes;
 
 /// The partitions assigned to one group member, by topic name.
-pub type Assignment = SortedMap<String, Vec<PartitionIndex>>;
+pub type PartitionAssignment = SortedMap<String, Vec<PartitionIndex>>;
 
 /// A group member and its subscription, as input for the assignor.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,14 +30,14 @@ pub struct Subscriber {
 pub fn assign_ranges(
     subscribers: &[Subscriber],
     partitions: &SortedMap<String, i32>,
-) -> SortedMap<String, Assignment> {
-    let mut assignments: SortedMap<String, Assignment> =
-        subscribers.iter().map(|member| (member.member_id.clone(), Assignment::new())).collect();
+) -> SortedMap<String, PartitionAssignment> {
+    let mut assignments: SortedMap<String, PartitionAssignment> =
+        subscribers.iter().map(|member| (member.member_id.clone(), PartitionAssignment::new())).collect();
     for (topic, &count) in partitions {
         let mut members: Vec<&Subscriber> =
             subscribers.iter().filter(|member| member.topics.contains(topic)).collect();
         members.sort_by_key(|member| (member.instance_id.is_none(), &member.instance_id, &member.member_id));
-        let Some(each) = usize::try_from(count).ok().and_then(|count| count.checked_div(members.len()))
+        let Some(per_member) = usize::try_from(count).ok().and_then(|count| count.checked_div(members.len()))
         else {
             continue;
         };
@@ -45,7 +45,7 @@ pub fn assign_ranges(
         let mut next = 0..count;
         for (index, member) in members.iter().enumerate() {
             let run: Vec<_> =
-                next.by_ref().take(each + usize::from(index < extra)).map(PartitionIndex).collect();
+                next.by_ref().take(per_member + usize::from(index < extra)).map(PartitionIndex).collect();
             if !run.is_empty() {
                 let assignment = assignments.get_mut(&member.member_id).expect("every member has an entry");
                 assignment.insert(topic.clone(), run);
@@ -66,7 +66,7 @@ pub struct Position {
 
 /// The decoded records of one partition in a fetch response, and the consumer's next position.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Fetched {
+pub struct FetchedRecords {
     /// The records from the requested position on, excluding control records.
     pub records: Vec<Record>,
     /// The position for the next fetch. It can be further than the last returned record, because of control
@@ -79,7 +79,7 @@ pub struct Fetched {
 /// A leader sends complete batches, so records of the first batch that precede `position` are skipped. A last
 /// batch that the size limit has cut off is left for the next fetch. A CRC mismatch is an error. The call then
 /// returns no records, and the next fetch reads the earlier ones again.
-pub fn read(data: Bytes, position: Position) -> Result<Fetched, BatchError> {
+pub fn read(data: Bytes, position: Position) -> Result<FetchedRecords, BatchError> {
     read_committed(data, position, SortedSet::new())
 }
 
@@ -89,7 +89,7 @@ pub fn read_committed(
     data: Bytes,
     position: Position,
     aborted: SortedSet<(Offset, ProducerId)>,
-) -> Result<Fetched, BatchError> {
+) -> Result<FetchedRecords, BatchError> {
     read_committed_within(data, position, aborted, usize::MAX)
 }
 
@@ -100,11 +100,11 @@ pub fn read_committed_within(
     position: Position,
     mut aborted: SortedSet<(Offset, ProducerId)>,
     bytes_max: usize,
-) -> Result<Fetched, BatchError> {
+) -> Result<FetchedRecords, BatchError> {
     let mut bytes = 0;
     let mut skipped = SortedSet::new();
-    let mut fetched = Fetched { records: Vec::new(), position };
-    for (header, batch) in batch::whole_batches(data) {
+    let mut fetched = FetchedRecords { records: Vec::new(), position };
+    for (header, batch) in batch::complete_batches(data) {
         while aborted.first().is_some_and(|(first, _)| *first <= header.last_offset()) {
             skipped.extend(aborted.pop_first().map(|(_, producer)| producer));
         }
@@ -115,7 +115,7 @@ pub fn read_committed_within(
 
         let last = header.base_offset.plus(i64::from(header.last_offset_delta));
         if last >= fetched.position.offset {
-            if !batch::crc_holds(&batch) {
+            if !batch::is_crc_valid(&batch) {
                 return Err(BatchError::Crc { stated: header.crc });
             }
             if !header.attributes.is_control() && !is_aborted {
@@ -125,7 +125,7 @@ pub fn read_committed_within(
                         continue;
                     }
                     let next = record.offset.plus(1);
-                    bytes += memory_of(&record);
+                    bytes += memory_size(&record);
                     fetched.records.push(record);
                     if bytes >= bytes_max {
                         fetched.position = Position { offset: next, leader_epoch: header.leader_epoch };
@@ -140,7 +140,7 @@ pub fn read_committed_within(
 }
 
 /// Estimates the memory that a decoded record occupies, in bytes.
-pub fn memory_of(record: &Record) -> usize {
+pub fn memory_size(record: &Record) -> usize {
     let length = |part: &Option<Bytes>| part.as_ref().map_or(0, Bytes::len);
     let headers =
         record.headers.iter().map(|header| size_of_val(header) + header.key.len() + length(&header.value));
@@ -150,7 +150,7 @@ pub fn memory_of(record: &Record) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::batch::Builder;
+    use crate::batch::BatchBuilder;
     use crate::batch::Codec;
     use crate::ids::{ProducerEpoch, ProducerId, Sequence};
     use crate::time::Timestamp;
@@ -163,34 +163,34 @@ mod tests {
         }
     }
 
-    fn shown(assignments: SortedMap<String, Assignment>) -> String {
-        let of_member = |(member, assignment): (String, Assignment)| {
+    fn format_assignments(assignments: SortedMap<String, PartitionAssignment>) -> String {
+        let format_member = |(member, assignment): (String, PartitionAssignment)| {
             let topics = assignment.into_iter().map(|(topic, partitions)| {
                 format!(" {topic}{:?}", partitions.iter().map(|partition| partition.0).collect::<Vec<_>>())
             });
             member + ":" + &topics.collect::<String>()
         };
-        assignments.into_iter().map(of_member).collect::<Vec<_>>().join("; ")
+        assignments.into_iter().map(format_member).collect::<Vec<_>>().join("; ")
     }
 
     #[test]
-    fn ranges() {
+    fn range_assignor_splits_each_topic_among_its_subscribers() {
         let check = |members: &[Subscriber], topics: &[(&str, i32)], expected: &str| {
             let counts = topics.iter().map(|(topic, count)| ((*topic).into(), *count)).collect();
-            assert_eq!(shown(assign_ranges(members, &counts)), expected);
+            assert_eq!(format_assignments(assign_ranges(members, &counts)), expected);
         };
         let pair = [member("b", None, &["t", "u"]), member("a", None, &["t"])];
         check(&pair, &[("t", 3), ("u", 2)], "a: t[0, 1]; b: t[2] u[0, 1]");
         check(&pair, &[("t", 1)], "a: t[0]; b:");
         check(&pair, &[("other", 4)], "a:; b:");
         check(&[], &[("t", 3)], "");
-        let fixed =
+        let static_members =
             [member("a", None, &["t"]), member("z", Some("1"), &["t"]), member("y", Some("2"), &["t"])];
-        check(&fixed, &[("t", 5)], "a: t[4]; y: t[2, 3]; z: t[0, 1]");
+        check(&static_members, &[("t", 5)], "a: t[4]; y: t[2, 3]; z: t[0, 1]");
     }
 
     fn batch(base: i64, values: &[&'static str], codec: Codec, control: bool) -> Vec<u8> {
-        let mut builder = Builder::new(codec);
+        let mut builder = BatchBuilder::new(codec);
         if control {
             builder =
                 builder.control().transactional().idempotent(ProducerId(1), ProducerEpoch(0), Sequence(-1));
@@ -205,37 +205,33 @@ mod tests {
         bytes
     }
 
-    fn from(offset: i64) -> Position {
+    fn position_at(offset: i64) -> Position {
         Position { offset: Offset(offset), leader_epoch: LeaderEpoch::NONE }
     }
 
-    fn values(fetched: &Fetched) -> Vec<(i64, String)> {
+    fn values(fetched: &FetchedRecords) -> Vec<(i64, String)> {
         let value = |record: &Record| String::from_utf8(record.value.clone().unwrap().to_vec()).unwrap();
         fetched.records.iter().map(|record| (record.offset.0, value(record))).collect()
     }
 
     #[test]
-    fn a_fetch_begins_at_the_position_and_ends_at_the_last_whole_batch() {
+    fn read_starts_at_the_position_and_ends_at_the_last_complete_batch() {
         let mut data = batch(10, &["a", "b", "c"], Codec::None, false);
         data.extend(batch(13, &["marker"], Codec::None, true));
         data.extend(batch(14, &["d", "e"], Codec::Lz4, false));
-        let whole = data.len();
+        let complete_len = data.len();
         data.extend(batch(16, &["cut"], Codec::None, false));
         data.truncate(data.len() - 1);
-        let fetched = read(data.clone().into(), from(11)).unwrap();
+        let fetched = read(data.clone().into(), position_at(11)).unwrap();
         let expected =
             [(11, "b"), (12, "c"), (14, "d"), (15, "e")].map(|(at, value)| (at, value.to_string()));
         assert_eq!(values(&fetched), expected);
         assert_eq!(fetched.position, Position { offset: Offset(16), leader_epoch: LeaderEpoch(9) });
         let marker_last = batch(13, &["marker"], Codec::None, true);
-        let fetched = read(marker_last.into(), from(13)).unwrap();
-        assert_eq!(
-            (fetched.records.len(), fetched.position.offset),
-            (0, Offset(14)),
-            "markers are skipped"
-        );
-        assert_eq!(read(Bytes::new(), from(5)).unwrap().position, from(5));
-        data[whole - 1] ^= 1;
-        assert!(matches!(read(data.into(), from(11)), Err(BatchError::Crc { .. })));
+        let fetched = read(marker_last.into(), position_at(13)).unwrap();
+        assert_eq!((fetched.records.len(), fetched.position.offset), (0, Offset(14)), "markers are skipped");
+        assert_eq!(read(Bytes::new(), position_at(5)).unwrap().position, position_at(5));
+        data[complete_len - 1] ^= 1;
+        assert!(matches!(read(data.into(), position_at(11)), Err(BatchError::Crc { .. })));
     }
 }

@@ -33,7 +33,7 @@ pub(crate) fn murmur2(data: &[u8]) -> i32 {
 
 /// Returns the partition for `key` in a topic with `partitions` partitions:
 /// `(murmur2(key) & 0x7fffffff) % partitions`.
-pub fn partition_of_key(key: &[u8], partitions: i32) -> PartitionIndex {
+pub fn partition_for_key(key: &[u8], partitions: i32) -> PartitionIndex {
     assert!(partitions > 0, "a topic has at least one partition");
     PartitionIndex((murmur2(key) & 0x7fff_ffff) % partitions)
 }
@@ -43,9 +43,9 @@ pub fn partition_of_key(key: &[u8], partitions: i32) -> PartitionIndex {
 pub struct Partitioner {
     /// The number of bytes after which records without a key switch to another partition (`batch.size`).
     sticky_bytes: usize,
-    sticky: i32,
+    sticky_partition: i32,
     sent_bytes: usize,
-    state: u64,
+    rng_state: u64,
 }
 
 /// The error for a record whose requested partition does not exist, or whose topic has no partitions.
@@ -62,7 +62,7 @@ impl Partitioner {
     /// Creates a partitioner that switches its sticky partition after `sticky_bytes` bytes. `seed` determines
     /// its random choices.
     pub const fn new(sticky_bytes: usize, seed: u64) -> Self {
-        Self { sticky_bytes, sticky: -1, sent_bytes: 0, state: seed }
+        Self { sticky_bytes, sticky_partition: -1, sent_bytes: 0, rng_state: seed }
     }
 
     /// Chooses the partition for a record of `bytes` bytes, in a topic with `partitions` partitions.
@@ -70,52 +70,55 @@ impl Partitioner {
     /// An empty key is hashed like any other key. Records without a key skip partitions that have no leader.
     pub fn partition(
         &mut self,
-        asked: Option<PartitionIndex>,
+        requested: Option<PartitionIndex>,
         key: Option<&[u8]>,
         bytes: usize,
         partitions: i32,
-        is_led: impl Fn(PartitionIndex) -> bool,
+        has_leader: impl Fn(PartitionIndex) -> bool,
     ) -> Result<PartitionIndex, NoSuchPartition> {
-        match (asked, key) {
+        match (requested, key) {
             (Some(partition), _) if (0..partitions).contains(&partition.0) => Ok(partition),
             (Some(partition), _) => Err(NoSuchPartition { partition, partitions }),
             (None, _) if partitions <= 0 => {
                 Err(NoSuchPartition { partition: PartitionIndex(-1), partitions })
             }
-            (None, Some(key)) => Ok(partition_of_key(key, partitions)),
-            (None, None) => Ok(self.sticky(bytes, partitions, is_led)),
+            (None, Some(key)) => Ok(partition_for_key(key, partitions)),
+            (None, None) => Ok(self.choose_sticky(bytes, partitions, has_leader)),
         }
     }
 
-    fn sticky(
+    fn choose_sticky(
         &mut self,
         bytes: usize,
         partitions: i32,
-        is_led: impl Fn(PartitionIndex) -> bool,
+        has_leader: impl Fn(PartitionIndex) -> bool,
     ) -> PartitionIndex {
-        let is_stale = self.sticky >= partitions || self.sticky < 0 || !is_led(PartitionIndex(self.sticky));
+        let is_stale = self.sticky_partition >= partitions
+            || self.sticky_partition < 0
+            || !has_leader(PartitionIndex(self.sticky_partition));
         if is_stale || self.sent_bytes >= self.sticky_bytes {
-            let next = self.next(partitions);
-            let mut from_there = (0..partitions).map(|n| (next + n) % partitions);
+            let next = self.random_other_partition(partitions);
+            let mut candidates = (0..partitions).map(|n| (next + n) % partitions);
             // If no partition has a leader, choose one anyway: its records wait for a leader.
-            self.sticky = from_there.find(|partition| is_led(PartitionIndex(*partition))).unwrap_or(next);
+            self.sticky_partition =
+                candidates.find(|partition| has_leader(PartitionIndex(*partition))).unwrap_or(next);
             self.sent_bytes = 0;
         }
         self.sent_bytes = self.sent_bytes.saturating_add(bytes.max(1));
-        PartitionIndex(self.sticky)
+        PartitionIndex(self.sticky_partition)
     }
 
     /// Picks a random partition other than the current sticky partition, unless that is the only one.
-    fn next(&mut self, partitions: i32) -> i32 {
-        self.state =
-            self.state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        let drawn = (self.state >> 33) as i32;
-        if self.sticky < 0 || self.sticky >= partitions {
-            drawn % partitions
+    fn random_other_partition(&mut self, partitions: i32) -> i32 {
+        self.rng_state =
+            self.rng_state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        let random = (self.rng_state >> 33) as i32;
+        if self.sticky_partition < 0 || self.sticky_partition >= partitions {
+            random % partitions
         } else if partitions == 1 {
             0
         } else {
-            (self.sticky + 1 + drawn % (partitions - 1)) % partitions
+            (self.sticky_partition + 1 + random % (partitions - 1)) % partitions
         }
     }
 }
@@ -125,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn murmur2_gives_the_values_of_kafkas_own_tests() {
+    fn murmur2_matches_kafkas_test_vectors() {
         for (key, hash) in [
             ("21", -973_932_308),
             ("foobar", -790_332_482),
@@ -139,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn the_partition_asked_for_comes_before_the_key() {
+    fn explicit_partition_takes_precedence_over_the_key() {
         let mut p = Partitioner::new(100, 1);
         assert_eq!(
             p.partition(Some(PartitionIndex(3)), Some(b"abc"), 1, 4, |_| false),
@@ -148,7 +151,7 @@ mod tests {
         assert_eq!(p.partition(None, Some(b"abc"), 1, 12, |_| true), Ok(PartitionIndex(479_470_107 % 12)));
         assert_eq!(
             p.partition(None, Some(b""), 1, 12, |_| true),
-            Ok(partition_of_key(b"", 12)),
+            Ok(partition_for_key(b"", 12)),
             "an empty key is a key"
         );
         for bad in [-1, 4, i32::MAX] {
@@ -177,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn records_without_a_key_pass_over_partitions_that_nobody_leads() {
+    fn records_without_a_key_skip_leaderless_partitions() {
         let mut p = Partitioner::new(1, 7);
         let mut seen = [0; 5];
         for _ in 0..200 {
@@ -185,12 +188,15 @@ mod tests {
             seen[partition.0 as usize] += 1;
         }
         assert!(seen[1] == 0 && seen[3] == 0 && [0, 2, 4].iter().all(|n| seen[*n] > 20), "{seen:?}");
-        assert!(p.partition(None, None, 1, 5, |_| false).is_ok(), "a partition is chosen even if none has a leader");
-        assert_eq!(p.partition(None, Some(b"abc"), 1, 12, |_| false), Ok(partition_of_key(b"abc", 12)));
+        assert!(
+            p.partition(None, None, 1, 5, |_| false).is_ok(),
+            "a partition is chosen even if none has a leader"
+        );
+        assert_eq!(p.partition(None, Some(b"abc"), 1, 12, |_| false), Ok(partition_for_key(b"abc", 12)));
     }
 
     #[test]
-    fn a_topic_that_shrinks_or_has_one_partition_is_served() {
+    fn partition_is_in_range_when_the_topic_shrinks_or_has_one_partition() {
         let mut p = Partitioner::new(1, 7);
         for partitions in [9, 1, 1, 3] {
             for _ in 0..20 {

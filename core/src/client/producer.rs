@@ -9,7 +9,7 @@
 //! same sequence number in all attempts. A broker that does not know the producer yet accepts any sequence
 //! (KIP-360), so only one batch is in flight until the first has been appended.
 
-use crate::batch::{Builder, Compression, Header};
+use crate::batch::{BatchBuilder, Compression, Header};
 use crate::ids::{Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence, Token};
 use crate::sorted::SortedMap;
 use crate::time::{Instant, Timestamp};
@@ -95,9 +95,9 @@ pub struct BatchId(pub u64);
 
 /// A batch that is ready to be sent. Report the result with [`RecordAccumulator::complete_batch`].
 #[derive(Clone, Debug)]
-pub struct Outgoing {
+pub struct OutgoingBatch {
     /// The partition to which the batch must be sent.
-    pub lane: Lane,
+    pub partition: Lane,
     /// The id under which the batch's result is reported.
     pub id: BatchId,
     /// The encoded record batch.
@@ -106,7 +106,7 @@ pub struct Outgoing {
 
 /// The error with which a broker rejected a produced batch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ProduceRefusal {
+pub struct ProduceRejection {
     /// The error code in the produce response.
     pub code: ErrorCode,
     /// The broker's error message, if it sent one.
@@ -116,13 +116,13 @@ pub struct ProduceRefusal {
     pub records: SortedMap<i32, Arc<str>>,
 }
 
-impl From<ErrorCode> for ProduceRefusal {
+impl From<ErrorCode> for ProduceRejection {
     fn from(code: ErrorCode) -> Self {
         Self { code, ..Self::default() }
     }
 }
 
-impl std::fmt::Display for ProduceRefusal {
+impl std::fmt::Display for ProduceRejection {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match &self.message {
             Some(message) => write!(f, "{message} ({})", self.code.name()),
@@ -131,14 +131,14 @@ impl std::fmt::Display for ProduceRefusal {
     }
 }
 
-impl ProduceRefusal {
-    fn is_of_full_disk(&self) -> bool {
-        let is_told = self.message.as_ref().is_some_and(|message| message.starts_with(DISK_IS_FULL));
-        self.code == ErrorCode::KafkaStorageError && is_told
+impl ProduceRejection {
+    fn is_disk_full(&self) -> bool {
+        let has_prefix = self.message.as_ref().is_some_and(|message| message.starts_with(DISK_IS_FULL));
+        self.code == ErrorCode::KafkaStorageError && has_prefix
     }
 
     /// Returns the error message for the record at `index` in the batch, and whether that record is at fault.
-    fn of_record(&self, index: i32) -> (Option<Arc<str>>, bool) {
+    fn error_for_record(&self, index: i32) -> (Option<Arc<str>>, bool) {
         match self.records.get(&index) {
             Some(message) => (Some(message.clone()), true),
             None => (self.message.clone(), self.records.is_empty()),
@@ -159,7 +159,7 @@ pub enum SendResult {
     /// The batch was sent but no response arrived, so it may have been appended.
     Unknown,
     /// The broker rejected the batch.
-    Refused(ProduceRefusal),
+    Rejected(ProduceRejection),
 }
 
 /// The reason why a record could not be delivered, and whether it may be in the log nevertheless.
@@ -192,7 +192,7 @@ pub enum FailureCause {
 
 /// The final result of producing one record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Delivery {
+pub struct RecordDelivery {
     /// The token that was pushed with the record.
     pub token: Token,
     /// The record's offset (−1 if the broker did not report it), or the reason why the delivery failed.
@@ -201,19 +201,19 @@ pub struct Delivery {
 
 /// Collects a producer's records into batches, and tracks each batch until it is delivered or fails.
 #[derive(Debug)]
-pub struct Accumulator {
+pub struct RecordAccumulator {
     settings: Settings,
     identity: Option<(ProducerId, ProducerEpoch)>,
     /// The partitions that have undelivered records. Every step iterates over this map, so idle partitions must
     /// be removed from it.
-    lanes: SortedMap<Lane, LaneState>,
+    partitions: SortedMap<Lane, PartitionBatches>,
     /// The next sequence number of each partition that has no undelivered records.
-    sequences: SortedMap<Lane, Sequence>,
-    batch_id_next: u64,
+    idle_sequences: SortedMap<Lane, Sequence>,
+    next_batch_id: u64,
     buffered_bytes: usize,
     /// Whether a batch that had a sequence number failed permanently. Nothing is sent until the producer has a
     /// new identity.
-    is_broken: bool,
+    has_sequence_gap: bool,
     /// Whether a record has failed permanently while `stops_at_failure` is set, so that nothing more is sent.
     has_stopped: bool,
     is_transactional: bool,
@@ -221,37 +221,37 @@ pub struct Accumulator {
 
 /// The unsent, in-flight and retrying batches of one partition.
 #[derive(Debug, Default)]
-struct LaneState {
+struct PartitionBatches {
     /// The batches that were never sent; the last one is open for more records. A batch receives its sequence
     /// number when it is sent, so a batch that expires here leaves no gap.
-    unsent: VecDeque<Unsent>,
+    unsent: VecDeque<UnsentBatch>,
     /// The failed batches that must be resent before any other batch.
-    retries: VecDeque<Batch>,
-    in_flight: VecDeque<Batch>,
-    sequence_next: Sequence,
+    retries: VecDeque<SealedBatch>,
+    in_flight: VecDeque<SealedBatch>,
+    next_sequence: Sequence,
     /// Whether the broker has appended a batch of this producer, so that it accepts only the next sequence
     /// number.
-    is_known: bool,
-    not_before: Instant,
+    is_known_to_broker: bool,
+    backoff_until: Instant,
     /// The broker's last retriable rejection for this partition, reported if a record times out. Cleared by a
     /// successful append.
-    refusal: Option<ProduceRefusal>,
+    rejection: Option<ProduceRejection>,
 }
 
 #[derive(Debug)]
-struct Unsent {
-    builder: Builder,
+struct UnsentBatch {
+    builder: BatchBuilder,
     tokens: Vec<Token>,
-    since: Instant,
+    created_at: Instant,
     size_bytes: usize,
 }
 
 #[derive(Debug)]
-struct Batch {
+struct SealedBatch {
     id: BatchId,
     bytes: Bytes,
     tokens: Vec<Token>,
-    since: Instant,
+    created_at: Instant,
     size_bytes: usize,
     /// Whether the last attempt failed. The batch stays in `in_flight` until the other in-flight batches have
     /// completed.
@@ -260,17 +260,17 @@ struct Batch {
     may_be_appended: bool,
 }
 
-impl Accumulator {
+impl RecordAccumulator {
     /// Creates the accumulator of a producer, which is idempotent if it has an `identity`.
     pub fn new(settings: Settings, identity: Option<(ProducerId, ProducerEpoch)>) -> Self {
         Self {
             settings,
             identity,
-            lanes: SortedMap::new(),
-            sequences: SortedMap::new(),
-            batch_id_next: 0,
+            partitions: SortedMap::new(),
+            idle_sequences: SortedMap::new(),
+            next_batch_id: 0,
             buffered_bytes: 0,
-            is_broken: false,
+            has_sequence_gap: false,
             has_stopped: false,
             is_transactional: false,
         }
@@ -278,7 +278,7 @@ impl Accumulator {
 
     /// Creates the accumulator for one transaction. It stops at the first record that fails permanently,
     /// because the transaction cannot commit then.
-    pub fn of_transaction(settings: Settings, identity: (ProducerId, ProducerEpoch)) -> Self {
+    pub fn for_transaction(settings: Settings, identity: (ProducerId, ProducerEpoch)) -> Self {
         Self {
             is_transactional: true,
             ..Self::new(Settings { stops_at_failure: true, ..settings }, Some(identity))
@@ -293,26 +293,33 @@ impl Accumulator {
 
     /// Whether every record has been delivered or has failed permanently.
     pub fn is_empty(&self) -> bool {
-        self.lanes.is_empty()
+        self.partitions.is_empty()
     }
 
     /// Adds a record to a batch for `partition`. Its result is reported exactly once, with `token`.
-    pub fn push(&mut self, now: Instant, lane: &Lane, record: &NewRecord, token: Token) {
+    pub fn push(&mut self, now: Instant, partition: &Lane, record: &NewRecord, token: Token) {
         let size_bytes = record.size_bytes();
-        let state = match self.lanes.get_mut(lane) {
+        let state = match self.partitions.get_mut(partition) {
             Some(state) => state,
             None => {
-                let sequence_next = self.sequences.remove(lane).unwrap_or_default();
-                let is_known = sequence_next != Sequence(0);
-                let state = LaneState { sequence_next, is_known, ..LaneState::default() };
-                self.lanes.entry(lane.clone()).or_insert(state)
+                let next_sequence = self.idle_sequences.remove(partition).unwrap_or_default();
+                let is_known_to_broker = next_sequence != Sequence(0);
+                let state =
+                    PartitionBatches { next_sequence, is_known_to_broker, ..PartitionBatches::default() };
+                self.partitions.entry(partition.clone()).or_insert(state)
             }
         };
-        let is_full = |open: &Unsent| open.builder.size_bytes() + size_bytes > self.settings.batch_bytes_max;
+        let is_full =
+            |open: &UnsentBatch| open.builder.size_bytes() + size_bytes > self.settings.batch_bytes_max;
         if state.unsent.back().is_none_or(is_full) {
-            let builder = Builder::new(self.settings.compression);
+            let builder = BatchBuilder::new(self.settings.compression);
             let builder = if self.is_transactional { builder.transactional() } else { builder };
-            state.unsent.push_back(Unsent { builder, tokens: Vec::new(), since: now, size_bytes: 0 });
+            state.unsent.push_back(UnsentBatch {
+                builder,
+                tokens: Vec::new(),
+                created_at: now,
+                size_bytes: 0,
+            });
         }
         let open = state.unsent.back_mut().expect("an open batch exists");
         open.builder.push(record.timestamp, record.key.as_deref(), record.value.as_deref(), &record.headers);
@@ -323,16 +330,20 @@ impl Accumulator {
 
     /// Returns the batches that can be sent now, and marks them as in flight. With `flush`, batches do not wait
     /// for the linger time.
-    pub fn take_ready(&mut self, now: Instant, flushes: bool) -> Vec<Outgoing> {
+    pub fn take_ready(&mut self, now: Instant, flush: bool) -> Vec<OutgoingBatch> {
         let mut ready = Vec::new();
-        if self.is_broken || self.has_stopped {
+        if self.has_sequence_gap || self.has_stopped {
             return ready;
         }
-        for (lane, state) in &mut self.lanes {
+        for (partition, state) in &mut self.partitions {
             while let Some(batch) =
-                state.take_next(now, flushes, &self.settings, self.identity, &mut self.batch_id_next)
+                state.take_next(now, flush, &self.settings, self.identity, &mut self.next_batch_id)
             {
-                ready.push(Outgoing { lane: lane.clone(), id: batch.id, bytes: batch.bytes.clone() });
+                ready.push(OutgoingBatch {
+                    partition: partition.clone(),
+                    id: batch.id,
+                    bytes: batch.bytes.clone(),
+                });
                 state.in_flight.push_back(batch);
             }
         }
@@ -341,46 +352,54 @@ impl Accumulator {
 
     /// Handles the result of an attempt to send a batch. Returns the final results of its records, or nothing
     /// if the batch will be retried.
-    pub fn settle(&mut self, now: Instant, lane: &Lane, id: BatchId, outcome: SendResult) -> Vec<Delivery> {
-        let Some(state) = self.lanes.get_mut(lane) else { return Vec::new() };
-        let Some(at) = state.in_flight.iter().position(|batch| batch.id == id && !batch.has_failed) else {
+    pub fn complete_batch(
+        &mut self,
+        now: Instant,
+        partition: &Lane,
+        id: BatchId,
+        outcome: SendResult,
+    ) -> Vec<RecordDelivery> {
+        let Some(state) = self.partitions.get_mut(partition) else { return Vec::new() };
+        let Some(index) = state.in_flight.iter().position(|batch| batch.id == id && !batch.has_failed) else {
             return Vec::new();
         };
-        let may_pass = match &outcome {
+        let is_retriable = match &outcome {
             SendResult::Appended { .. } => false,
             SendResult::NotSent | SendResult::Unknown => true,
-            SendResult::Refused(refusal) => match refusal.code {
+            SendResult::Rejected(rejection) => match rejection.code {
                 // Retriable only if earlier batches have failed or are still in flight: then this batch merely
                 // arrived too early.
-                ErrorCode::OutOfOrderSequenceNumber => at > 0,
-                _ if self.settings.stops_at_failure && refusal.is_of_full_disk() => false,
+                ErrorCode::OutOfOrderSequenceNumber => index > 0,
+                _ if self.settings.stops_at_failure && rejection.is_disk_full() => false,
                 code => code.is_retriable(),
             },
         };
         let mut deliveries = Vec::new();
-        if may_pass {
-            let batch = &mut state.in_flight[at];
+        if is_retriable {
+            let batch = &mut state.in_flight[index];
             batch.has_failed = true;
             batch.may_be_appended |= outcome.may_be_appended();
-            if let SendResult::Refused(refusal) = outcome {
-                state.refusal = Some(refusal);
+            if let SendResult::Rejected(rejection) = outcome {
+                state.rejection = Some(rejection);
             }
         } else {
-            let batch = state.in_flight.remove(at).expect("the index was just found");
+            let batch = state.in_flight.remove(index).expect("the index was just found");
             self.buffered_bytes -= batch.size_bytes;
             let result = match outcome {
                 SendResult::Appended { base_offset } => Ok(base_offset),
                 // The broker appended the batch earlier, and no longer remembers its offset.
-                SendResult::Refused(ProduceRefusal { code: ErrorCode::DuplicateSequenceNumber, .. }) => {
-                    Ok(Offset(-1))
+                SendResult::Rejected(ProduceRejection {
+                    code: ErrorCode::DuplicateSequenceNumber, ..
+                }) => Ok(Offset(-1)),
+                SendResult::Rejected(rejection) => {
+                    Err((FailureCause::Refused(rejection.code), Some(rejection)))
                 }
-                SendResult::Refused(refusal) => Err((FailureCause::Refused(refusal.code), Some(refusal))),
                 SendResult::NotSent | SendResult::Unknown => unreachable!("these results are retriable"),
             };
             match &result {
-                Ok(_) => (state.is_known, state.refusal) = (true, None),
+                Ok(_) => (state.is_known_to_broker, state.rejection) = (true, None),
                 Err(_) => {
-                    self.is_broken |= self.identity.is_some();
+                    self.has_sequence_gap |= self.identity.is_some();
                     self.has_stopped |= self.settings.stops_at_failure;
                 }
             }
@@ -388,52 +407,52 @@ impl Accumulator {
         }
         state.requeue_failed(now, self.settings.retry_backoff);
         if state.is_empty() {
-            self.sequences.insert(lane.clone(), state.sequence_next);
-            self.lanes.remove(lane);
+            self.idle_sequences.insert(partition.clone(), state.next_sequence);
+            self.partitions.remove(partition);
         }
         deliveries
     }
 
     /// Removes the partitions that have no undelivered records, and saves their next sequence numbers.
-    fn put_away(&mut self) {
-        for (lane, state) in self.lanes.take_if(|_, state| state.is_empty()) {
-            self.sequences.insert(lane, state.sequence_next);
+    fn remove_idle_partitions(&mut self) {
+        for (partition, state) in self.partitions.take_if(|_, state| state.is_empty()) {
+            self.idle_sequences.insert(partition, state.next_sequence);
         }
     }
 
     /// Fails the queued records whose delivery timeout has expired, or all queued records if the producer has
     /// stopped. Call it when [`RecordAccumulator::next_timeout`] is due.
-    pub fn handle_timeout(&mut self, now: Instant) -> Vec<Delivery> {
-        let mut given_up = self.give_up(now);
-        if self.settings.stops_at_failure && !self.has_stopped && !given_up.is_empty() {
+    pub fn handle_timeout(&mut self, now: Instant) -> Vec<RecordDelivery> {
+        let mut failures = self.fail_expired(now);
+        if self.settings.stops_at_failure && !self.has_stopped && !failures.is_empty() {
             self.has_stopped = true;
-            given_up.extend(self.give_up(now));
+            failures.extend(self.fail_expired(now));
         }
-        if !given_up.is_empty() {
-            self.put_away();
+        if !failures.is_empty() {
+            self.remove_idle_partitions();
         }
-        given_up
+        failures
     }
 
-    fn give_up(&mut self, now: Instant) -> Vec<Delivery> {
+    fn fail_expired(&mut self, now: Instant) -> Vec<RecordDelivery> {
         let mut deliveries = Vec::new();
         let (has_stopped, delivery_max) = (self.has_stopped, self.settings.delivery_max);
-        let is_over = |since: Instant| has_stopped || since + delivery_max <= now;
+        let is_expired = |created_at: Instant| has_stopped || created_at + delivery_max <= now;
         let cause = if has_stopped { FailureCause::Abandoned } else { FailureCause::TimedOut };
-        for state in self.lanes.values_mut() {
-            let last_word = state.refusal.as_ref().filter(|_| !has_stopped);
-            let last_word = last_word.map(|refusal| ProduceRefusal {
-                message: Some(refusal.to_string().into()),
-                ..ProduceRefusal::default()
+        for state in self.partitions.values_mut() {
+            let last_error = state.rejection.as_ref().filter(|_| !has_stopped);
+            let last_error = last_error.map(|rejection| ProduceRejection {
+                message: Some(rejection.to_string().into()),
+                ..ProduceRejection::default()
             });
-            while let Some(batch) = state.retries.pop_front_if(|batch| is_over(batch.since)) {
+            while let Some(batch) = state.retries.pop_front_if(|batch| is_expired(batch.created_at)) {
                 self.buffered_bytes -= batch.size_bytes;
-                self.is_broken |= self.identity.is_some();
-                batch.deliver(Err((cause, last_word.clone())), &mut deliveries);
+                self.has_sequence_gap |= self.identity.is_some();
+                batch.deliver(Err((cause, last_error.clone())), &mut deliveries);
             }
-            while let Some(unsent) = state.unsent.pop_front_if(|unsent| is_over(unsent.since)) {
+            while let Some(unsent) = state.unsent.pop_front_if(|unsent| is_expired(unsent.created_at)) {
                 self.buffered_bytes -= unsent.size_bytes;
-                deliveries.extend(failed(unsent.tokens, cause, last_word.as_ref(), false));
+                deliveries.extend(failed_deliveries(unsent.tokens, cause, last_error.as_ref(), false));
             }
         }
         deliveries
@@ -441,66 +460,74 @@ impl Accumulator {
 
     /// Returns the earliest time at which a linger time, a retry backoff or a delivery timeout ends.
     pub fn next_timeout(&self) -> Option<Instant> {
-        let of_lane = |state: &LaneState| {
-            let oldest = [state.retries.front().map(|b| b.since), state.unsent.front().map(|u| u.since)];
-            let expiry = oldest.into_iter().flatten().min().map(|since| since + self.settings.delivery_max);
-            let is_open = !self.is_broken && state.has_room(&self.settings, self.identity.is_some());
-            let departure = match (state.retries.front(), state.unsent.front()) {
-                (Some(_), _) => Some(state.not_before),
-                (None, Some(unsent)) => Some(state.not_before.max(unsent.since + self.settings.linger)),
+        let partition_timeout = |state: &PartitionBatches| {
+            let oldest =
+                [state.retries.front().map(|b| b.created_at), state.unsent.front().map(|u| u.created_at)];
+            let expiry =
+                oldest.into_iter().flatten().min().map(|created_at| created_at + self.settings.delivery_max);
+            let can_send =
+                !self.has_sequence_gap && state.can_send_batch(&self.settings, self.identity.is_some());
+            let send_at = match (state.retries.front(), state.unsent.front()) {
+                (Some(_), _) => Some(state.backoff_until),
+                (None, Some(unsent)) => {
+                    Some(state.backoff_until.max(unsent.created_at + self.settings.linger))
+                }
                 (None, None) => None,
             };
-            expiry.into_iter().chain(departure.filter(|_| is_open)).min()
+            expiry.into_iter().chain(send_at.filter(|_| can_send)).min()
         };
-        self.lanes.values().filter_map(of_lane).min()
+        self.partitions.values().filter_map(partition_timeout).min()
     }
 
     /// Whether the producer needs a new identity because of a sequence gap, and no batch with the old identity
     /// is still in flight.
-    pub fn wants_identity(&self) -> bool {
-        self.is_broken && !self.has_stopped && self.lanes.values().all(|state| state.in_flight.is_empty())
+    pub fn needs_new_identity(&self) -> bool {
+        self.has_sequence_gap
+            && !self.has_stopped
+            && self.partitions.values().all(|state| state.in_flight.is_empty())
     }
 
     /// Switches to a new producer identity, and restarts all sequence numbers at 0. Fails the batches that were
     /// sent under the old identity, and returns their records' results.
-    pub fn renew_identity(&mut self, identity: (ProducerId, ProducerEpoch)) -> Vec<Delivery> {
-        assert!(self.wants_identity(), "batches are in flight with the old identity");
+    pub fn renew_identity(&mut self, identity: (ProducerId, ProducerEpoch)) -> Vec<RecordDelivery> {
+        assert!(self.needs_new_identity(), "batches are in flight with the old identity");
         let mut deliveries = Vec::new();
-        for state in self.lanes.values_mut() {
-            (state.sequence_next, state.is_known) = (Sequence(0), false);
+        for state in self.partitions.values_mut() {
+            (state.next_sequence, state.is_known_to_broker) = (Sequence(0), false);
             for batch in state.retries.drain(..) {
                 self.buffered_bytes -= batch.size_bytes;
                 batch.deliver(Err((FailureCause::Abandoned, None)), &mut deliveries);
             }
         }
         self.identity = Some(identity);
-        self.is_broken = false;
-        self.put_away();
-        self.sequences.clear();
+        self.has_sequence_gap = false;
+        self.remove_idle_partitions();
+        self.idle_sequences.clear();
         deliveries
     }
 }
 
-impl LaneState {
+impl PartitionBatches {
     /// Whether the partition has no unsent, in-flight or retrying batches.
     fn is_empty(&self) -> bool {
         self.unsent.is_empty() && self.retries.is_empty() && self.in_flight.is_empty()
     }
 
-    fn has_room(&self, settings: &Settings, is_idempotent: bool) -> bool {
-        let in_flight_max = if is_idempotent && !self.is_known { 1 } else { settings.in_flight_max.max(1) };
+    fn can_send_batch(&self, settings: &Settings, is_idempotent: bool) -> bool {
+        let in_flight_max =
+            if is_idempotent && !self.is_known_to_broker { 1 } else { settings.in_flight_max.max(1) };
         self.in_flight.len() < in_flight_max && !self.in_flight.iter().any(|batch| batch.has_failed)
     }
 
     fn take_next(
         &mut self,
         now: Instant,
-        flushes: bool,
+        flush: bool,
         settings: &Settings,
         identity: Option<(ProducerId, ProducerEpoch)>,
-        batch_id_next: &mut u64,
-    ) -> Option<Batch> {
-        if !self.has_room(settings, identity.is_some()) || now < self.not_before {
+        next_batch_id: &mut u64,
+    ) -> Option<SealedBatch> {
+        if !self.can_send_batch(settings, identity.is_some()) || now < self.backoff_until {
             return None;
         }
         if let Some(batch) = self.retries.pop_front() {
@@ -509,21 +536,21 @@ impl LaneState {
         let is_closed = self.unsent.len() > 1;
         let unsent = self.unsent.pop_front_if(|unsent| {
             let is_full = unsent.builder.size_bytes() >= settings.batch_bytes_max;
-            flushes || is_closed || is_full || unsent.since + settings.linger <= now
+            flush || is_closed || is_full || unsent.created_at + settings.linger <= now
         })?;
         let mut builder = unsent.builder;
         if let Some((id, epoch)) = identity {
             let records = i32::try_from(builder.len()).expect("a batch counts its records in 31 bits");
-            builder = builder.idempotent(id, epoch, self.sequence_next);
-            self.sequence_next = self.sequence_next.plus(records);
+            builder = builder.idempotent(id, epoch, self.next_sequence);
+            self.next_sequence = self.next_sequence.plus(records);
         }
-        let id = BatchId(*batch_id_next);
-        *batch_id_next += 1;
-        Some(Batch {
+        let id = BatchId(*next_batch_id);
+        *next_batch_id += 1;
+        Some(SealedBatch {
             id,
             bytes: builder.build().bytes().clone(),
             tokens: unsent.tokens,
-            since: unsent.since,
+            created_at: unsent.created_at,
             size_bytes: unsent.size_bytes,
             has_failed: false,
             may_be_appended: false,
@@ -536,7 +563,7 @@ impl LaneState {
         if self.in_flight.is_empty() || !self.in_flight.iter().all(|batch| batch.has_failed) {
             return;
         }
-        self.not_before = now + backoff;
+        self.backoff_until = now + backoff;
         while let Some(mut batch) = self.in_flight.pop_back() {
             batch.has_failed = false;
             self.retries.push_front(batch);
@@ -548,12 +575,12 @@ impl SendResult {
     fn may_be_appended(&self) -> bool {
         match self {
             Self::Unknown => true,
-            Self::Refused(refusal) => match refusal.code {
+            Self::Rejected(rejection) => match rejection.code {
                 // The batch may be in the leader's log although too few replicas acknowledged it in time.
                 ErrorCode::RequestTimedOut | ErrorCode::NotEnoughReplicasAfterAppend => true,
                 // A log can fail while appended batches wait for followers. Only a full disk is certain to
                 // reject a batch before the append.
-                ErrorCode::KafkaStorageError => !refusal.is_of_full_disk(),
+                ErrorCode::KafkaStorageError => !rejection.is_disk_full(),
                 _ => false,
             },
             Self::Appended { .. } | Self::NotSent => false,
@@ -561,34 +588,40 @@ impl SendResult {
     }
 }
 
-impl Batch {
+impl SealedBatch {
     fn deliver(
         self,
-        result: Result<Offset, (FailureCause, Option<ProduceRefusal>)>,
-        deliveries: &mut Vec<Delivery>,
+        result: Result<Offset, (FailureCause, Option<ProduceRejection>)>,
+        deliveries: &mut Vec<RecordDelivery>,
     ) {
         match result {
             Ok(base) => deliveries.extend((0..).zip(self.tokens).map(|(delta, token)| {
                 let offset = if base.0 < 0 { base } else { base.plus(delta) };
-                Delivery { token, result: Ok(offset) }
+                RecordDelivery { token, result: Ok(offset) }
             })),
-            Err((cause, refusal)) => {
-                deliveries.extend(failed(self.tokens, cause, refusal.as_ref(), self.may_be_appended));
+            Err((cause, rejection)) => {
+                deliveries.extend(failed_deliveries(
+                    self.tokens,
+                    cause,
+                    rejection.as_ref(),
+                    self.may_be_appended,
+                ));
             }
         }
     }
 }
 
 /// Returns a failed result for every record of a batch, each with the broker's error message for that record.
-fn failed(
+fn failed_deliveries(
     tokens: Vec<Token>,
     cause: FailureCause,
-    refusal: Option<&ProduceRefusal>,
+    rejection: Option<&ProduceRejection>,
     may_be_appended: bool,
-) -> impl Iterator<Item = Delivery> {
+) -> impl Iterator<Item = RecordDelivery> {
     (0..).zip(tokens).map(move |(index, token)| {
-        let (message, is_at_fault) = refusal.map_or((None, true), |refusal| refusal.of_record(index));
-        Delivery { token, result: Err(DeliveryError { cause, may_be_appended, message, is_at_fault }) }
+        let (message, is_at_fault) =
+            rejection.map_or((None, true), |rejection| rejection.error_for_record(index));
+        RecordDelivery { token, result: Err(DeliveryError { cause, may_be_appended, message, is_at_fault }) }
     })
 }
 

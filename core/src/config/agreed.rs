@@ -5,36 +5,36 @@
 //! Each broker therefore announces its values when it registers, and every node uses the safest announced value
 //! instead of its own ([`crate::metadata::announce_settings`]).
 
-use super::layers::{ConfigMap, Layers};
-use super::value::{list, parse_boolean, parse_long};
-use super::{BROKER, Definition, TOPIC};
+use super::layers::{ConfigLayers, ConfigMap};
+use super::value::{parse_boolean, parse_long, split_list};
+use super::{BROKER, SettingDefinition, TOPIC};
 
 /// The rule that selects, from two values of a setting, the value with the lower risk of data loss.
 #[derive(Clone, Copy, Debug)]
-enum Safer {
+enum SafetyRule {
     /// The larger number is safer.
     Larger,
     /// The larger limit is safer, and a negative number (unlimited) is safest.
-    Unlimited,
+    LargerOrUnlimited,
     /// The given boolean is the safer value.
-    Is(bool),
+    PreferBoolean(bool),
     /// For lists, the safer value consists of the items that both lists contain.
-    Common,
+    Intersection,
 }
 
 /// A broker setting that must have the same value on all nodes. If the nodes' static configurations differ, the
 /// safest value applies.
 #[derive(Debug)]
-pub(crate) struct Agreed {
+pub(crate) struct AgreedSetting {
     /// The name of the broker setting. If the setting has synonyms, this is the name with the highest
     /// precedence.
     pub(crate) name: &'static str,
     /// The name of the topic setting for which this broker setting supplies the default, if any.
-    of_topics: Option<&'static str>,
-    safer: Safer,
+    topic_setting: Option<&'static str>,
+    safety_rule: SafetyRule,
     /// Whether the active controller uses the setting. If so, a node's own static value takes part in selecting
     /// the safest value even if the node is not a broker.
-    pub(crate) is_controllers: bool,
+    pub(crate) is_used_by_controller: bool,
 }
 
 /// The name of the setting for the minimum ISR size, which both partition leaders and the controller use.
@@ -44,45 +44,60 @@ pub(crate) const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 pub(crate) const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 
 /// The table of all broker settings on which the nodes of a cluster must agree. See the [module](self).
-pub(crate) const AGREED: &[Agreed] = &[
+pub(crate) const AGREED_SETTINGS: &[AgreedSetting] = &[
     // The controller's eligible leader replicas are valid only while the leader commits nothing without them
     // (KIP-966).
-    Agreed::of_topics(MIN_INSYNC_REPLICAS, MIN_INSYNC_REPLICAS, Safer::Larger),
+    AgreedSetting::topic_default(MIN_INSYNC_REPLICAS, MIN_INSYNC_REPLICAS, SafetyRule::Larger),
     // A follower acknowledges unflushed records unless it has this setting enabled itself.
-    Agreed::of_topics("highwater.acks.durable", "highwater.acks.durable", Safer::Is(true)),
+    AgreedSetting::topic_default(
+        "highwater.acks.durable",
+        "highwater.acks.durable",
+        SafetyRule::PreferBoolean(true),
+    ),
     // Records that one leader deletes are deleted on all replicas.
-    Agreed::of_topics("log.retention.ms", "retention.ms", Safer::Unlimited),
-    Agreed::of_topics("log.retention.bytes", "retention.bytes", Safer::Unlimited),
+    AgreedSetting::topic_default("log.retention.ms", "retention.ms", SafetyRule::LargerOrUnlimited),
+    AgreedSetting::topic_default("log.retention.bytes", "retention.bytes", SafetyRule::LargerOrUnlimited),
     // Each replica compacts its own log, and may become the next leader.
-    Agreed::of_topics("log.cleanup.policy", "cleanup.policy", Safer::Common),
-    Agreed::of_topics("log.cleaner.delete.retention.ms", "delete.retention.ms", Safer::Larger),
-    Agreed::of_topics("log.cleaner.min.compaction.lag.ms", "min.compaction.lag.ms", Safer::Larger),
+    AgreedSetting::topic_default("log.cleanup.policy", "cleanup.policy", SafetyRule::Intersection),
+    AgreedSetting::topic_default(
+        "log.cleaner.delete.retention.ms",
+        "delete.retention.ms",
+        SafetyRule::Larger,
+    ),
+    AgreedSetting::topic_default(
+        "log.cleaner.min.compaction.lag.ms",
+        "min.compaction.lag.ms",
+        SafetyRule::Larger,
+    ),
     // The next leader or coordinator decides which entries expire.
-    Agreed::of_brokers("producer.id.expiration.ms"),
-    Agreed::of_brokers("offsets.retention.minutes"),
-    Agreed::of_brokers("transactional.id.expiration.ms"),
+    AgreedSetting::broker_only("producer.id.expiration.ms"),
+    AgreedSetting::broker_only("offsets.retention.minutes"),
+    AgreedSetting::broker_only("transactional.id.expiration.ms"),
     // A leader without this setting would stop backing up its partitions.
-    Agreed { safer: Safer::Is(true), ..Agreed::of_brokers("highwater.tiering.backup") },
+    AgreedSetting {
+        safety_rule: SafetyRule::PreferBoolean(true),
+        ..AgreedSetting::broker_only("highwater.tiering.backup")
+    },
     // A broker's lease is a fraction of its own session timeout, and must expire before the controller fences
     // the broker.
-    Agreed { is_controllers: true, ..Agreed::of_brokers("broker.session.timeout.ms") },
-    Agreed {
-        is_controllers: true,
-        ..Agreed::of_topics(UNCLEAN_ELECTION, UNCLEAN_ELECTION, Safer::Is(false))
+    AgreedSetting { is_used_by_controller: true, ..AgreedSetting::broker_only("broker.session.timeout.ms") },
+    AgreedSetting {
+        is_used_by_controller: true,
+        ..AgreedSetting::topic_default(UNCLEAN_ELECTION, UNCLEAN_ELECTION, SafetyRule::PreferBoolean(false))
     },
 ];
 
-impl Agreed {
-    const fn of_topics(name: &'static str, of_topics: &'static str, safer: Safer) -> Self {
-        Self { name, of_topics: Some(of_topics), safer, is_controllers: false }
+impl AgreedSetting {
+    const fn topic_default(name: &'static str, topic_setting: &'static str, safety_rule: SafetyRule) -> Self {
+        Self { name, topic_setting: Some(topic_setting), safety_rule, is_used_by_controller: false }
     }
 
-    const fn of_brokers(name: &'static str) -> Self {
-        Self { name, of_topics: None, safer: Safer::Larger, is_controllers: false }
+    const fn broker_only(name: &'static str) -> Self {
+        Self { name, topic_setting: None, safety_rule: SafetyRule::Larger, is_used_by_controller: false }
     }
 
-    fn definition(&self) -> &'static Definition {
-        let definition = match self.of_topics {
+    fn definition(&self) -> &'static SettingDefinition {
+        let definition = match self.topic_setting {
             Some(name) => TOPIC.definition(name),
             None => BROKER.definition(self.name),
         };
@@ -90,48 +105,51 @@ impl Agreed {
     }
 
     /// Returns whether `value` is valid for this setting.
-    pub(crate) fn takes(&self, value: &str) -> bool {
+    pub(crate) fn is_valid_value(&self, value: &str) -> bool {
         self.definition().validate(value).is_ok()
     }
 
     /// Returns the value that results from a node's static configuration alone, normalized as by
     /// [`AgreedSetting::safer_value`].
-    pub(crate) fn value_in(&self, fixed: &ConfigMap) -> String {
-        const NOTHING: &ConfigMap = &ConfigMap::new();
-        self.value_under(&Layers { dynamic: NOTHING, dynamic_default: NOTHING, fixed })
+    pub(crate) fn static_value(&self, static_config: &ConfigMap) -> String {
+        const EMPTY: &ConfigMap = &ConfigMap::new();
+        self.effective_value(&ConfigLayers { dynamic: EMPTY, dynamic_default: EMPTY, static_config })
     }
 
     /// Returns the effective value of this setting in `layers`, normalized as by
     /// [`AgreedSetting::safer_value`]. An invalid value falls back to the default.
-    pub(crate) fn value_under(&self, layers: &Layers<'_>) -> String {
-        const NOTHING: &ConfigMap = &ConfigMap::new();
+    pub(crate) fn effective_value(&self, layers: &ConfigLayers<'_>) -> String {
+        const EMPTY: &ConfigMap = &ConfigMap::new();
         let definition = self.definition();
-        let found = match self.of_topics {
-            Some(_) => layers.topic(NOTHING, definition),
+        let resolved = match self.topic_setting {
+            Some(_) => layers.topic(EMPTY, definition),
             None => layers.broker(definition),
         };
-        let valid = found.text.as_deref().filter(|text| self.takes(text));
+        let valid = resolved.text.as_deref().filter(|text| self.is_valid_value(text));
         let value = valid.or(definition.default).unwrap_or_default();
-        self.safer(value, value)
+        self.safer_value(value, value)
     }
 
     /// Returns the safer of two values of this setting. The result is normalized, so equal values have the same
     /// text however they were written.
-    pub(crate) fn safer(&self, one: &str, other: &str) -> String {
+    pub(crate) fn safer_value(&self, first: &str, second: &str) -> String {
         let number = |text| parse_long(text).unwrap_or_default();
-        match self.safer {
-            Safer::Unlimited if number(one) < 0 || number(other) < 0 => "-1".to_owned(),
-            Safer::Larger | Safer::Unlimited => number(one).max(number(other)).to_string(),
-            Safer::Is(safe) => {
-                let is_wanted = parse_boolean(one) == Some(safe) || parse_boolean(other) == Some(safe);
-                (if is_wanted { safe } else { !safe }).to_string()
+        match self.safety_rule {
+            SafetyRule::LargerOrUnlimited if number(first) < 0 || number(second) < 0 => "-1".to_owned(),
+            SafetyRule::Larger | SafetyRule::LargerOrUnlimited => {
+                number(first).max(number(second)).to_string()
             }
-            Safer::Common => {
-                let is_in_other = |word: &&str| list(other).any(|theirs| theirs == *word);
-                let mut words: Vec<&str> = list(one).filter(is_in_other).collect();
-                words.sort_unstable();
-                words.dedup();
-                words.join(",")
+            SafetyRule::PreferBoolean(safe) => {
+                let is_either_safe =
+                    parse_boolean(first) == Some(safe) || parse_boolean(second) == Some(safe);
+                (if is_either_safe { safe } else { !safe }).to_string()
+            }
+            SafetyRule::Intersection => {
+                let is_in_second = |item: &&str| split_list(second).any(|candidate| candidate == *item);
+                let mut items: Vec<&str> = split_list(first).filter(is_in_second).collect();
+                items.sort_unstable();
+                items.dedup();
+                items.join(",")
             }
         }
     }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::{BROKER, ConfigMap, GROUP, Layers, list};
+use super::{BROKER, ConfigLayers, ConfigMap, GROUP, split_list};
 
 /// The effective settings of a consumer group (KIP-848) or a streams group (KIP-1071).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -23,17 +23,17 @@ pub struct AssignedGroupConfig {
     pub assignors: Vec<&'static str>,
     /// Whether `group.consumer.migration.policy` allows converting a non-empty classic group to a consumer
     /// group.
-    pub may_upgrade: bool,
+    pub can_upgrade: bool,
     /// Whether `group.consumer.migration.policy` allows converting a non-empty consumer group back to a classic
     /// group.
-    pub may_downgrade: bool,
+    pub can_downgrade: bool,
     /// `streams.initial.rebalance.delay.ms`: how long a new streams group waits for more members before its
     /// first assignment.
-    pub initial_delay: Duration,
+    pub initial_rebalance_delay: Duration,
     /// `streams.num.standby.replicas`: the number of standby replicas of each task's state.
-    pub standbys: usize,
+    pub standby_replicas: usize,
     /// `streams.num.warmup.replicas`: the maximum number of warm-up replicas in the group at one time.
-    pub warmups_max: usize,
+    pub warmup_replicas_max: usize,
     /// `streams.acceptable.recovery.lag`: the maximum lag, in records, at which a member counts as caught up
     /// and can take over a task.
     pub recovery_lag_max: i64,
@@ -50,39 +50,43 @@ impl AssignedGroupConfig {
 
     /// Resolves the effective settings of a consumer group from the group's `overrides` and the broker's
     /// settings.
-    pub fn of_consumers(layers: &Layers<'_>, overrides: &ConfigMap) -> Self {
-        let values = Values(layers, overrides);
+    pub fn for_consumer_group(layers: &ConfigLayers<'_>, overrides: &ConfigMap) -> Self {
+        let values = GroupSettingsReader(layers, overrides);
         let policy = values.text("group.consumer.migration.policy").to_lowercase();
-        let known = |name: &str| match name.trim_start_matches("org.apache.kafka.coordinator.group.assignor.")
-        {
-            Self::UNIFORM | "UniformAssignor" => Some(Self::UNIFORM),
-            Self::RANGE | "RangeAssignor" => Some(Self::RANGE),
-            _ => None,
-        };
+        let supported_assignor =
+            |name: &str| match name.trim_start_matches("org.apache.kafka.coordinator.group.assignor.") {
+                Self::UNIFORM | "UniformAssignor" => Some(Self::UNIFORM),
+                Self::RANGE | "RangeAssignor" => Some(Self::RANGE),
+                _ => None,
+            };
         Self {
             heartbeat_interval_ms: values.number("consumer.heartbeat.interval.ms"),
             session_timeout_ms: values.number("consumer.session.timeout.ms"),
             assignment_interval: Duration::from_millis(values.number("consumer.assignment.interval.ms")),
             members_max: values.number("group.consumer.max.size"),
-            assignors: list(&values.text("group.consumer.assignors")).filter_map(known).collect(),
-            may_upgrade: matches!(&*policy, "bidirectional" | "upgrade"),
-            may_downgrade: matches!(&*policy, "bidirectional" | "downgrade"),
+            assignors: split_list(&values.text("group.consumer.assignors"))
+                .filter_map(supported_assignor)
+                .collect(),
+            can_upgrade: matches!(&*policy, "bidirectional" | "upgrade"),
+            can_downgrade: matches!(&*policy, "bidirectional" | "downgrade"),
             ..Self::default()
         }
     }
 
     /// Resolves the effective settings of a streams group from the group's `overrides` and the broker's
     /// settings.
-    pub fn of_streams(layers: &Layers<'_>, overrides: &ConfigMap) -> Self {
-        let values = Values(layers, overrides);
+    pub fn for_streams_group(layers: &ConfigLayers<'_>, overrides: &ConfigMap) -> Self {
+        let values = GroupSettingsReader(layers, overrides);
         Self {
             heartbeat_interval_ms: values.number("streams.heartbeat.interval.ms"),
             session_timeout_ms: values.number("streams.session.timeout.ms"),
             assignment_interval: Duration::from_millis(values.number("streams.assignment.interval.ms")),
             members_max: values.number("group.streams.max.size"),
-            initial_delay: Duration::from_millis(values.number("streams.initial.rebalance.delay.ms")),
-            standbys: values.number("streams.num.standby.replicas"),
-            warmups_max: values.number("streams.num.warmup.replicas"),
+            initial_rebalance_delay: Duration::from_millis(
+                values.number("streams.initial.rebalance.delay.ms"),
+            ),
+            standby_replicas: values.number("streams.num.standby.replicas"),
+            warmup_replicas_max: values.number("streams.num.warmup.replicas"),
             recovery_lag_max: values.number("streams.acceptable.recovery.lag"),
             task_offset_interval_ms: values.number("streams.task.offset.interval.ms"),
             ..Self::default()
@@ -91,15 +95,16 @@ impl AssignedGroupConfig {
 }
 
 /// Reads effective values from the broker's configuration layers and one group's overrides.
-struct Values<'a>(&'a Layers<'a>, &'a ConfigMap);
+struct GroupSettingsReader<'a>(&'a ConfigLayers<'a>, &'a ConfigMap);
 
-impl Values<'_> {
+impl GroupSettingsReader<'_> {
     /// Returns the effective value of the group or broker setting `name`. An invalid value falls back to the
     /// default.
     fn text(&self, name: &str) -> String {
-        let of_group = GROUP.definition(name).map(|setting| (setting, self.0.group(self.1, setting)));
-        let of_broker = || BROKER.definition(name).map(|setting| (setting, self.0.broker(setting)));
-        let (setting, value) = of_group.or_else(of_broker).expect("typed configs read only defined settings");
+        let group_value = GROUP.definition(name).map(|setting| (setting, self.0.group(self.1, setting)));
+        let broker_value = || BROKER.definition(name).map(|setting| (setting, self.0.broker(setting)));
+        let (setting, value) =
+            group_value.or_else(broker_value).expect("typed configs read only defined settings");
         let value = value.text.filter(|text| setting.validate(text).is_ok());
         value.as_deref().or(setting.default).unwrap_or_default().trim().to_owned()
     }

@@ -3,12 +3,12 @@
 //! The settings can be resolved again whenever one of them changes at runtime. Listeners, directories and the
 //! node id are not included: the node reads them once at startup.
 
-use super::layers::{ConfigMap, Layers};
-use super::schema::listener_setting;
+use super::layers::{ConfigLayers, ConfigMap};
+use super::schema::split_listener_setting;
 use super::share::ShareLimits;
 use super::tiering::TieringConfig;
-use super::value::{list, parse_boolean, parse_long};
-use super::{BROKER, InvalidValue};
+use super::value::{parse_boolean, parse_long, split_list};
+use super::{BROKER, InvalidSettingValue};
 use crate::sorted::SortedMap;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -117,7 +117,7 @@ pub struct BrokerConfig {
     /// corruption; 0 disables scrubbing.
     pub scrub_bytes_per_second: i64,
     /// The sizes and intervals of background log maintenance.
-    pub upkeep: UpkeepConfig,
+    pub maintenance: MaintenanceConfig,
     /// The settings of tiered storage and backups, including the object store.
     pub tiering: TieringConfig,
     /// `producer.id.expiration.ms`: how long a partition retains the state of an inactive producer.
@@ -205,13 +205,13 @@ pub struct OffsetsConfig {
 /// The sizes and intervals of background log maintenance: checkpoints, compaction, disk checks and scrubbing.
 /// The defaults suit real disks; the simulator uses smaller values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct UpkeepConfig {
+pub struct MaintenanceConfig {
     /// `highwater.checkpoint.grown.bytes`: the growth after which an idle log is flushed and checkpointed. A
     /// busy log is flushed after 64 times this size.
-    pub grown_bytes: u64,
+    pub checkpoint_growth_bytes: u64,
     /// `highwater.checkpoint.rolled.interval.ms`: the minimum time between two checkpoint writes for rolled
     /// segments or grown logs. A log without an append for this long counts as idle.
-    pub rolled_interval: Duration,
+    pub checkpoint_interval_min: Duration,
     /// `highwater.cleaner.step.bytes`: the number of bytes that compaction reads in one step.
     pub cleaner_step_bytes: u32,
     /// `highwater.cleaner.steps.per.turn`: the number of steps after which compaction yields to other
@@ -228,7 +228,7 @@ pub struct UpkeepConfig {
     pub disk_spare_bytes: u64,
     /// `highwater.disk.stall.ms`: how long a write or sync may block before the broker hands over the
     /// leadership of its partitions.
-    pub disk_stall: Duration,
+    pub disk_stall_timeout: Duration,
     /// `highwater.log.step.bytes`: the number of log bytes that one step of a long operation processes, for
     /// example in recovery or in loading a coordinator.
     pub log_step_bytes: u32,
@@ -286,194 +286,198 @@ impl Default for BrokerConfig {
     /// Returns the configuration of a broker on which no setting is set.
     fn default() -> Self {
         let empty = ConfigMap::new();
-        Self::resolve(&Layers { dynamic: &empty, dynamic_default: &empty, fixed: &empty })
+        Self::resolve(&ConfigLayers { dynamic: &empty, dynamic_default: &empty, static_config: &empty })
     }
 }
 
 impl BrokerConfig {
     /// Resolves the effective settings of a broker. Values are validated when they are set; a value that is
     /// invalid nevertheless falls back to the default.
-    pub fn resolve(layers: &Layers<'_>) -> Self {
-        let read = Reader::new(layers);
+    pub fn resolve(layers: &ConfigLayers<'_>) -> Self {
+        let reader = BrokerSettingsReader::new(layers);
         Self {
-            auto_create_topics: read.boolean("auto.create.topics.enable"),
-            delete_topic: read.boolean("delete.topic.enable"),
-            num_partitions: read.int("num.partitions"),
-            default_replication_factor: read.short("default.replication.factor"),
-            rack: read.text("broker.rack").filter(|rack| !rack.is_empty()),
-            request_bytes_max: read.int("socket.request.max.bytes"),
-            request_memory_max: u64::try_from(read.long("queued.max.request.bytes"))
+            auto_create_topics: reader.boolean("auto.create.topics.enable"),
+            delete_topic: reader.boolean("delete.topic.enable"),
+            num_partitions: reader.int("num.partitions"),
+            default_replication_factor: reader.short("default.replication.factor"),
+            rack: reader.text("broker.rack").filter(|rack| !rack.is_empty()),
+            request_bytes_max: reader.int("socket.request.max.bytes"),
+            request_memory_max: u64::try_from(reader.long("queued.max.request.bytes"))
                 .ok()
                 .filter(|max| *max > 0),
-            socket_send_buffer_bytes: read.int("socket.send.buffer.bytes"),
-            socket_receive_buffer_bytes: read.int("socket.receive.buffer.bytes"),
-            busy_poll_micros: u64::try_from(read.long("highwater.busy.poll.us")).unwrap_or(0),
-            time_slice_micros: u64::try_from(read.long("highwater.time.slice.us")).unwrap_or(0),
-            connections_max: read.int("max.connections"),
-            connections_per_ip_max: read.int("max.connections.per.ip"),
-            connections_per_ip_overrides: read
+            socket_send_buffer_bytes: reader.int("socket.send.buffer.bytes"),
+            socket_receive_buffer_bytes: reader.int("socket.receive.buffer.bytes"),
+            busy_poll_micros: u64::try_from(reader.long("highwater.busy.poll.us")).unwrap_or(0),
+            time_slice_micros: u64::try_from(reader.long("highwater.time.slice.us")).unwrap_or(0),
+            connections_max: reader.int("max.connections"),
+            connections_per_ip_max: reader.int("max.connections.per.ip"),
+            connections_per_ip_overrides: reader
                 .text("max.connections.per.ip.overrides")
                 .and_then(|text| per_ip_overrides(&text).ok())
                 .unwrap_or_default(),
-            connection_creation_rate_max: read.int("max.connection.creation.rate"),
+            connection_creation_rate_max: reader.int("max.connection.creation.rate"),
             listener_limits: listener_limits(layers),
-            connections_idle_ms_max: read.limit("connections.max.idle.ms"),
-            request_timeout_ms: read.int("request.timeout.ms"),
-            request_partitions_max: read.int("max.request.partition.size.limit"),
-            fetch_bytes_max: read.int("fetch.max.bytes"),
-            fetch_sessions_max: read.int("max.incremental.fetch.session.cache.slots"),
-            log_retention_check_interval_ms: read.long("log.retention.check.interval.ms"),
-            log_initial_task_delay_ms: read.long("log.initial.task.delay.ms"),
-            log_cleaner: read.boolean("log.cleaner.enable"),
-            log_cleaner_backoff_ms: read.long("log.cleaner.backoff.ms"),
-            log_cleaner_dedupe_bytes: read.long("log.cleaner.dedupe.buffer.size"),
-            log_flush_checkpoint_interval_ms: read.int("log.flush.offset.checkpoint.interval.ms"),
-            log_delete_delay_ms: read.long("log.segment.delete.delay.ms"),
-            high_watermark_checkpoint_interval_ms: read.long("replica.high.watermark.checkpoint.interval.ms"),
-            replica_lag_ms_max: read.long("replica.lag.time.max.ms"),
-            replica_fetch_wait_ms_max: read.int("replica.fetch.wait.max.ms"),
-            replica_fetch_backoff_ms: read.int("replica.fetch.backoff.ms"),
-            replica_fetch_bytes_max: read.int("replica.fetch.max.bytes"),
-            replica_fetch_response_bytes_max: read.int("replica.fetch.response.max.bytes"),
-            leader_throttled_rate: read.limit("leader.replication.throttled.rate"),
-            follower_throttled_rate: read.limit("follower.replication.throttled.rate"),
-            replication_quota_window: read
+            connections_idle_ms_max: reader.limit("connections.max.idle.ms"),
+            request_timeout_ms: reader.int("request.timeout.ms"),
+            request_partitions_max: reader.int("max.request.partition.size.limit"),
+            fetch_bytes_max: reader.int("fetch.max.bytes"),
+            fetch_sessions_max: reader.int("max.incremental.fetch.session.cache.slots"),
+            log_retention_check_interval_ms: reader.long("log.retention.check.interval.ms"),
+            log_initial_task_delay_ms: reader.long("log.initial.task.delay.ms"),
+            log_cleaner: reader.boolean("log.cleaner.enable"),
+            log_cleaner_backoff_ms: reader.long("log.cleaner.backoff.ms"),
+            log_cleaner_dedupe_bytes: reader.long("log.cleaner.dedupe.buffer.size"),
+            log_flush_checkpoint_interval_ms: reader.int("log.flush.offset.checkpoint.interval.ms"),
+            log_delete_delay_ms: reader.long("log.segment.delete.delay.ms"),
+            high_watermark_checkpoint_interval_ms: reader
+                .long("replica.high.watermark.checkpoint.interval.ms"),
+            replica_lag_ms_max: reader.long("replica.lag.time.max.ms"),
+            replica_fetch_wait_ms_max: reader.int("replica.fetch.wait.max.ms"),
+            replica_fetch_backoff_ms: reader.int("replica.fetch.backoff.ms"),
+            replica_fetch_bytes_max: reader.int("replica.fetch.max.bytes"),
+            replica_fetch_response_bytes_max: reader.int("replica.fetch.response.max.bytes"),
+            leader_throttled_rate: reader.limit("leader.replication.throttled.rate"),
+            follower_throttled_rate: reader.limit("follower.replication.throttled.rate"),
+            replication_quota_window: reader
                 .window("replication.quota.window.num", "replication.quota.window.size.seconds"),
-            is_selector_rack_aware: read
+            is_selector_rack_aware: reader
                 .text("replica.selector.class")
                 .is_some_and(|class| class.ends_with("RackAwareReplicaSelector")),
-            disk_free_bytes_min: read.long("highwater.disk.free.bytes.min"),
-            scrub_bytes_per_second: read.long("highwater.scrub.bytes.per.second"),
-            upkeep: UpkeepConfig::resolve(&read),
-            tiering: TieringConfig::resolve(&read),
-            producer_id_expiration_ms: read.int("producer.id.expiration.ms"),
-            producer_id_check_interval_ms: read.int("producer.id.expiration.check.interval.ms"),
-            group: GroupLimits::resolve(&read),
-            offsets: OffsetsConfig::resolve(&read),
-            share: ShareLimits::resolve(&read),
-            quota_window: read.window("quota.window.num", "quota.window.size.seconds"),
-            controller_quota_window: read
+            disk_free_bytes_min: reader.long("highwater.disk.free.bytes.min"),
+            scrub_bytes_per_second: reader.long("highwater.scrub.bytes.per.second"),
+            maintenance: MaintenanceConfig::resolve(&reader),
+            tiering: TieringConfig::resolve(&reader),
+            producer_id_expiration_ms: reader.int("producer.id.expiration.ms"),
+            producer_id_check_interval_ms: reader.int("producer.id.expiration.check.interval.ms"),
+            group: GroupLimits::resolve(&reader),
+            offsets: OffsetsConfig::resolve(&reader),
+            share: ShareLimits::resolve(&reader),
+            quota_window: reader.window("quota.window.num", "quota.window.size.seconds"),
+            controller_quota_window: reader
                 .window("controller.quota.window.num", "controller.quota.window.size.seconds"),
-            transaction_timeout_ms_max: read.int("transaction.max.timeout.ms"),
-            transactions: TransactionsConfig::resolve(&read),
-            auto_leader_rebalance: read.boolean("auto.leader.rebalance.enable"),
-            leader_imbalance_check_interval_seconds: read.long("leader.imbalance.check.interval.seconds"),
-            controlled_shutdown: read.boolean("controlled.shutdown.enable"),
-            broker_session_timeout_ms: read.int("broker.session.timeout.ms"),
-            broker_heartbeat_interval_ms: read.int("broker.heartbeat.interval.ms"),
+            transaction_timeout_ms_max: reader.int("transaction.max.timeout.ms"),
+            transactions: TransactionsConfig::resolve(&reader),
+            auto_leader_rebalance: reader.boolean("auto.leader.rebalance.enable"),
+            leader_imbalance_check_interval_seconds: reader.long("leader.imbalance.check.interval.seconds"),
+            controlled_shutdown: reader.boolean("controlled.shutdown.enable"),
+            broker_session_timeout_ms: reader.int("broker.session.timeout.ms"),
+            broker_heartbeat_interval_ms: reader.int("broker.heartbeat.interval.ms"),
         }
     }
 
     /// Checks the constraints that a single setting's definition cannot express, such as consistency between
     /// settings.
-    pub fn validate(layers: &Layers<'_>) -> Result<(), InvalidValue> {
-        let read = Reader::new(layers);
+    pub fn validate(layers: &ConfigLayers<'_>) -> Result<(), InvalidSettingValue> {
+        let reader = BrokerSettingsReader::new(layers);
         for name in ["log.retention.ms", "log.retention.minutes", "log.retention.hours"] {
-            if read.text(name).and_then(|text| parse_long(&text)).is_some_and(|n| n == 0 || n < -1) {
-                let why = format!("{name} takes 1 and more, or -1 to keep records for ever");
-                return Err(InvalidValue(why));
+            if reader.text(name).and_then(|text| parse_long(&text)).is_some_and(|n| n == 0 || n < -1) {
+                let message = format!("{name} takes 1 and more, or -1 to keep records for ever");
+                return Err(InvalidSettingValue(message));
             }
         }
-        if let Some(text) = read.text("log.segment.bytes") {
-            let definition = BROKER.definition("log.segment.bytes").expect("the setting was just read, so it is defined");
+        if let Some(text) = reader.text("log.segment.bytes") {
+            let definition =
+                BROKER.definition("log.segment.bytes").expect("the setting was just read, so it is defined");
             definition.check_segment_bytes(&text, segment_bytes_min(layers))?;
         }
-        if let Some(text) = read.text("max.connections.per.ip.overrides") {
+        if let Some(text) = reader.text("max.connections.per.ip.overrides") {
             per_ip_overrides(&text)?;
         }
-        let group = GroupLimits::resolve(&read);
+        let group = GroupLimits::resolve(&reader);
         if group.session_timeout_ms_min > group.session_timeout_ms_max {
-            return Err(InvalidValue(format!(
+            return Err(InvalidSettingValue(format!(
                 "group.min.session.timeout.ms={} is larger than group.max.session.timeout.ms={}",
                 group.session_timeout_ms_min, group.session_timeout_ms_max
             )));
         }
-        TieringConfig::validate(&read)
+        TieringConfig::validate(&reader)
     }
 }
 
 impl GroupLimits {
-    fn resolve(read: &Reader<'_>) -> Self {
+    fn resolve(reader: &BrokerSettingsReader<'_>) -> Self {
         Self {
-            session_timeout_ms_min: read.int("group.min.session.timeout.ms"),
-            session_timeout_ms_max: read.int("group.max.session.timeout.ms"),
-            initial_rebalance_delay_ms: read.int("group.initial.rebalance.delay.ms"),
-            size_max: read.int("group.max.size"),
+            session_timeout_ms_min: reader.int("group.min.session.timeout.ms"),
+            session_timeout_ms_max: reader.int("group.max.session.timeout.ms"),
+            initial_rebalance_delay_ms: reader.int("group.initial.rebalance.delay.ms"),
+            size_max: reader.int("group.max.size"),
         }
     }
 }
 
-impl UpkeepConfig {
-    fn resolve(read: &Reader<'_>) -> Self {
+impl MaintenanceConfig {
+    fn resolve(reader: &BrokerSettingsReader<'_>) -> Self {
         // The definitions of these settings allow no negative values.
         Self {
-            grown_bytes: read.long("highwater.checkpoint.grown.bytes").unsigned_abs(),
-            rolled_interval: Duration::from_millis(
-                read.long("highwater.checkpoint.rolled.interval.ms").unsigned_abs(),
+            checkpoint_growth_bytes: reader.long("highwater.checkpoint.grown.bytes").unsigned_abs(),
+            checkpoint_interval_min: Duration::from_millis(
+                reader.long("highwater.checkpoint.rolled.interval.ms").unsigned_abs(),
             ),
-            cleaner_step_bytes: read.int("highwater.cleaner.step.bytes").unsigned_abs(),
-            cleaner_steps_per_turn: read.int("highwater.cleaner.steps.per.turn").unsigned_abs(),
-            clock_jump_wait: Duration::from_millis(read.long("highwater.clock.jump.wait.ms").unsigned_abs()),
+            cleaner_step_bytes: reader.int("highwater.cleaner.step.bytes").unsigned_abs(),
+            cleaner_steps_per_turn: reader.int("highwater.cleaner.steps.per.turn").unsigned_abs(),
+            clock_jump_wait: Duration::from_millis(
+                reader.long("highwater.clock.jump.wait.ms").unsigned_abs(),
+            ),
             full_disk_check_interval: Duration::from_millis(
-                read.long("highwater.disk.full.check.interval.ms").unsigned_abs(),
+                reader.long("highwater.disk.full.check.interval.ms").unsigned_abs(),
             ),
-            disk_spare_bytes: read.long("highwater.disk.spare.bytes").unsigned_abs(),
-            disk_stall: Duration::from_millis(read.long("highwater.disk.stall.ms").unsigned_abs()),
-            log_step_bytes: read.int("highwater.log.step.bytes").unsigned_abs(),
-            metadata_spare_bytes: read.int("highwater.metadata.spare.bytes").unsigned_abs(),
+            disk_spare_bytes: reader.long("highwater.disk.spare.bytes").unsigned_abs(),
+            disk_stall_timeout: Duration::from_millis(reader.long("highwater.disk.stall.ms").unsigned_abs()),
+            log_step_bytes: reader.int("highwater.log.step.bytes").unsigned_abs(),
+            metadata_spare_bytes: reader.int("highwater.metadata.spare.bytes").unsigned_abs(),
             scrub_initial_delay: Duration::from_millis(
-                read.long("highwater.scrub.initial.delay.ms").unsigned_abs(),
+                reader.long("highwater.scrub.initial.delay.ms").unsigned_abs(),
             ),
-            scrub_interval: Duration::from_millis(read.long("highwater.scrub.interval.ms").unsigned_abs()),
-            scrub_read_bytes_max: read.int("highwater.scrub.read.bytes.max").unsigned_abs(),
+            scrub_interval: Duration::from_millis(reader.long("highwater.scrub.interval.ms").unsigned_abs()),
+            scrub_read_bytes_max: reader.int("highwater.scrub.read.bytes.max").unsigned_abs(),
         }
     }
 }
 
 /// Returns `highwater.segment.bytes.min`, the smallest segment size that may be configured. A smaller size that
 /// is already configured remains in effect.
-pub(super) fn segment_bytes_min(layers: &Layers<'_>) -> i32 {
-    Reader::new(layers).int("highwater.segment.bytes.min")
+pub(super) fn segment_bytes_min(layers: &ConfigLayers<'_>) -> i32 {
+    BrokerSettingsReader::new(layers).int("highwater.segment.bytes.min")
 }
 
 impl TransactionsConfig {
-    fn resolve(read: &Reader<'_>) -> Self {
+    fn resolve(reader: &BrokerSettingsReader<'_>) -> Self {
         Self {
-            topic_partitions: read.int("transaction.state.log.num.partitions"),
-            topic_replication_factor: read.short("transaction.state.log.replication.factor"),
-            topic_segment_bytes: read.int("transaction.state.log.segment.bytes"),
-            topic_insync_replicas_min: read.int("transaction.state.log.min.isr"),
-            id_expiration_ms: read.int("transactional.id.expiration.ms"),
-            expiration_check_interval_ms: read
+            topic_partitions: reader.int("transaction.state.log.num.partitions"),
+            topic_replication_factor: reader.short("transaction.state.log.replication.factor"),
+            topic_segment_bytes: reader.int("transaction.state.log.segment.bytes"),
+            topic_insync_replicas_min: reader.int("transaction.state.log.min.isr"),
+            id_expiration_ms: reader.int("transactional.id.expiration.ms"),
+            expiration_check_interval_ms: reader
                 .int("transaction.remove.expired.transaction.cleanup.interval.ms"),
-            epoch_max: read.short("highwater.transaction.epoch.max"),
-            aborted_per_read_max: read.int("highwater.transaction.aborted.per.read.max").unsigned_abs(),
-            large_partitions_min: read.int("highwater.transaction.large.partitions.min").unsigned_abs(),
+            epoch_max: reader.short("highwater.transaction.epoch.max"),
+            aborted_per_read_max: reader.int("highwater.transaction.aborted.per.read.max").unsigned_abs(),
+            large_partitions_min: reader.int("highwater.transaction.large.partitions.min").unsigned_abs(),
         }
     }
 }
 
 impl OffsetsConfig {
-    fn resolve(read: &Reader<'_>) -> Self {
+    fn resolve(reader: &BrokerSettingsReader<'_>) -> Self {
         Self {
-            topic_partitions: read.int("offsets.topic.num.partitions"),
-            topic_replication_factor: read.short("offsets.topic.replication.factor"),
-            topic_segment_bytes: read.int("offsets.topic.segment.bytes"),
-            retention_ms: read.long("offsets.retention.minutes") * 60_000,
-            retention_check_interval_ms: read.long("offsets.retention.check.interval.ms"),
-            metadata_bytes_max: read.int("offset.metadata.max.bytes"),
-            commit_timeout_ms: read.int("offsets.commit.timeout.ms"),
+            topic_partitions: reader.int("offsets.topic.num.partitions"),
+            topic_replication_factor: reader.short("offsets.topic.replication.factor"),
+            topic_segment_bytes: reader.int("offsets.topic.segment.bytes"),
+            retention_ms: reader.long("offsets.retention.minutes") * 60_000,
+            retention_check_interval_ms: reader.long("offsets.retention.check.interval.ms"),
+            metadata_bytes_max: reader.int("offset.metadata.max.bytes"),
+            commit_timeout_ms: reader.int("offsets.commit.timeout.ms"),
         }
     }
 }
 
 /// Reads the effective values of broker settings as Rust types. An invalid value falls back to the default.
-pub(super) struct Reader<'a> {
-    layers: &'a Layers<'a>,
+pub(super) struct BrokerSettingsReader<'a> {
+    layers: &'a ConfigLayers<'a>,
 }
 
-impl<'a> Reader<'a> {
-    pub(super) const fn new(layers: &'a Layers<'a>) -> Self {
+impl<'a> BrokerSettingsReader<'a> {
+    pub(super) const fn new(layers: &'a ConfigLayers<'a>) -> Self {
         Self { layers }
     }
 
@@ -518,12 +522,12 @@ impl<'a> Reader<'a> {
 pub const LISTENER_LIMITS: [&str; 2] = ["max.connections", "max.connection.creation.rate"];
 
 /// Collects the per-listener connection limits, keyed by upper-case listener name (KIP-402, KIP-612).
-fn listener_limits(layers: &Layers<'_>) -> SortedMap<String, ListenerLimits> {
+fn listener_limits(layers: &ConfigLayers<'_>) -> SortedMap<String, ListenerLimits> {
     let mut limits: SortedMap<String, ListenerLimits> = SortedMap::new();
     // In order of increasing precedence, so that later layers overwrite earlier ones.
-    for map in [layers.fixed, layers.dynamic_default, layers.dynamic] {
+    for map in [layers.static_config, layers.dynamic_default, layers.dynamic] {
         for (name, text) in map {
-            let Some((listener, setting)) = listener_setting(name) else { continue };
+            let Some((listener, setting)) = split_listener_setting(name) else { continue };
             let value = || {
                 let definition = BROKER.definition(setting)?;
                 definition.validate(text).ok()?;
@@ -532,10 +536,10 @@ fn listener_limits(layers: &Layers<'_>) -> SortedMap<String, ListenerLimits> {
             if !LISTENER_LIMITS.contains(&setting) {
                 continue;
             }
-            let of = limits.entry(listener.to_ascii_uppercase()).or_default();
+            let listener_entry = limits.entry(listener.to_ascii_uppercase()).or_default();
             match setting {
-                "max.connections" => of.connections_max = value(),
-                _ => of.connection_creation_rate_max = value(),
+                "max.connections" => listener_entry.connections_max = value(),
+                _ => listener_entry.connection_creation_rate_max = value(),
             }
         }
     }
@@ -544,17 +548,17 @@ fn listener_limits(layers: &Layers<'_>) -> SortedMap<String, ListenerLimits> {
 
 /// Parses the `address:count` pairs of `max.connections.per.ip.overrides`. The last colon is the separator, so
 /// IPv6 addresses need no brackets.
-fn per_ip_overrides(text: &str) -> Result<SortedMap<IpAddr, i32>, InvalidValue> {
-    let pair = |word: &str| {
-        let (address, count) = word.rsplit_once(':')?;
+fn per_ip_overrides(text: &str) -> Result<SortedMap<IpAddr, i32>, InvalidSettingValue> {
+    let parse_pair = |item: &str| {
+        let (address, count) = item.rsplit_once(':')?;
         let address = address.trim_start_matches('[').trim_end_matches(']').parse().ok()?;
         Some((address, count.trim().parse().ok().filter(|count| *count >= 0)?))
     };
-    list(text)
-        .map(|word| {
-            pair(word).ok_or_else(|| {
-                InvalidValue(format!(
-                    "max.connections.per.ip.overrides: '{word}' is not ADDRESS:COUNT with an IP address"
+    split_list(text)
+        .map(|item| {
+            parse_pair(item).ok_or_else(|| {
+                InvalidSettingValue(format!(
+                    "max.connections.per.ip.overrides: '{item}' is not ADDRESS:COUNT with an IP address"
                 ))
             })
         })
@@ -569,13 +573,13 @@ mod tests {
         entries.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect()
     }
 
-    fn with<T>(fixed: &[(&str, &str)], read: impl Fn(&Layers<'_>) -> T) -> T {
-        let (empty, fixed) = (ConfigMap::new(), map(fixed));
-        read(&Layers { dynamic: &empty, dynamic_default: &empty, fixed: &fixed })
+    fn with_static_config<T>(static_config: &[(&str, &str)], read: impl Fn(&ConfigLayers<'_>) -> T) -> T {
+        let (empty, static_config) = (ConfigMap::new(), map(static_config));
+        read(&ConfigLayers { dynamic: &empty, dynamic_default: &empty, static_config: &static_config })
     }
 
     #[test]
-    fn defaults_are_kafkas() {
+    fn defaults_match_kafka() {
         let config = BrokerConfig::default();
         assert!(config.auto_create_topics && config.delete_topic && config.log_cleaner);
         assert_eq!((config.num_partitions, config.default_replication_factor), (1, 1));
@@ -589,37 +593,46 @@ mod tests {
     }
 
     #[test]
-    fn limits_per_address_take_ipv6() {
+    fn per_ip_overrides_accept_ipv6_addresses() {
         let text = "127.0.0.1:5, ::1:7,[fe80::1]:9";
-        let config = with(&[("max.connections.per.ip.overrides", text)], BrokerConfig::resolve);
-        let expect = [("127.0.0.1", 5), ("::1", 7), ("fe80::1", 9)];
-        let expect = expect.map(|(ip, n)| (ip.parse().expect("an address"), n));
-        assert_eq!(config.connections_per_ip_overrides, SortedMap::from(expect));
-        assert!(with(&[("max.connections.per.ip.overrides", "here:5")], BrokerConfig::validate).is_err());
+        let config = with_static_config(&[("max.connections.per.ip.overrides", text)], BrokerConfig::resolve);
+        let expected = [("127.0.0.1", 5), ("::1", 7), ("fe80::1", 9)];
+        let expected = expected.map(|(ip, n)| (ip.parse().expect("an address"), n));
+        assert_eq!(config.connections_per_ip_overrides, SortedMap::from(expected));
+        assert!(
+            with_static_config(&[("max.connections.per.ip.overrides", "here:5")], BrokerConfig::validate)
+                .is_err()
+        );
     }
 
     #[test]
-    fn listeners_have_limits_of_their_own() {
-        let fixed = map(&[
+    fn per_listener_limits_are_independent_of_broker_limits() {
+        let static_config = map(&[
             ("listener.name.outside.max.connections", "5"),
             ("listener.name.outside.max.connection.creation.rate", "7"),
             ("max.connections", "9"),
         ]);
         let (empty, dynamic) = (ConfigMap::new(), map(&[("listener.name.OUTSIDE.max.connections", "6")]));
-        let config =
-            BrokerConfig::resolve(&Layers { dynamic: &dynamic, dynamic_default: &empty, fixed: &fixed });
-        let expect = ListenerLimits { connections_max: Some(6), connection_creation_rate_max: Some(7) };
-        assert_eq!(config.listener_limits, SortedMap::from([("OUTSIDE".to_owned(), expect)]));
+        let config = BrokerConfig::resolve(&ConfigLayers {
+            dynamic: &dynamic,
+            dynamic_default: &empty,
+            static_config: &static_config,
+        });
+        let expected = ListenerLimits { connections_max: Some(6), connection_creation_rate_max: Some(7) };
+        assert_eq!(config.listener_limits, SortedMap::from([("OUTSIDE".to_owned(), expected)]));
         assert_eq!(config.connections_max, 9);
     }
 
     #[test]
-    fn settings_must_fit_together() {
-        assert_eq!(with(&[("log.retention.hours", "-1")], BrokerConfig::validate), Ok(()));
+    fn inconsistent_settings_are_rejected() {
+        assert_eq!(with_static_config(&[("log.retention.hours", "-1")], BrokerConfig::validate), Ok(()));
         let small_segments = [("log.segment.bytes", "4096"), ("highwater.segment.bytes.min", "1024")];
-        assert!(with(&small_segments[..1], BrokerConfig::validate).is_err());
-        assert_eq!(with(&small_segments, BrokerConfig::validate), Ok(()));
-        assert!(with(&[("log.retention.ms", "0")], BrokerConfig::validate).is_err());
-        assert!(with(&[("group.min.session.timeout.ms", "9999999")], BrokerConfig::validate).is_err());
+        assert!(with_static_config(&small_segments[..1], BrokerConfig::validate).is_err());
+        assert_eq!(with_static_config(&small_segments, BrokerConfig::validate), Ok(()));
+        assert!(with_static_config(&[("log.retention.ms", "0")], BrokerConfig::validate).is_err());
+        assert!(
+            with_static_config(&[("group.min.session.timeout.ms", "9999999")], BrokerConfig::validate)
+                .is_err()
+        );
     }
 }

@@ -1,7 +1,7 @@
 //! Validation of the `match` setting, which selects the clients of a metrics subscription (KIP-714). Example:
 //! `client_id=rider-.*,client_software_name=librdkafka`.
 
-use super::list;
+use super::split_list;
 use crate::pattern::{Pattern, PatternLimits};
 
 /// The client attributes that a `match` pattern can test (KIP-714).
@@ -19,18 +19,18 @@ const PARAMETERS: [&str; 6] = [
 const PATTERNS_MAX: usize = 24;
 
 /// Validates the complete value of a client metrics subscription's `match` setting.
-pub(super) fn check_all(text: &str) -> Result<(), String> {
-    if list(text).count() > PATTERNS_MAX {
+pub(super) fn validate_match(text: &str) -> Result<(), String> {
+    if split_list(text).count() > PATTERNS_MAX {
         return Err(format!("match can have at most {PATTERNS_MAX} patterns"));
     }
-    list(text).try_for_each(check)
+    split_list(text).try_for_each(validate_entry)
 }
 
 /// Validates one `PARAMETER=PATTERN` entry of `match`: the parameter must be known, and the pattern must
 /// compile.
-fn check(word: &str) -> Result<(), String> {
-    let illegal = |why: &str| Err(format!("match cannot have '{word}': {why}"));
-    let parts = word.split_once('=').filter(|(_, pattern)| !pattern.is_empty() && !pattern.contains('='));
+fn validate_entry(entry: &str) -> Result<(), String> {
+    let illegal = |reason: &str| Err(format!("match cannot have '{entry}': {reason}"));
+    let parts = entry.split_once('=').filter(|(_, pattern)| !pattern.is_empty() && !pattern.contains('='));
     let Some((parameter, pattern)) = parts else { return illegal("it is not PARAMETER=PATTERN") };
     if !PARAMETERS.contains(&parameter.trim()) {
         return illegal(&format!("the parameter is none of {}", PARAMETERS.join(", ")));
@@ -46,17 +46,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_number_of_patterns_has_a_limit() {
-        let checked = |count| check_all(&vec!["client_id=a"; count].join(","));
-        assert_eq!((checked(24).is_ok(), checked(25).is_ok()), (true, false));
+    fn the_number_of_patterns_is_limited() {
+        let validate_count = |count| validate_match(&vec!["client_id=a"; count].join(","));
+        assert_eq!((validate_count(24).is_ok(), validate_count(25).is_ok()), (true, false));
     }
 
     #[test]
-    fn what_is_no_pattern_is_refused_with_the_reason() {
-        for word in ["client_id=rider-.*", " client_software_version = 11\\.1.* ", "client_source_port=a|b"] {
-            assert_eq!(check(word), Ok(()));
+    fn invalid_patterns_are_rejected_with_a_reason() {
+        for entry in ["client_id=rider-.*", " client_software_version = 11\\.1.* ", "client_source_port=a|b"]
+        {
+            assert_eq!(validate_entry(entry), Ok(()));
         }
-        for (word, why) in [
+        for (entry, reason) in [
             ("client_id", "PARAMETER=PATTERN"),
             ("client_id=", "PARAMETER=PATTERN"),
             ("client_id=a=b", "PARAMETER=PATTERN"),
@@ -67,9 +68,9 @@ mod tests {
             ("client_id=(a)\\1", "backreferences"),
             ("client_id=(a{1000}){1000}", "exceeds size limit"),
         ] {
-            let error = check(word).expect_err(word);
+            let error = validate_entry(entry).expect_err(entry);
             assert!(
-                error.starts_with(&format!("match cannot have '{word}': ")) && error.contains(why),
+                error.starts_with(&format!("match cannot have '{entry}': ")) && error.contains(reason),
                 "{error}"
             );
         }

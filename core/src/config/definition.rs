@@ -7,21 +7,21 @@ use std::fmt;
 
 /// The static description of one setting of a broker, topic, group or client metrics subscription.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Definition {
+pub struct SettingDefinition {
     /// The name of the setting, as in Kafka's documentation.
     pub name: &'static str,
     /// The type of the setting's value.
-    pub kind: Kind,
+    pub kind: SettingType,
     /// The default value; `None` is Kafka's `null`.
     pub default: Option<&'static str>,
     /// The values that are allowed within the setting's type.
-    pub valid: Valid,
+    pub valid: ValidValues,
     /// The importance that Kafka's documentation assigns to the setting.
     pub importance: Importance,
     /// Whether the setting can be changed at runtime, and at which scope.
-    pub update: Update,
+    pub update: UpdateMode,
     /// Whether this broker implements the setting, ignores it, or rejects non-default values.
-    pub class: Class,
+    pub class: SupportLevel,
     /// The description for the manual, in one or two sentences: the setting's effect in this broker, its unit,
     /// and when to change it.
     pub doc: &'static str,
@@ -29,7 +29,7 @@ pub struct Definition {
 
 /// The type of a setting's value, as in Kafka's `ConfigDef.Type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum SettingType {
     /// `true` or `false`.
     Boolean,
     /// A string.
@@ -50,9 +50,9 @@ pub enum Kind {
     Password,
 }
 
-impl Kind {
+impl SettingType {
     /// Returns the code of this type in a DescribeConfigs response (KIP-569).
-    pub const fn wire(self) -> i8 {
+    pub const fn wire_code(self) -> i8 {
         match self {
             Self::Boolean => 1,
             Self::String => 2,
@@ -67,7 +67,7 @@ impl Kind {
     }
 }
 
-impl fmt::Display for Kind {
+impl fmt::Display for SettingType {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Boolean => "BOOLEAN",
@@ -85,7 +85,7 @@ impl fmt::Display for Kind {
 
 /// The constraint on a setting's value, in addition to its type.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Valid {
+pub enum ValidValues {
     /// Any value of the setting's type.
     Any,
     /// An integer that is at least the given minimum.
@@ -126,7 +126,7 @@ pub enum Importance {
 
 /// Whether a setting can be changed while the broker runs, and at which scope (KIP-226).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Update {
+pub enum UpdateMode {
     /// The setting is read only at startup.
     ReadOnly,
     /// The setting can be changed at runtime for an individual broker.
@@ -137,7 +137,7 @@ pub enum Update {
 
 /// The degree to which this broker supports a setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Class {
+pub enum SupportLevel {
     /// The setting has the effect that its description states.
     Implemented,
     /// The setting has an effect in Kafka. This broker stores and reports the value, but does not act on it
@@ -148,7 +148,7 @@ pub enum Class {
     Refused,
 }
 
-impl Class {
+impl SupportLevel {
     /// Returns the label of this support level in the output of `config explain`.
     pub const fn name(self) -> &'static str {
         match self {
@@ -159,10 +159,10 @@ impl Class {
     }
 }
 
-impl Definition {
+impl SettingDefinition {
     /// Returns whether the setting's value is a secret that must never be displayed.
     pub const fn is_sensitive(&self) -> bool {
-        matches!(self.kind, Kind::Password)
+        matches!(self.kind, SettingType::Password)
     }
 }
 
@@ -174,14 +174,14 @@ macro_rules! definitions {
         $doc:literal;
     )*) => {
         $(#[$meta])*
-        pub(in crate::config) const $table: &[crate::config::Definition] = &[$(crate::config::Definition {
+        pub(in crate::config) const $table: &[crate::config::SettingDefinition] = &[$(crate::config::SettingDefinition {
             name: $name,
-            kind: crate::config::Kind::$kind,
+            kind: crate::config::SettingType::$kind,
             default: $default,
             valid: $valid,
             importance: crate::config::Importance::$importance,
-            update: crate::config::Update::$update,
-            class: crate::config::Class::$class,
+            update: crate::config::UpdateMode::$update,
+            class: crate::config::SupportLevel::$class,
             doc: $doc,
         },)*];
     };

@@ -2,9 +2,9 @@
 //! override on the topic, group or subscription, the dynamic broker configuration, the static broker
 //! configuration, and the default.
 
-use super::definition::Definition;
-use super::synonyms::{Convert, broker_synonyms, group_synonym, topic_synonyms};
-use super::{BROKER, SynonymOf};
+use super::definition::SettingDefinition;
+use super::synonyms::{UnitConversion, broker_synonyms, group_synonym, topic_synonyms};
+use super::{BROKER, BrokerSynonym};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
@@ -35,7 +35,7 @@ pub enum ConfigSource {
 
 /// The effective value of a setting, together with its source.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Value<'a> {
+pub struct ResolvedValue<'a> {
     /// The unparsed value; `None` is Kafka's `null`.
     pub text: Option<Cow<'a, str>>,
     /// The configuration layer that supplied the value.
@@ -45,7 +45,7 @@ pub struct Value<'a> {
 /// One candidate for a setting's value, as listed among the synonyms in a DescribeConfigs response. In such a
 /// list the effective value comes first.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Synonym {
+pub struct ConfigSynonym {
     /// The name of the setting that supplies this candidate value.
     pub name: &'static str,
     /// The value in the unit of the named setting, without conversion.
@@ -57,82 +57,85 @@ pub struct Synonym {
 /// The three layers of one broker's configuration, from which effective values are resolved. The fields are in
 /// order of decreasing precedence.
 #[derive(Clone, Copy, Debug)]
-pub struct Layers<'a> {
+pub struct ConfigLayers<'a> {
     /// The dynamic configuration of this broker.
     pub dynamic: &'a ConfigMap,
     /// The dynamic cluster-wide defaults for all brokers.
     pub dynamic_default: &'a ConfigMap,
     /// The static configuration, read at startup from a file, the environment or the command line.
-    pub fixed: &'a ConfigMap,
+    pub static_config: &'a ConfigMap,
 }
 
-impl<'a> Layers<'a> {
+impl<'a> ConfigLayers<'a> {
     /// Returns the effective value of a broker setting.
-    pub fn broker(&self, definition: &Definition) -> Value<'a> {
+    pub fn broker(&self, definition: &SettingDefinition) -> ResolvedValue<'a> {
         let family = broker_synonyms(definition.name);
-        let found = if family.is_empty() {
-            self.find(definition.name).map(|(text, source)| Value { text: Some(text.into()), source })
+        let resolved = if family.is_empty() {
+            self.find(definition.name).map(|(text, source)| ResolvedValue { text: Some(text.into()), source })
         } else {
-            self.find_in(&from(family, definition.name))
+            self.find_first_synonym(&applicable_synonyms(family, definition.name))
         };
-        found.unwrap_or_else(|| default(definition))
+        resolved.unwrap_or_else(|| default_value(definition))
     }
 
     /// Returns the effective value of a topic setting for a topic with the given overrides.
-    pub fn topic(&self, overrides: &'a ConfigMap, definition: &Definition) -> Value<'a> {
-        own(overrides, definition, ConfigSource::Topic)
-            .or_else(|| self.find_in(topic_synonyms(definition.name)))
-            .unwrap_or_else(|| default(definition))
+    pub fn topic(&self, overrides: &'a ConfigMap, definition: &SettingDefinition) -> ResolvedValue<'a> {
+        override_value(overrides, definition, ConfigSource::Topic)
+            .or_else(|| self.find_first_synonym(topic_synonyms(definition.name)))
+            .unwrap_or_else(|| default_value(definition))
     }
 
     /// Returns the effective value of a group setting for a group with the given overrides.
-    pub fn group(&self, overrides: &'a ConfigMap, definition: &Definition) -> Value<'a> {
-        let of_broker = || self.find(group_synonym(definition.name)?);
-        own(overrides, definition, ConfigSource::Group)
-            .or_else(|| of_broker().map(|(text, source)| Value { text: Some(text.into()), source }))
-            .unwrap_or_else(|| default(definition))
+    pub fn group(&self, overrides: &'a ConfigMap, definition: &SettingDefinition) -> ResolvedValue<'a> {
+        let broker_value = || self.find(group_synonym(definition.name)?);
+        override_value(overrides, definition, ConfigSource::Group)
+            .or_else(|| {
+                broker_value().map(|(text, source)| ResolvedValue { text: Some(text.into()), source })
+            })
+            .unwrap_or_else(|| default_value(definition))
     }
 
     /// Returns all configured and default values that could apply to a broker setting, highest precedence
     /// first.
-    pub fn broker_synonyms(&self, definition: &'static Definition) -> Vec<Synonym> {
-        let alone = [SynonymOf { name: definition.name, convert: Convert::Same }];
-        let family = from(broker_synonyms(definition.name), definition.name);
-        self.all(if family.is_empty() { &alone } else { &family })
+    pub fn broker_synonyms(&self, definition: &'static SettingDefinition) -> Vec<ConfigSynonym> {
+        let only_itself = [BrokerSynonym { name: definition.name, conversion: UnitConversion::Identity }];
+        let family = applicable_synonyms(broker_synonyms(definition.name), definition.name);
+        self.collect_synonyms(if family.is_empty() { &only_itself } else { &family })
     }
 
     /// Returns all configured and default values that could apply to a topic setting, highest precedence first.
     pub(crate) fn topic_synonyms(
         &self,
         overrides: &ConfigMap,
-        definition: &'static Definition,
-    ) -> Vec<Synonym> {
-        let own = own_synonym(overrides, definition, ConfigSource::Topic);
-        own.into_iter().chain(self.all(topic_synonyms(definition.name))).collect()
+        definition: &'static SettingDefinition,
+    ) -> Vec<ConfigSynonym> {
+        let overridden = override_synonym(overrides, definition, ConfigSource::Topic);
+        overridden.into_iter().chain(self.collect_synonyms(topic_synonyms(definition.name))).collect()
     }
 
     /// Returns all configured and default values that could apply to a group setting, highest precedence first.
     pub(crate) fn group_synonyms(
         &self,
         overrides: &ConfigMap,
-        definition: &'static Definition,
-    ) -> Vec<Synonym> {
-        let own = own_synonym(overrides, definition, ConfigSource::Group);
-        let broker = group_synonym(definition.name).map(|name| SynonymOf { name, convert: Convert::Same });
+        definition: &'static SettingDefinition,
+    ) -> Vec<ConfigSynonym> {
+        let overridden = override_synonym(overrides, definition, ConfigSource::Group);
+        let broker = group_synonym(definition.name)
+            .map(|name| BrokerSynonym { name, conversion: UnitConversion::Identity });
         // A group setting without a broker synonym lists its own default.
-        let alone = definition.default.filter(|_| broker.is_none()).map(|value| Synonym {
+        let own_default = definition.default.filter(|_| broker.is_none()).map(|value| ConfigSynonym {
             name: definition.name,
             value: value.to_owned(),
             source: ConfigSource::Default,
         });
-        own.into_iter().chain(self.all(broker.as_slice())).chain(alone).collect()
+        overridden.into_iter().chain(self.collect_synonyms(broker.as_slice())).chain(own_default).collect()
     }
 
     pub(crate) fn sources(&self) -> [(&'a ConfigMap, ConfigSource); 3] {
         [
             (self.dynamic, ConfigSource::DynamicBroker),
             (self.dynamic_default, ConfigSource::DynamicDefaultBroker),
-            (self.fixed, ConfigSource::StaticBroker),
+            (self.static_config, ConfigSource::StaticBroker),
         ]
     }
 
@@ -140,19 +143,19 @@ impl<'a> Layers<'a> {
         self.sources().into_iter().find_map(|(map, source)| map.get(name).map(|text| (text.as_str(), source)))
     }
 
-    fn find_in(&self, synonyms: &[SynonymOf]) -> Option<Value<'a>> {
+    fn find_first_synonym(&self, synonyms: &[BrokerSynonym]) -> Option<ResolvedValue<'a>> {
         self.sources().into_iter().find_map(|(map, source)| {
             synonyms.iter().find_map(|synonym| {
                 let text = map.get(synonym.name)?;
-                Some(Value { text: Some(synonym.convert.apply(text)), source })
+                Some(ResolvedValue { text: Some(synonym.conversion.apply(text)), source })
             })
         })
     }
 
-    fn all(&self, synonyms: &[SynonymOf]) -> Vec<Synonym> {
-        let set = self.sources().into_iter().flat_map(|(map, source)| {
+    fn collect_synonyms(&self, synonyms: &[BrokerSynonym]) -> Vec<ConfigSynonym> {
+        let configured = self.sources().into_iter().flat_map(|(map, source)| {
             synonyms.iter().filter_map(move |synonym| {
-                map.get(synonym.name).map(|value| Synonym {
+                map.get(synonym.name).map(|value| ConfigSynonym {
                     name: synonym.name,
                     value: value.clone(),
                     source,
@@ -161,56 +164,64 @@ impl<'a> Layers<'a> {
         });
         let defaults = synonyms.iter().filter_map(|synonym| {
             let value = BROKER.definition(synonym.name)?.default?.to_owned();
-            Some(Synonym { name: synonym.name, value, source: ConfigSource::Default })
+            Some(ConfigSynonym { name: synonym.name, value, source: ConfigSource::Default })
         });
-        set.chain(defaults).collect()
+        configured.chain(defaults).collect()
     }
 }
 
 /// Returns the effective value of a setting of a client metrics subscription: the override, or else the
 /// default. These settings have no broker synonyms.
-pub(crate) fn client_metrics<'a>(overrides: &'a ConfigMap, definition: &Definition) -> Value<'a> {
-    own(overrides, definition, ConfigSource::ClientMetrics).unwrap_or_else(|| default(definition))
+pub(crate) fn client_metrics<'a>(
+    overrides: &'a ConfigMap,
+    definition: &SettingDefinition,
+) -> ResolvedValue<'a> {
+    override_value(overrides, definition, ConfigSource::ClientMetrics)
+        .unwrap_or_else(|| default_value(definition))
 }
 
 /// Returns the synonyms of a client metrics setting: only the subscription's override, if any. As in Kafka, the
 /// default is not listed.
 pub(crate) fn client_metrics_synonyms(
     overrides: &ConfigMap,
-    definition: &'static Definition,
-) -> Vec<Synonym> {
-    own_synonym(overrides, definition, ConfigSource::ClientMetrics).into_iter().collect()
+    definition: &'static SettingDefinition,
+) -> Vec<ConfigSynonym> {
+    override_synonym(overrides, definition, ConfigSource::ClientMetrics).into_iter().collect()
 }
 
 /// Returns the members of a synonym family that can supply the value of `name`. The family's first member
 /// (`log.retention.ms`) falls back to all the others; any other member (`log.retention.hours`) uses only its
 /// own value.
-fn from(family: &'static [SynonymOf], name: &str) -> Vec<SynonymOf> {
+fn applicable_synonyms(family: &'static [BrokerSynonym], name: &str) -> Vec<BrokerSynonym> {
     match family.first() {
         Some(first) if first.name == name => family.to_vec(),
         _ => family
             .iter()
             .filter(|synonym| synonym.name == name)
-            .map(|synonym| SynonymOf { name: synonym.name, convert: Convert::Same })
+            .map(|synonym| BrokerSynonym { name: synonym.name, conversion: UnitConversion::Identity })
             .collect(),
     }
 }
 
-fn own<'a>(overrides: &'a ConfigMap, definition: &Definition, source: ConfigSource) -> Option<Value<'a>> {
-    overrides.get(definition.name).map(|text| Value { text: Some(text.into()), source })
-}
-
-fn own_synonym(
-    overrides: &ConfigMap,
-    definition: &'static Definition,
+fn override_value<'a>(
+    overrides: &'a ConfigMap,
+    definition: &SettingDefinition,
     source: ConfigSource,
-) -> Option<Synonym> {
-    let value = overrides.get(definition.name)?.clone();
-    Some(Synonym { name: definition.name, value, source })
+) -> Option<ResolvedValue<'a>> {
+    overrides.get(definition.name).map(|text| ResolvedValue { text: Some(text.into()), source })
 }
 
-fn default(definition: &Definition) -> Value<'static> {
-    Value { text: definition.default.map(Cow::Borrowed), source: ConfigSource::Default }
+fn override_synonym(
+    overrides: &ConfigMap,
+    definition: &'static SettingDefinition,
+    source: ConfigSource,
+) -> Option<ConfigSynonym> {
+    let value = overrides.get(definition.name)?.clone();
+    Some(ConfigSynonym { name: definition.name, value, source })
+}
+
+fn default_value(definition: &SettingDefinition) -> ResolvedValue<'static> {
+    ResolvedValue { text: definition.default.map(Cow::Borrowed), source: ConfigSource::Default }
 }
 
 #[cfg(test)]
@@ -223,32 +234,38 @@ mod tests {
     }
 
     #[test]
-    fn the_nearest_layer_wins() {
+    fn the_most_specific_layer_takes_precedence() {
         let (dynamic, cluster) = (map(&[]), map(&[("log.retention.ms", "30")]));
-        let fixed = map(&[("log.retention.hours", "1"), ("log.segment.bytes", "2000000")]);
-        let layers = Layers { dynamic: &dynamic, dynamic_default: &cluster, fixed: &fixed };
-        let nothing = map(&[]);
-        let own = map(&[("retention.ms", "10")]);
+        let static_config = map(&[("log.retention.hours", "1"), ("log.segment.bytes", "2000000")]);
+        let layers =
+            ConfigLayers { dynamic: &dynamic, dynamic_default: &cluster, static_config: &static_config };
+        let no_overrides = map(&[]);
+        let overrides_of_topic = map(&[("retention.ms", "10")]);
         let value = |overrides, name| {
             let value = layers.topic(overrides, TOPIC.definition(name).expect("a topic setting"));
             (value.text.expect("the setting has a value").into_owned(), value.source)
         };
-        assert_eq!(value(&own, "retention.ms"), ("10".to_owned(), ConfigSource::Topic));
-        assert_eq!(value(&nothing, "retention.ms"), ("30".to_owned(), ConfigSource::DynamicDefaultBroker));
-        assert_eq!(value(&nothing, "segment.bytes"), ("2000000".to_owned(), ConfigSource::StaticBroker));
-        assert_eq!(value(&nothing, "segment.ms"), ("604800000".to_owned(), ConfigSource::Default));
+        assert_eq!(value(&overrides_of_topic, "retention.ms"), ("10".to_owned(), ConfigSource::Topic));
+        assert_eq!(
+            value(&no_overrides, "retention.ms"),
+            ("30".to_owned(), ConfigSource::DynamicDefaultBroker)
+        );
+        assert_eq!(value(&no_overrides, "segment.bytes"), ("2000000".to_owned(), ConfigSource::StaticBroker));
+        assert_eq!(value(&no_overrides, "segment.ms"), ("604800000".to_owned(), ConfigSource::Default));
     }
 
     #[test]
-    fn synonyms_are_listed_strongest_first_in_their_own_units() {
+    fn synonyms_are_listed_by_precedence_in_their_own_units() {
         let (dynamic, cluster) = (map(&[]), map(&[("log.retention.ms", "30")]));
-        let fixed = map(&[("log.retention.hours", "1")]);
-        let layers = Layers { dynamic: &dynamic, dynamic_default: &cluster, fixed: &fixed };
-        let own = map(&[("retention.ms", "10")]);
-        let synonyms = layers.topic_synonyms(&own, TOPIC.definition("retention.ms").expect("a setting"));
-        let shown: Vec<_> = synonyms.iter().map(|s| (s.name, s.value.as_str(), s.source)).collect();
+        let static_config = map(&[("log.retention.hours", "1")]);
+        let layers =
+            ConfigLayers { dynamic: &dynamic, dynamic_default: &cluster, static_config: &static_config };
+        let overridden = map(&[("retention.ms", "10")]);
+        let synonyms =
+            layers.topic_synonyms(&overridden, TOPIC.definition("retention.ms").expect("a setting"));
+        let listed: Vec<_> = synonyms.iter().map(|s| (s.name, s.value.as_str(), s.source)).collect();
         assert_eq!(
-            shown,
+            listed,
             [
                 ("retention.ms", "10", ConfigSource::Topic),
                 ("log.retention.ms", "30", ConfigSource::DynamicDefaultBroker),
@@ -259,10 +276,11 @@ mod tests {
     }
 
     #[test]
-    fn broker_families_and_groups() {
+    fn broker_synonyms_and_group_defaults_are_resolved() {
         let empty = map(&[]);
-        let fixed = map(&[("log.retention.minutes", "2"), ("group.consumer.session.timeout.ms", "10000")]);
-        let layers = Layers { dynamic: &empty, dynamic_default: &empty, fixed: &fixed };
+        let static_config =
+            map(&[("log.retention.minutes", "2"), ("group.consumer.session.timeout.ms", "10000")]);
+        let layers = ConfigLayers { dynamic: &empty, dynamic_default: &empty, static_config: &static_config };
         let broker = |name| layers.broker(BROKER.definition(name).expect("a broker setting"));
         assert_eq!(broker("log.retention.ms").text.as_deref(), Some("120000"));
         assert_eq!(broker("log.retention.minutes").text.as_deref(), Some("2"));

@@ -32,19 +32,19 @@ mod value;
 
 pub use assigned::AssignedGroupConfig;
 pub use broker::{
-    BrokerConfig, GroupLimits, LISTENER_LIMITS, ListenerLimits, OffsetsConfig, QuotaWindow,
-    TransactionsConfig, UpkeepConfig,
+    BrokerConfig, GroupLimits, LISTENER_LIMITS, ListenerLimits, MaintenanceConfig, OffsetsConfig,
+    QuotaWindow, TransactionsConfig,
 };
-pub use definition::{Class, Definition, Importance, Kind, Update, Valid};
-pub use layers::{ConfigMap, ConfigSource, Layers, Synonym, Value};
+pub use definition::{Importance, SettingDefinition, SettingType, SupportLevel, UpdateMode, ValidValues};
+pub use layers::{ConfigLayers, ConfigMap, ConfigSource, ConfigSynonym, ResolvedValue};
 pub(crate) use layers::{client_metrics, client_metrics_synonyms};
-pub use schema::{BROKER, CLIENT_METRICS, GROUP, Schema, TOPIC, UnknownName};
-pub use share::{ShareBegin, ShareGroupConfig, ShareLimits};
-pub use synonyms::{Convert, SynonymOf, broker_synonyms, group_synonym, topic_synonyms};
+pub use schema::{BROKER, CLIENT_METRICS, ConfigSchema, GROUP, TOPIC, UnknownSetting};
+pub use share::{ShareGroupConfig, ShareLimits, ShareOffsetReset};
+pub use synonyms::{BrokerSynonym, UnitConversion, broker_synonyms, group_synonym, topic_synonyms};
 pub use throttled::ThrottledReplicas;
 pub use tiering::{StoreSettings, TieringConfig};
 pub use topic::{CleanupPolicy, InvalidTopicConfig, TopicConfig, validate_topic};
-pub use topic_tiering::TopicTiering;
+pub use topic_tiering::TopicTieringConfig;
 pub(crate) use topic_tiering::validate_topic_tiering;
 pub(crate) use value::parse_boolean;
-pub use value::{InvalidValue, list, parse_long};
+pub use value::{InvalidSettingValue, parse_long, split_list};

@@ -15,32 +15,32 @@ pub struct SyntaxError {
 pub fn parse(text: &str) -> Result<Vec<(usize, String, String)>, SyntaxError> {
     let mut entries = Vec::new();
     // The current entry, joined across continuation lines, and the line on which it started.
-    let (mut entry, mut began) = (String::new(), 0);
-    let mut end = |entry: &mut String, line: usize| -> Result<(), SyntaxError> {
-        let (name, value) = split(entry);
+    let (mut entry, mut start_line) = (String::new(), 0);
+    let mut finish_entry = |entry: &mut String, line: usize| -> Result<(), SyntaxError> {
+        let (name, value) = split_entry(entry);
         let unescape = |text| unescape(text).map_err(|message| SyntaxError { line, message });
         entries.push((line, unescape(name)?, unescape(value)?));
         entry.clear();
         Ok(())
     };
     for (line, number) in lines(text).zip(1..) {
-        let line = line.trim_start_matches(BLANK);
+        let line = line.trim_start_matches(WHITESPACE);
         if entry.is_empty() {
             // A line can be a comment only at the start of an entry, not after a continuation.
             if line.is_empty() || line.starts_with(['#', '!']) {
                 continue;
             }
-            began = number;
+            start_line = number;
         }
         entry.push_str(line);
-        if continues(line) {
+        if has_continuation(line) {
             entry.pop();
         } else {
-            end(&mut entry, began)?;
+            finish_entry(&mut entry, start_line)?;
         }
     }
     if !entry.is_empty() {
-        end(&mut entry, began)?;
+        finish_entry(&mut entry, start_line)?;
     }
     Ok(entries)
 }
@@ -57,27 +57,27 @@ fn lines(text: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-const BLANK: [char; 3] = [' ', '\t', '\x0c'];
+const WHITESPACE: [char; 3] = [' ', '\t', '\x0c'];
 
 /// Returns whether the entry continues on the next line, that is, whether `line` ends with an odd number of
 /// backslashes.
-fn continues(line: &str) -> bool {
+fn has_continuation(line: &str) -> bool {
     line.bytes().rev().take_while(|b| *b == b'\\').count() % 2 == 1
 }
 
 /// Splits an entry into name and value at the first unescaped `=`, `:` or whitespace. Whitespace around the
 /// separator is dropped.
-fn split(line: &str) -> (&str, &str) {
+fn split_entry(line: &str) -> (&str, &str) {
     let mut escaped = false;
     let end = line.find(|c: char| {
-        let ends = !escaped && (c == '=' || c == ':' || BLANK.contains(&c));
+        let is_separator = !escaped && (c == '=' || c == ':' || WHITESPACE.contains(&c));
         escaped = c == '\\' && !escaped;
-        ends
+        is_separator
     });
     let (name, rest) = line.split_at(end.unwrap_or(line.len()));
-    let rest = rest.trim_start_matches(BLANK);
+    let rest = rest.trim_start_matches(WHITESPACE);
     let rest = rest.strip_prefix(['=', ':']).unwrap_or(rest);
-    (name, rest.trim_start_matches(BLANK))
+    (name, rest.trim_start_matches(WHITESPACE))
 }
 
 fn unescape(text: &str) -> Result<String, &'static str> {
@@ -94,7 +94,7 @@ fn unescape(text: &str) -> Result<String, &'static str> {
             units.push(unit.ok_or("\\u wants four hexadecimal digits")?);
             continue;
         }
-        flush(&mut units, &mut plain)?;
+        flush_code_units(&mut units, &mut plain)?;
         match (c, escape) {
             ('\\', Some('t')) => plain.push('\t'),
             ('\\', Some('n')) => plain.push('\n'),
@@ -105,11 +105,11 @@ fn unescape(text: &str) -> Result<String, &'static str> {
             (c, _) => plain.push(c),
         }
     }
-    flush(&mut units, &mut plain)?;
+    flush_code_units(&mut units, &mut plain)?;
     Ok(plain)
 }
 
-fn flush(units: &mut Vec<u16>, plain: &mut String) -> Result<(), &'static str> {
+fn flush_code_units(units: &mut Vec<u16>, plain: &mut String) -> Result<(), &'static str> {
     for c in char::decode_utf16(units.drain(..)) {
         plain.push(c.map_err(|_| "\\u names half a character")?);
     }
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn javas_rules() {
+    fn parsing_follows_java_rules() {
         let cases = [
             ("a=b", ("a", "b")),
             ("  a = b ", ("a", "b ")),
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_name_their_line() {
+    fn errors_report_their_line_number() {
         for bad in ["a=b\n\nc=\\u12", "a=b\n\nc=\\uzzzz", "a=b\n\nc=\\ud83d"] {
             assert_eq!(parse(bad).map_err(|error| error.line), Err(3), "{bad:?}");
         }
@@ -168,12 +168,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_read_or_refused(text in "[ \\\\=:#!a-c\\nu0-9\\t]{0,60}") {
+        fn arbitrary_text_never_panics(text in "[ \\\\=:#!a-c\\nu0-9\\t]{0,60}") {
             let _ = parse(&text);
         }
 
         #[test]
-        fn what_was_escaped_comes_back(name in "[a-z=: .#]{1,10}", value in "\\PC{0,20}") {
+        fn escaped_text_round_trips(name in "[a-z=: .#]{1,10}", value in "\\PC{0,20}") {
             let escape = |text: &str| -> String {
                 let escaped = |c: char| !c.is_ascii_alphanumeric() && c.is_ascii();
                 text.chars().flat_map(|c| escaped(c).then_some('\\').into_iter().chain([c])).collect()

@@ -1,45 +1,46 @@
 //! The set of setting definitions for each resource type (topic, group, client metrics, broker), with lookup by
 //! name.
 
-use super::{definition::Definition, suggest, tables};
-use crate::security::is_for_listeners;
+use super::{definition::SettingDefinition, suggest, tables};
+use crate::security::is_per_listener;
 use crate::security::sasl::Mechanism;
 use std::fmt;
 
 /// The definitions of all topic settings.
-pub const TOPIC: Schema = Schema { kind: "topic", tables: tables::TOPIC };
+pub const TOPIC: ConfigSchema = ConfigSchema { resource_type: "topic", tables: tables::TOPIC };
 
 /// The definitions of all group settings.
-pub const GROUP: Schema = Schema { kind: "group", tables: tables::GROUP };
+pub const GROUP: ConfigSchema = ConfigSchema { resource_type: "group", tables: tables::GROUP };
 
 /// The definitions of all settings of client metrics subscriptions.
-pub const CLIENT_METRICS: Schema = Schema { kind: "client metrics", tables: tables::CLIENT_METRICS };
+pub const CLIENT_METRICS: ConfigSchema =
+    ConfigSchema { resource_type: "client metrics", tables: tables::CLIENT_METRICS };
 
 /// The definitions of all broker settings.
-pub const BROKER: Schema = Schema { kind: "broker", tables: tables::BROKER };
+pub const BROKER: ConfigSchema = ConfigSchema { resource_type: "broker", tables: tables::BROKER };
 
 /// The definitions of all settings of one resource type, such as topics or brokers.
 #[derive(Clone, Copy, Debug)]
-pub struct Schema {
-    kind: &'static str,
-    tables: &'static [&'static [Definition]],
+pub struct ConfigSchema {
+    resource_type: &'static str,
+    tables: &'static [&'static [SettingDefinition]],
 }
 
 /// The error for a setting name that is not defined for the resource type.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct UnknownName {
+pub struct UnknownSetting {
     /// The resource type in lower case, such as `topic` or `broker`.
-    pub kind: &'static str,
+    pub resource_type: &'static str,
     /// The unknown setting name.
     pub name: String,
     /// The most similar defined name, if one is close enough to suggest.
     pub suggestion: Option<&'static str>,
 }
 
-impl fmt::Display for UnknownName {
+impl fmt::Display for UnknownSetting {
     /// Writes the unknown setting's name, followed by the suggested name if there is one.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Unknown {} config name: {}", self.kind, self.name)?;
+        write!(f, "Unknown {} config name: {}", self.resource_type, self.name)?;
         match self.suggestion {
             Some(suggestion) => write!(f, " (did you mean {suggestion}?)"),
             None => Ok(()),
@@ -47,27 +48,27 @@ impl fmt::Display for UnknownName {
     }
 }
 
-impl std::error::Error for UnknownName {}
+impl std::error::Error for UnknownSetting {}
 
-impl Schema {
+impl ConfigSchema {
     /// Returns all definitions, table by table, and in alphabetical order within each table.
-    pub fn definitions(&self) -> impl Iterator<Item = &'static Definition> + use<> {
+    pub fn definitions(&self) -> impl Iterator<Item = &'static SettingDefinition> + use<> {
         self.tables.iter().flat_map(|table| table.iter())
     }
 
     /// Returns the definition of the setting `name`. A listener prefix is ignored:
     /// `listener.name.external.ssl.keystore.location` resolves to `ssl.keystore.location` (KIP-103).
-    pub fn definition(&self, name: &str) -> Option<&'static Definition> {
+    pub fn definition(&self, name: &str) -> Option<&'static SettingDefinition> {
         self.tables
             .iter()
-            .find_map(|table| table.binary_search_by(|d| d.name.cmp(name)).ok().map(|at| &table[at]))
-            .or_else(|| self.definition(without_mechanism(listener_setting(name)?.1)))
+            .find_map(|table| table.binary_search_by(|d| d.name.cmp(name)).ok().map(|index| &table[index]))
+            .or_else(|| self.definition(strip_sasl_mechanism(split_listener_setting(name)?.1)))
     }
 
     /// Returns the definition of the setting `name`, or an error that suggests a similar name.
-    pub fn lookup(&self, name: &str) -> Result<&'static Definition, UnknownName> {
-        self.definition(name).ok_or_else(|| UnknownName {
-            kind: self.kind,
+    pub fn lookup(&self, name: &str) -> Result<&'static SettingDefinition, UnknownSetting> {
+        self.definition(name).ok_or_else(|| UnknownSetting {
+            resource_type: self.resource_type,
             name: name.to_owned(),
             suggestion: suggest::nearest(name, self.definitions().map(|d| d.name)),
         })
@@ -76,16 +77,16 @@ impl Schema {
 
 /// Strips the SASL mechanism from `MECHANISM.SETTING`, a form that may follow a listener prefix. Returns any
 /// other name unchanged.
-fn without_mechanism(name: &str) -> &str {
+fn strip_sasl_mechanism(name: &str) -> &str {
     let split = name
         .split_once('.')
-        .filter(|(mechanism, setting)| Mechanism::of(mechanism).is_ok() && is_for_listeners(setting));
+        .filter(|(mechanism, setting)| Mechanism::from_name(mechanism).is_ok() && is_per_listener(setting));
     split.map_or(name, |(_, setting)| setting)
 }
 
 /// Splits `listener.name.LISTENER.SETTING` into the listener and the setting. Returns `None` for a name of any
 /// other form.
-pub(super) fn listener_setting(name: &str) -> Option<(&str, &str)> {
+pub(super) fn split_listener_setting(name: &str) -> Option<(&str, &str)> {
     let (listener, setting) = name.strip_prefix("listener.name.")?.split_once('.')?;
     (!listener.is_empty() && !setting.starts_with("listener.name.")).then_some((listener, setting))
 }
@@ -98,7 +99,7 @@ mod tests {
     fn tables_are_sorted_and_names_are_unique() {
         for schema in [TOPIC, GROUP, CLIENT_METRICS, BROKER] {
             for table in schema.tables {
-                assert!(table.is_sorted_by(|a, b| a.name < b.name), "{}", schema.kind);
+                assert!(table.is_sorted_by(|a, b| a.name < b.name), "{}", schema.resource_type);
             }
             let mut names: Vec<_> = schema.definitions().map(|d| d.name).collect();
             let count = names.len();
@@ -124,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_setting_may_be_for_one_listener() {
+    fn listener_prefixed_names_resolve_to_their_setting() {
         let name = BROKER.definition("listener.name.external.ssl.keystore.location").map(|d| d.name);
         assert_eq!(name, Some("ssl.keystore.location"));
         assert!(BROKER.definition("listener.name.listener.name.a.ssl.protocol").is_none());
@@ -132,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_names_come_back_with_what_was_meant() {
+    fn unknown_names_are_reported_with_a_suggestion() {
         let error = TOPIC.lookup("retention.mss").expect_err("the name is misspelt");
         assert_eq!(
             error.to_string(),

@@ -2,10 +2,10 @@
 //! groups.
 
 use super::GROUP;
-use super::broker::Reader;
-use super::layers::{ConfigMap, Layers};
+use super::broker::BrokerSettingsReader;
+use super::layers::{ConfigLayers, ConfigMap};
 use super::value::{parse_boolean, parse_long};
-use crate::share::Retries;
+use crate::share::RetryBackoff;
 use std::time::Duration;
 
 /// The effective settings of a share group.
@@ -16,10 +16,10 @@ pub struct ShareGroupConfig {
     /// `share.session.timeout.ms`: the time without a heartbeat after which the coordinator removes a member.
     pub session_timeout: Duration,
     /// `share.auto.offset.reset`: where the group starts to read a partition for which it has no state.
-    pub begins_at: ShareBegin,
+    pub offset_reset: ShareOffsetReset,
     /// Whether `share.isolation.level` is `read_committed`, so that the group receives no records of open or
     /// aborted transactions.
-    pub is_committed_only: bool,
+    pub is_read_committed: bool,
     /// `share.record.lock.duration.ms`: how long a member holds the acquisition lock on a record.
     pub lock_duration: Duration,
     /// `share.delivery.count.limit`: the maximum number of delivery attempts for a record.
@@ -28,19 +28,19 @@ pub struct ShareGroupConfig {
     /// members can have acquired at one time.
     pub locks_max: usize,
     /// `share.renew.acknowledge.enable`: whether a member may renew the acquisition lock on a record.
-    pub may_renew: bool,
+    pub can_renew: bool,
     /// The backoff between deliveries of a failed record: `highwater.retry.delay.ms`,
     /// `highwater.retry.delay.factor` and `highwater.retry.delay.max.ms`.
-    pub retries: Retries,
+    pub retries: RetryBackoff,
     /// `errors.deadletterqueue.topic.name`: the group's dead-letter topic; `None` if the group has no
     /// dead-letter queue.
     pub dead_letter_topic: Option<String>,
     /// `errors.deadletterqueue.copy.record.enable`: whether a dead letter contains a copy of the original
     /// record instead of only a reference to it.
-    pub copies_record: bool,
+    pub should_copy_record: bool,
     /// `highwater.deadletterqueue.rate.max`: the number of dead letters per minute and partition at which the
     /// group pauses that partition; 0 means never.
-    pub deaths_max: usize,
+    pub dead_letter_rate_max: usize,
     /// How long a member waits for its acknowledgements to be persisted. The value comes from the broker
     /// setting `share.coordinator.write.timeout.ms`; groups cannot override it.
     pub write_timeout: Duration,
@@ -48,13 +48,13 @@ pub struct ShareGroupConfig {
 
 /// The position at which a share group starts to read a partition (`share.auto.offset.reset`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ShareBegin {
+pub enum ShareOffsetReset {
     /// Start at the oldest record in the log.
     Earliest,
     /// Start at the end of the log, with the next record produced.
     Latest,
     /// Start at the first record that is no older than the given duration (KIP-1106).
-    Ago(Duration),
+    ByDuration(Duration),
 }
 
 /// The broker-wide limits of share groups, and the settings of the `__share_group_state` topic.
@@ -81,21 +81,22 @@ pub struct ShareLimits {
     pub write_timeout_ms: i32,
     /// `errors.deadletterqueue.auto.create.topics.enable`: whether the broker creates a share group's
     /// dead-letter topic when it is needed.
-    pub creates_dead_letter_topics: bool,
+    pub auto_create_dead_letter_topics: bool,
 }
 
 impl ShareLimits {
-    pub(super) fn resolve(read: &Reader<'_>) -> Self {
+    pub(super) fn resolve(reader: &BrokerSettingsReader<'_>) -> Self {
         Self {
-            members_max: read.int("group.share.max.size"),
-            sessions_max: read.int("group.share.max.share.sessions"),
-            session_timeout_ms_max: read.int("group.share.max.session.timeout.ms"),
-            topic_partitions: read.int("share.coordinator.state.topic.num.partitions"),
-            topic_replication_factor: read.short("share.coordinator.state.topic.replication.factor"),
-            topic_insync_replicas_min: read.short("share.coordinator.state.topic.min.isr"),
-            topic_segment_bytes: read.int("share.coordinator.state.topic.segment.bytes"),
-            write_timeout_ms: read.int("share.coordinator.write.timeout.ms"),
-            creates_dead_letter_topics: read.boolean("errors.deadletterqueue.auto.create.topics.enable"),
+            members_max: reader.int("group.share.max.size"),
+            sessions_max: reader.int("group.share.max.share.sessions"),
+            session_timeout_ms_max: reader.int("group.share.max.session.timeout.ms"),
+            topic_partitions: reader.int("share.coordinator.state.topic.num.partitions"),
+            topic_replication_factor: reader.short("share.coordinator.state.topic.replication.factor"),
+            topic_insync_replicas_min: reader.short("share.coordinator.state.topic.min.isr"),
+            topic_segment_bytes: reader.int("share.coordinator.state.topic.segment.bytes"),
+            write_timeout_ms: reader.int("share.coordinator.write.timeout.ms"),
+            auto_create_dead_letter_topics: reader
+                .boolean("errors.deadletterqueue.auto.create.topics.enable"),
         }
     }
 }
@@ -104,14 +105,17 @@ impl Default for ShareGroupConfig {
     /// Returns the configuration of a group without overrides, on a broker with default settings.
     fn default() -> Self {
         let empty = ConfigMap::new();
-        Self::resolve(&Layers { dynamic: &empty, dynamic_default: &empty, fixed: &empty }, &empty)
+        Self::resolve(
+            &ConfigLayers { dynamic: &empty, dynamic_default: &empty, static_config: &empty },
+            &empty,
+        )
     }
 }
 
 impl ShareGroupConfig {
     /// Resolves the effective settings of a share group with the given overrides. An invalid value falls back
     /// to the default.
-    pub fn resolve(layers: &Layers<'_>, overrides: &ConfigMap) -> Self {
+    pub fn resolve(layers: &ConfigLayers<'_>, overrides: &ConfigMap) -> Self {
         let text = |name: &str| {
             let definition = GROUP.definition(name).expect("typed configs read only defined settings");
             let value = layers.group(overrides, definition).text;
@@ -124,23 +128,24 @@ impl ShareGroupConfig {
         Self {
             heartbeat_interval_ms: i32::try_from(number("share.heartbeat.interval.ms")).unwrap_or(i32::MAX),
             session_timeout: millis("share.session.timeout.ms"),
-            begins_at: ShareBegin::parse(&text("share.auto.offset.reset")),
-            is_committed_only: text("share.isolation.level") == "read_committed",
+            offset_reset: ShareOffsetReset::parse(&text("share.auto.offset.reset")),
+            is_read_committed: text("share.isolation.level") == "read_committed",
             lock_duration: millis("share.record.lock.duration.ms"),
             deliveries_max: u16::try_from(number("share.delivery.count.limit")).unwrap_or(u16::MAX),
             locks_max: usize::try_from(number("share.partition.max.record.locks")).unwrap_or(0),
-            may_renew: parse_boolean(&text("share.renew.acknowledge.enable")).unwrap_or(true),
-            retries: Retries {
-                first: millis("highwater.retry.delay.ms"),
-                factor_percent: percent(&text("highwater.retry.delay.factor")),
-                longest: millis("highwater.retry.delay.max.ms"),
+            can_renew: parse_boolean(&text("share.renew.acknowledge.enable")).unwrap_or(true),
+            retries: RetryBackoff {
+                initial: millis("highwater.retry.delay.ms"),
+                factor_percent: parse_factor_percent(&text("highwater.retry.delay.factor")),
+                max: millis("highwater.retry.delay.max.ms"),
             },
             dead_letter_topic: Some(text("errors.deadletterqueue.topic.name"))
                 .filter(|name| !name.is_empty()),
-            copies_record: parse_boolean(&text("errors.deadletterqueue.copy.record.enable")).unwrap_or(true),
-            deaths_max: usize::try_from(number("highwater.deadletterqueue.rate.max")).unwrap_or(0),
+            should_copy_record: parse_boolean(&text("errors.deadletterqueue.copy.record.enable"))
+                .unwrap_or(true),
+            dead_letter_rate_max: usize::try_from(number("highwater.deadletterqueue.rate.max")).unwrap_or(0),
             write_timeout: {
-                let limits = ShareLimits::resolve(&Reader::new(layers));
+                let limits = ShareLimits::resolve(&BrokerSettingsReader::new(layers));
                 Duration::from_millis(u64::try_from(limits.write_timeout_ms).unwrap_or(0))
             },
         }
@@ -149,15 +154,15 @@ impl ShareGroupConfig {
 
 /// Parses the growth factor of the retry delay and returns it in percent. The factor is clamped to the range
 /// from 1 to 1000, so the delay never shrinks.
-fn percent(text: &str) -> u32 {
+fn parse_factor_percent(text: &str) -> u32 {
     let factor = text.parse::<f64>().unwrap_or(1.0).clamp(1.0, 1000.0);
     (factor * 100.0).round() as u32
 }
 
-impl ShareBegin {
+impl ShareOffsetReset {
     fn parse(text: &str) -> Self {
         match text.strip_prefix("by_duration:") {
-            Some(duration) => Self::Ago(parse_duration(duration).unwrap_or_default()),
+            Some(duration) => Self::ByDuration(parse_duration(duration).unwrap_or_default()),
             None if text == "earliest" => Self::Earliest,
             None => Self::Latest,
         }
@@ -191,21 +196,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_goes_before_its_broker() {
+    fn group_overrides_take_precedence_over_broker_settings() {
         let map = |entries: &[(&str, &str)]| -> ConfigMap {
             entries.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect()
         };
-        let (empty, fixed) = (map(&[]), map(&[("group.share.record.lock.duration.ms", "20000")]));
-        let layers = Layers { dynamic: &empty, dynamic_default: &empty, fixed: &fixed };
-        let of_broker = ShareGroupConfig::resolve(&layers, &empty);
-        assert_eq!(of_broker.lock_duration, Duration::from_secs(20));
-        assert_eq!((of_broker.deliveries_max, of_broker.begins_at), (5, ShareBegin::Latest));
-        let own = map(&[
+        let (empty, static_config) = (map(&[]), map(&[("group.share.record.lock.duration.ms", "20000")]));
+        let layers = ConfigLayers { dynamic: &empty, dynamic_default: &empty, static_config: &static_config };
+        let broker_defaults = ShareGroupConfig::resolve(&layers, &empty);
+        assert_eq!(broker_defaults.lock_duration, Duration::from_secs(20));
+        assert_eq!(
+            (broker_defaults.deliveries_max, broker_defaults.offset_reset),
+            (5, ShareOffsetReset::Latest)
+        );
+        let overridden = map(&[
             ("share.record.lock.duration.ms", "15000"),
             ("share.auto.offset.reset", "by_duration:P1DT1H30M0.5S"),
         ]);
-        let own = ShareGroupConfig::resolve(&layers, &own);
-        assert_eq!(own.lock_duration, Duration::from_secs(15));
-        assert_eq!(own.begins_at, ShareBegin::Ago(Duration::from_millis(91_800_500)));
+        let overridden = ShareGroupConfig::resolve(&layers, &overridden);
+        assert_eq!(overridden.lock_duration, Duration::from_secs(15));
+        assert_eq!(overridden.offset_reset, ShareOffsetReset::ByDuration(Duration::from_millis(91_800_500)));
     }
 }

@@ -3,17 +3,17 @@
 /// Returns the candidate with the smallest edit distance to `name`, or `None` if no candidate is close enough
 /// to suggest.
 pub fn nearest<'a>(name: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    let is_end_of = |candidate: &str| {
+    let is_suffix_of = |candidate: &str| {
         name.contains('.') && candidate.strip_suffix(name).is_some_and(|prefix| prefix.ends_with('.'))
     };
     // A name that differs in more than a third of its characters is no typo. Long names are truncated, because
     // the cost is quadratic.
-    let name: Vec<char> = name.chars().take(NAME_CHARS_MAX).map(normal).collect();
+    let name: Vec<char> = name.chars().take(NAME_CHARS_MAX).map(normalize).collect();
     let limit = (name.len() / 3).clamp(1, 6);
     candidates
-        .map(|candidate| match is_end_of(candidate) {
-            true => (MISSING_PREFIX, candidate),
-            false => (distance(&name, candidate, limit), candidate),
+        .map(|candidate| match is_suffix_of(candidate) {
+            true => (MISSING_PREFIX_DISTANCE, candidate),
+            false => (edit_distance(&name, candidate, limit), candidate),
         })
         .filter(|(distance, _)| *distance <= limit)
         .min_by_key(|(distance, _)| *distance)
@@ -24,11 +24,11 @@ const NAME_CHARS_MAX: usize = 80;
 
 /// The edit distance assigned to a name that lacks only a prefix, such as `retention.ms` for
 /// `log.retention.ms`. A single typo ranks as closer.
-const MISSING_PREFIX: usize = 2;
+const MISSING_PREFIX_DISTANCE: usize = 2;
 
 /// Normalizes a character for comparison. Users write `_` or `-` for `.`, and upper case for lower case;
 /// neither counts as a difference.
-fn normal(c: char) -> char {
+fn normalize(c: char) -> char {
     match c {
         '_' | '-' => '.',
         c => c.to_ascii_lowercase(),
@@ -37,14 +37,14 @@ fn normal(c: char) -> char {
 
 /// Returns the edit distance between `name` and `candidate`, counting a transposition of adjacent characters as
 /// one edit. If the distance exceeds `limit`, the result is only guaranteed to exceed `limit` too.
-fn distance(name: &[char], candidate: &str, limit: usize) -> usize {
+fn edit_distance(name: &[char], candidate: &str, limit: usize) -> usize {
     if candidate.chars().count().abs_diff(name.len()) > limit {
         return limit + 1;
     }
     let mut row: Vec<usize> = (0..=name.len()).collect();
     let (mut above, mut two_above) = (row.clone(), row.clone());
     let mut previous = None;
-    for (i, c) in candidate.chars().map(normal).enumerate() {
+    for (i, c) in candidate.chars().map(normalize).enumerate() {
         (row, above, two_above) = (two_above, row, above);
         row[0] = i + 1;
         for (j, n) in name.iter().enumerate() {
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn near_names_are_suggested_and_far_ones_are_not() {
+    fn only_similar_names_are_suggested() {
         let names = ["retention.ms", "retention.bytes", "segment.bytes", "cleanup.policy"];
         let cases = [
             ("retention.m", Some("retention.ms")),
@@ -76,20 +76,20 @@ mod tests {
             ("no.such.setting", None),
             ("", None),
         ];
-        for (name, expect) in cases {
-            assert_eq!(nearest(name, names.into_iter()), expect, "{name}");
+        for (name, expected) in cases {
+            assert_eq!(nearest(name, names.into_iter()), expected, "{name}");
         }
     }
 
     #[test]
-    fn a_name_without_its_first_word_finds_the_first_that_ends_so() {
+    fn a_name_without_its_prefix_suggests_the_first_suffix_match() {
         let names = ["consumer.session.timeout.ms", "share.session.timeout.ms"];
         assert_eq!(nearest("session.timeout.ms", names.into_iter()), Some(names[0]));
         assert_eq!(nearest("ms", names.into_iter()), None);
     }
 
     #[test]
-    fn a_hostile_name_costs_little() {
+    fn a_very_long_name_is_cheap_to_check() {
         assert_eq!(nearest(&"x".repeat(1 << 20), ["retention.ms"].into_iter()), None);
     }
 }

@@ -3,32 +3,32 @@
 
 /// A broker setting that supplies the value of another setting when that other setting is not set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SynonymOf {
+pub struct BrokerSynonym {
     /// The name of the broker setting.
     pub name: &'static str,
     /// The conversion from the synonym's unit to the unit of the setting that it supplies.
-    pub convert: Convert,
+    pub conversion: UnitConversion,
 }
 
 /// The conversion from a synonym's unit to the unit of the setting that it supplies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Convert {
+pub enum UnitConversion {
     /// No conversion: both settings use the same unit.
-    Same,
+    Identity,
     /// Converts hours to milliseconds.
-    Hours,
+    HoursToMillis,
     /// Converts minutes to milliseconds.
-    Minutes,
+    MinutesToMillis,
 }
 
-impl Convert {
+impl UnitConversion {
     /// Applies the conversion. Text that is not a number is returned unchanged, so that validation can reject
     /// it.
     pub fn apply(self, text: &str) -> std::borrow::Cow<'_, str> {
         let factor = match self {
-            Self::Same => return text.into(),
-            Self::Minutes => 60_000,
-            Self::Hours => 3_600_000,
+            Self::Identity => return text.into(),
+            Self::MinutesToMillis => 60_000,
+            Self::HoursToMillis => 3_600_000,
         };
         match super::parse_long(text) {
             // −1 hours means unlimited, as does −1 ms.
@@ -39,21 +39,21 @@ impl Convert {
     }
 }
 
-const fn same(name: &'static str) -> SynonymOf {
-    SynonymOf { name, convert: Convert::Same }
+const fn same(name: &'static str) -> BrokerSynonym {
+    BrokerSynonym { name, conversion: UnitConversion::Identity }
 }
 
-const fn hours(name: &'static str) -> SynonymOf {
-    SynonymOf { name, convert: Convert::Hours }
+const fn hours(name: &'static str) -> BrokerSynonym {
+    BrokerSynonym { name, conversion: UnitConversion::HoursToMillis }
 }
 
-const fn minutes(name: &'static str) -> SynonymOf {
-    SynonymOf { name, convert: Convert::Minutes }
+const fn minutes(name: &'static str) -> BrokerSynonym {
+    BrokerSynonym { name, conversion: UnitConversion::MinutesToMillis }
 }
 
 /// The broker synonyms of each topic setting, highest precedence first. The table is sorted by topic setting
 /// for binary search.
-const TOPIC: &[(&str, &[SynonymOf])] = &[
+const TOPIC_SYNONYMS: &[(&str, &[BrokerSynonym])] = &[
     ("cleanup.policy", &[same("log.cleanup.policy")]),
     ("compression.gzip.level", &[same("compression.gzip.level")]),
     ("compression.lz4.level", &[same("compression.lz4.level")]),
@@ -92,7 +92,7 @@ const TOPIC: &[(&str, &[SynonymOf])] = &[
 
 /// Families of broker settings that configure the same value. Within a family, the setting with the highest
 /// precedence comes first.
-const BROKER: &[&[SynonymOf]] = &[
+const BROKER_SYNONYMS: &[&[BrokerSynonym]] = &[
     &[same("log.flush.interval.ms"), same("log.flush.scheduler.interval.ms")],
     &[same("log.retention.ms"), minutes("log.retention.minutes"), hours("log.retention.hours")],
     &[same("log.roll.ms"), hours("log.roll.hours")],
@@ -100,14 +100,16 @@ const BROKER: &[&[SynonymOf]] = &[
 ];
 
 /// Returns the broker settings that apply to topics that do not override `name`, highest precedence first.
-pub fn topic_synonyms(name: &str) -> &'static [SynonymOf] {
-    TOPIC.binary_search_by(|(topic, _)| (*topic).cmp(name)).map_or(&[], |at| TOPIC[at].1)
+pub fn topic_synonyms(name: &str) -> &'static [BrokerSynonym] {
+    TOPIC_SYNONYMS
+        .binary_search_by(|(topic, _)| (*topic).cmp(name))
+        .map_or(&[], |index| TOPIC_SYNONYMS[index].1)
 }
 
 /// Returns the family of synonymous broker settings that includes `name`, highest precedence first. The result
 /// is empty if `name` has no synonyms.
-pub fn broker_synonyms(name: &str) -> &'static [SynonymOf] {
-    let family = BROKER.iter().find(|family| family.iter().any(|synonym| synonym.name == name));
+pub fn broker_synonyms(name: &str) -> &'static [BrokerSynonym] {
+    let family = BROKER_SYNONYMS.iter().find(|family| family.iter().any(|synonym| synonym.name == name));
     match family {
         // The flush interval falls back to the scheduler interval, but the scheduler interval has no fallback.
         Some(family) if name != "log.flush.scheduler.interval.ms" => family,
@@ -147,14 +149,14 @@ mod tests {
 
     #[test]
     fn synonyms_exist_and_their_defaults_agree() {
-        assert!(TOPIC.is_sorted_by(|a, b| a.0 < b.0));
-        for (topic, synonyms) in TOPIC {
-            let own = config::TOPIC.definition(topic).expect("a topic setting").default;
+        assert!(TOPIC_SYNONYMS.is_sorted_by(|a, b| a.0 < b.0));
+        for (topic, synonyms) in TOPIC_SYNONYMS {
+            let topic_default = config::TOPIC.definition(topic).expect("a topic setting").default;
             let default = synonyms.iter().find_map(|synonym| {
                 let broker = config::BROKER.definition(synonym.name).expect("a broker setting");
-                broker.default.map(|text| synonym.convert.apply(text).into_owned())
+                broker.default.map(|text| synonym.conversion.apply(text).into_owned())
             });
-            assert_eq!(default.as_deref(), own, "{topic}");
+            assert_eq!(default.as_deref(), topic_default, "{topic}");
         }
         for definition in config::GROUP.definitions() {
             if let Some(broker) = group_synonym(definition.name) {
@@ -162,7 +164,7 @@ mod tests {
                 assert_eq!(broker.default, definition.default, "{}", definition.name);
             }
         }
-        for family in BROKER {
+        for family in BROKER_SYNONYMS {
             for synonym in *family {
                 assert!(config::BROKER.definition(synonym.name).is_some(), "{}", synonym.name);
             }
@@ -171,10 +173,10 @@ mod tests {
 
     #[test]
     fn units_are_converted() {
-        assert_eq!(Convert::Hours.apply("168"), "604800000");
-        assert_eq!(Convert::Minutes.apply("2"), "120000");
-        assert_eq!(Convert::Hours.apply("-1"), "-1");
-        assert_eq!(Convert::Hours.apply("9223372036854775807"), i64::MAX.to_string());
-        assert_eq!(Convert::Same.apply("x"), "x");
+        assert_eq!(UnitConversion::HoursToMillis.apply("168"), "604800000");
+        assert_eq!(UnitConversion::MinutesToMillis.apply("2"), "120000");
+        assert_eq!(UnitConversion::HoursToMillis.apply("-1"), "-1");
+        assert_eq!(UnitConversion::HoursToMillis.apply("9223372036854775807"), i64::MAX.to_string());
+        assert_eq!(UnitConversion::Identity.apply("x"), "x");
     }
 }

@@ -1,6 +1,6 @@
 //! The replicas of a topic to which a replication throttle applies (KIP-73).
 
-use super::value::list;
+use super::value::split_list;
 use crate::ids::{BrokerId, PartitionIndex};
 
 /// The parsed value of `leader.replication.throttled.replicas` or `follower.replication.throttled.replicas`.
@@ -24,18 +24,18 @@ impl ThrottledReplicas {
         if text.trim() == "*" {
             return Self::All;
         }
-        let pair = |word: &str| {
-            let (partition, broker) = word.split_once(':')?;
+        let parse_pair = |item: &str| {
+            let (partition, broker) = item.split_once(':')?;
             Some((PartitionIndex(partition.trim().parse().ok()?), BrokerId(broker.trim().parse().ok()?)))
         };
-        let mut pairs: Vec<_> = list(text).filter_map(pair).collect();
+        let mut pairs: Vec<_> = split_list(text).filter_map(parse_pair).collect();
         pairs.sort_unstable();
         pairs.dedup();
         if pairs.is_empty() { Self::None } else { Self::Listed(pairs) }
     }
 
     /// Returns whether the replica of `partition` on `broker` is throttled.
-    pub fn has(&self, partition: PartitionIndex, broker: BrokerId) -> bool {
+    pub fn contains(&self, partition: PartitionIndex, broker: BrokerId) -> bool {
         match self {
             Self::None => false,
             Self::All => true,
@@ -49,14 +49,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lists_name_partitions_and_the_broker_that_throttles() {
-        let has = |text: &str, partition: i32, broker: i32| {
-            ThrottledReplicas::parse(text).has(PartitionIndex(partition), BrokerId(broker))
+    fn pairs_match_by_partition_and_broker() {
+        let contains = |text: &str, partition: i32, broker: i32| {
+            ThrottledReplicas::parse(text).contains(PartitionIndex(partition), BrokerId(broker))
         };
         assert_eq!(ThrottledReplicas::parse(""), ThrottledReplicas::None);
-        assert!(has("*", 7, 7) && has(" * ", 7, 7));
+        assert!(contains("*", 7, 7) && contains(" * ", 7, 7));
         let text = "10:1, 0:2,0:2";
-        assert!(has(text, 10, 1) && has(text, 0, 2));
-        assert!(!has(text, 0, 1) && !has(text, 1, 1) && !has(text, 10, 2) && !has("", 0, 0));
+        assert!(contains(text, 10, 1) && contains(text, 0, 2));
+        assert!(
+            !contains(text, 0, 1) && !contains(text, 1, 1) && !contains(text, 10, 2) && !contains("", 0, 0)
+        );
     }
 }

@@ -1,8 +1,8 @@
 //! A broker's typed settings for tiered storage and backups: the location and credentials of the object store,
 //! and the limits for uploads and reads.
 
-use super::InvalidValue;
-use super::broker::Reader;
+use super::InvalidSettingValue;
+use super::broker::BrokerSettingsReader;
 use super::value::parse_boolean;
 use std::fmt;
 use std::time::Duration;
@@ -57,19 +57,19 @@ pub struct TieringConfig {
     pub store: Option<StoreSettings>,
     /// `highwater.tiering.backup`: whether every topic is backed up to the object store, including topics that
     /// are not tiered.
-    pub backs_up_all: bool,
+    pub back_up_all_topics: bool,
     /// `highwater.tiering.interval.ms`: the time after which new records are uploaded even if they do not fill
     /// a chunk.
-    pub interval: Duration,
+    pub upload_interval: Duration,
     /// `highwater.tiering.piece.bytes`: the target size of a chunk, the object in which a leader uploads record
     /// batches.
-    pub piece_bytes: usize,
+    pub chunk_bytes: usize,
     /// `highwater.tiering.block.bytes`: the size of a block, the part of a chunk that one request reads from
     /// the object store.
     pub block_bytes: usize,
     /// `highwater.tiering.page.entries`: the number of entries in one page of a partition's manifest, which
     /// lists its uploaded chunks.
-    pub page_entries: usize,
+    pub manifest_page_entries: usize,
     /// `highwater.tiering.delete.delay.ms`: how long the store retains objects that the cluster no longer
     /// needs. A restore can go back this far.
     pub delete_delay: Duration,
@@ -110,18 +110,18 @@ pub struct TieringConfig {
 }
 
 impl TieringConfig {
-    pub(super) fn resolve(read: &Reader<'_>) -> Self {
+    pub(super) fn resolve(reader: &BrokerSettingsReader<'_>) -> Self {
         // The definitions of these settings allow no negative values.
-        let millis = |name| Duration::from_millis(read.long(name).unsigned_abs());
-        let size = |name| usize::try_from(read.long(name)).unwrap_or(usize::MAX);
-        let rate = |name| read.limit(name).map(i64::unsigned_abs);
+        let millis = |name| Duration::from_millis(reader.long(name).unsigned_abs());
+        let size = |name| usize::try_from(reader.long(name)).unwrap_or(usize::MAX);
+        let rate = |name| reader.limit(name).map(i64::unsigned_abs);
         Self {
-            store: StoreSettings::resolve(read),
-            backs_up_all: read.boolean("highwater.tiering.backup"),
-            interval: millis("highwater.tiering.interval.ms"),
-            piece_bytes: size("highwater.tiering.piece.bytes"),
+            store: StoreSettings::resolve(reader),
+            back_up_all_topics: reader.boolean("highwater.tiering.backup"),
+            upload_interval: millis("highwater.tiering.interval.ms"),
+            chunk_bytes: size("highwater.tiering.piece.bytes"),
             block_bytes: size("highwater.tiering.block.bytes"),
-            page_entries: size("highwater.tiering.page.entries"),
+            manifest_page_entries: size("highwater.tiering.page.entries"),
             delete_delay: millis("highwater.tiering.delete.delay.ms"),
             backup_interval: millis("highwater.tiering.metadata.interval.ms"),
             stop_timeout: millis("highwater.tiering.stop.timeout.ms"),
@@ -142,11 +142,13 @@ impl TieringConfig {
 
     /// Checks that an object store is configured if a setting requires one, that the store's URLs contain no
     /// secrets, and that the unsupported encryption of Aiven's plug-in is not enabled.
-    pub(super) fn validate(read: &Reader<'_>) -> Result<(), InvalidValue> {
-        let Some(store) = StoreSettings::resolve(read) else {
+    pub(super) fn validate(reader: &BrokerSettingsReader<'_>) -> Result<(), InvalidSettingValue> {
+        let Some(store) = StoreSettings::resolve(reader) else {
             let needs_store = ["remote.log.storage.system.enable", "highwater.tiering.backup"];
-            return match needs_store.into_iter().find(|name| read.boolean(name)) {
-                Some(name) => Err(InvalidValue(format!("{name}=true needs an object store: {SET_A_STORE}"))),
+            return match needs_store.into_iter().find(|name| reader.boolean(name)) {
+                Some(name) => Err(InvalidSettingValue(format!(
+                    "{name}=true needs an object store: {MISSING_STORE_HINT}"
+                ))),
                 None => Ok(()),
             };
         };
@@ -156,14 +158,14 @@ impl TieringConfig {
             ("highwater.tiering.url", Some(&store.url)),
             ("highwater.tiering.endpoint", store.endpoint.as_ref()),
         ];
-        if let Some((name, _)) = urls.iter().find(|(_, url)| url.is_some_and(|url| may_hold_secret(url))) {
-            return Err(InvalidValue(format!(
+        if let Some((name, _)) = urls.iter().find(|(_, url)| url.is_some_and(|url| may_contain_secret(url))) {
+            return Err(InvalidSettingValue(format!(
                 "{name} cannot hold a password or a query: put the keys into highwater.tiering.access.key.id and \
                  highwater.tiering.secret.access.key"
             )));
         }
-        if aivens_url(read).is_some() && read.boolean("rsm.config.encryption.enabled") {
-            return Err(InvalidValue(
+        if aiven_url(reader).is_some() && reader.boolean("rsm.config.encryption.enabled") {
+            return Err(InvalidSettingValue(
                 "rsm.config.encryption.enabled=true: this broker does not encrypt what it uploads. Turn on the \
                  bucket's own encryption, and remove this setting"
                     .to_owned(),
@@ -174,55 +176,59 @@ impl TieringConfig {
 }
 
 /// The advice appended to errors when a setting requires an object store and none is configured.
-pub(super) const SET_A_STORE: &str =
+pub(super) const MISSING_STORE_HINT: &str =
     "set highwater.tiering.url on every node, for example to file:///mnt/highwater or s3://BUCKET/PREFIX";
 
 impl StoreSettings {
-    pub(super) fn resolve(read: &Reader<'_>) -> Option<Self> {
-        let either = |ours, aivens| filled(read, ours).or_else(|| filled(read, aivens));
+    pub(super) fn resolve(reader: &BrokerSettingsReader<'_>) -> Option<Self> {
+        let with_aiven_fallback =
+            |name, aiven_name| non_empty_text(reader, name).or_else(|| non_empty_text(reader, aiven_name));
         Some(Self {
-            url: filled(read, "highwater.tiering.url").or_else(|| aivens_url(read))?,
-            endpoint: either("highwater.tiering.endpoint", "rsm.config.storage.s3.endpoint.url"),
-            region: either("highwater.tiering.region", "rsm.config.storage.s3.region"),
-            access_key_id: either("highwater.tiering.access.key.id", "rsm.config.storage.aws.access.key.id"),
-            secret_access_key: either(
+            url: non_empty_text(reader, "highwater.tiering.url").or_else(|| aiven_url(reader))?,
+            endpoint: with_aiven_fallback("highwater.tiering.endpoint", "rsm.config.storage.s3.endpoint.url"),
+            region: with_aiven_fallback("highwater.tiering.region", "rsm.config.storage.s3.region"),
+            access_key_id: with_aiven_fallback(
+                "highwater.tiering.access.key.id",
+                "rsm.config.storage.aws.access.key.id",
+            ),
+            secret_access_key: with_aiven_fallback(
                 "highwater.tiering.secret.access.key",
                 "rsm.config.storage.aws.secret.access.key",
             ),
-            google_credentials: filled(read, "highwater.tiering.google.credentials"),
-            is_path_style: either(
+            google_credentials: non_empty_text(reader, "highwater.tiering.google.credentials"),
+            is_path_style: with_aiven_fallback(
                 "highwater.tiering.path.style",
                 "rsm.config.storage.s3.path.style.access.enabled",
             )
             .and_then(|text| parse_boolean(&text)),
-            ca_file: filled(read, "highwater.tiering.ca.file"),
-            proxy: filled(read, "highwater.tiering.proxy"),
-            kms_key_id: filled(read, "highwater.tiering.kms.key.id"),
-            storage_class: filled(read, "highwater.tiering.storage.class"),
+            ca_file: non_empty_text(reader, "highwater.tiering.ca.file"),
+            proxy: non_empty_text(reader, "highwater.tiering.proxy"),
+            kms_key_id: non_empty_text(reader, "highwater.tiering.kms.key.id"),
+            storage_class: non_empty_text(reader, "highwater.tiering.storage.class"),
         })
     }
 }
 
 /// Returns the value of a setting, treating an empty value as unset. Compose files and Helm charts often set a
 /// variable to the empty string to omit it.
-fn filled(read: &Reader<'_>, name: &'static str) -> Option<String> {
-    read.text(name).filter(|text| !text.is_empty())
+fn non_empty_text(reader: &BrokerSettingsReader<'_>, name: &'static str) -> Option<String> {
+    reader.text(name).filter(|text| !text.is_empty())
 }
 
 /// Builds an `s3://` URL from the bucket and prefix settings of Aiven's tiered storage plug-in. As in Kafka,
 /// these settings apply only while `remote.log.storage.system.enable` is true.
-fn aivens_url(read: &Reader<'_>) -> Option<String> {
-    if !read.boolean("remote.log.storage.system.enable") {
+fn aiven_url(reader: &BrokerSettingsReader<'_>) -> Option<String> {
+    if !reader.boolean("remote.log.storage.system.enable") {
         return None;
     }
-    let bucket = filled(read, "rsm.config.storage.s3.bucket.name")?;
-    let prefix = filled(read, "rsm.config.key.prefix").unwrap_or_default();
+    let bucket = non_empty_text(reader, "rsm.config.storage.s3.bucket.name")?;
+    let prefix = non_empty_text(reader, "rsm.config.key.prefix").unwrap_or_default();
     Some(format!("s3://{bucket}/{}", prefix.trim_matches('/')))
 }
 
 /// Returns whether a URL contains `USER:PASSWORD@` or a query string. An S3 secret may contain slashes, so the
 /// `@` can appear anywhere after the scheme.
-fn may_hold_secret(url: &str) -> bool {
+fn may_contain_secret(url: &str) -> bool {
     let rest = match url.split_once("://") {
         Some((scheme, rest)) if !scheme.eq_ignore_ascii_case("file") => rest,
         _ => return false,
@@ -232,12 +238,13 @@ fn may_hold_secret(url: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{BrokerConfig, ConfigMap, Layers};
+    use super::super::{BrokerConfig, ConfigLayers, ConfigMap};
 
-    fn with<T>(fixed: &[(&str, &str)], read: impl Fn(&Layers<'_>) -> T) -> T {
+    fn with_static_config<T>(static_config: &[(&str, &str)], read: impl Fn(&ConfigLayers<'_>) -> T) -> T {
         let empty = ConfigMap::new();
-        let fixed = fixed.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        read(&Layers { dynamic: &empty, dynamic_default: &empty, fixed: &fixed })
+        let static_config =
+            static_config.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+        read(&ConfigLayers { dynamic: &empty, dynamic_default: &empty, static_config: &static_config })
     }
 
     const AIVEN: [(&str, &str); 5] = [
@@ -249,38 +256,45 @@ mod tests {
     ];
 
     #[test]
-    fn aivens_names_count_only_while_tiered_storage_is_on() {
-        let store = with(&AIVEN, BrokerConfig::resolve).tiering.store.expect("the settings name a bucket");
+    fn aiven_settings_apply_only_while_tiered_storage_is_enabled() {
+        let store = with_static_config(&AIVEN, BrokerConfig::resolve)
+            .tiering
+            .store
+            .expect("the settings name a bucket");
         assert_eq!(store.url, "s3://records/east");
         assert_eq!(store.region.as_deref(), Some("eu-west-1"));
         assert_eq!(store.secret_access_key.as_deref(), Some("hunter2"));
         assert!(!format!("{store:?}").contains("hunter2"));
 
-        assert_eq!(with(&AIVEN[1..], BrokerConfig::resolve).tiering.store, None);
+        assert_eq!(with_static_config(&AIVEN[1..], BrokerConfig::resolve).tiering.store, None);
     }
 
     #[test]
-    fn encryption_is_not_dropped_in_silence() {
+    fn aiven_encryption_is_rejected_instead_of_ignored() {
         let encrypted = [AIVEN[0], AIVEN[1], ("rsm.config.encryption.enabled", "true")];
-        assert!(with(&encrypted, BrokerConfig::validate).is_err());
-        assert_eq!(with(&encrypted[1..], BrokerConfig::validate), Ok(()));
+        assert!(with_static_config(&encrypted, BrokerConfig::validate).is_err());
+        assert_eq!(with_static_config(&encrypted[1..], BrokerConfig::validate), Ok(()));
     }
 
     #[test]
-    fn asking_for_a_store_without_naming_one_says_what_to_set() {
+    fn a_missing_store_error_names_the_setting_to_set() {
         for name in ["remote.log.storage.system.enable", "highwater.tiering.backup"] {
-            let error = with(&[(name, "true")], BrokerConfig::validate).expect_err("no store is configured");
+            let error = with_static_config(&[(name, "true")], BrokerConfig::validate)
+                .expect_err("no store is configured");
             assert!(error.0.contains("set highwater.tiering.url"), "{error}");
         }
     }
 
     #[test]
-    fn a_url_with_a_secret_is_refused_without_showing_it() {
+    fn a_url_with_a_secret_is_rejected_without_revealing_it() {
         for url in ["s3://id:hunter2/x@records", "az://records?sig=hunter2"] {
-            let error =
-                with(&[("highwater.tiering.url", url)], BrokerConfig::validate).expect_err("the URL contains a secret");
+            let error = with_static_config(&[("highwater.tiering.url", url)], BrokerConfig::validate)
+                .expect_err("the URL contains a secret");
             assert!(!error.0.contains("hunter2"), "{error}");
         }
-        assert_eq!(with(&[("highwater.tiering.url", "file:///mnt/a:b@c")], BrokerConfig::validate), Ok(()));
+        assert_eq!(
+            with_static_config(&[("highwater.tiering.url", "file:///mnt/a:b@c")], BrokerConfig::validate),
+            Ok(())
+        );
     }
 }

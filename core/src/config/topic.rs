@@ -2,12 +2,12 @@
 //! accepted.
 
 use super::broker::segment_bytes_min;
-use super::layers::{ConfigMap, Layers};
+use super::layers::{ConfigLayers, ConfigMap};
 use super::throttled::ThrottledReplicas;
-use super::topic_tiering::TopicTiering;
-use super::value::{list, parse_boolean, parse_long};
-use super::{InvalidValue, TOPIC, UnknownName};
-use crate::batch::{Codec, Compression, Recompression, Rules, TimestampType};
+use super::topic_tiering::TopicTieringConfig;
+use super::value::{parse_boolean, parse_long, split_list};
+use super::{InvalidSettingValue, TOPIC, UnknownSetting};
+use crate::batch::{Codec, Compression, Recompression, TimestampType, ValidationRules};
 use crate::metadata::MirrorRole;
 use crate::time::Timestamp;
 
@@ -46,7 +46,7 @@ pub struct TopicConfig {
     /// to disk.
     pub acks_durable: bool,
     /// `errors.deadletterqueue.group.enable`: whether share groups may use this topic as a dead-letter queue.
-    pub takes_dead_letters: bool,
+    pub is_dead_letter_queue: bool,
     /// `index.interval.bytes`: the number of log bytes between two index entries.
     pub index_interval_bytes: i32,
     /// `max.compaction.lag.ms`: the age at which a record must be compacted; `None` means unlimited.
@@ -82,7 +82,7 @@ pub struct TopicConfig {
     pub segment_ms: i64,
     /// The topic's tiered storage settings: when records are uploaded, and how long they remain on the local
     /// disk.
-    pub tiering: TopicTiering,
+    pub tiering: TopicTieringConfig,
     /// `unclean.leader.election.enable`: whether an out-of-sync replica may become leader.
     pub unclean_leader_election: bool,
     /// The topic's role in the mirror that is its only writer; `None` if the topic is not mirrored. This value
@@ -94,7 +94,7 @@ impl Default for TopicConfig {
     /// Returns the configuration of a topic without overrides, on a broker with default settings.
     fn default() -> Self {
         let empty = ConfigMap::new();
-        let layers = Layers { dynamic: &empty, dynamic_default: &empty, fixed: &empty };
+        let layers = ConfigLayers { dynamic: &empty, dynamic_default: &empty, static_config: &empty };
         Self::resolve(&layers, &empty)
     }
 }
@@ -109,54 +109,54 @@ impl TopicConfig {
     /// Resolves the effective settings of a topic with the given overrides. Values are validated when they are
     /// set (overrides by [`validate_topic`], the broker's file when it is loaded); a value that is invalid
     /// nevertheless falls back to the default.
-    pub fn resolve(layers: &Layers<'_>, overrides: &ConfigMap) -> Self {
-        let read = Reader { layers, overrides };
-        let cleanup_policy = read.text("cleanup.policy");
+    pub fn resolve(layers: &ConfigLayers<'_>, overrides: &ConfigMap) -> Self {
+        let reader = TopicSettingsReader { layers, overrides };
+        let cleanup_policy = reader.text("cleanup.policy");
         Self {
             cleanup_policy: CleanupPolicy {
-                compact: list(&cleanup_policy).any(|word| word == "compact"),
-                delete: list(&cleanup_policy).any(|word| word == "delete"),
+                compact: split_list(&cleanup_policy).any(|policy| policy == "compact"),
+                delete: split_list(&cleanup_policy).any(|policy| policy == "delete"),
             },
-            recompression: read.recompression(),
-            delete_retention_ms: read.long("delete.retention.ms"),
-            file_delete_delay_ms: read.long("file.delete.delay.ms"),
+            recompression: reader.recompression(),
+            delete_retention_ms: reader.long("delete.retention.ms"),
+            file_delete_delay_ms: reader.long("file.delete.delay.ms"),
             follower_throttled: ThrottledReplicas::parse(
-                &read.text("follower.replication.throttled.replicas"),
+                &reader.text("follower.replication.throttled.replicas"),
             ),
-            leader_throttled: ThrottledReplicas::parse(&read.text("leader.replication.throttled.replicas")),
-            flush_messages: read.limit("flush.messages"),
-            flush_ms: read.limit("flush.ms"),
-            acks_durable: read.boolean("highwater.acks.durable"),
-            takes_dead_letters: read.boolean("errors.deadletterqueue.group.enable"),
-            index_interval_bytes: read.int("index.interval.bytes"),
-            compaction_lag_ms_max: read.limit("max.compaction.lag.ms"),
-            compaction_lag_ms_min: read.long("min.compaction.lag.ms"),
-            message_bytes_max: read.int("max.message.bytes"),
-            timestamp_after_ms_max: read.long("message.timestamp.after.max.ms"),
-            timestamp_before_ms_max: read.long("message.timestamp.before.max.ms"),
-            timestamp_type: match read.text("message.timestamp.type").as_str() {
+            leader_throttled: ThrottledReplicas::parse(&reader.text("leader.replication.throttled.replicas")),
+            flush_messages: reader.limit("flush.messages"),
+            flush_ms: reader.limit("flush.ms"),
+            acks_durable: reader.boolean("highwater.acks.durable"),
+            is_dead_letter_queue: reader.boolean("errors.deadletterqueue.group.enable"),
+            index_interval_bytes: reader.int("index.interval.bytes"),
+            compaction_lag_ms_max: reader.limit("max.compaction.lag.ms"),
+            compaction_lag_ms_min: reader.long("min.compaction.lag.ms"),
+            message_bytes_max: reader.int("max.message.bytes"),
+            timestamp_after_ms_max: reader.long("message.timestamp.after.max.ms"),
+            timestamp_before_ms_max: reader.long("message.timestamp.before.max.ms"),
+            timestamp_type: match reader.text("message.timestamp.type").as_str() {
                 "LogAppendTime" => TimestampType::LogAppendTime,
                 _ => TimestampType::CreateTime,
             },
-            cleanable_dirty_ratio_min: read.text("min.cleanable.dirty.ratio").parse().unwrap_or(0.5),
-            insync_replicas_min: read.int("min.insync.replicas"),
-            preallocate: read.boolean("preallocate"),
-            retention_bytes: read.limit("retention.bytes"),
-            retention_ms: read.limit("retention.ms"),
-            segment_bytes: read.int("segment.bytes"),
-            segment_index_bytes: read.int("segment.index.bytes"),
-            segment_jitter_ms: read.long("segment.jitter.ms"),
-            segment_ms: read.long("segment.ms"),
-            tiering: TopicTiering::resolve(&read),
-            unclean_leader_election: read.boolean("unclean.leader.election.enable"),
+            cleanable_dirty_ratio_min: reader.text("min.cleanable.dirty.ratio").parse().unwrap_or(0.5),
+            insync_replicas_min: reader.int("min.insync.replicas"),
+            preallocate: reader.boolean("preallocate"),
+            retention_bytes: reader.limit("retention.bytes"),
+            retention_ms: reader.limit("retention.ms"),
+            segment_bytes: reader.int("segment.bytes"),
+            segment_index_bytes: reader.int("segment.index.bytes"),
+            segment_jitter_ms: reader.long("segment.jitter.ms"),
+            segment_ms: reader.long("segment.ms"),
+            tiering: TopicTieringConfig::resolve(&reader),
+            unclean_leader_election: reader.boolean("unclean.leader.election.enable"),
             mirror: None,
         }
     }
 
     /// Adapts the settings for a topic that a mirror writes. Retention is disabled so that the log start offset
     /// follows the source's, unless the mirror is configured to apply the target's own retention.
-    pub(crate) fn of_mirror(mut self, role: MirrorRole) -> Self {
-        if !role.keeps_longer {
+    pub(crate) fn with_mirror_role(mut self, role: MirrorRole) -> Self {
+        if !role.has_local_retention {
             (self.retention_ms, self.retention_bytes) = (None, None);
         }
         Self { mirror: Some(role), ..self }
@@ -164,9 +164,9 @@ impl TopicConfig {
 
     /// Returns the validation rules for a batch produced to this topic at `now`. The caller fills in the rules
     /// that depend on the request.
-    pub fn batch_rules(&self, now: Timestamp) -> Rules {
+    pub fn batch_rules(&self, now: Timestamp) -> ValidationRules {
         let bytes = |n: i32| usize::try_from(n).expect("validated as not negative");
-        Rules {
+        ValidationRules {
             now,
             batch_bytes_max: bytes(self.message_bytes_max),
             segment_bytes_max: bytes(self.segment_bytes),
@@ -175,19 +175,19 @@ impl TopicConfig {
             timestamp_before_ms_max: self.timestamp_before_ms_max,
             timestamp_after_ms_max: self.timestamp_after_ms_max,
             recompression: self.recompression,
-            ..Rules::default()
+            ..ValidationRules::default()
         }
     }
 }
 
 /// Reads the effective values of one topic's settings as Rust types. An invalid value falls back to the
 /// default.
-pub(super) struct Reader<'a> {
-    pub(super) layers: &'a Layers<'a>,
+pub(super) struct TopicSettingsReader<'a> {
+    pub(super) layers: &'a ConfigLayers<'a>,
     pub(super) overrides: &'a ConfigMap,
 }
 
-impl Reader<'_> {
+impl TopicSettingsReader<'_> {
     pub(super) fn text(&self, name: &'static str) -> String {
         let definition =
             TOPIC.definition(name).expect("typed configs read only defined settings, which a test checks");
@@ -232,17 +232,17 @@ impl Reader<'_> {
 pub enum InvalidTopicConfig {
     /// An override names an unknown setting.
     #[error("{0}")]
-    Unknown(UnknownName),
+    Unknown(UnknownSetting),
     /// A value is invalid for its setting.
     #[error("{0}")]
-    Value(InvalidValue),
+    Value(InvalidSettingValue),
     /// Two or more settings conflict with each other.
     #[error("{0}")]
     Conflict(String),
 }
 
 /// Validates a topic's overrides: their names, their values, and their consistency with each other.
-pub fn validate_topic(layers: &Layers<'_>, overrides: &ConfigMap) -> Result<(), InvalidTopicConfig> {
+pub fn validate_topic(layers: &ConfigLayers<'_>, overrides: &ConfigMap) -> Result<(), InvalidTopicConfig> {
     let segment_bytes_min = segment_bytes_min(layers);
     for (name, value) in overrides {
         let definition = TOPIC.lookup(name).map_err(InvalidTopicConfig::Unknown)?;
@@ -250,10 +250,10 @@ pub fn validate_topic(layers: &Layers<'_>, overrides: &ConfigMap) -> Result<(), 
         definition.validate(value).map_err(InvalidTopicConfig::Value)?;
     }
     let config = TopicConfig::resolve(layers, overrides);
-    let (least, most) = (config.compaction_lag_ms_min, config.compaction_lag_ms_max.unwrap_or(i64::MAX));
-    if least > most {
+    let (lag_min, lag_max) = (config.compaction_lag_ms_min, config.compaction_lag_ms_max.unwrap_or(i64::MAX));
+    if lag_min > lag_max {
         return Err(InvalidTopicConfig::Conflict(format!(
-            "min.compaction.lag.ms={least} is larger than max.compaction.lag.ms={most}"
+            "min.compaction.lag.ms={lag_min} is larger than max.compaction.lag.ms={lag_max}"
         )));
     }
     Ok(())
@@ -267,32 +267,32 @@ mod tests {
         entries.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect()
     }
 
-    fn resolve(fixed: &[(&str, &str)], overrides: &[(&str, &str)]) -> TopicConfig {
-        let (empty, fixed) = (ConfigMap::new(), map(fixed));
-        let layers = Layers { dynamic: &empty, dynamic_default: &empty, fixed: &fixed };
+    fn resolve(static_config: &[(&str, &str)], overrides: &[(&str, &str)]) -> TopicConfig {
+        let (empty, static_config) = (ConfigMap::new(), map(static_config));
+        let layers = ConfigLayers { dynamic: &empty, dynamic_default: &empty, static_config: &static_config };
         TopicConfig::resolve(&layers, &map(overrides))
     }
 
-    fn refusal(overrides: &[(&str, &str)]) -> Option<String> {
+    fn validation_error(overrides: &[(&str, &str)]) -> Option<String> {
         let empty = ConfigMap::new();
-        let layers = Layers { dynamic: &empty, dynamic_default: &empty, fixed: &empty };
+        let layers = ConfigLayers { dynamic: &empty, dynamic_default: &empty, static_config: &empty };
         validate_topic(&layers, &map(overrides)).err().map(|error| error.to_string())
     }
 
     #[test]
-    fn segments_are_smaller_than_kafkas_only_where_the_broker_allows_it() {
+    fn segments_below_the_kafka_minimum_require_a_broker_setting() {
         let small = [("segment.bytes", "4096")];
-        assert!(refusal(&small).is_some_and(|why| why.ends_with("the minimum is 1048576")));
+        assert!(validation_error(&small).is_some_and(|message| message.ends_with("the minimum is 1048576")));
 
         let empty = ConfigMap::new();
-        let fixed = map(&[("highwater.segment.bytes.min", "4096")]);
-        let layers = Layers { dynamic: &empty, dynamic_default: &empty, fixed: &fixed };
+        let static_config = map(&[("highwater.segment.bytes.min", "4096")]);
+        let layers = ConfigLayers { dynamic: &empty, dynamic_default: &empty, static_config: &static_config };
         assert_eq!(validate_topic(&layers, &map(&small)), Ok(()));
         assert!(validate_topic(&layers, &map(&[("segment.bytes", "4095")])).is_err());
     }
 
     #[test]
-    fn defaults_are_kafkas() {
+    fn defaults_match_kafka() {
         let config = TopicConfig::default();
         assert_eq!(config.cleanup_policy, CleanupPolicy { compact: false, delete: true });
         assert_eq!(config.retention_ms, Some(7 * 24 * 3_600_000));
@@ -327,19 +327,22 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_value_that_got_in_counts_as_not_set() {
+    fn an_invalid_stored_value_falls_back_to_the_default() {
         assert_eq!(resolve(&[("log.segment.bytes", "many")], &[]).segment_bytes, 1 << 30);
     }
 
     #[test]
-    fn contradictions_are_refused() {
+    fn conflicting_overrides_are_rejected() {
         // The check applies under any cleanup policy, because the policy may change to `compact` later.
         assert_eq!(
-            refusal(&[("min.compaction.lag.ms", "100"), ("max.compaction.lag.ms", "50")]).as_deref(),
+            validation_error(&[("min.compaction.lag.ms", "100"), ("max.compaction.lag.ms", "50")]).as_deref(),
             Some("min.compaction.lag.ms=100 is larger than max.compaction.lag.ms=50")
         );
-        assert_eq!(refusal(&[("min.compaction.lag.ms", "50"), ("max.compaction.lag.ms", "50")]), None);
-        assert!(refusal(&[("no.such.setting", "1")]).is_some());
-        assert_eq!(refusal(&[("retention.ms", "1"), ("cleanup.policy", "compact")]), None);
+        assert_eq!(
+            validation_error(&[("min.compaction.lag.ms", "50"), ("max.compaction.lag.ms", "50")]),
+            None
+        );
+        assert!(validation_error(&[("no.such.setting", "1")]).is_some());
+        assert_eq!(validation_error(&[("retention.ms", "1"), ("cleanup.policy", "compact")]), None);
     }
 }

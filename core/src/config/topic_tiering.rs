@@ -1,20 +1,20 @@
 //! A topic's typed settings for tiered storage, and the validation of changes to them (KIP-405, KIP-950).
 
 use super::broker;
-use super::layers::{ConfigMap, Layers};
-use super::tiering::{SET_A_STORE, StoreSettings};
-use super::topic::{InvalidTopicConfig, Reader};
-use super::value::list;
+use super::layers::{ConfigLayers, ConfigMap};
+use super::tiering::{MISSING_STORE_HINT, StoreSettings};
+use super::topic::{InvalidTopicConfig, TopicSettingsReader};
+use super::value::split_list;
 use crate::retention::RetentionLimits;
 
 /// The sentinel value of `local.retention.*` that means "use the value of `retention.*`".
-const AS_RETENTION: i64 = -2;
+const INHERIT_RETENTION: i64 = -2;
 /// The sentinel value of `remote.copy.lag.*` that means "use the value of `local.retention.*`".
-const AS_LOCAL_RETENTION: i64 = -1;
+const INHERIT_LOCAL_RETENTION: i64 = -1;
 
 /// A topic's effective settings for tiered storage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct TopicTiering {
+pub struct TopicTieringConfig {
     /// `remote.storage.enable`: whether the topic uses tiered storage.
     pub is_enabled: bool,
     /// `remote.log.copy.disable`: whether uploads are stopped. Records that are already in the object store
@@ -22,7 +22,7 @@ pub struct TopicTiering {
     pub is_copy_disabled: bool,
     /// `remote.log.delete.on.disable`: whether tiered storage may be disabled, which deletes the topic's
     /// records in the object store.
-    pub deletes_on_disable: bool,
+    pub delete_on_disable: bool,
     /// `local.retention.ms` and `local.retention.bytes`: the retention on the local disk, with the sentinel -2
     /// resolved to the topic's total retention. Unlimited for a compacted topic.
     pub local_retention: RetentionLimits,
@@ -33,50 +33,57 @@ pub struct TopicTiering {
 
 /// The names of the three topic settings that limit total retention, local retention and upload lag in one unit
 /// (time or bytes). Each limit must not exceed the preceding one.
-struct Limits {
+struct LimitSettingNames {
     retention: &'static str,
     local: &'static str,
     lag: &'static str,
 }
 
-const AGE: Limits =
-    Limits { retention: "retention.ms", local: "local.retention.ms", lag: "remote.copy.lag.ms" };
-const SIZE: Limits =
-    Limits { retention: "retention.bytes", local: "local.retention.bytes", lag: "remote.copy.lag.bytes" };
+const AGE: LimitSettingNames =
+    LimitSettingNames { retention: "retention.ms", local: "local.retention.ms", lag: "remote.copy.lag.ms" };
+const SIZE: LimitSettingNames = LimitSettingNames {
+    retention: "retention.bytes",
+    local: "local.retention.bytes",
+    lag: "remote.copy.lag.bytes",
+};
 
-impl Limits {
-    fn local(&self, read: &Reader<'_>) -> Option<i64> {
+impl LimitSettingNames {
+    fn local_retention_limit(&self, reader: &TopicSettingsReader<'_>) -> Option<i64> {
         // While uploads are disabled, only `retention.*` deletes records.
         let follows_retention =
-            read.long(self.local) == AS_RETENTION || read.boolean("remote.log.copy.disable");
-        read.limit(if follows_retention { self.retention } else { self.local })
+            reader.long(self.local) == INHERIT_RETENTION || reader.boolean("remote.log.copy.disable");
+        reader.limit(if follows_retention { self.retention } else { self.local })
     }
 
-    fn lag(&self, read: &Reader<'_>) -> Option<i64> {
-        if read.long(self.lag) == AS_LOCAL_RETENTION { self.local(read) } else { read.limit(self.lag) }
+    fn copy_lag_limit(&self, reader: &TopicSettingsReader<'_>) -> Option<i64> {
+        if reader.long(self.lag) == INHERIT_LOCAL_RETENTION {
+            self.local_retention_limit(reader)
+        } else {
+            reader.limit(self.lag)
+        }
     }
 
-    fn check(&self, read: &Reader<'_>) -> Result<(), String> {
+    fn validate(&self, reader: &TopicSettingsReader<'_>) -> Result<(), String> {
         let Self { retention, local, lag } = *self;
-        let local_value = read.long(local);
-        let retention_value = read.long(retention);
-        if local_value != AS_RETENTION {
-            if exceeds(read.limit(local), read.limit(retention)) {
+        let local_value = reader.long(local);
+        let retention_value = reader.long(retention);
+        if local_value != INHERIT_RETENTION {
+            if exceeds(reader.limit(local), reader.limit(retention)) {
                 return Err(format!(
                     "{local}={local_value} keeps more than {retention}={retention_value}, which counts the disk \
                      and the object store together"
                 ));
             }
-            if read.boolean("remote.log.copy.disable") && read.limit(local) != read.limit(retention) {
+            if reader.boolean("remote.log.copy.disable") && reader.limit(local) != reader.limit(retention) {
                 return Err(format!(
                     "With remote.log.copy.disable=true new records stay on the disk for as long as \
                      {retention}={retention_value} says: set {local} to -2 or to the same value"
                 ));
             }
         }
-        match (self.lag(read), self.local(read)) {
-            (Some(late), Some(kept)) if late > kept => Err(format!(
-                "{lag}={late} would hold back the upload for longer than {local} ({kept}) keeps records on the disk"
+        match (self.copy_lag_limit(reader), self.local_retention_limit(reader)) {
+            (Some(copy_lag), Some(local_limit)) if copy_lag > local_limit => Err(format!(
+                "{lag}={copy_lag} would hold back the upload for longer than {local} ({local_limit}) keeps records on the disk"
             )),
             _ => Ok(()),
         }
@@ -92,21 +99,22 @@ fn retention_limits(age_ms_max: Option<i64>, size_bytes_max: Option<i64>) -> Ret
     RetentionLimits { age_ms_max, size_bytes_max: size_bytes_max.map(i64::unsigned_abs) }
 }
 
-impl TopicTiering {
-    pub(super) fn resolve(read: &Reader<'_>) -> Self {
+impl TopicTieringConfig {
+    pub(super) fn resolve(reader: &TopicSettingsReader<'_>) -> Self {
         let mut tiering = Self {
-            is_enabled: read.boolean("remote.storage.enable"),
-            is_copy_disabled: read.boolean("remote.log.copy.disable"),
-            deletes_on_disable: read.boolean("remote.log.delete.on.disable"),
+            is_enabled: reader.boolean("remote.storage.enable"),
+            is_copy_disabled: reader.boolean("remote.log.copy.disable"),
+            delete_on_disable: reader.boolean("remote.log.delete.on.disable"),
             ..Self::default()
         };
         // A compacted topic remains entirely on the local disk, and is backed up without a lag.
-        if list(&read.text("cleanup.policy")).any(|word| word == "compact") {
+        if split_list(&reader.text("cleanup.policy")).any(|policy| policy == "compact") {
             return tiering;
         }
-        tiering.local_retention = retention_limits(AGE.local(read), SIZE.local(read));
-        let lag_ms = AGE.lag(read);
-        let lag_bytes = SIZE.lag(read);
+        tiering.local_retention =
+            retention_limits(AGE.local_retention_limit(reader), SIZE.local_retention_limit(reader));
+        let lag_ms = AGE.copy_lag_limit(reader);
+        let lag_bytes = SIZE.copy_lag_limit(reader);
         if lag_ms != Some(0) && lag_bytes != Some(0) {
             tiering.copy_lag = Some(retention_limits(lag_ms, lag_bytes));
         }
@@ -117,14 +125,14 @@ impl TopicTiering {
 /// Validates the tiered storage settings when a topic's overrides change from `before` to `after`. For a new
 /// topic, `before` is empty.
 pub(crate) fn validate_topic_tiering(
-    layers: &Layers<'_>,
+    layers: &ConfigLayers<'_>,
     before: &ConfigMap,
     after: &ConfigMap,
 ) -> Result<(), InvalidTopicConfig> {
-    let was_enabled = Reader { layers, overrides: before }.boolean("remote.storage.enable");
-    let read = Reader { layers, overrides: after };
-    if !read.boolean("remote.storage.enable") {
-        if was_enabled && !read.boolean("remote.log.delete.on.disable") {
+    let was_enabled = TopicSettingsReader { layers, overrides: before }.boolean("remote.storage.enable");
+    let reader = TopicSettingsReader { layers, overrides: after };
+    if !reader.boolean("remote.storage.enable") {
+        if was_enabled && !reader.boolean("remote.log.delete.on.disable") {
             return Err(InvalidTopicConfig::Conflict(
                 "Turning remote.storage.enable off deletes the topic's records in the object store. To do so, set \
                  remote.log.delete.on.disable=true with it. To keep them and only stop uploading, leave it on and \
@@ -136,11 +144,11 @@ pub(crate) fn validate_topic_tiering(
         // them.
         return Ok(());
     }
-    if !was_enabled && StoreSettings::resolve(&broker::Reader::new(layers)).is_none() {
-        let why = format!("remote.storage.enable=true needs an object store: {SET_A_STORE}");
-        return Err(InvalidTopicConfig::Conflict(why));
+    if !was_enabled && StoreSettings::resolve(&broker::BrokerSettingsReader::new(layers)).is_none() {
+        let message = format!("remote.storage.enable=true needs an object store: {MISSING_STORE_HINT}");
+        return Err(InvalidTopicConfig::Conflict(message));
     }
-    SIZE.check(&read).and_then(|()| AGE.check(&read)).map_err(InvalidTopicConfig::Conflict)
+    SIZE.validate(&reader).and_then(|()| AGE.validate(&reader)).map_err(InvalidTopicConfig::Conflict)
 }
 
 #[cfg(test)]
@@ -154,24 +162,26 @@ mod tests {
         pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
     }
 
-    fn resolve(fixed: &str, overrides: &str) -> TopicTiering {
+    fn resolve(static_config: &str, overrides: &str) -> TopicTieringConfig {
         let empty = ConfigMap::new();
-        let layers = Layers { dynamic: &empty, dynamic_default: &empty, fixed: &map(fixed) };
+        let layers =
+            ConfigLayers { dynamic: &empty, dynamic_default: &empty, static_config: &map(static_config) };
         TopicConfig::resolve(&layers, &map(overrides)).tiering
     }
 
-    fn refusal(fixed: &str, before: &str, after: &str) -> Option<String> {
+    fn validation_error(static_config: &str, before: &str, after: &str) -> Option<String> {
         let empty = ConfigMap::new();
-        let layers = Layers { dynamic: &empty, dynamic_default: &empty, fixed: &map(fixed) };
+        let layers =
+            ConfigLayers { dynamic: &empty, dynamic_default: &empty, static_config: &map(static_config) };
         validate_topic_tiering(&layers, &map(before), &map(after)).err().map(|error| error.to_string())
     }
 
     const STORE: &str = "highwater.tiering.url=file:///mnt";
-    const ON: &str = "remote.storage.enable=true";
+    const ENABLED: &str = "remote.storage.enable=true";
 
     #[test]
     fn local_retention_follows_retention_unless_it_is_set() {
-        let local = |fixed, overrides| resolve(fixed, overrides).local_retention;
+        let local = |static_config, overrides| resolve(static_config, overrides).local_retention;
         assert_eq!(local("", "retention.ms=5 retention.bytes=7"), retention_limits(Some(5), Some(7)));
         assert_eq!(
             local("log.local.retention.bytes=3", "local.retention.ms=-1"),
@@ -189,8 +199,8 @@ mod tests {
     }
 
     #[test]
-    fn a_lag_of_zero_in_either_unit_uploads_at_once() {
-        let lag = |fixed, overrides| resolve(fixed, overrides).copy_lag;
+    fn a_zero_lag_in_either_unit_uploads_immediately() {
+        let lag = |static_config, overrides| resolve(static_config, overrides).copy_lag;
         assert_eq!(lag("", ""), None);
         assert_eq!(lag("", "remote.copy.lag.bytes=9"), None);
         assert_eq!(lag("", "remote.copy.lag.ms=9 remote.copy.lag.bytes=0"), None);
@@ -202,8 +212,8 @@ mod tests {
     }
 
     #[test]
-    fn limits_that_contradict_each_other_are_refused_only_on_tiered_topics() {
-        for (settings, named) in [
+    fn conflicting_limits_are_rejected_only_on_tiered_topics() {
+        for (settings, expected_text) in [
             ("retention.ms=5 local.retention.ms=6", "local.retention.ms=6"),
             ("local.retention.ms=-1", "local.retention.ms=-1"),
             ("retention.bytes=5 local.retention.bytes=6", "local.retention.bytes=6"),
@@ -211,19 +221,25 @@ mod tests {
             ("retention.bytes=5 remote.copy.lag.bytes=6", "remote.copy.lag.bytes=6"),
             ("local.retention.ms=5 remote.log.copy.disable=true", "set local.retention.ms to -2"),
         ] {
-            let why = refusal(STORE, "", &format!("{ON} {settings}")).unwrap_or_default();
-            assert!(why.contains(named), "{settings}: {why}");
-            assert_eq!(refusal(STORE, "", settings), None, "{settings}");
+            let message = validation_error(STORE, "", &format!("{ENABLED} {settings}")).unwrap_or_default();
+            assert!(message.contains(expected_text), "{settings}: {message}");
+            assert_eq!(validation_error(STORE, "", settings), None, "{settings}");
         }
         let equal = "retention.ms=5 local.retention.ms=5 remote.copy.lag.ms=5 remote.log.copy.disable=true";
-        assert_eq!(refusal(STORE, "", &format!("{ON} {equal}")), None);
+        assert_eq!(validation_error(STORE, "", &format!("{ENABLED} {equal}")), None);
     }
 
     #[test]
-    fn turning_on_needs_a_store_and_turning_off_needs_consent() {
-        assert!(refusal("", "", ON).is_some_and(|why| why.contains("set highwater.tiering.url")));
-        assert_eq!(refusal("", ON, &format!("{ON} retention.ms=5")), None);
-        assert!(refusal(STORE, ON, "").is_some_and(|why| why.contains("remote.log.delete.on.disable=true")));
-        assert_eq!(refusal(STORE, ON, "remote.log.delete.on.disable=true"), None);
+    fn enabling_requires_a_store_and_disabling_requires_delete_on_disable() {
+        assert!(
+            validation_error("", "", ENABLED)
+                .is_some_and(|message| message.contains("set highwater.tiering.url"))
+        );
+        assert_eq!(validation_error("", ENABLED, &format!("{ENABLED} retention.ms=5")), None);
+        assert!(
+            validation_error(STORE, ENABLED, "")
+                .is_some_and(|message| message.contains("remote.log.delete.on.disable=true"))
+        );
+        assert_eq!(validation_error(STORE, ENABLED, "remote.log.delete.on.disable=true"), None);
     }
 }

@@ -5,7 +5,7 @@
 //! text is for humans.
 
 use super::client_match;
-use super::definition::{Class, Definition, Kind, Valid};
+use super::definition::{SettingDefinition, SettingType, SupportLevel, ValidValues};
 
 /// The lowest allowed value of `highwater.segment.bytes.min`.
 pub(super) const SEGMENT_BYTES_FLOOR: i64 = 1024;
@@ -15,7 +15,7 @@ const SEGMENT_BYTES_MIN_DEFAULT: i64 = 1 << 20;
 /// The error for an invalid setting value. It contains a message for the user who set the value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct InvalidValue(pub String);
+pub struct InvalidSettingValue(pub String);
 
 /// Pairs of a setting and the Java class that Kafka uses when that setting is unset. This broker behaves like
 /// these classes, so a configuration may name them explicitly.
@@ -27,24 +27,24 @@ const BUILT_IN_CLASSES: [(&str, &str); 2] = [
     ("ssl.engine.factory.class", "org.apache.kafka.common.security.ssl.DefaultSslEngineFactory"),
 ];
 
-impl Definition {
+impl SettingDefinition {
     /// Checks that `text` is a valid value for this setting. The error explains the violated constraint.
-    pub fn validate(&self, text: &str) -> Result<(), InvalidValue> {
+    pub fn validate(&self, text: &str) -> Result<(), InvalidSettingValue> {
         let text = text.trim();
         match self.kind {
-            Kind::Int => self.check_integer(text, i64::from(i32::MIN), i64::from(i32::MAX))?,
-            Kind::Short => self.check_integer(text, i64::from(i16::MIN), i64::from(i16::MAX))?,
-            Kind::Long => self.check_integer(text, i64::MIN, i64::MAX)?,
-            Kind::Double => self.check_double(text)?,
-            Kind::Boolean => {
+            SettingType::Int => self.check_integer(text, i64::from(i32::MIN), i64::from(i32::MAX))?,
+            SettingType::Short => self.check_integer(text, i64::from(i16::MIN), i64::from(i16::MAX))?,
+            SettingType::Long => self.check_integer(text, i64::MIN, i64::MAX)?,
+            SettingType::Double => self.check_double(text)?,
+            SettingType::Boolean => {
                 if parse_boolean(text).is_none() {
                     return Err(self.invalid(text, "it takes true or false"));
                 }
             }
-            Kind::List => self.check_list(text)?,
-            Kind::String | Kind::Class | Kind::Password => self.check_text(text)?,
+            SettingType::List => self.check_list(text)?,
+            SettingType::String | SettingType::Class | SettingType::Password => self.check_text(text)?,
         }
-        if self.class == Class::Refused && !self.is_default(text) {
+        if self.class == SupportLevel::Refused && !self.is_default(text) {
             return Err(
                 self.invalid(text, "this release does not support it, and to ignore it would be unsafe")
             );
@@ -56,23 +56,25 @@ impl Definition {
     pub fn canonical(&self, text: &str) -> String {
         let trimmed = text.trim();
         match self.kind {
-            Kind::Boolean => trimmed.to_ascii_lowercase(),
-            Kind::Int | Kind::Short | Kind::Long => {
+            SettingType::Boolean => trimmed.to_ascii_lowercase(),
+            SettingType::Int | SettingType::Short | SettingType::Long => {
                 parse_long(trimmed).map_or_else(|| trimmed.to_owned(), |number| number.to_string())
             }
-            Kind::Double => trimmed.parse().map_or_else(|_| trimmed.to_owned(), java_double),
-            Kind::List if self.valid == Valid::ThrottledReplicas => list(text).collect::<Vec<_>>().join(","),
-            Kind::List => {
-                let mut words: Vec<&str> = Vec::new();
-                for word in list(text) {
-                    if !words.contains(&word) {
-                        words.push(word);
+            SettingType::Double => trimmed.parse().map_or_else(|_| trimmed.to_owned(), format_java_double),
+            SettingType::List if self.valid == ValidValues::ThrottledReplicas => {
+                split_list(text).collect::<Vec<_>>().join(",")
+            }
+            SettingType::List => {
+                let mut items: Vec<&str> = Vec::new();
+                for item in split_list(text) {
+                    if !items.contains(&item) {
+                        items.push(item);
                     }
                 }
-                words.join(",")
+                items.join(",")
             }
-            Kind::Password => text.to_owned(),
-            Kind::String | Kind::Class => trimmed.to_owned(),
+            SettingType::Password => text.to_owned(),
+            SettingType::String | SettingType::Class => trimmed.to_owned(),
         }
     }
 
@@ -82,18 +84,18 @@ impl Definition {
     }
 
     /// Rejects a segment size below `bytes_min`. Always succeeds if this setting is not a segment size.
-    pub(super) fn check_segment_bytes(&self, text: &str, bytes_min: i32) -> Result<(), InvalidValue> {
-        if self.valid != Valid::SegmentBytes {
+    pub(super) fn check_segment_bytes(&self, text: &str, bytes_min: i32) -> Result<(), InvalidSettingValue> {
+        if self.valid != ValidValues::SegmentBytes {
             return Ok(());
         }
-        Self { valid: Valid::AtLeast(bytes_min.into()), ..*self }.validate(text)
+        Self { valid: ValidValues::AtLeast(bytes_min.into()), ..*self }.validate(text)
     }
 
-    fn check_integer(&self, text: &str, lowest: i64, highest: i64) -> Result<(), InvalidValue> {
+    fn check_integer(&self, text: &str, lowest: i64, highest: i64) -> Result<(), InvalidSettingValue> {
         let (min, max) = match self.valid {
-            Valid::AtLeast(min) => (min, highest),
-            Valid::Between(min, max) => (min, max),
-            Valid::SegmentBytes => (SEGMENT_BYTES_FLOOR, highest),
+            ValidValues::AtLeast(min) => (min, highest),
+            ValidValues::Between(min, max) => (min, max),
+            ValidValues::SegmentBytes => (SEGMENT_BYTES_FLOOR, highest),
             _ => (lowest, highest),
         };
         // Parse as a wider type than any setting has, so that an overflowing number is reported as too large.
@@ -101,54 +103,58 @@ impl Definition {
         if number < i128::from(min) {
             // Report the default minimum: the floor would mislead a user who has not lowered
             // `highwater.segment.bytes.min`.
-            let min = if self.valid == Valid::SegmentBytes { SEGMENT_BYTES_MIN_DEFAULT } else { min };
+            let min = if self.valid == ValidValues::SegmentBytes { SEGMENT_BYTES_MIN_DEFAULT } else { min };
             return Err(self.invalid(text, &format!("the minimum is {min}")));
         }
         if number > i128::from(max) {
             return Err(self.invalid(text, &format!("the maximum is {max}")));
         }
-        if self.valid == Valid::GzipLevel && number != -1 && !(1..=9).contains(&number) {
+        if self.valid == ValidValues::GzipLevel && number != -1 && !(1..=9).contains(&number) {
             return Err(self.invalid(text, "it takes 1 to 9, or -1 for gzip's own default"));
         }
         Ok(())
     }
 
-    fn check_double(&self, text: &str) -> Result<(), InvalidValue> {
+    fn check_double(&self, text: &str) -> Result<(), InvalidSettingValue> {
         let number: f64 = text.parse().map_err(|_| self.invalid(text, "it takes a number"))?;
         match self.valid {
             // NaN is rejected too; Kafka accepts it and then uses it in comparisons.
-            Valid::Fraction(_) if number.is_nan() || number < 0.0 => {
+            ValidValues::Fraction(_) if number.is_nan() || number < 0.0 => {
                 Err(self.invalid(text, "the minimum is 0"))
             }
-            Valid::Fraction(max) if number > max => Err(self.invalid(text, &format!("the maximum is {max}"))),
+            ValidValues::Fraction(max) if number > max => {
+                Err(self.invalid(text, &format!("the maximum is {max}")))
+            }
             _ => Ok(()),
         }
     }
 
-    fn check_list(&self, text: &str) -> Result<(), InvalidValue> {
-        if !text.is_empty() && text.split(',').any(|word| word.trim().is_empty()) {
+    fn check_list(&self, text: &str) -> Result<(), InvalidSettingValue> {
+        if !text.is_empty() && text.split(',').any(|item| item.trim().is_empty()) {
             return Err(self.invalid(text, "one of its items is empty"));
         }
         match self.valid {
-            Valid::OneOf(words) => match list(text).find(|word| !words.contains(word)) {
-                Some(word) => Err(self.not_one_of(word, words)),
+            ValidValues::OneOf(choices) => match split_list(text).find(|item| !choices.contains(item)) {
+                Some(item) => Err(self.not_one_of(item, choices)),
                 None => Ok(()),
             },
-            Valid::ThrottledReplicas if !is_throttled_replicas(text) => Err(self
+            ValidValues::ThrottledReplicas if !is_throttled_replicas(text) => Err(self
                 .invalid(text, "it takes PARTITION:BROKER pairs separated by commas, or * for all replicas")),
-            Valid::ClientMatch => client_match::check_all(text).map_err(InvalidValue),
+            ValidValues::ClientMatch => client_match::validate_match(text).map_err(InvalidSettingValue),
             _ => Ok(()),
         }
     }
 
-    fn check_text(&self, text: &str) -> Result<(), InvalidValue> {
+    fn check_text(&self, text: &str) -> Result<(), InvalidSettingValue> {
         match self.valid {
-            Valid::OneOf(words) if !words.contains(&text) => Err(self.not_one_of(text, words)),
-            Valid::OneOfIgnoringCase(words) if !words.iter().any(|w| w.eq_ignore_ascii_case(text)) => {
-                Err(self.not_one_of(text, words))
+            ValidValues::OneOf(choices) if !choices.contains(&text) => Err(self.not_one_of(text, choices)),
+            ValidValues::OneOfIgnoringCase(choices)
+                if !choices.iter().any(|w| w.eq_ignore_ascii_case(text)) =>
+            {
+                Err(self.not_one_of(text, choices))
             }
-            Valid::NonEmpty if text.is_empty() => Err(self.invalid(text, "it must not be empty")),
-            Valid::OffsetReset if !is_offset_reset(text) => Err(self.invalid(
+            ValidValues::NonEmpty if text.is_empty() => Err(self.invalid(text, "it must not be empty")),
+            ValidValues::OffsetReset if !is_offset_reset(text) => Err(self.invalid(
                 text,
                 "it takes earliest, latest, or by_duration: and an ISO 8601 duration such as PT1H",
             )),
@@ -156,19 +162,19 @@ impl Definition {
         }
     }
 
-    fn not_one_of(&self, word: &str, words: &[&str]) -> InvalidValue {
-        self.invalid(word, &format!("the choices are {}", words.join(", ")))
+    fn not_one_of(&self, item: &str, choices: &[&str]) -> InvalidSettingValue {
+        self.invalid(item, &format!("the choices are {}", choices.join(", ")))
     }
 
-    fn invalid(&self, text: &str, why: &str) -> InvalidValue {
-        let shown = if self.is_sensitive() { "[hidden]" } else { text };
-        InvalidValue(format!("{}={shown} is not valid: {why}", self.name))
+    fn invalid(&self, text: &str, reason: &str) -> InvalidSettingValue {
+        let displayed = if self.is_sensitive() { "[hidden]" } else { text };
+        InvalidSettingValue(format!("{}={displayed} is not valid: {reason}", self.name))
     }
 }
 
 /// Formats a number like Java's `Double.toString`: always with a decimal point, and with an exponent for large
 /// or small magnitudes.
-fn java_double(number: f64) -> String {
+fn format_java_double(number: f64) -> String {
     if number == 0.0 || (1e-3..1e7).contains(&number.abs()) {
         return format!("{number:?}");
     }
@@ -197,18 +203,18 @@ pub fn parse_long(text: &str) -> Option<i64> {
 }
 
 /// Splits a comma-separated list into trimmed items, skipping empty items.
-pub fn list(text: &str) -> impl Iterator<Item = &str> {
-    text.split(',').map(str::trim).filter(|word| !word.is_empty())
+pub fn split_list(text: &str) -> impl Iterator<Item = &str> {
+    text.split(',').map(str::trim).filter(|item| !item.is_empty())
 }
 
 fn is_throttled_replicas(text: &str) -> bool {
-    let pair = |word: &str| {
-        word.split_once(':').is_some_and(|(partition, broker)| {
+    let is_pair = |item: &str| {
+        item.split_once(':').is_some_and(|(partition, broker)| {
             let digits = |s: &str| !s.is_empty() && s.bytes().all(|b| b.is_ascii_digit());
             digits(partition) && digits(broker)
         })
     };
-    text == "*" || list(text).all(pair)
+    text == "*" || split_list(text).all(is_pair)
 }
 
 fn is_offset_reset(text: &str) -> bool {
@@ -228,12 +234,12 @@ mod tests {
     use super::BUILT_IN_CLASSES;
     use crate::config::{BROKER, CLIENT_METRICS, GROUP, TOPIC};
 
-    fn refusal(name: &str, value: &str) -> Option<String> {
+    fn validation_error(name: &str, value: &str) -> Option<String> {
         TOPIC.definition(name).expect("a setting of the table").validate(value).err().map(|e| e.0)
     }
 
     #[test]
-    fn bad_values_are_refused_with_what_the_setting_takes() {
+    fn invalid_values_are_rejected_with_the_violated_constraint() {
         // Kafka 4.3.1 also rejects each of these values.
         let cases = [
             ("retention.ms", "soon", "it takes a whole number"),
@@ -255,20 +261,20 @@ mod tests {
             ),
             ("message.timestamp.type", "foo", "the choices are CreateTime, LogAppendTime"),
         ];
-        for (name, value, why) in cases {
-            assert_eq!(refusal(name, value), Some(format!("{name}={value} is not valid: {why}")));
+        for (name, value, reason) in cases {
+            assert_eq!(validation_error(name, value), Some(format!("{name}={value} is not valid: {reason}")));
         }
     }
 
     #[test]
-    fn a_refused_secret_is_not_repeated() {
+    fn a_rejected_secret_is_hidden_in_the_error() {
         let key = BROKER.definition("delegation.token.secret.key").expect("a setting of the table");
         let error = key.invalid("hunter2", "it is too short").to_string();
         assert!(error.starts_with("delegation.token.secret.key=[hidden] is not valid"), "{error}");
     }
 
     #[test]
-    fn values_that_kafka_takes_are_taken() {
+    fn values_that_kafka_accepts_are_accepted() {
         let cases = [
             ("retention.ms", " 5 "),
             ("retention.bytes", "-7"),
@@ -282,14 +288,14 @@ mod tests {
             ("compression.zstd.level", "-131072"),
         ];
         for (name, value) in cases {
-            assert_eq!(refusal(name, value), None, "{name}={value}");
+            assert_eq!(validation_error(name, value), None, "{name}={value}");
         }
     }
 
     #[test]
-    fn values_are_shown_as_parsed() {
-        let shown = |name: &str, value: &str| TOPIC.definition(name).expect("a setting").canonical(value);
-        for (name, value, expect) in [
+    fn values_are_displayed_in_canonical_form() {
+        let displayed = |name: &str, value: &str| TOPIC.definition(name).expect("a setting").canonical(value);
+        for (name, value, expected) in [
             ("retention.ms", " +5 ", "5"),
             ("retention.ms", "007", "7"),
             ("segment.bytes", "-0", "0"),
@@ -301,18 +307,18 @@ mod tests {
             ("cleanup.policy", "compact, delete,compact", "compact,delete"),
             ("preallocate", "TRUE", "true"),
         ] {
-            assert_eq!(shown(name, value), expect, "{name}={value}");
+            assert_eq!(displayed(name, value), expected, "{name}={value}");
         }
     }
 
     #[test]
-    fn what_would_be_unsafe_to_ignore_is_refused() {
+    fn settings_that_are_unsafe_to_ignore_are_rejected() {
         let policy = BROKER.definition("create.topic.policy.class.name").expect("a setting of the table");
         assert!(policy.validate("com.example.OwnPolicy").is_err());
     }
 
     #[test]
-    fn kafkas_own_classes_may_be_written_out_in_their_own_settings() {
+    fn built_in_classes_are_accepted_only_for_their_own_setting() {
         for (name, class) in BUILT_IN_CLASSES {
             let definition = BROKER.definition(name).expect("a setting of the table");
             for (_, other) in BUILT_IN_CLASSES {
@@ -338,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn offset_resets() {
+    fn offset_reset_values_are_validated() {
         let reset = GROUP.definition("share.auto.offset.reset").expect("a setting of the table");
         for good in ["earliest", "latest", "by_duration:PT1H30M", "by_duration:P1D", "by_duration:PT0.5S"] {
             assert!(reset.validate(good).is_ok(), "{good}");

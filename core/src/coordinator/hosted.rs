@@ -22,61 +22,61 @@ use std::fmt;
 use bytes::Bytes;
 use highwater_protocol::ErrorCode;
 
-use super::transaction::{AddPartition, Decision, TransactionCoordinator, TxnMessage};
+use super::transaction::{AddPartition, TransactionCoordinator, TransactionDecision, TxnMessage};
 use super::{
-    AppendId, Coordinator, CoordinatorConfig, CoordinatorShard, Effect, Input, LoadId, Logged, Producer,
-    Record, ReplayError, ShardConfig,
+    AppendId, Coordinator, CoordinatorConfig, CoordinatorLogEntry, CoordinatorRecord, CoordinatorShard,
+    LoadId, ProducerIdAndEpoch, ReplayError, ShardConfig, ShardEffect, ShardInput,
 };
-use crate::batch::{self, BatchError, Builder, Codec, Content, Marker, ValidBatch};
+use crate::batch::{self, BatchBuilder, BatchContent, BatchError, Codec, TransactionMarker, ValidBatch};
 use crate::ids::{LeaderEpoch, Offset, Sequence, Token, TopicPartition};
 use crate::machine::{Machine, Outbox};
-use crate::replica::{ProduceError, Produced};
+use crate::replica::{ProduceError, ProduceResult};
 use crate::sorted::SortedMap;
 use crate::time::{Instant, Now, Timestamp};
 
 /// A closure that delivers a coordinator's reply to the requester when the host calls it. `H` is the context
 /// that the host passes to reply callbacks.
-pub type Answer<H> = Box<dyn FnOnce(&mut H) + Send>;
+pub type PendingReply<H> = Box<dyn FnOnce(&mut H) + Send>;
 
 /// Identifies one read of a partition's entire log, which serves all coordinators that are waiting to load
 /// their state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Reading(pub u64);
+pub struct LogLoadId(pub u64);
 
 /// Identifies an append that a coordinator requested. The cell passes it back with the result, so that the
 /// result reaches the right shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct OwnAppend {
-    coordinator: usize,
+pub struct CoordinatorAppend {
+    shard_index: usize,
     id: AppendId,
-    records: i64,
+    record_count: i64,
 }
 
 /// An action that the coordinators of a partition request from the partition's cell.
-pub enum Asked<H> {
+pub enum CoordinatorEffects<H> {
     /// Append the batch if the replica is still the leader in the given epoch, and report the result to
     /// [`Coordinators::handle_append_result`].
-    Append(OwnAppend, LeaderEpoch, ValidBatch),
+    Append(CoordinatorAppend, LeaderEpoch, ValidBatch),
     /// Send the transaction markers for a commit or abort decision to the given partitions. The decision is
     /// already committed in the coordinator's log.
-    Markers(Decision, Vec<TopicPartition>),
+    SendMarkers(TransactionDecision, Vec<TopicPartition>),
     /// Send a transaction message to the leader of another partition.
     Send(TxnMessage),
     /// Deliver a reply to its requester by calling the closure.
-    Answer(Answer<H>),
+    Reply(PendingReply<H>),
     /// Log a coordinator's event for the operator.
     Event(Box<dyn fmt::Display + Send>),
     /// Log that a record of the internal topic could not be replayed.
     ReplayFailed(ReplayError),
 }
 
-impl<H> fmt::Debug for Asked<H> {
+impl<H> fmt::Debug for CoordinatorEffects<H> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Append(append, epoch, _) => f.debug_tuple("Append").field(append).field(epoch).finish(),
-            Self::Markers(decision, _) => decision.fmt(f),
+            Self::SendMarkers(decision, _) => decision.fmt(f),
             Self::Send(message) => message.fmt(f),
-            Self::Answer(_) => f.write_str("Answer"),
+            Self::Reply(_) => f.write_str("PendingReply"),
             Self::Event(event) => write!(f, "Event({event})"),
             Self::ReplayFailed(error) => f.debug_tuple("ReplayFailed").field(error).finish(),
         }
@@ -86,22 +86,22 @@ impl<H> fmt::Debug for Asked<H> {
 /// The coordinators hosted on one partition. The set is empty unless the partition belongs to an internal
 /// topic.
 pub struct Coordinators<H> {
-    kinds: Vec<Box<dyn Kind<H>>>,
+    shards: Vec<Box<dyn ErasedShard<H>>>,
     /// Effects that no shard produced: replies to rejected requests, and errors for records that no hosted
     /// coordinator owns.
-    own: VecDeque<Asked<H>>,
-    reading_last: Reading,
+    pending_effects: VecDeque<CoordinatorEffects<H>>,
+    last_log_load: LogLoadId,
 }
 
 impl<H> Default for Coordinators<H> {
     fn default() -> Self {
-        Self { kinds: Vec::new(), own: VecDeque::new(), reading_last: Reading(0) }
+        Self { shards: Vec::new(), pending_effects: VecDeque::new(), last_log_load: LogLoadId(0) }
     }
 }
 
 impl<H> fmt::Debug for Coordinators<H> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list().entries(&self.kinds).finish()
+        f.debug_list().entries(&self.shards).finish()
     }
 }
 
@@ -109,23 +109,24 @@ impl<H: 'static> Coordinators<H> {
     /// Adds a coordinator, which runs in its own shard.
     #[must_use]
     pub fn with<C: Coordinator>(mut self, coordinator: C, config: ShardConfig) -> Self {
-        self.kinds.push(Box::new(Hosted::<C, H>::new(CoordinatorShard::new(coordinator, config))));
+        self.shards.push(Box::new(HostedShard::<C, H>::new(CoordinatorShard::new(coordinator, config))));
         self
     }
 
     /// Returns whether the partition hosts no coordinator.
     pub const fn is_empty(&self) -> bool {
-        self.kinds.is_empty()
+        self.shards.is_empty()
     }
 
     /// Calls [`Coordinator::update_retention`] on each hosted coordinator.
-    pub fn follow_retention(&mut self, config: impl Fn() -> CoordinatorConfig) {
-        self.kinds.iter_mut().for_each(|kind| kind.follow_retention(&config()));
+    pub fn update_retention(&mut self, config: impl Fn() -> CoordinatorConfig) {
+        self.shards.iter_mut().for_each(|shard| shard.update_retention(&config()));
     }
 
     /// Returns the shard of the coordinator type `C`, or `None` if the partition does not host that type.
     pub fn get<C: Coordinator>(&self) -> Option<&CoordinatorShard<C>> {
-        let mut hosted = self.kinds.iter().filter_map(|kind| kind.as_any().downcast_ref::<Hosted<C, H>>());
+        let mut hosted =
+            self.shards.iter().filter_map(|shard| shard.as_any().downcast_ref::<HostedShard<C, H>>());
         hosted.next().map(|hosted| &hosted.shard)
     }
 
@@ -135,120 +136,143 @@ impl<H: 'static> Coordinators<H> {
         &mut self,
         now: Now,
         request: C::Request,
-        then: impl FnOnce(&mut H, C::Reply) + Send + 'static,
+        on_reply: impl FnOnce(&mut H, C::Reply) + Send + 'static,
     ) {
-        self.ask::<C>(now, request, Box::new(|reply| Asked::Answer(Box::new(|host| then(host, reply)))));
+        self.dispatch::<C>(
+            now,
+            request,
+            Box::new(|reply| CoordinatorEffects::Reply(Box::new(|host| on_reply(host, reply)))),
+        );
     }
 
     /// Rejects a request without passing it to the coordinator. `on_reply` receives the error reply that
     /// coordinator type `C` builds for `error`.
-    pub fn refuse<C: Coordinator>(
+    pub fn reject<C: Coordinator>(
         &mut self,
         request: C::Request,
         error: ErrorCode,
-        then: impl FnOnce(&mut H, C::Reply) + Send + 'static,
+        on_reply: impl FnOnce(&mut H, C::Reply) + Send + 'static,
     ) {
-        let refusal = C::refuse(request, error);
-        self.own.push_back(Asked::Answer(Box::new(|host| then(host, refusal))));
+        let rejection = C::reject(request, error);
+        self.pending_effects.push_back(CoordinatorEffects::Reply(Box::new(|host| on_reply(host, rejection))));
     }
 
     /// Submits a partition leader's request to add its partition to a transaction. The transaction
     /// coordinator's reply returns to that leader through a [`CoordinatorEffects::Send`].
     pub(crate) fn add_partition(&mut self, now: Now, message: AddPartition) {
-        let (request, answer) = message.into_request();
-        self.ask::<TransactionCoordinator>(now, request, Box::new(|reply| Asked::Send(answer(reply))));
+        let (request, to_message) = message.into_request();
+        self.dispatch::<TransactionCoordinator>(
+            now,
+            request,
+            Box::new(|reply| CoordinatorEffects::Send(to_message(reply))),
+        );
     }
 
     /// Passes a request to the shard of type `C`, or rejects it with `NOT_COORDINATOR` if the partition does
     /// not host that type.
-    fn ask<C: Coordinator>(&mut self, now: Now, request: C::Request, then: Asker<C, H>) {
-        let mut kinds = self.kinds.iter_mut();
-        match kinds.find_map(|kind| kind.as_any_mut().downcast_mut::<Hosted<C, H>>()) {
-            Some(hosted) => hosted.request(now, request, then),
-            None => self.own.push_back(then(C::refuse(request, ErrorCode::NotCoordinator))),
+    fn dispatch<C: Coordinator>(&mut self, now: Now, request: C::Request, on_reply: ReplyCallback<C, H>) {
+        let mut shards = self.shards.iter_mut();
+        match shards.find_map(|shard| shard.as_any_mut().downcast_mut::<HostedShard<C, H>>()) {
+            Some(hosted) => hosted.request(now, request, on_reply),
+            None => self.pending_effects.push_back(on_reply(C::reject(request, ErrorCode::NotCoordinator))),
         }
     }
 
     /// Notifies all coordinators that the local replica has appended a transaction marker. `end` is the offset
     /// after the marker.
-    pub(crate) fn see_marker(&mut self, now: Now, end: Offset, marker: Marker, producer: Producer) {
-        self.kinds.iter_mut().for_each(|kind| kind.see_marker(now, end, marker, producer));
+    pub(crate) fn observe_marker(
+        &mut self,
+        now: Now,
+        end: Offset,
+        marker: TransactionMarker,
+        producer: ProducerIdAndEpoch,
+    ) {
+        self.shards.iter_mut().for_each(|shard| shard.observe_marker(now, end, marker, producer));
     }
 
     /// Notifies all coordinators of the epoch in which the local replica is the leader, or `None` if it is not
     /// the leader. The cell calls this after each step of the replica.
-    pub fn see_leadership(&mut self, now: Now, leads_in: Option<LeaderEpoch>) {
-        self.kinds.iter_mut().for_each(|kind| kind.see_leadership(now, leads_in));
+    pub fn observe_leadership(&mut self, now: Now, leader_epoch: Option<LeaderEpoch>) {
+        self.shards.iter_mut().for_each(|shard| shard.observe_leadership(now, leader_epoch));
     }
 
     /// Passes the partition's current high watermark to the coordinators, and returns their next effect. The
     /// caller must repeat the call until it returns `None`.
-    pub fn next(&mut self, now: Now, high_watermark: Offset) -> Option<Asked<H>> {
-        if let Some(asked) = self.own.pop_front() {
-            return Some(asked);
+    pub fn next_effect(&mut self, now: Now, high_watermark: Offset) -> Option<CoordinatorEffects<H>> {
+        if let Some(effect) = self.pending_effects.pop_front() {
+            return Some(effect);
         }
-        self.kinds.iter_mut().enumerate().find_map(|(at, kind)| kind.next(now, high_watermark, at))
+        self.shards
+            .iter_mut()
+            .enumerate()
+            .find_map(|(index, shard)| shard.next_effect(now, high_watermark, index))
     }
 
     /// Starts one read of the log for all coordinators that are waiting to load, and returns its id; `None` if
     /// no coordinator is waiting. The cell then passes the log's entries to [`Coordinators::load`].
-    pub fn begin_reading(&mut self) -> Option<Reading> {
-        let reading = Reading(self.reading_last.0 + 1);
-        let mut is_wanted = false;
-        for kind in &mut self.kinds {
-            is_wanted |= kind.begin_reading(reading);
+    pub fn start_load(&mut self) -> Option<LogLoadId> {
+        let log_load = LogLoadId(self.last_log_load.0 + 1);
+        let mut is_requested = false;
+        for shard in &mut self.shards {
+            is_requested |= shard.start_load(log_load);
         }
-        is_wanted.then(|| {
-            self.reading_last = reading;
-            reading
+        is_requested.then(|| {
+            self.last_log_load = log_load;
+            log_load
         })
     }
 
     /// Passes the next entries of the log, in log order, to the coordinators that take part in the given load.
     /// Records that no coordinator owns are reported as replay failures.
-    pub fn load(&mut self, now: Now, reading: Reading, records: Vec<Logged>) {
-        let kinds = &self.kinds;
+    pub fn load(&mut self, now: Now, log_load: LogLoadId, records: Vec<CoordinatorLogEntry>) {
+        let shards = &self.shards;
         for record in &records {
-            if let Some(of) = record_type(record)
-                && !kinds.iter().any(|kind| kind.is_own(of))
+            if let Some(type_code) = record_type(record)
+                && !shards.iter().any(|shard| shard.owns_record_type(type_code))
             {
-                self.own.push_back(Asked::ReplayFailed(ReplayError::UnknownType(of)));
+                self.pending_effects
+                    .push_back(CoordinatorEffects::ReplayFailed(ReplayError::UnknownType(type_code)));
             }
         }
-        for kind in &mut self.kinds {
-            kind.load(now, reading, &records);
+        for shard in &mut self.shards {
+            shard.load(now, log_load, &records);
         }
     }
 
     /// Notifies the loading coordinators that all entries up to the log end offset `end` have been passed in.
-    pub fn load_finished(&mut self, now: Now, reading: Reading, end: Offset) {
-        self.kinds.iter_mut().for_each(|kind| kind.load_finished(now, reading, end));
+    pub fn load_finished(&mut self, now: Now, log_load: LogLoadId, end: Offset) {
+        self.shards.iter_mut().for_each(|shard| shard.load_finished(now, log_load, end));
     }
 
     /// Notifies the loading coordinators that the log could not be read.
-    pub fn load_failed(&mut self, now: Now, reading: Reading) {
-        self.kinds.iter_mut().for_each(|kind| kind.load_failed(now, reading));
+    pub fn load_failed(&mut self, now: Now, log_load: LogLoadId) {
+        self.shards.iter_mut().for_each(|shard| shard.load_failed(now, log_load));
     }
 
     /// Passes the result of an append to the coordinator that requested it.
-    pub fn appended(&mut self, now: Now, append: OwnAppend, result: Result<Produced, ProduceError>) {
-        self.kinds[append.coordinator].appended(now, append, result);
+    pub fn handle_append_result(
+        &mut self,
+        now: Now,
+        append: CoordinatorAppend,
+        result: Result<ProduceResult, ProduceError>,
+    ) {
+        self.shards[append.shard_index].handle_append_result(now, append, result);
     }
 
     /// Fires the expired timers of all coordinators. Data expires by `ageing_time` instead of the wall clock
     /// (see [`crate::ageing`]).
     pub fn handle_timeout(&mut self, now: Now, ageing_time: Timestamp) {
-        self.kinds.iter_mut().for_each(|kind| kind.handle_timeout(now, ageing_time));
+        self.shards.iter_mut().for_each(|shard| shard.handle_timeout(now, ageing_time));
     }
 
     /// Returns the earliest deadline of any hosted coordinator.
     pub fn next_timeout(&self) -> Option<Instant> {
-        self.kinds.iter().filter_map(|kind| kind.next_timeout()).min()
+        self.shards.iter().filter_map(|shard| shard.next_timeout()).min()
     }
 
     /// Returns the number of requests that are waiting for a reply from any hosted coordinator.
-    pub fn waiting(&self) -> usize {
-        self.kinds.iter().map(|kind| kind.waiting()).sum()
+    pub fn pending_request_count(&self) -> usize {
+        self.shards.iter().map(|shard| shard.pending_request_count()).sum()
     }
 
     /// Checks that each coordinator's durable state equals the result of replaying `records`, which must be the
@@ -256,8 +280,8 @@ impl<H: 'static> Coordinators<H> {
     ///
     /// # Errors
     /// Describes the two differing states, or the record that could not be replayed.
-    pub fn compare_with_log(&self, records: &[Logged]) -> Result<(), String> {
-        self.kinds.iter().try_for_each(|kind| kind.compare_with_log(records))
+    pub fn compare_with_log(&self, records: &[CoordinatorLogEntry]) -> Result<(), String> {
+        self.shards.iter().try_for_each(|shard| shard.compare_with_log(records))
     }
 
     /// Calls [`Coordinator::audit`] on each hosted coordinator.
@@ -265,99 +289,119 @@ impl<H: 'static> Coordinators<H> {
     /// # Errors
     /// Returns the first violation found.
     pub fn audit(&self) -> Result<(), String> {
-        self.kinds.iter().try_for_each(|kind| kind.audit())
+        self.shards.iter().try_for_each(|shard| shard.audit())
     }
 
     /// Panics if a coordinator's state is inconsistent, or if its leader epoch differs from the local
     /// replica's.
-    pub fn assert_invariants(&self, replica_leads_in: Option<LeaderEpoch>) {
-        for kind in &self.kinds {
-            kind.assert_invariants();
-            assert_eq!(kind.leads_in(), replica_leads_in, "a coordinator's leadership must match its replica's");
+    pub fn assert_invariants(&self, replica_leader_epoch: Option<LeaderEpoch>) {
+        for shard in &self.shards {
+            shard.assert_invariants();
+            assert_eq!(
+                shard.leader_epoch(),
+                replica_leader_epoch,
+                "a coordinator's leadership must match its replica's"
+            );
         }
     }
 }
 
 /// The type-erased interface of a hosted shard, which lets [`Coordinators`] store shards of different
 /// coordinator types in one list.
-trait Kind<H>: fmt::Debug + Send {
+trait ErasedShard<H>: fmt::Debug + Send {
     fn as_any(&self) -> &dyn Any;
     fn as_any_mut(&mut self) -> &mut dyn Any;
-    fn is_own(&self, record_type: i16) -> bool;
-    fn follow_retention(&mut self, config: &CoordinatorConfig);
-    fn see_leadership(&mut self, now: Now, leads_in: Option<LeaderEpoch>);
-    fn see_marker(&mut self, now: Now, end: Offset, marker: Marker, producer: Producer);
-    fn next(&mut self, now: Now, high_watermark: Offset, coordinator: usize) -> Option<Asked<H>>;
-    fn begin_reading(&mut self, reading: Reading) -> bool;
-    fn load(&mut self, now: Now, reading: Reading, records: &[Logged]);
-    fn load_finished(&mut self, now: Now, reading: Reading, end: Offset);
-    fn load_failed(&mut self, now: Now, reading: Reading);
-    fn appended(&mut self, now: Now, append: OwnAppend, result: Result<Produced, ProduceError>);
+    fn owns_record_type(&self, record_type: i16) -> bool;
+    fn update_retention(&mut self, config: &CoordinatorConfig);
+    fn observe_leadership(&mut self, now: Now, leader_epoch: Option<LeaderEpoch>);
+    fn observe_marker(
+        &mut self,
+        now: Now,
+        end: Offset,
+        marker: TransactionMarker,
+        producer: ProducerIdAndEpoch,
+    );
+    fn next_effect(
+        &mut self,
+        now: Now,
+        high_watermark: Offset,
+        shard_index: usize,
+    ) -> Option<CoordinatorEffects<H>>;
+    fn start_load(&mut self, log_load: LogLoadId) -> bool;
+    fn load(&mut self, now: Now, log_load: LogLoadId, records: &[CoordinatorLogEntry]);
+    fn load_finished(&mut self, now: Now, log_load: LogLoadId, end: Offset);
+    fn load_failed(&mut self, now: Now, log_load: LogLoadId);
+    fn handle_append_result(
+        &mut self,
+        now: Now,
+        append: CoordinatorAppend,
+        result: Result<ProduceResult, ProduceError>,
+    );
     fn handle_timeout(&mut self, now: Now, ageing_time: Timestamp);
     fn next_timeout(&self) -> Option<Instant>;
-    fn waiting(&self) -> usize;
-    fn leads_in(&self) -> Option<LeaderEpoch>;
-    fn compare_with_log(&self, records: &[Logged]) -> Result<(), String>;
+    fn pending_request_count(&self) -> usize;
+    fn leader_epoch(&self) -> Option<LeaderEpoch>;
+    fn compare_with_log(&self, records: &[CoordinatorLogEntry]) -> Result<(), String>;
     fn audit(&self) -> Result<(), String>;
     fn assert_invariants(&self);
 }
 
 /// The requester's callback, which converts a coordinator's reply into the effect that delivers the reply.
-type Asker<C, H> = Box<dyn FnOnce(<C as Coordinator>::Reply) -> Asked<H> + Send>;
+type ReplyCallback<C, H> = Box<dyn FnOnce(<C as Coordinator>::Reply) -> CoordinatorEffects<H> + Send>;
 
 /// A coordinator shard together with its undelivered effects and the callbacks of its pending requests.
-struct Hosted<C: Coordinator, H> {
+struct HostedShard<C: Coordinator, H> {
     shard: CoordinatorShard<C>,
-    outbox: Outbox<Effect<C>>,
-    queue: VecDeque<Effect<C>>,
-    asking: SortedMap<Token, Asker<C, H>>,
-    token_last: Token,
+    outbox: Outbox<ShardEffect<C>>,
+    queue: VecDeque<ShardEffect<C>>,
+    reply_callbacks: SortedMap<Token, ReplyCallback<C, H>>,
+    last_token: Token,
     high_watermark: Offset,
     /// The load that the shard has requested and that has not started yet.
-    wanted: Option<LoadId>,
+    requested_load: Option<LoadId>,
     /// The read of the log that is in progress for this shard, paired with the shard's own id for that load.
-    reading: Option<(Reading, LoadId)>,
+    active_load: Option<(LogLoadId, LoadId)>,
 }
 
-impl<C: Coordinator, H> fmt::Debug for Hosted<C, H> {
+impl<C: Coordinator, H> fmt::Debug for HostedShard<C, H> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.shard.fmt(f)
     }
 }
 
-impl<C: Coordinator, H> Hosted<C, H> {
+impl<C: Coordinator, H> HostedShard<C, H> {
     fn new(shard: CoordinatorShard<C>) -> Self {
         Self {
             shard,
             outbox: Outbox::new(),
             queue: VecDeque::new(),
-            asking: SortedMap::new(),
-            token_last: Token(0),
+            reply_callbacks: SortedMap::new(),
+            last_token: Token(0),
             high_watermark: Offset::ZERO,
-            wanted: None,
-            reading: None,
+            requested_load: None,
+            active_load: None,
         }
     }
 
-    fn input(&mut self, now: Now, input: Input<C>) {
+    fn handle_input(&mut self, now: Now, input: ShardInput<C>) {
         self.shard.handle(now, input, &mut self.outbox);
     }
 
-    fn request(&mut self, now: Now, request: C::Request, then: Asker<C, H>) {
-        self.token_last.0 += 1;
-        let token = self.token_last;
-        self.asking.insert(token, then);
-        self.input(now, Input::Request { token, request });
+    fn request(&mut self, now: Now, request: C::Request, on_reply: ReplyCallback<C, H>) {
+        self.last_token.0 += 1;
+        let token = self.last_token;
+        self.reply_callbacks.insert(token, on_reply);
+        self.handle_input(now, ShardInput::Request { token, request });
     }
 
     /// Returns the shard's own id for a read of the log, or `None` if the shard does not take part in that
     /// read.
-    fn load_of(&self, reading: Reading) -> Option<LoadId> {
-        self.reading.filter(|(known, _)| *known == reading).map(|(_, load)| load)
+    fn shard_load_id(&self, log_load: LogLoadId) -> Option<LoadId> {
+        self.active_load.filter(|(active, _)| *active == log_load).map(|(_, load)| load)
     }
 }
 
-impl<C: Coordinator, H: 'static> Kind<H> for Hosted<C, H> {
+impl<C: Coordinator, H: 'static> ErasedShard<H> for HostedShard<C, H> {
     fn as_any(&self) -> &dyn Any {
         self
     }
@@ -366,108 +410,126 @@ impl<C: Coordinator, H: 'static> Kind<H> for Hosted<C, H> {
         self
     }
 
-    fn is_own(&self, record_type: i16) -> bool {
-        C::is_own(record_type)
+    fn owns_record_type(&self, record_type: i16) -> bool {
+        C::owns_record_type(record_type)
     }
 
-    fn follow_retention(&mut self, config: &CoordinatorConfig) {
-        self.shard.follow_retention(config);
+    fn update_retention(&mut self, config: &CoordinatorConfig) {
+        self.shard.update_retention(config);
     }
 
-    fn see_leadership(&mut self, now: Now, leads_in: Option<LeaderEpoch>) {
-        self.input(now, Input::Leads(leads_in));
+    fn observe_leadership(&mut self, now: Now, leader_epoch: Option<LeaderEpoch>) {
+        self.handle_input(now, ShardInput::Leadership(leader_epoch));
     }
 
-    fn see_marker(&mut self, now: Now, end: Offset, marker: Marker, producer: Producer) {
-        self.input(now, Input::Marker { end, marker, producer });
+    fn observe_marker(
+        &mut self,
+        now: Now,
+        end: Offset,
+        marker: TransactionMarker,
+        producer: ProducerIdAndEpoch,
+    ) {
+        self.handle_input(now, ShardInput::Marker { end, marker, producer });
     }
 
-    fn next(&mut self, now: Now, high_watermark: Offset, coordinator: usize) -> Option<Asked<H>> {
+    fn next_effect(
+        &mut self,
+        now: Now,
+        high_watermark: Offset,
+        shard_index: usize,
+    ) -> Option<CoordinatorEffects<H>> {
         if self.high_watermark != high_watermark {
             self.high_watermark = high_watermark;
-            self.input(now, Input::HighWatermark(high_watermark));
+            self.handle_input(now, ShardInput::HighWatermark(high_watermark));
         }
         loop {
             self.queue.extend(self.outbox.drain());
             match self.queue.pop_front()? {
-                Effect::Load { load } => self.wanted = Some(load),
-                Effect::Append { id, epoch, records } => {
+                ShardEffect::Load { load } => self.requested_load = Some(load),
+                ShardEffect::Append { id, epoch, records } => {
                     let count = i64::try_from(records.len()).expect("a batch's record count fits in 32 bits");
-                    let append = OwnAppend { coordinator, id, records: count };
-                    let batch = batch_of(&records, self.shard.producer_of(id), now.wall);
-                    return Some(Asked::Append(append, epoch, batch));
+                    let append = CoordinatorAppend { shard_index, id, record_count: count };
+                    let batch = build_batch(&records, self.shard.transactional_producer(id), now.wall);
+                    return Some(CoordinatorEffects::Append(append, epoch, batch));
                 }
-                Effect::Markers(decision, partitions) => return Some(Asked::Markers(decision, partitions)),
-                Effect::Reply { token, reply } => {
-                    if let Some(then) = self.asking.remove(&token) {
-                        return Some(then(reply));
+                ShardEffect::SendMarkers(decision, partitions) => {
+                    return Some(CoordinatorEffects::SendMarkers(decision, partitions));
+                }
+                ShardEffect::Reply { token, reply } => {
+                    if let Some(on_reply) = self.reply_callbacks.remove(&token) {
+                        return Some(on_reply(reply));
                     }
                 }
-                Effect::Event(event) => return Some(Asked::Event(Box::new(event))),
-                Effect::ReplayFailed(error) => return Some(Asked::ReplayFailed(error)),
+                ShardEffect::Event(event) => return Some(CoordinatorEffects::Event(Box::new(event))),
+                ShardEffect::ReplayFailed(error) => return Some(CoordinatorEffects::ReplayFailed(error)),
             }
         }
     }
 
-    fn begin_reading(&mut self, reading: Reading) -> bool {
-        let Some(load) = self.wanted.take() else { return false };
-        self.reading = Some((reading, load));
+    fn start_load(&mut self, log_load: LogLoadId) -> bool {
+        let Some(load) = self.requested_load.take() else { return false };
+        self.active_load = Some((log_load, load));
         true
     }
 
-    fn load(&mut self, now: Now, reading: Reading, records: &[Logged]) {
-        let Some(load) = self.load_of(reading) else { return };
-        let own = records.iter().filter(|record| is_own::<C>(record)).cloned().collect();
-        self.input(now, Input::Load { load, records: own });
+    fn load(&mut self, now: Now, log_load: LogLoadId, records: &[CoordinatorLogEntry]) {
+        let Some(load) = self.shard_load_id(log_load) else { return };
+        let owned_records = records.iter().filter(|record| belongs_to::<C>(record)).cloned().collect();
+        self.handle_input(now, ShardInput::Load { load, records: owned_records });
     }
 
-    fn load_finished(&mut self, now: Now, reading: Reading, end: Offset) {
-        let Some(load) = self.load_of(reading) else { return };
-        self.reading = None;
-        self.input(now, Input::LoadFinished { load, end });
+    fn load_finished(&mut self, now: Now, log_load: LogLoadId, end: Offset) {
+        let Some(load) = self.shard_load_id(log_load) else { return };
+        self.active_load = None;
+        self.handle_input(now, ShardInput::LoadFinished { load, end });
     }
 
-    fn load_failed(&mut self, now: Now, reading: Reading) {
-        let Some(load) = self.load_of(reading) else { return };
-        self.reading = None;
-        self.input(now, Input::LoadFailed { load });
+    fn load_failed(&mut self, now: Now, log_load: LogLoadId) {
+        let Some(load) = self.shard_load_id(log_load) else { return };
+        self.active_load = None;
+        self.handle_input(now, ShardInput::LoadFailed { load });
     }
 
-    fn appended(&mut self, now: Now, append: OwnAppend, result: Result<Produced, ProduceError>) {
+    fn handle_append_result(
+        &mut self,
+        now: Now,
+        append: CoordinatorAppend,
+        result: Result<ProduceResult, ProduceError>,
+    ) {
         let id = append.id;
         let input = match result {
-            Ok(produced) => Input::Appended { id, end: produced.base_offset.plus(append.records) },
-            Err(error) => Input::AppendFailed { id, error: error.code },
+            Ok(produced) => ShardInput::Appended { id, end: produced.base_offset.plus(append.record_count) },
+            Err(error) => ShardInput::AppendFailed { id, error: error.code },
         };
-        self.input(now, input);
+        self.handle_input(now, input);
     }
 
     fn handle_timeout(&mut self, now: Now, ageing_time: Timestamp) {
-        self.shard.time_out(now, ageing_time, &mut self.outbox);
+        self.shard.handle_timeout_with_ageing(now, ageing_time, &mut self.outbox);
     }
 
     fn next_timeout(&self) -> Option<Instant> {
         self.shard.next_timeout()
     }
 
-    fn waiting(&self) -> usize {
-        self.asking.len()
+    fn pending_request_count(&self) -> usize {
+        self.reply_callbacks.len()
     }
 
-    fn leads_in(&self) -> Option<LeaderEpoch> {
-        self.shard.leads_in()
+    fn leader_epoch(&self) -> Option<LeaderEpoch> {
+        self.shard.leader_epoch()
     }
 
-    fn compare_with_log(&self, records: &[Logged]) -> Result<(), String> {
-        let Some(held) = self.shard.durable().filter(|_| self.shard.is_settled()) else { return Ok(()) };
+    fn compare_with_log(&self, records: &[CoordinatorLogEntry]) -> Result<(), String> {
+        let Some(current) = self.shard.durable().filter(|_| self.shard.is_settled()) else { return Ok(()) };
         let mut replayed = C::Durable::default();
         for record in records {
-            replay_own::<C>(&mut replayed, record).map_err(|error| format!("{error:?}"))?;
+            replay_if_owned::<C>(&mut replayed, record).map_err(|error| format!("{error:?}"))?;
         }
-        if *held == replayed {
+        if *current == replayed {
             return Ok(());
         }
-        Err(format!("the coordinator holds {held:?}, its log gives {replayed:?}"))
+        Err(format!("the coordinator holds {current:?}, its log gives {replayed:?}"))
     }
 
     fn audit(&self) -> Result<(), String> {
@@ -481,28 +543,35 @@ impl<C: Coordinator, H: 'static> Kind<H> for Hosted<C, H> {
 
 /// Returns the record type, which is the first two bytes of the key in all internal topics. Returns `None` for
 /// a marker or a shorter key.
-fn record_type(logged: &Logged) -> Option<i16> {
-    logged.record()?.key.first_chunk().map(|bytes| i16::from_be_bytes(*bytes))
+fn record_type(entry: &CoordinatorLogEntry) -> Option<i16> {
+    entry.record()?.key.first_chunk().map(|bytes| i16::from_be_bytes(*bytes))
 }
 
 /// Returns whether coordinator type `C` should replay the log entry. Markers, and malformed records without a
 /// type, go to all coordinator types.
-fn is_own<C: Coordinator>(logged: &Logged) -> bool {
-    record_type(logged).is_none_or(C::is_own)
+fn belongs_to<C: Coordinator>(entry: &CoordinatorLogEntry) -> bool {
+    record_type(entry).is_none_or(C::owns_record_type)
 }
 
 /// Replays a log entry into `durable`, unless the entry belongs to another coordinator type.
 ///
 /// # Errors
 /// Returns the error of [`Coordinator::replay`].
-pub fn replay_own<C: Coordinator>(durable: &mut C::Durable, logged: &Logged) -> Result<(), ReplayError> {
-    if is_own::<C>(logged) { C::replay(durable, logged.as_ref()) } else { Ok(()) }
+pub fn replay_if_owned<C: Coordinator>(
+    durable: &mut C::Durable,
+    entry: &CoordinatorLogEntry,
+) -> Result<(), ReplayError> {
+    if belongs_to::<C>(entry) { C::replay(durable, entry.as_ref()) } else { Ok(()) }
 }
 
 /// Encodes a coordinator's records as one uncompressed batch, which is transactional if `producer` is given.
-fn batch_of(records: &[Record], producer: Option<Producer>, now: Timestamp) -> ValidBatch {
-    let mut builder = Builder::new(Codec::None);
-    if let Some(Producer { id, epoch }) = producer {
+fn build_batch(
+    records: &[CoordinatorRecord],
+    producer: Option<ProducerIdAndEpoch>,
+    now: Timestamp,
+) -> ValidBatch {
+    let mut builder = BatchBuilder::new(Codec::None);
+    if let Some(ProducerIdAndEpoch { id, epoch }) = producer {
         builder = builder.idempotent(id, epoch, Sequence(-1)).transactional();
     }
     for record in records {
@@ -516,23 +585,30 @@ fn batch_of(records: &[Record], producer: Option<Producer>, now: Timestamp) -> V
 ///
 /// # Errors
 /// Fails if the records of a batch cannot be decoded.
-pub fn records_of(batches: &Bytes, from: Offset) -> Result<(Vec<Logged>, Offset), BatchError> {
-    let mut found = Vec::new();
+pub fn decode_log_entries(
+    batches: &Bytes,
+    from: Offset,
+) -> Result<(Vec<CoordinatorLogEntry>, Offset), BatchError> {
+    let mut entries = Vec::new();
     let mut next = from;
-    for (header, batch) in batch::whole_batches(batches.clone()) {
-        let producer = Producer { id: header.producer_id, epoch: header.producer_epoch };
-        match Content::of(&header, &batch) {
-            Content::Records => {
+    for (header, batch) in batch::complete_batches(batches.clone()) {
+        let producer = ProducerIdAndEpoch { id: header.producer_id, epoch: header.producer_epoch };
+        match BatchContent::from_batch(&header, &batch) {
+            BatchContent::Records => {
                 let producer = header.attributes.is_transactional().then_some(producer);
                 for record in batch::records(&batch)? {
                     let batch::Record { key, value, .. } = record?;
-                    found.extend(key.map(|key| Logged::Record(Record { key, value }, producer)));
+                    entries.extend(
+                        key.map(|key| {
+                            CoordinatorLogEntry::Record(CoordinatorRecord { key, value }, producer)
+                        }),
+                    );
                 }
             }
-            Content::Marker(marker, _) => found.push(Logged::Marker(marker, producer)),
-            Content::OtherControl => {}
+            BatchContent::Marker(marker, _) => entries.push(CoordinatorLogEntry::Marker(marker, producer)),
+            BatchContent::OtherControl => {}
         }
         next = header.next_offset();
     }
-    Ok((found, next))
+    Ok((entries, next))
 }

@@ -62,7 +62,7 @@ pub(crate) const INTERNAL_TOPICS: &[InternalTopic] = &[
     InternalTopic::Coordinated(&SHARE_STATE),
     InternalTopic::Coordinated(&TRANSACTIONS),
     InternalTopic::Coordinated(&SCHEMAS),
-    InternalTopic::Open(REDRIVES_TOPIC),
+    InternalTopic::ClientWritten(REDRIVES_TOPIC),
 ];
 
 /// The definition of `__consumer_offsets`, which hosts the group coordinator.
@@ -72,13 +72,13 @@ pub const OFFSETS: CoordinatorTopic = CoordinatorTopic {
     key_type: key_type::GROUP,
     replication_factor_setting: "offsets.topic.replication.factor",
     settings: |BrokerConfig { offsets, .. }| {
-        TopicSettings::compacted(
+        InternalTopicSettings::compacted(
             offsets.topic_partitions,
             offsets.topic_replication_factor,
             offsets.topic_segment_bytes,
         )
     },
-    kinds: &[Kind::Group],
+    coordinator_types: &[CoordinatorType::Group],
 };
 
 /// The definition of `__share_group_state`, which hosts the share coordinator.
@@ -88,7 +88,7 @@ pub const SHARE_STATE: CoordinatorTopic = CoordinatorTopic {
     key_type: key_type::SHARE,
     replication_factor_setting: "share.coordinator.state.topic.replication.factor",
     settings: |BrokerConfig { share, .. }| {
-        let mut settings = TopicSettings::compacted(
+        let mut settings = InternalTopicSettings::compacted(
             share.topic_partitions,
             share.topic_replication_factor,
             share.topic_segment_bytes,
@@ -97,7 +97,7 @@ pub const SHARE_STATE: CoordinatorTopic = CoordinatorTopic {
         settings.configs.push(("min.insync.replicas", share.topic_insync_replicas_min.to_string()));
         settings
     },
-    kinds: &[Kind::ShareState],
+    coordinator_types: &[CoordinatorType::ShareState],
 };
 
 /// The definition of `__transaction_state`, which hosts the transaction coordinator.
@@ -107,7 +107,7 @@ pub const TRANSACTIONS: CoordinatorTopic = CoordinatorTopic {
     key_type: key_type::TRANSACTION,
     replication_factor_setting: "transaction.state.log.replication.factor",
     settings: |BrokerConfig { transactions, .. }| {
-        let mut settings = TopicSettings::compacted(
+        let mut settings = InternalTopicSettings::compacted(
             transactions.topic_partitions,
             transactions.topic_replication_factor,
             transactions.topic_segment_bytes,
@@ -117,7 +117,7 @@ pub const TRANSACTIONS: CoordinatorTopic = CoordinatorTopic {
         settings.configs.push(("unclean.leader.election.enable", "false".to_owned()));
         settings
     },
-    kinds: &[Kind::Transaction],
+    coordinator_types: &[CoordinatorType::Transaction],
 };
 
 /// The definition of `__schemas`, which hosts the schema registry's coordinator.
@@ -131,9 +131,9 @@ pub const SCHEMAS: CoordinatorTopic = CoordinatorTopic {
         configs.push(("segment.bytes", offsets.topic_segment_bytes.to_string()));
         // The effective minimum is capped at the number of replicas.
         configs.push(("min.insync.replicas", "2".to_owned()));
-        TopicSettings { partitions: 1, replication_factor: offsets.topic_replication_factor, configs }
+        InternalTopicSettings { partitions: 1, replication_factor: offsets.topic_replication_factor, configs }
     },
-    kinds: &[Kind::Schemas],
+    coordinator_types: &[CoordinatorType::Schemas],
 };
 
 /// An internal topic, classified by its writer. Each value is a row of [`INTERNAL_TOPICS`].
@@ -143,21 +143,21 @@ pub(crate) enum InternalTopic {
     /// needed.
     Coordinated(&'static CoordinatorTopic),
     /// A topic with the given name that Highwater's own client tools create and write.
-    Open(&'static str),
+    ClientWritten(&'static str),
 }
 
 impl InternalTopic {
     /// Returns the internal topic with the given name, if there is one.
-    pub(crate) fn named(name: &str) -> Option<Self> {
+    pub(crate) fn from_name(name: &str) -> Option<Self> {
         INTERNAL_TOPICS.iter().copied().find(|topic| topic.name() == name)
     }
 
     /// Returns the internal topic that matches an existing topic's name and id. The id is needed because a
     /// user's topic may have a name that a later release made internal.
-    pub(crate) fn of(name: &str, id: TopicId) -> Option<Self> {
-        Self::named(name).filter(|topic| match topic {
-            Self::Coordinated(topic) => topic.id.is_none_or(|own| own == id),
-            Self::Open(_) => true,
+    pub(crate) fn identify(name: &str, id: TopicId) -> Option<Self> {
+        Self::from_name(name).filter(|topic| match topic {
+            Self::Coordinated(topic) => topic.id.is_none_or(|fixed_id| fixed_id == id),
+            Self::ClientWritten(_) => true,
         })
     }
 
@@ -165,13 +165,13 @@ impl InternalTopic {
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Coordinated(topic) => topic.name,
-            Self::Open(name) => name,
+            Self::ClientWritten(name) => name,
         }
     }
 
     /// Returns whether clients may only read the topic, and not write to it.
-    pub(crate) const fn is_closed(self) -> bool {
-        !matches!(self, Self::Open(_))
+    pub(crate) const fn is_read_only_for_clients(self) -> bool {
+        !matches!(self, Self::ClientWritten(_))
     }
 }
 
@@ -187,8 +187,8 @@ pub struct CoordinatorTopic {
     pub key_type: i8,
     /// The name of the broker setting that specifies this topic's replication factor.
     pub replication_factor_setting: &'static str,
-    settings: fn(&BrokerConfig) -> TopicSettings,
-    kinds: &'static [Kind],
+    settings: fn(&BrokerConfig) -> InternalTopicSettings,
+    coordinator_types: &'static [CoordinatorType],
 }
 
 impl CoordinatorTopic {
@@ -196,44 +196,44 @@ impl CoordinatorTopic {
     pub fn all() -> impl Iterator<Item = &'static Self> {
         INTERNAL_TOPICS.iter().filter_map(|topic| match topic {
             InternalTopic::Coordinated(topic) => Some(*topic),
-            InternalTopic::Open(_) => None,
+            InternalTopic::ClientWritten(_) => None,
         })
     }
 
     /// Returns the internal topics whose coordinators clients can locate with FindCoordinator. Users could
     /// never create topics with these names.
-    pub fn findable() -> impl Iterator<Item = &'static Self> {
+    pub fn discoverable() -> impl Iterator<Item = &'static Self> {
         Self::all().filter(|topic| topic.key_type != key_type::SCHEMAS)
     }
 
     /// Returns the topic that coordinates keys of the given FindCoordinator key type, or `None` for an
     /// unsupported type.
-    pub fn of_key_type(key_type: i8) -> Option<&'static Self> {
-        Self::findable().find(|topic| topic.key_type == key_type)
+    pub fn for_key_type(key_type: i8) -> Option<&'static Self> {
+        Self::discoverable().find(|topic| topic.key_type == key_type)
     }
 
     /// Returns the settings with which the cluster creates this topic.
-    pub fn settings(&self, broker: &BrokerConfig) -> TopicSettings {
+    pub fn settings(&self, broker: &BrokerConfig) -> InternalTopicSettings {
         (self.settings)(broker)
     }
 
     /// Returns the partition of this topic that coordinates `key`, or `None` if the topic does not exist yet.
-    pub fn partition_of(&self, image: &MetadataImage, key: &str) -> Option<TopicPartition> {
+    pub fn partition_for_key(&self, image: &MetadataImage, key: &str) -> Option<TopicPartition> {
         let topic = image.topic(self.name)?;
         Some(TopicPartition { topic_id: topic.id, partition: partition_for(key, topic.partition_count()) })
     }
 
     /// Returns the partition of this topic that coordinates `key`, together with its leader. Returns `None` if
     /// the topic does not exist or the partition has no leader.
-    pub fn leader_of(&self, image: &MetadataImage, key: &str) -> Option<(TopicPartition, BrokerId)> {
-        let partition = self.partition_of(image, key)?;
+    pub fn leader_for_key(&self, image: &MetadataImage, key: &str) -> Option<(TopicPartition, BrokerId)> {
+        let partition = self.partition_for_key(image, key)?;
         Some((partition, image.partition(partition)?.leader?))
     }
 }
 
 /// The partition count, replication factor and overrides with which an internal topic is created.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TopicSettings {
+pub struct InternalTopicSettings {
     /// The number of partitions.
     pub partitions: i32,
     /// The desired number of replicas per partition. Topic creation caps it at the number of brokers.
@@ -242,7 +242,7 @@ pub struct TopicSettings {
     pub configs: Vec<(&'static str, String)>,
 }
 
-impl TopicSettings {
+impl InternalTopicSettings {
     fn compacted(partitions: i32, replication_factor: i16, segment_bytes: i32) -> Self {
         let configs = vec![
             ("cleanup.policy", "compact".to_owned()),
@@ -255,7 +255,7 @@ impl TopicSettings {
 
 /// The types of coordinator that an internal topic can host.
 #[derive(Clone, Copy, Debug)]
-enum Kind {
+enum CoordinatorType {
     Group,
     ShareState,
     Transaction,
@@ -278,25 +278,27 @@ pub struct CoordinatorConfig {
 
 /// Creates the coordinators for one partition of `topic`. The result is empty unless `topic` is an internal
 /// topic that hosts coordinators.
-pub fn coordinators_of<H: 'static>(
+pub fn create_coordinators<H: 'static>(
     topic: &str,
     config: impl FnOnce() -> CoordinatorConfig,
 ) -> Coordinators<H> {
-    let Some(InternalTopic::Coordinated(topic)) = InternalTopic::named(topic) else {
+    let Some(InternalTopic::Coordinated(topic)) = InternalTopic::from_name(topic) else {
         return Coordinators::default();
     };
     let CoordinatorConfig { append_bytes_max, offsets_commit_timeout, group, transaction } = config();
     let shard = ShardConfig { append_bytes_max, ..ShardConfig::default() };
-    topic.kinds.iter().fold(Coordinators::default(), |hosted, kind| match kind {
-        Kind::Group => {
-            let shard = ShardConfig { commit_timeout: offsets_commit_timeout, ..shard };
-            hosted.with(GroupCoordinator::new(group.clone()), shard)
+    topic.coordinator_types.iter().fold(Coordinators::default(), |hosted, coordinator_type| {
+        match coordinator_type {
+            CoordinatorType::Group => {
+                let shard = ShardConfig { commit_timeout: offsets_commit_timeout, ..shard };
+                hosted.with(GroupCoordinator::new(group.clone()), shard)
+            }
+            CoordinatorType::ShareState => hosted.with(ShareStateCoordinator, shard.clone()),
+            CoordinatorType::Transaction => {
+                hosted.with(TransactionCoordinator::new(transaction, append_bytes_max), shard.clone())
+            }
+            CoordinatorType::Schemas => hosted.with(SchemaCoordinator::new(append_bytes_max), shard.clone()),
         }
-        Kind::ShareState => hosted.with(ShareStateCoordinator, shard.clone()),
-        Kind::Transaction => {
-            hosted.with(TransactionCoordinator::new(transaction, append_bytes_max), shard.clone())
-        }
-        Kind::Schemas => hosted.with(SchemaCoordinator::new(append_bytes_max), shard.clone()),
     })
 }
 
@@ -304,11 +306,11 @@ pub fn coordinators_of<H: 'static>(
 mod tests {
     use super::*;
     use crate::config::BROKER;
-    use crate::metadata::{is_closed, is_internal};
+    use crate::metadata::{is_internal, is_read_only};
 
     #[test]
-    fn the_table_says_who_writes_a_topic_and_who_lives_there() {
-        for (name, internal_and_closed, groups_and_states) in [
+    fn the_table_defines_write_access_and_hosted_coordinators() {
+        for (name, internal_and_read_only, groups_and_states) in [
             ("__consumer_offsets", (true, true), (true, false)),
             ("__share_group_state", (true, true), (false, true)),
             ("__transaction_state", (true, true), (false, false)),
@@ -316,18 +318,22 @@ mod tests {
             ("__dlq_redrives", (true, false), (false, false)),
             ("__orders", (false, false), (false, false)),
         ] {
-            assert_eq!((is_internal(name), is_closed(name, SCHEMAS_TOPIC_ID)), internal_and_closed, "{name}");
-            let hosted = coordinators_of::<()>(name, CoordinatorConfig::default);
+            assert_eq!(
+                (is_internal(name), is_read_only(name, SCHEMAS_TOPIC_ID)),
+                internal_and_read_only,
+                "{name}"
+            );
+            let hosted = create_coordinators::<()>(name, CoordinatorConfig::default);
             let (groups, states) = (hosted.get::<GroupCoordinator>(), hosted.get::<ShareStateCoordinator>());
             assert_eq!((groups.is_some(), states.is_some()), groups_and_states, "{name}");
         }
     }
 
     #[test]
-    fn each_topic_has_a_key_type_of_its_own_and_names_a_real_setting() {
-        for topic in CoordinatorTopic::findable() {
+    fn each_topic_has_a_unique_key_type_and_a_defined_replication_setting() {
+        for topic in CoordinatorTopic::discoverable() {
             assert_eq!(
-                CoordinatorTopic::of_key_type(topic.key_type).map(|found| found.name),
+                CoordinatorTopic::for_key_type(topic.key_type).map(|topic_for_key| topic_for_key.name),
                 Some(topic.name)
             );
             assert!(BROKER.definition(topic.replication_factor_setting).is_some(), "{}", topic.name);

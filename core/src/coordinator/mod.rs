@@ -26,9 +26,9 @@
 pub mod group;
 pub mod hosted;
 pub mod internal_topics;
-mod logged;
+mod log_entry;
 mod plan;
-mod question;
+mod request;
 pub mod schemas;
 mod shard;
 pub mod share_state;
@@ -44,17 +44,17 @@ use crate::batch::varint;
 use crate::ids::{PartitionIndex, Token};
 use crate::time::Now;
 
-pub use hosted::{Answer, Asked, Coordinators, OwnAppend, Reading};
-pub use internal_topics::{CoordinatorConfig, coordinators_of};
-pub use logged::{Logged, Producer};
-pub use plan::Plan;
-pub(crate) use plan::{ReplyWhen, TimerChange};
-pub use question::Question;
-pub use shard::{AppendId, CoordinatorShard, Effect, Input, LoadId, Phase, ShardConfig};
+pub use hosted::{CoordinatorAppend, CoordinatorEffects, Coordinators, LogLoadId, PendingReply};
+pub use internal_topics::{CoordinatorConfig, create_coordinators};
+pub use log_entry::{CoordinatorLogEntry, ProducerIdAndEpoch};
+pub use plan::CoordinatorPlan;
+pub(crate) use plan::{ReplyTiming, TimerChange};
+pub use request::CoordinatorRequest;
+pub use shard::{AppendId, CoordinatorShard, LoadId, ShardConfig, ShardEffect, ShardInput, ShardPhase};
 
 /// A key-value record that a coordinator writes to its internal topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Record {
+pub struct CoordinatorRecord {
     /// The key, which identifies the entity that the record describes. Compaction retains the newest record of
     /// each key.
     pub key: Bytes,
@@ -62,16 +62,19 @@ pub struct Record {
     pub value: Option<Bytes>,
 }
 
-impl Record {
+impl CoordinatorRecord {
     /// Returns an upper bound for the record's encoded size in a batch whose records all have the same
     /// timestamp. The size is not exact because the record's offset delta is not known yet.
-    pub fn bytes(&self) -> usize {
+    pub fn encoded_size_max(&self) -> usize {
         /// One byte each for the attributes, the timestamp delta and the header count, which are all 0.
-        const ZEROS: usize = 3;
-        const PLACE_MAX: usize = 5;
-        let field = |bytes: &Bytes| varint::size(bytes.len() as i64) + bytes.len();
+        const ZERO_FIELDS_BYTES: usize = 3;
+        const OFFSET_DELTA_BYTES_MAX: usize = 5;
+        let field_size = |bytes: &Bytes| varint::size(bytes.len() as i64) + bytes.len();
         // A null value is encoded as the length -1, in one byte.
-        let body = ZEROS + PLACE_MAX + field(&self.key) + self.value.as_ref().map_or(1, field);
+        let body = ZERO_FIELDS_BYTES
+            + OFFSET_DELTA_BYTES_MAX
+            + field_size(&self.key)
+            + self.value.as_ref().map_or(1, field_size);
         varint::size(body as i64) + body
     }
 }
@@ -80,8 +83,8 @@ impl Record {
 const BATCH_HEADER_BYTES: usize = 61;
 
 /// Returns an upper bound for the encoded size of a batch of the given records, including the batch header.
-pub fn batch_bytes<'a>(records: impl IntoIterator<Item = &'a Record>) -> usize {
-    BATCH_HEADER_BYTES + records.into_iter().map(Record::bytes).sum::<usize>()
+pub fn batch_bytes<'a>(records: impl IntoIterator<Item = &'a CoordinatorRecord>) -> usize {
+    BATCH_HEADER_BYTES + records.into_iter().map(CoordinatorRecord::encoded_size_max).sum::<usize>()
 }
 
 /// The reason why a coordinator could not replay a record from its log.
@@ -112,15 +115,18 @@ pub trait Coordinator: Debug + Send + Sized + 'static {
 
     /// Returns whether records of `record_type` belong to this coordinator. Every record key starts with its
     /// type in two bytes. Other coordinator types may store their records in the same topic.
-    fn is_own(record_type: i16) -> bool;
+    fn owns_record_type(record_type: i16) -> bool;
 
     /// Applies a record or a transaction marker to the durable state. An implementation must accept any
     /// sequence that compaction can leave, including values whose predecessors were removed and tombstones for
     /// unknown keys.
-    fn replay(durable: &mut Self::Durable, logged: Logged<&Record>) -> Result<(), ReplayError>;
+    fn replay(
+        durable: &mut Self::Durable,
+        entry: CoordinatorLogEntry<&CoordinatorRecord>,
+    ) -> Result<(), ReplayError>;
 
     /// Builds the initial volatile state after the log has been loaded, and arms the initial timers in `plan`.
-    fn start(&self, now: Now, durable: &Self::Durable, plan: &mut Plan<Self>) -> Self::Volatile;
+    fn start(&self, now: Now, durable: &Self::Durable, plan: &mut CoordinatorPlan<Self>) -> Self::Volatile;
 
     /// Handles a request by adding records and replies to `plan`. The coordinator replies to `token` in this
     /// plan, or stores the token in the volatile state and replies in a later plan.
@@ -131,7 +137,7 @@ pub trait Coordinator: Debug + Send + Sized + 'static {
         durable: &Self::Durable,
         token: Token,
         request: Self::Request,
-        plan: &mut Plan<Self>,
+        plan: &mut CoordinatorPlan<Self>,
     );
 
     /// Handles an expired timer by adding records and replies to `plan`. The state may have changed since the
@@ -142,16 +148,16 @@ pub trait Coordinator: Debug + Send + Sized + 'static {
         volatile: &mut Self::Volatile,
         durable: &Self::Durable,
         timer: Self::Timer,
-        plan: &mut Plan<Self>,
+        plan: &mut CoordinatorPlan<Self>,
     );
 
     /// Updates the coordinator's retention periods from the given configuration. Brokers agree on these periods
     /// across the cluster, so they can change at runtime when another broker registers.
-    fn follow_retention(&mut self, _config: &CoordinatorConfig) {}
+    fn update_retention(&mut self, _config: &CoordinatorConfig) {}
 
     /// Returns whether the timer deletes data by age. For such a timer, `plan_timeout` receives the time of
     /// [`crate::ageing`], which is protected against clock jumps, as the wall-clock time.
-    fn expires(_timer: &Self::Timer) -> bool {
+    fn is_expiration_timer(_timer: &Self::Timer) -> bool {
         false
     }
 
@@ -160,7 +166,7 @@ pub trait Coordinator: Debug + Send + Sized + 'static {
     fn abandon(volatile: Self::Volatile, error: ErrorCode) -> Vec<(Token, Self::Reply)>;
 
     /// Builds the error reply to a request that is rejected without being planned.
-    fn refuse(request: Self::Request, error: ErrorCode) -> Self::Reply;
+    fn reject(request: Self::Request, error: ErrorCode) -> Self::Reply;
 
     /// Converts a planned reply into an error reply because its records were not committed.
     fn fail(reply: Self::Reply, error: ErrorCode) -> Self::Reply;
@@ -173,7 +179,7 @@ pub trait Coordinator: Debug + Send + Sized + 'static {
     /// Describes a difference that a failover would cause, or state that would never time out.
     fn audit(
         _durable: &Self::Durable,
-        _held: &Self::Volatile,
+        _current: &Self::Volatile,
         _reloaded: &Self::Volatile,
         _is_armed: &dyn Fn(&Self::Timer) -> bool,
     ) -> Result<(), String> {
@@ -223,28 +229,29 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_takes_no_more_room_than_was_reckoned() {
-        use crate::batch::{Builder, Codec};
+    fn the_batch_size_estimate_is_an_upper_bound() {
+        use crate::batch::{BatchBuilder, Codec};
         use crate::time::Timestamp;
         for length in [0, 1, 62, 63, 64, 120, 121, 8_190, 8_191, 8_192, 100_000] {
             for value in [None, Some(length)] {
                 let bytes = |length| Bytes::from(vec![7; length]);
-                let record = Record { key: bytes(length), value: value.map(bytes) };
-                let mut builder = Builder::new(Codec::None);
+                let record = CoordinatorRecord { key: bytes(length), value: value.map(bytes) };
+                let mut builder = BatchBuilder::new(Codec::None);
                 for _ in 0..70 {
                     builder.push(Timestamp(5), Some(&record.key), record.value.as_deref(), &[]);
                 }
-                let (reckoned, real) = (batch_bytes(std::iter::repeat_n(&record, 70)), builder.size_bytes());
+                let (estimated, actual) =
+                    (batch_bytes(std::iter::repeat_n(&record, 70)), builder.size_bytes());
                 assert!(
-                    real <= reckoned && reckoned <= real + 70 * 5,
-                    "{length} {value:?}: {real} {reckoned}"
+                    actual <= estimated && estimated <= actual + 70 * 5,
+                    "{length} {value:?}: {actual} {estimated}"
                 );
             }
         }
     }
 
     #[test]
-    fn the_smallest_hash_goes_to_partition_zero() {
+    fn the_minimum_hash_maps_to_partition_zero() {
         assert_eq!(partition_for("polygenelubricants", 50), PartitionIndex(0));
         assert_eq!(partition_for("a", 50), PartitionIndex(47));
     }

@@ -1,20 +1,20 @@
 //! [`CoordinatorPlan`], the output of one coordinator decision: records, replies, timer changes and events,
 //! each in the order in which the coordinator added them.
 
-use super::transaction::Decision;
-use super::{Coordinator, Producer, Record};
+use super::transaction::TransactionDecision;
+use super::{Coordinator, CoordinatorRecord, ProducerIdAndEpoch};
 use crate::ids::{LeaderEpoch, Token, TopicPartition};
 use crate::time::Instant;
 use std::time::Duration;
 
 /// The point at which the shard may send a planned reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ReplyWhen {
+pub(crate) enum ReplyTiming {
     /// Send the reply immediately. It reveals nothing that depends on uncommitted records (heartbeats,
     /// rejections, volatile state).
-    Now,
+    Immediate,
     /// Send the reply once all records replayed so far, including this plan's, are committed.
-    Committed,
+    AfterCommit,
 }
 
 /// A reply that a coordinator has planned, with its recipient and the point at which it may be sent.
@@ -24,7 +24,7 @@ pub(crate) struct PlannedReply<R> {
     pub(crate) token: Token,
     /// The reply to deliver to the requester.
     pub(crate) reply: R,
-    pub(crate) when: ReplyWhen,
+    pub(crate) timing: ReplyTiming,
 }
 
 /// A change to the shard's timers that a plan requests.
@@ -39,18 +39,18 @@ pub(crate) enum TimerChange<T> {
 /// The records, replies, timer changes and events that result from one coordinator decision. The shard executes
 /// the entire plan in one step.
 #[derive(Debug)]
-pub struct Plan<C: Coordinator> {
+pub struct CoordinatorPlan<C: Coordinator> {
     pub(super) epoch: LeaderEpoch,
-    pub(super) records: Vec<Record>,
-    pub(super) producer: Option<Producer>,
-    pub(super) decisions: Vec<(Decision, Vec<TopicPartition>)>,
+    pub(super) records: Vec<CoordinatorRecord>,
+    pub(super) producer: Option<ProducerIdAndEpoch>,
+    pub(super) decisions: Vec<(TransactionDecision, Vec<TopicPartition>)>,
     pub(super) replies: Vec<PlannedReply<C::Reply>>,
     pub(super) timers: Vec<TimerChange<C::Timer>>,
     pub(super) postponement: Option<Duration>,
     pub(super) events: Vec<C::Event>,
 }
 
-impl<C: Coordinator> Default for Plan<C> {
+impl<C: Coordinator> Default for CoordinatorPlan<C> {
     fn default() -> Self {
         Self {
             epoch: LeaderEpoch::NONE,
@@ -65,20 +65,20 @@ impl<C: Coordinator> Default for Plan<C> {
     }
 }
 
-impl<C: Coordinator> Plan<C> {
+impl<C: Coordinator> CoordinatorPlan<C> {
     /// Adds a record to the plan. The records of one plan are appended in the same batch if they fit in one.
-    pub fn append(&mut self, record: Record) {
+    pub fn append(&mut self, record: CoordinatorRecord) {
         self.records.push(record);
     }
 
     /// Makes the records of this plan part of the given producer's transaction.
-    pub(crate) const fn in_transaction_of(&mut self, producer: Producer) {
+    pub(crate) const fn set_transactional_producer(&mut self, producer: ProducerIdAndEpoch) {
         self.producer = Some(producer);
     }
 
     /// Schedules the transaction markers for `decision` to be sent to `partitions` once all records replayed so
     /// far are committed.
-    pub(crate) fn send_markers(&mut self, decision: Decision, partitions: Vec<TopicPartition>) {
+    pub(crate) fn send_markers(&mut self, decision: TransactionDecision, partitions: Vec<TopicPartition>) {
         self.decisions.push((decision, partitions));
     }
 
@@ -89,18 +89,18 @@ impl<C: Coordinator> Plan<C> {
 
     /// Adds a reply that the shard sends immediately, without waiting for a commit.
     pub(crate) fn reply_now(&mut self, token: Token, reply: C::Reply) {
-        self.replies.push(PlannedReply { token, reply, when: ReplyWhen::Now });
+        self.replies.push(PlannedReply { token, reply, timing: ReplyTiming::Immediate });
     }
 
     /// Adds a reply that the shard sends once all records replayed so far, including this plan's, are
     /// committed.
-    pub fn reply_committed(&mut self, token: Token, reply: C::Reply) {
-        self.replies.push(PlannedReply { token, reply, when: ReplyWhen::Committed });
+    pub fn reply_after_commit(&mut self, token: Token, reply: C::Reply) {
+        self.replies.push(PlannedReply { token, reply, timing: ReplyTiming::AfterCommit });
     }
 
     /// Sets the deadline of `timer`, replacing its previous deadline.
-    pub fn arm(&mut self, timer: C::Timer, at: Instant) {
-        self.timers.push(TimerChange::Arm(timer, at));
+    pub fn arm(&mut self, timer: C::Timer, deadline: Instant) {
+        self.timers.push(TimerChange::Arm(timer, deadline));
     }
 
     /// Cancels `timer`, if it is armed.
@@ -109,17 +109,17 @@ impl<C: Coordinator> Plan<C> {
     }
 
     /// Postpones by `delay` all timers that were armed before this plan.
-    pub(crate) const fn postpone(&mut self, by: Duration) {
-        self.postponement = Some(by);
+    pub(crate) const fn postpone(&mut self, delay: Duration) {
+        self.postponement = Some(delay);
     }
 
     /// Adds an event that the node logs for the operator.
-    pub fn event(&mut self, event: C::Event) {
+    pub fn log_event(&mut self, event: C::Event) {
         self.events.push(event);
     }
 
     /// Returns the records added to the plan so far.
-    pub fn records(&self) -> &[Record] {
+    pub fn records(&self) -> &[CoordinatorRecord] {
         &self.records
     }
 }

@@ -20,13 +20,13 @@ use std::time::Duration;
 
 use highwater_protocol::ErrorCode;
 
-use super::timers::Timers;
-use super::transaction::Decision;
+use super::timers::TimerQueue;
+use super::transaction::TransactionDecision;
 use super::{
-    Coordinator, CoordinatorConfig, Logged, Plan, Producer, Record, ReplayError, ReplyWhen, TimerChange,
-    batch_bytes,
+    Coordinator, CoordinatorConfig, CoordinatorLogEntry, CoordinatorPlan, CoordinatorRecord,
+    ProducerIdAndEpoch, ReplayError, ReplyTiming, TimerChange, batch_bytes,
 };
-use crate::batch::Marker;
+use crate::batch::TransactionMarker;
 use crate::ids::{LeaderEpoch, Offset, ProducerId, Token, TopicPartition};
 use crate::machine::{Machine, Outbox};
 use crate::sorted::SortedMap;
@@ -49,7 +49,7 @@ pub struct ShardConfig {
     /// How long a reply may wait for its records to be committed (`offsets.commit.timeout.ms`).
     pub commit_timeout: Duration,
     /// The delay before the shard reloads the log after a failed load or repeatedly failed appends.
-    pub load_retry: Duration,
+    pub load_retry_backoff: Duration,
     /// The maximum size of one appended batch: the internal topic's `max.message.bytes`.
     pub append_bytes_max: usize,
 }
@@ -58,7 +58,7 @@ impl Default for ShardConfig {
     fn default() -> Self {
         Self {
             commit_timeout: Duration::from_millis(5000),
-            load_retry: Duration::from_millis(1000),
+            load_retry_backoff: Duration::from_millis(1000),
             append_bytes_max: 1_048_588,
         }
     }
@@ -66,18 +66,18 @@ impl Default for ShardConfig {
 
 /// An input to a [`CoordinatorShard`].
 #[derive(Debug)]
-pub enum Input<C: Coordinator> {
+pub enum ShardInput<C: Coordinator> {
     /// The epoch in which the local replica leads the partition, or `None` if it is not the leader. The shell
     /// sends this input after each step of the replica, so that the coordinator leads exactly as long as the
     /// replica and never outlives its log. Every append is bound to the epoch.
-    Leads(Option<LeaderEpoch>),
+    Leadership(Option<LeaderEpoch>),
     /// The next entries of the log, in log order, in response to [`ShardEffect::Load`]. One load may deliver
     /// any number of these inputs.
     Load {
         /// The id of the load to which the entries belong.
         load: LoadId,
         /// The records and transaction markers read from the log.
-        records: Vec<Logged>,
+        records: Vec<CoordinatorLogEntry>,
     },
     /// The load has delivered all entries up to the end of the log.
     LoadFinished {
@@ -111,9 +111,9 @@ pub enum Input<C: Coordinator> {
         /// The offset after the marker.
         end: Offset,
         /// Whether the marker commits or aborts the transaction.
-        marker: Marker,
+        marker: TransactionMarker,
         /// The producer whose transaction the marker ends.
-        producer: Producer,
+        producer: ProducerIdAndEpoch,
     },
     /// A request for the coordinator, from a client or from the node.
     Request {
@@ -126,7 +126,7 @@ pub enum Input<C: Coordinator> {
 
 /// An action that a [`CoordinatorShard`] requests from its shell.
 #[derive(Debug)]
-pub enum Effect<C: Coordinator> {
+pub enum ShardEffect<C: Coordinator> {
     /// Read the partition's entire log, and pass the entries to the shard as [`ShardInput::Load`].
     Load {
         /// The id of the load, which the shell includes in every input for this load.
@@ -139,11 +139,11 @@ pub enum Effect<C: Coordinator> {
         /// The leader epoch in which the shard loaded its state.
         epoch: LeaderEpoch,
         /// The records to append; never empty.
-        records: Vec<Record>,
+        records: Vec<CoordinatorRecord>,
     },
     /// Send the transaction markers for a commit or abort decision to the given partitions. The decision is
     /// already committed in the coordinator's log.
-    Markers(Decision, Vec<TopicPartition>),
+    SendMarkers(TransactionDecision, Vec<TopicPartition>),
     /// Deliver the reply to a request.
     Reply {
         /// The token of the request to which this is the reply.
@@ -167,7 +167,7 @@ pub enum Effect<C: Coordinator> {
 ///   no reply was deferred.
 /// - `Failed` changes to `Loading` after the retry backoff.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Phase {
+pub enum ShardPhase {
     /// The replica is not the leader. The shard rejects all requests with `NOT_COORDINATOR`.
     Follower,
     /// The shard is replaying the log, and rejects requests with `COORDINATOR_LOAD_IN_PROGRESS`.
@@ -181,8 +181,8 @@ pub enum Phase {
 
 /// A reply that waits until the append `required_append` is committed, and fails at `deadline`.
 #[derive(Debug)]
-struct Held<R> {
-    needs: AppendId,
+struct DeferredReply<R> {
+    required_append: AppendId,
     deadline: Instant,
     token: Token,
     reply: R,
@@ -191,38 +191,38 @@ struct Held<R> {
 /// The lifecycle state of a shard, with the data of each state. [`ShardPhase`] lists the transitions.
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "a shard has one role, and it is rarely moved")]
-enum Role<C: Coordinator> {
+enum ShardState<C: Coordinator> {
     Follower,
     Loading { epoch: LeaderEpoch, load: LoadId, durable: C::Durable },
     Failed { epoch: LeaderEpoch, retry_at: Instant },
-    Active(Active<C>),
+    Active(ActiveState<C>),
 }
 
 /// The state of a shard that leads its partition and has finished loading the log.
 #[derive(Debug)]
-struct Active<C: Coordinator> {
+struct ActiveState<C: Coordinator> {
     epoch: LeaderEpoch,
     durable: C::Durable,
     volatile: C::Volatile,
-    timers: Timers<C::Timer>,
+    timers: TimerQueue<C::Timer>,
     /// The id of the newest planned append. Its records are already replayed into the durable state.
     replayed: AppendId,
     /// The id of the newest append that is entirely below the high watermark.
     committed: AppendId,
     /// The planned appends that have not been requested from the shell yet. Each entry fits in one batch.
-    queue: VecDeque<(AppendId, Vec<Record>)>,
+    queue: VecDeque<(AppendId, Vec<CoordinatorRecord>)>,
     in_flight: Option<AppendId>,
     /// The producer of each queued or in-flight append that belongs to a transaction. Such an append is never
     /// merged with another.
-    transactional: SortedMap<AppendId, Producer>,
+    transactional: SortedMap<AppendId, ProducerIdAndEpoch>,
     /// The commit or abort decisions whose markers are sent to the listed partitions once the given append is
     /// committed.
-    decisions: VecDeque<(AppendId, Decision, Vec<TopicPartition>)>,
+    decisions: VecDeque<(AppendId, TransactionDecision, Vec<TopicPartition>)>,
     /// The appends that are in the log but not committed yet, each with its end offset.
     appended: VecDeque<(AppendId, Offset)>,
     /// The replies that wait for a commit, ordered by the append that they require, and therefore also by
     /// deadline.
-    held: VecDeque<Held<C::Reply>>,
+    deferred_replies: VecDeque<DeferredReply<C::Reply>>,
 }
 
 /// The state machine that runs one coordinator on one partition of an internal topic: it loads the log, appends
@@ -232,14 +232,14 @@ pub struct CoordinatorShard<C: Coordinator> {
     coordinator: C,
     config: ShardConfig,
     high_watermark: Offset,
-    append_last: AppendId,
-    load_last: LoadId,
+    last_append_id: AppendId,
+    last_load_id: LoadId,
     /// Whether the most recent append in the current leader epoch failed.
-    is_refused: bool,
+    has_last_append_failed: bool,
     /// The transaction markers appended in the current leader epoch that are not replayed yet, each with its
     /// end offset. They survive a reload, because the reload may not read as far as the markers.
-    markers: VecDeque<(Offset, Marker, Producer)>,
-    role: Role<C>,
+    markers: VecDeque<(Offset, TransactionMarker, ProducerIdAndEpoch)>,
+    state: ShardState<C>,
 }
 
 impl<C: Coordinator> CoordinatorShard<C> {
@@ -249,26 +249,26 @@ impl<C: Coordinator> CoordinatorShard<C> {
             coordinator,
             config,
             high_watermark: Offset::ZERO,
-            append_last: AppendId(0),
-            load_last: LoadId(0),
-            is_refused: false,
+            last_append_id: AppendId(0),
+            last_load_id: LoadId(0),
+            has_last_append_failed: false,
             markers: VecDeque::new(),
-            role: Role::Follower,
+            state: ShardState::Follower,
         }
     }
 
     /// Passes new retention periods to the coordinator; see [`Coordinator::update_retention`].
-    pub(super) fn follow_retention(&mut self, config: &CoordinatorConfig) {
-        self.coordinator.follow_retention(config);
+    pub(super) fn update_retention(&mut self, config: &CoordinatorConfig) {
+        self.coordinator.update_retention(config);
     }
 
     /// Returns the shard's lifecycle state.
-    pub fn phase(&self) -> Phase {
-        match self.role {
-            Role::Follower => Phase::Follower,
-            Role::Loading { .. } => Phase::Loading,
-            Role::Failed { .. } => Phase::Failed,
-            Role::Active(_) => Phase::Active,
+    pub fn phase(&self) -> ShardPhase {
+        match self.state {
+            ShardState::Follower => ShardPhase::Follower,
+            ShardState::Loading { .. } => ShardPhase::Loading,
+            ShardState::Failed { .. } => ShardPhase::Failed,
+            ShardState::Active(_) => ShardPhase::Active,
         }
     }
 
@@ -292,112 +292,121 @@ impl<C: Coordinator> CoordinatorShard<C> {
 
     /// Returns the producer to whose transaction a [`ShardEffect::Append`] belongs, or `None` if the append is
     /// not transactional.
-    pub(crate) fn producer_of(&self, append: AppendId) -> Option<Producer> {
+    pub(crate) fn transactional_producer(&self, append: AppendId) -> Option<ProducerIdAndEpoch> {
         self.active()?.transactional.get(&append).copied()
     }
 
     /// Returns whether transactional records of the producer are queued or in flight. The producer's marker
     /// must not be appended before those records.
-    pub(crate) fn appends_for(&self, id: ProducerId) -> bool {
+    pub(crate) fn has_pending_append_for(&self, id: ProducerId) -> bool {
         self.active().is_some_and(|active| active.transactional.values().any(|producer| producer.id == id))
     }
 
     /// Returns whether a marker of the producer has not been replayed yet. The producer's next records must
     /// wait until it is.
-    pub(crate) fn awaits_marker_of(&self, id: ProducerId) -> bool {
+    pub(crate) fn has_unreplayed_marker_for(&self, id: ProducerId) -> bool {
         self.markers.iter().any(|(.., producer)| producer.id == id)
     }
 
     /// Returns the number of replies that wait for the high watermark to advance.
-    pub fn held_len(&self) -> usize {
-        self.active().map_or(0, |active| active.held.len())
+    pub fn deferred_reply_count(&self) -> usize {
+        self.active().map_or(0, |active| active.deferred_replies.len())
     }
 
     /// Returns the number of armed timers.
-    pub fn timers_len(&self) -> usize {
+    pub fn timer_count(&self) -> usize {
         self.active().map_or(0, |active| active.timers.len())
     }
 
     /// Calls [`Coordinator::audit`] with the volatile state that a reload would produce. The simulated reload
     /// uses a different time, so any state derived from the clock shows up as a difference.
     pub(super) fn audit(&self) -> Result<(), String> {
-        let Some(Active { durable, volatile, timers, .. }) = self.active() else { return Ok(()) };
+        let Some(ActiveState { durable, volatile, timers, .. }) = self.active() else { return Ok(()) };
         let now = Now { mono: Instant::ZERO, wall: Timestamp(0) };
-        let reloaded = self.coordinator.start(now, durable, &mut Plan::default());
+        let reloaded = self.coordinator.start(now, durable, &mut CoordinatorPlan::default());
         C::audit(durable, volatile, &reloaded, &|timer| timers.is_armed(timer))
     }
 
-    fn active(&self) -> Option<&Active<C>> {
-        match &self.role {
-            Role::Active(active) => Some(active),
+    fn active(&self) -> Option<&ActiveState<C>> {
+        match &self.state {
+            ShardState::Active(active) => Some(active),
             _ => None,
         }
     }
 
-    fn request(&mut self, now: Now, token: Token, request: C::Request, out: &mut Outbox<Effect<C>>) {
+    fn handle_request(
+        &mut self,
+        now: Now,
+        token: Token,
+        request: C::Request,
+        out: &mut Outbox<ShardEffect<C>>,
+    ) {
         // OF-04: a reply from a partially loaded log could wrongly report that a consumer has no committed
         // offset.
-        let loaded = guard!(CoordinatorLoaded, matches!(self.role, Role::Active(_)));
-        let mut plan = Plan { epoch: self.leads_in().unwrap_or(LeaderEpoch::NONE), ..Plan::default() };
-        let error = match &mut self.role {
-            Role::Active(Active { volatile, durable, .. }) => {
+        let loaded = guard!(CoordinatorLoaded, matches!(self.state, ShardState::Active(_)));
+        let mut plan = CoordinatorPlan {
+            epoch: self.leader_epoch().unwrap_or(LeaderEpoch::NONE),
+            ..CoordinatorPlan::default()
+        };
+        let error = match &mut self.state {
+            ShardState::Active(ActiveState { volatile, durable, .. }) => {
                 self.coordinator.plan(now, volatile, durable, token, request, &mut plan);
-                return self.carry_out(now, plan, out);
+                return self.execute_plan(now, plan, out);
             }
-            Role::Loading { durable, .. } if loaded => {
-                let mut volatile = self.coordinator.start(now, durable, &mut Plan::default());
+            ShardState::Loading { durable, .. } if loaded => {
+                let mut volatile = self.coordinator.start(now, durable, &mut CoordinatorPlan::default());
                 self.coordinator.plan(now, &mut volatile, durable, token, request, &mut plan);
                 return plan.replies.into_iter().for_each(|planned| {
-                    out.push(Effect::Reply { token: planned.token, reply: planned.reply });
+                    out.push(ShardEffect::Reply { token: planned.token, reply: planned.reply });
                 });
             }
-            Role::Loading { .. } => ErrorCode::CoordinatorLoadInProgress,
-            Role::Follower | Role::Failed { .. } => ErrorCode::NotCoordinator,
+            ShardState::Loading { .. } => ErrorCode::CoordinatorLoadInProgress,
+            ShardState::Follower | ShardState::Failed { .. } => ErrorCode::NotCoordinator,
         };
-        out.push(Effect::Reply { token, reply: C::refuse(request, error) });
+        out.push(ShardEffect::Reply { token, reply: C::reject(request, error) });
     }
 
     /// Executes a plan: updates the timers, replays and queues the records, and sends or defers the markers and
     /// replies.
-    fn carry_out(&mut self, now: Now, plan: Plan<C>, out: &mut Outbox<Effect<C>>) {
-        let Role::Active(active) = &mut self.role else {
+    fn execute_plan(&mut self, now: Now, plan: CoordinatorPlan<C>, out: &mut Outbox<ShardEffect<C>>) {
+        let ShardState::Active(active) = &mut self.state else {
             unreachable!("only an active shard plans");
         };
         for event in plan.events {
-            out.push(Effect::Event(event));
+            out.push(ShardEffect::Event(event));
         }
-        if let Some(by) = plan.postponement {
-            active.timers.postpone(by);
+        if let Some(delay) = plan.postponement {
+            active.timers.postpone(delay);
         }
         for change in plan.timers {
             match change {
-                TimerChange::Arm(timer, at) => active.timers.arm(timer, at),
+                TimerChange::Arm(timer, deadline) => active.timers.arm(timer, deadline),
                 TimerChange::Cancel(timer) => active.timers.cancel(&timer),
             }
         }
         for record in &plan.records {
-            let replayed = C::replay(&mut active.durable, Logged::Record(record, plan.producer));
+            let replayed = C::replay(&mut active.durable, CoordinatorLogEntry::Record(record, plan.producer));
             assert_eq!(replayed, Ok(()), "a coordinator can replay the records that it planned");
         }
-        for records in split(plan.records, self.config.append_bytes_max) {
-            self.append_last.0 += 1;
-            active.replayed = self.append_last;
-            active.queue.push_back((self.append_last, records));
-            active.transactional.extend(plan.producer.map(|producer| (self.append_last, producer)));
+        for records in split_into_batches(plan.records, self.config.append_bytes_max) {
+            self.last_append_id.0 += 1;
+            active.replayed = self.last_append_id;
+            active.queue.push_back((self.last_append_id, records));
+            active.transactional.extend(plan.producer.map(|producer| (self.last_append_id, producer)));
         }
         for (decision, partitions) in plan.decisions {
             if guard!(MarkerAfterDecision, active.committed == active.replayed) {
-                out.push(Effect::Markers(decision, partitions));
-            } else if active.decisions.iter().all(|(_, waiting, _)| *waiting != decision) {
+                out.push(ShardEffect::SendMarkers(decision, partitions));
+            } else if active.decisions.iter().all(|(_, pending, _)| *pending != decision) {
                 active.decisions.push_back((active.replayed, decision, partitions));
             }
         }
         for planned in plan.replies {
-            if planned.when == ReplyWhen::Now || active.committed == active.replayed {
-                out.push(Effect::Reply { token: planned.token, reply: planned.reply });
+            if planned.timing == ReplyTiming::Immediate || active.committed == active.replayed {
+                out.push(ShardEffect::Reply { token: planned.token, reply: planned.reply });
             } else {
-                active.held.push_back(Held {
-                    needs: active.replayed,
+                active.deferred_replies.push_back(DeferredReply {
+                    required_append: active.replayed,
                     deadline: now.mono + self.config.commit_timeout,
                     token: planned.token,
                     reply: planned.reply,
@@ -407,112 +416,128 @@ impl<C: Coordinator> CoordinatorShard<C> {
         active.append_next(self.config.append_bytes_max, out);
     }
 
-    fn leads(&mut self, epoch: Option<LeaderEpoch>, out: &mut Outbox<Effect<C>>) {
-        if self.leads_in() == epoch {
+    fn handle_leadership(&mut self, epoch: Option<LeaderEpoch>, out: &mut Outbox<ShardEffect<C>>) {
+        if self.leader_epoch() == epoch {
             return;
         }
         self.drop_state(ErrorCode::NotCoordinator, ErrorCode::NotCoordinator, out);
         self.markers.clear();
-        self.is_refused = false;
+        self.has_last_append_failed = false;
         if let Some(epoch) = epoch {
-            self.load(epoch, out);
+            self.start_load(epoch, out);
         }
     }
 
-    fn load(&mut self, epoch: LeaderEpoch, out: &mut Outbox<Effect<C>>) {
-        self.load_last.0 += 1;
-        self.role = Role::Loading { epoch, load: self.load_last, durable: C::Durable::default() };
-        out.push(Effect::Load { load: self.load_last });
+    fn start_load(&mut self, epoch: LeaderEpoch, out: &mut Outbox<ShardEffect<C>>) {
+        self.last_load_id.0 += 1;
+        self.state = ShardState::Loading { epoch, load: self.last_load_id, durable: C::Durable::default() };
+        out.push(ShardEffect::Load { load: self.last_load_id });
     }
 
-    fn load_records(&mut self, now: Now, of: LoadId, records: &[Logged], out: &mut Outbox<Effect<C>>) {
-        let Role::Loading { load, durable, .. } = &mut self.role else { return };
-        if !guard!(CoordinatorLoadCurrent, *load == of) {
+    fn load_records(
+        &mut self,
+        now: Now,
+        load_id: LoadId,
+        records: &[CoordinatorLogEntry],
+        out: &mut Outbox<ShardEffect<C>>,
+    ) {
+        let ShardState::Loading { load, durable, .. } = &mut self.state else { return };
+        if !guard!(CoordinatorLoadCurrent, *load == load_id) {
             return;
         }
         for record in records {
             let Err(error) = C::replay(durable, record.as_ref()) else { continue };
-            let fatal = matches!(error, ReplayError::Malformed(_));
-            out.push(Effect::ReplayFailed(error));
-            if fatal {
-                return self.load_failed(now, of);
+            let is_fatal = matches!(error, ReplayError::Malformed(_));
+            out.push(ShardEffect::ReplayFailed(error));
+            if is_fatal {
+                return self.load_failed(now, load_id);
             }
         }
     }
 
-    fn load_finished(&mut self, now: Now, of: LoadId, end: Offset, out: &mut Outbox<Effect<C>>) {
-        let Role::Loading { load, .. } = &self.role else { return };
-        if !guard!(CoordinatorLoadCurrent, *load == of) {
+    fn load_finished(&mut self, now: Now, load_id: LoadId, end: Offset, out: &mut Outbox<ShardEffect<C>>) {
+        let ShardState::Loading { load, .. } = &self.state else { return };
+        if !guard!(CoordinatorLoadCurrent, *load == load_id) {
             return;
         }
-        let Role::Loading { epoch, durable, .. } = std::mem::replace(&mut self.role, Role::Follower) else {
+        let ShardState::Loading { epoch, durable, .. } =
+            std::mem::replace(&mut self.state, ShardState::Follower)
+        else {
             unreachable!("matched above");
         };
         // The loaded log counts as an append of its own, because its end may be above the high watermark.
-        let committed = self.append_last;
-        self.append_last.0 += 1;
-        let mut plan = Plan { epoch, ..Plan::default() };
+        let committed = self.last_append_id;
+        self.last_append_id.0 += 1;
+        let mut plan = CoordinatorPlan { epoch, ..CoordinatorPlan::default() };
         let volatile = self.coordinator.start(now, &durable, &mut plan);
-        self.role = Role::Active(Active {
+        self.state = ShardState::Active(ActiveState {
             epoch,
             durable,
             volatile,
-            timers: Timers::default(),
-            replayed: self.append_last,
+            timers: TimerQueue::default(),
+            replayed: self.last_append_id,
             committed,
             queue: VecDeque::new(),
             in_flight: None,
             transactional: SortedMap::new(),
             decisions: VecDeque::new(),
-            appended: VecDeque::from([(self.append_last, end)]),
-            held: VecDeque::new(),
+            appended: VecDeque::from([(self.last_append_id, end)]),
+            deferred_replies: VecDeque::new(),
         });
-        self.commit(out);
-        self.carry_out(now, plan, out);
+        self.advance_commit(out);
+        self.execute_plan(now, plan, out);
     }
 
-    fn load_failed(&mut self, now: Now, of: LoadId) {
-        let Role::Loading { epoch, load, .. } = &self.role else { return };
-        if *load == of {
-            self.role = Role::Failed { epoch: *epoch, retry_at: now.mono + self.config.load_retry };
+    fn load_failed(&mut self, now: Now, load_id: LoadId) {
+        let ShardState::Loading { epoch, load, .. } = &self.state else { return };
+        if *load == load_id {
+            self.state =
+                ShardState::Failed { epoch: *epoch, retry_at: now.mono + self.config.load_retry_backoff };
         }
     }
 
-    fn appended(&mut self, id: AppendId, end: Offset, out: &mut Outbox<Effect<C>>) {
-        let Role::Active(active) = &mut self.role else { return };
+    fn handle_appended(&mut self, id: AppendId, end: Offset, out: &mut Outbox<ShardEffect<C>>) {
+        let ShardState::Active(active) = &mut self.state else { return };
         // GC-04: the result of an append from before the last load does not apply to the current state.
         if !guard!(CoordinatorAppendCurrent, active.in_flight == Some(id)) {
             return;
         }
         active.in_flight = None;
-        self.is_refused = false;
+        self.has_last_append_failed = false;
         active.transactional.remove(&id);
         active.appended.push_back((id, end));
         active.append_next(self.config.append_bytes_max, out);
-        self.commit(out);
+        self.advance_commit(out);
     }
 
-    fn append_failed(&mut self, now: Now, id: AppendId, error: ErrorCode, out: &mut Outbox<Effect<C>>) {
-        let Role::Active(active) = &self.role else { return };
+    fn handle_append_failed(
+        &mut self,
+        now: Now,
+        id: AppendId,
+        error: ErrorCode,
+        out: &mut Outbox<ShardEffect<C>>,
+    ) {
+        let ShardState::Active(active) = &self.state else { return };
         if !guard!(CoordinatorAppendCurrent, active.in_flight == Some(id)) {
             return;
         }
         let epoch = active.epoch;
         // Clients back off between retries, but an append that the coordinator initiates itself would follow
         // each load immediately and fail again.
-        let pauses = std::mem::replace(&mut self.is_refused, true) && active.held.is_empty();
-        self.drop_state(append_error(error), ErrorCode::CoordinatorLoadInProgress, out);
-        if pauses {
-            self.role = Role::Failed { epoch, retry_at: now.mono + self.config.load_retry };
+        let should_back_off =
+            std::mem::replace(&mut self.has_last_append_failed, true) && active.deferred_replies.is_empty();
+        self.drop_state(map_append_error(error), ErrorCode::CoordinatorLoadInProgress, out);
+        if should_back_off {
+            self.state = ShardState::Failed { epoch, retry_at: now.mono + self.config.load_retry_backoff };
         } else {
-            self.load(epoch, out);
+            self.start_load(epoch, out);
         }
     }
 
     /// Processes everything that the high watermark has committed: replays markers from the log, and releases
     /// the marker decisions and replies that waited for a commit.
-    fn commit(&mut self, out: &mut Outbox<Effect<C>>) {
-        let Role::Active(active) = &mut self.role else { return };
+    fn advance_commit(&mut self, out: &mut Outbox<ShardEffect<C>>) {
+        let ShardState::Active(active) = &mut self.state else { return };
         while let Some((id, end)) = active.appended.front()
             && *end <= self.high_watermark
         {
@@ -522,145 +547,173 @@ impl<C: Coordinator> CoordinatorShard<C> {
         while let Some((_, marker, producer)) = self.markers.pop_front_if(|(end, ..)| {
             *end <= planted!(MarkerApplied, self.high_watermark.plus(-1), self.high_watermark)
         }) {
-            let replayed = C::replay(&mut active.durable, Logged::Marker(marker, producer));
+            let replayed = C::replay(&mut active.durable, CoordinatorLogEntry::Marker(marker, producer));
             assert_eq!(replayed, Ok(()), "replaying a marker cannot fail");
         }
         while let Some((_, decision, partitions)) =
-            active.decisions.pop_front_if(|(needs, ..)| *needs <= active.committed)
+            active.decisions.pop_front_if(|(required_append, ..)| *required_append <= active.committed)
         {
-            out.push(Effect::Markers(decision, partitions));
+            out.push(ShardEffect::SendMarkers(decision, partitions));
         }
-        while let Some(held) = active.held.front()
-            && held.needs <= active.committed
+        while let Some(deferred) = active.deferred_replies.front()
+            && deferred.required_append <= active.committed
         {
-            let held = active.held.pop_front().expect("the queue is not empty");
-            out.push(Effect::Reply { token: held.token, reply: held.reply });
+            let deferred = active.deferred_replies.pop_front().expect("the queue is not empty");
+            out.push(ShardEffect::Reply { token: deferred.token, reply: deferred.reply });
         }
     }
 
     /// Resets the shard to the follower state. If it was active, deferred replies fail with `deferred_error`,
     /// and requests that wait in the volatile state fail with `waiting_error`.
-    fn drop_state(&mut self, held_error: ErrorCode, waiting_error: ErrorCode, out: &mut Outbox<Effect<C>>) {
-        let Role::Active(active) = std::mem::replace(&mut self.role, Role::Follower) else { return };
-        for held in active.held {
-            out.push(Effect::Reply { token: held.token, reply: C::fail(held.reply, held_error) });
+    fn drop_state(
+        &mut self,
+        deferred_error: ErrorCode,
+        waiting_error: ErrorCode,
+        out: &mut Outbox<ShardEffect<C>>,
+    ) {
+        let ShardState::Active(active) = std::mem::replace(&mut self.state, ShardState::Follower) else {
+            return;
+        };
+        for deferred in active.deferred_replies {
+            out.push(ShardEffect::Reply {
+                token: deferred.token,
+                reply: C::fail(deferred.reply, deferred_error),
+            });
         }
         for (token, reply) in C::abandon(active.volatile, waiting_error) {
-            out.push(Effect::Reply { token, reply });
+            out.push(ShardEffect::Reply { token, reply });
         }
     }
 
     /// Returns the leader epoch of the local replica, whether or not the log is loaded. Returns `None` if the
     /// replica is not the leader.
-    pub fn leads_in(&self) -> Option<LeaderEpoch> {
-        match &self.role {
-            Role::Follower => None,
-            Role::Loading { epoch, .. } | Role::Failed { epoch, .. } => Some(*epoch),
-            Role::Active(active) => Some(active.epoch),
+    pub fn leader_epoch(&self) -> Option<LeaderEpoch> {
+        match &self.state {
+            ShardState::Follower => None,
+            ShardState::Loading { epoch, .. } | ShardState::Failed { epoch, .. } => Some(*epoch),
+            ShardState::Active(active) => Some(active.epoch),
         }
     }
 }
 
-impl<C: Coordinator> Active<C> {
+impl<C: Coordinator> ActiveState<C> {
     /// Requests the next append unless one is in flight. Merges as many queued non-transactional entries as fit
     /// in one batch.
-    fn append_next(&mut self, bytes_max: usize, out: &mut Outbox<Effect<C>>) {
+    fn append_next(&mut self, bytes_max: usize, out: &mut Outbox<ShardEffect<C>>) {
         if self.in_flight.is_some() {
             return;
         }
         let Some((mut id, mut records)) = self.queue.pop_front() else { return };
         let mut bytes = batch_bytes(&records);
-        while let Some((next, more)) = self.queue.front() {
-            bytes += more.iter().map(Record::bytes).sum::<usize>();
+        while let Some((next, next_records)) = self.queue.front() {
+            bytes += next_records.iter().map(CoordinatorRecord::encoded_size_max).sum::<usize>();
             if bytes > bytes_max
                 || self.transactional.contains_key(&id)
                 || self.transactional.contains_key(next)
             {
                 break;
             }
-            let (next, more) = self.queue.pop_front().expect("the queue is not empty");
-            records.extend(more);
+            let (next, next_records) = self.queue.pop_front().expect("the queue is not empty");
+            records.extend(next_records);
             id = next;
         }
         self.in_flight = Some(id);
-        out.push(Effect::Append { id, epoch: self.epoch, records });
+        out.push(ShardEffect::Append { id, epoch: self.epoch, records });
     }
 }
 
 impl<C: Coordinator> CoordinatorShard<C> {
     /// Handles expired deadlines like [`Machine::handle_timeout`], but expires old data by `ageing_time`
     /// instead of the wall clock ([`crate::ageing`]).
-    pub(super) fn time_out(&mut self, now: Now, ageing_time: Timestamp, out: &mut Outbox<Effect<C>>) {
-        if let Role::Failed { epoch, retry_at } = self.role
+    pub(super) fn handle_timeout_with_ageing(
+        &mut self,
+        now: Now,
+        ageing_time: Timestamp,
+        out: &mut Outbox<ShardEffect<C>>,
+    ) {
+        if let ShardState::Failed { epoch, retry_at } = self.state
             && retry_at <= now.mono
         {
-            self.load(epoch, out);
+            self.start_load(epoch, out);
         }
         // The loop is bounded, so a timer that is re-armed for the current instant cannot make it spin; that
         // timer waits for the next call.
-        for _ in 0..self.timers_len() {
-            let Role::Active(active) = &mut self.role else { break };
+        for _ in 0..self.timer_count() {
+            let ShardState::Active(active) = &mut self.state else { break };
             let Some(timer) = active.timers.pop_due(now.mono) else { break };
-            let mut plan = Plan { epoch: active.epoch, ..Plan::default() };
-            let told = if C::expires(&timer) { Now { wall: ageing_time, ..now } } else { now };
-            self.coordinator.plan_timeout(told, &mut active.volatile, &active.durable, timer, &mut plan);
-            self.carry_out(now, plan, out);
+            let mut plan = CoordinatorPlan { epoch: active.epoch, ..CoordinatorPlan::default() };
+            let timer_now =
+                if C::is_expiration_timer(&timer) { Now { wall: ageing_time, ..now } } else { now };
+            self.coordinator.plan_timeout(timer_now, &mut active.volatile, &active.durable, timer, &mut plan);
+            self.execute_plan(now, plan, out);
         }
-        while let Role::Active(active) = &mut self.role
-            && active.held.front().is_some_and(|held| held.deadline <= now.mono)
+        while let ShardState::Active(active) = &mut self.state
+            && active.deferred_replies.front().is_some_and(|deferred| deferred.deadline <= now.mono)
         {
-            let held = active.held.pop_front().expect("the queue is not empty");
+            let deferred = active.deferred_replies.pop_front().expect("the queue is not empty");
             // As in Kafka, the append counts as REQUEST_TIMED_OUT; the records may still be committed later.
-            let reply = C::fail(held.reply, append_error(ErrorCode::RequestTimedOut));
-            out.push(Effect::Reply { token: held.token, reply });
+            let reply = C::fail(deferred.reply, map_append_error(ErrorCode::RequestTimedOut));
+            out.push(ShardEffect::Reply { token: deferred.token, reply });
         }
     }
 }
 
 impl<C: Coordinator> Machine for CoordinatorShard<C> {
-    type Input = Input<C>;
-    type Effect = Effect<C>;
+    type Input = ShardInput<C>;
+    type Effect = ShardEffect<C>;
 
-    fn handle(&mut self, now: Now, input: Input<C>, out: &mut Outbox<Effect<C>>) {
+    fn handle(&mut self, now: Now, input: ShardInput<C>, out: &mut Outbox<ShardEffect<C>>) {
         match input {
-            Input::Leads(epoch) => self.leads(epoch, out),
-            Input::Load { load, records } => self.load_records(now, load, &records, out),
-            Input::LoadFinished { load, end } => self.load_finished(now, load, end, out),
-            Input::LoadFailed { load } => self.load_failed(now, load),
-            Input::Appended { id, end } => self.appended(id, end, out),
-            Input::AppendFailed { id, error } => self.append_failed(now, id, error, out),
-            Input::HighWatermark(offset) => {
+            ShardInput::Leadership(epoch) => self.handle_leadership(epoch, out),
+            ShardInput::Load { load, records } => self.load_records(now, load, &records, out),
+            ShardInput::LoadFinished { load, end } => self.load_finished(now, load, end, out),
+            ShardInput::LoadFailed { load } => self.load_failed(now, load),
+            ShardInput::Appended { id, end } => self.handle_appended(id, end, out),
+            ShardInput::AppendFailed { id, error } => self.handle_append_failed(now, id, error, out),
+            ShardInput::HighWatermark(offset) => {
                 self.high_watermark = offset;
-                self.commit(out);
+                self.advance_commit(out);
             }
-            Input::Marker { end, marker, producer } => self.markers.push_back((end, marker, producer)),
-            Input::Request { token, request } => self.request(now, token, request, out),
+            ShardInput::Marker { end, marker, producer } => self.markers.push_back((end, marker, producer)),
+            ShardInput::Request { token, request } => self.handle_request(now, token, request, out),
         }
     }
 
-    fn handle_timeout(&mut self, now: Now, out: &mut Outbox<Effect<C>>) {
-        self.time_out(now, now.wall, out);
+    fn handle_timeout(&mut self, now: Now, out: &mut Outbox<ShardEffect<C>>) {
+        self.handle_timeout_with_ageing(now, now.wall, out);
     }
 
     fn next_timeout(&self) -> Option<Instant> {
-        match &self.role {
-            Role::Follower | Role::Loading { .. } => None,
-            Role::Failed { retry_at, .. } => Some(*retry_at),
-            Role::Active(active) => {
-                let held = active.held.front().map(|held| held.deadline);
-                active.timers.next().into_iter().chain(held).min()
+        match &self.state {
+            ShardState::Follower | ShardState::Loading { .. } => None,
+            ShardState::Failed { retry_at, .. } => Some(*retry_at),
+            ShardState::Active(active) => {
+                let deferred = active.deferred_replies.front().map(|deferred| deferred.deadline);
+                active.timers.next_deadline().into_iter().chain(deferred).min()
             }
         }
     }
 
     fn assert_invariants(&self) {
-        let Role::Active(active) = &self.role else { return };
+        let ShardState::Active(active) = &self.state else { return };
         active.timers.assert_invariants();
         assert!(active.committed <= active.replayed, "nothing is committed that was not decided");
-        assert!(active.queue.is_empty() || active.in_flight.is_some(), "queued records imply an append in flight");
-        assert!(active.held.iter().all(|held| held.needs > active.committed), "every deferred reply waits for an uncommitted append");
-        assert!(active.held.iter().is_sorted_by_key(|held| held.needs), "deferred replies are ordered by append");
-        assert!(active.appended.iter().is_sorted_by_key(|(_, end)| *end), "appends are ordered by end offset");
+        assert!(
+            active.queue.is_empty() || active.in_flight.is_some(),
+            "queued records imply an append in flight"
+        );
+        assert!(
+            active.deferred_replies.iter().all(|deferred| deferred.required_append > active.committed),
+            "every deferred reply waits for an uncommitted append"
+        );
+        assert!(
+            active.deferred_replies.iter().is_sorted_by_key(|deferred| deferred.required_append),
+            "deferred replies are ordered by append"
+        );
+        assert!(
+            active.appended.iter().is_sorted_by_key(|(_, end)| *end),
+            "appends are ordered by end offset"
+        );
         assert!(
             active.appended.iter().all(|(_, end)| *end > self.high_watermark),
             "committed appends are processed immediately"
@@ -671,11 +724,11 @@ impl<C: Coordinator> Machine for CoordinatorShard<C> {
 
 /// Splits a plan's records into batches of at most `bytes_max` bytes. Coordinators reject requests whose
 /// records must be atomic and do not fit, so only long lists of tombstones are split.
-fn split(records: Vec<Record>, bytes_max: usize) -> Vec<Vec<Record>> {
-    let mut batches: Vec<Vec<Record>> = Vec::new();
+fn split_into_batches(records: Vec<CoordinatorRecord>, bytes_max: usize) -> Vec<Vec<CoordinatorRecord>> {
+    let mut batches: Vec<Vec<CoordinatorRecord>> = Vec::new();
     let mut bytes = 0;
     for record in records {
-        bytes += record.bytes();
+        bytes += record.encoded_size_max();
         match batches.last_mut() {
             Some(batch) if bytes <= bytes_max => batch.push(record),
             _ => {
@@ -689,7 +742,7 @@ fn split(records: Vec<Record>, bytes_max: usize) -> Vec<Vec<Record>> {
 
 /// Maps the error of a failed append to the error that clients receive, as Kafka does for all coordinator
 /// requests.
-fn append_error(error: ErrorCode) -> ErrorCode {
+fn map_append_error(error: ErrorCode) -> ErrorCode {
     match error {
         ErrorCode::UnknownTopicOrPartition
         | ErrorCode::NotEnoughReplicas

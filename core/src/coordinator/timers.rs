@@ -12,44 +12,44 @@ use crate::time::Instant;
 /// The deadline of an armed timer, and the key `(queued_at, token)` of its queue entry. `queued_at` may be
 /// earlier than `deadline`.
 #[derive(Clone, Copy, Debug)]
-struct Armed {
-    at: Instant,
+struct ArmedTimer {
+    deadline: Instant,
     token: u64,
     queued_at: Instant,
 }
 
 /// The armed timers of one coordinator shard, ordered by deadline. `T` is the key that identifies a timer.
 #[derive(Debug)]
-pub(super) struct Timers<T> {
-    armed: SortedMap<T, Armed>,
+pub(super) struct TimerQueue<T> {
+    armed: SortedMap<T, ArmedTimer>,
     queue: SortedMap<(Instant, u64), T>,
-    token_next: u64,
+    next_token: u64,
 }
 
-impl<T> Default for Timers<T> {
+impl<T> Default for TimerQueue<T> {
     fn default() -> Self {
-        Self { armed: SortedMap::new(), queue: SortedMap::new(), token_next: 0 }
+        Self { armed: SortedMap::new(), queue: SortedMap::new(), next_token: 0 }
     }
 }
 
-impl<T: Clone + Ord> Timers<T> {
+impl<T: Clone + Ord> TimerQueue<T> {
     /// Sets the deadline of `timer`, replacing its previous deadline.
-    pub(super) fn arm(&mut self, timer: T, at: Instant) {
+    pub(super) fn arm(&mut self, timer: T, deadline: Instant) {
         if let Some(armed) = self.armed.get_mut(&timer)
-            && armed.queued_at <= at
+            && armed.queued_at <= deadline
         {
-            armed.at = at;
+            armed.deadline = deadline;
             return;
         }
         self.cancel(&timer);
-        let token = self.token_next;
-        self.token_next += 1;
-        self.armed.insert(timer.clone(), Armed { at, token, queued_at: at });
-        self.queue.insert((at, token), timer);
+        let token = self.next_token;
+        self.next_token += 1;
+        self.armed.insert(timer.clone(), ArmedTimer { deadline, token, queued_at: deadline });
+        self.queue.insert((deadline, token), timer);
     }
 
-    pub(super) fn postpone(&mut self, by: Duration) {
-        self.armed.values_mut().for_each(|armed| armed.at = armed.at + by);
+    pub(super) fn postpone(&mut self, delay: Duration) {
+        self.armed.values_mut().for_each(|armed| armed.deadline = armed.deadline + delay);
     }
 
     /// Cancels `timer`, if it is armed.
@@ -67,11 +67,12 @@ impl<T: Clone + Ord> Timers<T> {
                 return None;
             }
             let (_, timer) = self.queue.pop_first()?;
-            let armed = self.armed.get_mut(&timer).expect("every queued timer is armed: cancel removes both entries");
+            let armed =
+                self.armed.get_mut(&timer).expect("every queued timer is armed: cancel removes both entries");
             assert_eq!(armed.token, token, "one queue entry per timer");
-            if armed.at > now {
-                armed.queued_at = armed.at;
-                self.queue.insert((armed.at, token), timer);
+            if armed.deadline > now {
+                armed.queued_at = armed.deadline;
+                self.queue.insert((armed.deadline, token), timer);
                 continue;
             }
             self.armed.remove(&timer);
@@ -81,8 +82,8 @@ impl<T: Clone + Ord> Timers<T> {
 
     /// Returns the instant at which to call `pop_due` next. It may be earlier than any actual deadline, because
     /// a postponed timer is requeued lazily.
-    pub(super) fn next(&self) -> Option<Instant> {
-        self.queue.first_key_value().map(|((at, _), _)| *at)
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
+        self.queue.first_key_value().map(|((deadline, _), _)| *deadline)
     }
 
     pub(super) fn is_armed(&self, timer: &T) -> bool {
@@ -102,53 +103,53 @@ impl<T: Clone + Ord> Timers<T> {
 mod tests {
     use super::*;
 
-    fn at(n: u64) -> Instant {
+    fn instant(n: u64) -> Instant {
         Instant::from_nanos(n)
     }
 
     #[test]
     fn fires_in_order_and_once() {
-        let mut timers = Timers::default();
-        timers.arm("b", at(20));
-        timers.arm("a", at(10));
-        assert_eq!(timers.next(), Some(at(10)));
-        assert_eq!(timers.pop_due(at(9)), None);
-        assert_eq!(timers.pop_due(at(20)), Some("a"));
-        assert_eq!(timers.pop_due(at(20)), Some("b"));
-        assert_eq!(timers.pop_due(at(20)), None);
-        assert_eq!(timers.next(), None);
+        let mut timers = TimerQueue::default();
+        timers.arm("b", instant(20));
+        timers.arm("a", instant(10));
+        assert_eq!(timers.next_deadline(), Some(instant(10)));
+        assert_eq!(timers.pop_due(instant(9)), None);
+        assert_eq!(timers.pop_due(instant(20)), Some("a"));
+        assert_eq!(timers.pop_due(instant(20)), Some("b"));
+        assert_eq!(timers.pop_due(instant(20)), None);
+        assert_eq!(timers.next_deadline(), None);
     }
 
     #[test]
-    fn a_later_deadline_is_found_when_the_old_one_fires() {
-        let mut timers = Timers::default();
-        timers.arm("a", at(10));
-        timers.arm("a", at(30));
-        assert_eq!(timers.next(), Some(at(10)), "an early wake-up is harmless");
-        assert_eq!(timers.pop_due(at(10)), None);
-        assert_eq!(timers.next(), Some(at(30)));
-        assert_eq!(timers.pop_due(at(30)), Some("a"));
+    fn a_postponed_timer_is_requeued_at_its_old_deadline() {
+        let mut timers = TimerQueue::default();
+        timers.arm("a", instant(10));
+        timers.arm("a", instant(30));
+        assert_eq!(timers.next_deadline(), Some(instant(10)), "an early wake-up is harmless");
+        assert_eq!(timers.pop_due(instant(10)), None);
+        assert_eq!(timers.next_deadline(), Some(instant(30)));
+        assert_eq!(timers.pop_due(instant(30)), Some("a"));
     }
 
     #[test]
-    fn an_earlier_deadline_counts_at_once() {
-        let mut timers = Timers::default();
-        timers.arm("a", at(30));
-        timers.arm("a", at(10));
-        assert_eq!(timers.next(), Some(at(10)));
-        assert_eq!(timers.pop_due(at(10)), Some("a"));
-        assert_eq!(timers.pop_due(at(30)), None);
+    fn an_earlier_deadline_takes_effect_immediately() {
+        let mut timers = TimerQueue::default();
+        timers.arm("a", instant(30));
+        timers.arm("a", instant(10));
+        assert_eq!(timers.next_deadline(), Some(instant(10)));
+        assert_eq!(timers.pop_due(instant(10)), Some("a"));
+        assert_eq!(timers.pop_due(instant(30)), None);
     }
 
     #[test]
     fn a_cancelled_deadline_never_fires() {
-        let mut timers = Timers::default();
-        timers.arm("a", at(10));
-        timers.arm("a", at(30));
+        let mut timers = TimerQueue::default();
+        timers.arm("a", instant(10));
+        timers.arm("a", instant(30));
         timers.cancel(&"a");
-        timers.arm("a", at(50));
-        assert_eq!(timers.pop_due(at(49)), None);
-        assert_eq!(timers.pop_due(at(50)), Some("a"));
+        timers.arm("a", instant(50));
+        assert_eq!(timers.pop_due(instant(49)), None);
+        assert_eq!(timers.pop_due(instant(50)), Some("a"));
         timers.assert_invariants();
     }
 }

@@ -15,33 +15,36 @@ pub struct ReadLimit {
 /// Only the first partition that has records may exceed the limits, and only with one batch. Fairness comes
 /// from the read order: partitions that returned records move to its end, see [`super::FetchSet`].
 #[derive(Clone, Copy, Debug)]
-pub struct Budget {
-    left: usize,
+pub struct FetchBudget {
+    remaining: usize,
     is_untouched: bool,
 }
 
-impl Budget {
+impl FetchBudget {
     /// Creates a budget of the request's `max_bytes` or the broker's `fetch.max.bytes`, whichever is smaller.
     pub fn new(request_bytes_max: i32, broker_bytes_max: usize) -> Self {
         let request_bytes_max = usize::try_from(request_bytes_max).unwrap_or(0);
-        Self { left: request_bytes_max.min(broker_bytes_max), is_untouched: true }
+        Self { remaining: request_bytes_max.min(broker_bytes_max), is_untouched: true }
     }
 
     /// Returns the read limit for the next partition, given its `partition_max_bytes`.
     pub fn limit(&self, partition_bytes_max: i32) -> ReadLimit {
         let partition_bytes_max = usize::try_from(partition_bytes_max).unwrap_or(0);
-        ReadLimit { bytes_max: partition_bytes_max.min(self.left), at_least_one_batch: self.is_untouched }
+        ReadLimit {
+            bytes_max: partition_bytes_max.min(self.remaining),
+            at_least_one_batch: self.is_untouched,
+        }
     }
 
     /// Deducts the bytes that a partition returned from the budget.
     pub fn spend(&mut self, bytes: usize) {
-        self.left = self.left.saturating_sub(bytes);
+        self.remaining = self.remaining.saturating_sub(bytes);
         self.is_untouched &= bytes == 0;
     }
 
     /// Whether the budget is exhausted, so that no further partition can return records.
     pub const fn is_spent(&self) -> bool {
-        self.left == 0 && !self.is_untouched
+        self.remaining == 0 && !self.is_untouched
     }
 }
 
@@ -51,7 +54,7 @@ mod tests {
 
     #[test]
     fn only_the_first_batch_may_exceed_the_limits() {
-        let mut budget = Budget::new(100, 1000);
+        let mut budget = FetchBudget::new(100, 1000);
         assert_eq!(budget.limit(50), ReadLimit { bytes_max: 50, at_least_one_batch: true });
         budget.spend(0);
         assert_eq!(
@@ -68,14 +71,21 @@ mod tests {
 
     #[test]
     fn a_large_first_batch_spends_everything() {
-        let mut budget = Budget::new(100, 1000);
+        let mut budget = FetchBudget::new(100, 1000);
         budget.spend(5000);
         assert!(budget.is_spent());
     }
 
     #[test]
-    fn odd_limits_are_none() {
-        assert_eq!(Budget::new(-1, 1000).limit(-1), ReadLimit { bytes_max: 0, at_least_one_batch: true });
-        assert_eq!(Budget::new(i32::MAX, 1000).limit(i32::MAX).bytes_max, 1000, "the broker's limit applies");
+    fn negative_limits_become_zero_and_the_broker_limit_applies() {
+        assert_eq!(
+            FetchBudget::new(-1, 1000).limit(-1),
+            ReadLimit { bytes_max: 0, at_least_one_batch: true }
+        );
+        assert_eq!(
+            FetchBudget::new(i32::MAX, 1000).limit(i32::MAX).bytes_max,
+            1000,
+            "the broker's limit applies"
+        );
     }
 }

@@ -26,12 +26,13 @@ mod slot_watches;
 mod wait;
 mod watch;
 
-pub use budget::{Budget, ReadLimit};
+pub use budget::{FetchBudget, ReadLimit};
 pub use session::{
-    Begun, Released, SessionChanges, SessionId, SessionRequest, SessionSet, Sessions, SessionsLimits,
+    FetchSessionCache, FetchSessionLimits, ReleasedWatch, SessionChanges, SessionId, SessionRequest,
+    SessionSet, StartedFetch,
 };
-pub use set::{Answer, FetchPartition, FetchSet, PARTITIONS_MAX, Slot, TopicKey};
+pub use set::{FetchPartition, FetchSet, FetchSlot, PARTITIONS_MAX, PartitionFetchResult, TopicKey};
 pub(crate) use slot_watches::SlotWatches;
 pub use slot_watches::WatchNumber;
 pub use wait::FetchWait;
-pub use watch::Watches;
+pub use watch::PartitionWatches;

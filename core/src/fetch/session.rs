@@ -1,7 +1,7 @@
 //! Incremental fetch sessions (KIP-227). The broker caches the partitions that a consumer reads, so that each
 //! fetch request lists only the changes.
 
-use super::set::{FetchPartition, FetchSet, Slot, TopicKey};
+use super::set::{FetchPartition, FetchSet, FetchSlot, TopicKey};
 use crate::error_code::ErrorCode;
 use crate::guard;
 use crate::ids::PartitionIndex;
@@ -38,7 +38,7 @@ impl SessionRequest {
 
 /// A fetch request that passed the session checks, with the location of its partitions.
 #[derive(Debug)]
-pub enum Begun {
+pub enum StartedFetch {
     /// A fetch without a session. The set lives only as long as the fetch, and the response has session id 0.
     Sessionless(FetchSet),
     /// A fetch in a session. [`FetchSessionCache::set_mut`] returns its partitions.
@@ -54,7 +54,7 @@ pub enum Begun {
 
 /// A watch that its fetch session no longer needs. The shell removes it from the partition's replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Released {
+pub struct ReleasedWatch {
     /// The topic of the watched partition.
     pub topic: TopicKey,
     /// The index of the watched partition.
@@ -62,7 +62,7 @@ pub struct Released {
     /// The fetch session that registered the watch.
     pub session: SessionId,
     /// The watched partition's slot in the session's fetch set.
-    pub slot: Slot,
+    pub slot: FetchSlot,
 }
 
 /// The changes that an incremental fetch request makes to its session: the new epoch, and the updated and
@@ -99,7 +99,7 @@ pub trait SessionSet {
 }
 
 impl SessionSet for FetchSet {
-    type Released = Released;
+    type Released = ReleasedWatch;
 
     fn open(set: FetchSet, _epoch: i32) -> Self {
         set
@@ -108,15 +108,15 @@ impl SessionSet for FetchSet {
     fn resume(
         &mut self,
         changes: SessionChanges<'_>,
-        released: &mut Vec<Released>,
+        released: &mut Vec<ReleasedWatch>,
     ) -> Result<usize, ErrorCode> {
-        self.begin();
+        self.start_fetch();
         for partition in changes.partitions {
             self.update(partition)?;
         }
         for (topic, partition) in changes.forgotten {
             if let Some(slot) = self.forget(topic, *partition) {
-                released.push(Released {
+                released.push(ReleasedWatch {
                     topic: topic.clone(),
                     partition: *partition,
                     session: changes.id,
@@ -127,8 +127,8 @@ impl SessionSet for FetchSet {
         Ok(self.len())
     }
 
-    fn close(self, id: SessionId, released: &mut Vec<Released>) {
-        released.extend(self.armed().map(|(slot, partition)| Released {
+    fn close(self, id: SessionId, released: &mut Vec<ReleasedWatch>) {
+        released.extend(self.armed().map(|(slot, partition)| ReleasedWatch {
             topic: partition.topic.clone(),
             partition: partition.partition,
             session: id,
@@ -138,7 +138,7 @@ impl SessionSet for FetchSet {
 }
 
 #[derive(Debug)]
-struct Session<S> {
+struct CachedSession<S> {
     set: S,
     /// The number of partitions in the session.
     size: usize,
@@ -149,14 +149,14 @@ struct Session<S> {
 
 /// The size limit and eviction timeout of a [`FetchSessionCache`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SessionsLimits {
+pub struct FetchSessionLimits {
     /// The maximum number of cached fetch sessions (`max.incremental.fetch.session.cache.slots`).
     pub sessions_max: usize,
     /// The idle time after which any new session may evict a session from a full cache.
     pub idle_max: Duration,
 }
 
-impl Default for SessionsLimits {
+impl Default for FetchSessionLimits {
     /// Returns Kafka's default limits.
     fn default() -> Self {
         Self { sessions_max: 1000, idle_max: Duration::from_secs(120) }
@@ -165,22 +165,22 @@ impl Default for SessionsLimits {
 
 /// The fetch sessions of a broker, or of one shard of its connections.
 #[derive(Debug)]
-pub struct Sessions<S = FetchSet> {
-    limits: SessionsLimits,
-    sessions: SortedMap<SessionId, Session<S>>,
-    by_use: SortedSet<(Instant, SessionId)>,
+pub struct FetchSessionCache<S = FetchSet> {
+    limits: FetchSessionLimits,
+    sessions: SortedMap<SessionId, CachedSession<S>>,
+    by_last_used: SortedSet<(Instant, SessionId)>,
     by_size: SortedSet<(usize, SessionId)>,
     ids: SplitMix64,
 }
 
-impl<S: SessionSet> Sessions<S> {
+impl<S: SessionSet> FetchSessionCache<S> {
     /// Creates an empty session cache. Session ids are generated from `seed`, which should differ on every
     /// start.
-    pub const fn new(limits: SessionsLimits, seed: u64) -> Self {
+    pub const fn new(limits: FetchSessionLimits, seed: u64) -> Self {
         Self {
             limits,
             sessions: SortedMap::new(),
-            by_use: SortedSet::new(),
+            by_last_used: SortedSet::new(),
             by_size: SortedSet::new(),
             ids: SplitMix64::new(seed),
         }
@@ -197,25 +197,25 @@ impl<S: SessionSet> Sessions<S> {
     }
 
     /// Returns the total number of partitions in all sessions.
-    pub fn partitions(&self) -> usize {
+    pub fn partition_count(&self) -> usize {
         self.by_size.iter().map(|(size, _)| size).sum()
     }
 
     /// Starts a fetch, and creates, updates or closes its session as `request` specifies. Pushes the watches of
     /// closed sessions and forgotten partitions onto `released`.
-    pub fn begin(
+    pub fn start_fetch(
         &mut self,
         now: Instant,
         request: SessionRequest,
         partitions: Vec<FetchPartition>,
         forgotten: &[(TopicKey, PartitionIndex)],
         released: &mut Vec<S::Released>,
-    ) -> Result<Begun, ErrorCode> {
+    ) -> Result<StartedFetch, ErrorCode> {
         let id = SessionId(request.session_id);
         match request.epoch {
             FINAL_EPOCH => {
                 self.remove(id, released);
-                Ok(Begun::Sessionless(FetchSet::new(partitions)?))
+                Ok(StartedFetch::Sessionless(FetchSet::new(partitions)?))
             }
             INITIAL_EPOCH => {
                 self.remove(id, released);
@@ -230,7 +230,7 @@ impl<S: SessionSet> Sessions<S> {
 
     /// Returns the partitions of a session if the session exists and is still at `epoch`. Otherwise returns the
     /// error for the fetch response.
-    pub fn set(&mut self, id: SessionId, epoch: i32) -> Result<&mut S, ErrorCode> {
+    pub fn set_mut(&mut self, id: SessionId, epoch: i32) -> Result<&mut S, ErrorCode> {
         let session = self.sessions.get_mut(&id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
         if guard!(FetchSessionEpoch, session.epoch == epoch) {
             Ok(&mut session.set)
@@ -245,19 +245,25 @@ impl<S: SessionSet> Sessions<S> {
         uses_topic_ids: bool,
         set: FetchSet,
         released: &mut Vec<S::Released>,
-    ) -> Result<Begun, ErrorCode> {
-        if set.is_empty() || !self.make_room(now, set.len(), released) {
-            return Ok(Begun::Sessionless(set));
+    ) -> Result<StartedFetch, ErrorCode> {
+        if set.is_empty() || !self.ensure_free_slot(now, set.len(), released) {
+            return Ok(StartedFetch::Sessionless(set));
         }
         let id = self.next_id();
-        self.by_use.insert((now, id));
+        self.by_last_used.insert((now, id));
         self.by_size.insert((set.len(), id));
         let epoch = INITIAL_EPOCH + 1;
         self.sessions.insert(
             id,
-            Session { size: set.len(), set: S::open(set, epoch), epoch, uses_topic_ids, last_used: now },
+            CachedSession {
+                size: set.len(),
+                set: S::open(set, epoch),
+                epoch,
+                uses_topic_ids,
+                last_used: now,
+            },
         );
-        Ok(Begun::Session { id, epoch, is_full: true })
+        Ok(StartedFetch::Session { id, epoch, is_full: true })
     }
 
     fn resume(
@@ -266,7 +272,7 @@ impl<S: SessionSet> Sessions<S> {
         request: SessionRequest,
         changes: SessionChanges<'_>,
         released: &mut Vec<S::Released>,
-    ) -> Result<Begun, ErrorCode> {
+    ) -> Result<StartedFetch, ErrorCode> {
         let SessionChanges { id, epoch, .. } = changes;
         let session = self.sessions.get_mut(&id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
         if !guard!(FetchSessionEpoch, session.epoch == request.epoch) {
@@ -281,27 +287,27 @@ impl<S: SessionSet> Sessions<S> {
         session.size = size;
         if size == 0 {
             self.remove(id, released);
-            return Ok(Begun::Sessionless(FetchSet::default()));
+            return Ok(StartedFetch::Sessionless(FetchSet::default()));
         }
-        self.by_use.remove(&(session.last_used, id));
-        self.by_use.insert((now, id));
+        self.by_last_used.remove(&(session.last_used, id));
+        self.by_last_used.insert((now, id));
         session.last_used = now;
         session.epoch = epoch;
-        Ok(Begun::Session { id, epoch, is_full: false })
+        Ok(StartedFetch::Session { id, epoch, is_full: false })
     }
 
     /// Frees a cache slot for a new session of `size` partitions if the cache is full, and returns whether a
     /// slot is available. Evicts the least recently used session if it has been idle for longer than
     /// `idle_max`. Otherwise evicts the smallest session if the new session is larger, because larger sessions
     /// save more work.
-    fn make_room(&mut self, now: Instant, size: usize, released: &mut Vec<S::Released>) -> bool {
+    fn ensure_free_slot(&mut self, now: Instant, size: usize, released: &mut Vec<S::Released>) -> bool {
         if self.sessions.len() < self.limits.sessions_max {
             return true;
         }
-        let Some((used, oldest)) = self.by_use.first().copied() else {
+        let Some((last_used, oldest)) = self.by_last_used.first().copied() else {
             return false; // Sessions are disabled.
         };
-        let evicted = if now.since(used) > self.limits.idle_max {
+        let evicted = if now.since(last_used) > self.limits.idle_max {
             Some(oldest)
         } else {
             self.by_size.first().filter(|(smallest, _)| *smallest < size).map(|(_, id)| *id)
@@ -314,7 +320,7 @@ impl<S: SessionSet> Sessions<S> {
 
     fn remove(&mut self, id: SessionId, released: &mut Vec<S::Released>) {
         let Some(session) = self.sessions.remove(&id) else { return };
-        self.by_use.remove(&(session.last_used, id));
+        self.by_last_used.remove(&(session.last_used, id));
         self.by_size.remove(&(session.size, id));
         session.set.close(id, released);
     }
@@ -330,10 +336,10 @@ impl<S: SessionSet> Sessions<S> {
     }
 }
 
-impl Sessions {
+impl FetchSessionCache {
     /// Marks a session's partition as dirty after its watch fired. Does nothing if the session no longer
     /// exists.
-    pub fn wake(&mut self, id: SessionId, slot: Slot) {
+    pub fn wake(&mut self, id: SessionId, slot: FetchSlot) {
         if let Some(session) = self.sessions.get_mut(&id) {
             session.set.wake(slot);
         }
@@ -342,11 +348,17 @@ impl Sessions {
     /// Panics if the eviction indexes are inconsistent with the sessions.
     pub fn assert_invariants(&self) {
         assert!(self.sessions.len() <= self.limits.sessions_max, "the cache exceeds its session limit");
-        assert_eq!(self.by_use.len(), self.sessions.len(), "every session must be indexed by last use");
+        assert_eq!(self.by_last_used.len(), self.sessions.len(), "every session must be indexed by last use");
         assert_eq!(self.by_size.len(), self.sessions.len(), "every session must be indexed by size");
         for (id, session) in &self.sessions {
-            assert!(self.by_use.contains(&(session.last_used, *id)), "{id:?} is missing from the last-use index");
-            assert!(self.by_size.contains(&(session.set.len(), *id)), "{id:?} is missing from the size index");
+            assert!(
+                self.by_last_used.contains(&(session.last_used, *id)),
+                "{id:?} is missing from the last-use index"
+            );
+            assert!(
+                self.by_size.contains(&(session.set.len(), *id)),
+                "{id:?} is missing from the size index"
+            );
             session.set.assert_invariants();
         }
     }
@@ -359,12 +371,12 @@ const fn next_epoch(epoch: i32) -> i32 {
 
 #[cfg(test)]
 mod tests {
-    use super::super::set::Answer;
+    use super::super::set::PartitionFetchResult;
     use super::*;
     use crate::ids::Offset;
 
-    fn sessions(sessions_max: usize) -> Sessions {
-        Sessions::new(SessionsLimits { sessions_max, ..SessionsLimits::default() }, 42)
+    fn sessions(sessions_max: usize) -> FetchSessionCache {
+        FetchSessionCache::new(FetchSessionLimits { sessions_max, ..FetchSessionLimits::default() }, 42)
     }
 
     fn at(s: u64) -> Instant {
@@ -375,7 +387,7 @@ mod tests {
         TopicKey::Name("t".into())
     }
 
-    fn want(partition: i32, offset: i64) -> FetchPartition {
+    fn fetch_partition(partition: i32, offset: i64) -> FetchPartition {
         FetchPartition {
             topic: key(),
             partition: PartitionIndex(partition),
@@ -391,93 +403,111 @@ mod tests {
         SessionRequest { session_id, epoch, uses_topic_ids: false }
     }
 
-    fn begin(
-        sessions: &mut Sessions,
+    fn start_fetch(
+        sessions: &mut FetchSessionCache,
         now: Instant,
         request: SessionRequest,
         partitions: impl IntoIterator<Item = FetchPartition>,
-    ) -> Result<Begun, ErrorCode> {
-        let begun = sessions.begin(now, request, partitions.into_iter().collect(), &[], &mut Vec::new());
+    ) -> Result<StartedFetch, ErrorCode> {
+        let started =
+            sessions.start_fetch(now, request, partitions.into_iter().collect(), &[], &mut Vec::new());
         sessions.assert_invariants();
-        begun
+        started
     }
 
-    fn create(sessions: &mut Sessions, now: Instant, partitions: i32) -> Option<(SessionId, i32)> {
-        match begin(sessions, now, request(0, 0), (0..partitions).map(|p| want(p, 0))).unwrap() {
-            Begun::Session { id, epoch, is_full: true } => Some((id, epoch)),
-            Begun::Sessionless(_) => None,
+    fn create(sessions: &mut FetchSessionCache, now: Instant, partitions: i32) -> Option<(SessionId, i32)> {
+        match start_fetch(sessions, now, request(0, 0), (0..partitions).map(|p| fetch_partition(p, 0)))
+            .unwrap()
+        {
+            StartedFetch::Session { id, epoch, is_full: true } => Some((id, epoch)),
+            StartedFetch::Sessionless(_) => None,
             other => panic!("a first fetch is full: {other:?}"),
         }
     }
 
-    fn quiet(high_watermark: i64) -> Answer {
-        Answer {
+    fn empty_result(high_watermark: i64) -> PartitionFetchResult {
+        PartitionFetchResult {
             bytes: 0,
-            is_cut: false,
+            has_omitted_records: false,
             is_urgent: false,
             high_watermark: Offset(high_watermark),
             log_start: Offset::ZERO,
         }
     }
 
-    fn partitions(work: &[(Slot, FetchPartition)]) -> Vec<i32> {
+    fn partitions(work: &[(FetchSlot, FetchPartition)]) -> Vec<i32> {
         work.iter().map(|(_, p)| p.partition.0).collect()
     }
 
     #[test]
-    fn an_idle_session_reads_nothing_and_news_are_read_alone() {
+    fn a_session_reads_only_partitions_whose_watch_fired() {
         let mut s = sessions(10);
         let (id, epoch) = create(&mut s, at(0), 3).unwrap();
-        let set = s.set(id, epoch).unwrap();
+        let set = s.set_mut(id, epoch).unwrap();
         let work = set.take_dirty();
         assert_eq!(partitions(&work), [0, 1, 2]);
         for (slot, _) in &work {
             assert!(set.arm(*slot));
-            assert!(set.answer(*slot, quiet(5)), "the first response reports the offsets");
+            assert!(set.record_result(*slot, empty_result(5)), "the first response reports the offsets");
         }
-        let Ok(Begun::Session { epoch, is_full: false, .. }) = begin(&mut s, at(1), request(id.0, 1), [])
+        let Ok(StartedFetch::Session { epoch, is_full: false, .. }) =
+            start_fetch(&mut s, at(1), request(id.0, 1), [])
         else {
             panic!("an incremental fetch")
         };
-        assert!(s.set(id, epoch).unwrap().take_dirty().is_empty());
+        assert!(s.set_mut(id, epoch).unwrap().take_dirty().is_empty());
         s.wake(id, work[1].0);
-        let set = s.set(id, epoch).unwrap();
+        let set = s.set_mut(id, epoch).unwrap();
         assert_eq!(partitions(&set.take_dirty()), [1]);
         assert!(set.arm(work[1].0), "a watch that fired is set again");
         assert!(!set.arm(work[0].0), "the other watches are still set");
-        assert!(set.answer(work[1].0, Answer { bytes: 100, ..quiet(6) }));
-        assert_eq!(partitions(&set.take_dirty()), [1], "the records are sent again until the client advances");
+        assert!(set.record_result(work[1].0, PartitionFetchResult { bytes: 100, ..empty_result(6) }));
+        assert_eq!(
+            partitions(&set.take_dirty()),
+            [1],
+            "the records are sent again until the client advances"
+        );
     }
 
     #[test]
-    fn ends_already_told_are_no_news() {
-        let mut set = FetchSet::new([want(0, 0)]).unwrap();
+    fn unchanged_offsets_are_omitted_from_the_response() {
+        let mut set = FetchSet::new([fetch_partition(0, 0)]).unwrap();
         let slot = set.take_dirty()[0].0;
-        assert!(set.answer(slot, quiet(5)));
-        assert!(!set.answer(slot, quiet(5)));
-        assert!(set.answer(slot, quiet(6)), "a new high watermark");
-        assert!(set.answer(slot, Answer { log_start: Offset(2), ..quiet(6) }), "a new log start");
-        let error = Answer { is_urgent: true, log_start: Offset(2), ..quiet(6) };
-        assert!(set.answer(slot, error));
-        assert!(set.answer(slot, error), "an error is reported every time");
-        assert!(set.answer(slot, Answer { log_start: Offset(2), ..quiet(6) }), "the recovery from an error is reported");
+        assert!(set.record_result(slot, empty_result(5)));
+        assert!(!set.record_result(slot, empty_result(5)));
+        assert!(set.record_result(slot, empty_result(6)), "a new high watermark");
+        assert!(
+            set.record_result(slot, PartitionFetchResult { log_start: Offset(2), ..empty_result(6) }),
+            "a new log start"
+        );
+        let error = PartitionFetchResult { is_urgent: true, log_start: Offset(2), ..empty_result(6) };
+        assert!(set.record_result(slot, error));
+        assert!(set.record_result(slot, error), "an error is reported every time");
+        assert!(
+            set.record_result(slot, PartitionFetchResult { log_start: Offset(2), ..empty_result(6) }),
+            "the recovery from an error is reported"
+        );
     }
 
     #[test]
-    fn whoever_got_something_waits_behind_the_others() {
-        let mut set = FetchSet::new((0..4).map(|p| want(p, 0))).unwrap();
-        let fed = Answer { bytes: 10, ..quiet(1) };
+    fn partitions_that_returned_records_are_read_last() {
+        let mut set = FetchSet::new((0..4).map(|p| fetch_partition(p, 0))).unwrap();
+        let with_records = PartitionFetchResult { bytes: 10, ..empty_result(1) };
         let work = set.take_dirty();
         assert!(set.arm(work[3].0));
-        set.answer(work[0].0, fed);
-        set.answer(work[1].0, fed);
-        set.answer(work[2].0, Answer { is_cut: true, ..quiet(1) });
-        set.answer(work[3].0, quiet(1));
-        set.update(want(0, 7)).unwrap();
+        set.record_result(work[0].0, with_records);
+        set.record_result(work[1].0, with_records);
+        set.record_result(work[2].0, PartitionFetchResult { has_omitted_records: true, ..empty_result(1) });
+        set.record_result(work[3].0, empty_result(1));
+        set.update(fetch_partition(0, 7)).unwrap();
         set.assert_invariants();
-        assert_eq!(partitions(&set.take_dirty()), [2, 0, 1], "skipped partitions are read first, served partitions last, idle partitions not at all");
-        set.answer(work[0].0, fed);
-        set.begin();
+        assert_eq!(
+            partitions(&set.take_dirty()),
+            [2, 0, 1],
+            "skipped partitions are read first, served partitions last, idle partitions not at all"
+        );
+        set.record_result(work[0].0, with_records);
+        set.start_fetch();
         assert_eq!(
             partitions(&set.take_dirty()),
             [2, 1, 0],
@@ -487,12 +517,12 @@ mod tests {
     }
 
     #[test]
-    fn without_a_watch_a_quiet_partition_is_read_again() {
-        let mut set = FetchSet::new([want(0, 0), want(1, 0)]).unwrap();
+    fn an_idle_partition_without_a_watch_is_read_again() {
+        let mut set = FetchSet::new([fetch_partition(0, 0), fetch_partition(1, 0)]).unwrap();
         let work = set.take_dirty();
         assert!(set.arm(work[1].0));
-        set.answer(work[0].0, quiet(5));
-        set.answer(work[1].0, quiet(5));
+        set.record_result(work[0].0, empty_result(5));
+        set.record_result(work[1].0, empty_result(5));
         assert_eq!(partitions(&set.take_dirty()), [0], "otherwise its new records would be missed");
         set.wake(work[1].0);
         set.assert_invariants();
@@ -500,26 +530,26 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_answer_is_read_again() {
+    fn partitions_of_an_unfinished_fetch_are_read_again() {
         let mut s = sessions(10);
         let (id, epoch) = create(&mut s, at(0), 2).unwrap();
-        assert_eq!(s.set(id, epoch).unwrap().take_dirty().len(), 2);
-        begin(&mut s, at(0), request(id.0, 1), []).unwrap();
-        assert_eq!(partitions(&s.set(id, 2).unwrap().take_dirty()), [0, 1]);
+        assert_eq!(s.set_mut(id, epoch).unwrap().take_dirty().len(), 2);
+        start_fetch(&mut s, at(0), request(id.0, 1), []).unwrap();
+        assert_eq!(partitions(&s.set_mut(id, 2).unwrap().take_dirty()), [0, 1]);
     }
 
     #[test]
     fn ids_and_epochs_are_checked() {
         let mut s = sessions(10);
         let (id, _) = create(&mut s, at(0), 1).unwrap();
-        let outcome = |s: &mut Sessions, r| begin(s, at(0), r, []).map(|_| ());
+        let outcome = |s: &mut FetchSessionCache, r| start_fetch(s, at(0), r, []).map(|_| ());
         assert_eq!(outcome(&mut s, request(id.0, 9)), Err(ErrorCode::InvalidFetchSessionEpoch));
         assert_eq!(outcome(&mut s, request(id.0 ^ 1, 1)), Err(ErrorCode::FetchSessionIdNotFound));
         let by_id = SessionRequest { uses_topic_ids: true, ..request(id.0, 1) };
         assert_eq!(outcome(&mut s, by_id), Err(ErrorCode::FetchSessionTopicIdError));
         assert_eq!(outcome(&mut s, request(id.0, 1)), Ok(()));
         assert_eq!(
-            s.set(id, 1).map(|_| ()),
+            s.set_mut(id, 1).map(|_| ()),
             Err(ErrorCode::InvalidFetchSessionEpoch),
             "a newer fetch is in flight"
         );
@@ -535,31 +565,33 @@ mod tests {
     fn forgetting_the_last_partition_ends_the_session() {
         let mut s = sessions(10);
         let (id, epoch) = create(&mut s, at(0), 2).unwrap();
-        let set = s.set(id, epoch).unwrap();
+        let set = s.set_mut(id, epoch).unwrap();
         let work = set.take_dirty();
         assert!(set.arm(work[0].0));
         let mut released = Vec::new();
-        s.begin(at(0), request(id.0, 1), vec![], &[(key(), PartitionIndex(0))], &mut released).unwrap();
-        let gone = Released { topic: key(), partition: PartitionIndex(0), session: id, slot: work[0].0 };
-        assert_eq!(released, [gone], "the forgotten partition's watch is released");
-        let last =
-            s.begin(at(0), request(id.0, 2), vec![], &[(key(), PartitionIndex(1))], &mut released).unwrap();
-        assert!(matches!(last, Begun::Sessionless(set) if set.is_empty()));
+        s.start_fetch(at(0), request(id.0, 1), vec![], &[(key(), PartitionIndex(0))], &mut released).unwrap();
+        let expected =
+            ReleasedWatch { topic: key(), partition: PartitionIndex(0), session: id, slot: work[0].0 };
+        assert_eq!(released, [expected], "the forgotten partition's watch is released");
+        let last = s
+            .start_fetch(at(0), request(id.0, 2), vec![], &[(key(), PartitionIndex(1))], &mut released)
+            .unwrap();
+        assert!(matches!(last, StartedFetch::Sessionless(set) if set.is_empty()));
         assert!(s.is_empty());
         s.assert_invariants();
     }
 
     #[test]
-    fn a_full_cache_makes_room_for_larger_sessions_or_after_idling() {
+    fn a_full_cache_evicts_smaller_or_idle_sessions() {
         let mut s = sessions(2);
         let (small, _) = create(&mut s, at(0), 1).unwrap();
         let (large, _) = create(&mut s, at(1), 5).unwrap();
         assert_eq!(create(&mut s, at(2), 1), None, "not larger than any: no session");
         let (third, _) = create(&mut s, at(3), 2).unwrap();
-        assert!(s.set(small, 1).is_err() && s.set(large, 1).is_ok());
+        assert!(s.set_mut(small, 1).is_err() && s.set_mut(large, 1).is_ok());
         let (fourth, _) = create(&mut s, at(122), 1).unwrap();
-        assert!(s.set(large, 1).is_err(), "idle for more than 120 s, whatever its size");
-        assert!(s.set(third, 1).is_ok() && s.set(fourth, 1).is_ok());
+        assert!(s.set_mut(large, 1).is_err(), "idle for more than 120 s, whatever its size");
+        assert!(s.set_mut(third, 1).is_ok() && s.set_mut(fourth, 1).is_ok());
         assert_eq!(create(&mut sessions(0), at(0), 9), None, "no slots, no sessions");
     }
 
@@ -567,8 +599,8 @@ mod tests {
     fn closing_a_session_serves_the_last_fetch_without_one() {
         let mut s = sessions(2);
         let (id, _) = create(&mut s, at(0), 1).unwrap();
-        let last = begin(&mut s, at(0), request(id.0, -1), [want(4, 0)]).unwrap();
-        assert!(matches!(last, Begun::Sessionless(set) if set.len() == 1));
+        let last = start_fetch(&mut s, at(0), request(id.0, -1), [fetch_partition(4, 0)]).unwrap();
+        assert!(matches!(last, StartedFetch::Sessionless(set) if set.len() == 1));
         assert!(s.is_empty());
     }
 }

@@ -21,7 +21,7 @@ pub enum TopicKey {
 
 /// A partition's index in its [`FetchSet`]. The slot of a forgotten partition is reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Slot(pub u32);
+pub struct FetchSlot(pub u32);
 
 /// The parameters of a fetch request for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,12 +45,12 @@ pub struct FetchPartition {
 /// A summary of the result of reading one partition, from which a [`FetchSet`] decides whether the partition
 /// belongs in the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct PartitionFetchResult {
     /// The number of record bytes that the response contains for the partition.
     pub bytes: usize,
     /// Whether the partition has records that were left out of the response, for example because the response
     /// is full.
-    pub is_cut: bool,
+    pub has_omitted_records: bool,
     /// Whether the partition has an error or a log divergence, which must be reported immediately.
     pub is_urgent: bool,
     /// The partition's high watermark, as sent in the response.
@@ -65,7 +65,7 @@ pub struct Answer {
 /// A fired watch or an update from the client makes it `Dirty` from any state, and a new fetch makes a `Taken`
 /// partition `Dirty` again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Mark {
+enum ReadState {
     /// The partition has not changed since its last result was recorded.
     Clean,
     /// The partition needs to be read.
@@ -75,16 +75,16 @@ enum Mark {
 }
 
 #[derive(Clone, Debug)]
-struct Entry {
+struct FetchSetEntry {
     partition: FetchPartition,
-    mark: Mark,
+    read_state: ReadState,
     /// Whether a watch is set on the partition.
     is_armed: bool,
     /// The high watermark last sent to the client; -1 if none was sent or the last result was an error.
-    told_high_watermark: Offset,
-    told_log_start: Offset,
+    sent_high_watermark: Offset,
+    sent_log_start: Offset,
     /// The value of the set's `served_count` when this partition last returned records; 0 if it never has.
-    fed_at: u64,
+    served_at: u64,
 }
 
 /// The partitions of one fetch, or of one session across many fetches.
@@ -94,15 +94,15 @@ struct Entry {
 /// response contains.
 #[derive(Clone, Debug, Default)]
 pub struct FetchSet {
-    entries: Vec<Option<Entry>>,
-    free: Vec<Slot>,
-    index: SortedMap<(TopicKey, PartitionIndex), Slot>,
+    entries: Vec<Option<FetchSetEntry>>,
+    free: Vec<FetchSlot>,
+    index: SortedMap<(TopicKey, PartitionIndex), FetchSlot>,
     /// The partitions that need to be read, in read order: first those that never returned records, then the
     /// least recently served.
-    dirty: SortedSet<(u64, Slot)>,
-    taken: SortedSet<Slot>,
+    dirty: SortedSet<(u64, FetchSlot)>,
+    taken: SortedSet<FetchSlot>,
     /// The number of partition results that contained records. Serves as the logical clock for the read order.
-    meals: u64,
+    served_count: u64,
 }
 
 impl FetchSet {
@@ -127,11 +127,11 @@ impl FetchSet {
     }
 
     /// Adds a partition or replaces its fetch parameters, and marks it dirty.
-    pub(crate) fn update(&mut self, partition: FetchPartition) -> Result<Slot, ErrorCode> {
+    pub(crate) fn update(&mut self, partition: FetchPartition) -> Result<FetchSlot, ErrorCode> {
         let key = (partition.topic.clone(), partition.partition);
         if let Some(slot) = self.index.get(&key).copied() {
             self.entry_mut(slot).partition = partition;
-            self.soil(slot);
+            self.mark_dirty(slot);
             return Ok(slot);
         }
         if self.index.len() >= PARTITIONS_MAX {
@@ -139,15 +139,15 @@ impl FetchSet {
         }
         let slot = self.free.pop().unwrap_or_else(|| {
             self.entries.push(None);
-            Slot(u32::try_from(self.entries.len() - 1).expect("a set has at most PARTITIONS_MAX slots"))
+            FetchSlot(u32::try_from(self.entries.len() - 1).expect("a set has at most PARTITIONS_MAX slots"))
         });
-        self.entries[slot.0 as usize] = Some(Entry {
+        self.entries[slot.0 as usize] = Some(FetchSetEntry {
             partition,
-            mark: Mark::Dirty,
+            read_state: ReadState::Dirty,
             is_armed: false,
-            told_high_watermark: Offset(-1),
-            told_log_start: Offset(-1),
-            fed_at: 0,
+            sent_high_watermark: Offset(-1),
+            sent_log_start: Offset(-1),
+            served_at: 0,
         });
         self.index.insert(key, slot);
         self.dirty.insert((0, slot));
@@ -155,50 +155,50 @@ impl FetchSet {
     }
 
     /// Removes a partition from the set. Returns its slot if it has a watch, which the caller must then remove.
-    pub fn forget(&mut self, topic: &TopicKey, partition: PartitionIndex) -> Option<Slot> {
+    pub fn forget(&mut self, topic: &TopicKey, partition: PartitionIndex) -> Option<FetchSlot> {
         let slot = self.index.remove(&(topic.clone(), partition))?;
         let entry = self.entries[slot.0 as usize].take().expect("an indexed slot has an entry");
         self.taken.remove(&slot);
-        self.dirty.remove(&(entry.fed_at, slot));
+        self.dirty.remove(&(entry.served_at, slot));
         self.free.push(slot);
         entry.is_armed.then_some(slot)
     }
 
     /// Prepares the set for a new fetch: marks as dirty the partitions that an earlier fetch took without
     /// recording a result.
-    pub(super) fn begin(&mut self) {
+    pub(super) fn start_fetch(&mut self) {
         for slot in std::mem::take(&mut self.taken) {
             let entry = self.entry_mut(slot);
-            entry.mark = Mark::Dirty;
-            let fed_at = entry.fed_at;
-            self.dirty.insert((fed_at, slot));
+            entry.read_state = ReadState::Dirty;
+            let served_at = entry.served_at;
+            self.dirty.insert((served_at, slot));
         }
     }
 
     /// Whether a watch is set on a partition.
-    pub(crate) fn is_armed(&self, slot: Slot) -> bool {
+    pub(crate) fn is_armed(&self, slot: FetchSlot) -> bool {
         self.entries.get(slot.0 as usize).and_then(Option::as_ref).is_some_and(|entry| entry.is_armed)
     }
 
     /// Marks as dirty all partitions that were taken but have no recorded result.
     pub fn restart(&mut self) {
-        self.begin();
+        self.start_fetch();
     }
 
     /// Returns the high watermark and log start offset last sent to the client, each -1 if none was sent.
     /// Returns `None` for an unused slot.
-    pub fn told(&self, slot: Slot) -> Option<(Offset, Offset)> {
+    pub fn last_sent_offsets(&self, slot: FetchSlot) -> Option<(Offset, Offset)> {
         let entry = self.entries.get(slot.0 as usize)?.as_ref()?;
-        Some((entry.told_high_watermark, entry.told_log_start))
+        Some((entry.sent_high_watermark, entry.sent_log_start))
     }
 
     /// Takes the partitions that need to be read, in fair order. Each needs a call to
     /// [`FetchSet::record_result`], or a later fetch takes it again.
-    pub fn take_dirty(&mut self) -> Vec<(Slot, FetchPartition)> {
+    pub fn take_dirty(&mut self) -> Vec<(FetchSlot, FetchPartition)> {
         let mut work = Vec::with_capacity(self.dirty.len());
         for (_, slot) in std::mem::take(&mut self.dirty) {
             let entry = self.entry_mut(slot);
-            entry.mark = Mark::Taken;
+            entry.read_state = ReadState::Taken;
             work.push((slot, entry.partition.clone()));
             self.taken.insert(slot);
         }
@@ -207,7 +207,7 @@ impl FetchSet {
 
     /// Marks a partition as watched. Returns `true` if the caller must now set the watch, and `false` if the
     /// partition already has a watch or the slot is unused.
-    pub fn arm(&mut self, slot: Slot) -> bool {
+    pub fn arm(&mut self, slot: FetchSlot) -> bool {
         let Some(entry) = self.entries.get_mut(slot.0 as usize).and_then(Option::as_mut) else {
             return false;
         };
@@ -215,19 +215,19 @@ impl FetchSet {
     }
 
     /// Marks a partition as dirty and unwatched after its watch fired. Does nothing if the slot is unused.
-    pub fn wake(&mut self, slot: Slot) {
+    pub fn wake(&mut self, slot: FetchSlot) {
         if let Some(entry) = self.entries.get_mut(slot.0 as usize).and_then(Option::as_mut) {
             entry.is_armed = false;
-            self.soil(slot);
+            self.mark_dirty(slot);
         }
     }
 
     /// Returns the partitions that have a watch, so that the watches can be removed when the set is dropped.
-    pub fn armed(&self) -> impl Iterator<Item = (Slot, &FetchPartition)> {
+    pub fn armed(&self) -> impl Iterator<Item = (FetchSlot, &FetchPartition)> {
         let slots = self.entries.iter().enumerate();
-        slots.filter_map(|(at, entry)| {
+        slots.filter_map(|(index, entry)| {
             let entry = entry.as_ref().filter(|entry| entry.is_armed)?;
-            Some((Slot(at as u32), &entry.partition))
+            Some((FetchSlot(index as u32), &entry.partition))
         })
     }
 
@@ -237,44 +237,45 @@ impl FetchSet {
     /// A partition with records or an error stays dirty, so each fetch repeats the result until the client
     /// advances its position. A partition without a watch also stays dirty, because nothing would report its
     /// changes.
-    pub fn answer(&mut self, slot: Slot, answer: Answer) -> bool {
+    pub fn record_result(&mut self, slot: FetchSlot, result: PartitionFetchResult) -> bool {
         let Some(entry) = self.entries.get_mut(slot.0 as usize).and_then(Option::as_mut) else {
             return false;
         };
-        let is_news = answer.bytes > 0
-            || answer.is_urgent
-            || entry.told_high_watermark != answer.high_watermark
-            || entry.told_log_start != answer.log_start;
+        let has_update = result.bytes > 0
+            || result.is_urgent
+            || entry.sent_high_watermark != result.high_watermark
+            || entry.sent_log_start != result.log_start;
         // After an error, the next response must report the offsets again.
-        entry.told_high_watermark = if answer.is_urgent { Offset(-1) } else { answer.high_watermark };
-        entry.told_log_start = answer.log_start;
-        let stays = answer.bytes > 0 || answer.is_urgent || answer.is_cut || !entry.is_armed;
-        if answer.bytes > 0 {
-            self.meals += 1;
-            let fed_before = std::mem::replace(&mut entry.fed_at, self.meals);
-            if self.dirty.remove(&(fed_before, slot)) {
-                self.dirty.insert((entry.fed_at, slot));
+        entry.sent_high_watermark = if result.is_urgent { Offset(-1) } else { result.high_watermark };
+        entry.sent_log_start = result.log_start;
+        let stays_dirty =
+            result.bytes > 0 || result.is_urgent || result.has_omitted_records || !entry.is_armed;
+        if result.bytes > 0 {
+            self.served_count += 1;
+            let previous_served_at = std::mem::replace(&mut entry.served_at, self.served_count);
+            if self.dirty.remove(&(previous_served_at, slot)) {
+                self.dirty.insert((entry.served_at, slot));
             }
         }
-        if entry.mark == Mark::Taken {
-            entry.mark = if stays { Mark::Dirty } else { Mark::Clean };
-            if stays {
-                self.dirty.insert((entry.fed_at, slot));
+        if entry.read_state == ReadState::Taken {
+            entry.read_state = if stays_dirty { ReadState::Dirty } else { ReadState::Clean };
+            if stays_dirty {
+                self.dirty.insert((entry.served_at, slot));
             }
             self.taken.remove(&slot);
         }
-        is_news
+        has_update
     }
 
-    fn soil(&mut self, slot: Slot) {
+    fn mark_dirty(&mut self, slot: FetchSlot) {
         let entry = self.entry_mut(slot);
-        entry.mark = Mark::Dirty;
-        let fed_at = entry.fed_at;
+        entry.read_state = ReadState::Dirty;
+        let served_at = entry.served_at;
         self.taken.remove(&slot);
-        self.dirty.insert((fed_at, slot));
+        self.dirty.insert((served_at, slot));
     }
 
-    fn entry_mut(&mut self, slot: Slot) -> &mut Entry {
+    fn entry_mut(&mut self, slot: FetchSlot) -> &mut FetchSetEntry {
         self.entries[slot.0 as usize].as_mut().expect("only occupied slots are looked up")
     }
 
@@ -285,12 +286,20 @@ impl FetchSet {
             self.dirty.len() + self.taken.len() <= self.index.len(),
             "only occupied slots are dirty or taken"
         );
-        for (at, entry) in self.entries.iter().enumerate() {
-            let slot = Slot(at as u32);
-            let mark = entry.as_ref().map(|entry| entry.mark);
-            let is_queued = entry.as_ref().is_some_and(|entry| self.dirty.contains(&(entry.fed_at, slot)));
-            assert_eq!(is_queued, mark == Some(Mark::Dirty), "{slot:?} must be in the dirty list exactly if it is dirty");
-            assert_eq!(self.taken.contains(&slot), mark == Some(Mark::Taken), "{slot:?} must be in the taken list exactly if it is taken");
+        for (index, entry) in self.entries.iter().enumerate() {
+            let slot = FetchSlot(index as u32);
+            let read_state = entry.as_ref().map(|entry| entry.read_state);
+            let is_queued = entry.as_ref().is_some_and(|entry| self.dirty.contains(&(entry.served_at, slot)));
+            assert_eq!(
+                is_queued,
+                read_state == Some(ReadState::Dirty),
+                "{slot:?} must be in the dirty list exactly if it is dirty"
+            );
+            assert_eq!(
+                self.taken.contains(&slot),
+                read_state == Some(ReadState::Taken),
+                "{slot:?} must be in the taken list exactly if it is taken"
+            );
         }
     }
 }

@@ -15,52 +15,52 @@ pub struct WatchNumber(u64);
 /// The current watch of each slot `K`, stored as a handle `W` with which the watch can be removed.
 #[derive(Debug)]
 pub(crate) struct SlotWatches<K, W> {
-    set: SortedMap<K, (WatchNumber, W)>,
+    by_slot: SortedMap<K, (WatchNumber, W)>,
     next: u64,
 }
 
 impl<K, W> Default for SlotWatches<K, W> {
     fn default() -> Self {
-        Self { set: SortedMap::new(), next: 0 }
+        Self { by_slot: SortedMap::new(), next: 0 }
     }
 }
 
 impl<K: Ord + Copy + std::fmt::Debug, W> SlotWatches<K, W> {
     /// Allocates the number for a watch that is about to be set.
-    pub(crate) const fn number(&mut self) -> WatchNumber {
+    pub(crate) const fn next_number(&mut self) -> WatchNumber {
         self.next += 1;
         WatchNumber(self.next)
     }
 
     /// Records a slot's watch under its number. The watch may already have fired.
     pub(crate) fn insert(&mut self, slot: K, number: WatchNumber, watch: W) {
-        let before = self.set.insert(slot, (number, watch));
-        debug_assert!(before.is_none(), "{slot:?} has a watch already");
+        let previous = self.by_slot.insert(slot, (number, watch));
+        debug_assert!(previous.is_none(), "{slot:?} has a watch already");
     }
 
     /// Returns the handle of a slot's watch if the watch has this number and has neither fired nor been taken.
     pub(crate) fn get_mut(&mut self, slot: K, number: WatchNumber) -> Option<&mut W> {
-        self.set.get_mut(&slot).filter(|(set, _)| *set == number).map(|(_, watch)| watch)
+        self.by_slot.get_mut(&slot).filter(|(current, _)| *current == number).map(|(_, watch)| watch)
     }
 
     /// Handles the firing of a watch. If `number` identifies the slot's current watch, forgets that watch and
     /// returns `true`; a stale notification returns `false`.
-    pub(crate) fn fired(&mut self, slot: K, number: WatchNumber) -> bool {
-        let is_set = self.get_mut(slot, number).is_some();
-        if is_set {
-            self.set.remove(&slot);
+    pub(crate) fn handle_fired(&mut self, slot: K, number: WatchNumber) -> bool {
+        let is_current = self.get_mut(slot, number).is_some();
+        if is_current {
+            self.by_slot.remove(&slot);
         }
-        is_set
+        is_current
     }
 
     /// Takes the handle of a slot's watch, so that the caller can remove the watch from its partition.
     pub(crate) fn take(&mut self, slot: K) -> Option<W> {
-        self.set.remove(&slot).map(|(_, watch)| watch)
+        self.by_slot.remove(&slot).map(|(_, watch)| watch)
     }
 
     /// Takes the handles of all watches, so that the caller can remove the watches from their partitions.
     pub(crate) fn take_all(&mut self) -> impl Iterator<Item = W> {
-        std::mem::take(&mut self.set).into_values().map(|(_, watch)| watch)
+        std::mem::take(&mut self.by_slot).into_values().map(|(_, watch)| watch)
     }
 }
 
@@ -69,26 +69,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_watch_that_fired_late_leaves_the_one_that_was_set_since() {
+    fn a_stale_firing_does_not_remove_the_current_watch() {
         let mut watches = SlotWatches::default();
         let slot = 0;
-        let early = watches.number();
+        let early = watches.next_number();
         watches.insert(slot, early, "of who left");
         assert_eq!(watches.take(slot), Some("of who left"));
-        let late = watches.number();
+        let late = watches.next_number();
         watches.insert(slot, late, "of who came");
-        assert!(!watches.fired(slot, early), "the old watch is stale");
-        assert!(watches.fired(slot, late));
+        assert!(!watches.handle_fired(slot, early), "the old watch is stale");
+        assert!(watches.handle_fired(slot, late));
         assert_eq!(watches.take(slot), None, "a watch fires once");
     }
 
     #[test]
-    fn a_watch_that_fires_while_it_is_set_is_not_remembered() {
+    fn a_watch_that_fires_during_registration_is_forgotten() {
         let mut watches = SlotWatches::default();
-        let first = watches.number();
+        let first = watches.next_number();
         watches.insert(0, first, None);
-        assert!(watches.fired(0, first), "the watch fires immediately");
-        let second = watches.number();
+        assert!(watches.handle_fired(0, first), "the watch fires immediately");
+        let second = watches.next_number();
         watches.insert(0, second, None);
         assert_eq!(watches.get_mut(0, first), None, "the first watch needs no handle any more");
         *watches.get_mut(0, second).expect("the second watch is being registered") = Some("here");

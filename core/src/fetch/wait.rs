@@ -1,6 +1,6 @@
 //! Decides when a waiting fetch must respond: once it has enough records, or its deadline has passed.
 
-use super::set::Slot;
+use super::set::FetchSlot;
 use crate::sorted::SortedMap;
 use crate::time::Instant;
 
@@ -10,7 +10,7 @@ use crate::time::Instant;
 pub struct FetchWait {
     deadline: Instant,
     bytes_min: usize,
-    bytes: SortedMap<Slot, usize>,
+    bytes: SortedMap<FetchSlot, usize>,
     total: usize,
     has_urgent: bool,
 }
@@ -23,18 +23,18 @@ impl FetchWait {
     }
 
     /// Records how many bytes a partition can return now, replacing its earlier count.
-    pub fn read(&mut self, slot: Slot, bytes: usize) {
-        let before = if bytes == 0 { self.bytes.remove(&slot) } else { self.bytes.insert(slot, bytes) };
-        self.total = self.total + bytes - before.unwrap_or(0);
+    pub fn record_bytes(&mut self, slot: FetchSlot, bytes: usize) {
+        let previous = if bytes == 0 { self.bytes.remove(&slot) } else { self.bytes.insert(slot, bytes) };
+        self.total = self.total + bytes - previous.unwrap_or(0);
     }
 
     /// Records that a partition has an error or a divergence, which makes the fetch due immediately.
-    pub const fn hurry(&mut self) {
+    pub const fn mark_urgent(&mut self) {
         self.has_urgent = true;
     }
 
     /// Whether any partition has an error or a divergence that must be reported immediately.
-    pub const fn is_hurried(&self) -> bool {
+    pub const fn has_urgent(&self) -> bool {
         self.has_urgent
     }
 
@@ -66,21 +66,21 @@ mod tests {
     #[test]
     fn enough_bytes_over_all_partitions_end_the_wait() {
         let mut wait = FetchWait::new(100, at(500));
-        wait.read(Slot(0), 60);
-        wait.read(Slot(0), 70);
-        wait.read(Slot(1), 29);
+        wait.record_bytes(FetchSlot(0), 60);
+        wait.record_bytes(FetchSlot(0), 70);
+        wait.record_bytes(FetchSlot(1), 29);
         assert!(!wait.is_due(at(0)), "a partition read again counts once: {}", wait.bytes());
-        wait.read(Slot(1), 30);
+        wait.record_bytes(FetchSlot(1), 30);
         assert!(wait.is_due(at(0)));
-        wait.read(Slot(0), 0);
+        wait.record_bytes(FetchSlot(0), 0);
         assert!(!wait.is_due(at(0)));
         assert!(wait.is_due(at(500)), "the deadline also ends the wait");
     }
 
     #[test]
-    fn an_error_ends_it_at_once() {
+    fn an_error_ends_the_wait_immediately() {
         let mut wait = FetchWait::new(100, at(500));
-        wait.hurry();
+        wait.mark_urgent();
         assert!(wait.is_due(at(0)));
         assert!(FetchWait::new(0, at(500)).is_due(at(0)), "a minimum of zero bytes also ends the wait");
     }

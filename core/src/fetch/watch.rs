@@ -6,7 +6,7 @@ use crate::replica::Isolation;
 
 /// A consumer's watch, which fires when the readable end offset for its isolation level exceeds `beyond`.
 #[derive(Clone, Copy, Debug)]
-struct Watch {
+struct ConsumerWatch {
     token: Token,
     beyond: Offset,
     isolation: Isolation,
@@ -26,16 +26,16 @@ struct ReplicaWatch {
 /// Most watches wait at the same offset and fire together, so a linear scan of a plain list suffices. The
 /// watches of an idle partition are never touched.
 #[derive(Debug, Default)]
-pub struct Watches {
-    list: Vec<Watch>,
+pub struct PartitionWatches {
+    consumers: Vec<ConsumerWatch>,
     replicas: Vec<ReplicaWatch>,
 }
 
-impl Watches {
+impl PartitionWatches {
     /// Adds a consumer's watch that fires when the readable end offset exceeds `beyond`. The watch must not be
     /// due already.
     pub fn add(&mut self, token: Token, beyond: Offset, isolation: Isolation) {
-        self.list.push(Watch { token, beyond, isolation });
+        self.consumers.push(ConsumerWatch { token, beyond, isolation });
     }
 
     /// Adds a follower's watch that fires when the log end offset or the high watermark exceeds the given
@@ -45,7 +45,7 @@ impl Watches {
     }
 
     /// Fires the follower watches whose threshold is below the new log end offset.
-    pub(crate) fn log_grew(&mut self, log_end: Offset, mut wake: impl FnMut(Token)) {
+    pub(crate) fn advance_log_end(&mut self, log_end: Offset, mut wake: impl FnMut(Token)) {
         self.replicas.retain(|watch| {
             if log_end > watch.end_beyond {
                 wake(watch.token);
@@ -57,7 +57,7 @@ impl Watches {
     /// Removes the watches that were registered with `token`.
     pub fn remove(&mut self, token: Token) {
         self.replicas.retain(|watch| watch.token != token);
-        self.list.retain(|watch| watch.token != token);
+        self.consumers.retain(|watch| watch.token != token);
     }
 
     /// Fires the watches whose threshold is below the new high watermark, or below the new last stable offset
@@ -68,7 +68,7 @@ impl Watches {
         last_stable_offset: Offset,
         mut wake: impl FnMut(Token),
     ) {
-        self.list.retain(|watch| {
+        self.consumers.retain(|watch| {
             let end = match watch.isolation {
                 Isolation::ReadUncommitted => high_watermark,
                 Isolation::ReadCommitted => last_stable_offset,
@@ -89,19 +89,20 @@ impl Watches {
 
     /// Fires all watches, so that the waiting fetches read the partition again and discover an error.
     pub(crate) fn wake_all(&mut self, mut wake: impl FnMut(Token)) {
-        self.list.drain(..).for_each(|watch| wake(watch.token));
+        self.consumers.drain(..).for_each(|watch| wake(watch.token));
         self.replicas.drain(..).for_each(|watch| wake(watch.token));
     }
 
     /// Whether the partition has no watches.
     pub fn is_empty(&self) -> bool {
-        self.list.is_empty() && self.replicas.is_empty()
+        self.consumers.is_empty() && self.replicas.is_empty()
     }
 
     /// Panics if a `read_uncommitted` consumer's watch is due at `high_watermark` but has not fired.
     pub fn assert_invariants(&self, high_watermark: Offset) {
-        let due =
-            |watch: &Watch| watch.isolation == Isolation::ReadUncommitted && watch.beyond < high_watermark;
-        assert!(!self.list.iter().any(due), "a watch is due but has not fired");
+        let is_due = |watch: &ConsumerWatch| {
+            watch.isolation == Isolation::ReadUncommitted && watch.beyond < high_watermark
+        };
+        assert!(!self.consumers.iter().any(is_due), "a watch is due but has not fired");
     }
 }

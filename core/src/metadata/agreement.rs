@@ -13,8 +13,8 @@
 
 use super::image::MetadataImage;
 use super::records::{BrokerRegistration, ConfigResource, FeatureRange};
-use crate::config::agreed::{AGREED, Agreed, MIN_INSYNC_REPLICAS, UNCLEAN_ELECTION};
-use crate::config::{ConfigMap, Layers, TOPIC, parse_long};
+use crate::config::agreed::{AGREED_SETTINGS, AgreedSetting, MIN_INSYNC_REPLICAS, UNCLEAN_ELECTION};
+use crate::config::{ConfigLayers, ConfigMap, TOPIC, parse_long};
 use crate::ids::{BrokerId, TopicId};
 use std::borrow::Cow;
 use std::fmt;
@@ -24,13 +24,13 @@ const PREFIX: &str = "highwater.set.";
 
 /// Returns the features through which a broker announces its static (`fixed`) settings. `has_controller_role`
 /// indicates whether the node also has the controller role.
-pub fn announce_settings(fixed: &ConfigMap, may_control: bool) -> Vec<FeatureRange> {
+pub fn announce_settings(fixed: &ConfigMap, has_controller_role: bool) -> Vec<FeatureRange> {
     // Clusters with dedicated controllers enable unclean elections on the controllers. A broker without the
     // setting must not veto that.
-    let abstains = !may_control && !fixed.contains_key(UNCLEAN_ELECTION);
-    let announced = AGREED.iter().filter(|setting| !(abstains && setting.name == UNCLEAN_ELECTION));
-    let feature = |setting: &Agreed| FeatureRange {
-        name: format!("{PREFIX}{}={}", setting.name, setting.value_in(fixed)),
+    let abstains = !has_controller_role && !fixed.contains_key(UNCLEAN_ELECTION);
+    let announced = AGREED_SETTINGS.iter().filter(|setting| !(abstains && setting.name == UNCLEAN_ELECTION));
+    let feature = |setting: &AgreedSetting| FeatureRange {
+        name: format!("{PREFIX}{}={}", setting.name, setting.static_value(fixed)),
         min: 0,
         max: 0,
     };
@@ -39,37 +39,38 @@ pub fn announce_settings(fixed: &ConfigMap, may_control: bool) -> Vec<FeatureRan
 
 impl BrokerRegistration {
     /// Returns the value that this broker announced for `setting`, or `None` if it announced no valid value.
-    fn announced(&self, setting: &Agreed) -> Option<&str> {
-        let mut pairs = self.features.iter().filter_map(|it| it.name.strip_prefix(PREFIX)?.split_once('='));
+    fn announced_value(&self, setting: &AgreedSetting) -> Option<&str> {
+        let mut pairs =
+            self.features.iter().filter_map(|feature| feature.name.strip_prefix(PREFIX)?.split_once('='));
         let (_, value) = pairs.find(|(name, _)| *name == setting.name)?;
-        setting.takes(value).then_some(value)
+        setting.is_valid_value(value).then_some(value)
     }
 
-    pub(super) fn announces_settings(&self) -> bool {
+    pub(super) fn has_announced_settings(&self) -> bool {
         self.features.iter().any(|feature| feature.name.starts_with(PREFIX))
     }
 }
 
 /// A static setting of a node that the cluster overrides with the value on which the brokers agreed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Overruled {
+pub struct OverriddenSetting {
     pub name: &'static str,
     /// The node's own value, from its static configuration or the default.
-    pub own: String,
+    pub local_value: String,
     /// Whether the node's own value is the default.
     pub is_default: bool,
     /// The agreed value, which applies instead of the node's own.
     pub agreed: String,
     /// A broker that announced a safer value. `None` if the node's own value is the safer one but does not
     /// count, because the node is not a broker.
-    pub by: Option<BrokerId>,
+    pub announced_by: Option<BrokerId>,
 }
 
-impl fmt::Display for Overruled {
+impl fmt::Display for OverriddenSetting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { name, own, agreed, by, .. } = self;
-        write!(f, "{name}={agreed} applies, although this node was started with {name}={own}: ")?;
-        match by {
+        let Self { name, local_value, agreed, announced_by, .. } = self;
+        write!(f, "{name}={agreed} applies, although this node was started with {name}={local_value}: ")?;
+        match announced_by {
             Some(broker) => write!(
                 f,
                 "broker {broker} was started with a safer value. Start all nodes with the same; a broker that is gone for good \
@@ -83,32 +84,40 @@ impl fmt::Display for Overruled {
 impl MetadataImage {
     /// Returns, for each agreed setting, the safest value that any registered broker has announced.
     pub(super) fn safest_announced(&self) -> ConfigMap {
-        let safest = |setting: &Agreed| {
-            let mut values = self.brokers().filter_map(|(_, broker)| broker.announced(setting)).peekable();
+        let safest = |setting: &AgreedSetting| {
+            let mut values =
+                self.brokers().filter_map(|(_, broker)| broker.announced_value(setting)).peekable();
             let first = (*values.peek()?).to_owned();
-            Some((setting.name.to_owned(), values.fold(first, |safest, value| setting.safer(&safest, value))))
+            Some((
+                setting.name.to_owned(),
+                values.fold(first, |safest, value| setting.safer_value(&safest, value)),
+            ))
         };
-        AGREED.iter().filter_map(safest).collect()
+        AGREED_SETTINGS.iter().filter_map(safest).collect()
     }
 
     /// Whether the values on which the brokers agree differ from those in `before`.
-    pub fn has_other_agreement(&self, before: &Self) -> bool {
+    pub fn has_agreed_settings_changed(&self, before: &Self) -> bool {
         self.agreed != before.agreed
     }
 
     /// Returns the agreed value that overrides a node's `local_value`, or `None` if the node's value applies.
-    fn instead_of(&self, setting: &Agreed, own: &str) -> Option<String> {
+    fn override_for(&self, setting: &AgreedSetting, local_value: &str) -> Option<String> {
         let announced = self.agreed.get(setting.name)?;
-        let agreed = if setting.is_controllers { setting.safer(own, announced) } else { announced.clone() };
-        (agreed != own).then_some(agreed)
+        let agreed = if setting.is_used_by_controller {
+            setting.safer_value(local_value, announced)
+        } else {
+            announced.clone()
+        };
+        (agreed != local_value).then_some(agreed)
     }
 
     /// Returns a node's static (`fixed`) settings, with the values on which the brokers agreed substituted for
     /// its own.
-    pub(super) fn agreed_instead_of<'a>(&self, fixed: &'a ConfigMap) -> Cow<'a, ConfigMap> {
+    pub(super) fn with_agreed_values<'a>(&self, fixed: &'a ConfigMap) -> Cow<'a, ConfigMap> {
         let mut settings = Cow::Borrowed(fixed);
-        for setting in AGREED.iter().filter(|setting| self.can_apply(setting, fixed)) {
-            if let Some(agreed) = self.instead_of(setting, &setting.value_in(fixed)) {
+        for setting in AGREED_SETTINGS.iter().filter(|setting| self.can_apply(setting, fixed)) {
+            if let Some(agreed) = self.override_for(setting, &setting.static_value(fixed)) {
                 settings.to_mut().insert(setting.name.to_owned(), agreed);
             }
         }
@@ -117,24 +126,28 @@ impl MetadataImage {
 
     /// Returns the static (`fixed`) settings that agreed values override. Omits settings that have a dynamic
     /// cluster-wide default.
-    pub fn overruled(&self, fixed: &ConfigMap) -> Vec<Overruled> {
-        let of_cluster = self.config(&ConfigResource::BrokerDefault);
-        let overruled = |setting: &Agreed| {
-            let own = setting.value_in(fixed);
-            let agreed = self.instead_of(setting, &own)?;
-            let is_safer = |value: &str| setting.safer(&own, value) != own;
-            let by = self.brokers().find(|(_, broker)| broker.announced(setting).is_some_and(is_safer));
-            let by = by.map(|(id, _)| id);
-            let is_default = own == setting.value_in(&ConfigMap::new());
-            Some(Overruled { name: setting.name, own, is_default, agreed, by })
+    pub fn overridden_settings(&self, fixed: &ConfigMap) -> Vec<OverriddenSetting> {
+        let cluster_defaults = self.config(&ConfigResource::BrokerDefault);
+        let to_override = |setting: &AgreedSetting| {
+            let local_value = setting.static_value(fixed);
+            let agreed = self.override_for(setting, &local_value)?;
+            let is_safer = |value: &str| setting.safer_value(&local_value, value) != local_value;
+            let announced_by =
+                self.brokers().find(|(_, broker)| broker.announced_value(setting).is_some_and(is_safer));
+            let announced_by = announced_by.map(|(id, _)| id);
+            let is_default = local_value == setting.static_value(&ConfigMap::new());
+            Some(OverriddenSetting { name: setting.name, local_value, is_default, agreed, announced_by })
         };
-        let applied = AGREED.iter().filter(|setting| self.can_apply(setting, fixed));
-        applied.filter(|setting| !of_cluster.contains_key(setting.name)).filter_map(overruled).collect()
+        let applied = AGREED_SETTINGS.iter().filter(|setting| self.can_apply(setting, fixed));
+        applied
+            .filter(|setting| !cluster_defaults.contains_key(setting.name))
+            .filter_map(to_override)
+            .collect()
     }
 
     /// Whether the agreed value of `setting` can apply to a node. Tiering settings cannot apply to a node
     /// without an object store.
-    fn can_apply(&self, setting: &Agreed, fixed: &ConfigMap) -> bool {
+    fn can_apply(&self, setting: &AgreedSetting, fixed: &ConfigMap) -> bool {
         const URLS: [&str; 2] = ["highwater.tiering.url", "rsm.config.storage.s3.bucket.name"];
         let has_store = |settings: &ConfigMap| URLS.iter().any(|name| settings.contains_key(*name));
         !setting.name.starts_with("highwater.tiering.")
@@ -146,18 +159,24 @@ impl MetadataImage {
     /// or dynamic defaults.
     pub fn known_defaults(&self) -> ConfigMap {
         let dynamic_default = self.config(&ConfigResource::BrokerDefault);
-        let layers = Layers { dynamic: &ConfigMap::new(), dynamic_default, fixed: &self.agreed };
-        let is_known =
-            |it: &&Agreed| self.agreed.contains_key(it.name) || dynamic_default.contains_key(it.name);
-        AGREED.iter().filter(is_known).map(|it| (it.name.to_owned(), it.value_under(&layers))).collect()
+        let layers =
+            ConfigLayers { dynamic: &ConfigMap::new(), dynamic_default, static_config: &self.agreed };
+        let is_known = |setting: &&AgreedSetting| {
+            self.agreed.contains_key(setting.name) || dynamic_default.contains_key(setting.name)
+        };
+        AGREED_SETTINGS
+            .iter()
+            .filter(is_known)
+            .map(|setting| (setting.name.to_owned(), setting.effective_value(&layers)))
+            .collect()
     }
 
     /// Returns the `min.insync.replicas` that `leader` applies to a topic. The calling node's static
     /// configuration has no influence. A leader of an earlier release uses its own static value, which other
     /// nodes do not know, so this function assumes that it may be 1.
-    pub(super) fn insync_replicas_min_of(&self, leader: BrokerId, topic: TopicId) -> i32 {
+    pub(super) fn effective_insync_replicas_min(&self, leader: BrokerId, topic: TopicId) -> i32 {
         const UNKNOWN: &ConfigMap = &ConfigMap::new();
-        let follows_agreement = self.broker(leader).is_some_and(|broker| broker.announces_settings());
+        let follows_agreement = self.broker(leader).is_some_and(|broker| broker.has_announced_settings());
         let fixed: &ConfigMap = if follows_agreement { &self.agreed } else { UNKNOWN };
         let layers = self.layers(leader, fixed);
         let definition = TOPIC.definition(MIN_INSYNC_REPLICAS).expect("topics have this setting");

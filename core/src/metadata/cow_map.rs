@@ -44,9 +44,9 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        let chunk = self.chunks.get(self.chunk_of(key))?;
-        let at = chunk.binary_search_by(|(k, _)| k.borrow().cmp(key)).ok()?;
-        Some(&chunk[at].1)
+        let chunk = self.chunks.get(self.chunk_index(key))?;
+        let index = chunk.binary_search_by(|(k, _)| k.borrow().cmp(key)).ok()?;
+        Some(&chunk[index].1)
     }
 
     /// Whether there is an entry for `key`.
@@ -62,28 +62,28 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        let chunk = self.chunk_of(key);
-        let at = self.chunks.get(chunk)?.binary_search_by(|(k, _)| k.borrow().cmp(key)).ok()?;
-        Some(&mut Arc::make_mut(&mut Arc::make_mut(&mut self.chunks)[chunk])[at].1)
+        let chunk = self.chunk_index(key);
+        let index = self.chunks.get(chunk)?.binary_search_by(|(k, _)| k.borrow().cmp(key)).ok()?;
+        Some(&mut Arc::make_mut(&mut Arc::make_mut(&mut self.chunks)[chunk])[index].1)
     }
 
     /// Sets the value for `key`, and returns the previous value.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
-        let at = self.chunk_of(&key);
+        let index = self.chunk_index(&key);
         let chunks = Arc::make_mut(&mut self.chunks);
         // A key after the last key is added to the last chunk.
-        let at = at.min(chunks.len().saturating_sub(1));
+        let index = index.min(chunks.len().saturating_sub(1));
         if chunks.is_empty() {
             chunks.push(Arc::new(Vec::new()));
         }
-        let chunk = Arc::make_mut(&mut chunks[at]);
+        let chunk = Arc::make_mut(&mut chunks[index]);
         match chunk.binary_search_by(|(k, _)| k.cmp(&key)) {
             Ok(entry) => return Some(std::mem::replace(&mut chunk[entry].1, value)),
             Err(entry) => chunk.insert(entry, (key, value)),
         }
         if chunk.len() > CHUNK_ENTRIES_MAX {
             let upper = chunk.split_off(CHUNK_ENTRIES_MAX / 2);
-            chunks.insert(at + 1, Arc::new(upper));
+            chunks.insert(index + 1, Arc::new(upper));
         }
         self.len += 1;
         None
@@ -94,13 +94,13 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        let at = self.chunk_of(key);
-        let entry = self.chunks.get(at)?.binary_search_by(|(k, _)| k.borrow().cmp(key)).ok()?;
+        let index = self.chunk_index(key);
+        let entry = self.chunks.get(index)?.binary_search_by(|(k, _)| k.borrow().cmp(key)).ok()?;
         let chunks = Arc::make_mut(&mut self.chunks);
-        let chunk = Arc::make_mut(&mut chunks[at]);
+        let chunk = Arc::make_mut(&mut chunks[index]);
         let (_, value) = chunk.remove(entry);
         if chunk.is_empty() {
-            chunks.remove(at);
+            chunks.remove(index);
         }
         self.len -= 1;
         Some(value)
@@ -129,7 +129,7 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        let first = self.chunk_of(key);
+        let first = self.chunk_index(key);
         let skip = self.chunks.get(first).map_or(0, |chunk| chunk.partition_point(|(k, _)| k.borrow() < key));
         let rest = self.chunks.get(first..).unwrap_or_default();
         rest.iter().flat_map(|chunk| chunk.iter().map(|(k, v)| (k, v))).skip(skip)
@@ -137,7 +137,7 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
 
     /// Returns the index of the only chunk that can contain `key`: the first chunk whose last key is not less
     /// than `key`. Returns the chunk count if there is no such chunk.
-    fn chunk_of<Q: Ord + ?Sized>(&self, key: &Q) -> usize
+    fn chunk_index<Q: Ord + ?Sized>(&self, key: &Q) -> usize
     where
         K: Borrow<Q>,
     {
@@ -175,20 +175,20 @@ mod tests {
     use std::collections::BTreeMap;
 
     #[derive(Clone, Debug)]
-    enum Op {
+    enum MapOperation {
         Insert(u16, u8),
         Remove(u16),
         Change(u16, u8),
         Clone,
     }
 
-    fn op() -> impl Strategy<Value = Op> {
+    fn op() -> impl Strategy<Value = MapOperation> {
         let key = 0u16..600;
         prop_oneof![
-            6 => (key.clone(), any::<u8>()).prop_map(|(k, v)| Op::Insert(k, v)),
-            2 => key.clone().prop_map(Op::Remove),
-            1 => (key, any::<u8>()).prop_map(|(k, v)| Op::Change(k, v)),
-            1 => Just(Op::Clone),
+            6 => (key.clone(), any::<u8>()).prop_map(|(k, v)| MapOperation::Insert(k, v)),
+            2 => key.clone().prop_map(MapOperation::Remove),
+            1 => (key, any::<u8>()).prop_map(|(k, v)| MapOperation::Change(k, v)),
+            1 => Just(MapOperation::Clone),
         ]
     }
 
@@ -201,12 +201,12 @@ mod tests {
             let mut clones = Vec::new();
             for op in ops {
                 match op {
-                    Op::Insert(k, v) => prop_assert_eq!(map.insert(k, v), model.insert(k, v)),
-                    Op::Remove(k) => prop_assert_eq!(map.remove(&k), model.remove(&k)),
-                    Op::Change(k, v) => {
+                    MapOperation::Insert(k, v) => prop_assert_eq!(map.insert(k, v), model.insert(k, v)),
+                    MapOperation::Remove(k) => prop_assert_eq!(map.remove(&k), model.remove(&k)),
+                    MapOperation::Change(k, v) => {
                         prop_assert_eq!(map.get_mut(&k).map(|x| { *x = v; v }), model.get_mut(&k).map(|x| { *x = v; v }));
                     }
-                    Op::Clone => clones.push((map.clone(), model.clone())),
+                    MapOperation::Clone => clones.push((map.clone(), model.clone())),
                 }
                 prop_assert_eq!(map.len(), model.len());
             }

@@ -3,7 +3,7 @@
 
 use super::PartitionState;
 use super::image::{MetadataImage, Topic};
-use super::records::{BrokerRegistration, BrokerState, ConfigResource, Record, at};
+use super::records::{BrokerRegistration, BrokerState, ConfigResource, Record, topic_partition};
 use crate::ids::BrokerId;
 use crate::sorted::SortedSet;
 
@@ -19,11 +19,11 @@ impl MetadataImage {
         // A recovered quorum may know fewer partitions of a topic than the lost quorum did. That does not mean
         // that the topic was restored.
         let is_later = self.offset() > before.offset() && !self.is_recovered_since(before);
-        let was_restored = |known: &Topic| {
-            is_later && self.topic_by_id(known.id).is_some_and(|now| is_restored_since(now, known))
+        let was_restored = |old: &Topic| {
+            is_later && self.topic_by_id(old.id).is_some_and(|current| is_restored_since(current, old))
         };
-        let restored = before.topics().filter(|known| was_restored(known));
-        let mut records: Vec<Record> = restored.map(|known| Record::RemoveTopic { id: known.id }).collect();
+        let restored = before.topics().filter(|old| was_restored(old));
+        let mut records: Vec<Record> = restored.map(|old| Record::RemoveTopic { id: old.id }).collect();
         if records.is_empty() {
             return self.plain_changes_since(before);
         }
@@ -40,10 +40,10 @@ impl MetadataImage {
         }
         self.feature_changes(before, &mut records);
         self.broker_changes(before, &mut records);
-        let gone = before.topics().filter(|topic| self.topic_by_id(topic.id).is_none());
-        records.extend(gone.map(|topic| Record::RemoveTopic { id: topic.id }));
+        let deleted = before.topics().filter(|topic| self.topic_by_id(topic.id).is_none());
+        records.extend(deleted.map(|topic| Record::RemoveTopic { id: topic.id }));
         for topic in self.topics() {
-            topic_changes(topic, before.topic_by_id(topic.id).map(|known| &**known), &mut records);
+            topic_changes(topic, before.topic_by_id(topic.id).map(|old| &**old), &mut records);
         }
         self.config_changes(before, &mut records);
         self.quota_changes(before, &mut records);
@@ -55,7 +55,7 @@ impl MetadataImage {
                 records.push(Record::Pointer { partition, pointer: *pointer });
             }
         }
-        records.extend(self.claim_since(before));
+        records.extend(self.store_ownership_changes_since(before));
         records.extend(self.failures.changes_since(&before.failures));
         records.extend(self.disks.changes_since(&before.disks));
         records.extend(self.security().changes_since(before.security()).into_iter().map(Record::Security));
@@ -64,23 +64,23 @@ impl MetadataImage {
     }
 
     fn feature_changes(&self, before: &Self, records: &mut Vec<Record>) {
-        let has = |image: &Self, name: &str| image.features().any(|(known, _)| known == name);
+        let has_feature = |image: &Self, name: &str| image.features().any(|(existing, _)| existing == name);
         for (name, level) in self.features() {
-            if !before.features().any(|known| known == (name, level)) {
+            if !before.features().any(|existing| existing == (name, level)) {
                 records.push(Record::Feature { name: name.to_owned(), level });
             }
         }
-        for (name, _) in before.features().filter(|(name, _)| !has(self, name)) {
+        for (name, _) in before.features().filter(|(name, _)| !has_feature(self, name)) {
             records.push(Record::Feature { name: name.to_owned(), level: 0 });
         }
     }
 
     fn broker_changes(&self, before: &Self, records: &mut Vec<Record>) {
-        for (id, known) in before.brokers().filter(|(id, _)| self.broker(*id).is_none()) {
-            records.push(Record::UnregisterBroker { id, epoch: known.epoch });
+        for (id, old) in before.brokers().filter(|(id, _)| self.broker(*id).is_none()) {
+            records.push(Record::UnregisterBroker { id, epoch: old.epoch });
         }
-        for (id, now) in self.brokers() {
-            records.extend(self.registration_since(before, id, now));
+        for (id, current) in self.brokers() {
+            records.extend(self.registration_since(before, id, current));
         }
     }
 
@@ -90,33 +90,35 @@ impl MetadataImage {
         &self,
         before: &Self,
         id: BrokerId,
-        now: &BrokerRegistration,
+        current: &BrokerRegistration,
     ) -> Vec<Record> {
         let register = |epoch, state| {
-            let registration = BrokerRegistration { epoch, state, ..now.clone() };
+            let registration = BrokerRegistration { epoch, state, ..current.clone() };
             Record::RegisterBroker { id, registration }
         };
-        let change = |state| Record::BrokerChange { id, epoch: now.epoch, state };
-        let served = self.served_epoch(id).unwrap_or(now.epoch);
-        let is_news = before.served_epoch(id) != Some(served);
-        let is_fenced_again = served == now.epoch && now.state != BrokerState::Active;
+        let change = |state| Record::BrokerChange { id, epoch: current.epoch, state };
+        let active_epoch = self.last_active_epoch(id).unwrap_or(current.epoch);
+        let is_active_epoch_new = before.last_active_epoch(id) != Some(active_epoch);
+        let is_fenced_again = active_epoch == current.epoch && current.state != BrokerState::Active;
         match before.broker(id) {
-            Some(known) if **known == *now && !is_news => Vec::new(),
-            Some(known) if known.epoch == now.epoch && is_fenced_again && is_news => {
-                vec![change(BrokerState::Active), change(now.state)]
+            Some(old) if **old == *current && !is_active_epoch_new => Vec::new(),
+            Some(old) if old.epoch == current.epoch && is_fenced_again && is_active_epoch_new => {
+                vec![change(BrokerState::Active), change(current.state)]
             }
-            Some(known) if known.epoch == now.epoch => vec![change(now.state)],
-            Some(_) if is_fenced_again => vec![register(now.epoch, BrokerState::Active), change(now.state)],
+            Some(old) if old.epoch == current.epoch => vec![change(current.state)],
+            Some(_) if is_fenced_again => {
+                vec![register(current.epoch, BrokerState::Active), change(current.state)]
+            }
             // The old incarnation was unfenced before the current incarnation registered. Its epoch cannot be
             // registered again with another incarnation id, so change its state instead.
-            Some(known) if known.epoch == served && is_news => {
-                let let_in = Record::BrokerChange { id, epoch: served, state: BrokerState::Active };
-                vec![let_in, register(now.epoch, now.state)]
+            Some(old) if old.epoch == active_epoch && is_active_epoch_new => {
+                let unfence = Record::BrokerChange { id, epoch: active_epoch, state: BrokerState::Active };
+                vec![unfence, register(current.epoch, current.state)]
             }
-            _ if served != now.epoch && is_news => {
-                vec![register(served, BrokerState::Active), register(now.epoch, now.state)]
+            _ if active_epoch != current.epoch && is_active_epoch_new => {
+                vec![register(active_epoch, BrokerState::Active), register(current.epoch, current.state)]
             }
-            _ => vec![register(now.epoch, now.state)],
+            _ => vec![register(current.epoch, current.state)],
         }
     }
 
@@ -124,14 +126,15 @@ impl MetadataImage {
         let resources: SortedSet<&ConfigResource> =
             self.config_resources().chain(before.config_resources()).collect();
         for resource in resources {
-            let is_gone = matches!(resource, ConfigResource::Topic(id) if self.topic_by_id(*id).is_none());
-            if is_gone {
+            let is_deleted_topic =
+                matches!(resource, ConfigResource::Topic(id) if self.topic_by_id(*id).is_none());
+            if is_deleted_topic {
                 continue;
             }
-            let (then, now) = (before.config(resource), self.config(resource));
-            let names: SortedSet<&String> = then.keys().chain(now.keys()).collect();
-            for name in names.into_iter().filter(|name| then.get(*name) != now.get(*name)) {
-                let (resource, value) = (resource.clone(), now.get(name).cloned());
+            let (old_config, current) = (before.config(resource), self.config(resource));
+            let names: SortedSet<&String> = old_config.keys().chain(current.keys()).collect();
+            for name in names.into_iter().filter(|name| old_config.get(*name) != current.get(*name)) {
+                let (resource, value) = (resource.clone(), current.get(name).cloned());
                 records.push(Record::Config { resource, name: name.clone(), value });
             }
         }
@@ -153,26 +156,26 @@ impl MetadataImage {
 
 /// Whether a topic was deleted and then restored from a backup under the same id, which is the case if no
 /// ordinary change can lead from `before` to `current`.
-fn is_restored_since(now: &Topic, before: &Topic) -> bool {
-    let continues = |known: &PartitionState, state: &PartitionState| {
-        let elections = i64::from(state.leader_epoch.0) - i64::from(known.leader_epoch.0);
-        let changes = i64::from(state.partition_epoch.0) - i64::from(known.partition_epoch.0);
-        state == known || (changes > 0 && (0..changes + RESTORED_EPOCH_LEAD).contains(&elections))
+fn is_restored_since(current: &Topic, before: &Topic) -> bool {
+    let continues = |old: &PartitionState, state: &PartitionState| {
+        let elections = i64::from(state.leader_epoch.0) - i64::from(old.leader_epoch.0);
+        let changes = i64::from(state.partition_epoch.0) - i64::from(old.partition_epoch.0);
+        state == old || (changes > 0 && (0..changes + RESTORED_EPOCH_LEAD).contains(&elections))
     };
     let mut partitions = before.partitions.iter();
     let all_continue = partitions
-        .all(|(index, known)| now.partitions.get(index).is_some_and(|state| continues(known, state)));
-    now.name != before.name || !all_continue
+        .all(|(index, old)| current.partitions.get(index).is_some_and(|state| continues(old, state)));
+    current.name != before.name || !all_continue
 }
 
-fn topic_changes(now: &Topic, before: Option<&Topic>, records: &mut Vec<Record>) {
+fn topic_changes(current: &Topic, before: Option<&Topic>, records: &mut Vec<Record>) {
     if before.is_none() {
-        records.push(Record::Topic { id: now.id, name: now.name.to_string() });
+        records.push(Record::Topic { id: current.id, name: current.name.to_string() });
     }
-    for (index, state) in now.partitions.iter() {
-        let partition = at(now.id, index.0);
+    for (index, state) in current.partitions.iter() {
+        let partition = topic_partition(current.id, index.0);
         match before.and_then(|topic| topic.partitions.get(index)) {
-            Some(known) if known == state => {}
+            Some(old) if old == state => {}
             Some(_) => records.push(Record::PartitionChange { partition, state: state.clone() }),
             None => records.push(Record::Partition { partition, state: state.clone() }),
         }
@@ -198,11 +201,11 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_is_one_of_a_brokers_life_and_of_a_replica() {
+    fn a_replica_failure_ends_with_the_broker_incarnation_or_the_replica() {
         let (id, one, two) = (TopicId([1; 16]), BrokerId(1), BrokerId(2));
         let state = PartitionState::new(vec![one, two], vec![two]);
         let failed = |epoch| Record::ReplicaHealth {
-            partition: at(id, 0),
+            partition: topic_partition(id, 0),
             broker: one,
             epoch: BrokerEpoch(epoch),
             is_failed: true,
@@ -211,26 +214,33 @@ mod tests {
         let image = MetadataImage::default().replayed(&[
             Record::RegisterBroker { id: one, registration: registration(5) },
             Record::Topic { id, name: "t".to_owned() },
-            Record::Partition { partition: at(id, 0), state: state.clone() },
+            Record::Partition { partition: topic_partition(id, 0), state: state.clone() },
         ]);
-        assert_eq!(image.replayed(&[failed(4)]).failed_replicas().count(), 0, "a failure of an older incarnation is ignored");
+        assert_eq!(
+            image.replayed(&[failed(4)]).failed_replicas().count(),
+            0,
+            "a failure of an older incarnation is ignored"
+        );
         let image = image.replayed(&[failed(5)]);
-        assert!(image.is_failed(at(id, 0), one));
+        assert!(image.is_failed(topic_partition(id, 0), one));
         assert_eq!(MetadataImage::restore(&image.snapshot(), image.offset()), image);
-        let elsewhere = PartitionState { replicas: vec![two], ..state.elect(two) };
-        for ends in [
+        let reassigned = PartitionState { replicas: vec![two], ..state.elect(two) };
+        for clearing_record in [
             Record::RegisterBroker { id: one, registration: registration(6) },
             Record::UnregisterBroker { id: one, epoch: BrokerEpoch(5) },
             Record::RemoveTopic { id },
-            Record::PartitionChange { partition: at(id, 0), state: elsewhere },
+            Record::PartitionChange { partition: topic_partition(id, 0), state: reassigned },
         ] {
-            let after = image.replayed([&ends]);
-            assert_eq!(after.failed_replicas().count(), 0, "{ends:?}");
-            let led = image.replayed(&after.changes_since(&image));
-            assert_eq!(led.failed_replicas().count(), 0, "{ends:?}");
+            let after = image.replayed([&clearing_record]);
+            assert_eq!(after.failed_replicas().count(), 0, "{clearing_record:?}");
+            let replayed = image.replayed(&after.changes_since(&image));
+            assert_eq!(replayed.failed_replicas().count(), 0, "{clearing_record:?}");
         }
         let same = Record::RegisterBroker { id: one, registration: registration(5) };
-        assert!(image.replayed(&[same]).is_failed(at(id, 0), one), "the same incarnation registers again");
+        assert!(
+            image.replayed(&[same]).is_failed(topic_partition(id, 0), one),
+            "the same incarnation registers again"
+        );
     }
 
     /// Returns every sequence of images that six broker events can produce. Each event registers, unfences,
@@ -242,15 +252,15 @@ mod tests {
             let fenced = BrokerRegistration { state: BrokerState::Fenced, ..registration(step) };
             let mut longer = Vec::new();
             for history in &histories {
-                let now = &history[history.len() - 1];
+                let current = &history[history.len() - 1];
                 let mut events = vec![Record::RegisterBroker { id, registration: fenced.clone() }];
-                if let Some(known) = now.broker(id) {
-                    let epoch = known.epoch;
+                if let Some(old) = current.broker(id) {
+                    let epoch = old.epoch;
                     events.push(Record::BrokerChange { id, epoch, state: BrokerState::Active });
                     events.push(Record::BrokerChange { id, epoch, state: BrokerState::Fenced });
                     events.push(Record::UnregisterBroker { id, epoch });
                 }
-                let follow = |event| history.iter().cloned().chain([now.replayed([&event])]).collect();
+                let follow = |event| history.iter().cloned().chain([current.replayed([&event])]).collect();
                 longer.extend(events.into_iter().map(follow));
             }
             histories = longer;
@@ -259,16 +269,16 @@ mod tests {
     }
 
     #[test]
-    fn whether_a_broker_was_ever_let_in_outlives_snapshots_and_gaps() {
+    fn the_last_active_epoch_survives_snapshots_and_gaps() {
         let id = BrokerId(1);
-        let of_broker = |image: &MetadataImage| (image.broker(id).cloned(), image.served_epoch(id));
+        let broker_state = |image: &MetadataImage| (image.broker(id).cloned(), image.last_active_epoch(id));
         for history in histories() {
             let last = &history[history.len() - 1];
             let restored = MetadataImage::restore(&last.snapshot(), last.offset());
-            assert_eq!(of_broker(&restored), of_broker(last), "{history:#?}");
+            assert_eq!(broker_state(&restored), broker_state(last), "{history:#?}");
             for before in &history {
-                let led = before.replayed(&last.changes_since(before));
-                assert_eq!(of_broker(&led), of_broker(last), "{before:#?} {history:#?}");
+                let replayed = before.replayed(&last.changes_since(before));
+                assert_eq!(broker_state(&replayed), broker_state(last), "{before:#?} {history:#?}");
             }
         }
     }
@@ -283,30 +293,31 @@ mod tests {
         let (id, one) = (TopicId([1; 16]), BrokerId(1));
         let first = PartitionState::new(vec![one], vec![one]);
         let created = |name: &str, state: &PartitionState| {
-            let partition = Record::Partition { partition: at(id, 0), state: state.clone() };
+            let partition = Record::Partition { partition: topic_partition(id, 0), state: state.clone() };
             [Record::Topic { id, name: name.to_owned() }, partition, config(id, Some("1"))]
         };
         let before = MetadataImage::default().replayed(&created("t", &first));
-        let leaped = PartitionState { leader_epoch: LeaderEpoch(100_001), ..first.clone() };
-        for (name, state) in [("t", leaped.clone()), ("t", leaped.elect(one)), ("other", first.clone())] {
+        let restored = PartitionState { leader_epoch: LeaderEpoch(100_001), ..first.clone() };
+        for (name, state) in [("t", restored.clone()), ("t", restored.elect(one)), ("other", first.clone())] {
             let after = before.replayed([&Record::RemoveTopic { id }]).replayed(&created(name, &state));
             let expected = [&[Record::RemoveTopic { id }][..], &created(name, &state)].concat();
             assert_eq!(after.changes_since(&before), expected);
         }
-        let elected = Record::PartitionChange { partition: at(id, 0), state: first.elect(one) };
+        let elected = Record::PartitionChange { partition: topic_partition(id, 0), state: first.elect(one) };
         assert_eq!(before.replayed([&elected]).changes_since(&before), [elected]);
     }
 
     #[test]
-    fn the_changes_lead_from_one_image_to_the_other() {
-        let (old, kept, new) = (TopicId([1; 16]), TopicId([2; 16]), TopicId([3; 16]));
+    fn the_changes_transform_one_image_into_the_other() {
+        let (old, retained, new) = (TopicId([1; 16]), TopicId([2; 16]), TopicId([3; 16]));
         let (one, two) = (BrokerId(1), BrokerId(2));
         let state = PartitionState::new(vec![one, two], vec![one, two]);
         let topic = |id: TopicId, name: &str| Record::Topic { id, name: name.to_owned() };
-        let partition = |id, index| Record::Partition { partition: at(id, index), state: state.clone() };
+        let partition =
+            |id, index| Record::Partition { partition: topic_partition(id, index), state: state.clone() };
         let registered = |id| Record::RegisterBroker { id, registration: registration(5) };
         let health = |id, broker, is_failed| Record::ReplicaHealth {
-            partition: at(id, 0),
+            partition: topic_partition(id, 0),
             broker,
             epoch: BrokerEpoch(5),
             is_failed,
@@ -319,11 +330,11 @@ mod tests {
             topic(old, "same-name"),
             partition(old, 0),
             config(old, Some("1")),
-            topic(kept, "kept"),
-            partition(kept, 0),
-            config(kept, Some("1")),
+            topic(retained, "kept"),
+            partition(retained, 0),
+            config(retained, Some("1")),
             health(old, one, true),
-            health(kept, one, true),
+            health(retained, one, true),
             Record::Feature { name: "gone".to_owned(), level: 1 },
             Record::ClientQuota { entity: QuotaEntity(vec![]), key: "k".to_owned(), value: Some(1.0) },
         ]);
@@ -331,20 +342,23 @@ mod tests {
             Record::RemoveTopic { id: old },
             topic(new, "same-name"),
             partition(new, 0),
-            Record::PartitionChange { partition: at(kept, 0), state: state.elect(two) },
-            partition(kept, 1),
-            config(kept, None),
+            Record::PartitionChange { partition: topic_partition(retained, 0), state: state.elect(two) },
+            partition(retained, 1),
+            config(retained, None),
             Record::Feature { name: "gone".to_owned(), level: 0 },
             Record::Feature { name: "new".to_owned(), level: 2 },
             Record::ClientQuota { entity: QuotaEntity(vec![]), key: "k".to_owned(), value: None },
             Record::ProducerIds { next: ProducerId(1000) },
-            health(kept, one, false),
-            health(kept, two, true),
+            health(retained, one, false),
+            health(retained, two, true),
         ]);
-        assert!(after.is_failed(at(kept, 0), two) && !after.is_failed(at(old, 0), one));
+        assert!(
+            after.is_failed(topic_partition(retained, 0), two)
+                && !after.is_failed(topic_partition(old, 0), one)
+        );
         let changes = after.changes_since(&before);
-        let same = |image: MetadataImage| MetadataImage::restore(&image.snapshot(), after.offset());
-        assert_eq!(same(before.replayed(&changes)), same(after.clone()), "{changes:#?}");
+        let normalize = |image: MetadataImage| MetadataImage::restore(&image.snapshot(), after.offset());
+        assert_eq!(normalize(before.replayed(&changes)), normalize(after.clone()), "{changes:#?}");
         assert_eq!(after.changes_since(&after), []);
     }
 }

@@ -37,7 +37,7 @@ pub(super) struct DiskFaults(CowMap<BrokerId, (BrokerEpoch, DiskFault)>);
 impl DiskFaults {
     /// Clears a broker's disk fault unless it was reported in the broker's current epoch, `registered`. `None`
     /// means that the broker was unregistered.
-    pub(super) fn broker_is(&mut self, broker: BrokerId, registered: Option<BrokerEpoch>) {
+    pub(super) fn update_registration(&mut self, broker: BrokerId, registered: Option<BrokerEpoch>) {
         if self.0.get(&broker).is_some_and(|(epoch, _)| Some(*epoch) != registered) {
             self.0.remove(&broker);
         }
@@ -64,7 +64,7 @@ impl DiskFaults {
 impl MetadataImage {
     /// Whether the finalized [`FORMAT_FEATURE`] level allows brokers to report disk faults, so that every node
     /// can read the records.
-    pub fn takes_disk_health(&self) -> bool {
+    pub fn supports_disk_health(&self) -> bool {
         self.level(FORMAT_FEATURE) >= FORMAT_DISK_HEALTH
     }
 
@@ -75,30 +75,30 @@ impl MetadataImage {
 
     /// Returns the health report that a broker sends after reopening a failed log, or `None` if the replica is
     /// not marked as failed.
-    pub fn reopening(&self, partition: TopicPartition, broker: BrokerId) -> Option<ReplicaHealth> {
-        let change = self.failures.change(partition, broker).checked_add(1)?;
-        self.is_failed(partition, broker).then_some(ReplicaHealth { partition, is_failed: false, change })
+    pub fn reopened_report(&self, partition: TopicPartition, broker: BrokerId) -> Option<ReplicaHealth> {
+        let sequence = self.failures.last_sequence(partition, broker).checked_add(1)?;
+        self.is_failed(partition, broker).then_some(ReplicaHealth { partition, is_failed: false, sequence })
     }
 
     /// Whether another broker leads the partition, or could take over leadership if `broker` had a disk fault.
-    pub fn is_led_elsewhere_when_sick(&self, partition: TopicPartition, broker: BrokerId) -> bool {
+    pub fn has_alternative_leader(&self, partition: TopicPartition, broker: BrokerId) -> bool {
         let Some(state) = self.partition(partition) else { return false };
         let can_take_over = |member: &BrokerId| *member != broker && self.disk_fault(*member).is_none();
-        let has_successor = self.takes_disk_health() && state.isr.iter().any(can_take_over);
+        let has_successor = self.supports_disk_health() && state.isr.iter().any(can_take_over);
         has_successor || state.leader.is_some_and(|leader| leader != broker)
     }
 
     /// Returns the brokers that have a disk fault.
-    pub(super) fn sick_brokers(&self) -> impl Iterator<Item = BrokerId> {
+    pub(super) fn brokers_with_disk_fault(&self) -> impl Iterator<Item = BrokerId> {
         self.disks.0.iter().map(|(broker, _)| *broker)
     }
 
     /// Whether a broker's disk fault bars its replica from joining the ISR, where it would block a leader with
     /// a healthy disk. The replica may join if the leader also has a disk fault: only committed offsets and
     /// markers are written then, and they need `min.insync.replicas`.
-    pub(super) fn is_kept_out(&self, state: &PartitionState, broker: BrokerId) -> bool {
-        let is_leader_well = state.leader.is_some_and(|leader| self.disk_fault(leader).is_none());
-        self.disk_fault(broker).is_some() && is_leader_well && !state.isr.contains(&broker)
+    pub(super) fn is_barred_by_disk_fault(&self, state: &PartitionState, broker: BrokerId) -> bool {
+        let is_leader_healthy = state.leader.is_some_and(|leader| self.disk_fault(leader).is_none());
+        self.disk_fault(broker).is_some() && is_leader_healthy && !state.isr.contains(&broker)
     }
 
     pub(super) fn replay_disk_health(

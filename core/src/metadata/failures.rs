@@ -11,18 +11,18 @@ use crate::ids::{BrokerEpoch, BrokerId, TopicId, TopicPartition};
 
 /// The last reported health of every replica that has failed during its broker's current registration.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Failures(CowMap<(TopicPartition, BrokerId), Health>);
+pub(super) struct ReplicaFailures(CowMap<(TopicPartition, BrokerId), ReportedHealth>);
 
 /// The last health report for one replica, with the broker epoch in which it was made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Health {
+pub(super) struct ReportedHealth {
     pub(super) epoch: BrokerEpoch,
     pub(super) is_failed: bool,
     /// The report's sequence number among the replica's reports in this broker epoch.
-    pub(super) change: u32,
+    pub(super) sequence: u32,
 }
 
-impl Failures {
+impl ReplicaFailures {
     /// Whether this broker's replica of the partition has failed.
     pub(super) fn contains(&self, partition: TopicPartition, broker: BrokerId) -> bool {
         self.0.get(&(partition, broker)).is_some_and(|health| health.is_failed)
@@ -30,40 +30,46 @@ impl Failures {
 
     /// Returns the sequence number of the replica's last health report in the broker's current registration, or
     /// 0 if there is none.
-    pub(super) fn change(&self, partition: TopicPartition, broker: BrokerId) -> u32 {
-        self.0.get(&(partition, broker)).map_or(0, |health| health.change)
+    pub(super) fn last_sequence(&self, partition: TopicPartition, broker: BrokerId) -> u32 {
+        self.0.get(&(partition, broker)).map_or(0, |health| health.sequence)
     }
 
     /// Iterates over all replicas that have a health report, including replicas that have recovered.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (TopicPartition, BrokerId, Health)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (TopicPartition, BrokerId, ReportedHealth)> {
         self.0.iter().map(|((partition, broker), health)| (*partition, *broker, *health))
     }
 
-    pub(super) fn set(&mut self, partition: TopicPartition, broker: BrokerId, health: Health) {
+    pub(super) fn set(&mut self, partition: TopicPartition, broker: BrokerId, health: ReportedHealth) {
         self.0.insert((partition, broker), health);
     }
 
     /// Removes a broker's health reports unless they were made in the broker's current epoch, `registered`.
     /// `None` means that the broker was unregistered.
-    pub(super) fn broker_is(&mut self, broker: BrokerId, registered: Option<BrokerEpoch>) {
-        self.remove(|_, of, health| of == broker && Some(health.epoch) != registered);
+    pub(super) fn update_registration(&mut self, broker: BrokerId, registered: Option<BrokerEpoch>) {
+        self.remove_where(|_, replica_broker, health| {
+            replica_broker == broker && Some(health.epoch) != registered
+        });
     }
 
     /// Removes the partition's health reports for brokers that are not in its new `replicas`.
-    pub(super) fn replicas_are(&mut self, partition: TopicPartition, replicas: &[BrokerId]) {
-        self.remove(|of, broker, _| of == partition && !replicas.contains(&broker));
+    pub(super) fn retain_replicas(&mut self, partition: TopicPartition, replicas: &[BrokerId]) {
+        self.remove_where(|replica_partition, broker, _| {
+            replica_partition == partition && !replicas.contains(&broker)
+        });
     }
 
-    pub(super) fn topic_is_gone(&mut self, topic: TopicId) {
-        self.remove(|of, _, _| of.topic_id == topic);
+    pub(super) fn remove_topic(&mut self, topic: TopicId) {
+        self.remove_where(|partition, _, _| partition.topic_id == topic);
     }
 
     /// Removes the health reports that match `is_obsolete`. A full scan is acceptable because few replicas
     /// fail.
-    fn remove(&mut self, is_void: impl Fn(TopicPartition, BrokerId, Health) -> bool) {
-        let void: Vec<_> =
-            self.iter().filter(|(of, broker, health)| is_void(*of, *broker, *health)).collect();
-        for (partition, broker, _) in void {
+    fn remove_where(&mut self, is_obsolete: impl Fn(TopicPartition, BrokerId, ReportedHealth) -> bool) {
+        let obsolete: Vec<_> = self
+            .iter()
+            .filter(|(replica_partition, broker, health)| is_obsolete(*replica_partition, *broker, *health))
+            .collect();
+        for (partition, broker, _) in obsolete {
             self.0.remove(&(partition, broker));
         }
     }
@@ -77,7 +83,7 @@ impl Failures {
     /// Returns the records that transform `before` into this state. They must be replayed after the broker and
     /// topic changes, which are the only changes that remove health reports.
     pub(super) fn changes_since(&self, before: &Self) -> Vec<Record> {
-        let is_new = |(partition, broker, health): &(TopicPartition, BrokerId, Health)| {
+        let is_new = |(partition, broker, health): &(TopicPartition, BrokerId, ReportedHealth)| {
             before.0.get(&(*partition, *broker)) != Some(health)
         };
         self.iter()
@@ -87,7 +93,7 @@ impl Failures {
     }
 }
 
-fn record(partition: TopicPartition, broker: BrokerId, health: Health) -> Record {
-    let Health { epoch, is_failed, change } = health;
-    Record::ReplicaHealth { partition, broker, epoch, is_failed, change }
+fn record(partition: TopicPartition, broker: BrokerId, health: ReportedHealth) -> Record {
+    let ReportedHealth { epoch, is_failed, sequence } = health;
+    Record::ReplicaHealth { partition, broker, epoch, is_failed, change: sequence }
 }

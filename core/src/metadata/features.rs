@@ -21,7 +21,7 @@ pub const FORMAT_REPLICA_HEALTH: i16 = 1;
 pub(crate) const FORMAT_CLIENT_METRICS: i16 = 2;
 
 /// The first metadata format level that supports [ACLs, SCRAM credentials and delegation
-/// tokens](crate::security::Security).
+/// tokens](crate::security::SecurityMetadata).
 pub const FORMAT_SECURITY: i16 = 3;
 
 /// The first metadata format level that supports the [schema registry](crate::coordinator::schemas). An older
@@ -32,7 +32,7 @@ pub const FORMAT_SCHEMAS: i16 = 4;
 /// store](crate::tier).
 pub const FORMAT_TIERING: i16 = 5;
 
-/// The first metadata format level that supports [mirrors](super::Mirrors) of other clusters.
+/// The first metadata format level that supports [mirrors](super::MirrorsImage) of other clusters.
 pub const FORMAT_MIRRORS: i16 = 6;
 
 /// The first metadata format level in which brokers report [disk faults](super::DiskFault).
@@ -59,7 +59,7 @@ pub const FORMAT_NEWEST: i16 = FORMAT_DISK_HEALTH;
 impl super::BrokerRegistration {
     /// Whether the broker accepts calls forwarded from other nodes' HTTP ports. A broker of an older release
     /// would close the link on such a frame.
-    pub fn takes_calls(&self) -> bool {
+    pub fn supports_calls(&self) -> bool {
         self.features.iter().any(|range| range.name == FORMAT_FEATURE && range.max >= FORMAT_CALLS)
     }
 }

@@ -6,11 +6,11 @@
 use super::{BrokerState, ConfigResource, MetadataImage, MirrorRecord, PartitionState, Record, Topic};
 use crate::ids::{BrokerId, TopicId, TopicPartition};
 use crate::sorted::{SortedMap, SortedSet};
-use crate::tier::Pointer;
+use crate::tier::ManifestPointer;
 
 /// A summary of what a sequence of committed metadata records changes for one broker.
 #[derive(Debug, Default)]
-pub struct Changes {
+pub struct MetadataChanges {
     /// The deleted topics. They are applied first, because a new topic may reuse a name.
     pub removed: Vec<TopicId>,
     /// The topics that have new partitions.
@@ -24,19 +24,19 @@ pub struct Changes {
     /// The groups whose settings changed.
     pub groups: SortedSet<String>,
     /// Whether any dynamic broker setting changed.
-    pub are_settings: bool,
+    pub has_settings_change: bool,
     /// Whether any client quota changed.
-    pub are_quotas: bool,
+    pub has_quota_change: bool,
     /// Whether this broker registered or changed its state, for example by being fenced or unfenced.
-    pub is_registration: bool,
+    pub has_registration_change: bool,
     /// Whether any broker registered, unregistered or changed its state, or the health of any replica or disk
     /// changed.
-    pub is_activity: bool,
+    pub has_availability_change: bool,
 }
 
-impl Changes {
+impl MetadataChanges {
     /// Summarises what `records` change for `local_broker`.
-    pub fn of(records: &[Record], here: BrokerId) -> Self {
+    pub fn from_records(records: &[Record], local_broker: BrokerId) -> Self {
         let mut changes = Self::default();
         for record in records {
             match record {
@@ -57,21 +57,23 @@ impl Changes {
                     ConfigResource::Group(group_id) => {
                         changes.groups.insert(group_id.clone());
                     }
-                    ConfigResource::Broker(_) | ConfigResource::BrokerDefault => changes.are_settings = true,
+                    ConfigResource::Broker(_) | ConfigResource::BrokerDefault => {
+                        changes.has_settings_change = true
+                    }
                     ConfigResource::ClientMetrics(_) => {}
                 },
                 Record::Mirror(MirrorRecord::Topic(id, _)) => {
                     changes.configured.insert(*id);
                 }
-                Record::ClientQuota { .. } => changes.are_quotas = true,
+                Record::ClientQuota { .. } => changes.has_quota_change = true,
                 Record::RegisterBroker { id, .. } | Record::BrokerChange { id, .. } => {
-                    changes.is_activity = true;
-                    changes.is_registration |= *id == here;
+                    changes.has_availability_change = true;
+                    changes.has_registration_change |= *id == local_broker;
                 }
                 Record::UnregisterBroker { .. }
                 | Record::ReplicaHealth { .. }
                 | Record::DiskHealth { .. } => {
-                    changes.is_activity = true;
+                    changes.has_availability_change = true;
                 }
                 _ => {}
             }
@@ -82,7 +84,7 @@ impl Changes {
 
 /// The operations through which committed metadata changes a broker's local replicas. The broker and the
 /// simulator implement them.
-pub trait Replicas {
+pub trait ReplicaHost {
     /// Removes the local replicas of deleted topics.
     fn remove_topics(&mut self, ids: &[TopicId]);
 
@@ -96,32 +98,32 @@ pub trait Replicas {
 
     /// Passes a partition's new manifest pointer to its local replica. The partition may have no local replica,
     /// or none that is open.
-    fn take_pointer(&mut self, id: TopicPartition, pointer: &Pointer);
+    fn apply_pointer(&mut self, id: TopicPartition, pointer: &ManifestPointer);
 
     /// Makes the local replica a leader or follower according to `state`. Does nothing if the replica's log
     /// could not be opened.
-    fn take_role(&mut self, id: TopicPartition, state: &PartitionState);
+    fn apply_role(&mut self, id: TopicPartition, state: &PartitionState);
 }
 
-impl Changes {
+impl MetadataChanges {
     /// Applies the changes to the local replicas of `broker`. Deleted topics are removed first, because a new
     /// topic may reuse a name.
-    pub fn follow(&self, image: &MetadataImage, broker: BrokerId, replicas: &mut impl Replicas) {
+    pub fn apply(&self, image: &MetadataImage, broker: BrokerId, replicas: &mut impl ReplicaHost) {
         if !self.removed.is_empty() {
             replicas.remove_topics(&self.removed);
         }
         // Apply pointers before roles: a newly elected leader must know what the object store contains.
         for id in &self.uploaded {
             if let Some(pointer) = image.pointer(*id) {
-                replicas.take_pointer(*id, pointer);
+                replicas.apply_pointer(*id, pointer);
             }
         }
         for topic in self.opened.iter().filter_map(|id| image.topic_by_id(*id)) {
-            topic.follow(broker, replicas);
+            topic.reconcile_replicas(broker, replicas);
         }
         for (id, state) in &self.changed {
             if let Some(topic) = image.topic_by_id(id.topic_id) {
-                follow(topic, *id, state, broker, replicas);
+                reconcile_replica(topic, *id, state, broker, replicas);
             }
         }
     }
@@ -130,24 +132,24 @@ impl Changes {
 impl Topic {
     /// Opens, updates or removes the replica of each of the topic's partitions on `broker`, to match the
     /// metadata.
-    pub fn follow(&self, broker: BrokerId, replicas: &mut impl Replicas) {
+    pub fn reconcile_replicas(&self, broker: BrokerId, replicas: &mut impl ReplicaHost) {
         for (partition, state) in self.partitions.iter() {
             let id = TopicPartition { topic_id: self.id, partition: *partition };
-            follow(self, id, state, broker, replicas);
+            reconcile_replica(self, id, state, broker, replicas);
         }
     }
 }
 
-fn follow(
+fn reconcile_replica(
     topic: &Topic,
     id: TopicPartition,
     state: &PartitionState,
     broker: BrokerId,
-    replicas: &mut impl Replicas,
+    replicas: &mut impl ReplicaHost,
 ) {
     if state.replicas.contains(&broker) {
         replicas.open(topic, id);
-        replicas.take_role(id, state);
+        replicas.apply_role(id, state);
     } else {
         replicas.remove(topic, id);
     }
@@ -157,7 +159,7 @@ impl MetadataImage {
     /// Whether this image contains the registration of the broker's given incarnation. An older image may list
     /// deleted topics and ended leaderships, so a broker must not open, lead or delete any log based on it
     /// (CQ-07, PR-15).
-    pub fn knows_process(&self, broker: BrokerId, incarnation: [u8; 16]) -> bool {
+    pub fn has_incarnation(&self, broker: BrokerId, incarnation: [u8; 16]) -> bool {
         self.broker(broker).is_some_and(|registration| registration.incarnation == incarnation)
     }
 
@@ -167,17 +169,18 @@ impl MetadataImage {
         let is_active = |id: &BrokerId| {
             self.broker(*id).is_some_and(|broker| broker.state == BrokerState::Active)
                 && !self.is_failed(partition, *id)
-                && !self.is_kept_out(state, *id)
+                && !self.is_barred_by_disk_fault(state, *id)
         };
         state.replicas.iter().copied().filter(|id| !is_active(id)).collect()
     }
 
     /// Returns the leader from which `broker` should fetch its corrupt replica again. Returns `None` unless the
     /// replica is marked as failed, is in neither the ISR nor the ELR, and another broker leads.
-    pub fn mends_from(&self, partition: TopicPartition, broker: BrokerId) -> Option<BrokerId> {
+    pub fn repair_source(&self, partition: TopicPartition, broker: BrokerId) -> Option<BrokerId> {
         let state = self.partition(partition)?;
-        let is_counted_on = state.isr.contains(&broker) || state.elr.contains(&broker);
-        let is_out = self.is_failed(partition, broker) && state.replicas.contains(&broker) && !is_counted_on;
-        state.leader.filter(|leader| is_out && *leader != broker)
+        let is_in_isr_or_elr = state.isr.contains(&broker) || state.elr.contains(&broker);
+        let is_repairable =
+            self.is_failed(partition, broker) && state.replicas.contains(&broker) && !is_in_isr_or_elr;
+        state.leader.filter(|leader| is_repairable && *leader != broker)
     }
 }

@@ -3,21 +3,21 @@
 
 use super::cow_map::CowMap;
 use super::disks::DiskFaults;
-use super::failures::{Failures, Health};
+use super::failures::{ReplicaFailures, ReportedHealth};
 use super::features::{
     FORMAT_CLIENT_METRICS, FORMAT_FEATURE, FORMAT_REPLICA_HEALTH, FORMAT_SCHEMAS, FORMAT_TIERING,
 };
-use super::mirrors::Mirrors;
+use super::mirrors::MirrorsImage;
 use super::records::{
-    BrokerRegistration, BrokerState, ConfigResource, PartitionState, QuotaEntity, Record, at,
+    BrokerRegistration, BrokerState, ConfigResource, PartitionState, QuotaEntity, Record, topic_partition,
 };
 use super::topic_name::collision_key;
-use crate::config::{BrokerConfig, ConfigMap, Layers, ShareGroupConfig, TopicConfig};
+use crate::config::{BrokerConfig, ConfigLayers, ConfigMap, ShareGroupConfig, TopicConfig};
 use crate::coordinator::internal_topics::InternalTopic;
 use crate::ids::{BrokerEpoch, BrokerId, Offset, PartitionIndex, ProducerId, TopicId, TopicPartition};
-use crate::security::Security;
+use crate::security::SecurityMetadata;
 use crate::sorted::SortedMap;
-use crate::tier::Pointer;
+use crate::tier::ManifestPointer;
 use std::sync::Arc;
 
 /// A topic and its partitions.
@@ -32,7 +32,7 @@ pub struct Topic {
 impl Topic {
     /// Whether this is an internal topic that the cluster uses itself, rather than a user's topic.
     pub fn is_internal(&self) -> bool {
-        InternalTopic::of(&self.name, self.id).is_some()
+        InternalTopic::identify(&self.name, self.id).is_some()
     }
 
     /// Returns the topic's number of partitions.
@@ -57,20 +57,20 @@ pub struct MetadataImage {
     brokers: CowMap<BrokerId, Arc<BrokerRegistration>>,
     /// For each broker whose current registration has never been unfenced, the last earlier epoch in which it
     /// may have been active.
-    never_let_in: CowMap<BrokerId, BrokerEpoch>,
+    never_unfenced: CowMap<BrokerId, BrokerEpoch>,
     /// The safest value that the brokers announced for each setting on which they must agree. Derived from the
     /// broker registrations.
     pub(super) agreed: Arc<ConfigMap>,
     features: CowMap<String, i16>,
     next_producer_id: ProducerId,
-    pub(super) failures: Failures,
+    pub(super) failures: ReplicaFailures,
     pub(super) disks: DiskFaults,
-    security: Security,
-    pointers: CowMap<TopicPartition, Pointer>,
+    security: SecurityMetadata,
+    pointers: CowMap<TopicPartition, ManifestPointer>,
     store_mark: Option<u64>,
     restored_generation: u32,
     store_lease: Arc<super::StoreLease>,
-    mirrors: Mirrors,
+    mirrors: MirrorsImage,
 }
 
 /// The empty configuration that is returned for resources without settings.
@@ -120,12 +120,12 @@ impl MetadataImage {
 
     /// Returns the partition's manifest pointer, which describes its data in the object store. A partition
     /// never loses its pointer once it has one.
-    pub fn pointer(&self, partition: TopicPartition) -> Option<&Pointer> {
+    pub fn pointer(&self, partition: TopicPartition) -> Option<&ManifestPointer> {
         self.pointers.get(&partition)
     }
 
     /// Iterates over all manifest pointers, ordered by topic id and partition.
-    pub fn pointers(&self) -> impl Iterator<Item = (TopicPartition, &Pointer)> {
+    pub fn pointers(&self) -> impl Iterator<Item = (TopicPartition, &ManifestPointer)> {
         self.pointers.iter().map(|(partition, pointer)| (*partition, pointer))
     }
 
@@ -148,7 +148,7 @@ impl MetadataImage {
 
     /// Returns the records that bring the store mark, restored generation and store lease from their values in
     /// `before` to those in this image.
-    pub(super) fn claim_since(&self, before: &Self) -> Vec<Record> {
+    pub(super) fn store_ownership_changes_since(&self, before: &Self) -> Vec<Record> {
         let mut records = Vec::new();
         if let (None, Some(mark)) = (before.store_mark, self.store_mark) {
             records.push(Record::StoreMark { mark });
@@ -175,8 +175,8 @@ impl MetadataImage {
     /// Returns the last broker epoch in which a broker may have been a leader or ISR member. This is the
     /// current epoch, unless the current registration has never been unfenced: nothing then depends on that
     /// registration, and the broker may never have learned its epoch.
-    pub(crate) fn served_epoch(&self, id: BrokerId) -> Option<BrokerEpoch> {
-        let before = self.never_let_in.get(&id).copied();
+    pub(crate) fn last_active_epoch(&self, id: BrokerId) -> Option<BrokerEpoch> {
+        let before = self.never_unfenced.get(&id).copied();
         before.or_else(|| self.broker(id).map(|registration| registration.epoch))
     }
 
@@ -219,12 +219,12 @@ impl MetadataImage {
     }
 
     /// Returns the cluster's ACLs, SCRAM credentials and delegation tokens.
-    pub const fn security(&self) -> &Security {
+    pub const fn security(&self) -> &SecurityMetadata {
         &self.security
     }
 
     /// Returns the mirrors that copy other clusters into this cluster.
-    pub const fn mirrors(&self) -> &Mirrors {
+    pub const fn mirrors(&self) -> &MirrorsImage {
         &self.mirrors
     }
 
@@ -240,25 +240,25 @@ impl MetadataImage {
 
     /// Whether the finalized [`FORMAT_FEATURE`] level allows records of failed replica logs, so that every node
     /// can read them.
-    pub fn takes_replica_health(&self) -> bool {
+    pub fn supports_replica_health(&self) -> bool {
         self.level(FORMAT_FEATURE) >= FORMAT_REPLICA_HEALTH
     }
 
     /// Whether the finalized [`FORMAT_FEATURE`] level allows client metrics settings, so that every node can
     /// read them.
-    pub(crate) fn takes_client_metrics(&self) -> bool {
+    pub(crate) fn supports_client_metrics(&self) -> bool {
         self.level(FORMAT_FEATURE) >= FORMAT_CLIENT_METRICS
     }
 
     /// Whether the finalized [`FORMAT_FEATURE`] level guarantees that every node can run the schema registry,
     /// so that its topic may be created.
-    pub fn takes_schemas(&self) -> bool {
+    pub fn supports_schemas(&self) -> bool {
         self.level(FORMAT_FEATURE) >= FORMAT_SCHEMAS
     }
 
     /// Whether the finalized [`FORMAT_FEATURE`] level allows manifest pointers, so that every node can read
     /// them.
-    pub fn takes_pointers(&self) -> bool {
+    pub fn supports_pointers(&self) -> bool {
         self.level(FORMAT_FEATURE) >= FORMAT_TIERING
     }
 
@@ -269,20 +269,20 @@ impl MetadataImage {
 
     /// Returns a broker's settings, layered by source. `fixed` contains the static settings from its file,
     /// environment and command line.
-    pub fn layers<'a>(&'a self, broker: BrokerId, fixed: &'a ConfigMap) -> Layers<'a> {
-        Layers {
+    pub fn layers<'a>(&'a self, broker: BrokerId, static_config: &'a ConfigMap) -> ConfigLayers<'a> {
+        ConfigLayers {
             dynamic: self.config(&ConfigResource::Broker(broker)),
             dynamic_default: self.config(&ConfigResource::BrokerDefault),
-            fixed,
+            static_config,
         }
     }
 
     /// Returns the effective settings of a topic on a broker with the static settings `fixed`.
     pub fn topic_config(&self, broker: BrokerId, fixed: &ConfigMap, topic: TopicId) -> TopicConfig {
         let settings = self.config(&ConfigResource::Topic(topic));
-        let config = TopicConfig::resolve(&self.layers(broker, &self.agreed_instead_of(fixed)), settings);
+        let config = TopicConfig::resolve(&self.layers(broker, &self.with_agreed_values(fixed)), settings);
         match self.mirrors.role_of(topic) {
-            Some(role) => config.of_mirror(role),
+            Some(role) => config.with_mirror_role(role),
             None => config,
         }
     }
@@ -294,13 +294,13 @@ impl MetadataImage {
         fixed: &ConfigMap,
         group_id: &str,
     ) -> ShareGroupConfig {
-        let own = self.config(&ConfigResource::Group(group_id.to_owned()));
-        ShareGroupConfig::resolve(&self.layers(broker, fixed), own)
+        let group_settings = self.config(&ConfigResource::Group(group_id.to_owned()));
+        ShareGroupConfig::resolve(&self.layers(broker, fixed), group_settings)
     }
 
     /// Returns the effective settings of a broker with the static settings `fixed`.
     pub fn broker_config(&self, broker: BrokerId, fixed: &ConfigMap) -> BrokerConfig {
-        BrokerConfig::resolve(&self.layers(broker, &self.agreed_instead_of(fixed)))
+        BrokerConfig::resolve(&self.layers(broker, &self.with_agreed_values(fixed)))
     }
 
     /// Applies one record to the image and advances its offset.
@@ -312,7 +312,7 @@ impl MetadataImage {
         match record {
             Record::Cluster { id } => {
                 assert!(
-                    self.cluster_id.as_deref().is_none_or(|known| known == id),
+                    self.cluster_id.as_deref().is_none_or(|existing| existing == id),
                     "the cluster's id changed"
                 );
                 self.cluster_id = Some(id.as_str().into());
@@ -332,9 +332,9 @@ impl MetadataImage {
             Record::UnregisterBroker { id, epoch } => {
                 if self.brokers.get(id).is_some_and(|registration| registration.epoch == *epoch) {
                     self.brokers.remove(id);
-                    self.never_let_in.remove(id);
-                    self.failures.broker_is(*id, None);
-                    self.disks.broker_is(*id, None);
+                    self.never_unfenced.remove(id);
+                    self.failures.update_registration(*id, None);
+                    self.disks.update_registration(*id, None);
                     self.agreed = Arc::new(self.safest_announced());
                 }
             }
@@ -362,7 +362,7 @@ impl MetadataImage {
                 self.features.insert(name.clone(), *level);
             }
             Record::ReplicaHealth { partition, broker, epoch, is_failed, change } => {
-                let health = Health { epoch: *epoch, is_failed: *is_failed, change: *change };
+                let health = ReportedHealth { epoch: *epoch, is_failed: *is_failed, sequence: *change };
                 self.replay_replica_health(*partition, *broker, health);
             }
         }
@@ -371,7 +371,7 @@ impl MetadataImage {
 
     /// Advances the offset past the quorum's own control records, which occupy log offsets but contain no
     /// metadata.
-    pub fn pass(&mut self, records: i64) {
+    pub fn skip_records(&mut self, records: i64) {
         self.offset = self.offset.plus(records);
     }
 
@@ -397,7 +397,10 @@ impl MetadataImage {
         for topic in self.topics() {
             records.push(Record::Topic { id: topic.id, name: topic.name.to_string() });
             for (index, state) in topic.partitions.iter() {
-                records.push(Record::Partition { partition: at(topic.id, index.0), state: state.clone() });
+                records.push(Record::Partition {
+                    partition: topic_partition(topic.id, index.0),
+                    state: state.clone(),
+                });
             }
         }
         for (resource, config) in self.configs.iter() {
@@ -418,14 +421,16 @@ impl MetadataImage {
         if self.next_producer_id != ProducerId::default() {
             records.push(Record::ProducerIds { next: self.next_producer_id });
         }
-        records.extend(self.claim_since(&Self::default()));
+        records.extend(self.store_ownership_changes_since(&Self::default()));
         records.extend(self.failures.snapshot());
         records.extend(self.disks.changes_since(&DiskFaults::default()));
         records.extend(
             self.pointers().map(|(partition, pointer)| Record::Pointer { partition, pointer: *pointer }),
         );
-        records.extend(self.security.changes_since(&Security::default()).into_iter().map(Record::Security));
-        records.extend(self.mirrors.changes_since(&Mirrors::default()).into_iter().map(Record::Mirror));
+        records.extend(
+            self.security.changes_since(&SecurityMetadata::default()).into_iter().map(Record::Security),
+        );
+        records.extend(self.mirrors.changes_since(&MirrorsImage::default()).into_iter().map(Record::Mirror));
         records
     }
 
@@ -446,7 +451,8 @@ impl MetadataImage {
                 topic.name
             );
             for (index, state) in topic.partitions.iter() {
-                let is_failed = |broker: &BrokerId| self.is_failed(at(topic.id, index.0), *broker);
+                let is_failed =
+                    |broker: &BrokerId| self.is_failed(topic_partition(topic.id, index.0), *broker);
                 assert!(!state.isr.iter().any(is_failed), "no failed replica is in the ISR");
                 assert!(
                     state.isr.iter().all(|broker| state.replicas.contains(broker)),
@@ -501,11 +507,11 @@ impl MetadataImage {
         let name = self.names.remove(&id).unwrap_or_else(|| panic!("no topic has the id {id}"));
         let topic = self.topics.remove(&name).expect("every known topic id has a topic");
         for (index, _) in topic.partitions.iter() {
-            self.pointers.remove(&at(id, index.0));
+            self.pointers.remove(&topic_partition(id, index.0));
         }
         self.configs.remove(&ConfigResource::Topic(id));
-        self.failures.topic_is_gone(id);
-        self.mirrors.topic_is_gone(id);
+        self.failures.remove_topic(id);
+        self.mirrors.remove_topic(id);
         if let Some(key) = collision_key(&name) {
             self.collisions.remove(&key);
         }
@@ -514,17 +520,20 @@ impl MetadataImage {
     fn replay_partition_change(&mut self, partition: TopicPartition, state: &PartitionState) {
         let before = self.topic_mut(partition.topic_id).partitions.get_mut(&partition.partition);
         let before = before.unwrap_or_else(|| panic!("{partition:?} does not exist"));
-        assert!(before.partition_epoch < state.partition_epoch, "the partition epoch of {partition:?} did not increase");
+        assert!(
+            before.partition_epoch < state.partition_epoch,
+            "the partition epoch of {partition:?} did not increase"
+        );
         assert!(before.leader_epoch <= state.leader_epoch, "the leader epoch of {partition:?} went back");
         *before = state.clone();
-        self.failures.replicas_are(partition, &state.replicas);
+        self.failures.retain_replicas(partition, &state.replicas);
     }
 
-    fn replay_replica_health(&mut self, partition: TopicPartition, broker: BrokerId, health: Health) {
+    fn replay_replica_health(&mut self, partition: TopicPartition, broker: BrokerId, health: ReportedHealth) {
         let is_registered =
             self.broker(broker).is_some_and(|registration| registration.epoch == health.epoch);
-        let is_held = self.partition(partition).is_some_and(|state| state.replicas.contains(&broker));
-        if is_registered && is_held {
+        let is_replica = self.partition(partition).is_some_and(|state| state.replicas.contains(&broker));
+        if is_registered && is_replica {
             self.failures.set(partition, broker, health);
         }
     }
@@ -558,20 +567,20 @@ impl MetadataImage {
     }
 
     fn replay_register_broker(&mut self, id: BrokerId, registration: &BrokerRegistration) {
-        let served = self.served_epoch(id);
+        let last_active = self.last_active_epoch(id);
         let before = self.brokers.insert(id, Arc::new(registration.clone()));
-        let is_same_life = before.as_ref().is_some_and(|before| {
+        let is_same_incarnation = before.as_ref().is_some_and(|before| {
             before.epoch == registration.epoch && before.incarnation == registration.incarnation
         });
         let is_later = before.is_none_or(|before| before.epoch < registration.epoch);
-        assert!(is_same_life || is_later, "the epoch of broker {id} went back");
+        assert!(is_same_incarnation || is_later, "the epoch of broker {id} went back");
         if registration.state == BrokerState::Active {
-            self.never_let_in.remove(&id);
-        } else if !is_same_life && let Some(served) = served {
-            self.never_let_in.insert(id, served);
+            self.never_unfenced.remove(&id);
+        } else if !is_same_incarnation && let Some(last_active) = last_active {
+            self.never_unfenced.insert(id, last_active);
         }
-        self.failures.broker_is(id, Some(registration.epoch));
-        self.disks.broker_is(id, Some(registration.epoch));
+        self.failures.update_registration(id, Some(registration.epoch));
+        self.disks.update_registration(id, Some(registration.epoch));
         self.agreed = Arc::new(self.safest_announced());
     }
 
@@ -581,7 +590,7 @@ impl MetadataImage {
         {
             Arc::make_mut(registration).state = state;
             if state == BrokerState::Active {
-                self.never_let_in.remove(&id);
+                self.never_unfenced.remove(&id);
             }
         }
     }

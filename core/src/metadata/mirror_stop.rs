@@ -26,7 +26,7 @@ pub enum MirrorStop {
 
 impl MirrorStop {
     /// Returns the stop reason's one-word label for tables, JSON and metrics.
-    pub const fn word(&self) -> &'static str {
+    pub const fn label(&self) -> &'static str {
         match self {
             Self::Diverged(_) => "diverged",
             Self::Deleted => "deleted",
@@ -40,29 +40,29 @@ impl MirrorStop {
 
 impl fmt::Display for MirrorStop {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const ANEW: &str = "`highwater mirror resume --truncate` drops the copy and begins anew (`highwater topic delete` if it is tiered)";
+        const RESTART_ADVICE: &str = "`highwater mirror resume --truncate` drops the copy and begins anew (`highwater topic delete` if it is tiered)";
         match self {
-            Self::Diverged(at) => write!(
+            Self::Diverged(offset) => write!(
                 f,
-                "the source has lost records that the copy has, from offset {at} on; `highwater mirror resume \
+                "the source has lost records that the copy has, from offset {offset} on; `highwater mirror resume \
                  --truncate` drops them here, too"
             ),
             Self::Deleted => f.write_str(
                 "the source no longer has it; `highwater mirror failover` keeps the copy, and `highwater topic delete` drops it"),
-            Self::Recreated => write!(f, "the topic was deleted and created again at the source; {ANEW}"),
-            Self::Unreadable(at, why) => write!(
+            Self::Recreated => write!(f, "the topic was deleted and created again at the source; {RESTART_ADVICE}"),
+            Self::Unreadable(offset, reason) => write!(
                 f,
-                "the batch at offset {at} of the source cannot be copied: {why}; `highwater mirror resume` tries again"
+                "the batch at offset {offset} of the source cannot be copied: {reason}; `highwater mirror resume` tries again"
             ),
-            Self::Outdated(at) => write!(
+            Self::Outdated(offset) => write!(
                 f,
-                "the copy was behind for longer than delete.retention.ms, and may miss tombstones from offset {at} \
-                 on; {ANEW}, and `resume` alone goes on"
+                "the copy was behind for longer than delete.retention.ms, and may miss tombstones from offset {offset} \
+                 on; {RESTART_ADVICE}, and `resume` alone goes on"
             ),
-            Self::Overtaken(at) => write!(
+            Self::Overtaken(offset) => write!(
                 f,
-                "the source deleted the records from offset {at} on before they were copied, perhaps with the end \
-                 of an open transaction; {ANEW}"
+                "the source deleted the records from offset {offset} on before they were copied, perhaps with the end \
+                 of an open transaction; {RESTART_ADVICE}"
             ),
         }
     }

@@ -29,10 +29,12 @@ pub struct Mirror {
     /// A regular expression that selects the groups to copy. It must match the entire group id.
     pub groups: String,
     /// Whether the mirror copies ACLs and quotas.
-    pub copies_rules: bool,
+    #[serde(rename = "copies_rules")]
+    pub should_copy_rules: bool,
     /// Whether the target cluster's own retention deletes records, instead of following deletions at the
     /// source.
-    pub keeps_longer: bool,
+    #[serde(rename = "keeps_longer")]
+    pub has_local_retention: bool,
     /// The maximum rate at which each target broker fetches from the source; `None` for no limit.
     pub bytes_per_second_max: Option<u64>,
     /// The interval at which the mirror copies topics, settings and group offsets, in milliseconds.
@@ -60,7 +62,8 @@ pub struct MirrorOptions {
     /// them.
     pub excluded_settings: Vec<String>,
     /// Whether the mirror's topics use tiered storage in the target cluster.
-    pub tiers: bool,
+    #[serde(rename = "tiers")]
+    pub is_tiered: bool,
 }
 
 /// The offsets of one partition that the source deleted before the mirror could copy them.
@@ -91,9 +94,11 @@ pub struct MirrorTopic {
     pub attempt: u32,
     /// A time at which all partitions were fully caught up with the source. It is updated only occasionally.
     /// `None` after the operator has accepted that tombstones may be missing.
-    pub current_at: Option<Timestamp>,
+    #[serde(rename = "current_at")]
+    pub caught_up_at: Option<Timestamp>,
     /// The latest truncation that the operator has requested for each partition.
-    pub cuts: Vec<MirrorCut>,
+    #[serde(rename = "cuts")]
+    pub truncations: Vec<MirrorTruncation>,
 }
 
 /// The phase of a mirror topic, which determines whether the mirror or producers write to it.
@@ -121,13 +126,14 @@ pub enum MirrorPhase {
 
 /// An operator's request to truncate the copy of a mirrored partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MirrorCut {
+pub struct MirrorTruncation {
     pub partition: PartitionIndex,
     /// The leader epoch that started with this request. A log that contains batches of this or a later epoch
     /// has already been truncated.
     pub leader_epoch: LeaderEpoch,
     /// The log end offset after the truncation.
-    pub to: Offset,
+    #[serde(rename = "to")]
+    pub end_offset: Offset,
 }
 
 /// An ACL, quota or setting that a mirror has copied, or a fact that governs how it copies them. When the
@@ -142,7 +148,8 @@ pub enum CopiedRule {
     Value(ValueOwner, String, String),
     /// Marks the mirror as [add-only](MirrorsImage::is_add_only), inherited from a deleted mirror of the same
     /// source. Requires metadata format level 7.
-    OnlyAdds,
+    #[serde(rename = "OnlyAdds")]
+    AddOnly,
     /// A deleted mirror of the same source has opened this topic to producers. Requires metadata format level 7.
     Promoted(TopicId),
     /// This group consumes this topic in the target cluster, so changes at the source must not revoke its
@@ -164,7 +171,7 @@ pub enum ValueOwner {
 
 /// The reason why the offsets that a group has committed in the target cluster may make it skip records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Doubt {
+pub enum OffsetConflict {
     /// The group has committed in both clusters, in an unknown order. The conflict ends when the group
     /// continues only in the target.
     BothSides,
@@ -175,7 +182,7 @@ pub enum Doubt {
 }
 
 /// The offset conflicts of one mirror, keyed by group id and topic name.
-pub type Doubts = SortedMap<(String, String), Doubt>;
+pub type OffsetConflicts = SortedMap<(String, String), OffsetConflict>;
 
 /// A metadata record that changes the state of mirrors.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -192,7 +199,8 @@ pub enum MirrorRecord {
     /// Replaces the missed offsets of a mirror topic, sorted by partition.
     Missed(TopicId, Vec<MissedOffsets>),
     /// Replaces the offset conflicts of the named mirror's groups.
-    Doubts(String, Doubts),
+    #[serde(rename = "Doubts")]
+    OffsetConflicts(String, OffsetConflicts),
     /// Replaces the list of a mirror topic's stopped partitions, sorted by partition.
     Stopped(TopicId, Vec<(PartitionIndex, MirrorStop)>),
 }
@@ -207,26 +215,26 @@ pub struct MirrorRole {
     pub is_opening: bool,
     /// Whether the target cluster's own retention deletes records, instead of following deletions at the
     /// source.
-    pub keeps_longer: bool,
+    pub has_local_retention: bool,
 }
 
 /// The part of the metadata image that describes all mirrors and their topics.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Mirrors {
+pub struct MirrorsImage {
     by_name: CowMap<String, Arc<Mirror>>,
     topics: CowMap<TopicId, Arc<MirrorTopic>>,
     rules: CowMap<(String, CopiedRule), ()>,
     // The following four maps store no entry whose value equals the default.
     options: CowMap<String, Arc<MirrorOptions>>,
     missed: CowMap<TopicId, Arc<Vec<MissedOffsets>>>,
-    doubts: CowMap<String, Arc<Doubts>>,
+    offset_conflicts: CowMap<String, Arc<OffsetConflicts>>,
     stopped: CowMap<TopicId, Arc<Vec<(PartitionIndex, MirrorStop)>>>,
 }
 
 impl MetadataImage {
     /// Whether the finalized metadata format level allows [mirror options](MirrorOptions), records of missed
     /// offsets, and the comparison of group offsets.
-    pub fn takes_mirror_options(&self) -> bool {
+    pub fn supports_mirror_options(&self) -> bool {
         self.level(FORMAT_FEATURE) >= FORMAT_MIRROR_OPTIONS
     }
 }
@@ -237,7 +245,7 @@ pub enum SettingRule {
     /// The setting always has the source's value, and cannot be changed in the target cluster.
     Follows,
     /// The setting is a retention or compaction limit that either cluster may raise but neither may lower.
-    OnlyRises,
+    IncreaseOnly,
     /// The setting is copied from the source when the topic is created. After that, the target cluster controls
     /// it.
     Once,
@@ -249,7 +257,7 @@ pub enum SettingRule {
 
 impl SettingRule {
     /// The topic settings that determine which records are deleted.
-    pub const DELETING: [&str; 6] = [
+    pub const DELETION_SETTINGS: [&str; 6] = [
         "cleanup.policy",
         "delete.retention.ms",
         "max.compaction.lag.ms",
@@ -260,16 +268,16 @@ impl SettingRule {
 
     /// Whether a mirror topic must retain the `old` value of a setting when the target cluster's default
     /// changes to `new`.
-    pub fn resists_default(self, old: &str, new: &str) -> bool {
+    pub fn should_retain_old_default(self, old: &str, new: &str) -> bool {
         match self {
             Self::Follows | Self::Once => old != new,
-            Self::OnlyRises => keeps_less(new, old),
+            Self::IncreaseOnly => is_lower_limit(new, old),
             Self::Excluded | Self::Local => false,
         }
     }
 
     /// Returns the rule for the topic setting `name`.
-    pub fn of(name: &str, keeps_longer: bool, options: &MirrorOptions) -> Self {
+    pub fn for_setting(name: &str, has_local_retention: bool, options: &MirrorOptions) -> Self {
         let is_local = name.ends_with(".throttled.replicas")
             || name.starts_with("remote.")
             || name.starts_with("local.retention.");
@@ -279,11 +287,11 @@ impl SettingRule {
             // Operators lower these settings to empty a topic, which must not affect a copy with its own
             // retention.
             "retention.ms" | "retention.bytes" | "min.compaction.lag.ms" | "max.compaction.lag.ms"
-                if keeps_longer =>
+                if has_local_retention =>
             {
-                Self::OnlyRises
+                Self::IncreaseOnly
             }
-            "cleanup.policy" if keeps_longer => Self::Once,
+            "cleanup.policy" if has_local_retention => Self::Once,
             _ if name.starts_with("highwater.") => Self::Once,
             _ => Self::Follows,
         }
@@ -292,19 +300,19 @@ impl SettingRule {
 
 /// Whether `value` is a lower [retention or compaction limit](SettingRule::IncreaseOnly) than `other`. A
 /// negative value means unlimited.
-pub fn keeps_less(value: &str, other: &str) -> bool {
+pub fn is_lower_limit(value: &str, other: &str) -> bool {
     let limit = |text: &str| text.trim().parse::<u64>().unwrap_or(u64::MAX);
     limit(value) < limit(other)
 }
 
 impl MirrorPhase {
     /// Whether the topic has been promoted or failed over, so that producers write to it.
-    pub const fn is_own(&self) -> bool {
+    pub const fn is_writable(&self) -> bool {
         matches!(self, Self::Promoted(_) | Self::FailedOver(_))
     }
 }
 
-impl Mirrors {
+impl MirrorsImage {
     /// Whether the cluster has no mirrors.
     pub fn is_empty(&self) -> bool {
         self.by_name.is_empty()
@@ -356,33 +364,33 @@ impl Mirrors {
     pub fn siblings<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         let source = self.get(name).map(|mirror| &mirror.cluster_id);
         self.iter()
-            .filter(move |(other, it)| *other != name && Some(&it.cluster_id) == source)
+            .filter(move |(other, sibling)| *other != name && Some(&sibling.cluster_id) == source)
             .map(|(other, _)| other)
     }
 
     /// Whether the named mirror may only add ACLs, quotas and schemas, and never remove them. This applies once
     /// applications have moved from its source to this cluster through any mirror, so that dismantling the
     /// source does not remove what they need.
-    pub fn only_adds(&self, name: &str) -> bool {
+    pub fn is_add_only(&self, name: &str) -> bool {
         self.siblings(name).chain([name]).any(|mirror| {
-            self.rules.contains_key(&(mirror.to_owned(), CopiedRule::OnlyAdds))
-                || self.topics_of(mirror).any(|(_, copy)| copy.phase.is_own())
+            self.rules.contains_key(&(mirror.to_owned(), CopiedRule::AddOnly))
+                || self.topics_of(mirror).any(|(_, copy)| copy.phase.is_writable())
         })
     }
 
     /// Returns the offset conflicts of the named mirror's groups.
-    pub fn doubts(&self, name: &str) -> Arc<Doubts> {
-        self.doubts.get(name).cloned().unwrap_or_default()
+    pub fn offset_conflicts(&self, name: &str) -> Arc<OffsetConflicts> {
+        self.offset_conflicts.get(name).cloned().unwrap_or_default()
     }
 
     /// Returns the mirror's role for a topic to which only that mirror may write. Returns `None` for ordinary,
     /// promoted and failed-over topics.
     pub fn role_of(&self, id: TopicId) -> Option<MirrorRole> {
-        let topic = self.topic(id).filter(|topic| !topic.phase.is_own())?;
+        let topic = self.topic(id).filter(|topic| !topic.phase.is_writable())?;
         Some(MirrorRole {
             name: topic.mirror.clone(),
             is_opening: topic.phase != MirrorPhase::Copying,
-            keeps_longer: self.get(&topic.mirror).is_some_and(|mirror| mirror.keeps_longer),
+            has_local_retention: self.get(&topic.mirror).is_some_and(|mirror| mirror.has_local_retention),
         })
     }
 
@@ -394,7 +402,7 @@ impl Mirrors {
             MirrorRecord::Mirror(name, None) => {
                 self.by_name.remove(name.as_str());
                 self.options.remove(name.as_str());
-                self.doubts.remove(name.as_str());
+                self.offset_conflicts.remove(name.as_str());
                 for rule in Vec::from_iter(self.rules_of(name).cloned()) {
                     self.rules.remove(&(name.clone(), rule));
                 }
@@ -402,21 +410,23 @@ impl Mirrors {
             MirrorRecord::Topic(id, Some(topic)) => {
                 self.topics.insert(*id, Arc::new((**topic).clone()));
             }
-            MirrorRecord::Topic(id, None) => self.topic_is_gone(*id),
+            MirrorRecord::Topic(id, None) => self.remove_topic(*id),
             MirrorRecord::Rule(name, rule, true) => {
                 self.rules.insert((name.clone(), rule.clone()), ());
             }
             MirrorRecord::Rule(name, rule, false) => {
                 self.rules.remove(&(name.clone(), rule.clone()));
             }
-            MirrorRecord::Options(name, options) => set(&mut self.options, name, &**options),
-            MirrorRecord::Missed(id, missed) => set(&mut self.missed, id, missed),
-            MirrorRecord::Doubts(name, groups) => set(&mut self.doubts, name, groups),
-            MirrorRecord::Stopped(id, stopped) => set(&mut self.stopped, id, stopped),
+            MirrorRecord::Options(name, options) => set_or_remove(&mut self.options, name, &**options),
+            MirrorRecord::Missed(id, missed) => set_or_remove(&mut self.missed, id, missed),
+            MirrorRecord::OffsetConflicts(name, groups) => {
+                set_or_remove(&mut self.offset_conflicts, name, groups)
+            }
+            MirrorRecord::Stopped(id, stopped) => set_or_remove(&mut self.stopped, id, stopped),
         }
     }
 
-    pub(super) fn topic_is_gone(&mut self, id: TopicId) {
+    pub(super) fn remove_topic(&mut self, id: TopicId) {
         self.topics.remove(&id);
         self.missed.remove(&id);
         self.stopped.remove(&id);
@@ -432,8 +442,11 @@ impl Mirrors {
             if before.options(name) != self.options(name) {
                 records.push(MirrorRecord::Options(name.to_owned(), Box::new((*self.options(name)).clone())));
             }
-            if before.doubts(name) != self.doubts(name) {
-                records.push(MirrorRecord::Doubts(name.to_owned(), (*self.doubts(name)).clone()));
+            if before.offset_conflicts(name) != self.offset_conflicts(name) {
+                records.push(MirrorRecord::OffsetConflicts(
+                    name.to_owned(),
+                    (*self.offset_conflicts(name)).clone(),
+                ));
             }
         }
         for (id, topic) in self.topics.iter() {
@@ -452,10 +465,10 @@ impl Mirrors {
                 records.push(MirrorRecord::Topic(*id, None));
             }
         }
-        for (from, to, is_there) in [(before, self, true), (self, before, false)] {
+        for (from, to, is_added) in [(before, self, true), (self, before, false)] {
             for (key, ()) in to.rules.iter() {
                 if !from.rules.contains_key(key) {
-                    records.push(MirrorRecord::Rule(key.0.clone(), key.1.clone(), is_there));
+                    records.push(MirrorRecord::Rule(key.0.clone(), key.1.clone(), is_added));
                 }
             }
         }
@@ -472,9 +485,15 @@ impl Mirrors {
             assert!(has_topic(*id), "a mirror topic exists");
             assert!(self.get(&topic.mirror).is_some(), "a mirror topic has its mirror");
         }
-        let mut names =
-            self.options.iter().map(|(name, _)| name).chain(self.doubts.iter().map(|(name, _)| name));
-        assert!(names.all(|name| self.get(name).is_some()), "options and offset conflicts belong to an existing mirror");
+        let mut names = self
+            .options
+            .iter()
+            .map(|(name, _)| name)
+            .chain(self.offset_conflicts.iter().map(|(name, _)| name));
+        assert!(
+            names.all(|name| self.get(name).is_some()),
+            "options and offset conflicts belong to an existing mirror"
+        );
         assert!(
             self.missed.iter().all(|(id, _)| self.topic(*id).is_some()),
             "only mirror topics miss offsets"
@@ -484,7 +503,11 @@ impl Mirrors {
 }
 
 /// Stores `value` under `key`, or removes the entry if `value` equals the default.
-fn set<K: Clone + Ord, V: Clone + Default + PartialEq>(map: &mut CowMap<K, Arc<V>>, key: &K, value: &V) {
+fn set_or_remove<K: Clone + Ord, V: Clone + Default + PartialEq>(
+    map: &mut CowMap<K, Arc<V>>,
+    key: &K,
+    value: &V,
+) {
     if *value == V::default() {
         map.remove(key);
     } else {

@@ -6,14 +6,14 @@
 //! its [`MetadataImage`], and the reply is sent. Only replay changes an image, so all nodes converge on the
 //! same image.
 //!
-//! Functions such as [`answer_metadata`] build responses from a committed image and change nothing.
+//! Functions such as [`describe_metadata`] build responses from a committed image and change nothing.
 //!
 //! [`crate::quorum`] commits the records. Neither planning nor replay depends on how it does so.
 
 mod agreement;
-mod answer;
 mod controller;
 mod cow_map;
+mod describe;
 mod difference;
 mod disks;
 mod failures;
@@ -31,28 +31,28 @@ mod store_lease;
 pub(crate) mod topic_name;
 pub mod voting;
 
-pub use agreement::{Overruled, announce_settings};
-pub use answer::{
-    Asker, MetadataAnswer, answer_client_quotas, answer_cluster, answer_config_resources, answer_configs,
-    answer_metadata, answer_topic_partitions,
-};
+pub use agreement::{OverriddenSetting, announce_settings};
 pub use controller::{
-    AlteredPartitions, Committed, Controller, Expired, Plan, PlanContext, ProducerIdBlock, Registration,
-    SessionLimits, Sessions, TokenChange, TokenContext, answer_reassignments, leader_imbalance,
-    resource_type,
+    AlteredPartitions, BrokerRegistrationAttempt, BrokerSessions, CommittedMetadata, Controller,
+    ExpiredSession, Plan, PlanContext, ProducerIdBlock, SessionLimits, TokenContext, TokenExpiryChange,
+    describe_reassignments, leader_imbalance, resource_type,
 };
 pub use cow_map::CowMap;
+pub use describe::{
+    DescribeContext, MetadataLookup, describe_client_quotas, describe_cluster, describe_configs,
+    describe_metadata, describe_partitions_page, list_config_resources,
+};
 pub use disks::DiskFault;
 pub use features::{
     FORMAT_FEATURE, FORMAT_MIRRORS, FORMAT_NEWEST, FORMAT_REPLICA_HEALTH, FORMAT_SCHEMAS, FORMAT_SECURITY,
     FORMAT_TIERING,
 };
-pub use following::{Changes, Replicas};
+pub use following::{MetadataChanges, ReplicaHost};
 pub use image::{MetadataImage, Topic};
 pub use mirror_stop::MirrorStop;
 pub use mirrors::{
-    CopiedRule, Doubt, Doubts, Mirror, MirrorCut, MirrorOptions, MirrorPhase, MirrorRecord, MirrorRole,
-    MirrorTopic, Mirrors, MissedOffsets, SettingRule, ValueOwner, keeps_less,
+    CopiedRule, Mirror, MirrorOptions, MirrorPhase, MirrorRecord, MirrorRole, MirrorTopic, MirrorTruncation,
+    MirrorsImage, MissedOffsets, OffsetConflict, OffsetConflicts, SettingRule, ValueOwner, is_lower_limit,
 };
 pub use records::{
     BrokerRegistration, BrokerState, ConfigResource, Endpoint, FeatureRange, PartitionState, QuotaEntity,
@@ -60,5 +60,6 @@ pub use records::{
 };
 pub use store_lease::{CHECKS_ACLS, HAS_STORE, StoreLease};
 pub use topic_name::{
-    InvalidTopicName, METADATA_TOPIC, REDRIVES_TOPIC, is_closed, is_internal, validate as validate_topic_name,
+    InvalidTopicName, METADATA_TOPIC, REDRIVES_TOPIC, is_internal, is_read_only,
+    validate as validate_topic_name,
 };

@@ -93,7 +93,7 @@ pub struct ReplicaHealth {
     pub is_failed: bool,
     /// The number of times that the replica's health has changed in this incarnation. Requests may be delayed
     /// or duplicated, so a report with a higher number supersedes earlier reports.
-    pub change: u32,
+    pub sequence: u32,
 }
 
 /// The request with which a broker process registers with the controller.
@@ -110,7 +110,7 @@ pub struct RegisterBroker {
     /// The last broker epoch known to a process that used this data directory, provided that no writes since
     /// then can have been lost: every such process either shut down cleanly or crashed while its machine kept
     /// running (KIP-966). Otherwise `None`.
-    pub clean_stop_of: Option<BrokerEpoch>,
+    pub clean_shutdown_epoch: Option<BrokerEpoch>,
 }
 
 /// A broker's periodic liveness message to the controller.
@@ -166,7 +166,7 @@ pub enum BrokerReplyBody {
     /// The receiving node is not the active controller. The request had no effect.
     NotController,
     /// The controller rejected the entire request, which had no effect.
-    Refused(BrokerRefusal),
+    Rejected(BrokerRejection),
     /// The broker is registered.
     Registered {
         /// The broker epoch of the registration.
@@ -175,7 +175,7 @@ pub enum BrokerReplyBody {
     /// The reply to a heartbeat: the broker's state in the committed metadata.
     Heartbeat(HeartbeatReply),
     /// The result of each item of an `AlterPartitions` request, in request order.
-    PartitionsAltered(Vec<Result<AlteredPartition, AlterPartitionRefusal>>),
+    PartitionsAltered(Vec<Result<AlteredPartition, AlterPartitionRejection>>),
     /// A block of producer ids allocated exclusively to the broker.
     ProducerIds {
         /// The first producer id in the block.
@@ -185,7 +185,7 @@ pub enum BrokerReplyBody {
     },
     /// The controller has committed a `ReplicaHealth` or `DiskHealth` report, ignoring partitions that do not
     /// exist.
-    ReplicaHealthNoted,
+    HealthRecorded,
     /// The controller has committed or rejected each item of a `ProposePointers` request. The broker learns the
     /// outcomes from the metadata.
     PointersDecided,
@@ -200,7 +200,7 @@ pub struct HeartbeatReply {
     pub is_fenced: bool,
     /// Whether the broker may shut down, because it leads no partitions any more and the other brokers know
     /// this.
-    pub may_stop: bool,
+    pub can_stop: bool,
 }
 
 /// The state of a partition after a successful ISR change.
@@ -217,7 +217,7 @@ pub struct AlteredPartition {
 
 /// The reason why the controller rejected a broker's entire request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum BrokerRefusal {
+pub enum BrokerRejection {
     /// No broker with this id is registered.
     NotRegistered,
     /// The request's broker epoch is outdated: the broker has registered again, or another process has taken
@@ -237,7 +237,7 @@ pub enum BrokerRefusal {
 
 /// The reason why the controller rejected the ISR change of one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum AlterPartitionRefusal {
+pub enum AlterPartitionRejection {
     /// No topic has the requested id.
     UnknownTopicId,
     /// The topic does not have the requested partition.
@@ -326,7 +326,7 @@ pub enum MessageError {
     TooLarge,
 }
 
-impl fmt::Display for BrokerRefusal {
+impl fmt::Display for BrokerRejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::NotRegistered => "the broker is not registered",
@@ -340,7 +340,7 @@ impl fmt::Display for BrokerRefusal {
     }
 }
 
-impl fmt::Display for AlterPartitionRefusal {
+impl fmt::Display for AlterPartitionRejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::UnknownTopicId => "the topic is gone",
@@ -356,7 +356,7 @@ impl fmt::Display for AlterPartitionRefusal {
 
 #[cfg(test)]
 mod tests {
-    use super::super::records::at;
+    use super::super::records::topic_partition;
     use super::*;
     use crate::ids::TopicId;
     use proptest::prelude::*;
@@ -368,7 +368,7 @@ mod tests {
             endpoints: vec![endpoint],
             rack: Some("r".into()),
             features: vec![FeatureRange { name: "f".into(), min: 1, max: 30 }],
-            clean_stop_of: Some(BrokerEpoch(5)),
+            clean_shutdown_epoch: Some(BrokerEpoch(5)),
         };
         let heartbeat = BrokerHeartbeat {
             broker_epoch: BrokerEpoch(5),
@@ -377,7 +377,7 @@ mod tests {
             wants_shutdown: true,
         };
         let item = AlterPartition {
-            partition: at(TopicId([7; 16]), 3),
+            partition: topic_partition(TopicId([7; 16]), 3),
             leader_epoch: LeaderEpoch(2),
             partition_epoch: PartitionEpoch(4),
             isr: vec![IsrMember { id: BrokerId(1), epoch: BrokerEpoch(5) }],
@@ -389,15 +389,19 @@ mod tests {
             BrokerRequestBody::AllocateProducerIds { broker_epoch: BrokerEpoch(5) },
             BrokerRequestBody::ReplicaHealth {
                 broker_epoch: BrokerEpoch(5),
-                items: vec![ReplicaHealth { partition: at(TopicId([7; 16]), 3), is_failed: true, change: 1 }],
+                items: vec![ReplicaHealth {
+                    partition: topic_partition(TopicId([7; 16]), 3),
+                    is_failed: true,
+                    sequence: 1,
+                }],
             },
             BrokerRequestBody::DiskHealth(DiskReport {
                 broker_epoch: BrokerEpoch(5),
                 fault: Some(DiskFault::Full),
                 reopened: vec![ReplicaHealth {
-                    partition: at(TopicId([7; 16]), 3),
+                    partition: topic_partition(TopicId([7; 16]), 3),
                     is_failed: false,
-                    change: 2,
+                    sequence: 2,
                 }],
             }),
         ];
@@ -411,18 +415,18 @@ mod tests {
             partition_epoch: PartitionEpoch(5),
             isr: vec![BrokerId(1), BrokerId(2)],
         };
-        let heartbeat = HeartbeatReply { is_caught_up: true, is_fenced: false, may_stop: true };
+        let heartbeat = HeartbeatReply { is_caught_up: true, is_fenced: false, can_stop: true };
         let bodies = [
             BrokerReplyBody::NotController,
-            BrokerReplyBody::Refused(BrokerRefusal::DuplicateRegistration),
+            BrokerReplyBody::Rejected(BrokerRejection::DuplicateRegistration),
             BrokerReplyBody::Registered { broker_epoch: BrokerEpoch(5) },
             BrokerReplyBody::Heartbeat(heartbeat),
             BrokerReplyBody::PartitionsAltered(vec![
                 Ok(altered),
-                Err(AlterPartitionRefusal::IneligibleReplica),
+                Err(AlterPartitionRejection::IneligibleReplica),
             ]),
             BrokerReplyBody::ProducerIds { first: ProducerId(1000), len: 1000 },
-            BrokerReplyBody::ReplicaHealthNoted,
+            BrokerReplyBody::HealthRecorded,
         ];
         bodies.map(|body| BrokerReply { incarnation: [9; 16], correlation: 300, body }).into()
     }
@@ -473,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn newer_cut_and_overlong_messages_are_refused() {
+    fn newer_truncated_and_oversized_messages_are_rejected() {
         for request in requests() {
             let mut bytes = request.encode();
             assert_eq!(BrokerRequest::decode(1, &bytes), Err(MessageError::Version(1)));
@@ -493,7 +497,7 @@ mod tests {
     }
 
     #[test]
-    fn a_promise_of_many_items_costs_nothing() {
+    fn a_huge_declared_item_count_is_rejected_without_allocation() {
         // An `AlterPartitions` request that declares 2^63 items but contains none.
         let mut bytes = vec![9; 16];
         bytes.extend([1, 2, 10, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f]);
@@ -502,7 +506,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_read_or_refused(
+        fn arbitrary_bytes_are_decoded_or_rejected(
             bytes in prop::collection::vec(any::<u8>(), 0..200), at in 0usize..200, with in any::<u8>(),
         ) {
             let _ = BrokerRequest::decode(0, &bytes);

@@ -5,58 +5,58 @@
 //! few active brokers, and join the ISR after they return. Drained brokers receive no replicas.
 
 use super::MetadataImage;
-use super::controller::drained;
+use super::controller::drained_brokers;
 use crate::ids::BrokerId;
 use crate::sorted::SortedMap;
 use std::collections::VecDeque;
 
 /// The name of the broker setting that gives the replication factor for topics created without an explicit one.
-pub(super) const USUAL_FACTOR: &str = "default.replication.factor";
+pub(super) const DEFAULT_REPLICATION_FACTOR_SETTING: &str = "default.replication.factor";
 
 /// The upper bound of [`auto_replication_factor`]. A higher replication factor must be requested or configured
 /// explicitly.
-const USUAL_FACTOR_MAX: usize = 3;
+const AUTO_REPLICATION_FACTOR_MAX: usize = 3;
 
 /// Returns the replication factor to use when neither the request nor `default.replication.factor` specifies
 /// one: the number of brokers that are not drained, up to three. Temporarily offline brokers count.
 ///
 /// Kafka's default is 1. This default makes new topics redundant as soon as the cluster has grown.
-pub(super) fn usual_factor(image: &MetadataImage) -> i16 {
-    let drained = drained(image);
+pub(super) fn auto_replication_factor(image: &MetadataImage) -> i16 {
+    let drained = drained_brokers(image);
     let brokers = image.brokers().filter(|(id, _)| !drained.contains(id)).count();
-    i16::try_from(brokers.clamp(1, USUAL_FACTOR_MAX)).expect("at most three")
+    i16::try_from(brokers.clamp(1, AUTO_REPLICATION_FACTOR_MAX)).expect("at most three")
 }
 
 /// Chooses the brokers for the replicas of a topic's new partitions, round-robin and rack-aware.
 #[derive(Debug)]
-pub(super) struct Placement {
+pub(super) struct ReplicaPlacer {
     /// The active brokers that can lead new partitions, each with its rack, ordered so that the racks
     /// alternate.
     brokers: Vec<(BrokerId, Option<String>)>,
     /// The brokers that receive replicas only if `brokers` has too few: fenced and stopping brokers, and
     /// brokers with a disk fault while others are healthy. Each is paired with its rack, and the racks
     /// alternate.
-    absent: Vec<(BrokerId, Option<String>)>,
+    fallback_brokers: Vec<(BrokerId, Option<String>)>,
     /// The number of drained brokers, for error messages.
-    drained: usize,
+    drained_count: usize,
     /// The index in `brokers` of the leader of partition 0.
     start: usize,
 }
 
-impl Placement {
+impl ReplicaPlacer {
     /// Creates a placer for the brokers in `image`. `seed` selects the leader of partition 0, so that the first
     /// partitions of many topics do not all land on the same broker.
     pub(super) fn new(image: &MetadataImage, seed: u64) -> Self {
-        let drained = drained(image);
+        let drained = drained_brokers(image);
         let is_usable =
             |id| image.broker(id).is_some_and(|broker| broker.is_active()) && !drained.contains(&id);
-        let is_well = |id| image.disk_fault(id).is_none();
-        let is_any_well = image.brokers().any(|(id, _)| is_usable(id) && is_well(id));
-        let is_present = |id| is_usable(id) && (is_well(id) || !is_any_well);
-        let in_turns = |are_present: bool| {
+        let is_healthy = |id| image.disk_fault(id).is_none();
+        let is_any_healthy = image.brokers().any(|(id, _)| is_usable(id) && is_healthy(id));
+        let is_available = |id| is_usable(id) && (is_healthy(id) || !is_any_healthy);
+        let interleave_racks = |select_available: bool| {
             let mut racks: SortedMap<Option<&str>, VecDeque<BrokerId>> = SortedMap::new();
             for (id, registration) in image.brokers() {
-                if is_present(id) == are_present && !drained.contains(&id) {
+                if is_available(id) == select_available && !drained.contains(&id) {
                     racks.entry(registration.rack.as_deref()).or_default().push_back(id);
                 }
             }
@@ -69,9 +69,9 @@ impl Placement {
             }
             brokers
         };
-        let (brokers, absent) = (in_turns(true), in_turns(false));
+        let (brokers, fallback_brokers) = (interleave_racks(true), interleave_racks(false));
         let start = usize::try_from(seed % brokers.len().max(1) as u64).expect("below the number of brokers");
-        Self { brokers, absent, drained: drained.len(), start }
+        Self { brokers, fallback_brokers, drained_count: drained.len(), start }
     }
 
     /// Returns the replicas for partition `index`, leader first. The error explains why the replication factor
@@ -80,18 +80,18 @@ impl Placement {
         let factor = usize::try_from(replication_factor)
             .map_err(|_| format!("{replication_factor} is not above 0."))?;
         if self.brokers.is_empty() {
-            let or_drained = if self.drained > 0 { " or being drained" } else { "" };
+            let or_drained = if self.drained_count > 0 { " or being drained" } else { "" };
             return Err(format!("all brokers are fenced{or_drained}."));
         }
         let count = self.brokers.len();
-        if factor > count + self.absent.len() {
-            let drained = match self.drained {
+        if factor > count + self.fallback_brokers.len() {
+            let drained = match self.drained_count {
                 0 => String::new(),
                 drained => format!(" besides {drained} being drained"),
             };
             return Err(format!(
                 "it needs {factor} brokers, and the cluster has {}{drained}.",
-                count + self.absent.len(),
+                count + self.fallback_brokers.len(),
             ));
         }
         let index = usize::try_from(index).expect("partition indexes are not negative");
@@ -100,22 +100,27 @@ impl Placement {
         let shift = if count > 1 { index / count % (count - 1) } else { 0 };
         let followers = (0..count - 1).map(|i| (leader + 1 + (shift + i) % (count - 1)) % count);
         let mut order: Vec<usize> = std::iter::once(leader).chain(followers).collect();
-        let present = factor.min(count);
-        self.racks_first(&mut order, present);
-        let present = order[..present].iter().map(|at| self.brokers[*at].0);
-        let absent = self.absent.iter().cycle().skip(index % self.absent.len().max(1)).map(|(id, _)| *id);
-        Ok(present.chain(absent.take(factor.saturating_sub(count))).collect())
+        let primary = factor.min(count);
+        self.spread_across_racks(&mut order, primary);
+        let primary = order[..primary].iter().map(|broker_index| self.brokers[*broker_index].0);
+        let fallback_brokers = self
+            .fallback_brokers
+            .iter()
+            .cycle()
+            .skip(index % self.fallback_brokers.len().max(1))
+            .map(|(id, _)| *id);
+        Ok(primary.chain(fallback_brokers.take(factor.saturating_sub(count))).collect())
     }
 
     /// Reorders `order`, a list of indexes into `brokers`, so that its first `factor` entries cover as many
     /// different racks as possible. The leader stays first.
-    fn racks_first(&self, order: &mut [usize], factor: usize) {
-        for place in 1..factor {
-            let rack = |at: usize| &self.brokers[at].1;
-            let fresh = (place..order.len())
-                .find(|i| order[..place].iter().all(|taken| rack(*taken) != rack(order[*i])));
-            if let Some(fresh) = fresh {
-                order[place..=fresh].rotate_right(1);
+    fn spread_across_racks(&self, order: &mut [usize], factor: usize) {
+        for position in 1..factor {
+            let rack = |broker_index: usize| &self.brokers[broker_index].1;
+            let in_new_rack = (position..order.len())
+                .find(|i| order[..position].iter().all(|chosen| rack(*chosen) != rack(order[*i])));
+            if let Some(in_new_rack) = in_new_rack {
+                order[position..=in_new_rack].rotate_right(1);
             }
         }
     }
@@ -129,7 +134,7 @@ mod tests {
     use crate::sorted::SortedSet;
 
     /// Returns a placer with one broker for each entry of `racks`. An empty rack name makes the broker fenced.
-    fn placement(racks: &[&str], seed: u64) -> Placement {
+    fn placement(racks: &[&str], seed: u64) -> ReplicaPlacer {
         let records: Vec<_> = racks
             .iter()
             .zip(1..)
@@ -146,7 +151,7 @@ mod tests {
                 },
             })
             .collect();
-        Placement::new(&MetadataImage::default().replayed(&records), seed)
+        ReplicaPlacer::new(&MetadataImage::default().replayed(&records), seed)
     }
 
     #[test]
@@ -166,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn too_few_brokers() {
+    fn placement_fails_with_too_few_brokers() {
         assert_eq!(
             placement(&["a"], 0).replicas(0, 2),
             Err("it needs 2 brokers, and the cluster has 1.".to_owned())
@@ -176,9 +181,10 @@ mod tests {
     }
 
     #[test]
-    fn fenced_brokers_fill_up_and_never_lead() {
+    fn fenced_brokers_fill_remaining_replicas_and_never_lead() {
         for index in 0..8 {
-            let replicas = placement(&["a", "", "b", ""], 3).replicas(index, 3).expect("there are four brokers");
+            let replicas =
+                placement(&["a", "", "b", ""], 3).replicas(index, 3).expect("there are four brokers");
             assert_eq!(replicas[0].0 % 2, 1, "{replicas:?}");
             assert_eq!(replicas[1].0 % 2, 1, "{replicas:?}");
             assert_eq!(replicas[2].0 % 2, 0, "{replicas:?}");

@@ -13,7 +13,7 @@ use crate::ids::{
     BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch, PartitionIndex, ProducerId, TopicId, TopicPartition,
 };
 use crate::security::SecurityRecord;
-use crate::tier::Pointer;
+use crate::tier::ManifestPointer;
 use serde::{Deserialize, Serialize};
 
 /// The record format version that [`Record::encode`] writes as the first byte.
@@ -104,7 +104,7 @@ pub enum Record {
     Pointer {
         partition: TopicPartition,
         /// The partition's new manifest pointer.
-        pointer: Pointer,
+        pointer: ManifestPointer,
     },
     /// Sets the random number that identifies this cluster to its object store; see
     /// [`MetadataImage::store_mark`](super::MetadataImage::store_mark). Requires metadata level
@@ -266,12 +266,12 @@ impl Record {
         if *version > VERSION {
             return Err(RecordError::Version(*version));
         }
-        let tail = if *version == 0 { tail_since_version_0(body) } else { &[] };
-        let parsed = if tail.is_empty() {
+        let padding = if *version == 0 { padding_for_version_0(body) } else { &[] };
+        let parsed = if padding.is_empty() {
             postcard::take_from_bytes(body).map(|(record, rest)| (record, rest.is_empty()))
         } else {
-            let whole = [body, tail].concat();
-            postcard::take_from_bytes(&whole).map(|(record, rest)| (record, rest.is_empty()))
+            let padded = [body, padding].concat();
+            postcard::take_from_bytes(&padded).map(|(record, rest)| (record, rest.is_empty()))
         };
         match parsed {
             Ok((record, true)) => Ok(record),
@@ -282,7 +282,7 @@ impl Record {
 
 /// Returns the bytes to append to the `body` of a version 0 record so that it decodes as version 1. They encode
 /// empty values for the fields that version 1 added.
-fn tail_since_version_0(body: &[u8]) -> &'static [u8] {
+fn padding_for_version_0(body: &[u8]) -> &'static [u8] {
     match body.first() {
         // Partition and PartitionChange: no replica is added or removed, and no last leader is known.
         Some(3 | 4) => &[0; 3],
@@ -310,7 +310,7 @@ impl PartitionState {
     }
 
     /// Whether a reassignment of the partition is in progress (KIP-455).
-    pub fn is_reassigned(&self) -> bool {
+    pub fn is_reassigning(&self) -> bool {
         !self.adding.is_empty() || !self.removing.is_empty()
     }
 
@@ -320,7 +320,7 @@ impl PartitionState {
     }
 
     /// Whether any replica is outside the ISR, ignoring replicas that a reassignment is still adding (KIP-455).
-    pub fn lacks_replica(&self) -> bool {
+    pub fn has_out_of_sync_replica(&self) -> bool {
         self.replicas.iter().any(|replica| !self.isr.contains(replica) && !self.adding.contains(replica))
     }
 
@@ -331,7 +331,7 @@ impl PartitionState {
     /// change.
     pub fn is_unclean_election(&self, before: &Self) -> bool {
         let is_new = |leader: &BrokerId| before.leader != Some(*leader);
-        let completes_reassignment = before.is_reassigned() && !self.is_reassigned();
+        let completes_reassignment = before.is_reassigning() && !self.is_reassigning();
         self.leader
             .filter(|leader| is_new(leader) && !completes_reassignment)
             .is_some_and(|leader| !before.isr.contains(&leader) && !before.elr.contains(&leader))
@@ -367,7 +367,7 @@ impl BrokerRegistration {
 }
 
 /// Builds a [`TopicPartition`] from a topic id and a raw partition index.
-pub(super) const fn at(topic_id: TopicId, partition: i32) -> TopicPartition {
+pub(super) const fn topic_partition(topic_id: TopicId, partition: i32) -> TopicPartition {
     TopicPartition { topic_id, partition: PartitionIndex(partition) }
 }
 
@@ -375,8 +375,8 @@ pub(super) const fn at(topic_id: TopicId, partition: i32) -> TopicPartition {
 mod tests {
     use super::*;
     use crate::ids::Offset;
-    use crate::metadata::{CopiedRule, Mirror, MirrorCut, MirrorPhase, MirrorTopic};
-    use crate::tier::{ObjectId, OldestPiece, PointerKind};
+    use crate::metadata::{CopiedRule, Mirror, MirrorPhase, MirrorTopic, MirrorTruncation};
+    use crate::tier::{ObjectId, OldestChunk, PointerKind};
     use crate::time::Timestamp;
 
     /// Returns sample records, in the order of their expected encodings in `GOLDEN`.
@@ -402,8 +402,8 @@ mod tests {
             Record::Cluster { id: "c".into() },
             Record::Topic { id, name: "t".into() },
             Record::RemoveTopic { id },
-            Record::Partition { partition: at(id, 3), state: state.clone() },
-            Record::PartitionChange { partition: at(id, 3), state: state.elect(BrokerId(2)) },
+            Record::Partition { partition: topic_partition(id, 3), state: state.clone() },
+            Record::PartitionChange { partition: topic_partition(id, 3), state: state.elect(BrokerId(2)) },
             Record::Config { resource: ConfigResource::Topic(id), name: "n".into(), value: Some("v".into()) },
             Record::ClientQuota {
                 entity: QuotaEntity(vec![("user".into(), None)]),
@@ -416,13 +416,13 @@ mod tests {
             Record::ProducerIds { next: ProducerId(1000) },
             Record::Feature { name: "f".into(), level: 1 },
             Record::ReplicaHealth {
-                partition: at(id, 3),
+                partition: topic_partition(id, 3),
                 broker,
                 epoch: BrokerEpoch(5),
                 is_failed: true,
                 change: 1,
             },
-            Record::Pointer { partition: at(id, 3), pointer: pointer() },
+            Record::Pointer { partition: topic_partition(id, 3), pointer: pointer() },
             Record::StoreMark { mark: 300 },
             Record::Restored { generation: 2 },
             Record::Mirror(MirrorRecord::Mirror("m".into(), Some(Box::new(mirror())))),
@@ -433,7 +433,11 @@ mod tests {
                 true,
             )),
             Record::DiskHealth { broker, epoch: BrokerEpoch(5), fault: Some(DiskFault::Stalled) },
-            Record::StoreLease(StoreLease { tokens: vec![5], held_in: Some(LeaderEpoch(3)), place: Some(9) }),
+            Record::StoreLease(StoreLease {
+                tokens: vec![5],
+                holder_epoch: Some(LeaderEpoch(3)),
+                url_checksum: Some(9),
+            }),
         ]
     }
 
@@ -444,8 +448,8 @@ mod tests {
             cluster_id: "i".into(),
             topics: "t".into(),
             groups: "g".into(),
-            copies_rules: true,
-            keeps_longer: false,
+            should_copy_rules: true,
+            has_local_retention: false,
             bytes_per_second_max: Some(3),
             interval_ms: 4,
             is_paused: false,
@@ -461,27 +465,27 @@ mod tests {
             is_paused: false,
             is_fenced: true,
             attempt: 2,
-            current_at: Some(Timestamp(3)),
-            cuts: vec![MirrorCut {
+            caught_up_at: Some(Timestamp(3)),
+            truncations: vec![MirrorTruncation {
                 partition: PartitionIndex(1),
                 leader_epoch: LeaderEpoch(2),
-                to: Offset(3),
+                end_offset: Offset(3),
             }],
         }
     }
 
-    fn pointer() -> Pointer {
+    fn pointer() -> ManifestPointer {
         let (leader_epoch, metadata_offset) = (LeaderEpoch(2), Offset(9));
-        Pointer {
+        ManifestPointer {
             end: Offset(6),
             last_epoch: LeaderEpoch(1),
             bytes: 100,
-            pieces: 2,
+            chunks: 2,
             max_timestamp: Timestamp(7),
-            oldest: OldestPiece { end: Offset(5), bytes: 60, ages_from: Timestamp(6) },
+            oldest: OldestChunk { end: Offset(5), bytes: 60, retention_timestamp: Timestamp(6) },
             uploaded_at: Timestamp(8),
-            list: Some(ObjectId { generation: 1, version: 3, leader_epoch, metadata_offset, random: 10 }),
-            ..Pointer::empty(3, PointerKind::Tiered, Offset(4))
+            manifest: Some(ObjectId { generation: 1, version: 3, leader_epoch, metadata_offset, random: 10 }),
+            ..ManifestPointer::empty(3, PointerKind::Tiered, Offset(4))
         }
     }
 
@@ -555,14 +559,14 @@ mod tests {
     }
 
     #[test]
-    fn what_version_1_added_is_empty_in_version_0() {
+    fn fields_added_in_version_1_decode_as_empty_from_version_0() {
         for (record, line) in samples().into_iter().zip(GOLDEN_0) {
-            let expect = match record {
+            let expected = match record {
                 Record::Partition { partition, state } => {
-                    Record::Partition { partition, state: blank(state) }
+                    Record::Partition { partition, state: without_added_fields(state) }
                 }
                 Record::PartitionChange { partition, state } => {
-                    Record::PartitionChange { partition, state: blank(state) }
+                    Record::PartitionChange { partition, state: without_added_fields(state) }
                 }
                 Record::RegisterBroker { id, registration } => {
                     let registration =
@@ -572,7 +576,7 @@ mod tests {
                 other => other,
             };
             let mut bytes = unhex(&golden(line));
-            assert_eq!(Record::decode(&bytes), Ok(expect), "{line}");
+            assert_eq!(Record::decode(&bytes), Ok(expected), "{line}");
             bytes.push(0);
             assert_eq!(Record::decode(&bytes), Err(RecordError::Malformed), "{line}");
             bytes.truncate(bytes.len() - 2);
@@ -580,12 +584,12 @@ mod tests {
         }
     }
 
-    fn blank(state: PartitionState) -> PartitionState {
+    fn without_added_fields(state: PartitionState) -> PartitionState {
         PartitionState { adding: Vec::new(), removing: Vec::new(), last_leader: None, ..state }
     }
 
     #[test]
-    fn what_is_no_record_is_refused() {
+    fn invalid_bytes_are_rejected() {
         assert_eq!(Record::decode(&[]), Err(RecordError::Empty));
         assert_eq!(Record::decode(&[2, 0]), Err(RecordError::Version(2)));
         assert_eq!(Record::decode(&[0, 99]), Err(RecordError::Malformed));

@@ -10,8 +10,8 @@
 //! leader with all committed records as soon as such a replica's broker registers.
 
 use super::image::MetadataImage;
-use super::records::{BrokerState, ConfigResource, PartitionState, Record, at};
-use super::voting::vote_is_owed;
+use super::records::{BrokerState, ConfigResource, PartitionState, Record, topic_partition};
+use super::voting::pending_voter_record;
 use crate::config::ConfigMap;
 use crate::coordinator::internal_topics::InternalTopic;
 use crate::ids::{BrokerId, LeaderEpoch, PartitionEpoch, ProducerId, TopicId, TopicPartition};
@@ -20,32 +20,32 @@ use crate::sorted::SortedMap;
 use crate::time::Timestamp;
 
 /// The base amount by which a quorum recovery advances the metadata offset.
-const OFFSET_LEAP: i64 = 1 << 32;
+const OFFSET_JUMP: i64 = 1 << 32;
 /// The base amount by which a quorum recovery advances each leader epoch.
-const LEADER_EPOCH_LEAP: i32 = 10_000;
+const LEADER_EPOCH_JUMP: i32 = 10_000;
 /// The base amount by which a quorum recovery advances each partition epoch. It exceeds the jump of the leader
 /// epoch because every election also increments the partition epoch.
-const PARTITION_EPOCH_LEAP: i32 = 100_000;
+const PARTITION_EPOCH_JUMP: i32 = 100_000;
 /// The base amount by which a quorum recovery advances the next producer id.
-const PRODUCER_ID_LEAP: i64 = 1 << 24;
+const PRODUCER_ID_JUMP: i64 = 1 << 24;
 
 /// The node that starts a new metadata quorum after a majority of the voters is lost.
 #[derive(Clone, Debug)]
-pub struct Survivor<'a> {
+pub struct SurvivingNode<'a> {
     pub id: BrokerId,
     /// The other voters of the lost quorum.
     pub lost_voters: &'a [BrokerId],
     /// The partition logs on the node's disk if its metadata is partly damaged, and empty otherwise. Intact
     /// metadata already lists every log that must be retained.
-    pub logs: &'a [FoundPartition],
+    pub logs: &'a [LocalPartitionLog],
     /// The current time if damage destroyed the start of the node's metadata, and `None` otherwise. The
     /// allocated producer ids are unknown in that case, so the clock supplies a safe lower bound for new ones.
-    pub begins_anew_at: Option<Timestamp>,
+    pub history_lost_at: Option<Timestamp>,
 }
 
 /// A partition's log on the surviving node's disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FoundPartition {
+pub struct LocalPartitionLog {
     /// The name of the topic that the log belongs to.
     pub topic: String,
     pub id: TopicPartition,
@@ -55,7 +55,7 @@ pub struct FoundPartition {
 
 /// The result of a quorum recovery: the initial metadata of the new quorum.
 #[derive(Clone, Debug)]
-pub struct Rescued {
+pub struct RescuedMetadata {
     /// The new quorum's metadata image, which the caller must store as a snapshot.
     pub image: MetadataImage,
     /// The names of the topics that were rebuilt from their logs. Their settings are lost, so they retain all
@@ -63,17 +63,17 @@ pub struct Rescued {
     pub rebuilt_topics: Vec<String>,
 }
 
-impl Survivor<'_> {
+impl SurvivingNode<'_> {
     /// Returns the node-specific multiplier for all counter jumps. If an operator recovers the quorum from two
     /// nodes, the different multipliers keep the two histories from sharing an epoch or a producer id.
-    const fn leap_factor(&self) -> i32 {
+    const fn jump_factor(&self) -> i32 {
         1 + recovery_slot(self.id)
     }
 
     /// Builds the new quorum's metadata from `last_known`, the survivor's latest image of the lost quorum's
     /// metadata.
-    pub fn rescue(&self, known: &MetadataImage) -> Rescued {
-        let mut image = known.clone();
+    pub fn rescue(&self, last_known: &MetadataImage) -> RescuedMetadata {
+        let mut image = last_known.clone();
         let rebuilt_topics = self.adopt_logs(&mut image);
         let mut records = Vec::new();
         for (id, broker) in image.brokers() {
@@ -81,22 +81,25 @@ impl Survivor<'_> {
         }
         for topic in image.topics() {
             for (index, state) in topic.partitions.iter() {
-                let partition = at(topic.id, index.0);
+                let partition = topic_partition(topic.id, index.0);
                 records.push(Record::PartitionChange { partition, state: self.without_leader(state) });
             }
         }
-        records.extend(self.lost_voters.iter().map(|id| vote_is_owed(*id)));
+        records.extend(self.lost_voters.iter().map(|id| pending_voter_record(*id)));
         // No cluster has allocated one producer id per millisecond since 1970, so the time is a safe lower
         // bound.
-        let by_clock = self.begins_anew_at.map_or(0, |now| now.0);
-        let given_out = image.next_producer_id().max(image.producer_id_floor()).0.max(by_clock);
-        let next = ProducerId(given_out + PRODUCER_ID_LEAP * i64::from(self.leap_factor()));
+        let clock_floor = self.history_lost_at.map_or(0, |now| now.0);
+        let allocated_end = image.next_producer_id().max(image.producer_id_floor()).0.max(clock_floor);
+        let next = ProducerId(allocated_end + PRODUCER_ID_JUMP * i64::from(self.jump_factor()));
         records.push(Record::ProducerIds { next });
         let mut image = image.replayed(&records);
-        image.pass(OFFSET_LEAP * i64::from(self.leap_factor()));
+        image.skip_records(OFFSET_JUMP * i64::from(self.jump_factor()));
         image.assert_invariants();
-        assert!(image.is_recovered_since(known), "the offset jump must let nodes detect the quorum recovery");
-        Rescued { image, rebuilt_topics }
+        assert!(
+            image.is_recovered_since(last_known),
+            "the offset jump must let nodes detect the quorum recovery"
+        );
+        RescuedMetadata { image, rebuilt_topics }
     }
 
     /// Returns `state` with no leader, an empty ISR and advanced epochs. The former ISR and ELR members form
@@ -107,15 +110,15 @@ impl Survivor<'_> {
     fn without_leader(&self, state: &PartitionState) -> PartitionState {
         let is_complete = |id: &BrokerId| state.isr.contains(id) || state.elr.contains(id);
         let complete = state.replicas.iter().copied().filter(is_complete);
-        let (lost, left): (Vec<_>, Vec<_>) = complete.partition(|id| self.lost_voters.contains(id));
-        let factor = self.leap_factor();
+        let (lost, surviving): (Vec<_>, Vec<_>) = complete.partition(|id| self.lost_voters.contains(id));
+        let factor = self.jump_factor();
         PartitionState {
             isr: Vec::new(),
-            elr: if left.is_empty() { lost } else { left },
+            elr: if surviving.is_empty() { lost } else { surviving },
             leader: None,
             last_leader: state.leader.or(state.last_leader),
-            leader_epoch: LeaderEpoch(state.leader_epoch.0 + LEADER_EPOCH_LEAP * factor),
-            partition_epoch: PartitionEpoch(state.partition_epoch.0 + PARTITION_EPOCH_LEAP * factor),
+            leader_epoch: LeaderEpoch(state.leader_epoch.0 + LEADER_EPOCH_JUMP * factor),
+            partition_epoch: PartitionEpoch(state.partition_epoch.0 + PARTITION_EPOCH_JUMP * factor),
             ..state.clone()
         }
     }
@@ -124,7 +127,7 @@ impl Survivor<'_> {
     /// not assign to it. Returns the names of the topics that had to be created.
     fn adopt_logs(&self, image: &mut MetadataImage) -> Vec<String> {
         let mut rebuilt = Vec::new();
-        let logs: SortedMap<TopicPartition, &FoundPartition> =
+        let logs: SortedMap<TopicPartition, &LocalPartitionLog> =
             self.logs.iter().map(|log| (log.id, log)).collect();
         // Iterate in partition order, because a topic's partition indexes must have no gaps.
         for log in logs.values() {
@@ -142,9 +145,10 @@ impl Survivor<'_> {
             for index in count..=log.id.partition.0 {
                 let mut state = PartitionState::new(vec![self.id], vec![self.id]);
                 state.leader_epoch = state.leader_epoch.max(log.last_epoch);
-                image.replay(&Record::Partition { partition: at(topic_id, index), state });
+                image.replay(&Record::Partition { partition: topic_partition(topic_id, index), state });
             }
-            let mut state = image.partition(log.id).expect("the partition existed or was created above").clone();
+            let mut state =
+                image.partition(log.id).expect("the partition existed or was created above").clone();
             if !state.replicas.contains(&self.id) {
                 state.replicas.push(self.id);
             }
@@ -160,14 +164,14 @@ impl Survivor<'_> {
     /// its standard settings. Any other topic gets unlimited retention, because the broker defaults might
     /// delete its records.
     fn topic_records(&self, image: &MetadataImage, name: &str, id: TopicId) -> Vec<Record> {
-        let settings = match InternalTopic::of(name, id) {
+        let settings = match InternalTopic::identify(name, id) {
             Some(InternalTopic::Coordinated(topic)) => {
                 topic.settings(&image.broker_config(self.id, &ConfigMap::new())).configs
             }
-            Some(InternalTopic::Open(_)) | None => {
-                let keep_all =
+            Some(InternalTopic::ClientWritten(_)) | None => {
+                let retain_all =
                     [("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")];
-                keep_all.map(|(name, value)| (name, value.to_owned())).to_vec()
+                retain_all.map(|(name, value)| (name, value.to_owned())).to_vec()
             }
         };
         let setting = |(name, value): (&str, String)| Record::Config {
@@ -184,7 +188,7 @@ impl MetadataImage {
     /// Whether a quorum recovery happened between `before` and this image. If so, `before` may contain changes
     /// that are missing from this image's history.
     pub fn is_recovered_since(&self, before: &Self) -> bool {
-        self.offset().0 - before.offset().0 >= OFFSET_LEAP / 2
+        self.offset().0 - before.offset().0 >= OFFSET_JUMP / 2
     }
 }
 
@@ -199,59 +203,63 @@ mod tests {
     }
 
     /// Returns an image with the topic `orders`, which has one partition for each ISR in `isrs`.
-    fn known(isrs: &[&[i32]]) -> MetadataImage {
+    fn image_with_isrs(isrs: &[&[i32]]) -> MetadataImage {
         let mut image = MetadataImage::default();
         image.replay(&Record::Topic { id: ORDERS, name: "orders".to_owned() });
         for (index, isr) in (0..).zip(isrs) {
             let state = PartitionState::new(ids(&[1, 2, 3, 4]), ids(isr));
-            image.replay(&Record::Partition { partition: at(ORDERS, index), state });
+            image.replay(&Record::Partition { partition: topic_partition(ORDERS, index), state });
         }
         image
     }
 
-    fn rescue(known: &MetadataImage, logs: &[FoundPartition]) -> Rescued {
-        Survivor { id: BrokerId(1), lost_voters: &ids(&[2, 3]), logs, begins_anew_at: None }.rescue(known)
+    fn rescue(last_known: &MetadataImage, logs: &[LocalPartitionLog]) -> RescuedMetadata {
+        SurvivingNode { id: BrokerId(1), lost_voters: &ids(&[2, 3]), logs, history_lost_at: None }
+            .rescue(last_known)
     }
 
     #[test]
     fn only_replicas_that_were_in_sync_may_lead_and_lost_voters_come_last() {
-        let image = rescue(&known(&[&[2, 1, 3], &[4, 2], &[2, 3]]), &[]).image;
-        let states = [0, 1, 2].map(|index| image.partition(at(ORDERS, index)).unwrap());
+        let image = rescue(&image_with_isrs(&[&[2, 1, 3], &[4, 2], &[2, 3]]), &[]).image;
+        let states = [0, 1, 2].map(|index| image.partition(topic_partition(ORDERS, index)).unwrap());
         assert_eq!(states.map(|state| state.elr.clone()), [ids(&[1]), ids(&[4]), ids(&[2, 3])]);
         assert!(states.iter().all(|state| state.leader.is_none() && state.isr.is_empty()));
-        assert_eq!(image.owed_votes().collect::<Vec<_>>(), ids(&[2, 3]));
+        assert_eq!(image.pending_voters().collect::<Vec<_>>(), ids(&[2, 3]));
     }
 
     #[test]
-    fn a_node_that_knew_more_than_the_survivor_keeps_its_topic_and_sees_every_epoch_rise() {
-        let rescued = rescue(&known(&[&[1, 2, 3]]), &[]).image;
-        let mut ahead = known(&[&[1, 2, 3], &[1, 2, 3]]);
+    fn a_node_ahead_of_the_survivor_retains_its_topic_and_sees_every_epoch_increase() {
+        let rescued = rescue(&image_with_isrs(&[&[1, 2, 3]]), &[]).image;
+        let mut ahead = image_with_isrs(&[&[1, 2, 3], &[1, 2, 3]]);
         ahead.replay(&Record::ProducerIds { next: ProducerId(50_000) });
         for _ in 0..500 {
-            let state = ahead.partition(at(ORDERS, 0)).unwrap().elect(BrokerId(2));
-            ahead.replay(&Record::PartitionChange { partition: at(ORDERS, 0), state });
+            let state = ahead.partition(topic_partition(ORDERS, 0)).unwrap().elect(BrokerId(2));
+            ahead.replay(&Record::PartitionChange { partition: topic_partition(ORDERS, 0), state });
         }
         assert!(rescued.is_recovered_since(&ahead));
         let changes = rescued.changes_since(&ahead);
         assert!(!changes.iter().any(|record| matches!(record, Record::RemoveTopic { .. })), "{changes:?}");
         // The replay asserts that epochs and producer ids increase.
-        assert_eq!(ahead.replayed(&changes).partition(at(ORDERS, 0)), rescued.partition(at(ORDERS, 0)));
+        assert_eq!(
+            ahead.replayed(&changes).partition(topic_partition(ORDERS, 0)),
+            rescued.partition(topic_partition(ORDERS, 0))
+        );
     }
 
     #[test]
-    fn logs_that_damaged_metadata_do_not_know_get_a_topic_that_deletes_nothing() {
-        let found = |topic: &str, id, index, epoch| FoundPartition {
+    fn logs_missing_from_damaged_metadata_get_a_topic_with_unlimited_retention() {
+        let local_log = |topic: &str, id, index, epoch| LocalPartitionLog {
             topic: topic.to_owned(),
-            id: at(id, index),
+            id: topic_partition(id, index),
             last_epoch: LeaderEpoch(epoch),
         };
         let (rides, offsets) = (TopicId([2; 16]), TopicId([3; 16]));
         let logs = [
-            found("rides", rides, 2, 500_000_007),
-            found("orders", ORDERS, 1, 4),
-            found("__consumer_offsets", offsets, 0, 0),
+            local_log("rides", rides, 2, 500_000_007),
+            local_log("orders", ORDERS, 1, 4),
+            local_log("__consumer_offsets", offsets, 0, 0),
         ];
-        let Rescued { image, rebuilt_topics } = rescue(&known(&[&[1]]), &logs);
+        let RescuedMetadata { image, rebuilt_topics } = rescue(&image_with_isrs(&[&[1]]), &logs);
         assert_eq!(rebuilt_topics, ["__consumer_offsets", "rides"]);
         for log in &logs {
             let state = image.partition(log.id).unwrap();

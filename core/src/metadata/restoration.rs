@@ -7,8 +7,8 @@
 use super::{ConfigResource, MetadataImage, Record};
 use crate::config::ConfigMap;
 use crate::ids::{BrokerId, LeaderEpoch, Offset, ProducerId, TopicId};
-use crate::security::{Acls, SecurityRecord, decides_logins};
-use crate::tier::Pointer;
+use crate::security::{Acls, SecurityRecord, affects_authentication};
+use crate::tier::ManifestPointer;
 use crate::time::Timestamp;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -19,7 +19,7 @@ pub const RESTORATION_BYTES_MAX: usize = 12 << 20;
 
 /// The amount by which each restore advances the next producer id. No cluster allocates this many ids between
 /// its last backup and its loss.
-pub const PRODUCER_ID_LEAP: i64 = 1 << 32;
+pub const PRODUCER_ID_JUMP: i64 = 1 << 32;
 
 /// The number of producer id ranges from which a cluster with an object store picks one at random. All ids stay
 /// below 2^53, so that JSON readers can represent them.
@@ -27,7 +27,7 @@ const PRODUCER_ID_RANGES: u64 = 1 << 19;
 
 /// Prefixes of the cluster-wide broker settings that a restore skips. They configure the new cluster's own
 /// object store, listeners and authentication.
-const NOT_RESTORED: [&str; 7] = [
+const EXCLUDED_SETTING_PREFIXES: [&str; 7] = [
     "highwater.tiering.",
     "rsm.config.",
     "listener.",
@@ -39,12 +39,12 @@ const NOT_RESTORED: [&str; 7] = [
 
 /// The tiering settings that a restore copies although their prefix is excluded. They control what is uploaded
 /// and how long it is retained, not which store is used.
-const RESTORED: [&str; 3] =
+const RESTORED_TIERING_SETTINGS: [&str; 3] =
     ["highwater.tiering.backup", "highwater.tiering.interval.ms", "highwater.tiering.delete.delay.ms"];
 
 /// A summary of the target cluster of a restore. The active controller sends it to `highwater restore`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Survey {
+pub struct RestoreTargetSummary {
     pub cluster_id: String,
     /// The random number that identifies the cluster to its object store. See [`MetadataImage::store_mark`].
     pub store_mark: Option<u64>,
@@ -57,21 +57,21 @@ pub struct Survey {
     pub store_url: Option<String>,
     /// The generation and store mark of the newest ownership marker that the active controller has read from
     /// the object store.
-    pub claim: Option<(u32, u64)>,
+    pub ownership_marker: Option<(u32, u64)>,
     /// The interval between metadata backups (`highwater.tiering.metadata.interval.ms`).
     pub backup_interval_ms: u64,
     /// The delay before unused objects are deleted from the store (`highwater.tiering.delete.delay.ms`).
     pub delete_delay_ms: u64,
     /// Whether the cluster compacts topics that do not set `cleanup.policy`.
-    pub compacts_by_default: bool,
+    pub is_compacted_by_default: bool,
     /// The cluster's brokers and voters that are not running.
-    pub absent_nodes: Vec<BrokerId>,
-    pub topics: Vec<PresentTopic>,
+    pub offline_nodes: Vec<BrokerId>,
+    pub topics: Vec<ExistingTopic>,
 }
 
 /// A topic that already exists in the target cluster of a restore.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PresentTopic {
+pub struct ExistingTopic {
     pub id: TopicId,
     pub name: String,
     /// Whether this is an internal topic, such as `__consumer_offsets`.
@@ -94,13 +94,13 @@ pub struct Restoration {
     /// The inputs for comparing the old cluster's settings with the new cluster's. They are encoded separately
     /// after the other fields, where earlier releases neither write nor read them.
     #[serde(skip)]
-    pub terms: Terms,
+    pub conditions: RestoreConditions,
 }
 
 /// The inputs that the controller needs to compare the settings of the backed-up cluster with its own during a
 /// restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Terms {
+pub struct RestoreConditions {
     /// The broker defaults of the backed-up cluster, as far as the backup records them. See
     /// [`MetadataImage::known_defaults`].
     pub old_defaults: ConfigMap,
@@ -109,7 +109,7 @@ pub struct Terms {
     pub now: Option<Timestamp>,
     /// Whether the operator accepts a restore into a cluster that does not enforce ACLs, or that expires
     /// committed offsets sooner.
-    pub allows_weaker: bool,
+    pub allow_weaker_settings: bool,
 }
 
 /// A topic of a [`Restoration`].
@@ -133,10 +133,10 @@ pub struct RestoredPartition {
     /// The restored partition's initial leader epoch, which is higher than all its epochs in the old cluster.
     pub leader_epoch: LeaderEpoch,
     /// The manifest pointer to the partition's records in the object store. `None` restores an empty partition.
-    pub pointer: Option<Pointer>,
+    pub pointer: Option<ManifestPointer>,
 }
 
-impl Survey {
+impl RestoreTargetSummary {
     /// Encodes the summary for the response to `highwater restore`.
     pub fn encode(&self) -> Bytes {
         postcard::to_allocvec(self).expect("postcard can encode every field").into()
@@ -151,20 +151,21 @@ impl Survey {
 impl Restoration {
     /// Encodes the restoration for the request to the controller.
     pub fn encode(&self) -> Bytes {
-        postcard::to_allocvec(&(self, &self.terms)).expect("postcard can encode every field").into()
+        postcard::to_allocvec(&(self, &self.conditions)).expect("postcard can encode every field").into()
     }
 
     /// Decodes the output of [`Restoration::encode`]. Returns `None` if the bytes are malformed.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (restoration, rest) = postcard::take_from_bytes::<Self>(bytes).ok()?;
-        let terms = if rest.is_empty() { Terms::default() } else { postcard::from_bytes(rest).ok()? };
-        Some(Self { terms, ..restoration })
+        let conditions =
+            if rest.is_empty() { RestoreConditions::default() } else { postcard::from_bytes(rest).ok()? };
+        Some(Self { conditions, ..restoration })
     }
 
     /// Returns the ACLs that a cluster would have after this restore: the `existing` ACLs plus those from the
     /// backup.
-    pub fn acls_beside(&self, present: &Acls) -> Acls {
-        let mut acls = present.clone();
+    pub fn merged_acls(&self, existing: &Acls) -> Acls {
+        let mut acls = existing.clone();
         for record in &self.records {
             if let Record::Security(SecurityRecord::Acl(acl, true)) = record {
                 acls.set(acl, true);
@@ -179,12 +180,12 @@ impl Restoration {
 ///
 /// A restore skips the old brokers, their per-broker settings and the feature levels. It also skips delegation
 /// tokens, which were issued to sessions of the lost cluster.
-pub fn is_restored(record: &Record) -> bool {
+pub fn is_restorable(record: &Record) -> bool {
     match record {
         Record::Config { resource: ConfigResource::BrokerDefault, name, value: Some(_) } => {
-            let is_of_new_cluster =
-                decides_logins(name) || NOT_RESTORED.iter().any(|start| name.starts_with(start));
-            !is_of_new_cluster || RESTORED.contains(&name.as_str())
+            let is_cluster_specific = affects_authentication(name)
+                || EXCLUDED_SETTING_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
+            !is_cluster_specific || RESTORED_TIERING_SETTINGS.contains(&name.as_str())
         }
         Record::Config {
             resource: ConfigResource::Group(_) | ConfigResource::ClientMetrics(_),
@@ -209,9 +210,9 @@ impl MetadataImage {
     /// cluster with an object store therefore uses a random range of ids.
     pub fn producer_id_floor(&self) -> ProducerId {
         let range = self.store_mark().map_or(0, |mark| mark % PRODUCER_ID_RANGES + 1);
-        let range_start = range.cast_signed() * PRODUCER_ID_LEAP;
+        let range_start = range.cast_signed() * PRODUCER_ID_JUMP;
         // A block this far below the newest block was allocated before a restore.
-        let since_leap = self.next_producer_id().0 - PRODUCER_ID_LEAP / 2;
-        ProducerId(range_start.max(since_leap))
+        let restore_floor = self.next_producer_id().0 - PRODUCER_ID_JUMP / 2;
+        ProducerId(range_start.max(restore_floor))
     }
 }

@@ -31,23 +31,24 @@ pub struct StoreLease {
     pub tokens: Vec<u64>,
     /// The epoch of the controller that holds the lease, or `None` if the lease is not held. Nodes write to the
     /// store only during that epoch.
-    pub held_in: Option<LeaderEpoch>,
+    pub holder_epoch: Option<LeaderEpoch>,
     /// A checksum of the store's URL at the time when the lease was last held.
-    pub place: Option<u32>,
+    pub url_checksum: Option<u32>,
 }
 
 impl MetadataImage {
     /// Whether the metadata level is high enough that the cluster needs a lease to write to its object store.
     /// At that level, brokers also upload on request.
-    pub fn takes_store_lease(&self) -> bool {
+    pub fn supports_store_lease(&self) -> bool {
         self.level(FORMAT_FEATURE) >= FORMAT_STORE_LEASE
     }
 
     /// Returns the registered brokers that announce `feature` if `is_announced` is true, or those that do not
     /// if it is false. Brokers of earlier releases appear in neither result.
-    pub fn brokers_announcing(&self, feature: &str, has_it: bool) -> Vec<BrokerId> {
+    pub fn brokers_announcing(&self, feature: &str, is_announced: bool) -> Vec<BrokerId> {
         let brokers = self.brokers().filter(|(_, broker)| {
-            broker.announces_settings() && broker.features.iter().any(|it| it.name == feature) == has_it
+            broker.has_announced_settings()
+                && broker.features.iter().any(|range| range.name == feature) == is_announced
         });
         brokers.map(|(id, _)| id).collect()
     }
@@ -56,13 +57,13 @@ impl MetadataImage {
 impl Controller {
     /// Plans to record a new lease token, which the controller then uses to acquire the lease. `stored_token`
     /// is the token currently in the object store, and is never evicted from the list.
-    pub fn plan_lease_token(&self, token: u64, in_store: Option<u64>) -> Plan<()> {
-        let mut lease = StoreLease { held_in: None, ..self.latest().store_lease().clone() };
-        lease.tokens.retain(|known| *known != token);
+    pub fn plan_lease_token(&self, token: u64, stored_token: Option<u64>) -> Plan<()> {
+        let mut lease = StoreLease { holder_epoch: None, ..self.latest().store_lease().clone() };
+        lease.tokens.retain(|existing| *existing != token);
         lease.tokens.push(token);
         if lease.tokens.len() > TOKENS_MAX {
             // A store that rejects writes retains its token through any number of elections.
-            let oldest = usize::from(Some(lease.tokens[0]) == in_store);
+            let oldest = usize::from(Some(lease.tokens[0]) == stored_token);
             lease.tokens.remove(oldest);
         }
         Plan { records: vec![Record::StoreLease(lease)], response: () }
@@ -70,30 +71,31 @@ impl Controller {
 
     /// Plans to record that the controller of `epoch` holds the lease on the store whose URL has the checksum
     /// `url_checksum`.
-    pub fn plan_lease_held(&self, epoch: LeaderEpoch, place: u32) -> Plan<()> {
+    pub fn plan_lease_held(&self, epoch: LeaderEpoch, url_checksum: u32) -> Plan<()> {
         let tokens = self.latest().store_lease().tokens.clone();
-        let lease = StoreLease { tokens, held_in: Some(epoch), place: Some(place) };
+        let lease = StoreLease { tokens, holder_epoch: Some(epoch), url_checksum: Some(url_checksum) };
         Plan { records: vec![Record::StoreLease(lease)], response: () }
     }
 
     /// Plans to record that the cluster does not hold the lease, and replies with the cluster's tokens. A
     /// successful commit proves that no later controller has generated another token.
     pub fn plan_lease_lost(&self) -> Plan<Vec<u64>> {
-        let lease = StoreLease { held_in: None, ..self.latest().store_lease().clone() };
+        let lease = StoreLease { holder_epoch: None, ..self.latest().store_lease().clone() };
         Plan { response: lease.tokens.clone(), records: vec![Record::StoreLease(lease)] }
     }
 
     /// Plans to discard the cluster's tokens, so that it no longer recognizes or acquires the lease. This is
     /// for metadata that was rolled back: it knows the lease, but not everything that was written under it.
     pub fn plan_lease_disowned(&self) -> Plan<()> {
-        let lease = StoreLease { place: self.latest().store_lease().place, ..StoreLease::default() };
+        let lease =
+            StoreLease { url_checksum: self.latest().store_lease().url_checksum, ..StoreLease::default() };
         Plan { records: vec![Record::StoreLease(lease)], response: () }
     }
 
     /// Plans to record that the cluster continues with its current data under a new ownership marker of this
     /// `generation`. Produces no record unless `generation` is newer than the recorded one.
     pub fn plan_reclaimed(&self, generation: u32) -> Plan<()> {
-        let is_news = self.latest().restored_generation() < generation;
-        Plan { records: Vec::from_iter(is_news.then_some(Record::Restored { generation })), response: () }
+        let is_newer = self.latest().restored_generation() < generation;
+        Plan { records: Vec::from_iter(is_newer.then_some(Record::Restored { generation })), response: () }
     }
 }

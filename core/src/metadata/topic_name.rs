@@ -16,12 +16,12 @@ pub const REDRIVES_TOPIC: &str = "__dlq_redrives";
 /// Whether `name` is the name of an internal topic. For an existing topic, use [`super::Topic::is_internal`]
 /// instead.
 pub fn is_internal(name: &str) -> bool {
-    InternalTopic::named(name).is_some()
+    InternalTopic::from_name(name).is_some()
 }
 
 /// Whether this is an internal topic that clients may read but not write.
-pub fn is_closed(name: &str, id: TopicId) -> bool {
-    InternalTopic::of(name, id).is_some_and(InternalTopic::is_closed)
+pub fn is_read_only(name: &str, id: TopicId) -> bool {
+    InternalTopic::identify(name, id).is_some_and(InternalTopic::is_read_only_for_clients)
 }
 
 /// The error for an invalid topic name. Its message gives the reason.
@@ -31,7 +31,7 @@ pub struct InvalidTopicName(String);
 
 /// Checks a topic's name as Kafka's `Topic.validate` does.
 pub fn validate(name: &str) -> Result<(), InvalidTopicName> {
-    let why = if name.is_empty() {
+    let reason = if name.is_empty() {
         "it is empty".to_owned()
     } else if name == "." || name == ".." {
         format!("it cannot be '{name}'")
@@ -42,7 +42,7 @@ pub fn validate(name: &str) -> Result<(), InvalidTopicName> {
     } else {
         return Ok(());
     };
-    Err(InvalidTopicName(format!("The topic name is invalid: {why}")))
+    Err(InvalidTopicName(format!("The topic name is invalid: {reason}")))
 }
 
 /// Returns a key that is equal for topic names that collide in metrics, such as `a.b` and `a_b`. Returns `None`
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bad_names_are_refused_with_the_reason() {
+    fn invalid_names_are_rejected_with_the_reason() {
         let cases = [
             ("", "it is empty"),
             (".", "it cannot be '.'"),
@@ -64,10 +64,10 @@ mod tests {
             ("a b", "'a b' has other characters than ASCII letters, digits, '.', '_' and '-'"),
             ("ä", "'ä' has other characters than ASCII letters, digits, '.', '_' and '-'"),
         ];
-        for (name, why) in cases {
+        for (name, reason) in cases {
             assert_eq!(
                 validate(name).map_err(|e| e.0),
-                Err(format!("The topic name is invalid: {why}")),
+                Err(format!("The topic name is invalid: {reason}")),
                 "{name}"
             );
         }

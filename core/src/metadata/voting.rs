@@ -8,45 +8,45 @@ use crate::ids::BrokerId;
 /// The broker setting that marks a voter whose lost disk is being replaced. The quorum cannot list one node
 /// twice, so between removing the old voter and adding the new one, only this setting records that the node was
 /// a voter.
-pub const REPLACING: &str = "highwater.broker.replacing";
+pub const REPLACING_SETTING: &str = "highwater.broker.replacing";
 
 /// The feature name that a broker announces if it does not have the controller role.
-pub const OBSERVES_ONLY: &str = "highwater.observes.only";
+pub const OBSERVER_ONLY_FEATURE: &str = "highwater.observes.only";
 
 impl BrokerRegistration {
     /// Whether the node's roles allow it to be a voter in the metadata quorum.
-    pub fn may_vote(&self) -> bool {
-        self.features.iter().all(|feature| feature.name != OBSERVES_ONLY)
+    pub fn can_vote(&self) -> bool {
+        self.features.iter().all(|feature| feature.name != OBSERVER_ONLY_FEATURE)
     }
 }
 
 impl MetadataImage {
     /// Whether node `id` is a former voter that should rejoin the quorum once it has caught up.
-    pub fn is_owed_vote(&self, id: BrokerId) -> bool {
-        let value = self.config(&ConfigResource::Broker(id)).get(REPLACING);
+    pub fn is_pending_voter(&self, id: BrokerId) -> bool {
+        let value = self.config(&ConfigResource::Broker(id)).get(REPLACING_SETTING);
         value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
     }
 
     /// Returns all former voters that are waiting to be added to the quorum again. See
     /// [`MetadataImage::is_pending_voter`].
-    pub fn owed_votes(&self) -> impl Iterator<Item = BrokerId> {
+    pub fn pending_voters(&self) -> impl Iterator<Item = BrokerId> {
         self.config_resources().filter_map(|resource| match resource {
-            ConfigResource::Broker(id) if self.is_owed_vote(*id) => Some(*id),
+            ConfigResource::Broker(id) if self.is_pending_voter(*id) => Some(*id),
             _ => None,
         })
     }
 }
 
 /// Returns the record that marks node `id` to be added to the quorum again once it has caught up.
-pub(crate) fn vote_is_owed(id: BrokerId) -> Record {
-    replacing(id, Some("true".to_owned()))
+pub(crate) fn pending_voter_record(id: BrokerId) -> Record {
+    replacing_record(id, Some("true".to_owned()))
 }
 
 /// Returns the record that marks node `id` as no longer waiting to become a voter again.
-pub(crate) fn vote_is_settled(id: BrokerId) -> Record {
-    replacing(id, None)
+pub(crate) fn clear_pending_voter_record(id: BrokerId) -> Record {
+    replacing_record(id, None)
 }
 
-fn replacing(id: BrokerId, value: Option<String>) -> Record {
-    Record::Config { resource: ConfigResource::Broker(id), name: REPLACING.to_owned(), value }
+fn replacing_record(id: BrokerId, value: Option<String>) -> Record {
+    Record::Config { resource: ConfigResource::Broker(id), name: REPLACING_SETTING.to_owned(), value }
 }

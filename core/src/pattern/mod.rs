@@ -11,7 +11,7 @@ use regex::{Regex, RegexBuilder};
 
 /// The regular expression syntax in which a pattern is written.
 #[derive(Clone, Copy, Debug)]
-enum Syntax {
+enum PatternSyntax {
     Re2,
     Java,
 }
@@ -19,7 +19,7 @@ enum Syntax {
 /// The syntax in which a pattern is parsed, and the size limits for its text and its compiled automaton.
 #[derive(Clone, Copy, Debug)]
 pub struct PatternLimits {
-    syntax: Syntax,
+    syntax: PatternSyntax,
     text_bytes_max: usize,
     automaton_bytes_max: usize,
 }
@@ -27,23 +27,23 @@ pub struct PatternLimits {
 impl PatternLimits {
     /// The limits for a consumer's regex subscription.
     pub(crate) const CLIENT: Self =
-        Self { syntax: Syntax::Re2, text_bytes_max: 32 << 10, automaton_bytes_max: 2 << 20 };
+        Self { syntax: PatternSyntax::Re2, text_bytes_max: 32 << 10, automaton_bytes_max: 2 << 20 };
     /// The limits for a Java-syntax filter that a client supplies: a client metrics `match` pattern, a mirror's
     /// selection, or a topic pattern of an HTTP consumer.
     pub const FILTER: Self =
-        Self { syntax: Syntax::Java, text_bytes_max: 32 << 10, automaton_bytes_max: 1 << 20 };
+        Self { syntax: PatternSyntax::Java, text_bytes_max: 32 << 10, automaton_bytes_max: 1 << 20 };
     /// The limits for a pattern that an operator writes in a node's settings.
     pub const OPERATOR: Self =
-        Self { syntax: Syntax::Java, text_bytes_max: 1 << 20, automaton_bytes_max: 10 << 20 };
+        Self { syntax: PatternSyntax::Java, text_bytes_max: 1 << 20, automaton_bytes_max: 10 << 20 };
 
     /// Returns the limits for a transactional id filter, given the length of the longest id that it will be
     /// matched against.
     ///
     /// A match cannot be interrupted, and costs up to the automaton size times the id length. The automaton
     /// size limit therefore shrinks for ids longer than 1 KiB.
-    pub(crate) fn for_ids_of(longest_bytes: usize) -> Self {
+    pub(crate) fn for_transactional_ids(longest_bytes: usize) -> Self {
         let automaton_bytes_max = (1 << 30) / longest_bytes.max(1 << 10);
-        Self { syntax: Syntax::Re2, automaton_bytes_max, ..Self::FILTER }
+        Self { syntax: PatternSyntax::Re2, automaton_bytes_max, ..Self::FILTER }
     }
 }
 
@@ -63,8 +63,8 @@ pub enum PatternError {
 /// either.
 #[derive(Clone, Debug)]
 pub struct Pattern {
-    anywhere: Regex,
-    whole: Regex,
+    unanchored: Regex,
+    anchored: Regex,
 }
 
 impl Pattern {
@@ -74,24 +74,24 @@ impl Pattern {
             return Err(PatternError::TooLong(limits.text_bytes_max));
         }
         let translated = match limits.syntax {
-            Syntax::Re2 => re2::translate(text),
-            Syntax::Java => translate_java(text),
+            PatternSyntax::Re2 => re2::translate(text),
+            PatternSyntax::Java => translate_java(text),
         };
         // Compile the unanchored pattern first: inside the anchoring group, an invalid pattern such as `a)(b`
         // would be accepted.
-        let anywhere = build(&translated, limits)?;
-        let whole = build(&format!("^(?:{translated})$"), limits)?;
-        Ok(Self { anywhere, whole })
+        let unanchored = build(&translated, limits)?;
+        let anchored = build(&format!("^(?:{translated})$"), limits)?;
+        Ok(Self { unanchored, anchored })
     }
 
     /// Returns whether the pattern matches the entire text, like Java's `Matcher.matches`.
     pub fn matches(&self, text: &str) -> bool {
-        self.whole.is_match(text)
+        self.anchored.is_match(text)
     }
 
     /// Replaces every match in the text, as Java's `String.replaceAll` does. `$1` in the replacement is the first group.
     pub fn replace_all(&self, text: &str, replacement: &str) -> String {
-        self.anywhere.replace_all(text, translate_replacement(replacement)).into_owned()
+        self.unanchored.replace_all(text, translate_replacement(replacement)).into_owned()
     }
 }
 
@@ -99,8 +99,8 @@ fn build(text: &str, limits: PatternLimits) -> Result<Regex, PatternError> {
     RegexBuilder::new(text).size_limit(limits.automaton_bytes_max).build().map_err(|error| {
         // Use only the last line. The earlier lines quote the translated pattern, which the user did not write.
         let message = error.to_string();
-        let why = message.lines().last().unwrap_or_default().trim_start_matches("error: ");
-        PatternError::Invalid(why.to_owned())
+        let reason = message.lines().last().unwrap_or_default().trim_start_matches("error: ");
+        PatternError::Invalid(reason.to_owned())
     })
 }
 
@@ -109,9 +109,9 @@ fn build(text: &str, limits: PatternLimits) -> Result<Regex, PatternError> {
 fn translate_java(mut pattern: &str) -> String {
     let mut translated = String::new();
     while let Some((before, escaped)) = pattern.split_once('\\') {
-        let (letter, mut rest) = escaped.split_at(escaped.chars().next().map_or(0, char::len_utf8));
+        let (escaped_char, mut rest) = escaped.split_at(escaped.chars().next().map_or(0, char::len_utf8));
         translated.push_str(before);
-        match letter {
+        match escaped_char {
             "Q" => {
                 let quoted;
                 (quoted, rest) = rest.split_once("\\E").unwrap_or((rest, ""));
@@ -121,7 +121,7 @@ fn translate_java(mut pattern: &str) -> String {
             "W" => translated.push_str("[^0-9A-Za-z_]"),
             "d" => translated.push_str("[0-9]"),
             "D" => translated.push_str("[^0-9]"),
-            _ => translated.extend(["\\", letter]),
+            _ => translated.extend(["\\", escaped_char]),
         }
         pattern = rest;
     }
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_mean_what_they_mean_in_java_and_re2() {
+    fn patterns_match_as_in_java_and_re2() {
         for (pattern, text, matches) in [
             ("orders|bills", "orders", true),
             ("orders|bills", "orders-eu", false),
@@ -180,8 +180,8 @@ mod tests {
     }
 
     #[test]
-    fn the_rarer_forms_of_re2_mean_what_they_mean_there() {
-        for (pattern, fits, misses) in [
+    fn uncommon_constructs_match_as_in_re2() {
+        for (pattern, matching, non_matching) in [
             (r"a[^[]+", "a-1", "a["),
             (r"[+--1]+", "+,-1", "0"),
             (r"[a&&b]+", "a&b", "c"),
@@ -204,26 +204,28 @@ mod tests {
             (r"\s", " ", "\u{a0}"),
         ] {
             let compiled = compile(pattern).expect(pattern);
-            assert!(compiled.matches(fits) && !compiled.matches(misses), "{pattern}");
+            assert!(compiled.matches(matching) && !compiled.matches(non_matching), "{pattern}");
         }
-        for wrong in
+        for invalid in
             ["[a", "[]", "[b-a]", "[a-", r"[a-\d]", r"(a)\1", "a\\", "(?<=a)b", r"\p{Nothing}", r"\x4"]
         {
-            assert!(compile(wrong).is_err(), "{wrong}");
+            assert!(compile(invalid).is_err(), "{invalid}");
         }
         let java = Pattern::compile("[a-c&&[^b]]", PatternLimits::OPERATOR).expect("an intersection");
         assert!(java.matches("a") && !java.matches("b"));
     }
 
     #[test]
-    fn long_ids_leave_less_room_for_a_filter() {
-        let fits = |pattern, longest| Pattern::compile(pattern, PatternLimits::for_ids_of(longest)).is_ok();
-        assert!(fits("(?:[ -~]?){1000}", 1000) && fits("sink-.*-[0-9]+", 32_000));
-        assert!(!fits("(?:[ -~]?){1000}", 32_000));
+    fn long_ids_lower_the_size_limit_of_a_filter() {
+        let compiles = |pattern, longest| {
+            Pattern::compile(pattern, PatternLimits::for_transactional_ids(longest)).is_ok()
+        };
+        assert!(compiles("(?:[ -~]?){1000}", 1000) && compiles("sink-.*-[0-9]+", 32_000));
+        assert!(!compiles("(?:[ -~]?){1000}", 32_000));
     }
 
     #[test]
-    fn a_pattern_that_is_wrong_or_costly_is_refused() {
+    fn invalid_or_oversized_patterns_are_rejected() {
         assert_eq!(compile("a)(b").err(), Some(PatternError::Invalid("unopened group".to_owned())));
         assert_eq!(compile(&"a".repeat(40_000)).err(), Some(PatternError::TooLong(32 << 10)));
         let costly = compile("(a{1000}){1000}").expect_err("a million states");
@@ -231,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn replacements_are_javas() {
+    fn replacements_use_java_syntax() {
         let pattern = Pattern::compile("(?<user>a+)", PatternLimits::OPERATOR).expect("the pattern is valid");
         assert_eq!(pattern.replace_all("aa-a", r"$1_x\$\/${user}"), "aa_x$/aa-a_x$/a");
     }

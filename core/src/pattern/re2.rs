@@ -13,16 +13,16 @@
 
 /// Translates an RE2 pattern into the syntax of the `regex` crate.
 pub(super) fn translate(pattern: &str) -> String {
-    let (mut rest, mut translated) = (Rest(pattern), String::new());
-    while let Some(character) = rest.take() {
+    let (mut rest, mut translated) = (PatternCursor(pattern), String::new());
+    while let Some(character) = rest.next_char() {
         match character {
             '\\' if rest.skip("Q") => {
                 let quoted;
                 (quoted, rest.0) = rest.0.split_once("\\E").unwrap_or((rest.0, ""));
                 translated.push_str(&regex::escape(quoted));
             }
-            '\\' => translated.push_str(&rest.escape().text()),
-            '[' => translated.push_str(&rest.class()),
+            '\\' => translated.push_str(&rest.read_escape().into_regex_syntax()),
+            '[' => translated.push_str(&rest.read_class()),
             '{' if !rest.is_repetition() => translated.push_str("\\{"),
             // Drop the group name: no caller looks groups up by name, and RE2 accepts names that `regex`
             // rejects.
@@ -34,7 +34,7 @@ pub(super) fn translate(pattern: &str) -> String {
 }
 
 /// One literal character or escape sequence of an RE2 pattern.
-enum Item {
+enum PatternToken {
     Character(char),
     /// A character class such as `\d`, already in `regex` syntax. A hyphen after a class does not start a
     /// range.
@@ -43,9 +43,9 @@ enum Item {
     Other(String),
 }
 
-impl Item {
+impl PatternToken {
     /// Renders the token in `regex` syntax. The result is valid both inside and outside a character class.
-    fn text(self) -> String {
+    fn into_regex_syntax(self) -> String {
         match self {
             Self::Character(character) => format!("\\x{{{:x}}}", u32::from(character)),
             Self::Class(text) | Self::Other(text) => text,
@@ -54,10 +54,10 @@ impl Item {
 }
 
 /// A cursor over the part of the RE2 pattern that has not been translated yet.
-struct Rest<'a>(&'a str);
+struct PatternCursor<'a>(&'a str);
 
-impl<'a> Rest<'a> {
-    fn take(&mut self) -> Option<char> {
+impl<'a> PatternCursor<'a> {
+    fn next_char(&mut self) -> Option<char> {
         let character = self.0.chars().next()?;
         self.0 = &self.0[character.len_utf8()..];
         Some(character)
@@ -69,16 +69,16 @@ impl<'a> Rest<'a> {
     }
 
     /// Consumes `open`, a word and `close`, and returns the word. Consumes nothing unless all three come next.
-    fn enclosed(&mut self, open: &str, close: &str) -> Option<&'a str> {
+    fn read_enclosed_word(&mut self, open: &str, close: &str) -> Option<&'a str> {
         let inner = self.0.strip_prefix(open)?;
-        let is_of_word = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '^';
-        let after = inner.trim_start_matches(is_of_word);
+        let is_word_char = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '^';
+        let after = inner.trim_start_matches(is_word_char);
         self.0 = after.strip_prefix(close)?;
         Some(&inner[..inner.len() - after.len()])
     }
 
     fn skip_group_name(&mut self) -> bool {
-        self.enclosed("?P<", ">").or_else(|| self.enclosed("?<", ">")).is_some()
+        self.read_enclosed_word("?P<", ">").or_else(|| self.read_enclosed_word("?<", ">")).is_some()
     }
 
     /// Returns whether the input after a `{` completes a repetition: `n}`, `n,}` or `n,m}`.
@@ -90,51 +90,53 @@ impl<'a> Rest<'a> {
     }
 
     /// Parses the escape sequence that follows a backslash.
-    fn escape(&mut self) -> Item {
-        let class = |text: &str| Item::Class(text.to_owned());
-        let Some(letter) = self.take() else { return Item::Other("\\".to_owned()) };
-        match letter {
+    fn read_escape(&mut self) -> PatternToken {
+        let class = |text: &str| PatternToken::Class(text.to_owned());
+        let Some(escaped_char) = self.next_char() else { return PatternToken::Other("\\".to_owned()) };
+        match escaped_char {
             'w' => class("[0-9A-Za-z_]"),
             'W' => class("[^0-9A-Za-z_]"),
             'd' => class("[0-9]"),
             'D' => class("[^0-9]"),
             's' => class(r"[\t\n\f\r\x20]"),
             'S' => class(r"[^\t\n\f\r\x20]"),
-            'p' | 'P' => self.unicode_class(letter == 'P'),
-            'x' => match self.enclosed("{", "}") {
-                Some(digits) => Item::Other(format!("\\x{{{digits}}}")),
-                None => Item::Other(format!(
+            'p' | 'P' => self.read_unicode_class(escaped_char == 'P'),
+            'x' => match self.read_enclosed_word("{", "}") {
+                Some(digits) => PatternToken::Other(format!("\\x{{{digits}}}")),
+                None => PatternToken::Other(format!(
                     "\\x{}",
-                    String::from_iter([self.take(), self.take()].into_iter().flatten())
+                    String::from_iter([self.next_char(), self.next_char()].into_iter().flatten())
                 )),
             },
             // A single digit other than 0 is a back-reference.
-            '0'..='7' if letter == '0' || self.0.starts_with(|c: char| c.is_digit(8)) => self.octal(letter),
-            _ if letter.is_ascii_alphanumeric() => Item::Other(format!("\\{letter}")),
-            _ => Item::Character(letter),
+            '0'..='7' if escaped_char == '0' || self.0.starts_with(|c: char| c.is_digit(8)) => {
+                self.read_octal(escaped_char)
+            }
+            _ if escaped_char.is_ascii_alphanumeric() => PatternToken::Other(format!("\\{escaped_char}")),
+            _ => PatternToken::Character(escaped_char),
         }
     }
 
     /// Parses an octal escape that starts with the digit `first`, consuming up to two more digits.
-    fn octal(&mut self, first: char) -> Item {
-        let more = self.0.chars().take(2).take_while(|c| c.is_digit(8)).count();
+    fn read_octal(&mut self, first: char) -> PatternToken {
+        let extra_digits = self.0.chars().take(2).take_while(|c| c.is_digit(8)).count();
         let digits;
-        (digits, self.0) = self.0.split_at(more);
+        (digits, self.0) = self.0.split_at(extra_digits);
         let code = u32::from_str_radix(&format!("{first}{digits}"), 8).expect("the digits are octal");
-        Item::Character(char::from_u32(code).expect("three octal digits are below the surrogates"))
+        PatternToken::Character(char::from_u32(code).expect("three octal digits are below the surrogates"))
     }
 
     /// Parses the name of a Unicode class after `\p` or `\P`: `L`, `{Greek}` or `{^Greek}`.
-    fn unicode_class(&mut self, is_negated: bool) -> Item {
-        let (name, is_negated) = match self.enclosed("{", "}") {
+    fn read_unicode_class(&mut self, is_negated: bool) -> PatternToken {
+        let (name, is_negated) = match self.read_enclosed_word("{", "}") {
             Some(name) => (name.trim_start_matches('^').to_owned(), is_negated != name.starts_with('^')),
-            None => (String::from_iter(self.take()), is_negated),
+            None => (String::from_iter(self.next_char()), is_negated),
         };
-        Item::Class(format!("\\{}{{{name}}}", if is_negated { 'P' } else { 'p' }))
+        PatternToken::Class(format!("\\{}{{{name}}}", if is_negated { 'P' } else { 'p' }))
     }
 
     /// Translates a bracketed character class, from after its `[` through its closing `]`.
-    fn class(&mut self) -> String {
+    fn read_class(&mut self) -> String {
         let mut class = String::from(if self.skip("^") { "[^" } else { "[" });
         // A `]` in the first position is a literal.
         let mut is_first = true;
@@ -143,24 +145,25 @@ impl<'a> Rest<'a> {
                 return class + "]";
             }
             is_first = false;
-            if let Some(name) = self.enclosed("[:", ":]") {
+            if let Some(name) = self.read_enclosed_word("[:", ":]") {
                 class.push_str(&format!("[:{name}:]"));
                 continue;
             }
-            let Some(low) = self.class_item() else { return class };
-            let is_range = !matches!(low, Item::Class(_)) && !self.0.starts_with("-]") && self.skip("-");
-            class.push_str(&low.text());
+            let Some(low) = self.read_class_token() else { return class };
+            let is_range =
+                !matches!(low, PatternToken::Class(_)) && !self.0.starts_with("-]") && self.skip("-");
+            class.push_str(&low.into_regex_syntax());
             if is_range {
                 class.push('-');
-                class.extend(self.class_item().map(Item::text));
+                class.extend(self.read_class_token().map(PatternToken::into_regex_syntax));
             }
         }
     }
 
-    fn class_item(&mut self) -> Option<Item> {
-        Some(match self.take()? {
-            '\\' => self.escape(),
-            other => Item::Character(other),
+    fn read_class_token(&mut self) -> Option<PatternToken> {
+        Some(match self.next_char()? {
+            '\\' => self.read_escape(),
+            other => PatternToken::Character(other),
         })
     }
 }

@@ -5,7 +5,7 @@
 //! postcard encoding of that type's payload. As in Kafka, readers skip types that they do not know.
 
 use super::voters::VoterSet;
-use crate::batch::{self, BatchHeader, Builder, Codec, ValidBatch, stamp};
+use crate::batch::{self, BatchBuilder, BatchHeader, Codec, ValidBatch, stamp};
 use crate::ids::{BrokerId, LeaderEpoch, Offset};
 use crate::time::Timestamp;
 use bytes::{Bytes, BytesMut};
@@ -57,7 +57,7 @@ pub struct SnapshotHeader {
 pub struct BadControlBatch;
 
 impl ControlRecord {
-    const fn kind(&self) -> i16 {
+    const fn type_code(&self) -> i16 {
         match self {
             Self::LeaderChange(_) => LEADER_CHANGE,
             Self::Voters(_) => VOTERS,
@@ -66,7 +66,7 @@ impl ControlRecord {
         }
     }
 
-    fn value(&self) -> Vec<u8> {
+    fn encode_value(&self) -> Vec<u8> {
         let value = match self {
             Self::LeaderChange(change) => postcard::to_allocvec(change),
             Self::Voters(voters) => postcard::to_allocvec(voters),
@@ -96,26 +96,26 @@ impl ControlRecord {
 /// Builds a control batch from `records`. The batch has no offset or epoch until [`LogBatch::stamped`] assigns
 /// them.
 pub fn control_batch(records: &[ControlRecord], now: Timestamp) -> ValidBatch {
-    let mut builder = Builder::new(Codec::None).control();
+    let mut builder = BatchBuilder::new(Codec::None).control();
     for record in records {
         let mut key = [0; 4];
         key[..2].copy_from_slice(&VERSION.to_be_bytes());
-        key[2..].copy_from_slice(&record.kind().to_be_bytes());
-        builder.push(now, Some(&key), Some(&record.value()), &[]);
+        key[2..].copy_from_slice(&record.type_code().to_be_bytes());
+        builder.push(now, Some(&key), Some(&record.encode_value()), &[]);
     }
     builder.build()
 }
 
 /// Decodes the control records of a batch, each with its offset. Skips records of unknown types.
 pub fn control_records(batch: &Bytes) -> Result<Vec<(Offset, ControlRecord)>, BadControlBatch> {
-    let mut found = Vec::new();
+    let mut records = Vec::new();
     for record in batch::records(batch).map_err(|_| BadControlBatch)? {
         let record = record.map_err(|_| BadControlBatch)?;
         let key = record.key.ok_or(BadControlBatch)?;
         let value = record.value.unwrap_or_default();
-        found.extend(ControlRecord::parse(&key, &value)?.map(|control| (record.offset, control)));
+        records.extend(ControlRecord::parse(&key, &value)?.map(|control| (record.offset, control)));
     }
-    Ok(found)
+    Ok(records)
 }
 
 /// A record batch of the metadata log in its stored form, together with its parsed header.
@@ -139,24 +139,24 @@ impl LogBatch {
     /// Iterates over the complete batches at the front of `bytes`. Ignores a trailing partial batch, because a
     /// leader may truncate a reply at any byte. A corrupt batch yields `Err` and ends the iteration.
     pub fn split(mut bytes: Bytes) -> impl Iterator<Item = Result<Self, BadBatch>> {
-        let mut is_over = false;
+        let mut is_finished = false;
         std::iter::from_fn(move || {
-            if is_over {
+            if is_finished {
                 return None;
             }
             let header = match BatchHeader::parse(&bytes) {
                 Ok(header) if header.size_bytes() <= bytes.len() => header,
                 Ok(_) | Err(batch::HeaderError::Short) => return None,
                 Err(_) => {
-                    is_over = true;
+                    is_finished = true;
                     return Some(Err(BadBatch));
                 }
             };
             let batch = bytes.split_to(header.size_bytes());
-            let is_sound =
-                batch::crc_holds(&batch) && header.last_offset_delta >= 0 && header.base_offset.0 >= 0;
-            is_over = !is_sound;
-            Some(if is_sound { Ok(Self { header, bytes: batch }) } else { Err(BadBatch) })
+            let is_valid =
+                batch::is_crc_valid(&batch) && header.last_offset_delta >= 0 && header.base_offset.0 >= 0;
+            is_finished = !is_valid;
+            Some(if is_valid { Ok(Self { header, bytes: batch }) } else { Err(BadBatch) })
         })
     }
 }
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn control_records_read_back() {
+    fn control_records_round_trip() {
         let batch = control_batch(&samples(), Timestamp(1));
         let batch = LogBatch::stamped(&batch, Offset(10), LeaderEpoch(3));
         assert!(batch.header.attributes.is_control());
@@ -199,25 +199,25 @@ mod tests {
     }
 
     #[test]
-    fn values_of_released_versions() {
+    fn values_match_the_released_encoding() {
         let golden = ["0202020401 02", "0102{7}010450454552016809", "0a", ""];
         for (record, golden) in samples().iter().zip(golden) {
-            let hex: String = record.value().iter().map(|b| format!("{b:02x}")).collect();
+            let hex: String = record.encode_value().iter().map(|b| format!("{b:02x}")).collect();
             assert_eq!(hex, golden.replace("{7}", &"07".repeat(16)).replace(' ', ""), "{record:?}");
         }
     }
 
     #[test]
-    fn a_reply_that_is_cut_keeps_its_whole_batches_and_a_damaged_one_is_refused() {
+    fn split_drops_a_partial_batch_and_rejects_a_corrupt_batch() {
         let batch = control_batch(&samples(), Timestamp(1));
-        let one = LogBatch::stamped(&batch, Offset(0), LeaderEpoch(1));
-        let two = LogBatch::stamped(&batch, Offset(4), LeaderEpoch(1));
-        let mut both = BytesMut::from(&one.bytes[..]);
-        both.extend_from_slice(&two.bytes);
-        let cut = both.clone().freeze().slice(..both.len() - 1);
-        assert_eq!(LogBatch::split(cut).collect::<Vec<_>>(), [Ok(one.clone())]);
+        let first = LogBatch::stamped(&batch, Offset(0), LeaderEpoch(1));
+        let second = LogBatch::stamped(&batch, Offset(4), LeaderEpoch(1));
+        let mut both = BytesMut::from(&first.bytes[..]);
+        both.extend_from_slice(&second.bytes);
+        let truncated = both.clone().freeze().slice(..both.len() - 1);
+        assert_eq!(LogBatch::split(truncated).collect::<Vec<_>>(), [Ok(first.clone())]);
         let last = both.len() - 1;
         both[last] ^= 1;
-        assert_eq!(LogBatch::split(both.freeze()).collect::<Vec<_>>(), [Ok(one), Err(BadBatch)]);
+        assert_eq!(LogBatch::split(both.freeze()).collect::<Vec<_>>(), [Ok(first), Err(BadBatch)]);
     }
 }

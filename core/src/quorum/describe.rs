@@ -1,7 +1,7 @@
 //! Reports the state of the quorum to operators (DescribeQuorum, KIP-595, KIP-836).
 
 use super::voters::ReplicaKey;
-use super::{Quorum, Role};
+use super::{Quorum, QuorumRole};
 use crate::ids::{LeaderEpoch, Offset};
 use crate::time::Instant;
 
@@ -34,30 +34,32 @@ pub struct ReplicaStatus {
 impl Quorum {
     /// Returns the replication progress of `replica`. The progress fields are `None` unless this replica is the
     /// leader.
-    pub fn status_of(&self, replica: ReplicaKey, now: Instant) -> ReplicaStatus {
+    pub fn replica_status(&self, replica: ReplicaKey, now: Instant) -> ReplicaStatus {
         let unknown = ReplicaStatus { replica, log_end: None, fetched_at: None, caught_up_at: None };
         match &self.role {
-            Role::Leader(_) if replica == self.me => ReplicaStatus {
+            QuorumRole::Leader(_) if replica == self.local_key => ReplicaStatus {
                 replica,
                 log_end: Some(self.log.end),
                 fetched_at: Some(now),
                 caught_up_at: Some(now),
             },
-            Role::Leader(state) => state.replicas.get(&replica).map_or(unknown, |known| ReplicaStatus {
-                replica,
-                log_end: Some(known.end),
-                fetched_at: Some(known.fetched_at),
-                caught_up_at: known.caught_up_at,
-            }),
+            QuorumRole::Leader(state) => {
+                state.replicas.get(&replica).map_or(unknown, |progress| ReplicaStatus {
+                    replica,
+                    log_end: Some(progress.end),
+                    fetched_at: Some(progress.fetched_at),
+                    caught_up_at: progress.caught_up_at,
+                })
+            }
             _ => unknown,
         }
     }
 
     /// Returns the status of the quorum as this replica sees it.
     pub fn describe(&self, now: Instant) -> QuorumStatus {
-        let status = |replica: ReplicaKey| self.status_of(replica, now);
+        let status = |replica: ReplicaKey| self.replica_status(replica, now);
         let observers: Vec<ReplicaKey> = match &self.role {
-            Role::Leader(state) => {
+            QuorumRole::Leader(state) => {
                 state.replicas.keys().filter(|key| !self.voters().contains(**key)).copied().collect()
             }
             _ => Vec::new(),

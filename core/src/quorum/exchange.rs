@@ -1,11 +1,11 @@
 //! The inputs, effects and settings of the [`Quorum`](super::Quorum) state machine.
 
 use super::control::LogBatch;
-use super::message::{FetchReply, Message, SnapshotChunk, SnapshotId};
+use super::message::{FetchReply, QuorumMessage, SnapshotChunk, SnapshotId};
 use super::voters::{ReplicaKey, Voter, VoterHistory, VoterSet};
 use crate::batch::ValidBatch;
 use crate::ids::{BrokerId, LeaderEpoch, Offset, Token};
-use crate::replica::Epochs;
+use crate::replica::LeaderEpochIndex;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -28,7 +28,7 @@ pub struct QuorumConfig {
     /// batch is still sent.
     pub fetch_bytes_max: usize,
     /// `controller.quorum.fetch.snapshot.max.bytes`: the maximum number of snapshot bytes in one reply.
-    pub snapshot_piece_bytes_max: usize,
+    pub snapshot_chunk_bytes_max: usize,
 }
 
 impl Default for QuorumConfig {
@@ -39,7 +39,7 @@ impl Default for QuorumConfig {
             fetch_wait_max: Duration::from_millis(300),
             retry_backoff: Duration::from_millis(50),
             fetch_bytes_max: 1 << 20,
-            snapshot_piece_bytes_max: 1 << 20,
+            snapshot_chunk_bytes_max: 1 << 20,
         }
     }
 }
@@ -55,7 +55,7 @@ pub struct VoteRecord {
 
 /// The state of a metadata log replica that was recovered from disk at node startup.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Recovered {
+pub struct RecoveredQuorumState {
     /// The contents of the `quorum-state` file, or `None` if the file was never written.
     pub vote: Option<VoteRecord>,
     /// The start of the log: the end of a snapshot, or offset 0.
@@ -68,7 +68,7 @@ pub struct Recovered {
     /// the page cache only.
     pub flushed: Offset,
     /// The start offset of each leader epoch in the log.
-    pub epochs: Epochs,
+    pub epochs: LeaderEpochIndex,
     /// The history of voter sets: the snapshot's set or else the configured one, followed by the changes in the
     /// log.
     pub voters: VoterHistory,
@@ -78,12 +78,12 @@ pub struct Recovered {
 
 /// An event that the [`Quorum`](super::Quorum) state machine handles.
 #[derive(Clone, Debug)]
-pub enum Input {
+pub enum QuorumInput {
     /// A message arrived from a peer. The machine validates the message and does not trust its contents.
     Received {
         /// The replica that sent the message.
         from: ReplicaKey,
-        message: Message,
+        message: QuorumMessage,
         /// The record batches of a fetch reply, or the bytes of a snapshot chunk.
         payload: Bytes,
     },
@@ -121,7 +121,7 @@ pub enum Input {
         /// The directory id and endpoints of the new voter.
         voter: Voter,
         /// How long the leader waits for the new voter to catch up.
-        wait: Duration,
+        catch_up_timeout: Duration,
     },
     /// An operator requests the removal of a voter (KIP-853).
     RemoveVoter {
@@ -144,12 +144,12 @@ pub enum Input {
 /// An action that the [`Quorum`](super::Quorum) state machine requests from its shell. The shell must carry out
 /// storage effects in order.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Effect {
+pub enum QuorumEffect {
     /// Send a message to a peer.
     Send {
         /// The node to send the message to.
         to: BrokerId,
-        message: Message,
+        message: QuorumMessage,
     },
     /// Reply to a fetch with the log's batches in `from..until`, limited to the complete batches that fit in
     /// one frame.
@@ -210,7 +210,7 @@ pub enum Effect {
         result: Result<(), VoterChangeError>,
     },
     /// Report an event in the node's log for operators.
-    Log(Event),
+    Log(QuorumEvent),
     /// Stop the node for the given reason: the leader's log contradicts a record committed here, or a rival
     /// recovered quorum is already running.
     Halt(&'static str),
@@ -237,7 +237,7 @@ pub enum VoterChangeError {
 
 /// A quorum event that the shell reports in the node's log for operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Event {
+pub enum QuorumEvent {
     /// This replica abandoned its leader, because the fetch timeout expired or the leader's process appears
     /// dead.
     LeaderLost {
@@ -269,9 +269,9 @@ pub enum Event {
     Resigned {
         /// The epoch in which this replica was the leader.
         epoch: LeaderEpoch,
-        why: &'static str,
+        reason: &'static str,
         /// Whether the leader resigned because its node is shutting down cleanly.
-        is_asked: bool,
+        is_shutdown: bool,
     },
     /// This replica truncated its log to remove records that the leader does not have.
     Truncated {
@@ -286,15 +286,15 @@ pub enum Event {
     /// disk for this node id. Holds the local replica's key.
     ForeignDirectory(ReplicaKey),
     /// The given candidate requested a vote from the disk that this replica replaced.
-    VoteOfLostDisk(ReplicaKey),
+    VoteForReplacedDisk(ReplicaKey),
     /// The given peer belongs to a rival quorum: a separate recovery of the same lost quorum.
     RivalQuorum(BrokerId),
     /// Two replicas claim to be the leader of the same epoch, which violates Raft's election safety.
     SecondLeader {
         /// The leader that this replica already knows for the epoch.
-        known: ReplicaKey,
+        known_leader: ReplicaKey,
         /// The other replica that claims to be the leader of the same epoch.
-        claims: ReplicaKey,
+        claimed_leader: ReplicaKey,
     },
     /// The given peer sent batches that are corrupt or do not continue the local log.
     BadRecords(ReplicaKey),

@@ -2,10 +2,10 @@
 //! snapshot when the leader's log starts after the local log end.
 
 use super::control::LogBatch;
-use super::exchange::{Effect, Event, VoteRecord};
-use super::message::{FetchOutcome, FetchReply, Message, SnapshotChunk, SnapshotFetch, SnapshotId};
+use super::exchange::{QuorumEffect, QuorumEvent, VoteRecord};
+use super::message::{FetchOutcome, FetchReply, QuorumMessage, SnapshotChunk, SnapshotFetch, SnapshotId};
 use super::voters::{ReplicaKey, VoterSet};
-use super::{Quorum, Role};
+use super::{Quorum, QuorumRole};
 use crate::ids::{LeaderEpoch, Offset};
 use crate::machine::Outbox;
 use crate::time::{Instant, Now};
@@ -15,50 +15,50 @@ use std::time::Duration;
 
 /// A delay long enough to act as no deadline. Used while a snapshot is being installed, because the shell's
 /// reply triggers the next fetch.
-const FAR: Duration = Duration::from_secs(86_400);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(86_400);
 
 /// The state of a voter that replicates the leader's log.
 #[derive(Clone, Debug)]
-pub struct Follower {
+pub struct QuorumFollowerState {
     /// The leader that this follower fetches from.
     pub leader: ReplicaKey,
     /// The time at which the follower abandons the leader and campaigns, unless a fetch reply arrives first.
-    pub lost_at: Instant,
+    pub leader_expires_at: Instant,
     /// Whether this leader has replied to a fetch. If so, the follower considers the leader alive and rejects
     /// pre-votes (KIP-996).
     pub has_fetched: bool,
     /// The state of the follower's fetch requests to the leader.
-    pub fetcher: Fetcher,
+    pub fetcher: QuorumFetcher,
 }
 
 /// The state of a replica that replicates the leader's log but does not vote.
 #[derive(Clone, Debug)]
-pub struct Observer {
+pub struct QuorumObserverState {
     /// The leader that this observer fetches from, or `None` while it is searching for one.
     pub leader: Option<ReplicaKey>,
     /// The time at which the observer abandons the leader and searches for another, unless a fetch reply
     /// arrives first.
-    pub lost_at: Instant,
+    pub leader_expires_at: Instant,
     /// The state of the observer's fetch requests.
-    pub fetcher: Fetcher,
+    pub fetcher: QuorumFetcher,
 }
 
-impl Observer {
+impl QuorumObserverState {
     /// Creates the state of an observer that has yet to find the leader.
     pub(super) const fn searching(now: Instant) -> Self {
-        Self { leader: None, lost_at: now, fetcher: Fetcher::new(now) }
+        Self { leader: None, leader_expires_at: now, fetcher: QuorumFetcher::new(now) }
     }
 }
 
 /// Tracks a follower's or observer's fetches of records and snapshot chunks. At most one request is in flight.
 #[derive(Clone, Debug)]
-pub struct Fetcher {
+pub struct QuorumFetcher {
     /// The time at which the next request is sent, or an unanswered request is retried.
     pub due_at: Instant,
     /// The correlation id of the request in flight, if any.
     in_flight: Option<u64>,
     /// The time at which the most recent request was sent.
-    asked_at: Instant,
+    sent_at: Instant,
     /// Whether the last reply was unusable, so that the next request must wait until `due_at`.
     is_backing_off: bool,
     /// The highest high watermark that the leader has reported.
@@ -69,12 +69,12 @@ pub struct Fetcher {
     is_installing: bool,
 }
 
-impl Fetcher {
+impl QuorumFetcher {
     const fn new(due_at: Instant) -> Self {
         Self {
             due_at,
             in_flight: None,
-            asked_at: due_at,
+            sent_at: due_at,
             is_backing_off: false,
             high_watermark: Offset::ZERO,
             download: None,
@@ -84,18 +84,18 @@ impl Fetcher {
 }
 
 impl Quorum {
-    fn fetcher_mut(&mut self) -> Option<&mut Fetcher> {
+    fn fetcher_mut(&mut self) -> Option<&mut QuorumFetcher> {
         match &mut self.role {
-            Role::Follower(state) => Some(&mut state.fetcher),
-            Role::Observer(state) => Some(&mut state.fetcher),
+            QuorumRole::Follower(state) => Some(&mut state.fetcher),
+            QuorumRole::Observer(state) => Some(&mut state.fetcher),
             _ => None,
         }
     }
 
     /// Returns the time at which to abandon the leader if it sends no reply from now on: the fetch timeout plus
     /// jitter.
-    fn lost_at(&mut self, now: Now) -> Instant {
-        now.mono + self.config.fetch_timeout + self.random.up_to(self.config.fetch_timeout / 4)
+    fn next_leader_expiry(&mut self, now: Now) -> Instant {
+        now.mono + self.config.fetch_timeout + self.random.duration_below(self.config.fetch_timeout / 4)
     }
 
     /// Starts to replicate from `leader` in `epoch`, as a follower or observer. Does nothing if the epoch is
@@ -105,40 +105,50 @@ impl Quorum {
         now: Now,
         epoch: LeaderEpoch,
         leader: ReplicaKey,
-        out: &mut Outbox<Effect>,
+        out: &mut Outbox<QuorumEffect>,
     ) {
         if epoch < self.epoch() {
             return;
         }
         if epoch == self.epoch()
-            && let Some(known) = self.leader()
+            && let Some(known_leader) = self.leader()
         {
-            if known.id != leader.id {
-                out.push(Effect::Log(Event::SecondLeader { known, claims: leader }));
+            if known_leader.id != leader.id {
+                out.push(QuorumEffect::Log(QuorumEvent::SecondLeader {
+                    known_leader,
+                    claimed_leader: leader,
+                }));
             }
             return;
         }
         self.leave_leadership("another replica leads", out);
-        self.lost = None;
+        self.silent_leader = None;
         if epoch > self.epoch() {
-            self.promise(VoteRecord { epoch, voted_for: None }, out);
+            self.update_vote(VoteRecord { epoch, voted_for: None }, out);
         }
-        let (lost_at, fetcher) = (self.lost_at(now), Fetcher::new(now.mono));
-        self.role = match self.may_lead() {
-            true => Role::Follower(Follower { leader, lost_at, has_fetched: false, fetcher }),
-            false => Role::Observer(Observer { leader: Some(leader), lost_at, fetcher }),
+        let (leader_expires_at, fetcher) = (self.next_leader_expiry(now), QuorumFetcher::new(now.mono));
+        self.role = match self.can_campaign() {
+            true => QuorumRole::Follower(QuorumFollowerState {
+                leader,
+                leader_expires_at,
+                has_fetched: false,
+                fetcher,
+            }),
+            false => {
+                QuorumRole::Observer(QuorumObserverState { leader: Some(leader), leader_expires_at, fetcher })
+            }
         };
-        out.push(Effect::Log(Event::Following { leader, epoch }));
+        out.push(QuorumEffect::Log(QuorumEvent::Following { leader, epoch }));
         self.fetch(now, out);
     }
 
-    pub(super) fn follower_timeout(&mut self, now: Now, out: &mut Outbox<Effect>) {
-        let Role::Follower(state) = &self.role else { return };
-        if state.lost_at <= now.mono {
+    pub(super) fn handle_follower_timeout(&mut self, now: Now, out: &mut Outbox<QuorumEffect>) {
+        let QuorumRole::Follower(state) = &self.role else { return };
+        if state.leader_expires_at <= now.mono {
             let leader = state.leader;
-            let is_dead = self.dead == Some(leader.id);
-            out.push(Effect::Log(Event::LeaderLost { leader, is_dead }));
-            self.lost = (!is_dead).then_some(leader.id);
+            let is_dead = self.dead_peer == Some(leader.id);
+            out.push(QuorumEffect::Log(QuorumEvent::LeaderLost { leader, is_dead }));
+            self.silent_leader = (!is_dead).then_some(leader.id);
             return self.campaign(now, Some(leader), out);
         }
         if state.fetcher.due_at <= now.mono {
@@ -146,30 +156,30 @@ impl Quorum {
         }
     }
 
-    pub(super) fn observer_timeout(&mut self, now: Now, out: &mut Outbox<Effect>) {
+    pub(super) fn handle_observer_timeout(&mut self, now: Now, out: &mut Outbox<QuorumEffect>) {
         let backoff = self.config.retry_backoff;
-        let probe_at = now.mono + backoff * 2 + self.random.up_to(backoff);
-        let Role::Observer(state) = &mut self.role else { return };
+        let probe_at = now.mono + backoff * 2 + self.random.duration_below(backoff);
+        let QuorumRole::Observer(state) = &mut self.role else { return };
         if state.fetcher.due_at > now.mono {
             return;
         }
         match state.leader {
-            Some(leader) if state.lost_at <= now.mono => {
-                let is_dead = self.dead == Some(leader.id);
-                out.push(Effect::Log(Event::LeaderLost { leader, is_dead }));
-                self.role = Role::Observer(Observer::searching(now.mono));
+            Some(leader) if state.leader_expires_at <= now.mono => {
+                let is_dead = self.dead_peer == Some(leader.id);
+                out.push(QuorumEffect::Log(QuorumEvent::LeaderLost { leader, is_dead }));
+                self.role = QuorumRole::Observer(QuorumObserverState::searching(now.mono));
             }
             Some(_) => self.fetch(now, out),
             None => {
                 state.fetcher.due_at = probe_at;
-                self.probe(out);
+                self.probe_for_leader(out);
             }
         }
     }
 
     /// Sends a new fetch immediately if this replica is a follower or observer. The new request replaces any
     /// request in flight, whose reply may be lost.
-    pub(super) fn fetch_again(&mut self, now: Now, out: &mut Outbox<Effect>) {
+    pub(super) fn fetch_again(&mut self, now: Now, out: &mut Outbox<QuorumEffect>) {
         if self.fetcher_mut().is_some() {
             self.fetch(now, out);
         }
@@ -177,7 +187,7 @@ impl Quorum {
 
     /// Sends the next fetch for records or for a snapshot chunk. The fetch offset acknowledges all earlier
     /// records, so an unflushed log is flushed first (CQ-02).
-    fn fetch(&mut self, now: Now, out: &mut Outbox<Effect>) {
+    fn fetch(&mut self, now: Now, out: &mut Outbox<QuorumEffect>) {
         let Some(leader) = self.leader() else { return };
         let retry_at = now.mono + self.config.fetch_wait_max * 2;
         let is_flushed = self.log.flushed == self.log.end;
@@ -185,24 +195,24 @@ impl Quorum {
             if let Some(fetcher) = self.fetcher_mut() {
                 fetcher.due_at = retry_at;
             }
-            return out.push(Effect::Flush);
+            return out.push(QuorumEffect::Flush);
         }
-        let request = self.fetch_request();
+        let request = self.build_fetch_request();
         let (epoch, correlation) = (request.epoch, request.correlation);
         let Some(fetcher) = self.fetcher_mut() else { return };
         if fetcher.is_installing {
-            fetcher.due_at = now.mono + FAR;
+            fetcher.due_at = now.mono + IDLE_TIMEOUT;
             return;
         }
         fetcher.in_flight = Some(correlation);
-        fetcher.asked_at = now.mono;
+        fetcher.sent_at = now.mono;
         fetcher.is_backing_off = false;
         fetcher.due_at = retry_at;
         let message = match fetcher.download {
             Some((id, position)) => {
-                Message::SnapshotFetch(SnapshotFetch { epoch, correlation, id, position })
+                QuorumMessage::SnapshotFetch(SnapshotFetch { epoch, correlation, id, position })
             }
-            None => Message::Fetch(request),
+            None => QuorumMessage::Fetch(request),
         };
         self.send(leader.id, message, out);
     }
@@ -210,8 +220,8 @@ impl Quorum {
     /// Returns whether a reply matches the request in flight to the current leader. If so, completes the
     /// request and extends the leader's expiry. A late reply from another leadership must not modify the log
     /// (PR-11).
-    fn takes_reply(&mut self, now: Now, from: ReplicaKey, correlation: u64) -> bool {
-        let lost_at = self.lost_at(now);
+    fn accept_reply(&mut self, now: Now, from: ReplicaKey, correlation: u64) -> bool {
+        let leader_expires_at = self.next_leader_expiry(now);
         let leader = self.leader();
         let Some(fetcher) = self.fetcher_mut() else { return false };
         let is_current = fetcher.in_flight == Some(correlation) && leader.is_some_and(|l| l.id == from.id);
@@ -220,11 +230,11 @@ impl Quorum {
         }
         fetcher.in_flight = None;
         match &mut self.role {
-            Role::Follower(state) => {
-                state.lost_at = lost_at;
+            QuorumRole::Follower(state) => {
+                state.leader_expires_at = leader_expires_at;
                 state.has_fetched = true;
             }
-            Role::Observer(state) => state.lost_at = lost_at,
+            QuorumRole::Observer(state) => state.leader_expires_at = leader_expires_at,
             _ => {}
         }
         true
@@ -246,49 +256,55 @@ impl Quorum {
         from: ReplicaKey,
         reply: FetchReply,
         payload: Bytes,
-        out: &mut Outbox<Effect>,
+        out: &mut Outbox<QuorumEffect>,
     ) {
         if !guard!(QuorumEpochNotStale, reply.epoch >= self.epoch()) {
             return;
         }
         if reply.epoch > self.epoch() || self.leader().is_none() {
-            let leader = reply.leader.filter(|leader| self.dead != Some(leader.id));
+            let leader = reply.leader.filter(|leader| self.dead_peer != Some(leader.id));
             return self.learn_leader(now, reply.epoch, leader, out);
         }
-        if !self.takes_reply(now, from, reply.correlation) {
+        if !self.accept_reply(now, from, reply.correlation) {
             return;
         }
         match reply.outcome {
             FetchOutcome::Records { high_watermark } => {
                 // The reply proves freshness only as of the time of the request, because a paused process may
                 // read the reply much later.
-                let mut asked_at = self.current_at;
+                let mut sent_at = self.up_to_date_at;
                 if let Some(fetcher) = self.fetcher_mut() {
                     fetcher.high_watermark = fetcher.high_watermark.max(high_watermark);
-                    asked_at = fetcher.asked_at;
+                    sent_at = fetcher.sent_at;
                 }
-                self.take_records(now, from, payload, out);
+                self.append_fetched_records(now, from, payload, out);
                 if high_watermark <= self.log.end {
-                    self.current_at = self.current_at.max(asked_at);
+                    self.up_to_date_at = self.up_to_date_at.max(sent_at);
                 }
             }
-            FetchOutcome::Diverging { epoch, end } => self.cut(now, epoch, end, out),
+            FetchOutcome::Diverging { epoch, end } => self.truncate_diverged(now, epoch, end, out),
             FetchOutcome::Snapshot { id } => self.start_download(now, id, out),
             FetchOutcome::NotLeader => {
-                let delay = self.random.up_to(self.config.election_timeout / 4);
-                self.role = self.detached(now.mono, delay);
+                let delay = self.random.duration_below(self.config.election_timeout / 4);
+                self.role = self.leaderless_role(now.mono, delay);
             }
         }
     }
 
-    fn take_records(&mut self, now: Now, from: ReplicaKey, payload: Bytes, out: &mut Outbox<Effect>) {
+    fn append_fetched_records(
+        &mut self,
+        now: Now,
+        from: ReplicaKey,
+        payload: Bytes,
+        out: &mut Outbox<QuorumEffect>,
+    ) {
         let end_before = self.log.end;
         let mut are_voters_changed = false;
         for batch in LogBatch::split(payload) {
-            match batch.ok().and_then(|batch| self.take_batch(batch, out)) {
+            match batch.ok().and_then(|batch| self.append_fetched_batch(batch, out)) {
                 Some(is_change) => are_voters_changed |= is_change,
                 None => {
-                    out.push(Effect::Log(Event::BadRecords(from)));
+                    out.push(QuorumEffect::Log(QuorumEvent::BadRecords(from)));
                     self.back_off(now);
                     break;
                 }
@@ -296,10 +312,10 @@ impl Quorum {
         }
         let has_grown = self.log.end > end_before;
         if has_grown {
-            out.push(Effect::Flush);
+            out.push(QuorumEffect::Flush);
         }
         if are_voters_changed {
-            self.voters_changed(now, out);
+            self.handle_voters_changed(now, out);
         }
         // The next fetch acknowledges the appended records, so it must wait for the flush.
         if !planted!(QuorumFetchFlushed, false, has_grown) {
@@ -309,62 +325,68 @@ impl Quorum {
 
     /// Appends one batch fetched from the leader, and returns whether the batch changed the voters. Returns
     /// `None` if the batch does not continue the log or its control records cannot be decoded.
-    fn take_batch(&mut self, batch: LogBatch, out: &mut Outbox<Effect>) -> Option<bool> {
+    fn append_fetched_batch(&mut self, batch: LogBatch, out: &mut Outbox<QuorumEffect>) -> Option<bool> {
         let header = &batch.header;
         let epochs = self.log.last_epoch().max(LeaderEpoch(0))..=self.epoch();
-        let continues = header.base_offset == self.log.end && epochs.contains(&header.leader_epoch);
-        if !guard!(QuorumBatchContinues, continues) {
+        let is_continuation = header.base_offset == self.log.end && epochs.contains(&header.leader_epoch);
+        if !guard!(QuorumBatchContinues, is_continuation) {
             return None;
         }
         let are_voters_changed = self.log.append(&batch).ok()?;
-        out.push(Effect::Append(batch));
+        out.push(QuorumEffect::Append(batch));
         Some(are_voters_changed)
     }
 
     /// Truncates the records that the leader does not have. The truncation point comes from the diverging epoch
     /// and its end offset, never from the high watermark (PR-01, PR-02).
-    fn cut(&mut self, now: Now, epoch: LeaderEpoch, end: Offset, out: &mut Outbox<Effect>) {
-        let (from, to) = (self.log.end, self.log.cut_for(epoch, end));
+    fn truncate_diverged(
+        &mut self,
+        now: Now,
+        epoch: LeaderEpoch,
+        end: Offset,
+        out: &mut Outbox<QuorumEffect>,
+    ) {
+        let (from, to) = (self.log.end, self.log.truncation_offset(epoch, end));
         if to >= from || to < Offset::ZERO {
             return self.back_off(now);
         }
         if !guard!(QuorumTruncateUncommitted, to >= self.high_watermark) {
-            out.push(Effect::Halt("the leader's log lacks records that are committed here"));
+            out.push(QuorumEffect::Halt("the leader's log lacks records that are committed here"));
             return self.back_off(now);
         }
         let voters = self.voters().clone();
         self.log.truncate(to);
         self.high_watermark = self.high_watermark.min(to);
-        out.push(Effect::Truncate { to });
-        out.push(Effect::Log(Event::Truncated { from, to }));
+        out.push(QuorumEffect::Truncate { to });
+        out.push(QuorumEffect::Log(QuorumEvent::Truncated { from, to }));
         if *self.voters() != voters {
-            self.voters_changed(now, out);
+            self.handle_voters_changed(now, out);
         }
         self.fetch_again(now, out);
     }
 
     /// Advances the high watermark to the leader's, limited to the flushed end of the local log. Then sends the
     /// next fetch, unless one is in flight or backing off.
-    pub(super) fn follow_high_watermark(&mut self, now: Now, out: &mut Outbox<Effect>) {
+    pub(super) fn follow_high_watermark(&mut self, now: Now, out: &mut Outbox<QuorumEffect>) {
         let flushed = self.log.flushed;
         let Some(fetcher) = self.fetcher_mut() else { return };
         let through = fetcher.high_watermark.min(flushed);
         let is_idle = fetcher.in_flight.is_none() && !fetcher.is_backing_off;
         self.commit(through, out);
-        self.reclassify(now);
+        self.update_role_for_voters(now);
         if is_idle {
             self.fetch(now, out);
         }
     }
 
-    fn start_download(&mut self, now: Now, id: SnapshotId, out: &mut Outbox<Effect>) {
+    fn start_download(&mut self, now: Now, id: SnapshotId, out: &mut Outbox<QuorumEffect>) {
         if id.end <= self.high_watermark {
             return self.back_off(now);
         }
         let Some(fetcher) = self.fetcher_mut() else { return };
-        if fetcher.download.is_none_or(|(known, _)| known != id) {
+        if fetcher.download.is_none_or(|(downloading_id, _)| downloading_id != id) {
             fetcher.download = Some((id, 0));
-            out.push(Effect::Log(Event::FetchingSnapshot(id)));
+            out.push(QuorumEffect::Log(QuorumEvent::FetchingSnapshot(id)));
         }
         self.fetch(now, out);
     }
@@ -375,9 +397,9 @@ impl Quorum {
         from: ReplicaKey,
         chunk: &SnapshotChunk,
         payload: Bytes,
-        out: &mut Outbox<Effect>,
+        out: &mut Outbox<QuorumEffect>,
     ) {
-        if chunk.epoch != self.epoch() || !self.takes_reply(now, from, chunk.correlation) {
+        if chunk.epoch != self.epoch() || !self.accept_reply(now, from, chunk.correlation) {
             return;
         }
         let Some(fetcher) = self.fetcher_mut() else { return };
@@ -396,38 +418,44 @@ impl Quorum {
         fetcher.download = Some((id, next));
         fetcher.is_installing = next == size;
         let is_installing = fetcher.is_installing;
-        out.push(Effect::WriteSnapshot { id, position, bytes: payload });
+        out.push(QuorumEffect::WriteSnapshot { id, position, bytes: payload });
         if is_installing {
-            out.push(Effect::InstallSnapshot(id));
+            out.push(QuorumEffect::InstallSnapshot(id));
         }
         self.fetch(now, out);
     }
 
-    pub(super) fn snapshot_installed(
+    pub(super) fn handle_snapshot_installed(
         &mut self,
         now: Now,
         id: SnapshotId,
         voters: Option<VoterSet>,
-        out: &mut Outbox<Effect>,
+        out: &mut Outbox<QuorumEffect>,
     ) {
         let Some(fetcher) = self.fetcher_mut() else { return };
-        let is_wanted = fetcher.download.is_some_and(|(wanted, _)| wanted == id) && fetcher.is_installing;
-        if !is_wanted || id.end <= self.high_watermark {
+        let is_expected =
+            fetcher.download.is_some_and(|(downloading_id, _)| downloading_id == id) && fetcher.is_installing;
+        if !is_expected || id.end <= self.high_watermark {
             return;
         }
         let fetcher = self.fetcher_mut().expect("the role has a fetcher");
         fetcher.download = None;
         fetcher.is_installing = false;
         self.log.reset(id, voters);
-        out.push(Effect::Reset(id));
+        out.push(QuorumEffect::Reset(id));
         self.commit(id.end, out);
-        self.voters_changed(now, out);
+        self.handle_voters_changed(now, out);
         self.fetch_again(now, out);
     }
 
-    pub(super) fn snapshot_rejected(&mut self, now: Now, id: SnapshotId, _out: &mut Outbox<Effect>) {
+    pub(super) fn handle_snapshot_rejected(
+        &mut self,
+        now: Now,
+        id: SnapshotId,
+        _out: &mut Outbox<QuorumEffect>,
+    ) {
         let Some(fetcher) = self.fetcher_mut() else { return };
-        if fetcher.download.is_some_and(|(wanted, _)| wanted == id) {
+        if fetcher.download.is_some_and(|(downloading_id, _)| downloading_id == id) {
             fetcher.download = None;
             fetcher.is_installing = false;
             self.back_off(now);
@@ -435,30 +463,41 @@ impl Quorum {
     }
 
     /// Reacts to a change of the latest voter set, which may have added or removed this replica.
-    pub(super) fn voters_changed(&mut self, now: Now, out: &mut Outbox<Effect>) {
-        out.push(Effect::Log(Event::Voters(self.voters().clone())));
+    pub(super) fn handle_voters_changed(&mut self, now: Now, out: &mut Outbox<QuorumEffect>) {
+        out.push(QuorumEffect::Log(QuorumEvent::Voters(self.voters().clone())));
         self.store_vote(out);
-        self.reclassify(now);
+        self.update_role_for_voters(now);
     }
 
     /// Switches between the observer role and the voter roles to match the latest voter set.
-    fn reclassify(&mut self, now: Now) {
-        let is_voter = self.may_lead();
-        let lost_at = self.lost_at(now);
-        let role = std::mem::replace(&mut self.role, Role::Resigned { until: now.mono });
+    fn update_role_for_voters(&mut self, now: Now) {
+        let can_campaign = self.can_campaign();
+        let leader_expires_at = self.next_leader_expiry(now);
+        let role = std::mem::replace(&mut self.role, QuorumRole::Resigned { until: now.mono });
         self.role = match role {
-            Role::Follower(Follower { leader, lost_at, fetcher, .. }) if !is_voter => {
-                Role::Observer(Observer { leader: Some(leader), lost_at, fetcher })
+            QuorumRole::Follower(QuorumFollowerState { leader, leader_expires_at, fetcher, .. })
+                if !can_campaign =>
+            {
+                QuorumRole::Observer(QuorumObserverState { leader: Some(leader), leader_expires_at, fetcher })
             }
-            Role::Observer(Observer { leader: Some(leader), fetcher, .. }) if is_voter => {
-                Role::Follower(Follower { leader, lost_at, has_fetched: true, fetcher })
+            QuorumRole::Observer(QuorumObserverState { leader: Some(leader), fetcher, .. })
+                if can_campaign =>
+            {
+                QuorumRole::Follower(QuorumFollowerState {
+                    leader,
+                    leader_expires_at,
+                    has_fetched: true,
+                    fetcher,
+                })
             }
-            Role::Observer(_) if is_voter => {
+            QuorumRole::Observer(_) if can_campaign => {
                 let delay = self.config.election_timeout;
-                self.detached(now.mono, delay)
+                self.leaderless_role(now.mono, delay)
             }
-            Role::Unattached(_) | Role::Prospective(_) | Role::Candidate(_) if !is_voter => {
-                self.detached(now.mono, Duration::ZERO)
+            QuorumRole::Unattached(_) | QuorumRole::Prospective(_) | QuorumRole::Candidate(_)
+                if !can_campaign =>
+            {
+                self.leaderless_role(now.mono, Duration::ZERO)
             }
             role => role,
         };

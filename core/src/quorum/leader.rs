@@ -2,13 +2,13 @@
 //! majority has flushed.
 
 use super::control::LogBatch;
-use super::exchange::{Effect, Event, VoterChangeError};
-use super::log::Position;
+use super::exchange::{QuorumEffect, QuorumEvent, VoterChangeError};
+use super::log::FetchPositionCheck;
 use super::message::{
-    BeginEpoch, EndEpoch, FetchOutcome, FetchReply, FetchRequest, Message, SnapshotChunk, SnapshotFetch,
+    BeginEpoch, EndEpoch, FetchOutcome, FetchReply, FetchRequest, QuorumMessage, SnapshotChunk, SnapshotFetch,
 };
 use super::voters::ReplicaKey;
-use super::{Quorum, Role};
+use super::{Quorum, QuorumRole};
 use crate::batch::ValidBatch;
 use crate::ids::{BrokerId, Offset};
 use crate::machine::Outbox;
@@ -22,35 +22,35 @@ use std::time::Duration;
 const REPLICAS_MAX: usize = 1024;
 
 /// The resignation reason of a leader whose node is shutting down.
-pub(super) const STOPPING: &str = "the node stops";
+pub(super) const SHUTDOWN_REASON: &str = "the node stops";
 
 /// The state of the quorum's leader during one epoch.
 #[derive(Debug)]
-pub struct Leader {
+pub struct QuorumLeaderState {
     /// The offset of the first record of this leader's epoch.
     pub epoch_start: Offset,
     /// The voters that voted for this leader.
-    pub granting: Vec<BrokerId>,
+    pub granting_voters: Vec<BrokerId>,
     /// The time at which this replica became the leader.
-    pub since: Instant,
+    pub elected_at: Instant,
     /// The replication progress of the other replicas, including observers.
-    pub(super) replicas: SortedMap<ReplicaKey, Progress>,
+    pub(super) replicas: SortedMap<ReplicaKey, QuorumReplicaProgress>,
     /// The fetches that wait for new records or a new high watermark, at most one per replica.
-    parked: SortedMap<ReplicaKey, Parked>,
+    parked_fetches: SortedMap<ReplicaKey, ParkedFetch>,
     /// The time at which the leader next sends `BeginEpoch` to the voters that have not fetched recently.
     pub(super) announce_at: Instant,
 }
 
 /// The leader's record of one replica's progress, derived from that replica's fetches in the current epoch.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Progress {
+pub(super) struct QuorumReplicaProgress {
     /// The replica's latest fetch offset. The replica has flushed all records below it.
     pub(super) end: Offset,
     /// The time at which the replica's latest fetch arrived.
     pub(super) fetched_at: Instant,
     /// The arrival time of the replica's latest fetch that is known to be fresh. Fetches that arrive just after
     /// a gap may have been delayed, and do not count.
-    followed_at: Instant,
+    fresh_fetch_at: Instant,
     /// The arrival time of the first fetch after the replica's latest gap in fetching, if there was such a gap.
     resumed_at: Option<Instant>,
     /// The last time at which the replica fetched from the leader's log end, and was thus fully caught up.
@@ -59,19 +59,19 @@ pub(super) struct Progress {
 
 /// A fetch that the leader holds until it has something to send or the deadline passes.
 #[derive(Clone, Debug)]
-struct Parked {
+struct ParkedFetch {
     request: FetchRequest,
-    until: Instant,
+    deadline: Instant,
 }
 
-impl Leader {
-    pub(super) const fn new(epoch_start: Offset, granting: Vec<BrokerId>, now: Instant) -> Self {
+impl QuorumLeaderState {
+    pub(super) const fn new(epoch_start: Offset, granting_voters: Vec<BrokerId>, now: Instant) -> Self {
         Self {
             epoch_start,
-            granting,
-            since: now,
+            granting_voters,
+            elected_at: now,
             replicas: SortedMap::new(),
-            parked: SortedMap::new(),
+            parked_fetches: SortedMap::new(),
             announce_at: now,
         }
     }
@@ -81,20 +81,34 @@ impl Leader {
     /// A fetch carries no send time. The fetches that end a gap of `silence_threshold` may have waited in a
     /// buffer while this process was paused, and their sender may follow another leader by now. Only a fetch
     /// that arrives at least a quarter of the threshold later proves that the sender still follows this leader.
-    fn note(&mut self, from: ReplicaKey, end: Offset, log_end: Offset, now: Instant, silence: Duration) {
-        let known = self.replicas.get(&from);
-        let was_silent = known.map_or(self.since, |known| known.fetched_at) + silence <= now;
-        let resumed_at = was_silent.then_some(now).or_else(|| known?.resumed_at);
-        let is_fresh = guard!(LeaseOfFreshFetch, resumed_at.is_none_or(|at| at + silence / 4 <= now));
-        let followed_at = if is_fresh { now } else { known.map_or(self.since, |known| known.followed_at) };
-        let caught_up_before = known.and_then(|known| known.caught_up_at);
+    fn record_fetch(
+        &mut self,
+        from: ReplicaKey,
+        end: Offset,
+        log_end: Offset,
+        now: Instant,
+        silence_threshold: Duration,
+    ) {
+        let progress = self.replicas.get(&from);
+        let was_silent =
+            progress.map_or(self.elected_at, |progress| progress.fetched_at) + silence_threshold <= now;
+        let resumed_at = was_silent.then_some(now).or_else(|| progress?.resumed_at);
+        let is_fresh =
+            guard!(LeaseOfFreshFetch, resumed_at.is_none_or(|at| at + silence_threshold / 4 <= now));
+        let fresh_fetch_at =
+            if is_fresh { now } else { progress.map_or(self.elected_at, |progress| progress.fresh_fetch_at) };
+        let caught_up_before = progress.and_then(|progress| progress.caught_up_at);
         let caught_up_at = if end >= log_end { Some(now) } else { caught_up_before };
-        self.replicas.insert(from, Progress { end, fetched_at: now, followed_at, resumed_at, caught_up_at });
+        self.replicas.insert(
+            from,
+            QuorumReplicaProgress { end, fetched_at: now, fresh_fetch_at, resumed_at, caught_up_at },
+        );
         if self.replicas.len() > REPLICAS_MAX {
-            let silent = self.replicas.iter().min_by_key(|(_, known)| known.fetched_at).map(|(key, _)| *key);
-            if let Some(silent) = silent {
-                self.replicas.remove(&silent);
-                self.parked.remove(&silent);
+            let least_recent =
+                self.replicas.iter().min_by_key(|(_, progress)| progress.fetched_at).map(|(key, _)| *key);
+            if let Some(least_recent) = least_recent {
+                self.replicas.remove(&least_recent);
+                self.parked_fetches.remove(&least_recent);
             }
         }
     }
@@ -102,22 +116,22 @@ impl Leader {
 
 impl Quorum {
     /// Assigns the next offset and the current epoch to a batch from the controller, and appends it.
-    pub(super) fn propose(&mut self, now: Now, batch: &ValidBatch, out: &mut Outbox<Effect>) {
-        assert!(matches!(self.role, Role::Leader(_)), "only the leader appends");
+    pub(super) fn propose(&mut self, now: Now, batch: &ValidBatch, out: &mut Outbox<QuorumEffect>) {
+        assert!(matches!(self.role, QuorumRole::Leader(_)), "only the leader appends");
         let batch = LogBatch::stamped(batch, self.log.end, self.epoch());
         self.append(now, batch, out);
     }
 
     /// Appends a batch that this leader created, requests a flush, and serves the parked fetches.
-    pub(super) fn append(&mut self, now: Now, batch: LogBatch, out: &mut Outbox<Effect>) {
+    pub(super) fn append(&mut self, now: Now, batch: LogBatch, out: &mut Outbox<QuorumEffect>) {
         let are_voters_changed = self.log.append(&batch).expect("the leader's own batches are readable");
         if are_voters_changed {
-            self.voters_changed(now, out);
+            self.handle_voters_changed(now, out);
         }
-        out.push(Effect::Append(batch));
-        out.push(Effect::Flush);
-        self.serve_parked(now, out);
-        self.announce(now, out);
+        out.push(QuorumEffect::Append(batch));
+        out.push(QuorumEffect::Flush);
+        self.serve_parked_fetches(now, out);
+        self.announce_leadership(now, out);
     }
 
     /// Returns how long a leader may go without fetches from a majority before it resigns.
@@ -127,71 +141,78 @@ impl Quorum {
 
     /// Returns the latest time since which a majority of the voters has fetched. Returns `None` if this replica
     /// is not the leader or is a majority on its own.
-    pub(super) fn quorum_heard_at(&self) -> Option<Instant> {
-        self.majority_at(|known| known.fetched_at)
+    pub(super) fn majority_fetched_at(&self) -> Option<Instant> {
+        self.majority_time(|progress| progress.fetched_at)
     }
 
     /// Returns the latest instant that the `time` values of a majority of the voters have reached. Returns
     /// `None` if this replica is not the leader or is a majority on its own.
-    fn majority_at(&self, time: fn(&Progress) -> Instant) -> Option<Instant> {
-        let Role::Leader(state) = &self.role else { return None };
-        let others = self.voters().keys().filter(|key| key.id != self.me.id);
-        let mut heard: Vec<Instant> = others
-            .map(|key| state.replicas.get(&key).map_or(state.since, |known| time(known).max(state.since)))
+    fn majority_time(&self, time: fn(&QuorumReplicaProgress) -> Instant) -> Option<Instant> {
+        let QuorumRole::Leader(state) = &self.role else { return None };
+        let others = self.voters().keys().filter(|key| key.id != self.local_key.id);
+        let mut times: Vec<Instant> = others
+            .map(|key| {
+                state
+                    .replicas
+                    .get(&key)
+                    .map_or(state.elected_at, |progress| time(progress).max(state.elected_at))
+            })
             .collect();
-        heard.sort_unstable();
+        times.sort_unstable();
         // The leader counts towards the majority if it is a voter, so it needs this many other voters.
         let needed = self.voters().majority() - usize::from(self.is_voter());
-        heard.len().checked_sub(needed).and_then(|at| heard.get(at).copied())
+        times.len().checked_sub(needed).and_then(|index| times.get(index).copied())
     }
 
     /// Returns whether this replica is the leader and a majority has fetched so recently that no other leader
     /// can have been elected. The lease lasts half of the fetch timeout, after which followers campaign.
     /// Without the lease, the leader may be partitioned, and its view of the brokers may be stale.
-    pub fn is_followed(&self, now: Instant) -> bool {
-        let followed_at = self.majority_at(|known| known.followed_at);
-        matches!(self.role, Role::Leader(_))
-            && guard!(LeaseOfFollowedLeader, followed_at.is_none_or(|at| now < at + self.lately()))
+    pub fn has_leader_lease(&self, now: Instant) -> bool {
+        let fresh_fetch_at = self.majority_time(|progress| progress.fresh_fetch_at);
+        matches!(self.role, QuorumRole::Leader(_))
+            && guard!(LeaseOfFollowedLeader, fresh_fetch_at.is_none_or(|at| now < at + self.lease_duration()))
     }
 
-    fn lately(&self) -> Duration {
+    fn lease_duration(&self) -> Duration {
         self.config.fetch_timeout / 2
     }
 
     pub(super) fn leader_deadline(&self) -> Option<Instant> {
-        let Role::Leader(state) = &self.role else { return None };
-        let parked = state.parked.values().map(|parked| parked.until).min();
-        let check_at = self.quorum_heard_at().map(|heard| heard + self.check_quorum_timeout());
+        let QuorumRole::Leader(state) = &self.role else { return None };
+        let parked = state.parked_fetches.values().map(|parked| parked.deadline).min();
+        let check_at = self.majority_fetched_at().map(|fetched_at| fetched_at + self.check_quorum_timeout());
         let announce_at = (!self.is_sole_voter()).then_some(state.announce_at);
         [parked, check_at, announce_at, self.joining_deadline()].into_iter().flatten().min()
     }
 
-    pub(super) fn leader_timeout(&mut self, now: Now, out: &mut Outbox<Effect>) {
+    pub(super) fn handle_leader_timeout(&mut self, now: Now, out: &mut Outbox<QuorumEffect>) {
         let timeout = self.check_quorum_timeout();
-        let is_heard = self.quorum_heard_at().is_none_or(|heard| heard + timeout > now.mono);
-        if !guard!(QuorumCheckQuorum, is_heard) {
+        let has_majority =
+            self.majority_fetched_at().is_none_or(|fetched_at| fetched_at + timeout > now.mono);
+        if !guard!(QuorumCheckQuorum, has_majority) {
             return self.resign(now, "a majority of the voters is silent", out);
         }
-        self.give_joining_up(now, out);
-        self.serve_parked(now, out);
-        self.announce(now, out);
+        self.expire_joining_voter(now, out);
+        self.serve_parked_fetches(now, out);
+        self.announce_leadership(now, out);
     }
 
     /// Sends `BeginEpoch` to the voters that have not fetched recently, if an announcement is due.
-    fn announce(&mut self, now: Now, out: &mut Outbox<Effect>) {
+    fn announce_leadership(&mut self, now: Now, out: &mut Outbox<QuorumEffect>) {
         let (epoch, interval) = (self.epoch(), self.config.fetch_wait_max);
-        let voters: Vec<ReplicaKey> = self.voters().keys().filter(|key| key.id != self.me.id).collect();
-        let Role::Leader(state) = &mut self.role else { return };
+        let voters: Vec<ReplicaKey> =
+            self.voters().keys().filter(|key| key.id != self.local_key.id).collect();
+        let QuorumRole::Leader(state) = &mut self.role else { return };
         if state.announce_at > now.mono {
             return;
         }
         state.announce_at = now.mono + interval;
         let is_silent = |key: &ReplicaKey| {
-            state.replicas.get(key).is_none_or(|known| known.fetched_at + interval * 2 < now.mono)
+            state.replicas.get(key).is_none_or(|progress| progress.fetched_at + interval * 2 < now.mono)
         };
-        let silent: Vec<ReplicaKey> = voters.into_iter().filter(is_silent).collect();
-        for key in silent {
-            self.send(key.id, Message::BeginEpoch(BeginEpoch { epoch, to: key.directory_id }), out);
+        let silent_voters: Vec<ReplicaKey> = voters.into_iter().filter(is_silent).collect();
+        for key in silent_voters {
+            self.send(key.id, QuorumMessage::BeginEpoch(BeginEpoch { epoch, to: key.directory_id }), out);
         }
     }
 
@@ -202,80 +223,88 @@ impl Quorum {
         now: Now,
         from: ReplicaKey,
         request: &FetchRequest,
-        out: &mut Outbox<Effect>,
+        out: &mut Outbox<QuorumEffect>,
     ) {
         if request.epoch > self.epoch() {
             self.enter_epoch(now, request.epoch, out);
         }
-        let is_fetch_of_epoch = request.epoch == self.epoch();
-        let leads = matches!(self.role, Role::Leader(_));
-        if !leads || !guard!(QuorumFetchEpoch, is_fetch_of_epoch) {
-            return self.reply_fetch(from, request, FetchOutcome::NotLeader, out);
+        let is_current_epoch = request.epoch == self.epoch();
+        let is_leader = matches!(self.role, QuorumRole::Leader(_));
+        if !is_leader || !guard!(QuorumFetchEpoch, is_current_epoch) {
+            return self.send_fetch_reply(from, request, FetchOutcome::NotLeader, out);
         }
-        match self.log.position(request.offset, request.last_epoch) {
-            Position::BeforeStart => match self.log.snapshot {
-                Some(id) => self.reply_fetch(from, request, FetchOutcome::Snapshot { id }, out),
-                None => self.reply_fetch(from, request, FetchOutcome::NotLeader, out),
+        match self.log.check_fetch_position(request.offset, request.last_epoch) {
+            FetchPositionCheck::BeforeStart => match self.log.snapshot {
+                Some(id) => self.send_fetch_reply(from, request, FetchOutcome::Snapshot { id }, out),
+                None => self.send_fetch_reply(from, request, FetchOutcome::NotLeader, out),
             },
-            Position::Diverges { epoch, end } => {
-                self.reply_fetch(from, request, FetchOutcome::Diverging { epoch, end }, out);
+            FetchPositionCheck::Diverges { epoch, end } => {
+                self.send_fetch_reply(from, request, FetchOutcome::Diverging { epoch, end }, out);
             }
-            Position::Matches => {
-                let (log_end, wait, lately) = (self.log.end, self.config.fetch_wait_max, self.lately());
-                let Role::Leader(state) = &mut self.role else { return };
-                state.note(from, request.offset, log_end, now.mono, lately);
-                state.parked.insert(from, Parked { request: request.clone(), until: now.mono + wait });
+            FetchPositionCheck::Matches => {
+                let (log_end, wait, lease_duration) =
+                    (self.log.end, self.config.fetch_wait_max, self.lease_duration());
+                let QuorumRole::Leader(state) = &mut self.role else { return };
+                state.record_fetch(from, request.offset, log_end, now.mono, lease_duration);
+                state
+                    .parked_fetches
+                    .insert(from, ParkedFetch { request: request.clone(), deadline: now.mono + wait });
                 self.advance_high_watermark(now, out);
-                self.serve_parked(now, out);
-                self.let_join(now, out);
+                self.serve_parked_fetches(now, out);
+                self.promote_joining_voter(now, out);
             }
         }
     }
 
-    fn reply_fetch(
+    fn send_fetch_reply(
         &mut self,
         to: ReplicaKey,
         request: &FetchRequest,
         outcome: FetchOutcome,
-        out: &mut Outbox<Effect>,
+        out: &mut Outbox<QuorumEffect>,
     ) {
-        let reply = self.fetch_reply(request.correlation, outcome);
-        self.send(to.id, Message::FetchReply(reply), out);
+        let reply = self.build_fetch_reply(request.correlation, outcome);
+        self.send(to.id, QuorumMessage::FetchReply(reply), out);
     }
 
-    fn fetch_reply(&self, correlation: u64, outcome: FetchOutcome) -> FetchReply {
+    fn build_fetch_reply(&self, correlation: u64, outcome: FetchOutcome) -> FetchReply {
         FetchReply { epoch: self.epoch(), leader: self.leader(), correlation, outcome }
     }
 
     /// Returns the exclusive end of the records that other replicas may fetch. A sole voter serves only flushed
     /// records: its epoch is persisted only in its log, so after a crash it could write different records at
     /// unflushed offsets in the same epoch.
-    fn shown_end(&self) -> Offset {
+    fn fetchable_end(&self) -> Offset {
         if self.is_sole_voter() { self.log.flushed } else { self.log.end }
     }
 
     /// Replies to each parked fetch that has new records or a new high watermark to receive, or whose deadline
     /// has passed.
-    pub(super) fn serve_parked(&mut self, now: Now, out: &mut Outbox<Effect>) {
-        let (shown, high_watermark) = (self.shown_end(), self.high_watermark);
-        let Role::Leader(state) = &mut self.role else { return };
-        let is_ready = |parked: &Parked| {
-            shown > parked.request.offset
+    pub(super) fn serve_parked_fetches(&mut self, now: Now, out: &mut Outbox<QuorumEffect>) {
+        let (fetchable_end, high_watermark) = (self.fetchable_end(), self.high_watermark);
+        let QuorumRole::Leader(state) = &mut self.role else { return };
+        let is_ready = |parked: &ParkedFetch| {
+            fetchable_end > parked.request.offset
                 || high_watermark > parked.request.high_watermark
-                || parked.until <= now.mono
+                || parked.deadline <= now.mono
         };
         let ready: Vec<ReplicaKey> =
-            state.parked.iter().filter(|(_, parked)| is_ready(parked)).map(|(key, _)| *key).collect();
+            state.parked_fetches.iter().filter(|(_, parked)| is_ready(parked)).map(|(key, _)| *key).collect();
         for key in ready {
-            let Role::Leader(state) = &mut self.role else { return };
-            let Some(Parked { request, .. }) = state.parked.remove(&key) else { continue };
+            let QuorumRole::Leader(state) = &mut self.role else { return };
+            let Some(ParkedFetch { request, .. }) = state.parked_fetches.remove(&key) else { continue };
             let outcome = FetchOutcome::Records { high_watermark };
-            let reply = self.fetch_reply(request.correlation, outcome);
-            let effect = match shown > request.offset {
-                true => Effect::SendRecords { to: key.id, reply, from: request.offset, until: shown },
-                false => Effect::Send { to: key.id, message: Message::FetchReply(reply) },
+            let reply = self.build_fetch_reply(request.correlation, outcome);
+            let effect = match fetchable_end > request.offset {
+                true => QuorumEffect::SendRecords {
+                    to: key.id,
+                    reply,
+                    from: request.offset,
+                    until: fetchable_end,
+                },
+                false => QuorumEffect::Send { to: key.id, message: QuorumMessage::FetchReply(reply) },
             };
-            self.say(effect, out);
+            self.send_or_defer(effect, out);
         }
     }
 
@@ -283,38 +312,38 @@ impl Quorum {
         &mut self,
         from: ReplicaKey,
         request: &SnapshotFetch,
-        out: &mut Outbox<Effect>,
+        out: &mut Outbox<QuorumEffect>,
     ) {
-        let leads = matches!(self.role, Role::Leader(_));
-        if !leads || request.epoch != self.epoch() {
+        let is_leader = matches!(self.role, QuorumRole::Leader(_));
+        if !is_leader || request.epoch != self.epoch() {
             let outcome = FetchOutcome::NotLeader;
-            let reply = self.fetch_reply(request.correlation, outcome);
-            return self.send(from.id, Message::FetchReply(reply), out);
+            let reply = self.build_fetch_reply(request.correlation, outcome);
+            return self.send(from.id, QuorumMessage::FetchReply(reply), out);
         }
         let SnapshotFetch { epoch, correlation, id, position } = *request;
         let chunk = SnapshotChunk { epoch, correlation, id, position, size: None };
-        self.say(Effect::SendChunk { to: from.id, chunk }, out);
+        self.send_or_defer(QuorumEffect::SendChunk { to: from.id, chunk }, out);
     }
 
     /// Returns the highest offset up to which a majority of the voters has flushed the log. The leader's own
     /// log also counts only up to its flushed end (CQ-02).
     fn majority_end(&self) -> Offset {
-        let Role::Leader(state) = &self.role else { return Offset::ZERO };
-        let own = planted!(QuorumLeaderFlushed, self.log.end, self.log.flushed);
+        let QuorumRole::Leader(state) = &self.role else { return Offset::ZERO };
+        let local_end = planted!(QuorumLeaderFlushed, self.log.end, self.log.flushed);
         let mut ends: Vec<Offset> = self
             .voters()
             .keys()
-            .map(|key| match key == self.me {
-                true => own,
-                false => state.replicas.get(&key).map_or(Offset::ZERO, |known| known.end),
+            .map(|key| match key == self.local_key {
+                true => local_end,
+                false => state.replicas.get(&key).map_or(Offset::ZERO, |progress| progress.end),
             })
             .collect();
         ends.sort_unstable();
         ends[ends.len() - self.voters().majority()]
     }
 
-    pub(super) fn advance_high_watermark(&mut self, now: Now, out: &mut Outbox<Effect>) {
-        let Role::Leader(state) = &self.role else { return };
+    pub(super) fn advance_high_watermark(&mut self, now: Now, out: &mut Outbox<QuorumEffect>) {
+        let QuorumRole::Leader(state) = &self.role else { return };
         let through = self.majority_end();
         // The comparison is strict, because a majority must have the epoch's first record itself (CQ-01,
         // KAFKA-12619).
@@ -323,43 +352,43 @@ impl Quorum {
         }
         self.commit(through, out);
         self.finish_voter_change(now, out);
-        self.serve_parked(now, out);
+        self.serve_parked_fetches(now, out);
     }
 
     /// Performs the cleanup common to every loss of leadership: logs the resignation and fails pending voter
     /// changes. Does nothing on other roles. The caller sets the new role.
-    pub(super) fn leave_leadership(&mut self, why: &'static str, out: &mut Outbox<Effect>) {
-        let Role::Leader(_) = &self.role else { return };
-        if let Some(heard_at) = self.quorum_heard_at() {
-            self.current_at = self.current_at.max(heard_at);
+    pub(super) fn leave_leadership(&mut self, reason: &'static str, out: &mut Outbox<QuorumEffect>) {
+        let QuorumRole::Leader(_) = &self.role else { return };
+        if let Some(fetched_at) = self.majority_fetched_at() {
+            self.up_to_date_at = self.up_to_date_at.max(fetched_at);
         }
-        let is_asked = why == STOPPING;
-        out.push(Effect::Log(Event::Resigned { epoch: self.epoch(), why, is_asked }));
-        let waiting = self.change.take().map(|(tokens, _)| tokens).unwrap_or_default();
-        let joining = self.joining.take().map(|joining| joining.tokens).unwrap_or_default();
-        self.moved.clear();
-        for token in waiting.into_iter().chain(joining) {
-            out.push(Effect::VoterChange { token, result: Err(VoterChangeError::NotLeader) });
+        let is_shutdown = reason == SHUTDOWN_REASON;
+        out.push(QuorumEffect::Log(QuorumEvent::Resigned { epoch: self.epoch(), reason, is_shutdown }));
+        let change_tokens = self.pending_voter_change.take().map(|(tokens, _)| tokens).unwrap_or_default();
+        let joining = self.joining_voter.take().map(|joining| joining.tokens).unwrap_or_default();
+        self.pending_voter_updates.clear();
+        for token in change_tokens.into_iter().chain(joining) {
+            out.push(QuorumEffect::VoterChange { token, result: Err(VoterChangeError::NotLeader) });
         }
     }
 
     /// Resigns the leadership and sends `EndEpoch` to the other voters, ranking the voter with the longest log
     /// as the first successor.
-    pub(super) fn resign(&mut self, now: Now, why: &'static str, out: &mut Outbox<Effect>) {
-        let Role::Leader(state) = &self.role else { return };
-        let others = self.voters().keys().filter(|key| key.id != self.me.id);
+    pub(super) fn resign(&mut self, now: Now, reason: &'static str, out: &mut Outbox<QuorumEffect>) {
+        let QuorumRole::Leader(state) = &self.role else { return };
+        let others = self.voters().keys().filter(|key| key.id != self.local_key.id);
         let mut successors: Vec<(Offset, BrokerId)> = others
-            .map(|key| (state.replicas.get(&key).map_or(Offset::ZERO, |known| known.end), key.id))
+            .map(|key| (state.replicas.get(&key).map_or(Offset::ZERO, |progress| progress.end), key.id))
             .collect();
         successors.sort_unstable_by_key(|(end, id)| (std::cmp::Reverse(*end), *id));
         let successors: Vec<BrokerId> = successors.into_iter().map(|(_, id)| id).collect();
         let epoch = self.epoch();
         for id in successors.clone() {
             let end = EndEpoch { epoch, successors: successors.clone() };
-            self.send(id, Message::EndEpoch(end), out);
+            self.send(id, QuorumMessage::EndEpoch(end), out);
         }
-        self.leave_leadership(why, out);
+        self.leave_leadership(reason, out);
         let until = now.mono + self.config.election_timeout;
-        self.role = Role::Resigned { until };
+        self.role = QuorumRole::Resigned { until };
     }
 }

@@ -5,15 +5,15 @@
 //! ([`QuorumLogState::flushed`]) as an input.
 
 use super::control::{BadControlBatch, ControlRecord, LogBatch, control_records};
-use super::exchange::Recovered;
+use super::exchange::RecoveredQuorumState;
 use super::message::SnapshotId;
 use super::voters::{VoterHistory, VoterSet};
 use crate::ids::{LeaderEpoch, Offset};
-use crate::replica::Epochs;
+use crate::replica::LeaderEpochIndex;
 
 /// The offsets, leader epochs and voter sets of one replica's metadata log.
 #[derive(Clone, Debug)]
-pub(super) struct LogState {
+pub(super) struct QuorumLogState {
     /// The log start offset, together with the epoch of the preceding record.
     pub(super) start: SnapshotId,
     /// The id of the newest complete snapshot, if any.
@@ -22,7 +22,7 @@ pub(super) struct LogState {
     pub(super) end: Offset,
     /// The exclusive end of the records that are synced to disk.
     pub(super) flushed: Offset,
-    epochs: Epochs,
+    epochs: LeaderEpochIndex,
     pub(super) voters: VoterHistory,
     /// Whether the log or its snapshot contains a voters record.
     pub(super) has_voters_record: bool,
@@ -30,7 +30,7 @@ pub(super) struct LogState {
 
 /// The result of comparing a fetch's offset and last epoch with the leader's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Position {
+pub(super) enum FetchPositionCheck {
     /// The follower's log equals the leader's log below the fetch offset.
     Matches,
     /// The follower's log diverges from the leader's log below the fetch offset.
@@ -44,10 +44,18 @@ pub(super) enum Position {
     BeforeStart,
 }
 
-impl LogState {
-    pub(super) fn new(recovered: Recovered) -> Self {
-        let Recovered { vote: _, start, snapshot, end, flushed, epochs, voters, has_voters_record } =
-            recovered;
+impl QuorumLogState {
+    pub(super) fn new(recovered: RecoveredQuorumState) -> Self {
+        let RecoveredQuorumState {
+            vote: _,
+            start,
+            snapshot,
+            end,
+            flushed,
+            epochs,
+            voters,
+            has_voters_record,
+        } = recovered;
         Self { start, snapshot, end, flushed, epochs, voters, has_voters_record }
     }
 
@@ -65,31 +73,31 @@ impl LogState {
     }
 
     /// Compares a follower's fetch offset and last epoch with this log, which is the leader's.
-    pub(super) fn position(&self, offset: Offset, last_epoch: LeaderEpoch) -> Position {
+    pub(super) fn check_fetch_position(&self, offset: Offset, last_epoch: LeaderEpoch) -> FetchPositionCheck {
         if offset < self.start.end || last_epoch < self.start.epoch {
-            return Position::BeforeStart;
+            return FetchPositionCheck::BeforeStart;
         }
         if offset == self.start.end {
             let is_equal = offset == Offset::ZERO || last_epoch == self.start.epoch;
-            return if is_equal { Position::Matches } else { Position::BeforeStart };
+            return if is_equal { FetchPositionCheck::Matches } else { FetchPositionCheck::BeforeStart };
         }
-        let found = self.epochs.end_offset_for(last_epoch, self.end);
-        if found.end < Offset::ZERO {
+        let epoch_end = self.epochs.end_offset_for(last_epoch, self.end);
+        if epoch_end.end < Offset::ZERO {
             // The follower's epoch is higher than every epoch in this log.
-            return Position::Diverges { epoch: self.last_epoch(), end: self.end };
+            return FetchPositionCheck::Diverges { epoch: self.last_epoch(), end: self.end };
         }
-        if found.epoch == last_epoch && found.end >= offset {
-            Position::Matches
+        if epoch_end.epoch == last_epoch && epoch_end.end >= offset {
+            FetchPositionCheck::Matches
         } else {
-            Position::Diverges { epoch: found.epoch, end: found.end }
+            FetchPositionCheck::Diverges { epoch: epoch_end.epoch, end: epoch_end.end }
         }
     }
 
     /// Returns the offset to truncate to after the leader reported that `epoch` ends at `end` in its log: the
     /// lower of that offset and the epoch's local end.
-    pub(super) fn cut_for(&self, epoch: LeaderEpoch, end: Offset) -> Offset {
-        let own = self.epochs.end_offset_for(epoch, self.end);
-        if own.end < Offset::ZERO { end } else { own.end.min(end) }
+    pub(super) fn truncation_offset(&self, epoch: LeaderEpoch, end: Offset) -> Offset {
+        let local = self.epochs.end_offset_for(epoch, self.end);
+        if local.end < Offset::ZERO { end } else { local.end.min(end) }
     }
 
     /// Returns the epoch of the record just before offset `end`.
@@ -139,7 +147,7 @@ impl LogState {
         self.snapshot = Some(id);
         self.end = id.end;
         self.flushed = id.end;
-        self.epochs = Epochs::new();
+        self.epochs = LeaderEpochIndex::new();
         self.voters = VoterHistory::new(voters);
     }
 
@@ -147,7 +155,7 @@ impl LogState {
     pub(super) fn advance_start(&mut self, id: SnapshotId) {
         self.start = id;
         self.epochs.truncate_start(id.end);
-        self.voters.advance(id.end);
+        self.voters.advance_start(id.end);
     }
 
     pub(super) fn assert_invariants(&self) {

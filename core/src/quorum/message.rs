@@ -24,7 +24,7 @@ pub struct SnapshotId {
 
 /// One message between replicas of the metadata log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Message {
+pub enum QuorumMessage {
     /// A prospective requests a pre-vote, or a candidate requests a vote (KIP-595, KIP-996).
     Vote(VoteRequest),
     /// The reply to a vote or pre-vote request.
@@ -67,7 +67,7 @@ pub struct VoteReply {
     /// The leader of `epoch`, if the replying voter knows it.
     pub leader: Option<ReplicaKey>,
     /// The epoch of the vote request, which lets the candidate discard stale replies.
-    pub asked_epoch: LeaderEpoch,
+    pub request_epoch: LeaderEpoch,
     /// Whether the request was for a pre-vote.
     pub is_pre_vote: bool,
     /// Whether the voter granted the vote or pre-vote.
@@ -173,7 +173,7 @@ pub struct SnapshotChunk {
     pub size: Option<u64>,
 }
 
-impl Message {
+impl QuorumMessage {
     /// Returns the sender's epoch.
     pub(super) const fn epoch(&self) -> LeaderEpoch {
         match self {
@@ -206,30 +206,30 @@ impl Message {
 mod tests {
     use super::*;
 
-    fn samples() -> Vec<Message> {
+    fn samples() -> Vec<QuorumMessage> {
         let (epoch, to) = (LeaderEpoch(3), DirectoryId([7; 16]));
         let leader = Some(ReplicaKey { id: BrokerId(2), directory_id: to });
         let id = SnapshotId { end: Offset(9), epoch: LeaderEpoch(2) };
         let reply =
-            |outcome| Message::FetchReply(FetchReply { epoch, leader: None, correlation: 5, outcome });
+            |outcome| QuorumMessage::FetchReply(FetchReply { epoch, leader: None, correlation: 5, outcome });
         vec![
-            Message::Vote(VoteRequest {
+            QuorumMessage::Vote(VoteRequest {
                 epoch,
                 is_pre_vote: true,
                 to,
                 end: Offset(10),
                 last_epoch: LeaderEpoch(2),
             }),
-            Message::VoteReply(VoteReply {
+            QuorumMessage::VoteReply(VoteReply {
                 epoch,
                 leader,
-                asked_epoch: LeaderEpoch(4),
+                request_epoch: LeaderEpoch(4),
                 is_pre_vote: false,
                 is_granted: true,
             }),
-            Message::BeginEpoch(BeginEpoch { epoch, to }),
-            Message::EndEpoch(EndEpoch { epoch, successors: vec![BrokerId(1), BrokerId(3)] }),
-            Message::Fetch(FetchRequest {
+            QuorumMessage::BeginEpoch(BeginEpoch { epoch, to }),
+            QuorumMessage::EndEpoch(EndEpoch { epoch, successors: vec![BrokerId(1), BrokerId(3)] }),
+            QuorumMessage::Fetch(FetchRequest {
                 epoch,
                 correlation: 300,
                 offset: Offset(10),
@@ -240,8 +240,8 @@ mod tests {
             reply(FetchOutcome::Diverging { epoch: LeaderEpoch(1), end: Offset(4) }),
             reply(FetchOutcome::Snapshot { id }),
             reply(FetchOutcome::NotLeader),
-            Message::SnapshotFetch(SnapshotFetch { epoch, correlation: 5, id, position: 128 }),
-            Message::SnapshotChunk(SnapshotChunk {
+            QuorumMessage::SnapshotFetch(SnapshotFetch { epoch, correlation: 5, id, position: 128 }),
+            QuorumMessage::SnapshotChunk(SnapshotChunk {
                 epoch,
                 correlation: 5,
                 id,
@@ -268,25 +268,25 @@ mod tests {
     ];
 
     #[test]
-    fn bytes_of_released_versions_are_read_and_written() {
+    fn messages_match_the_released_encoding() {
         let samples = samples();
-        let hex = |m: &Message| m.encode().iter().map(|b| format!("{b:02x}")).collect::<String>();
+        let hex = |m: &QuorumMessage| m.encode().iter().map(|b| format!("{b:02x}")).collect::<String>();
         assert_eq!(samples.len(), GOLDEN.len());
         for (message, golden) in samples.iter().zip(GOLDEN) {
             assert_eq!(hex(message), golden.replace("{7}", &"07".repeat(16)).replace(' ', ""), "{message:?}");
-            assert_eq!(Message::decode(&message.encode()).as_ref(), Some(message));
+            assert_eq!(QuorumMessage::decode(&message.encode()).as_ref(), Some(message));
         }
     }
 
     #[test]
-    fn what_is_no_message_is_refused() {
-        assert_eq!(Message::decode(&[]), None);
-        assert_eq!(Message::decode(&[99]), None);
+    fn malformed_messages_are_rejected() {
+        assert_eq!(QuorumMessage::decode(&[]), None);
+        assert_eq!(QuorumMessage::decode(&[99]), None);
         for message in samples() {
             let mut bytes = message.encode();
             bytes.push(0);
-            assert_eq!(Message::decode(&bytes), None, "{message:?}");
-            assert_eq!(Message::decode(&bytes[..bytes.len() - 2]), None, "{message:?}");
+            assert_eq!(QuorumMessage::decode(&bytes), None, "{message:?}");
+            assert_eq!(QuorumMessage::decode(&bytes[..bytes.len() - 2]), None, "{message:?}");
         }
     }
 }

@@ -46,36 +46,39 @@ pub use control::{
     control_records,
 };
 pub use describe::{QuorumStatus, ReplicaStatus};
-pub use election::{Poll, Unattached};
-pub use exchange::{Effect, Event, Input, QuorumConfig, Recovered, VoteRecord, VoterChangeError};
-pub use follower::{Fetcher, Follower, Observer};
-pub use leader::Leader;
-pub use message::{
-    BeginEpoch, EndEpoch, FetchOutcome, FetchReply, FetchRequest, MESSAGE_VERSION, Message, SnapshotChunk,
-    SnapshotFetch, SnapshotId, VoteReply, VoteRequest,
+pub use election::{ElectionState, UnattachedState};
+pub use exchange::{
+    QuorumConfig, QuorumEffect, QuorumEvent, QuorumInput, RecoveredQuorumState, VoteRecord, VoterChangeError,
 };
-pub use scan::{Scan, ScanError};
+pub use follower::{QuorumFetcher, QuorumFollowerState, QuorumObserverState};
+pub use leader::QuorumLeaderState;
+pub use message::{
+    BeginEpoch, EndEpoch, FetchOutcome, FetchReply, FetchRequest, MESSAGE_VERSION, QuorumMessage,
+    SnapshotChunk, SnapshotFetch, SnapshotId, VoteReply, VoteRequest,
+};
+pub use scan::{QuorumLogScan, ScanError};
 pub use superseding::{recovery_epoch, recovery_slot};
 pub use voters::{ReplicaKey, Voter, VoterHistory, VoterSet};
 
 use crate::ids::{BrokerId, LeaderEpoch, Offset, Token};
 use crate::machine::{Machine, Outbox};
-use crate::random::first_number;
+use crate::random::initial_request_id;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::{Instant, Now};
 use crate::{guard, planted};
-use log::LogState;
-use random::Random;
-use reconfiguration::Joining;
+use log::QuorumLogState;
+use random::JitterSource;
+use reconfiguration::JoiningVoter;
 use std::time::Duration;
 
 /// The maximum number of outgoing messages that are deferred while a vote is being persisted. Further messages
 /// are dropped, and the protocol's retries recover from the loss.
-const HELD_MAX: usize = 256;
+const DEFERRED_SENDS_MAX: usize = 256;
 
 /// A placeholder for `voted_for` when the log contains a newer epoch than the vote file. That epoch already had
 /// a leader, so this replica must not vote in it.
-const SOMEBODY: ReplicaKey = ReplicaKey { id: BrokerId(-1), directory_id: crate::ids::DirectoryId::UNKNOWN };
+const UNKNOWN_CANDIDATE: ReplicaKey =
+    ReplicaKey { id: BrokerId(-1), directory_id: crate::ids::DirectoryId::UNKNOWN };
 
 /// The Raft role of a metadata log replica, together with the state that only this role needs.
 ///
@@ -91,19 +94,19 @@ const SOMEBODY: ReplicaKey = ReplicaKey { id: BrokerId(-1), directory_id: crate:
 /// - Within its epoch, `Leader` can only become `Resigned`.
 /// - `Observer` becomes a voter's role, and the reverse, when the voter set changes.
 #[derive(Debug)]
-pub enum Role {
+pub enum QuorumRole {
     /// A voter that knows of no leader in its epoch.
-    Unattached(Unattached),
+    Unattached(UnattachedState),
     /// A voter that is collecting pre-votes to find out whether it could win an election (KIP-996).
-    Prospective(Poll),
+    Prospective(ElectionState),
     /// A voter that has started an election in a new epoch and is collecting votes.
-    Candidate(Poll),
+    Candidate(ElectionState),
     /// The elected leader, which is the only replica that appends new records to the metadata log.
-    Leader(Box<Leader>),
+    Leader(Box<QuorumLeaderState>),
     /// A voter that replicates the leader's log.
-    Follower(Follower),
+    Follower(QuorumFollowerState),
     /// A replica that replicates the leader's log but does not vote.
-    Observer(Observer),
+    Observer(QuorumObserverState),
     /// A former leader of the current epoch, which waits so that other voters can campaign first.
     Resigned {
         /// The time at which the resigned leader stops waiting and may campaign again.
@@ -114,47 +117,47 @@ pub enum Role {
 /// The Raft state machine of one replica of the metadata log.
 #[derive(Debug)]
 pub struct Quorum {
-    me: ReplicaKey,
+    local_key: ReplicaKey,
     config: QuorumConfig,
-    random: Random,
-    log: LogState,
+    random: JitterSource,
+    log: QuorumLogState,
     /// The current epoch and vote, which may not be persisted yet.
     vote: VoteRecord,
     /// The epoch and vote that were last persisted in the vote file.
-    stored: VoteRecord,
+    stored_vote: VoteRecord,
     /// Whether `vote` was derived from the log at startup and still needs a `StoreVote` effect, which the first
     /// timeout emits.
     is_vote_from_log: bool,
-    role: Role,
+    role: QuorumRole,
     /// The exclusive end of the records that this replica knows to be committed.
     high_watermark: Offset,
     /// The correlation id of the latest fetch request. The ids start at a random number, so that replies to an
     /// earlier incarnation of the node do not match.
-    correlation: u64,
+    last_correlation: u64,
     /// The outgoing messages that wait until the current vote is persisted.
-    held: Vec<Effect>,
+    deferred_sends: Vec<QuorumEffect>,
     /// The most recent leader whose process appears dead, because its link went down or it sent `EndEpoch`. A
     /// message from that peer or a new link to it clears the field.
-    dead: Option<BrokerId>,
+    dead_peer: Option<BrokerId>,
     /// The previous leader, if this replica abandoned it after a fetch timeout without any sign that its
     /// process died. Cleared when this replica follows a leader again.
-    lost: Option<BrokerId>,
+    silent_leader: Option<BrokerId>,
     /// The last time at which this replica was known to have all committed records.
-    current_at: Instant,
+    up_to_date_at: Instant,
     /// Whether this replica was the sole voter at startup, according to a voter set that is already on disk.
     /// Its log then proves its leadership, so it need not write the vote file.
-    skips_vote_file: bool,
+    can_skip_vote_file: bool,
     /// The uncommitted voter change that operators are waiting for: the tokens of their requests, and the
     /// offset of the voters record.
-    change: Option<(Vec<Token>, Offset)>,
+    pending_voter_change: Option<(Vec<Token>, Offset)>,
     /// The replica that the leader will add to the voters once it has caught up.
-    joining: Option<Joining>,
+    joining_voter: Option<JoiningVoter>,
     /// The voters whose endpoints have changed. The leader appends a voters record for each as soon as no other
     /// change is in progress.
-    moved: SortedMap<BrokerId, Voter>,
+    pending_voter_updates: SortedMap<BrokerId, Voter>,
     /// The peers that connected while this replica knew no voters. The replica probes these peers to find the
     /// leader.
-    met: SortedSet<BrokerId>,
+    discovered_peers: SortedSet<BrokerId>,
     /// Whether this replica replaces a damaged copy of the metadata log on the same node.
     is_replacement: bool,
 }
@@ -163,49 +166,55 @@ impl Quorum {
     /// Creates a replica from the state that was recovered from disk. The replica does nothing before its first
     /// [`Machine::handle_timeout`] call. For a sole voter that call is due immediately, and makes it the
     /// leader.
-    pub fn new(me: ReplicaKey, config: QuorumConfig, seed: u64, recovered: Recovered, now: Now) -> Self {
-        let found = recovered.vote.unwrap_or_default();
-        let log = LogState::new(recovered);
+    pub fn new(
+        local_key: ReplicaKey,
+        config: QuorumConfig,
+        seed: u64,
+        recovered: RecoveredQuorumState,
+        now: Now,
+    ) -> Self {
+        let recovered_vote = recovered.vote.unwrap_or_default();
+        let log = QuorumLogState::new(recovered);
         // An epoch that wrote to the log already had a leader, so this replica must not vote in it.
-        let vote = match log.last_epoch() > found.epoch {
-            true => VoteRecord { epoch: log.last_epoch(), voted_for: Some(SOMEBODY) },
-            false => found,
+        let vote = match log.last_epoch() > recovered_vote.epoch {
+            true => VoteRecord { epoch: log.last_epoch(), voted_for: Some(UNKNOWN_CANDIDATE) },
+            false => recovered_vote,
         };
         let start = log.start.end;
         let mut quorum = Self {
-            me,
+            local_key,
             config,
-            random: Random::new(seed),
+            random: JitterSource::new(seed),
             log,
             vote,
-            stored: found,
-            is_vote_from_log: vote != found,
-            role: Role::Resigned { until: now.mono },
+            stored_vote: recovered_vote,
+            is_vote_from_log: vote != recovered_vote,
+            role: QuorumRole::Resigned { until: now.mono },
             high_watermark: start,
-            correlation: planted!(QuorumFetchReplyOfThisLife, 0, first_number(seed)),
-            held: Vec::new(),
-            dead: None,
-            lost: None,
-            current_at: now.mono,
-            skips_vote_file: false,
-            change: None,
-            joining: None,
-            moved: SortedMap::new(),
-            met: SortedSet::new(),
+            last_correlation: planted!(QuorumFetchReplyOfThisLife, 0, initial_request_id(seed)),
+            deferred_sends: Vec::new(),
+            dead_peer: None,
+            silent_leader: None,
+            up_to_date_at: now.mono,
+            can_skip_vote_file: false,
+            pending_voter_change: None,
+            joining_voter: None,
+            pending_voter_updates: SortedMap::new(),
+            discovered_peers: SortedSet::new(),
             is_replacement: false,
         };
-        let is_told = quorum.log.voters.changed_at().is_none_or(|at| at < quorum.log.flushed);
-        quorum.skips_vote_file = quorum.is_sole_voter() && is_told;
+        let are_voters_flushed = quorum.log.voters.changed_at().is_none_or(|at| at < quorum.log.flushed);
+        quorum.can_skip_vote_file = quorum.is_sole_voter() && are_voters_flushed;
         let delay = if quorum.is_sole_voter() { Duration::ZERO } else { quorum.startup_delay() };
-        let has_led = vote.voted_for == Some(me) && !quorum.skips_vote_file;
-        quorum.role = match has_led {
+        let may_have_led = vote.voted_for == Some(local_key) && !quorum.can_skip_vote_file;
+        quorum.role = match may_have_led {
             // A restarted replica never resumes its leadership (CQ-02). It lets other voters campaign first.
             true => planted!(
                 QuorumNoResume,
-                Role::Leader(Box::new(Leader::new(quorum.log.end, Vec::new(), now.mono))),
-                Role::Resigned { until: now.mono + delay }
+                QuorumRole::Leader(Box::new(QuorumLeaderState::new(quorum.log.end, Vec::new(), now.mono))),
+                QuorumRole::Resigned { until: now.mono + delay }
             ),
-            false => quorum.detached(now.mono, delay),
+            false => quorum.leaderless_role(now.mono, delay),
         };
         quorum
     }
@@ -220,8 +229,8 @@ impl Quorum {
     }
 
     /// Returns the node id and directory id of this replica.
-    pub const fn me(&self) -> ReplicaKey {
-        self.me
+    pub const fn local_key(&self) -> ReplicaKey {
+        self.local_key
     }
 
     /// Returns the current leader epoch of this replica.
@@ -236,44 +245,47 @@ impl Quorum {
 
     /// Returns the epoch and vote that were last persisted.
     pub const fn stored_vote(&self) -> VoteRecord {
-        self.stored
+        self.stored_vote
     }
 
-    pub const fn role(&self) -> &Role {
+    pub const fn role(&self) -> &QuorumRole {
         &self.role
     }
 
     /// Returns the leader of the current epoch, if this replica knows it.
     pub fn leader(&self) -> Option<ReplicaKey> {
         match &self.role {
-            Role::Leader(_) => Some(self.me),
-            Role::Follower(state) => Some(state.leader),
-            Role::Observer(state) => state.leader,
-            Role::Unattached(_) | Role::Prospective(_) | Role::Candidate(_) | Role::Resigned { .. } => None,
+            QuorumRole::Leader(_) => Some(self.local_key),
+            QuorumRole::Follower(state) => Some(state.leader),
+            QuorumRole::Observer(state) => state.leader,
+            QuorumRole::Unattached(_)
+            | QuorumRole::Prospective(_)
+            | QuorumRole::Candidate(_)
+            | QuorumRole::Resigned { .. } => None,
         }
     }
 
     /// Returns the previous leader whose fetch timeout led to this replica's election. Returns `None` if this
     /// replica is not the leader, if the previous leader handed over, or if its process appeared dead.
     pub fn silent_predecessor(&self) -> Option<BrokerId> {
-        self.lost.filter(|_| matches!(self.role, Role::Leader(_)))
+        self.silent_leader.filter(|_| matches!(self.role, QuorumRole::Leader(_)))
     }
 
     /// Returns how long this replica may have been missing new metadata. On a leader, this is the time since a
     /// majority last fetched. On other replicas, it is the time since the replica was last known to be caught
     /// up, or since the process started. Up to a second is normal.
-    pub fn silence(&self, now: Instant) -> Duration {
-        let current_at = match &self.role {
-            Role::Leader(_) => self.quorum_heard_at().unwrap_or(now),
-            _ => self.current_at,
+    pub fn staleness(&self, now: Instant) -> Duration {
+        let up_to_date_at = match &self.role {
+            QuorumRole::Leader(_) => self.majority_fetched_at().unwrap_or(now),
+            _ => self.up_to_date_at,
         };
-        now.since(current_at.min(now))
+        now.since(up_to_date_at.min(now))
     }
 
     /// Returns whether this replica is the leader and has committed the first record of its epoch, and thus all
     /// earlier records. The controller plans only while this holds (CQ-11).
     pub fn is_active(&self) -> bool {
-        matches!(&self.role, Role::Leader(state) if self.high_watermark > state.epoch_start)
+        matches!(&self.role, QuorumRole::Leader(state) if self.high_watermark > state.epoch_start)
     }
 
     /// Returns the exclusive end of the committed records.
@@ -314,75 +326,77 @@ impl Quorum {
     /// Returns whether this replica is in the latest voter set and has not been superseded by a quorum
     /// recovery.
     pub fn is_voter(&self) -> bool {
-        self.voters().contains(self.me) && !self.is_superseded()
+        self.voters().contains(self.local_key) && !self.is_superseded()
     }
 
     /// Returns whether this replica may stand for election. A removed voter still may, without counting its own
     /// vote, until it knows that the removal is committed: it may be the only replica with the log that the
     /// others need (Raft dissertation, section 4.2.2).
-    fn may_lead(&self) -> bool {
-        let is_leaving = |at: Offset| at >= self.high_watermark && self.log.voters.at(at).contains(self.me);
+    fn can_campaign(&self) -> bool {
+        let is_leaving = |changed_at: Offset| {
+            changed_at >= self.high_watermark && self.log.voters.at(changed_at).contains(self.local_key)
+        };
         let is_listed =
-            self.voters().contains(self.me) || self.log.voters.changed_at().is_some_and(is_leaving);
+            self.voters().contains(self.local_key) || self.log.voters.changed_at().is_some_and(is_leaving);
         is_listed && !self.is_superseded()
     }
 
     /// Returns whether this replica is the only voter and has not been superseded by a quorum recovery.
     pub fn is_sole_voter(&self) -> bool {
-        self.voters().is_sole(self.me) && !self.is_superseded()
+        self.voters().is_sole(self.local_key) && !self.is_superseded()
     }
 
     /// Returns a random delay before the first campaign after startup. The delay can be short, because the
     /// pre-vote protects an existing leader from disruption.
     fn startup_delay(&mut self) -> Duration {
-        self.random.up_to(self.config.election_timeout / 4)
+        self.random.duration_below(self.config.election_timeout / 4)
     }
 
-    fn correlation(&mut self) -> u64 {
-        self.correlation += 1;
-        self.correlation
+    fn next_correlation(&mut self) -> u64 {
+        self.last_correlation += 1;
+        self.last_correlation
     }
 
     /// Emits a send effect if the current vote is persisted. Otherwise defers the effect until it is, or drops
     /// it if too many are deferred.
-    fn say(&mut self, effect: Effect, out: &mut Outbox<Effect>) {
+    fn send_or_defer(&mut self, effect: QuorumEffect, out: &mut Outbox<QuorumEffect>) {
         let is_stored = self.is_vote_stored();
         if guard!(QuorumVoteStored, is_stored) {
             out.push(effect);
-        } else if self.held.len() < HELD_MAX {
-            self.held.push(effect);
+        } else if self.deferred_sends.len() < DEFERRED_SENDS_MAX {
+            self.deferred_sends.push(effect);
         }
     }
 
-    fn send(&mut self, to: BrokerId, message: Message, out: &mut Outbox<Effect>) {
-        self.say(Effect::Send { to, message }, out);
+    fn send(&mut self, to: BrokerId, message: QuorumMessage, out: &mut Outbox<QuorumEffect>) {
+        self.send_or_defer(QuorumEffect::Send { to, message }, out);
     }
 
     fn is_vote_stored(&self) -> bool {
-        self.stored == self.vote || (self.skips_vote_file && self.is_sole_voter())
+        self.stored_vote == self.vote || (self.can_skip_vote_file && self.is_sole_voter())
     }
 
     /// Makes `vote` the current epoch and vote, and requests that the shell persist it.
-    fn promise(&mut self, vote: VoteRecord, out: &mut Outbox<Effect>) {
+    fn update_vote(&mut self, vote: VoteRecord, out: &mut Outbox<QuorumEffect>) {
         assert!(vote.epoch >= self.vote.epoch, "the epoch never decreases");
         if vote != self.vote {
             self.vote = vote;
             // The deferred messages belong to the previous epoch or vote.
-            self.held.clear();
+            self.deferred_sends.clear();
             self.store_vote(out);
         }
     }
 
-    fn store_vote(&self, out: &mut Outbox<Effect>) {
+    fn store_vote(&self, out: &mut Outbox<QuorumEffect>) {
         if !self.is_vote_stored() {
-            out.push(Effect::StoreVote(self.vote));
+            out.push(QuorumEffect::StoreVote(self.vote));
         }
     }
 
-    fn vote_stored(&mut self, now: Now, vote: VoteRecord, out: &mut Outbox<Effect>) {
-        self.stored = vote;
-        if self.stored == self.vote {
-            for effect in self.held.drain(..) {
+    fn handle_vote_stored(&mut self, now: Now, vote: VoteRecord, out: &mut Outbox<QuorumEffect>) {
+        self.stored_vote = vote;
+        if self.stored_vote == self.vote {
+            for effect in self.deferred_sends.drain(..) {
                 out.push(effect);
             }
             if self.is_sole_voter() {
@@ -391,155 +405,169 @@ impl Quorum {
         }
     }
 
-    fn flushed_through(&mut self, now: Now, through: Offset, out: &mut Outbox<Effect>) {
+    fn handle_flushed(&mut self, now: Now, through: Offset, out: &mut Outbox<QuorumEffect>) {
         self.log.flushed = self.log.flushed.max(through.min(self.log.end));
         match &self.role {
-            Role::Leader(_) => {
+            QuorumRole::Leader(_) => {
                 self.advance_high_watermark(now, out);
-                self.serve_parked(now, out);
+                self.serve_parked_fetches(now, out);
             }
-            Role::Follower(_) | Role::Observer(_) => self.follow_high_watermark(now, out),
+            QuorumRole::Follower(_) | QuorumRole::Observer(_) => self.follow_high_watermark(now, out),
             _ => {}
         }
     }
 
-    fn commit(&mut self, through: Offset, out: &mut Outbox<Effect>) {
+    fn commit(&mut self, through: Offset, out: &mut Outbox<QuorumEffect>) {
         assert!(through <= self.log.end, "committed records are in the log");
         if through > self.high_watermark {
             self.high_watermark = through;
-            out.push(Effect::Committed { through });
+            out.push(QuorumEffect::Committed { through });
         }
     }
 
-    fn received(
+    fn handle_message(
         &mut self,
         now: Now,
         from: ReplicaKey,
-        message: Message,
+        message: QuorumMessage,
         payload: bytes::Bytes,
-        out: &mut Outbox<Effect>,
+        out: &mut Outbox<QuorumEffect>,
     ) {
-        if from.id == self.me.id || self.refuses_rival(now, from.id, &message, out) {
+        if from.id == self.local_key.id || self.reject_if_rival(now, from.id, &message, out) {
             return;
         }
-        if self.dead == Some(from.id) {
-            self.dead = None;
+        if self.dead_peer == Some(from.id) {
+            self.dead_peer = None;
         }
         match message {
-            Message::Vote(request) => self.handle_vote(now, from, &request, out),
-            Message::VoteReply(reply) => self.handle_vote_reply(now, from, &reply, out),
-            Message::BeginEpoch(begin) => self.handle_begin_epoch(now, from, &begin, out),
-            Message::EndEpoch(end) => self.handle_end_epoch(now, from, &end),
-            Message::Fetch(request) => self.handle_fetch(now, from, &request, out),
-            Message::FetchReply(reply) => self.handle_fetch_reply(now, from, reply, payload, out),
-            Message::SnapshotFetch(request) => self.handle_snapshot_fetch(from, &request, out),
-            Message::SnapshotChunk(chunk) => self.handle_chunk(now, from, &chunk, payload, out),
+            QuorumMessage::Vote(request) => self.handle_vote(now, from, &request, out),
+            QuorumMessage::VoteReply(reply) => self.handle_vote_reply(now, from, &reply, out),
+            QuorumMessage::BeginEpoch(begin) => self.handle_begin_epoch(now, from, &begin, out),
+            QuorumMessage::EndEpoch(end) => self.handle_end_epoch(now, from, &end),
+            QuorumMessage::Fetch(request) => self.handle_fetch(now, from, &request, out),
+            QuorumMessage::FetchReply(reply) => self.handle_fetch_reply(now, from, reply, payload, out),
+            QuorumMessage::SnapshotFetch(request) => self.handle_snapshot_fetch(from, &request, out),
+            QuorumMessage::SnapshotChunk(chunk) => self.handle_chunk(now, from, &chunk, payload, out),
         }
     }
 
-    fn link_up(&mut self, now: Now, peer: BrokerId, out: &mut Outbox<Effect>) {
-        if self.dead == Some(peer) {
-            self.dead = None;
+    fn handle_link_up(&mut self, now: Now, peer: BrokerId, out: &mut Outbox<QuorumEffect>) {
+        if self.dead_peer == Some(peer) {
+            self.dead_peer = None;
         }
-        if let Role::Leader(state) = &mut self.role {
+        if let QuorumRole::Leader(state) = &mut self.role {
             state.announce_at = now.mono;
         }
         if self.voters().is_empty() {
-            self.met.insert(peer);
+            self.discovered_peers.insert(peer);
         }
-        self.tell_of_recovery(peer, LeaderEpoch::NONE, out);
+        self.announce_recovery(peer, LeaderEpoch::NONE, out);
         if self.leader().is_some_and(|leader| leader.id == peer) {
             self.fetch_again(now, out);
         }
     }
 
-    fn snapshot_taken(&mut self, id: SnapshotId, out: &mut Outbox<Effect>) {
+    fn handle_snapshot_taken(&mut self, id: SnapshotId, out: &mut Outbox<QuorumEffect>) {
         let is_newer = self.log.snapshot.is_none_or(|newest| id > newest) && id > self.log.start;
         if !is_newer || !guard!(QuorumSnapshotCommitted, id.end <= self.high_watermark) {
             return;
         }
         self.log.snapshot = Some(id);
         self.log.advance_start(id);
-        out.push(Effect::AdvanceLogStart(id));
+        out.push(QuorumEffect::AdvanceLogStart(id));
     }
 }
 
 impl Machine for Quorum {
-    type Input = Input;
-    type Effect = Effect;
+    type Input = QuorumInput;
+    type Effect = QuorumEffect;
 
-    fn handle(&mut self, now: Now, input: Input, out: &mut Outbox<Effect>) {
+    fn handle(&mut self, now: Now, input: QuorumInput, out: &mut Outbox<QuorumEffect>) {
         match input {
-            Input::Received { from, message, payload } => self.received(now, from, message, payload, out),
-            Input::LinkUp(peer) => self.link_up(now, peer, out),
-            Input::LinkDown(peer) => self.link_down(now, peer),
-            Input::Propose(batch) => self.propose(now, &batch, out),
-            Input::Flushed { through } => self.flushed_through(now, through, out),
-            Input::VoteStored(vote) => self.vote_stored(now, vote, out),
-            Input::SnapshotTaken(id) => self.snapshot_taken(id, out),
-            Input::SnapshotInstalled { id, voters } => self.snapshot_installed(now, id, voters, out),
-            Input::SnapshotRejected(id) => self.snapshot_rejected(now, id, out),
-            Input::AddVoter { token, id, voter, wait } => {
-                self.add_voter(now, token, id, voter, wait, out);
+            QuorumInput::Received { from, message, payload } => {
+                self.handle_message(now, from, message, payload, out)
             }
-            Input::RemoveVoter { token, voter } => self.remove_voter(now, token, voter, out),
-            Input::UpdateVoter { id, voter } => self.update_voter(now, id, voter, out),
-            Input::Resign => self.resign(now, leader::STOPPING, out),
+            QuorumInput::LinkUp(peer) => self.handle_link_up(now, peer, out),
+            QuorumInput::LinkDown(peer) => self.handle_link_down(now, peer),
+            QuorumInput::Propose(batch) => self.propose(now, &batch, out),
+            QuorumInput::Flushed { through } => self.handle_flushed(now, through, out),
+            QuorumInput::VoteStored(vote) => self.handle_vote_stored(now, vote, out),
+            QuorumInput::SnapshotTaken(id) => self.handle_snapshot_taken(id, out),
+            QuorumInput::SnapshotInstalled { id, voters } => {
+                self.handle_snapshot_installed(now, id, voters, out)
+            }
+            QuorumInput::SnapshotRejected(id) => self.handle_snapshot_rejected(now, id, out),
+            QuorumInput::AddVoter { token, id, voter, catch_up_timeout } => {
+                self.add_voter(now, token, id, voter, catch_up_timeout, out);
+            }
+            QuorumInput::RemoveVoter { token, voter } => self.remove_voter(now, token, voter, out),
+            QuorumInput::UpdateVoter { id, voter } => self.update_voter(now, id, voter, out),
+            QuorumInput::Resign => self.resign(now, leader::SHUTDOWN_REASON, out),
         }
     }
 
-    fn handle_timeout(&mut self, now: Now, out: &mut Outbox<Effect>) {
+    fn handle_timeout(&mut self, now: Now, out: &mut Outbox<QuorumEffect>) {
         // Persist a vote derived from the log now. All messages wait for that, and finding the leader of the
         // same epoch would not trigger a write.
         if std::mem::take(&mut self.is_vote_from_log) {
             self.store_vote(out);
         }
         match &self.role {
-            Role::Unattached(_) => self.unattached_timeout(now, out),
-            Role::Prospective(poll) | Role::Candidate(poll) if poll.ends_at <= now.mono => {
-                self.poll_timeout(now);
+            QuorumRole::Unattached(_) => self.handle_unattached_timeout(now, out),
+            QuorumRole::Prospective(poll) | QuorumRole::Candidate(poll) if poll.deadline <= now.mono => {
+                self.handle_election_timeout(now);
             }
-            Role::Prospective(_) | Role::Candidate(_) => {}
-            Role::Leader(_) => self.leader_timeout(now, out),
-            Role::Follower(_) => self.follower_timeout(now, out),
-            Role::Observer(_) => self.observer_timeout(now, out),
-            Role::Resigned { until } if *until <= now.mono => {
-                self.role = self.detached(now.mono, Duration::ZERO);
+            QuorumRole::Prospective(_) | QuorumRole::Candidate(_) => {}
+            QuorumRole::Leader(_) => self.handle_leader_timeout(now, out),
+            QuorumRole::Follower(_) => self.handle_follower_timeout(now, out),
+            QuorumRole::Observer(_) => self.handle_observer_timeout(now, out),
+            QuorumRole::Resigned { until } if *until <= now.mono => {
+                self.role = self.leaderless_role(now.mono, Duration::ZERO);
             }
-            Role::Resigned { .. } => {}
+            QuorumRole::Resigned { .. } => {}
         }
     }
 
     fn next_timeout(&self) -> Option<Instant> {
         match &self.role {
-            Role::Unattached(state) => Some(state.election_at.min(state.probe_at)),
-            Role::Prospective(poll) | Role::Candidate(poll) => Some(poll.ends_at),
-            Role::Leader(_) => self.leader_deadline(),
-            Role::Follower(state) => Some(state.lost_at.min(state.fetcher.due_at)),
-            Role::Observer(state) => Some(state.fetcher.due_at),
-            Role::Resigned { until } => Some(*until),
+            QuorumRole::Unattached(state) => Some(state.election_at.min(state.probe_at)),
+            QuorumRole::Prospective(poll) | QuorumRole::Candidate(poll) => Some(poll.deadline),
+            QuorumRole::Leader(_) => self.leader_deadline(),
+            QuorumRole::Follower(state) => Some(state.leader_expires_at.min(state.fetcher.due_at)),
+            QuorumRole::Observer(state) => Some(state.fetcher.due_at),
+            QuorumRole::Resigned { until } => Some(*until),
         }
     }
 
     fn assert_invariants(&self) {
         self.log.assert_invariants();
         assert!(self.high_watermark <= self.log.end, "committed records are in the log");
-        assert!(self.log.start.end <= self.high_watermark, "the log start does not exceed the high watermark");
+        assert!(
+            self.log.start.end <= self.high_watermark,
+            "the log start does not exceed the high watermark"
+        );
         assert!(self.log.last_epoch() <= self.vote.epoch, "no record has a future epoch");
-        let is_leading = matches!(&self.role, Role::Leader(_));
-        assert!(is_leading || self.joining.is_none(), "only a leader waits for a new voter");
+        let is_leading = matches!(&self.role, QuorumRole::Leader(_));
+        assert!(is_leading || self.joining_voter.is_none(), "only a leader waits for a new voter");
         match &self.role {
-            Role::Leader(state) => {
+            QuorumRole::Leader(state) => {
                 assert!(state.epoch_start <= self.log.end, "the leader's epoch starts within the log");
-                assert_eq!(self.log.last_epoch(), self.vote.epoch, "a leader's last record has the leader's epoch");
+                assert_eq!(
+                    self.log.last_epoch(),
+                    self.vote.epoch,
+                    "a leader's last record has the leader's epoch"
+                );
             }
-            Role::Candidate(_) => {
-                assert_eq!(self.vote.voted_for, Some(self.me), "a candidate votes for itself");
+            QuorumRole::Candidate(_) => {
+                assert_eq!(self.vote.voted_for, Some(self.local_key), "a candidate votes for itself");
             }
-            Role::Follower(_) => assert!(self.may_lead(), "a follower takes part in elections"),
-            Role::Observer(_) => assert!(!self.is_voter(), "an observer does not vote"),
-            Role::Unattached(_) | Role::Prospective(_) | Role::Resigned { .. } => {}
+            QuorumRole::Follower(_) => assert!(self.can_campaign(), "a follower takes part in elections"),
+            QuorumRole::Observer(_) => assert!(!self.is_voter(), "an observer does not vote"),
+            QuorumRole::Unattached(_) | QuorumRole::Prospective(_) | QuorumRole::Resigned { .. } => {}
         }
-        assert!(self.held.len() <= HELD_MAX, "the number of deferred messages is bounded");
+        assert!(
+            self.deferred_sends.len() <= DEFERRED_SENDS_MAX,
+            "the number of deferred messages is bounded"
+        );
     }
 }

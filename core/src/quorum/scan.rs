@@ -1,12 +1,12 @@
 //! Rebuilds a replica's leader epochs and voter history from the batches of the metadata log at node startup.
 
 use super::control::{ControlRecord, control_records};
-use super::exchange::{Recovered, VoteRecord};
+use super::exchange::{RecoveredQuorumState, VoteRecord};
 use super::message::SnapshotId;
 use super::voters::{VoterHistory, VoterSet};
 use crate::batch::BatchHeader;
 use crate::ids::Offset;
-use crate::replica::Epochs;
+use crate::replica::LeaderEpochIndex;
 use bytes::Bytes;
 
 /// An inconsistency that the startup scan found in the metadata log.
@@ -20,19 +20,19 @@ pub enum ScanError {
 
 /// A scan of the metadata log from its start, which collects the leader epochs and voter sets.
 #[derive(Debug)]
-pub struct Scan {
-    epochs: Epochs,
+pub struct QuorumLogScan {
+    epochs: LeaderEpochIndex,
     voters: VoterHistory,
     has_voters_record: bool,
 }
 
-impl Scan {
+impl QuorumLogScan {
     /// Starts a scan. `snapshot_voters` is the voter set of the snapshot at which the log starts, if any.
     /// Otherwise the scan starts from `bootstrap`, the node's configured voters.
-    pub fn new(recorded: Option<VoterSet>, bootstrap: VoterSet) -> Self {
-        let has_voters_record = recorded.is_some();
-        let voters = VoterHistory::new(recorded.unwrap_or(bootstrap));
-        Self { epochs: Epochs::new(), voters, has_voters_record }
+    pub fn new(snapshot_voters: Option<VoterSet>, bootstrap: VoterSet) -> Self {
+        let has_voters_record = snapshot_voters.is_some();
+        let voters = VoterHistory::new(snapshot_voters.unwrap_or(bootstrap));
+        Self { epochs: LeaderEpochIndex::new(), voters, has_voters_record }
     }
 
     /// Processes the header of the next batch. Returns `true` for a control batch, which the caller must then
@@ -45,7 +45,7 @@ impl Scan {
     }
 
     /// Processes a control batch and records the voter sets that it contains.
-    pub fn control(&mut self, header: &BatchHeader, batch: &Bytes) -> Result<(), ScanError> {
+    pub fn observe_control_batch(&mut self, header: &BatchHeader, batch: &Bytes) -> Result<(), ScanError> {
         let records = control_records(batch).map_err(|_| ScanError::Control(header.base_offset))?;
         for (offset, record) in records {
             if let ControlRecord::Voters(set) = record {
@@ -62,8 +62,8 @@ impl Scan {
         vote: Option<VoteRecord>,
         (start, snapshot): (SnapshotId, Option<SnapshotId>),
         (end, flushed): (Offset, Offset),
-    ) -> Recovered {
+    ) -> RecoveredQuorumState {
         let Self { epochs, voters, has_voters_record } = self;
-        Recovered { vote, start, snapshot, end, flushed, epochs, voters, has_voters_record }
+        RecoveredQuorumState { vote, start, snapshot, end, flushed, epochs, voters, has_voters_record }
     }
 }

@@ -10,9 +10,9 @@
 //! descends from the other, so neither may supersede the other. The new epoch reveals this case, because it
 //! encodes the number of recoveries so far (the *generation*) and a slot derived from the survivor's node id.
 
-use super::exchange::{Effect, Event};
-use super::message::{FetchOutcome, FetchReply, Message};
-use super::{Quorum, Role};
+use super::exchange::{QuorumEffect, QuorumEvent};
+use super::message::{FetchOutcome, FetchReply, QuorumMessage};
+use super::{Quorum, QuorumRole};
 use crate::guard;
 use crate::ids::{BrokerId, LeaderEpoch};
 use crate::machine::Outbox;
@@ -25,44 +25,44 @@ const RECOVERY_EPOCH_LEAP: i32 = 1 << 22;
 
 /// The number of epoch slots in each recovery generation. Recoveries from nodes whose ids differ by a multiple
 /// of this number share a slot, and are not detected as rivals.
-const SLOTS: i32 = 7;
+const RECOVERY_SLOTS: i32 = 7;
 
 /// The number of epochs in one recovery generation: one leap for each slot, plus one leap that separates the
 /// generation from the next.
-const GENERATION_EPOCHS: i32 = (SLOTS + 1) * RECOVERY_EPOCH_LEAP;
+const GENERATION_EPOCHS: i32 = (RECOVERY_SLOTS + 1) * RECOVERY_EPOCH_LEAP;
 
 /// A sole voter that detects a rival quorum within this time of becoming the leader assumes that it was
 /// recovered second, and halts.
 const NEWCOMER_AGE_MAX: Duration = Duration::from_secs(10);
 
-const RIVAL_RUNS: &str = "another node of this cluster was recovered, too, and runs. To join it, remove __cluster_metadata-0 \
+const RIVAL_RUNNING_MESSAGE: &str = "another node of this cluster was recovered, too, and runs. To join it, remove __cluster_metadata-0 \
                           from the data directory of this node, and start it with --initial-controllers naming that node. \
                           To go on with this node instead, do the same on all other nodes";
 
 /// Returns the epoch slot, from 0 to 6, that distinguishes a quorum recovery on node `survivor` from recoveries
 /// on other nodes.
 pub const fn recovery_slot(survivor: BrokerId) -> i32 {
-    survivor.0.rem_euclid(SLOTS)
+    survivor.0.rem_euclid(RECOVERY_SLOTS)
 }
 
 /// Returns the first epoch of the quorum recovered from `survivor`, whose latest epoch is `known_epoch`.
 /// Returns `None` if the epoch would overflow.
-pub fn recovery_epoch(known: LeaderEpoch, survivor: BrokerId) -> Option<LeaderEpoch> {
-    let generation = known.0.checked_add(RECOVERY_EPOCH_LEAP / 2)? / GENERATION_EPOCHS + 1;
+pub fn recovery_epoch(known_epoch: LeaderEpoch, survivor: BrokerId) -> Option<LeaderEpoch> {
+    let generation = known_epoch.0.checked_add(RECOVERY_EPOCH_LEAP / 2)? / GENERATION_EPOCHS + 1;
     let first = generation.checked_mul(GENERATION_EPOCHS)?;
     Some(LeaderEpoch(first + recovery_slot(survivor) * RECOVERY_EPOCH_LEAP))
 }
 
 /// Returns whether two epochs belong to separate recoveries of the same lost quorum.
-fn are_rivals(one: LeaderEpoch, other: LeaderEpoch) -> bool {
-    let generation = one.0 / GENERATION_EPOCHS;
+fn are_rivals(epoch: LeaderEpoch, other: LeaderEpoch) -> bool {
+    let generation = epoch.0 / GENERATION_EPOCHS;
     let is_same_generation = generation > 0 && generation == other.0 / GENERATION_EPOCHS;
-    is_same_generation && is_recovered_between(one.min(other), one.max(other))
+    is_same_generation && has_recovery_between(epoch.min(other), epoch.max(other))
 }
 
 /// Returns whether the gap between two epochs is so large that a quorum recovery must have caused it. The
 /// threshold is half a leap, which allows for elections that the survivor never saw.
-fn is_recovered_between(older: LeaderEpoch, newer: LeaderEpoch) -> bool {
+fn has_recovery_between(older: LeaderEpoch, newer: LeaderEpoch) -> bool {
     i64::from(newer.0) - i64::from(older.0) >= i64::from(RECOVERY_EPOCH_LEAP / 2)
 }
 
@@ -70,27 +70,27 @@ impl Quorum {
     /// Returns whether this replica has seen the epoch of a recovered quorum but still has the log of the lost
     /// quorum.
     pub fn is_superseded(&self) -> bool {
-        let is_log_current = !is_recovered_between(self.log.last_epoch(), self.vote.epoch);
+        let is_log_current = !has_recovery_between(self.log.last_epoch(), self.vote.epoch);
         !guard!(QuorumLogNotSuperseded, is_log_current)
     }
 
     /// Returns `true` if the message comes from a rival recovered quorum and must be dropped. If this node has
     /// only just started its own recovered quorum, it also halts, before clients write to it.
-    pub(super) fn refuses_rival(
+    pub(super) fn reject_if_rival(
         &self,
         now: Now,
         from: BrokerId,
-        message: &Message,
-        out: &mut Outbox<Effect>,
+        message: &QuorumMessage,
+        out: &mut Outbox<QuorumEffect>,
     ) -> bool {
         if guard!(QuorumRivalRefused, !are_rivals(self.log.last_epoch(), message.epoch())) {
             return false;
         }
-        out.push(Effect::Log(Event::RivalQuorum(from)));
+        out.push(QuorumEffect::Log(QuorumEvent::RivalQuorum(from)));
         let is_newcomer =
-            matches!(&self.role, Role::Leader(state) if now.mono < state.since + NEWCOMER_AGE_MAX);
+            matches!(&self.role, QuorumRole::Leader(state) if now.mono < state.elected_at + NEWCOMER_AGE_MAX);
         if is_newcomer && self.is_sole_voter() {
-            out.push(Effect::Halt(RIVAL_RUNS));
+            out.push(QuorumEffect::Halt(RIVAL_RUNNING_MESSAGE));
         }
         true
     }
@@ -98,12 +98,17 @@ impl Quorum {
     /// Sends the current epoch and leader to `peer` if a quorum recovery has happened since `known_epoch`. The
     /// new leader announces itself only to its own voters, and a majority of the old voters may be about to
     /// elect another leader.
-    pub(super) fn tell_of_recovery(&mut self, peer: BrokerId, known: LeaderEpoch, out: &mut Outbox<Effect>) {
-        if is_recovered_between(known, self.epoch()) {
+    pub(super) fn announce_recovery(
+        &mut self,
+        peer: BrokerId,
+        known_epoch: LeaderEpoch,
+        out: &mut Outbox<QuorumEffect>,
+    ) {
+        if has_recovery_between(known_epoch, self.epoch()) {
             // Every replica adopts a newer epoch from a fetch reply, even an unsolicited one.
             let outcome = FetchOutcome::NotLeader;
             let reply = FetchReply { epoch: self.epoch(), leader: self.leader(), correlation: 0, outcome };
-            self.send(peer, Message::FetchReply(reply), out);
+            self.send(peer, QuorumMessage::FetchReply(reply), out);
         }
     }
 }

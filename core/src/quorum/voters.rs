@@ -79,7 +79,7 @@ impl VoterSet {
     }
 
     /// Returns whether the directory id of every voter is known.
-    pub fn is_pinned(&self) -> bool {
+    pub fn has_all_directory_ids(&self) -> bool {
         self.voters.values().all(|voter| voter.directory_id != DirectoryId::UNKNOWN)
     }
 
@@ -162,15 +162,16 @@ impl VoterHistory {
     /// Discards all voter sets at or after offset `end` when the log is truncated. The remaining log determines
     /// the current set, because one truncation can undo several changes (CQ-05).
     pub fn truncate(&mut self, end: Offset) {
-        let kept = self.changes.iter().take_while(|(offset, _)| *offset < end).count();
-        let kept = planted!(QuorumVoterRollback, kept.max(self.changes.len().saturating_sub(1)), kept);
-        self.changes.truncate(kept);
+        let retained = self.changes.iter().take_while(|(offset, _)| *offset < end).count();
+        let retained =
+            planted!(QuorumVoterRollback, retained.max(self.changes.len().saturating_sub(1)), retained);
+        self.changes.truncate(retained);
     }
 
     /// Moves the log start to `start`. The last voter set recorded before that offset becomes the base set.
-    pub fn advance(&mut self, start: Offset) {
-        let passed = self.changes.iter().take_while(|(offset, _)| *offset < start).count();
-        if let Some((_, set)) = self.changes.drain(..passed).next_back() {
+    pub fn advance_start(&mut self, start: Offset) {
+        let obsolete = self.changes.iter().take_while(|(offset, _)| *offset < start).count();
+        if let Some((_, set)) = self.changes.drain(..obsolete).next_back() {
             self.base = set;
         }
     }
@@ -188,14 +189,14 @@ mod tests {
     }
 
     #[test]
-    fn a_new_disk_under_an_old_id_is_no_voter() {
+    fn a_new_disk_with_an_existing_node_id_is_not_a_voter() {
         let voters = set(&[1, 2, 3]);
         assert!(voters.contains(ReplicaKey { id: BrokerId(1), directory_id: DirectoryId([1; 16]) }));
         assert!(!voters.contains(ReplicaKey { id: BrokerId(1), directory_id: DirectoryId([9; 16]) }));
     }
 
     #[test]
-    fn truncation_leaves_the_set_that_the_rest_of_the_log_tells() {
+    fn truncation_restores_the_last_set_in_the_remaining_log() {
         let mut history = VoterHistory::new(set(&[1]));
         history.push(Offset(3), set(&[1, 2]));
         history.push(Offset(5), set(&[1, 2, 3]));
@@ -208,11 +209,11 @@ mod tests {
     }
 
     #[test]
-    fn a_later_beginning_keeps_the_set_in_force_there() {
+    fn advancing_the_start_preserves_the_set_in_effect_there() {
         let mut history = VoterHistory::new(set(&[1]));
         history.push(Offset(3), set(&[1, 2]));
         history.push(Offset(5), set(&[1, 2, 3]));
-        history.advance(Offset(5));
+        history.advance_start(Offset(5));
         assert_eq!((history.at(Offset(5)), history.latest()), (&set(&[1, 2]), &set(&[1, 2, 3])));
         assert_eq!(history.changed_at(), Some(Offset(5)));
     }

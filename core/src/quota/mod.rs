@@ -10,10 +10,10 @@ mod replication;
 mod table;
 mod tracker;
 
-pub use rate::Rate;
+pub use rate::WindowedRate;
 pub use replication::ReplicationQuota;
-pub use table::{Limit, QuotaTable, Sharer};
-pub use tracker::{Client, Quotas};
+pub use table::{QuotaLimit, QuotaScope, QuotaTable};
+pub use tracker::{QuotaClient, QuotaTracker};
 
 /// The resource that a client quota limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -5,7 +5,7 @@
 //! delays ISR members. The traffic of in-sync replicas still counts against the quota, so that the total stays
 //! within the limit as far as possible.
 
-use super::rate::Rate;
+use super::rate::WindowedRate;
 use crate::config::QuotaWindow;
 use crate::time::Instant;
 
@@ -15,13 +15,13 @@ pub struct ReplicationQuota {
     window: QuotaWindow,
     /// The limit in bytes per second, or `None` if replication is unlimited.
     limit: Option<f64>,
-    rate: Rate,
+    rate: WindowedRate,
 }
 
 impl ReplicationQuota {
     /// Creates a quota without a limit.
     pub const fn new(window: QuotaWindow) -> Self {
-        Self { window, limit: None, rate: Rate::strict(window) }
+        Self { window, limit: None, rate: WindowedRate::strict(window) }
     }
 
     /// Applies a new window and limit, and returns whether the limit changed. The measured rate is reset if the
@@ -32,7 +32,7 @@ impl ReplicationQuota {
         let limit = bytes_per_second.map(|bytes| bytes.max(0) as f64);
         if window != self.window || limit.is_none() {
             self.window = window;
-            self.rate = Rate::strict(window);
+            self.rate = WindowedRate::strict(window);
         }
         std::mem::replace(&mut self.limit, limit) != limit
     }
@@ -59,7 +59,7 @@ impl ReplicationQuota {
     pub fn admit(&mut self, now: Instant, planned: u64) -> Result<(), Instant> {
         let Some(limit) = self.limit else { return Ok(()) };
         #[allow(clippy::cast_precision_loss, reason = "as in configure")]
-        let wait = self.rate.throttle_after(now, limit, planned as f64);
+        let wait = self.rate.throttle_time_after(now, limit, planned as f64);
         if wait.is_zero() { Ok(()) } else { Err(now + wait) }
     }
 }
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_limit_nothing_is_held_back_or_counted() {
+    fn without_a_limit_nothing_is_throttled_or_measured() {
         let mut quota = ReplicationQuota::new(WINDOW);
         quota.record(at(0), u64::MAX);
         assert_eq!(quota.admit(at(0), u64::MAX), Ok(()));
@@ -91,19 +91,19 @@ mod tests {
     }
 
     #[test]
-    fn what_goes_above_the_limit_is_waited_for() {
+    fn exceeding_the_limit_delays_the_next_transfer() {
         let mut quota = quota(1000);
         assert_eq!(quota.admit(at(0), 1000), Ok(()), "a second's worth at once");
         quota.record(at(0), 5000);
-        let free = quota.admit(at(0), 0).expect_err("five seconds' worth exceeds the limit");
-        assert!(free >= at(5000) && free <= at(5010), "{free:?}");
+        let retry_at = quota.admit(at(0), 0).expect_err("five seconds' worth exceeds the limit");
+        assert!(retry_at >= at(5000) && retry_at <= at(5010), "{retry_at:?}");
         assert!(quota.admit(at(4990), 0).is_err());
-        assert_eq!(quota.admit(free, 0), Ok(()));
-        assert!(quota.admit(free, 1000).is_err(), "planned bytes count");
+        assert_eq!(quota.admit(retry_at, 0), Ok(()));
+        assert!(quota.admit(retry_at, 1000).is_err(), "planned bytes count");
     }
 
     #[test]
-    fn copying_whenever_admitted_comes_to_the_limit() {
+    fn sustained_throughput_approaches_the_limit() {
         let mut quota = quota(100_000);
         let (mut now, mut sum) = (at(0), 0u64);
         while now < at(60_000) {
@@ -113,9 +113,9 @@ mod tests {
                     sum += 30_000;
                     now = now + Duration::from_millis(1);
                 }
-                Err(free) => {
-                    assert!(free > now, "the retry time is in the future");
-                    now = free;
+                Err(retry_at) => {
+                    assert!(retry_at > now, "the retry time is in the future");
+                    now = retry_at;
                 }
             }
         }
@@ -123,17 +123,17 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_of_nothing_lets_a_trickle_pass() {
+    fn a_zero_limit_admits_one_transfer_per_retention_period() {
         let mut quota = quota(0);
         assert_eq!(quota.admit(at(0), 0), Ok(()));
         quota.record(at(0), 10);
-        let free = quota.admit(at(0), 0).expect_err("nothing is allowed");
-        assert!(free >= at(11_000), "{free:?}");
-        assert_eq!(quota.admit(free, 0), Ok(()), "old samples expire");
+        let retry_at = quota.admit(at(0), 0).expect_err("nothing is allowed");
+        assert!(retry_at >= at(11_000), "{retry_at:?}");
+        assert_eq!(quota.admit(retry_at, 0), Ok(()), "old samples expire");
     }
 
     #[test]
-    fn a_higher_limit_frees_at_once() {
+    fn raising_the_limit_ends_the_throttle_immediately() {
         let mut quota = quota(10);
         quota.record(at(0), 10_000);
         assert!(quota.admit(at(1), 0).is_err());

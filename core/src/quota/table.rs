@@ -8,7 +8,7 @@ use std::net::IpAddr;
 /// The set of clients that share one measured rate. For example, all clients of a user share a limit that names
 /// only the user.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Sharer {
+pub enum QuotaScope {
     /// The connections of one user with one client id, given in that order.
     UserClient(String, String),
     /// All connections of one user, with any client id.
@@ -21,11 +21,11 @@ pub enum Sharer {
 
 /// A resolved quota limit, and the scope of clients that share it.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Limit {
+pub struct QuotaLimit {
     /// The allowed amount per second, in the unit of the [`QuotaKind`].
     pub per_second: f64,
     /// The clients whose usage is measured together against this limit.
-    pub sharer: Sharer,
+    pub scope: QuotaScope,
 }
 
 /// All configured client quotas, indexed for lookup on every request.
@@ -33,13 +33,13 @@ pub struct Limit {
 pub struct QuotaTable {
     /// The limits by user and client id. In each key part, the outer `None` means that the entity omits that
     /// type, and the inner `None` means the default entity.
-    users: SortedMap<(Option<Name>, Option<Name>), Values>,
-    ips: SortedMap<Name, Values>,
+    users: SortedMap<(Option<EntityName>, Option<EntityName>), LimitsByKind>,
+    ips: SortedMap<EntityName, LimitsByKind>,
 }
 
 /// The name of a quota entity, or `None` for the default entity of its type.
-type Name = Option<String>;
-type Values = SortedMap<QuotaKind, f64>;
+type EntityName = Option<String>;
+type LimitsByKind = SortedMap<QuotaKind, f64>;
 
 impl QuotaTable {
     /// Builds the table from the quotas in the metadata image. Ignores unknown quota keys.
@@ -48,7 +48,9 @@ impl QuotaTable {
         for (entity, values) in quotas {
             let values =
                 values.iter().filter_map(|(key, value)| Some((QuotaKind::from_key(key)?, *value))).collect();
-            let name = |kind| entity.0.iter().find(|(of, _)| of == kind).map(|(_, name)| name.clone());
+            let name = |kind| {
+                entity.0.iter().find(|(entity_type, _)| entity_type == kind).map(|(_, name)| name.clone())
+            };
             match name("ip") {
                 Some(ip) => table.ips.insert(ip, values),
                 None => table.users.insert((name("user"), name("client-id")), values),
@@ -63,42 +65,42 @@ impl QuotaTable {
     }
 
     /// Returns whether any entity has a limit of the given kind.
-    pub fn has(&self, kind: QuotaKind) -> bool {
+    pub fn has_limit(&self, kind: QuotaKind) -> bool {
         self.users.values().chain(self.ips.values()).any(|values| values.contains_key(&kind))
     }
 
     /// Returns the limit for a user and client id: the first one configured among Kafka's eight precedence
     /// levels (KIP-55).
-    pub fn limit(&self, kind: QuotaKind, user: &str, client: &str) -> Option<Limit> {
+    pub fn limit(&self, kind: QuotaKind, user: &str, client: &str) -> Option<QuotaLimit> {
         if self.users.is_empty() {
             return None;
         }
         let (named_user, named_client) = (Some(Some(user.to_owned())), Some(Some(client.to_owned())));
-        let both = || Sharer::UserClient(user.to_owned(), client.to_owned());
+        let user_and_client = || QuotaScope::UserClient(user.to_owned(), client.to_owned());
         let levels = [
-            ((named_user.clone(), named_client.clone()), both()),
-            ((named_user.clone(), Some(None)), both()),
-            ((named_user, None), Sharer::User(user.to_owned())),
-            ((Some(None), named_client.clone()), both()),
-            ((Some(None), Some(None)), both()),
-            ((Some(None), None), Sharer::User(user.to_owned())),
-            ((None, named_client), Sharer::Client(client.to_owned())),
-            ((None, Some(None)), Sharer::Client(client.to_owned())),
+            ((named_user.clone(), named_client.clone()), user_and_client()),
+            ((named_user.clone(), Some(None)), user_and_client()),
+            ((named_user, None), QuotaScope::User(user.to_owned())),
+            ((Some(None), named_client.clone()), user_and_client()),
+            ((Some(None), Some(None)), user_and_client()),
+            ((Some(None), None), QuotaScope::User(user.to_owned())),
+            ((None, named_client), QuotaScope::Client(client.to_owned())),
+            ((None, Some(None)), QuotaScope::Client(client.to_owned())),
         ];
-        levels.into_iter().find_map(|(level, sharer)| {
+        levels.into_iter().find_map(|(level, scope)| {
             let per_second = *self.users.get(&level)?.get(&kind)?;
-            Some(Limit { per_second, sharer })
+            Some(QuotaLimit { per_second, scope })
         })
     }
 
     /// Returns the connection creation rate limit for `address`, falling back to the default IP limit.
-    pub(crate) fn ip_limit(&self, address: IpAddr) -> Option<Limit> {
+    pub(crate) fn ip_limit(&self, address: IpAddr) -> Option<QuotaLimit> {
         if self.ips.is_empty() {
             return None;
         }
-        let of = |name: &Name| self.ips.get(name)?.get(&QuotaKind::ConnectionCreation).copied();
-        let per_second = of(&Some(address.to_string())).or_else(|| of(&None))?;
-        Some(Limit { per_second, sharer: Sharer::Ip(address) })
+        let limit_for = |name: &EntityName| self.ips.get(name)?.get(&QuotaKind::ConnectionCreation).copied();
+        let per_second = limit_for(&Some(address.to_string())).or_else(|| limit_for(&None))?;
+        Some(QuotaLimit { per_second, scope: QuotaScope::Ip(address) })
     }
 }
 
@@ -106,9 +108,9 @@ impl QuotaTable {
 mod tests {
     use super::*;
 
-    type Entity<'a> = &'a [(&'a str, Option<&'a str>)];
+    type EntityParts<'a> = &'a [(&'a str, Option<&'a str>)];
 
-    fn table(quotas: &[(Entity<'_>, f64)]) -> QuotaTable {
+    fn table(quotas: &[(EntityParts<'_>, f64)]) -> QuotaTable {
         let owned: Vec<_> = quotas
             .iter()
             .map(|(entity, value)| {
@@ -146,13 +148,13 @@ mod tests {
     #[test]
     fn a_users_limit_is_shared_by_all_clients() {
         let table = table(&[(&[("user", None)], 5.0)]);
-        let sharer = |client| table.limit(QuotaKind::Produce, "u", client).map(|limit| limit.sharer);
-        assert_eq!(sharer("a"), Some(Sharer::User("u".to_owned())));
-        assert_eq!(sharer("a"), sharer("b"));
+        let scope = |client| table.limit(QuotaKind::Produce, "u", client).map(|limit| limit.scope);
+        assert_eq!(scope("a"), Some(QuotaScope::User("u".to_owned())));
+        assert_eq!(scope("a"), scope("b"));
     }
 
     #[test]
-    fn addresses() {
+    fn an_address_limit_overrides_the_default_ip_limit() {
         let table = table(&[(&[("ip", None)], 5.0), (&[("ip", Some("::1"))], 7.0)]);
         let limit = |ip: &str| table.ip_limit(ip.parse().expect("an address")).map(|limit| limit.per_second);
         assert_eq!((limit("::1"), limit("127.0.0.1")), (Some(7.0), Some(5.0)));

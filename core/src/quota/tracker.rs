@@ -1,8 +1,8 @@
 //! Measures the usage of clients that have a quota, and computes their throttle times.
 
 use super::QuotaKind;
-use super::rate::{Rate, TokenBucket};
-use super::table::{Limit, QuotaTable, Sharer};
+use super::rate::{TokenBucket, WindowedRate};
+use super::table::{QuotaLimit, QuotaScope, QuotaTable};
 use crate::config::QuotaWindow;
 use crate::sorted::SortedMap;
 use crate::time::Instant;
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// The maximum age of a generation of quota meters; a full generation ends earlier. A meter that is unused for
 /// two generations is dropped, much as Kafka expires idle quota sensors after an hour.
-const GENERATION: Duration = Duration::from_secs(1800);
+const GENERATION_DURATION: Duration = Duration::from_secs(1800);
 
 /// The maximum number of quota meters in one generation. Clients choose their own ids, so memory use must not
 /// grow with the number of ids.
@@ -20,7 +20,7 @@ const GENERATION_RATES_MAX: usize = 10_000;
 
 /// The user and client id of a request, which together select its quota.
 #[derive(Clone, Copy, Debug)]
-pub struct Client<'a> {
+pub struct QuotaClient<'a> {
     /// The authenticated user name, or `ANONYMOUS` for an unauthenticated client, as in Kafka.
     pub user: &'a str,
     /// The client id from the request header, or the empty string if there is none.
@@ -30,24 +30,24 @@ pub struct Client<'a> {
 /// The usage measurement for one quota kind and scope: a token bucket for controller mutations, and a windowed
 /// rate otherwise.
 #[derive(Clone, Debug)]
-enum Meter {
-    Rate(Rate),
+enum QuotaMeter {
+    Rate(WindowedRate),
     Bucket(TokenBucket),
 }
 
 /// Measures client usage against the configured quotas and computes throttle times. Measures nothing while no
 /// quotas are configured.
 #[derive(Debug)]
-pub struct Quotas {
+pub struct QuotaTracker {
     table: Arc<QuotaTable>,
     window: QuotaWindow,
     controller_window: QuotaWindow,
-    young: SortedMap<(QuotaKind, Sharer), Meter>,
-    old: SortedMap<(QuotaKind, Sharer), Meter>,
-    began: Instant,
+    current_meters: SortedMap<(QuotaKind, QuotaScope), QuotaMeter>,
+    previous_meters: SortedMap<(QuotaKind, QuotaScope), QuotaMeter>,
+    generation_started_at: Instant,
 }
 
-impl Quotas {
+impl QuotaTracker {
     /// Creates a tracker without limits. The windows come from the broker's `quota.window.*` and
     /// `controller.quota.window.*` settings.
     pub fn new(window: QuotaWindow, controller_window: QuotaWindow) -> Self {
@@ -55,9 +55,9 @@ impl Quotas {
             table: Arc::default(),
             window,
             controller_window,
-            young: SortedMap::new(),
-            old: SortedMap::new(),
-            began: Instant::ZERO,
+            current_meters: SortedMap::new(),
+            previous_meters: SortedMap::new(),
+            generation_started_at: Instant::ZERO,
         }
     }
 
@@ -66,8 +66,8 @@ impl Quotas {
     pub fn set_table(&mut self, table: Arc<QuotaTable>) {
         self.table = table;
         if self.table.is_empty() {
-            self.young.clear();
-            self.old.clear();
+            self.current_meters.clear();
+            self.previous_meters.clear();
         }
     }
 
@@ -78,7 +78,7 @@ impl Quotas {
 
     /// Returns the number of quota meters in memory.
     pub fn len(&self) -> usize {
-        self.young.len() + self.old.len()
+        self.current_meters.len() + self.previous_meters.len()
     }
 
     /// Returns whether the tracker holds no quota meters.
@@ -89,20 +89,32 @@ impl Quotas {
     /// Records a client's usage and returns its throttle time, which is both the response's `throttle_time_ms`
     /// and the time for which the connection is muted. For [`QuotaKind::Produce`] and [`QuotaKind::Fetch`],
     /// `amount` is in bytes.
-    pub fn record(&mut self, now: Instant, kind: QuotaKind, client: Client<'_>, amount: f64) -> Duration {
+    pub fn record(
+        &mut self,
+        now: Instant,
+        kind: QuotaKind,
+        client: QuotaClient<'_>,
+        amount: f64,
+    ) -> Duration {
         let limit = self.table.limit(kind, client.user, client.id);
         limit.map_or(Duration::ZERO, |limit| self.record_against(now, kind, limit, amount))
     }
 
     /// Records the handler time of a client's request and returns the throttle time, which is capped at one
     /// quota window.
-    pub fn record_request(&mut self, now: Instant, client: Client<'_>, took: Duration) -> Duration {
-        self.record(now, QuotaKind::Request, client, took.as_secs_f64() * 100.0).min(self.window_length())
+    pub fn record_request(
+        &mut self,
+        now: Instant,
+        client: QuotaClient<'_>,
+        handler_time: Duration,
+    ) -> Duration {
+        self.record(now, QuotaKind::Request, client, handler_time.as_secs_f64() * 100.0)
+            .min(self.window_length())
     }
 
     /// Cancels the usage recorded for a response that will not be sent, because a throttled fetch receives an
     /// empty response instead (KIP-219).
-    pub fn unrecord(&mut self, now: Instant, kind: QuotaKind, client: Client<'_>, amount: f64) {
+    pub fn unrecord(&mut self, now: Instant, kind: QuotaKind, client: QuotaClient<'_>, amount: f64) {
         if let Some(limit) = self.table.limit(kind, client.user, client.id) {
             self.record_against(now, kind, limit, -amount);
         }
@@ -128,7 +140,12 @@ impl Quotas {
 
     /// Checks whether a client may create or delete `amount` partitions, and records them if so. Otherwise the
     /// error holds the time until the client may retry (THROTTLING_QUOTA_EXCEEDED, KIP-599).
-    pub fn admit_mutations(&mut self, now: Instant, client: Client<'_>, amount: f64) -> Result<(), Duration> {
+    pub fn admit_mutations(
+        &mut self,
+        now: Instant,
+        client: QuotaClient<'_>,
+        amount: f64,
+    ) -> Result<(), Duration> {
         let kind = QuotaKind::ControllerMutation;
         let Some(limit) = self.table.limit(kind, client.user, client.id) else {
             return Ok(());
@@ -141,33 +158,41 @@ impl Quotas {
         Ok(())
     }
 
-    fn record_against(&mut self, now: Instant, kind: QuotaKind, limit: Limit, amount: f64) -> Duration {
-        match self.meter(now, kind, limit.sharer, limit.per_second) {
-            Meter::Rate(rate) => {
+    fn record_against(&mut self, now: Instant, kind: QuotaKind, limit: QuotaLimit, amount: f64) -> Duration {
+        match self.meter(now, kind, limit.scope, limit.per_second) {
+            QuotaMeter::Rate(rate) => {
                 rate.record(now, amount);
-                rate.throttle(now, limit.per_second)
+                rate.throttle_time(now, limit.per_second)
             }
-            Meter::Bucket(bucket) => {
+            QuotaMeter::Bucket(bucket) => {
                 bucket.record(now, limit.per_second, amount);
-                bucket.throttle(now, limit.per_second)
+                bucket.throttle_time(now, limit.per_second)
             }
         }
     }
 
-    fn meter(&mut self, now: Instant, kind: QuotaKind, sharer: Sharer, per_second: f64) -> &mut Meter {
-        if now.since(self.began) >= GENERATION || self.young.len() >= GENERATION_RATES_MAX {
-            self.old = std::mem::take(&mut self.young);
-            self.began = now;
+    fn meter(
+        &mut self,
+        now: Instant,
+        kind: QuotaKind,
+        sharer: QuotaScope,
+        per_second: f64,
+    ) -> &mut QuotaMeter {
+        if now.since(self.generation_started_at) >= GENERATION_DURATION
+            || self.current_meters.len() >= GENERATION_RATES_MAX
+        {
+            self.previous_meters = std::mem::take(&mut self.current_meters);
+            self.generation_started_at = now;
         }
         let key = (kind, sharer);
-        let known = self.old.remove(&key);
+        let previous = self.previous_meters.remove(&key);
         let (window, controller_window) = (self.window, self.controller_window);
-        self.young.entry(key).or_insert_with(|| {
-            known.unwrap_or_else(|| match kind {
+        self.current_meters.entry(key).or_insert_with(|| {
+            previous.unwrap_or_else(|| match kind {
                 QuotaKind::ControllerMutation => {
-                    Meter::Bucket(TokenBucket::new(controller_window, now, per_second))
+                    QuotaMeter::Bucket(TokenBucket::new(controller_window, now, per_second))
                 }
-                _ => Meter::Rate(Rate::new(window)),
+                _ => QuotaMeter::Rate(WindowedRate::new(window)),
             })
         })
     }
@@ -184,29 +209,29 @@ mod tests {
         Instant::from_nanos(ms * 1_000_000)
     }
 
-    fn quotas(entity: &[(&str, Option<&str>)], key: &str, value: f64) -> Quotas {
+    fn quotas(entity: &[(&str, Option<&str>)], key: &str, value: f64) -> QuotaTracker {
         let entity =
             QuotaEntity(entity.iter().map(|(kind, name)| ((*kind).into(), name.map(Into::into))).collect());
         let values = [(key.to_owned(), value)].into();
-        let mut quotas = Quotas::new(WINDOW, WINDOW);
+        let mut quotas = QuotaTracker::new(WINDOW, WINDOW);
         quotas.set_table(Arc::new(QuotaTable::new([(&entity, &values)])));
         quotas
     }
 
-    fn client(id: &str) -> Client<'_> {
-        Client { user: "ANONYMOUS", id }
+    fn client(id: &str) -> QuotaClient<'_> {
+        QuotaClient { user: "ANONYMOUS", id }
     }
 
     #[test]
-    fn without_quotas_nothing_is_kept() {
-        let mut quotas = Quotas::new(WINDOW, WINDOW);
+    fn without_quotas_no_meters_are_created() {
+        let mut quotas = QuotaTracker::new(WINDOW, WINDOW);
         assert!(quotas.is_idle());
         assert_eq!(quotas.record(at(0), QuotaKind::Produce, client("c"), 1e12), Duration::ZERO);
         assert!(quotas.is_empty());
     }
 
     #[test]
-    fn a_producer_above_its_rate_waits_until_it_is_not() {
+    fn a_producer_is_throttled_until_its_rate_falls_to_the_limit() {
         let mut quotas = quotas(&[("client-id", Some("c"))], "producer_byte_rate", 1000.0);
         assert_eq!(quotas.record(at(0), QuotaKind::Produce, client("c"), 10_000.0), Duration::ZERO);
         let wait = quotas.record(at(0), QuotaKind::Produce, client("c"), 5_000.0);
@@ -217,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_throttled_fetch_is_taken_back() {
+    fn a_throttled_fetch_is_unrecorded() {
         let mut quotas = quotas(&[("client-id", None)], "consumer_byte_rate", 1000.0);
         let wait = quotas.record(at(0), QuotaKind::Fetch, client("c"), 20_000.0);
         assert_eq!(wait, Duration::from_secs(10));
@@ -236,27 +261,31 @@ mod tests {
     fn mutations_are_admitted_until_the_bucket_is_overdrawn() {
         let mut quotas = quotas(&[("user", None)], "controller_mutation_rate", 1.0);
         assert_eq!(quotas.admit_mutations(at(0), client("c"), 11.0), Ok(()));
-        assert_eq!(quotas.admit_mutations(at(0), client("c"), 30.0), Ok(()), "one request may overdraw the bucket");
+        assert_eq!(
+            quotas.admit_mutations(at(0), client("c"), 30.0),
+            Ok(()),
+            "one request may overdraw the bucket"
+        );
         assert_eq!(quotas.admit_mutations(at(0), client("c"), 1.0), Err(Duration::from_secs(30)));
         assert_eq!(quotas.admit_mutations(at(30_000), client("c"), 1.0), Ok(()));
     }
 
     #[test]
-    fn an_address_that_connects_too_often_is_held_off_and_then_let_in() {
+    fn an_address_above_its_connection_rate_is_rejected_until_the_rate_falls() {
         let mut quotas = quotas(&[("ip", None)], "connection_creation_rate", 2.0);
-        let [one, other]: [IpAddr; 2] = ["10.0.0.1", "10.0.0.2"].map(|ip| ip.parse().expect("an address"));
+        let [first, second]: [IpAddr; 2] = ["10.0.0.1", "10.0.0.2"].map(|ip| ip.parse().expect("an address"));
         for _ in 0..20 {
-            assert_eq!(quotas.admit_connection(at(0), one), Ok(()));
+            assert_eq!(quotas.admit_connection(at(0), first), Ok(()));
         }
-        assert_eq!(quotas.admit_connection(at(0), one), Err(Duration::from_millis(500)));
+        assert_eq!(quotas.admit_connection(at(0), first), Err(Duration::from_millis(500)));
         let mapped = "::ffff:10.0.0.1".parse().expect("an address");
         assert!(quotas.admit_connection(at(0), mapped).is_err(), "the same address, in IPv4-mapped form");
-        assert_eq!(quotas.admit_connection(at(0), other), Ok(()), "each address has its own rate");
-        assert_eq!(quotas.admit_connection(at(10_600), one), Ok(()), "rejected connections did not count");
+        assert_eq!(quotas.admit_connection(at(0), second), Ok(()), "each address has its own rate");
+        assert_eq!(quotas.admit_connection(at(10_600), first), Ok(()), "rejected connections did not count");
     }
 
     #[test]
-    fn invented_client_ids_do_not_fill_the_memory() {
+    fn many_client_ids_use_bounded_memory() {
         let mut quotas = quotas(&[("client-id", None)], "producer_byte_rate", 1000.0);
         for i in 0..30_000 {
             quotas.record(at(i), QuotaKind::Produce, client(&format!("c{i}")), 1.0);
@@ -269,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn one_who_is_in_use_survives_a_change_of_generations() {
+    fn an_active_meter_survives_a_generation_change() {
         let mut quotas = quotas(&[("client-id", None)], "producer_byte_rate", 1000.0);
         quotas.record(at(1_799_999), QuotaKind::Produce, client("c"), 100_000.0);
         let wait = quotas.record(at(1_800_001), QuotaKind::Produce, client("c"), 0.0);

@@ -12,26 +12,26 @@
 use crate::ids::BrokerEpoch;
 
 /// The prefix of the incarnation ids that encode a broker epoch.
-const MARK: [u8; 2] = *b"hw";
+const INCARNATION_PREFIX: [u8; 2] = *b"hw";
 
 /// Builds the incarnation id of a process that found `persisted_epoch` in its data directory. Every process
 /// must supply fresh `random` bytes (KIP-380).
-pub fn incarnation(remembered: Option<BrokerEpoch>, drawn: [u8; 8]) -> [u8; 16] {
+pub fn incarnation(persisted_epoch: Option<BrokerEpoch>, random: [u8; 8]) -> [u8; 16] {
     // A broker epoch is a metadata log offset, which never needs more than 48 bits.
-    let told = remembered.map_or(0, |epoch| epoch.0.saturating_add(1)).to_be_bytes();
-    let mut name = [0; 16];
-    name[..2].copy_from_slice(&MARK);
-    name[2..8].copy_from_slice(&told[2..]);
-    name[8..].copy_from_slice(&drawn);
-    name
+    let encoded_epoch = persisted_epoch.map_or(0, |epoch| epoch.0.saturating_add(1)).to_be_bytes();
+    let mut id = [0; 16];
+    id[..2].copy_from_slice(&INCARNATION_PREFIX);
+    id[2..8].copy_from_slice(&encoded_epoch[2..]);
+    id[8..].copy_from_slice(&random);
+    id
 }
 
 /// Returns the broker epoch that the process with this incarnation id found on disk at startup, or epoch −1 if
 /// it found none. Returns `None` if the id does not encode an epoch.
-pub(crate) fn remembered_by(incarnation: &[u8; 16]) -> Option<BrokerEpoch> {
-    let [mark @ .., a, b, c, d, e, f] = incarnation.first_chunk::<8>()?;
-    let told = i64::from_be_bytes([0, 0, *a, *b, *c, *d, *e, *f]);
-    (*mark == MARK).then_some(BrokerEpoch(told - 1))
+pub(crate) fn persisted_epoch_of(incarnation: &[u8; 16]) -> Option<BrokerEpoch> {
+    let [prefix @ .., a, b, c, d, e, f] = incarnation.first_chunk::<8>()?;
+    let encoded_epoch = i64::from_be_bytes([0, 0, *a, *b, *c, *d, *e, *f]);
+    (*prefix == INCARNATION_PREFIX).then_some(BrokerEpoch(encoded_epoch - 1))
 }
 
 #[cfg(test)]
@@ -39,13 +39,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_tells_what_the_process_knew_when_it_began() {
-        for remembered in [None, Some(BrokerEpoch(0)), Some(BrokerEpoch(7)), Some(BrokerEpoch((1 << 47) - 2))]
+    fn an_incarnation_id_encodes_the_epoch_persisted_at_startup() {
+        for persisted_epoch in
+            [None, Some(BrokerEpoch(0)), Some(BrokerEpoch(7)), Some(BrokerEpoch((1 << 47) - 2))]
         {
-            let name = incarnation(remembered, [9; 8]);
-            assert_eq!(remembered_by(&name), Some(remembered.unwrap_or(BrokerEpoch(-1))));
-            assert_eq!(name[8..], [9; 8]);
+            let id = incarnation(persisted_epoch, [9; 8]);
+            assert_eq!(persisted_epoch_of(&id), Some(persisted_epoch.unwrap_or(BrokerEpoch(-1))));
+            assert_eq!(id[8..], [9; 8]);
         }
-        assert_eq!(remembered_by(&[7; 16]), None, "a random id from an earlier release");
+        assert_eq!(persisted_epoch_of(&[7; 16]), None, "a random id from an earlier release");
     }
 }

@@ -3,18 +3,18 @@
 
 use crate::cell::IsrProposal;
 use crate::ids::{BrokerEpoch, BrokerId, TopicPartition};
-use crate::metadata::peer::{AlterPartition, AlterPartitionRefusal, AlteredPartition, IsrMember};
-use crate::replica::{self, Input, IsrAccepted, IsrRefusal};
+use crate::metadata::peer::{AlterPartition, AlterPartitionRejection, AlteredPartition, IsrMember};
+use crate::replica::{self, IsrAccepted, IsrRejection, ReplicaInput};
 
 /// Builds the `AlterPartition` request item for an ISR proposal. Each member carries the broker epoch with
 /// which it fetched, or else its registered broker epoch, or else −1.
-pub fn item(
+pub fn to_request_item(
     partition: TopicPartition,
     proposal: &IsrProposal,
-    registered: impl Fn(BrokerId) -> Option<BrokerEpoch>,
+    registered_epoch: impl Fn(BrokerId) -> Option<BrokerEpoch>,
 ) -> AlterPartition {
     let member = |member: &replica::IsrMember| {
-        let epoch = member.broker_epoch.or_else(|| registered(member.broker));
+        let epoch = member.broker_epoch.or_else(|| registered_epoch(member.broker));
         IsrMember { id: member.broker, epoch: epoch.unwrap_or(BrokerEpoch(-1)) }
     };
     let isr = proposal.isr.iter().map(member).collect();
@@ -23,7 +23,10 @@ pub fn item(
 }
 
 /// Converts the controller's result for an ISR proposal into the input for the replica that proposed it.
-pub fn answered(item: AlterPartition, result: Result<AlteredPartition, AlterPartitionRefusal>) -> Input {
+pub fn to_replica_input(
+    item: AlterPartition,
+    result: Result<AlteredPartition, AlterPartitionRejection>,
+) -> ReplicaInput {
     let proposed =
         |member: IsrMember| replica::IsrMember { broker: member.id, broker_epoch: Some(member.epoch) };
     let accepted = |altered: AlteredPartition| IsrAccepted {
@@ -31,23 +34,23 @@ pub fn answered(item: AlterPartition, result: Result<AlteredPartition, AlterPart
         partition_epoch: altered.partition_epoch,
         isr: altered.isr,
     };
-    Input::IsrAnswered {
+    ReplicaInput::IsrReply {
         leader_epoch: item.leader_epoch,
-        proposed_at: item.partition_epoch,
+        partition_epoch: item.partition_epoch,
         proposed: item.isr.into_iter().map(proposed).collect(),
-        answer: result.map(accepted).map_err(meaning),
+        result: result.map(accepted).map_err(to_isr_rejection),
     }
 }
 
 /// Maps the controller's rejection of an ISR proposal to the category on which the partition leader acts.
-const fn meaning(refusal: AlterPartitionRefusal) -> IsrRefusal {
-    match refusal {
-        AlterPartitionRefusal::UnknownTopicId
-        | AlterPartitionRefusal::UnknownPartition
-        | AlterPartitionRefusal::FencedLeaderEpoch
-        | AlterPartitionRefusal::InvalidRequest
-        | AlterPartitionRefusal::StalePartitionEpoch => IsrRefusal::Stale,
-        AlterPartitionRefusal::NewerEpochs => IsrRefusal::Retry,
-        AlterPartitionRefusal::IneligibleReplica => IsrRefusal::Ineligible,
+const fn to_isr_rejection(rejection: AlterPartitionRejection) -> IsrRejection {
+    match rejection {
+        AlterPartitionRejection::UnknownTopicId
+        | AlterPartitionRejection::UnknownPartition
+        | AlterPartitionRejection::FencedLeaderEpoch
+        | AlterPartitionRejection::InvalidRequest
+        | AlterPartitionRejection::StalePartitionEpoch => IsrRejection::Stale,
+        AlterPartitionRejection::NewerEpochs => IsrRejection::Retry,
+        AlterPartitionRejection::IneligibleReplica => IsrRejection::Ineligible,
     }
 }

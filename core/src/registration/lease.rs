@@ -13,80 +13,80 @@ use std::time::Duration;
 
 /// The maximum number of unanswered heartbeats whose send times are tracked. A reply to an older heartbeat
 /// would only grant a lease that has already expired.
-const REMEMBERED_MAX: usize = 16;
+const TRACKED_HEARTBEATS_MAX: usize = 16;
 
 /// Tracks how long a broker can be sure that it has not been fenced. See the [module](self).
 #[derive(Debug)]
-pub(super) struct Lease {
-    length: Duration,
+pub(super) struct BrokerLease {
+    duration: Duration,
     /// The correlation id and send time of each unanswered heartbeat, oldest first.
-    sent: VecDeque<(u64, Instant)>,
-    until: Until,
+    sent_heartbeats: VecDeque<(u64, Instant)>,
+    expiry: LeaseExpiry,
 }
 
 /// When a broker's lease ends. `SoleBroker` becomes `At` with the first heartbeat. An accepted heartbeat leads
 /// to `At`, and fencing or revocation to `Expired`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Until {
+enum LeaseExpiry {
     /// The lease has no end yet, because the cluster has no other broker that could take over.
-    BeforeAnotherCame,
-    Over,
+    SoleBroker,
+    Expired,
     At(Instant),
 }
 
-impl Lease {
+impl BrokerLease {
     /// Creates a lease that is not valid until a heartbeat is accepted.
-    pub(super) const fn none(length: Duration) -> Self {
-        Self { length, sent: VecDeque::new(), until: Until::Over }
+    pub(super) const fn expired(duration: Duration) -> Self {
+        Self { duration, sent_heartbeats: VecDeque::new(), expiry: LeaseExpiry::Expired }
     }
 
     /// Creates the lease of a cluster's only broker. It has no expiry until the broker sends its first
     /// heartbeat, which happens once another node has joined.
-    pub(super) const fn of_the_only_broker(length: Duration) -> Self {
-        Self { length, sent: VecDeque::new(), until: Until::BeforeAnotherCame }
+    pub(super) const fn for_sole_broker(duration: Duration) -> Self {
+        Self { duration, sent_heartbeats: VecDeque::new(), expiry: LeaseExpiry::SoleBroker }
     }
 
     /// Records that the heartbeat with this correlation id is being sent now.
-    pub(super) fn asked(&mut self, now: Instant, correlation: u64) {
-        if self.until == Until::BeforeAnotherCame {
-            self.until = Until::At(now + self.length);
+    pub(super) fn record_heartbeat_sent(&mut self, now: Instant, correlation: u64) {
+        if self.expiry == LeaseExpiry::SoleBroker {
+            self.expiry = LeaseExpiry::At(now + self.duration);
         }
-        if self.sent.len() == REMEMBERED_MAX {
-            self.sent.pop_front();
+        if self.sent_heartbeats.len() == TRACKED_HEARTBEATS_MAX {
+            self.sent_heartbeats.pop_front();
         }
-        self.sent.push_back((correlation, now));
+        self.sent_heartbeats.push_back((correlation, now));
     }
 
     /// Handles a heartbeat reply. Ends the lease if `is_fenced`, and otherwise extends it to one lease duration
     /// after that heartbeat was sent.
-    pub(super) fn answered(&mut self, correlation: u64, is_fenced: bool) {
-        let sent = self.sent.iter().find(|(sent, _)| *sent == correlation).map(|(_, at)| *at);
-        self.sent.retain(|(sent, _)| *sent > correlation);
+    pub(super) fn record_heartbeat_reply(&mut self, correlation: u64, is_fenced: bool) {
+        let sent = self.sent_heartbeats.iter().find(|(sent, _)| *sent == correlation).map(|(_, at)| *at);
+        self.sent_heartbeats.retain(|(sent, _)| *sent > correlation);
         if is_fenced {
-            self.until = Until::Over;
+            self.expiry = LeaseExpiry::Expired;
         } else if let Some(sent) = sent {
-            let until = sent + self.length;
-            self.until = match self.until {
-                Until::At(before) => {
-                    Until::At(planted!(LeaseNotAddedUp, before + self.length, before).max(until))
+            let until = sent + self.duration;
+            self.expiry = match self.expiry {
+                LeaseExpiry::At(before) => {
+                    LeaseExpiry::At(planted!(LeaseNotAddedUp, before + self.duration, before).max(until))
                 }
-                _ => Until::At(until),
+                _ => LeaseExpiry::At(until),
             };
         }
     }
 
     /// Ends the lease because the controller no longer recognises this broker's registration.
-    pub(super) fn end(&mut self) {
-        self.sent.clear();
-        self.until = Until::Over;
+    pub(super) fn revoke(&mut self) {
+        self.sent_heartbeats.clear();
+        self.expiry = LeaseExpiry::Expired;
     }
 
     /// Returns whether the lease is valid at `now`.
-    pub(super) fn holds(&self, now: Instant) -> bool {
-        match self.until {
-            Until::BeforeAnotherCame => true,
-            Until::Over => false,
-            Until::At(until) => now < until,
+    pub(super) fn is_valid(&self, now: Instant) -> bool {
+        match self.expiry {
+            LeaseExpiry::SoleBroker => true,
+            LeaseExpiry::Expired => false,
+            LeaseExpiry::At(until) => now < until,
         }
     }
 }
@@ -100,29 +100,29 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_counts_from_when_the_heartbeat_left() {
-        let mut lease = Lease::none(Duration::from_millis(600));
-        assert!(!lease.holds(at(0)));
-        lease.asked(at(1000), 1);
-        assert!(!lease.holds(at(1000)), "nothing is granted yet");
-        lease.asked(at(1300), 2);
-        lease.answered(1, false);
-        assert!(lease.holds(at(1599)) && !lease.holds(at(1600)));
+    fn a_lease_starts_when_the_heartbeat_is_sent() {
+        let mut lease = BrokerLease::expired(Duration::from_millis(600));
+        assert!(!lease.is_valid(at(0)));
+        lease.record_heartbeat_sent(at(1000), 1);
+        assert!(!lease.is_valid(at(1000)), "nothing is granted yet");
+        lease.record_heartbeat_sent(at(1300), 2);
+        lease.record_heartbeat_reply(1, false);
+        assert!(lease.is_valid(at(1599)) && !lease.is_valid(at(1600)));
         // The reply was delayed while the process was paused.
-        lease.answered(2, false);
-        assert!(lease.holds(at(1899)) && !lease.holds(at(5000)));
-        lease.answered(2, false);
-        assert!(!lease.holds(at(1900)), "an answer counts once");
-        lease.asked(at(5000), 3);
-        lease.answered(3, true);
-        assert!(!lease.holds(at(5001)), "fenced");
+        lease.record_heartbeat_reply(2, false);
+        assert!(lease.is_valid(at(1899)) && !lease.is_valid(at(5000)));
+        lease.record_heartbeat_reply(2, false);
+        assert!(!lease.is_valid(at(1900)), "an answer counts once");
+        lease.record_heartbeat_sent(at(5000), 3);
+        lease.record_heartbeat_reply(3, true);
+        assert!(!lease.is_valid(at(5001)), "fenced");
     }
 
     #[test]
-    fn the_only_broker_has_a_lease_until_it_begins_to_speak() {
-        let mut lease = Lease::of_the_only_broker(Duration::from_millis(600));
-        assert!(lease.holds(at(1_000_000)));
-        lease.asked(at(2000), 1);
-        assert!(lease.holds(at(2599)) && !lease.holds(at(2600)));
+    fn a_sole_broker_has_an_unlimited_lease_until_its_first_heartbeat() {
+        let mut lease = BrokerLease::for_sole_broker(Duration::from_millis(600));
+        assert!(lease.is_valid(at(1_000_000)));
+        lease.record_heartbeat_sent(at(2000), 1);
+        assert!(lease.is_valid(at(2599)) && !lease.is_valid(at(2600)));
     }
 }

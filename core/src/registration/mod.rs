@@ -21,27 +21,27 @@
 //! The machine does not elect leaders: the controller does that, in [`crate::metadata`]. It reads no metadata,
 //! and the shell sends its requests.
 
-mod asks;
-pub mod desk;
+pub mod handler;
 mod incarnation;
 pub mod isr;
 mod lease;
+mod requests;
 
 use crate::guard;
 use crate::ids::{BrokerEpoch, BrokerId, Offset, TopicPartition};
 use crate::machine::{Machine, Outbox};
 use crate::metadata::ProducerIdBlock;
 use crate::metadata::peer::{
-    AlterPartition, AlterPartitionRefusal, AlteredPartition, BrokerHeartbeat, BrokerRefusal, BrokerReply,
+    AlterPartition, AlterPartitionRejection, AlteredPartition, BrokerHeartbeat, BrokerRejection, BrokerReply,
     BrokerReplyBody, BrokerRequest, BrokerRequestBody, HeartbeatReply, RegisterBroker,
 };
 use crate::tier::PointerProposal;
 use crate::time::{Instant, Now};
-use asks::{Alterations, HealthReports, Wanted};
-use lease::Lease;
+use lease::BrokerLease;
+use requests::{HealthReports, PendingRequest, ProposalQueue};
 
 pub use incarnation::incarnation;
-pub(crate) use incarnation::remembered_by;
+pub(crate) use incarnation::persisted_epoch_of;
 use std::time::Duration;
 
 /// The intervals and timeouts of a broker's registration and heartbeats.
@@ -52,7 +52,7 @@ pub struct LifecycleConfig {
     /// How long the broker waits for the controller's reply before it sends the request again.
     pub request_timeout: Duration,
     /// The delay before a request is retried after the controller rejected it.
-    pub retry_pause: Duration,
+    pub retry_backoff: Duration,
     /// How long after it was sent an accepted heartbeat guarantees that no other broker has taken over this
     /// broker's partitions. Must not exceed the shortest time between a heartbeat and the controller fencing
     /// that broker.
@@ -64,7 +64,7 @@ impl Default for LifecycleConfig {
         Self {
             heartbeat_interval: Duration::from_millis(300),
             request_timeout: Duration::from_millis(1000),
-            retry_pause: Duration::from_millis(100),
+            retry_backoff: Duration::from_millis(100),
             lease: Duration::from_millis(600),
         }
     }
@@ -72,9 +72,9 @@ impl Default for LifecycleConfig {
 
 /// An event that the [`BrokerLifecycle`] machine handles.
 #[derive(Debug)]
-pub enum Input {
+pub enum LifecycleInput {
     /// The node id of the active controller, or `None` if no controller is known.
-    Controller(Option<BrokerId>),
+    ControllerChanged(Option<BrokerId>),
     /// A reply from the controller arrived.
     Reply(BrokerReply),
     /// The broker has applied the metadata log up to this offset.
@@ -82,10 +82,10 @@ pub enum Input {
     /// The reply to [`LifecycleEffect::Registered`]: the broker epoch is on disk, where the next process will
     /// find it. The shell also sends this input if the write failed, and this process's shutdown then counts as
     /// unclean.
-    Remembered(BrokerEpoch),
+    EpochPersisted(BrokerEpoch),
     /// A partition leader proposes a new ISR. The proposal replaces any unsent earlier proposal for that
     /// partition.
-    Alter(AlterPartition),
+    ProposeIsr(AlterPartition),
     /// A partition leader proposes a new manifest pointer for tiered storage. The leader learns the outcome
     /// from the metadata.
     ProposePointer(PointerProposal),
@@ -99,16 +99,16 @@ pub enum Input {
     Removed(TopicPartition),
     /// Whether the cluster's metadata format can record failed logs. Health reports are withheld while this is
     /// `false`, the initial value, because a controller of an earlier release could not decode them.
-    TakesHealth(bool),
+    HealthReportsEnabled(bool),
     /// The broker is running out of producer ids and needs another block.
-    WantProducerIds,
+    RequestProducerIds,
     /// Start a controlled shutdown: the broker hands over its leaderships before it stops.
     Shutdown,
 }
 
 /// An action that the [`BrokerLifecycle`] machine requests from its shell.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Effect {
+pub enum LifecycleEffect {
     /// Send a request to the active controller.
     Send {
         /// The node id of the active controller.
@@ -119,13 +119,13 @@ pub enum Effect {
     /// persist the epoch, because the broker asks to be unfenced only after [`LifecycleInput::EpochPersisted`].
     Registered(BrokerEpoch),
     /// The registration state has changed. The shell reports the new state to operators.
-    Standing(Standing),
+    StateChanged(RegistrationState),
     /// The controller has accepted or rejected a proposed ISR change.
-    IsrAnswered {
+    IsrReply {
         /// The ISR change that the partition leader proposed.
-        item: AlterPartition,
+        proposal: AlterPartition,
         /// The partition's committed state after the change, or the reason why the controller rejected it.
-        result: Result<AlteredPartition, AlterPartitionRefusal>,
+        result: Result<AlteredPartition, AlterPartitionRejection>,
     },
     /// A newly allocated block of producer ids, or `None` if the controller has none to allocate.
     ProducerIds(Option<ProducerIdBlock>),
@@ -144,11 +144,11 @@ pub enum Effect {
 /// - A shutdown leads to `Stopping`, and then to `Stopped` when the controller allows it. A broker without a
 ///   registration becomes `Stopped` immediately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum RegistrationState {
     /// The broker is not registered yet.
     Starting,
     /// The controller rejected the registration for the given reason. The broker keeps retrying.
-    Refused(BrokerRefusal),
+    Rejected(BrokerRejection),
     /// The broker is registered but leads no partition, because it is catching up with the metadata or has
     /// missed its heartbeats.
     Fenced,
@@ -167,52 +167,52 @@ pub enum Standing {
 #[derive(Debug)]
 pub struct BrokerLifecycle {
     incarnation: [u8; 16],
-    announced: RegisterBroker,
+    registration: RegisterBroker,
     config: LifecycleConfig,
     controller: Option<BrokerId>,
-    applied: Offset,
-    standing: Standing,
+    applied_offset: Offset,
+    state: RegistrationState,
     epoch: Option<BrokerEpoch>,
     /// The latest broker epoch that is persisted in the data directory, where the next process will find it.
-    remembered: Option<BrokerEpoch>,
-    wants_shutdown: bool,
-    correlation: u64,
+    persisted_epoch: Option<BrokerEpoch>,
+    is_shutdown_requested: bool,
+    last_correlation: u64,
     /// The correlation id of the registration request in flight, if any.
-    registering: Option<u64>,
+    registration_in_flight: Option<u64>,
     /// The correlation ids for which a heartbeat reply is still accepted: above the first value, up to and
     /// including the second.
-    heartbeats: (u64, u64),
+    heartbeats_in_flight: (u64, u64),
     /// The time at which the next registration request or heartbeat is due.
-    speak_at: Option<Instant>,
-    lease: Lease,
-    alterations: Alterations<AlterPartition>,
-    pointers: Alterations<PointerProposal>,
+    next_contact_at: Option<Instant>,
+    lease: BrokerLease,
+    isr_proposals: ProposalQueue<AlterPartition>,
+    pointer_proposals: ProposalQueue<PointerProposal>,
     health: HealthReports,
-    producer_ids: Wanted,
+    producer_ids: PendingRequest,
 }
 
 impl BrokerLifecycle {
     /// Creates the machine for a newly started process that is not registered yet.
-    pub fn new(incarnation: [u8; 16], announced: RegisterBroker, config: LifecycleConfig) -> Self {
+    pub fn new(incarnation: [u8; 16], registration: RegisterBroker, config: LifecycleConfig) -> Self {
         Self {
             incarnation,
-            announced,
+            registration,
             config,
             controller: None,
-            applied: Offset::ZERO,
-            standing: Standing::Starting,
+            applied_offset: Offset::ZERO,
+            state: RegistrationState::Starting,
             epoch: None,
-            remembered: None,
-            wants_shutdown: false,
-            correlation: 0,
-            registering: None,
-            heartbeats: (0, 0),
-            speak_at: None,
-            lease: Lease::none(config.lease),
-            alterations: Alterations::default(),
-            pointers: Alterations::default(),
+            persisted_epoch: None,
+            is_shutdown_requested: false,
+            last_correlation: 0,
+            registration_in_flight: None,
+            heartbeats_in_flight: (0, 0),
+            next_contact_at: None,
+            lease: BrokerLease::expired(config.lease),
+            isr_proposals: ProposalQueue::default(),
+            pointer_proposals: ProposalQueue::default(),
             health: HealthReports::default(),
-            producer_ids: Wanted::default(),
+            producer_ids: PendingRequest::default(),
         }
     }
 
@@ -220,22 +220,22 @@ impl BrokerLifecycle {
     /// and persisted `epoch` before startup.
     pub fn registered(
         incarnation: [u8; 16],
-        announced: RegisterBroker,
+        registration: RegisterBroker,
         config: LifecycleConfig,
         epoch: BrokerEpoch,
     ) -> Self {
         Self {
             epoch: Some(epoch),
-            remembered: Some(epoch),
-            standing: Standing::Active,
-            lease: Lease::of_the_only_broker(config.lease),
-            ..Self::new(incarnation, announced, config)
+            persisted_epoch: Some(epoch),
+            state: RegistrationState::Active,
+            lease: BrokerLease::for_sole_broker(config.lease),
+            ..Self::new(incarnation, registration, config)
         }
     }
 
     /// Returns the current registration state.
-    pub const fn standing(&self) -> Standing {
-        self.standing
+    pub const fn state(&self) -> RegistrationState {
+        self.state
     }
 
     /// Returns the broker epoch of the current registration, or `None` if the broker is not registered.
@@ -249,46 +249,49 @@ impl BrokerLifecycle {
     /// A leader may serve a result without consulting its followers only under the lease, because the process
     /// may have been paused while other leaders took over (O20, O3). A stopping broker has no lease: the
     /// controller is moving its leaderships, and the new leaders may start before this broker learns of them.
-    pub fn holds_lease(&self, now: Instant) -> bool {
-        !self.is_stopping() && self.lease.holds(now)
+    pub fn has_lease(&self, now: Instant) -> bool {
+        !self.is_stopping() && self.lease.is_valid(now)
     }
 
-    fn send(&mut self, body: BrokerRequestBody, out: &mut Outbox<Effect>) -> Option<u64> {
+    fn send(&mut self, body: BrokerRequestBody, out: &mut Outbox<LifecycleEffect>) -> Option<u64> {
         let to = self.controller?;
-        self.correlation += 1;
-        let request = BrokerRequest { incarnation: self.incarnation, correlation: self.correlation, body };
-        out.push(Effect::Send { to, request });
-        Some(self.correlation)
+        self.last_correlation += 1;
+        let request =
+            BrokerRequest { incarnation: self.incarnation, correlation: self.last_correlation, body };
+        out.push(LifecycleEffect::Send { to, request });
+        Some(self.last_correlation)
     }
 
     /// Sends a registration request if the broker has no epoch, and otherwise a heartbeat. Also schedules the
     /// next one.
-    fn speak(&mut self, now: Instant, out: &mut Outbox<Effect>) {
-        if matches!(self.standing, Standing::Unregistered | Standing::Stopped) || self.controller.is_none() {
-            self.speak_at = None;
+    fn register_or_heartbeat(&mut self, now: Instant, out: &mut Outbox<LifecycleEffect>) {
+        if matches!(self.state, RegistrationState::Unregistered | RegistrationState::Stopped)
+            || self.controller.is_none()
+        {
+            self.next_contact_at = None;
             return;
         }
         match self.epoch {
             None => {
-                let body = BrokerRequestBody::Register(self.announced.clone());
-                self.registering = self.send(body, out);
-                self.speak_at = Some(now + self.config.request_timeout);
+                let body = BrokerRequestBody::Register(self.registration.clone());
+                self.registration_in_flight = self.send(body, out);
+                self.next_contact_at = Some(now + self.config.request_timeout);
             }
             Some(broker_epoch) => {
                 // Report failed logs before the heartbeat that may unfence the broker, so that it is not
                 // elected for those partitions.
-                self.tell_health(now, broker_epoch, out);
+                self.send_health_reports(now, broker_epoch, out);
                 let heartbeat = BrokerHeartbeat {
                     broker_epoch,
-                    metadata_offset: self.applied,
-                    wants_fence: !self.is_remembered(broker_epoch),
-                    wants_shutdown: self.wants_shutdown,
+                    metadata_offset: self.applied_offset,
+                    wants_fence: !self.is_epoch_persisted(broker_epoch),
+                    wants_shutdown: self.is_shutdown_requested,
                 };
-                if let Some(sent) = self.send(BrokerRequestBody::Heartbeat(heartbeat), out) {
-                    self.heartbeats.1 = sent;
-                    self.lease.asked(now, sent);
+                if let Some(correlation) = self.send(BrokerRequestBody::Heartbeat(heartbeat), out) {
+                    self.heartbeats_in_flight.1 = correlation;
+                    self.lease.record_heartbeat_sent(now, correlation);
                 }
-                self.speak_at = Some(now + self.config.heartbeat_interval);
+                self.next_contact_at = Some(now + self.config.heartbeat_interval);
             }
         }
     }
@@ -298,356 +301,414 @@ impl BrokerLifecycle {
     /// The broker must stay fenced until then. If an unfenced process exited earlier, its shutdown would count
     /// as unclean although it lost nothing. It would leave the ISR and ELR, and the last remaining replica
     /// might be one that did lose records (PR-06).
-    fn is_remembered(&self, epoch: BrokerEpoch) -> bool {
-        guard!(LetInOnceRemembered, self.remembered == Some(epoch))
+    fn is_epoch_persisted(&self, epoch: BrokerEpoch) -> bool {
+        guard!(LetInOnceRemembered, self.persisted_epoch == Some(epoch))
     }
 
-    fn set_standing(&mut self, standing: Standing, out: &mut Outbox<Effect>) {
-        if standing != self.standing {
-            self.standing = standing;
-            out.push(Effect::Standing(standing));
+    fn set_state(&mut self, state: RegistrationState, out: &mut Outbox<LifecycleEffect>) {
+        if state != self.state {
+            self.state = state;
+            out.push(LifecycleEffect::StateChanged(state));
         }
     }
 
     fn is_stopping(&self) -> bool {
-        self.wants_shutdown || self.standing == Standing::Stopped
+        self.is_shutdown_requested || self.state == RegistrationState::Stopped
     }
 
-    fn controller_is(&mut self, now: Instant, controller: Option<BrokerId>, out: &mut Outbox<Effect>) {
+    fn handle_controller_change(
+        &mut self,
+        now: Instant,
+        controller: Option<BrokerId>,
+        out: &mut Outbox<LifecycleEffect>,
+    ) {
         if controller == self.controller {
             return;
         }
         self.controller = controller;
         // The new controller has not received the requests that were sent to the previous one.
-        self.registering = None;
-        self.heartbeats.0 = self.correlation;
-        self.alterations.take_back();
-        self.pointers.take_back();
-        self.health.take_back();
-        self.producer_ids.take_back();
-        self.speak(now, out);
-        self.ask(now, out);
+        self.registration_in_flight = None;
+        self.heartbeats_in_flight.0 = self.last_correlation;
+        self.isr_proposals.requeue();
+        self.pointer_proposals.requeue();
+        self.health.requeue();
+        self.producer_ids.requeue();
+        self.register_or_heartbeat(now, out);
+        self.send_pending_requests(now, out);
     }
 
     /// Sends the pending ISR proposals, pointer proposals, health reports and producer id request, skipping
     /// each kind that has a request in flight or is backing off.
-    fn ask(&mut self, now: Instant, out: &mut Outbox<Effect>) {
+    fn send_pending_requests(&mut self, now: Instant, out: &mut Outbox<LifecycleEffect>) {
         let Some(broker_epoch) = self.epoch.filter(|_| self.controller.is_some()) else { return };
-        let until = now + self.config.request_timeout;
-        if let Some(items) = self.alterations.next_batch(now) {
+        let deadline = now + self.config.request_timeout;
+        if let Some(items) = self.isr_proposals.next_batch(now) {
             let body = BrokerRequestBody::AlterPartitions { broker_epoch, items: items.clone() };
-            if let Some(sent) = self.send(body, out) {
-                self.alterations.sent(sent, items, until);
+            if let Some(correlation) = self.send(body, out) {
+                self.isr_proposals.mark_sent(correlation, items, deadline);
             }
         }
-        if let Some(items) = self.pointers.next_batch(now) {
+        if let Some(items) = self.pointer_proposals.next_batch(now) {
             let body = BrokerRequestBody::ProposePointers { broker_epoch, items: items.clone() };
-            if let Some(sent) = self.send(body, out) {
-                self.pointers.sent(sent, items, until);
+            if let Some(correlation) = self.send(body, out) {
+                self.pointer_proposals.mark_sent(correlation, items, deadline);
             }
         }
-        self.tell_health(now, broker_epoch, out);
+        self.send_health_reports(now, broker_epoch, out);
         if self.producer_ids.is_due(now)
-            && let Some(sent) = self.send(BrokerRequestBody::AllocateProducerIds { broker_epoch }, out)
+            && let Some(correlation) = self.send(BrokerRequestBody::AllocateProducerIds { broker_epoch }, out)
         {
-            self.producer_ids.sent(sent, until);
+            self.producer_ids.mark_sent(correlation, deadline);
         }
     }
 
-    fn tell_health(&mut self, now: Instant, broker_epoch: BrokerEpoch, out: &mut Outbox<Effect>) {
+    fn send_health_reports(
+        &mut self,
+        now: Instant,
+        broker_epoch: BrokerEpoch,
+        out: &mut Outbox<LifecycleEffect>,
+    ) {
         if let Some(items) = self.health.next_batch(now) {
             let body = BrokerRequestBody::ReplicaHealth { broker_epoch, items: items.clone() };
-            if let Some(sent) = self.send(body, out) {
-                self.health.sent(sent, items, now + self.config.request_timeout);
+            if let Some(correlation) = self.send(body, out) {
+                self.health.mark_sent(correlation, items, now + self.config.request_timeout);
             }
         }
     }
 
-    fn replied(&mut self, now: Instant, reply: BrokerReply, out: &mut Outbox<Effect>) {
+    fn handle_reply(&mut self, now: Instant, reply: BrokerReply, out: &mut Outbox<LifecycleEffect>) {
         if !guard!(ControllerReplyOfThisLife, reply.incarnation == self.incarnation) {
             return;
         }
-        let to = reply.correlation;
-        let is_heartbeat = self.heartbeats.0 < to && to <= self.heartbeats.1;
-        if self.registering == Some(to) {
-            self.registration_answered(now, reply.body, out);
-        } else if self.alterations.is_out(to) {
-            self.alterations_answered(now, reply.body, out);
-        } else if self.pointers.is_out(to) {
-            self.pointers_answered(now, reply.body, out);
-        } else if self.health.is_out(to) {
-            self.health_answered(now, reply.body, out);
-        } else if self.producer_ids.is_out(to) {
-            self.producer_ids_answered(now, reply.body, out);
+        let correlation = reply.correlation;
+        let is_heartbeat =
+            self.heartbeats_in_flight.0 < correlation && correlation <= self.heartbeats_in_flight.1;
+        if self.registration_in_flight == Some(correlation) {
+            self.handle_registration_reply(now, reply.body, out);
+        } else if self.isr_proposals.is_in_flight(correlation) {
+            self.handle_isr_reply(now, reply.body, out);
+        } else if self.pointer_proposals.is_in_flight(correlation) {
+            self.handle_pointer_reply(now, reply.body, out);
+        } else if self.health.is_in_flight(correlation) {
+            self.handle_health_reply(now, reply.body, out);
+        } else if self.producer_ids.is_in_flight(correlation) {
+            self.handle_producer_ids_reply(now, reply.body, out);
         } else if guard!(ControllerReplyExpected, is_heartbeat) {
-            self.heartbeat_answered(now, to, reply.body, out);
+            self.handle_heartbeat_reply(now, correlation, reply.body, out);
         }
-        self.ask(now, out);
+        self.send_pending_requests(now, out);
     }
 
-    fn registration_answered(&mut self, now: Instant, body: BrokerReplyBody, out: &mut Outbox<Effect>) {
-        self.registering = None;
-        self.speak_at = Some(now + self.config.retry_pause);
+    fn handle_registration_reply(
+        &mut self,
+        now: Instant,
+        body: BrokerReplyBody,
+        out: &mut Outbox<LifecycleEffect>,
+    ) {
+        self.registration_in_flight = None;
+        self.next_contact_at = Some(now + self.config.retry_backoff);
         match body {
             BrokerReplyBody::Registered { broker_epoch } => {
                 self.epoch = Some(broker_epoch);
-                out.push(Effect::Registered(broker_epoch));
-                self.heartbeats.0 = self.correlation;
-                self.health.begin();
-                self.set_standing(Standing::Fenced, out);
-                self.speak(now, out);
+                out.push(LifecycleEffect::Registered(broker_epoch));
+                self.heartbeats_in_flight.0 = self.last_correlation;
+                self.health.reset_for_registration();
+                self.set_state(RegistrationState::Fenced, out);
+                self.register_or_heartbeat(now, out);
             }
-            BrokerReplyBody::Refused(why) => {
+            BrokerReplyBody::Rejected(reason) => {
                 // Another process may hold this broker id until its session expires.
-                self.speak_at = Some(now + self.config.heartbeat_interval);
-                self.set_standing(Standing::Refused(why), out);
+                self.next_contact_at = Some(now + self.config.heartbeat_interval);
+                self.set_state(RegistrationState::Rejected(reason), out);
             }
             _ => {}
         }
     }
 
-    fn heartbeat_answered(&mut self, now: Instant, to: u64, body: BrokerReplyBody, out: &mut Outbox<Effect>) {
+    fn handle_heartbeat_reply(
+        &mut self,
+        now: Instant,
+        correlation: u64,
+        body: BrokerReplyBody,
+        out: &mut Outbox<LifecycleEffect>,
+    ) {
         match body {
             BrokerReplyBody::Heartbeat(reply) => {
-                self.heartbeats.0 = self.heartbeats.0.max(to);
-                self.lease.answered(to, reply.is_fenced);
-                self.stands(now, reply, out);
+                self.heartbeats_in_flight.0 = self.heartbeats_in_flight.0.max(correlation);
+                self.lease.record_heartbeat_reply(correlation, reply.is_fenced);
+                self.apply_heartbeat_reply(now, reply, out);
             }
-            BrokerReplyBody::NotController => self.speak_soon(now),
-            BrokerReplyBody::Refused(why) => self.epoch_refused(now, why, out),
+            BrokerReplyBody::NotController => self.schedule_contact_soon(now),
+            BrokerReplyBody::Rejected(reason) => self.handle_rejection(now, reason, out),
             _ => {}
         }
     }
 
-    fn stands(&mut self, now: Instant, reply: HeartbeatReply, out: &mut Outbox<Effect>) {
-        let standing = match (self.wants_shutdown, reply.is_fenced) {
-            (true, _) if reply.may_stop => Standing::Stopped,
-            (true, _) => Standing::Stopping,
-            (false, true) => Standing::Fenced,
-            (false, false) => Standing::Active,
+    fn apply_heartbeat_reply(
+        &mut self,
+        now: Instant,
+        reply: HeartbeatReply,
+        out: &mut Outbox<LifecycleEffect>,
+    ) {
+        let state = match (self.is_shutdown_requested, reply.is_fenced) {
+            (true, _) if reply.can_stop => RegistrationState::Stopped,
+            (true, _) => RegistrationState::Stopping,
+            (false, true) => RegistrationState::Fenced,
+            (false, false) => RegistrationState::Active,
         };
-        let is_done = standing == Standing::Stopped && self.standing != Standing::Stopped;
-        self.set_standing(standing, out);
-        if is_done {
-            self.speak_at = None;
-            out.push(Effect::MayStop);
-        } else if standing == Standing::Stopping {
-            self.speak_soon(now);
+        let has_just_stopped =
+            state == RegistrationState::Stopped && self.state != RegistrationState::Stopped;
+        self.set_state(state, out);
+        if has_just_stopped {
+            self.next_contact_at = None;
+            out.push(LifecycleEffect::MayStop);
+        } else if state == RegistrationState::Stopping {
+            self.schedule_contact_soon(now);
         }
     }
 
     /// Handles the controller's rejection of a request that carried the broker epoch. A stale epoch restarts
     /// the registration, and a removed registration is final.
-    fn epoch_refused(&mut self, now: Instant, why: BrokerRefusal, out: &mut Outbox<Effect>) {
+    fn handle_rejection(&mut self, now: Instant, reason: BrokerRejection, out: &mut Outbox<LifecycleEffect>) {
         if self.is_stopping() {
             // A rejected process leads no partition, so the shutdown can complete.
-            if self.standing != Standing::Stopped {
-                self.set_standing(Standing::Stopped, out);
-                out.push(Effect::MayStop);
+            if self.state != RegistrationState::Stopped {
+                self.set_state(RegistrationState::Stopped, out);
+                out.push(LifecycleEffect::MayStop);
             }
             return;
         }
-        match why {
-            BrokerRefusal::StaleBrokerEpoch => {
+        match reason {
+            BrokerRejection::StaleBrokerEpoch => {
                 self.epoch = None;
-                self.lease.end();
+                self.lease.revoke();
                 // Ignore replies to the requests that were sent with the stale epoch.
-                self.heartbeats.0 = self.correlation;
-                self.alterations.take_back();
-                self.pointers.take_back();
-                self.health.take_back();
-                self.producer_ids.take_back();
-                self.set_standing(Standing::Starting, out);
-                self.speak_soon(now);
+                self.heartbeats_in_flight.0 = self.last_correlation;
+                self.isr_proposals.requeue();
+                self.pointer_proposals.requeue();
+                self.health.requeue();
+                self.producer_ids.requeue();
+                self.set_state(RegistrationState::Starting, out);
+                self.schedule_contact_soon(now);
             }
-            BrokerRefusal::NotRegistered => {
-                self.speak_at = None;
-                self.lease.end();
-                self.set_standing(Standing::Unregistered, out);
+            BrokerRejection::NotRegistered => {
+                self.next_contact_at = None;
+                self.lease.revoke();
+                self.set_state(RegistrationState::Unregistered, out);
             }
-            _ => self.speak_soon(now),
+            _ => self.schedule_contact_soon(now),
         }
     }
 
-    fn alterations_answered(&mut self, now: Instant, body: BrokerReplyBody, out: &mut Outbox<Effect>) {
+    fn handle_isr_reply(&mut self, now: Instant, body: BrokerReplyBody, out: &mut Outbox<LifecycleEffect>) {
         match body {
             BrokerReplyBody::PartitionsAltered(results) => {
-                let items = self.alterations.answered();
+                let items = self.isr_proposals.take_in_flight();
                 if results.len() == items.len() {
-                    for (item, result) in items.into_iter().zip(results) {
-                        out.push(Effect::IsrAnswered { item, result });
+                    for (proposal, result) in items.into_iter().zip(results) {
+                        out.push(LifecycleEffect::IsrReply { proposal, result });
                     }
                 }
             }
             body => {
-                self.alterations.pause(now + self.config.retry_pause);
-                if let BrokerReplyBody::Refused(why) = body {
-                    self.epoch_refused(now, why, out);
+                self.isr_proposals.back_off(now + self.config.retry_backoff);
+                if let BrokerReplyBody::Rejected(reason) = body {
+                    self.handle_rejection(now, reason, out);
                 }
             }
         }
     }
 
-    fn pointers_answered(&mut self, now: Instant, body: BrokerReplyBody, out: &mut Outbox<Effect>) {
+    fn handle_pointer_reply(
+        &mut self,
+        now: Instant,
+        body: BrokerReplyBody,
+        out: &mut Outbox<LifecycleEffect>,
+    ) {
         if body == BrokerReplyBody::PointersDecided {
-            self.pointers.answered();
+            self.pointer_proposals.take_in_flight();
             return;
         }
-        self.pointers.pause(now + self.config.retry_pause);
-        if let BrokerReplyBody::Refused(why) = body {
-            self.epoch_refused(now, why, out);
+        self.pointer_proposals.back_off(now + self.config.retry_backoff);
+        if let BrokerReplyBody::Rejected(reason) = body {
+            self.handle_rejection(now, reason, out);
         }
     }
 
-    fn health_answered(&mut self, now: Instant, body: BrokerReplyBody, out: &mut Outbox<Effect>) {
+    fn handle_health_reply(
+        &mut self,
+        now: Instant,
+        body: BrokerReplyBody,
+        out: &mut Outbox<LifecycleEffect>,
+    ) {
         match body {
-            BrokerReplyBody::ReplicaHealthNoted => self.health.confirmed(),
+            BrokerReplyBody::HealthRecorded => self.health.confirm_in_flight(),
             body => {
-                self.health.pause(now + self.config.retry_pause);
-                if let BrokerReplyBody::Refused(why) = body {
-                    self.epoch_refused(now, why, out);
+                self.health.back_off(now + self.config.retry_backoff);
+                if let BrokerReplyBody::Rejected(reason) = body {
+                    self.handle_rejection(now, reason, out);
                 }
             }
         }
     }
 
-    fn producer_ids_answered(&mut self, now: Instant, body: BrokerReplyBody, out: &mut Outbox<Effect>) {
+    fn handle_producer_ids_reply(
+        &mut self,
+        now: Instant,
+        body: BrokerReplyBody,
+        out: &mut Outbox<LifecycleEffect>,
+    ) {
         match body {
             BrokerReplyBody::ProducerIds { first, len } if len > 0 => {
-                self.producer_ids = Wanted::default();
-                out.push(Effect::ProducerIds(Some(ProducerIdBlock { first, len })));
+                self.producer_ids = PendingRequest::default();
+                out.push(LifecycleEffect::ProducerIds(Some(ProducerIdBlock { first, len })));
             }
-            BrokerReplyBody::Refused(BrokerRefusal::NoProducerIds) => {
-                self.producer_ids = Wanted::default();
-                out.push(Effect::ProducerIds(None));
+            BrokerReplyBody::Rejected(BrokerRejection::NoProducerIds) => {
+                self.producer_ids = PendingRequest::default();
+                out.push(LifecycleEffect::ProducerIds(None));
             }
             body => {
-                self.producer_ids.pause(now + self.config.retry_pause);
-                if let BrokerReplyBody::Refused(why) = body {
-                    self.epoch_refused(now, why, out);
+                self.producer_ids.back_off(now + self.config.retry_backoff);
+                if let BrokerReplyBody::Rejected(reason) = body {
+                    self.handle_rejection(now, reason, out);
                 }
             }
         }
     }
 
-    fn speak_soon(&mut self, now: Instant) {
-        let soon = now + self.config.retry_pause;
-        self.speak_at = Some(self.speak_at.map_or(soon, |at| at.min(soon)));
+    fn schedule_contact_soon(&mut self, now: Instant) {
+        let soon = now + self.config.retry_backoff;
+        self.next_contact_at = Some(self.next_contact_at.map_or(soon, |at| at.min(soon)));
     }
 
-    fn applied(&mut self, now: Instant, offset: Offset, out: &mut Outbox<Effect>) {
-        let before = self.applied;
-        self.applied = before.max(offset);
+    fn handle_applied(&mut self, now: Instant, offset: Offset, out: &mut Outbox<LifecycleEffect>) {
+        let before = self.applied_offset;
+        self.applied_offset = before.max(offset);
         let Some(epoch) = self.epoch else { return };
         // Report immediately, not at the next heartbeat interval, the progress that lets the controller unfence
         // the broker.
-        let has_caught_up = before.0 < epoch.0 && self.applied.0 >= epoch.0;
-        if (self.standing == Standing::Fenced && has_caught_up) || self.standing == Standing::Stopping {
-            self.speak(now, out);
+        let has_caught_up = before.0 < epoch.0 && self.applied_offset.0 >= epoch.0;
+        if (self.state == RegistrationState::Fenced && has_caught_up)
+            || self.state == RegistrationState::Stopping
+        {
+            self.register_or_heartbeat(now, out);
         }
     }
 
-    fn remembered(&mut self, now: Instant, epoch: BrokerEpoch, out: &mut Outbox<Effect>) {
-        let before = self.remembered;
-        self.remembered = before.max(Some(epoch));
-        let is_news = before != Some(epoch) && self.epoch == Some(epoch);
-        if is_news && self.standing == Standing::Fenced && self.applied.0 >= epoch.0 {
-            self.speak(now, out);
+    fn handle_epoch_persisted(
+        &mut self,
+        now: Instant,
+        epoch: BrokerEpoch,
+        out: &mut Outbox<LifecycleEffect>,
+    ) {
+        let before = self.persisted_epoch;
+        self.persisted_epoch = before.max(Some(epoch));
+        let is_newly_persisted = before != Some(epoch) && self.epoch == Some(epoch);
+        if is_newly_persisted && self.state == RegistrationState::Fenced && self.applied_offset.0 >= epoch.0 {
+            self.register_or_heartbeat(now, out);
         }
     }
 
-    fn shut_down(&mut self, now: Instant, out: &mut Outbox<Effect>) {
+    fn shut_down(&mut self, now: Instant, out: &mut Outbox<LifecycleEffect>) {
         if self.is_stopping() {
             return;
         }
-        self.wants_shutdown = true;
-        if self.epoch.is_none() || self.standing == Standing::Unregistered {
-            self.speak_at = None;
-            self.set_standing(Standing::Stopped, out);
-            out.push(Effect::MayStop);
+        self.is_shutdown_requested = true;
+        if self.epoch.is_none() || self.state == RegistrationState::Unregistered {
+            self.next_contact_at = None;
+            self.set_state(RegistrationState::Stopped, out);
+            out.push(LifecycleEffect::MayStop);
         } else {
-            self.set_standing(Standing::Stopping, out);
-            self.speak(now, out);
+            self.set_state(RegistrationState::Stopping, out);
+            self.register_or_heartbeat(now, out);
         }
     }
 }
 
 impl Machine for BrokerLifecycle {
-    type Input = Input;
-    type Effect = Effect;
+    type Input = LifecycleInput;
+    type Effect = LifecycleEffect;
 
-    fn handle(&mut self, now: Now, input: Input, out: &mut Outbox<Effect>) {
+    fn handle(&mut self, now: Now, input: LifecycleInput, out: &mut Outbox<LifecycleEffect>) {
         let now = now.mono;
         match input {
-            Input::Controller(controller) => self.controller_is(now, controller, out),
-            Input::Reply(reply) => self.replied(now, reply, out),
-            Input::Applied(offset) => self.applied(now, offset, out),
-            Input::Remembered(epoch) => self.remembered(now, epoch, out),
-            Input::Alter(item) => {
-                self.alterations.want(item);
-                self.ask(now, out);
+            LifecycleInput::ControllerChanged(controller) => {
+                self.handle_controller_change(now, controller, out)
             }
-            Input::ProposePointer(proposal) => {
-                self.pointers.want(proposal);
-                self.ask(now, out);
+            LifecycleInput::Reply(reply) => self.handle_reply(now, reply, out),
+            LifecycleInput::Applied(offset) => self.handle_applied(now, offset, out),
+            LifecycleInput::EpochPersisted(epoch) => self.handle_epoch_persisted(now, epoch, out),
+            LifecycleInput::ProposeIsr(item) => {
+                self.isr_proposals.enqueue(item);
+                self.send_pending_requests(now, out);
             }
-            Input::Health { partition, is_failed } => {
-                self.health.note(partition, is_failed);
-                self.ask(now, out);
+            LifecycleInput::ProposePointer(proposal) => {
+                self.pointer_proposals.enqueue(proposal);
+                self.send_pending_requests(now, out);
             }
-            Input::Removed(partition) => self.health.forget(partition),
-            Input::TakesHealth(is_taken) => {
-                self.health.set_taken(is_taken);
-                self.ask(now, out);
+            LifecycleInput::Health { partition, is_failed } => {
+                self.health.record(partition, is_failed);
+                self.send_pending_requests(now, out);
             }
-            Input::WantProducerIds => {
-                self.producer_ids.want();
-                self.ask(now, out);
+            LifecycleInput::Removed(partition) => self.health.remove(partition),
+            LifecycleInput::HealthReportsEnabled(is_enabled) => {
+                self.health.set_enabled(is_enabled);
+                self.send_pending_requests(now, out);
             }
-            Input::Shutdown => self.shut_down(now, out),
+            LifecycleInput::RequestProducerIds => {
+                self.producer_ids.request();
+                self.send_pending_requests(now, out);
+            }
+            LifecycleInput::Shutdown => self.shut_down(now, out),
         }
     }
 
-    fn handle_timeout(&mut self, now: Now, out: &mut Outbox<Effect>) {
+    fn handle_timeout(&mut self, now: Now, out: &mut Outbox<LifecycleEffect>) {
         let now = now.mono;
-        if self.speak_at.is_some_and(|at| at <= now) {
-            self.speak(now, out);
+        if self.next_contact_at.is_some_and(|at| at <= now) {
+            self.register_or_heartbeat(now, out);
         }
-        self.alterations.give_up(now);
-        self.pointers.give_up(now);
-        self.health.give_up(now);
-        self.producer_ids.give_up(now);
-        self.ask(now, out);
+        self.isr_proposals.expire_in_flight(now);
+        self.pointer_proposals.expire_in_flight(now);
+        self.health.expire_in_flight(now);
+        self.producer_ids.expire_in_flight(now);
+        self.send_pending_requests(now, out);
     }
 
     fn next_timeout(&self) -> Option<Instant> {
         // Nothing can be sent without a controller, and a new controller arrives as an input.
         self.controller?;
-        let asks = self.epoch.and_then(|_| {
+        let requests_due_at = self.epoch.and_then(|_| {
             let health = self.health.next_timeout();
-            let kinds = [
-                self.alterations.next_timeout(),
-                self.pointers.next_timeout(),
+            let deadlines = [
+                self.isr_proposals.next_timeout(),
+                self.pointer_proposals.next_timeout(),
                 health,
                 self.producer_ids.next_timeout(),
             ];
-            kinds.into_iter().flatten().min()
+            deadlines.into_iter().flatten().min()
         });
-        self.speak_at.into_iter().chain(asks).min()
+        self.next_contact_at.into_iter().chain(requests_due_at).min()
     }
 
     fn assert_invariants(&self) {
-        assert!(self.heartbeats.0 <= self.correlation && self.heartbeats.1 <= self.correlation);
-        let is_in = matches!(self.standing, Standing::Fenced | Standing::Active | Standing::Stopping);
-        assert!(!is_in || self.epoch.is_some(), "a fenced, active or stopping broker has an epoch");
+        assert!(
+            self.heartbeats_in_flight.0 <= self.last_correlation
+                && self.heartbeats_in_flight.1 <= self.last_correlation
+        );
+        let is_member = matches!(
+            self.state,
+            RegistrationState::Fenced | RegistrationState::Active | RegistrationState::Stopping
+        );
+        assert!(!is_member || self.epoch.is_some(), "a fenced, active or stopping broker has an epoch");
         assert!(
             self.controller.is_none()
-                || self.speak_at.is_some()
-                || matches!(self.standing, Standing::Stopped | Standing::Unregistered),
+                || self.next_contact_at.is_some()
+                || matches!(self.state, RegistrationState::Stopped | RegistrationState::Unregistered),
             "a running broker has a registration or heartbeat scheduled"
         );
-        self.alterations.assert_invariants();
-        self.pointers.assert_invariants();
+        self.isr_proposals.assert_invariants();
+        self.pointer_proposals.assert_invariants();
         self.health.assert_invariants();
     }
 }

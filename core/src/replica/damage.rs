@@ -10,7 +10,7 @@
 //!
 //! The shell detects the damaged bytes when it reads them. This module deals only in offsets.
 
-use super::{Effect, FetchBounds, Offline, Replica, Role};
+use super::{FetchBounds, OfflineReason, Replica, ReplicaEffect, ReplicaRole};
 use crate::error_code::ErrorCode;
 use crate::ids::Offset;
 use crate::machine::Outbox;
@@ -40,30 +40,30 @@ impl LostOffsets {
     }
 
     /// Returns the lost range that contains `offset`, if any.
-    pub fn range_with(&self, offset: Offset) -> Option<LostRange> {
+    pub fn range_containing(&self, offset: Offset) -> Option<LostRange> {
         self.0.iter().copied().find(|range| range.first <= offset && offset < range.next)
     }
 
     /// Returns the first offset of the next lost range that starts after `offset`.
-    fn begins_behind(&self, offset: Offset) -> Option<Offset> {
+    fn next_range_start(&self, offset: Offset) -> Option<Offset> {
         self.0.iter().map(|range| range.first).find(|first| *first > offset)
     }
 
     /// Adds a lost range, merging it with all overlapping and adjacent ranges.
     fn add(&mut self, LostRange { mut first, mut next }: LostRange) {
-        self.0.retain(|known| {
-            let is_apart = known.next < first || known.first > next;
-            if !is_apart {
-                (first, next) = (first.min(known.first), next.max(known.next));
+        self.0.retain(|existing| {
+            let is_separate = existing.next < first || existing.first > next;
+            if !is_separate {
+                (first, next) = (first.min(existing.first), next.max(existing.next));
             }
-            is_apart
+            is_separate
         });
-        let at = self.0.partition_point(|known| known.first < first);
-        self.0.insert(at, LostRange { first, next });
+        let index = self.0.partition_point(|existing| existing.first < first);
+        self.0.insert(index, LostRange { first, next });
     }
 
     /// Drops the lost ranges that lie entirely outside the log's current offsets, `start..end`.
-    fn keep(&mut self, start: Offset, end: Offset) {
+    fn retain_within(&mut self, start: Offset, end: Offset) {
         self.0.retain(|range| range.next > start && range.first < end);
     }
 
@@ -82,39 +82,39 @@ impl Replica {
 
     /// Records a range of damaged offsets. [`Replica::go_offline_if_replaceable`], which runs after every
     /// input, decides how to react.
-    pub(super) fn damaged(&mut self, range: LostRange) {
-        if !self.has_ended() && range.first < range.next {
+    pub(super) fn record_damage(&mut self, range: LostRange) {
+        if !self.is_terminated() && range.first < range.next {
             self.lost.add(range);
         }
     }
 
     /// Takes this replica offline if its log has damaged records and another replica can supply them.
-    pub(super) fn give_way(&mut self, out: &mut Outbox<Effect>) {
-        self.lost.keep(self.log.local_start, self.log.end);
+    pub(super) fn go_offline_if_replaceable(&mut self, out: &mut Outbox<ReplicaEffect>) {
+        self.lost.retain_within(self.log.local_start, self.log.end);
         if self.lost.is_empty() {
             return;
         }
         let can_be_replaced = match &self.role {
-            Role::Leader(leader) => leader.isr.has_successor(),
-            Role::Follower(follower) => follower.leader.is_some(),
-            Role::Offline(_) => false,
+            ReplicaRole::Leader(leader) => leader.isr.has_successor(),
+            ReplicaRole::Follower(follower) => follower.leader.is_some(),
+            ReplicaRole::Offline(_) => false,
         };
         if can_be_replaced {
-            self.end(Offline::Damaged, out);
+            self.go_offline(OfflineReason::Damaged, out);
         }
     }
 
     /// Limits the `bounds` of a read from `offset` so that the read stops before the next damaged range. Fails
     /// with `CorruptMessage` if `offset` itself is damaged.
-    pub(super) fn around_damage(
+    pub(super) fn limit_to_intact_records(
         &self,
         offset: Offset,
         bounds: FetchBounds,
     ) -> Result<FetchBounds, ErrorCode> {
-        if self.lost.range_with(offset).is_some() {
+        if self.lost.range_containing(offset).is_some() {
             return Err(ErrorCode::CorruptMessage);
         }
-        let end = self.lost.begins_behind(offset).map_or(bounds.end, |gap| gap.min(bounds.end));
+        let end = self.lost.next_range_start(offset).map_or(bounds.end, |gap| gap.min(bounds.end));
         Ok(FetchBounds { end, ..bounds })
     }
 

@@ -31,11 +31,11 @@ impl EpochEnd {
 /// The start offset of each leader epoch in a log, like Kafka's leader epoch cache. Epochs and start offsets
 /// both increase strictly. The last epoch may have no records yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Epochs {
+pub struct LeaderEpochIndex {
     entries: Vec<EpochStart>,
 }
 
-impl Epochs {
+impl LeaderEpochIndex {
     /// Creates the index of an empty log.
     pub fn new() -> Self {
         Self::default()
@@ -76,26 +76,26 @@ impl Epochs {
 
     /// Returns the largest epoch that does not exceed `requested`, and that epoch's end offset. The latest
     /// epoch ends at `log_end`.
-    pub(crate) fn end_offset_for(&self, asked: LeaderEpoch, log_end: Offset) -> EpochEnd {
-        if asked == LeaderEpoch::NONE || asked > self.latest() {
+    pub(crate) fn end_offset_for(&self, requested: LeaderEpoch, log_end: Offset) -> EpochEnd {
+        if requested == LeaderEpoch::NONE || requested > self.latest() {
             return EpochEnd::UNDEFINED;
         }
-        if asked == self.latest() {
-            return EpochEnd { epoch: asked, end: log_end };
+        if requested == self.latest() {
+            return EpochEnd { epoch: requested, end: log_end };
         }
-        let above = self.entries.partition_point(|entry| entry.epoch <= asked);
+        let above = self.entries.partition_point(|entry| entry.epoch <= requested);
         let end = self.entries[above].start;
         match above.checked_sub(1) {
             Some(floor) => EpochEnd { epoch: self.entries[floor].epoch, end },
             // The epoch is older than all entries, so it ends at the start of the oldest entry at the latest.
-            None => EpochEnd { epoch: asked, end },
+            None => EpochEnd { epoch: requested, end },
         }
     }
 
     /// Returns the epoch that wrote `offset`, or `None` if the offset precedes the first entry.
     pub fn epoch_of(&self, offset: Offset) -> Option<LeaderEpoch> {
         let above = self.entries.partition_point(|entry| entry.start <= offset);
-        above.checked_sub(1).map(|at| self.entries[at].epoch)
+        above.checked_sub(1).map(|index| self.entries[index].epoch)
     }
 
     /// Removes the epochs that start at or after the new log end offset.
@@ -143,8 +143,8 @@ impl Epochs {
 mod tests {
     use super::*;
 
-    fn index(entries: &[(i32, i64)]) -> Epochs {
-        let mut epochs = Epochs::new();
+    fn index(entries: &[(i32, i64)]) -> LeaderEpochIndex {
+        let mut epochs = LeaderEpochIndex::new();
         for (epoch, start) in entries {
             assert!(epochs.assign(LeaderEpoch(*epoch), Offset(*start)));
         }
@@ -152,15 +152,15 @@ mod tests {
         epochs
     }
 
-    fn end(epochs: &Epochs, asked: i32) -> (i32, i64) {
-        let found = epochs.end_offset_for(LeaderEpoch(asked), Offset(100));
-        (found.epoch.0, found.end.0)
+    fn epoch_end_of(epochs: &LeaderEpochIndex, requested: i32) -> (i32, i64) {
+        let epoch_end = epochs.end_offset_for(LeaderEpoch(requested), Offset(100));
+        (epoch_end.epoch.0, epoch_end.end.0)
     }
 
     #[test]
-    fn the_largest_epoch_at_or_below_the_one_asked_answers() {
+    fn end_offset_for_uses_the_largest_epoch_not_above_the_requested_one() {
         let epochs = index(&[(2, 10), (4, 20), (7, 50)]);
-        for (asked, want) in [
+        for (requested, expected) in [
             (-1, (-1, -1)),
             (1, (1, 10)),
             (2, (2, 20)),
@@ -170,18 +170,18 @@ mod tests {
             (7, (7, 100)),
             (8, (-1, -1)),
         ] {
-            assert_eq!(end(&epochs, asked), want, "requested {asked}");
+            assert_eq!(epoch_end_of(&epochs, requested), expected, "requested {requested}");
         }
-        assert_eq!(end(&Epochs::new(), 0), (-1, -1));
+        assert_eq!(epoch_end_of(&LeaderEpochIndex::new(), 0), (-1, -1));
     }
 
     #[test]
-    fn an_election_without_records_leaves_no_trace() {
+    fn an_epoch_without_records_is_replaced() {
         assert_eq!(index(&[(1, 0), (2, 5), (3, 5), (4, 6)]), index(&[(1, 0), (3, 5), (4, 6)]));
     }
 
     #[test]
-    fn contradictions_are_refused() {
+    fn out_of_order_assignments_are_rejected() {
         let mut epochs = index(&[(2, 10), (4, 20)]);
         assert!(!epochs.assign(LeaderEpoch(3), Offset(30)), "an older epoch after a newer one");
         assert!(!epochs.assign(LeaderEpoch(5), Offset(19)), "a newer epoch before an older one's start");
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn truncation_cuts_both_ends() {
+    fn the_index_can_be_truncated_at_both_ends() {
         let mut epochs = index(&[(2, 10), (4, 20), (7, 50)]);
         epochs.truncate_end(Offset(50));
         assert_eq!(epochs, index(&[(2, 10), (4, 20)]), "an entry at the new end is removed too");
@@ -202,9 +202,12 @@ mod tests {
     }
 
     #[test]
-    fn each_offset_has_its_epoch() {
+    fn epoch_of_returns_the_epoch_that_wrote_an_offset() {
         let epochs = index(&[(2, 10), (4, 20)]);
-        let of = |offset| epochs.epoch_of(Offset(offset)).map(|e| e.0);
-        assert_eq!((of(9), of(10), of(19), of(20), of(99)), (None, Some(2), Some(2), Some(4), Some(4)));
+        let epoch_at = |offset| epochs.epoch_of(Offset(offset)).map(|e| e.0);
+        assert_eq!(
+            (epoch_at(9), epoch_at(10), epoch_at(19), epoch_at(20), epoch_at(99)),
+            (None, Some(2), Some(2), Some(4), Some(4))
+        );
     }
 }

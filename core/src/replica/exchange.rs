@@ -4,13 +4,13 @@ use super::epochs::EpochEnd;
 use super::message::FetchPosition;
 use super::producers::{Producers, SequenceError};
 use super::queries::Isolation;
-use super::{Copied, LostRange, Settings};
+use super::{CopyRequest, LostRange, ReplicaSettings};
 use crate::batch::{StampedBatch, ValidBatch};
 use crate::error_code::ErrorCode;
 use crate::guard;
 use crate::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch, Token};
 use crate::sorted::SortedSet;
-use crate::tier::{Border, Pointer};
+use crate::tier::{ManifestPointer, ProducerSnapshot};
 use crate::time::Timestamp;
 use std::sync::Arc;
 
@@ -26,9 +26,9 @@ pub enum Acks {
 
 /// An event that the [`Replica`](super::Replica) state machine handles.
 #[derive(Debug)]
-pub enum Input {
+pub enum ReplicaInput {
     /// The controller made this replica the leader, or changed the ISR of the partition that it already leads.
-    Lead(Leadership),
+    Lead(LeaderAssignment),
     /// The controller made another broker the leader, or left the partition without a leader.
     Follow {
         /// The new leader, or `None` while the partition has no leader.
@@ -73,20 +73,20 @@ pub enum Input {
     /// [`Replica::follower_bounds`]: super::Replica::follower_bounds
     FollowerFetched(FollowerFetch),
     /// The controller replied to a [`ReplicaEffect::ProposeIsr`].
-    IsrAnswered {
+    IsrReply {
         /// The leader epoch in which the ISR was proposed.
         leader_epoch: LeaderEpoch,
         /// The partition epoch on which the ISR proposal was based.
-        proposed_at: PartitionEpoch,
+        partition_epoch: PartitionEpoch,
         /// The proposed ISR, with the broker epoch that the request named for each member.
         proposed: Vec<IsrMember>,
         /// The partition's committed state after the change, or the reason why the controller rejected it.
-        answer: Result<IsrAccepted, IsrRefusal>,
+        result: Result<IsrAccepted, IsrRejection>,
     },
     /// The leader replied to this follower's fetch.
-    Replicate(Replicated),
+    Replicate(LeaderFetchResult),
     /// A mirror requests a change to this leader's log, to match the source cluster.
-    Copy(Copied),
+    Copy(CopyRequest),
     /// The shell has completed a [`ReplicaEffect::Truncate`] or [`ReplicaEffect::ResetLog`]. Flushes that
     /// started before the truncation are meaningless, and the shell does not report them.
     Truncated {
@@ -109,7 +109,7 @@ pub enum Input {
         log_start: Offset,
     },
     /// The shell has persisted the log start offset of an earlier [`ReplicaEffect::AdvanceLogStart`].
-    LogStartKept {
+    LogStartPersisted {
         /// The persisted log start offset, which may exceed the requested one.
         through: Offset,
     },
@@ -135,10 +135,10 @@ pub enum Input {
     },
     /// The partition's current manifest pointer in the metadata. The shell sends this input before the role
     /// change from the same metadata image.
-    Pointer(Pointer),
+    Pointer(ManifestPointer),
     /// The producer snapshot of a committed manifest. The shell has already written it to the file next to the
     /// log.
-    Border(Arc<Border>),
+    ProducerSnapshot(Arc<ProducerSnapshot>),
     /// Local retention allows the deletion of segments that are already uploaded. The log start offset does not
     /// change.
     DeleteLocal {
@@ -147,7 +147,7 @@ pub enum Input {
     },
     /// The leader epochs of the backup, for an elected replica that must catch up before it leads. The replica
     /// truncates any records that diverge from the backup.
-    BackupEpochs(super::Epochs),
+    BackupEpochs(super::LeaderEpochIndex),
     /// Batches downloaded from the backup, for an elected replica that must catch up before it leads.
     Downloaded {
         /// Complete batches in offset order. The replica skips the batches that its log already contains.
@@ -162,10 +162,10 @@ pub enum Input {
         token: Token,
     },
     /// The object store has responded, so a waiting cold read of this partition can continue.
-    StoreAnswered,
+    ColdReadReady,
     /// The requester with this token has disconnected or timed out, so the replica drops its pending request or
     /// watch.
-    Forget {
+    CancelWaiter {
         /// The token of the produce request, deletion or watch to drop.
         token: Token,
     },
@@ -173,7 +173,7 @@ pub enum Input {
     /// they can leave the aborted transaction index.
     Cleaned(SortedSet<Offset>),
     /// The topic's configuration changed.
-    Configure(Settings),
+    Configure(ReplicaSettings),
     /// The replicas whose brokers are currently fenced or shutting down, according to the committed metadata.
     Inactive(Vec<BrokerId>),
     /// The topic was deleted, or the partition was moved off this broker. This is the replica's last input.
@@ -182,7 +182,7 @@ pub enum Input {
 
 /// The controller's state for a partition that this broker leads: its epochs, replicas, ISR and ELR.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Leadership {
+pub struct LeaderAssignment {
     /// The leader epoch in which this broker leads the partition.
     pub leader_epoch: LeaderEpoch,
     /// The partition epoch of this version of the partition's metadata.
@@ -208,7 +208,7 @@ pub struct FollowerFetch {
 
 /// The leader's reply to a follower's fetch of one partition, together with the position that was fetched.
 #[derive(Clone, Debug)]
-pub struct Replicated {
+pub struct LeaderFetchResult {
     /// The broker that sent the reply.
     pub leader: BrokerId,
     /// The leader epoch that the follower sent in the fetch.
@@ -218,13 +218,13 @@ pub struct Replicated {
     /// The epoch of the follower's last batch, as sent in the fetch.
     pub last_epoch: LeaderEpoch,
     /// The records, or the reason why the leader sent none.
-    pub outcome: ReplicatedOutcome,
+    pub outcome: LeaderFetchOutcome,
 }
 
 /// The outcome of a follower's fetch of one partition. Any batches have been validated by
 /// [`crate::batch::replicated`].
 #[derive(Clone, Debug)]
-pub enum ReplicatedOutcome {
+pub enum LeaderFetchOutcome {
     /// The fetch succeeded, and returned the next batches of the leader's log.
     Data {
         /// The leader's high watermark.
@@ -269,7 +269,7 @@ pub struct IsrAccepted {
 
 /// The reason why the controller did not apply an ISR proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum IsrRefusal {
+pub enum IsrRejection {
     /// The proposal was based on outdated partition state, or the partition no longer exists. A metadata update
     /// will bring the current state.
     Stale,
@@ -282,7 +282,7 @@ pub enum IsrRefusal {
 
 /// The reason why a replica truncates or resets its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CutReason {
+pub enum TruncationReason {
     /// The local log diverges from the leader's log at the truncation offset.
     Diverged {
         /// The largest leader epoch that both logs may have in common.
@@ -299,12 +299,12 @@ pub enum CutReason {
     /// The log in a mirror's source cluster starts after the end of the local log.
     SourceStartsLater,
     /// An operator has requested the truncation of a mirror's copy (`highwater mirror resume --truncate`).
-    Ordered,
+    OperatorRequest,
 }
 
 /// An action that the [`Replica`](super::Replica) state machine requests from its shell.
 #[derive(Debug)]
-pub enum Effect {
+pub enum ReplicaEffect {
     /// Append the batch to the log, then report [`ReplicaInput::Appended`] or [`ReplicaInput::AppendFailed`].
     Append(StampedBatch),
     /// Persist the new log start offset soon, then report [`ReplicaInput::LogStartPersisted`]. Segments
@@ -321,16 +321,16 @@ pub enum Effect {
         to: Offset,
         /// Whether the removed records affect the producer state, which the shell must then rebuild from the
         /// remaining log.
-        rebuilds_producers: bool,
+        rebuild_producers: bool,
         /// The reason for the truncation.
-        reason: CutReason,
+        reason: TruncationReason,
     },
     /// Delete all records and restart the empty log at offset `at`. Then report [`ReplicaInput::Truncated`].
-    StartOver {
+    ResetLog {
         /// The start offset and end offset of the new, empty log.
         at: Offset,
         /// The reason for resetting the log.
-        reason: CutReason,
+        reason: TruncationReason,
     },
     /// Propose a new ISR to the controller, then report [`ReplicaInput::IsrReply`]. The replica repeats the
     /// proposal if no reply arrives.
@@ -354,7 +354,7 @@ pub enum Effect {
         /// The token of the produce or delete request.
         token: Token,
         /// The result to deliver to the requester.
-        reply: Reply,
+        reply: ReplicaReply,
     },
     /// A watch has fired. The watcher should read again, and will find new data or an error.
     Wake {
@@ -365,16 +365,16 @@ pub enum Effect {
 
 /// A replica's reply to the part of a produce or delete request that concerns its partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Reply {
+pub enum ReplicaReply {
     /// The reply to [`ReplicaInput::Produce`].
-    Produced(Result<Produced, ProduceError>),
+    Produced(Result<ProduceResult, ProduceError>),
     /// The reply to [`ReplicaInput::DeleteRecords`], which holds the partition's new low watermark.
     RecordsDeleted(Result<Offset, ErrorCode>),
 }
 
 /// The result of a successful produce of one batch, as returned to the producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Produced {
+pub struct ProduceResult {
     /// The offset of the batch's first record.
     pub base_offset: Offset,
     /// The broker's append time if the topic uses `LogAppendTime`, and otherwise −1. For a duplicate, this is
@@ -388,14 +388,14 @@ pub struct Produced {
     pub is_transactional: bool,
 }
 
-impl Produced {
+impl ProduceResult {
     /// Returns the result to send to the producer. Replaces a transactional duplicate with
     /// `NotLeaderOrFollower` unless `has_lease` confirms that this broker still leads.
     ///
     /// A deposed leader may have missed an abort marker. If the producer reuses a sequence number of the
     /// aborted transaction, that leader would mistake a new record for a duplicate (ID-03).
-    pub fn told(self, holds_lease: impl FnOnce() -> bool) -> Result<Self, ProduceError> {
-        if self.is_duplicate && self.is_transactional && !guard!(SequenceLease, holds_lease()) {
+    pub fn check_lease(self, has_lease: impl FnOnce() -> bool) -> Result<Self, ProduceError> {
+        if self.is_duplicate && self.is_transactional && !guard!(SequenceLease, has_lease()) {
             return Err(ProduceError {
                 code: ErrorCode::NotLeaderOrFollower,
                 message: "the batch looks like a duplicate, but another broker may lead by now".to_owned(),
@@ -428,8 +428,8 @@ impl ProduceError {
     /// number looks out of order. That error would be fatal for an idempotent producer whose request merely
     /// reached the wrong broker.
     #[must_use]
-    pub fn told(self, holds_lease: impl FnOnce() -> bool) -> Self {
-        if self.code == ErrorCode::OutOfOrderSequenceNumber && !guard!(SequenceLease, holds_lease()) {
+    pub fn check_lease(self, has_lease: impl FnOnce() -> bool) -> Self {
+        if self.code == ErrorCode::OutOfOrderSequenceNumber && !guard!(SequenceLease, has_lease()) {
             return Self {
                 code: ErrorCode::NotLeaderOrFollower,
                 message: format!("{}, but another broker may lead by now", self.message),
@@ -466,24 +466,28 @@ mod tests {
 
     #[test]
     fn a_duplicate_in_a_transaction_needs_a_lease() {
-        let is_told = |is_duplicate, is_transactional, holds_lease| {
+        let is_accepted = |is_duplicate, is_transactional, has_lease| {
             let (base_offset, log_start) = (Offset::ZERO, Offset::ZERO);
-            let produced = Produced {
+            let produced = ProduceResult {
                 base_offset,
                 log_append_time: Timestamp::NONE,
                 log_start,
                 is_duplicate,
                 is_transactional,
             };
-            produced.told(|| holds_lease).is_ok()
+            produced.check_lease(|| has_lease).is_ok()
         };
-        assert!(!is_told(true, true, false));
-        assert!(is_told(true, true, true) && is_told(true, false, false) && is_told(false, true, false));
+        assert!(!is_accepted(true, true, false));
+        assert!(
+            is_accepted(true, true, true)
+                && is_accepted(true, false, false)
+                && is_accepted(false, true, false)
+        );
     }
     use crate::ids::{ProducerEpoch, Sequence};
 
     #[test]
-    fn a_sequence_is_called_wrong_only_by_a_leader_that_has_no_successor() {
+    fn an_out_of_order_sequence_error_needs_a_lease() {
         let out_of_order = || {
             ProduceError::from(SequenceError::OutOfOrder {
                 base_sequence: Sequence(9),
@@ -496,10 +500,10 @@ mod tests {
                 newest: ProducerEpoch(2),
             })
         };
-        assert_eq!(out_of_order().told(|| true), out_of_order());
-        let deposed = out_of_order().told(|| false);
+        assert_eq!(out_of_order().check_lease(|| true), out_of_order());
+        let deposed = out_of_order().check_lease(|| false);
         assert_eq!(deposed.code, ErrorCode::NotLeaderOrFollower);
         assert!(deposed.message.starts_with("sequence 9 does not follow 4"), "{deposed:?}");
-        assert_eq!(stale().told(|| false), stale(), "a stale producer epoch is stale on every leader");
+        assert_eq!(stale().check_lease(|| false), stale(), "a stale producer epoch is stale on every leader");
     }
 }

@@ -3,7 +3,7 @@
 //! Only a leader acts on its own clock. A follower that did so would stay in the ISR without the state that it
 //! had deleted, and might later become the leader.
 
-use super::{Effect, Offline, Replica, Role};
+use super::{OfflineReason, Replica, ReplicaEffect, ReplicaRole};
 use crate::guard;
 use crate::ids::Offset;
 use crate::machine::Outbox;
@@ -12,10 +12,11 @@ use crate::time::Now;
 impl Replica {
     /// Advances the log start offset as retention requests. A follower ignores the request and adopts its
     /// leader's log start instead.
-    pub(super) fn retain(&mut self, log_start: Offset, out: &mut Outbox<Effect>) {
+    pub(super) fn apply_retention(&mut self, log_start: Offset, out: &mut Outbox<ReplicaEffect>) {
         // A failed log no longer follows a leader, and may be the reason why the disk is full.
-        let decides_itself = matches!(self.role, Role::Leader(_) | Role::Offline(Offline::Storage));
-        if guard!(RetentionOnLeader, decides_itself) {
+        let applies_own_retention =
+            matches!(self.role, ReplicaRole::Leader(_) | ReplicaRole::Offline(OfflineReason::Storage));
+        if guard!(RetentionOnLeader, applies_own_retention) {
             self.advance_log_start(log_start, out);
         }
     }

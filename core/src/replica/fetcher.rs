@@ -15,7 +15,7 @@
 //! position. [`super::Replica`] checks this again, and alone decides what is appended.
 
 use super::message::{
-    FETCH_PARTITIONS_MAX, FetchOutcome, FetchPosition, PartitionAnswer, PartitionFetch, ReplicaFetch,
+    FETCH_PARTITIONS_MAX, FetchOutcome, FetchPosition, PartitionFetch, PartitionFetchReply, ReplicaFetch,
     ReplicaFetchBody, ReplicaFetchReply,
 };
 use crate::guard;
@@ -31,7 +31,7 @@ use std::time::Duration;
 pub struct FetcherConfig {
     /// How long the fetcher waits for a reply before it abandons the session. Must exceed the time for which
     /// the leader may park a fetch.
-    pub response_max: Duration,
+    pub response_timeout: Duration,
     /// The maximum backoff for a partition whose fetch was rejected, and for an unreachable leader
     /// (`replica.fetch.backoff.ms`). The first backoff is short, because a new leader may simply not have
     /// learned of its election yet.
@@ -40,11 +40,11 @@ pub struct FetcherConfig {
 
 /// How long the fetcher still waits for a fetch reply after a later reply has arrived. A connection preserves
 /// order, so the earlier reply is lost unless it travels over another connection.
-const OVERTAKEN_MAX: Duration = Duration::from_millis(100);
+const OVERTAKEN_REPLY_TIMEOUT: Duration = Duration::from_millis(100);
 /// How long the fetcher waits for the leader to resend the high watermark and log start of a dropped reply,
 /// before it starts a new session. The next write delivers them anyway, so only idle partitions reach this
 /// timeout.
-const MISSED_MAX: Duration = Duration::from_secs(2);
+const MISSED_OFFSETS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The backoff after the first failure. It doubles with each consecutive failure.
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
@@ -54,7 +54,7 @@ const BACKOFF_MIN: Duration = Duration::from_millis(20);
 pub enum FetcherInput {
     /// The fetch state of these partitions has changed. The shell also sends this input after every reply that
     /// caused deliveries, with the outcome of each delivery.
-    Changed(Vec<PartitionChange>),
+    Changed(Vec<FetchPartitionChange>),
     /// A fetch reply arrived from the leader.
     Reply(ReplicaFetchReply),
     /// The shell could not send the fetch to the leader.
@@ -72,7 +72,7 @@ pub enum FetcherInput {
 
 /// A change in the fetch state of one partition, which the shell reports to the fetcher.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PartitionChange {
+pub enum FetchPartitionChange {
     /// Start or continue to fetch the partition from this leader, at `position`.
     Follow {
         partition: TopicPartition,
@@ -101,7 +101,7 @@ pub enum PartitionChange {
     },
 }
 
-impl PartitionChange {
+impl FetchPartitionChange {
     /// Returns the partition that the change applies to.
     pub const fn partition(&self) -> TopicPartition {
         match self {
@@ -124,10 +124,10 @@ pub enum FetcherEffect {
     /// outcomes in one [`FetcherInput::Changed`].
     Deliver {
         /// The leader's reply for one partition, which is never a rejection.
-        answer: PartitionAnswer,
+        partition_reply: PartitionFetchReply,
         /// The index of the payload part that contains this partition's batches, or `None` if there are no
         /// batches.
-        part: Option<usize>,
+        payload_index: Option<usize>,
     },
 }
 
@@ -144,28 +144,28 @@ pub enum FetcherEffect {
 /// - Closing the session moves `InSession` to `Changed`, and `Delivered` to `DeliveredInClosedSession`.
 /// - A failure or a throttle leads to `Paused`, which becomes `Changed` when the pause ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
+enum PartitionFetchPhase {
     /// The next fetch must send the partition's position to the leader.
     Changed,
     /// The partition's current position has been sent in the open fetch session.
-    Told,
+    InSession,
     /// The partition's cell is processing a reply, and the partition remains in the leader's session.
     Delivered,
     /// The partition's cell is processing a reply, and the partition leaves the leader's session. Its position
     /// must be sent again: immediately if it moves, and otherwise after a backoff.
-    DeliveredLast,
+    DeliveredNeedsResend,
     /// The partition's cell is processing a reply from a session that has since been closed. The position must
     /// be sent again even if it does not move.
-    DeliveredUnknown,
+    DeliveredInClosedSession,
     /// The partition is not fetched before this time, because of a backoff or a throttle.
     Paused(Instant),
 }
 
 /// The fetcher's state for one partition that it follows.
 #[derive(Clone, Copy, Debug)]
-struct Entry {
+struct FollowedPartition {
     position: FetchPosition,
-    phase: Phase,
+    phase: PartitionFetchPhase,
     /// The number of consecutive failures, which determines the partition's backoff.
     failures: u32,
     /// The high watermark and log start of the last reply that was delivered to the replica.
@@ -182,7 +182,7 @@ struct LeaderOffsets {
 impl LeaderOffsets {
     const NONE: Self = Self { high_watermark: Offset::ZERO, log_start: Offset::ZERO };
 
-    const fn of(outcome: FetchOutcome) -> Option<Self> {
+    const fn from_outcome(outcome: FetchOutcome) -> Option<Self> {
         let FetchOutcome::Data { high_watermark, log_start, .. } = outcome else { return None };
         Some(Self { high_watermark, log_start })
     }
@@ -195,18 +195,18 @@ impl LeaderOffsets {
 /// The state machine that fetches, in one fetch session, all partitions that this broker follows from one
 /// leader. See the [module](self).
 #[derive(Debug)]
-pub struct Fetcher {
+pub struct ReplicaFetcher {
     config: FetcherConfig,
     broker_epoch: BrokerEpoch,
     session: u64,
     /// The sequence number of the next fetch, or `None` while no session is open.
     sequence: Option<u64>,
     /// The sequence number of each fetch in flight, and the deadline after which its reply counts as lost.
-    unanswered: VecDeque<(u64, Instant)>,
+    in_flight: VecDeque<(u64, Instant)>,
     /// The time at which to retry after a fetch could not be sent.
     retry_at: Option<Instant>,
     failures: u32,
-    partitions: SortedMap<TopicPartition, Entry>,
+    partitions: SortedMap<TopicPartition, FollowedPartition>,
     changed: SortedSet<TopicPartition>,
     /// The partitions that the next fetch must remove from the leader's session.
     forgotten: SortedSet<TopicPartition>,
@@ -219,20 +219,20 @@ pub struct Fetcher {
 /// Returns the value above which the session ids for `broker_epoch` start. The ids exceed those of earlier
 /// broker epochs, so a late reply to a previous process never matches a session of this one. Each broker epoch
 /// has about a million ids.
-const fn sessions_begin(broker_epoch: BrokerEpoch) -> u64 {
+const fn session_id_base(broker_epoch: BrokerEpoch) -> u64 {
     if broker_epoch.0 < 0 { 0 } else { (broker_epoch.0 as u64) << 20 }
 }
 
-impl Fetcher {
+impl ReplicaFetcher {
     /// Creates a fetcher without partitions. Session ids must increase across the fetchers of one broker epoch,
     /// so `session` is the highest id that this process has used with this leader, or 0.
     pub fn new(config: FetcherConfig, broker_epoch: BrokerEpoch, session: u64) -> Self {
         Self {
             config,
             broker_epoch,
-            session: session.max(sessions_begin(broker_epoch)),
+            session: session.max(session_id_base(broker_epoch)),
             sequence: None,
-            unanswered: VecDeque::new(),
+            in_flight: VecDeque::new(),
             retry_at: None,
             failures: 0,
             partitions: SortedMap::new(),
@@ -244,7 +244,7 @@ impl Fetcher {
     }
 
     /// Returns the number of partitions that this fetcher follows.
-    pub fn partitions(&self) -> usize {
+    pub fn partition_count(&self) -> usize {
         self.partitions.len()
     }
 
@@ -263,60 +263,70 @@ impl Fetcher {
         self.session
     }
 
-    fn set_phase(&mut self, partition: TopicPartition, phase: Phase) {
+    fn set_phase(&mut self, partition: TopicPartition, phase: PartitionFetchPhase) {
         let entry = self.partitions.get_mut(&partition).expect("only followed partitions have a phase");
         let before = std::mem::replace(&mut entry.phase, phase);
         self.leave_phase(partition, before);
         match phase {
-            Phase::Changed => {
+            PartitionFetchPhase::Changed => {
                 self.changed.insert(partition);
             }
-            Phase::Paused(until) => {
+            PartitionFetchPhase::Paused(until) => {
                 self.paused.insert((until, partition));
             }
-            Phase::Told | Phase::Delivered | Phase::DeliveredLast | Phase::DeliveredUnknown => {}
+            PartitionFetchPhase::InSession
+            | PartitionFetchPhase::Delivered
+            | PartitionFetchPhase::DeliveredNeedsResend
+            | PartitionFetchPhase::DeliveredInClosedSession => {}
         }
     }
 
-    fn leave_phase(&mut self, partition: TopicPartition, phase: Phase) {
+    fn leave_phase(&mut self, partition: TopicPartition, phase: PartitionFetchPhase) {
         match phase {
-            Phase::Changed => {
+            PartitionFetchPhase::Changed => {
                 self.changed.remove(&partition);
             }
-            Phase::Paused(until) => {
+            PartitionFetchPhase::Paused(until) => {
                 self.paused.remove(&(until, partition));
             }
-            Phase::Told | Phase::Delivered | Phase::DeliveredLast | Phase::DeliveredUnknown => {}
+            PartitionFetchPhase::InSession
+            | PartitionFetchPhase::Delivered
+            | PartitionFetchPhase::DeliveredNeedsResend
+            | PartitionFetchPhase::DeliveredInClosedSession => {}
         }
     }
 
-    fn change(&mut self, now: Instant, change: PartitionChange) {
+    fn apply_change(&mut self, now: Instant, change: FetchPartitionChange) {
         match change {
-            PartitionChange::Follow { partition, position } => {
+            FetchPartitionChange::Follow { partition, position } => {
                 self.follow(now, partition, position);
             }
-            PartitionChange::Moved { partition, position } => {
-                let known = self.partitions.get(&partition);
-                if known.is_some_and(|known| known.position.leader_epoch == position.leader_epoch) {
+            FetchPartitionChange::Moved { partition, position } => {
+                let current = self.partitions.get(&partition);
+                if current.is_some_and(|current| current.position.leader_epoch == position.leader_epoch) {
                     self.follow(now, partition, position);
                 }
             }
-            PartitionChange::Unfollow { partition } => {
+            FetchPartitionChange::Unfollow { partition } => {
                 if let Some(entry) = self.partitions.remove(&partition) {
                     self.leave_phase(partition, entry.phase);
                     self.missed.remove(&partition);
                     self.forgotten.insert(partition);
                 }
             }
-            PartitionChange::Busy { partition } => {
-                if self.partitions.get(&partition).is_some_and(|entry| entry.phase == Phase::Delivered) {
+            FetchPartitionChange::Busy { partition } => {
+                if self
+                    .partitions
+                    .get(&partition)
+                    .is_some_and(|entry| entry.phase == PartitionFetchPhase::Delivered)
+                {
                     // Otherwise the leader would keep sending the same data.
                     self.forgotten.insert(partition);
-                    self.set_phase(partition, Phase::DeliveredLast);
+                    self.set_phase(partition, PartitionFetchPhase::DeliveredNeedsResend);
                 }
             }
-            PartitionChange::Failed { partition } => self.pause(now, partition),
-            PartitionChange::Throttled { partition, until } => self.throttle(partition, until),
+            FetchPartitionChange::Failed { partition } => self.pause(now, partition),
+            FetchPartitionChange::Throttled { partition, until } => self.throttle(partition, until),
         }
     }
 
@@ -324,7 +334,12 @@ impl Fetcher {
         let Some(entry) = self.partitions.get_mut(&partition) else {
             self.partitions.insert(
                 partition,
-                Entry { position, phase: Phase::Changed, failures: 0, delivered: LeaderOffsets::NONE },
+                FollowedPartition {
+                    position,
+                    phase: PartitionFetchPhase::Changed,
+                    failures: 0,
+                    delivered: LeaderOffsets::NONE,
+                },
             );
             self.changed.insert(partition);
             return;
@@ -332,15 +347,15 @@ impl Fetcher {
         if position.leader_epoch < entry.position.leader_epoch {
             return; // a stale report from an earlier leader epoch
         }
-        let position = newest(entry.position, position);
+        let position = merge_position(entry.position, position);
         let before = std::mem::replace(&mut entry.position, position);
-        if before != position || entry.phase == Phase::DeliveredUnknown {
+        if before != position || entry.phase == PartitionFetchPhase::DeliveredInClosedSession {
             entry.failures = 0;
-            self.set_phase(partition, Phase::Changed);
-        } else if entry.phase == Phase::Delivered {
+            self.set_phase(partition, PartitionFetchPhase::Changed);
+        } else if entry.phase == PartitionFetchPhase::Delivered {
             // The leader's session already has this position, and has recorded which offsets it sent.
-            self.set_phase(partition, Phase::Told);
-        } else if entry.phase == Phase::DeliveredLast {
+            self.set_phase(partition, PartitionFetchPhase::InSession);
+        } else if entry.phase == PartitionFetchPhase::DeliveredNeedsResend {
             // The reply should have moved the position but did not, so back off before retrying.
             self.pause(now, partition);
         }
@@ -350,50 +365,55 @@ impl Fetcher {
         let Some(entry) = self.partitions.get_mut(&partition) else { return };
         let until = now + backoff(entry.failures, self.config.backoff_max);
         entry.failures = entry.failures.saturating_add(1);
-        if entry.phase != Phase::Changed {
+        if entry.phase != PartitionFetchPhase::Changed {
             self.forgotten.insert(partition);
         }
-        self.set_phase(partition, Phase::Paused(until));
+        self.set_phase(partition, PartitionFetchPhase::Paused(until));
     }
 
     fn throttle(&mut self, partition: TopicPartition, until: Instant) {
         let Some(entry) = self.partitions.get(&partition) else { return };
         match entry.phase {
-            Phase::Changed | Phase::Told => {
+            PartitionFetchPhase::Changed | PartitionFetchPhase::InSession => {
                 // Otherwise the leader would keep sending data for the partition in its session.
                 self.forgotten.insert(partition);
-                self.set_phase(partition, Phase::Paused(until));
+                self.set_phase(partition, PartitionFetchPhase::Paused(until));
             }
-            Phase::Paused(at) if at < until => self.set_phase(partition, Phase::Paused(until)),
+            PartitionFetchPhase::Paused(at) if at < until => {
+                self.set_phase(partition, PartitionFetchPhase::Paused(until))
+            }
             // The shell will report the position later, and checks the throttle again then.
-            Phase::Paused(_) | Phase::Delivered | Phase::DeliveredLast | Phase::DeliveredUnknown => {}
+            PartitionFetchPhase::Paused(_)
+            | PartitionFetchPhase::Delivered
+            | PartitionFetchPhase::DeliveredNeedsResend
+            | PartitionFetchPhase::DeliveredInClosedSession => {}
         }
     }
 
-    fn reply(&mut self, now: Instant, reply: ReplicaFetchReply, out: &mut Outbox<FetcherEffect>) {
+    fn handle_reply(&mut self, now: Instant, reply: ReplicaFetchReply, out: &mut Outbox<FetcherEffect>) {
         let Some(next) = self.sequence else { return };
-        let is_mine = reply.session == self.session && reply.sequence < next;
-        if !guard!(ReplicaReplySession, is_mine) {
+        let is_current_session = reply.session == self.session && reply.sequence < next;
+        if !guard!(ReplicaReplySession, is_current_session) {
             return;
         }
         self.failures = 0;
-        self.unanswered.retain(|(sequence, _)| *sequence != reply.sequence);
-        for (_, until) in self.unanswered.iter_mut().filter(|(sequence, _)| *sequence < reply.sequence) {
-            *until = (*until).min(now + OVERTAKEN_MAX);
+        self.in_flight.retain(|(sequence, _)| *sequence != reply.sequence);
+        for (_, until) in self.in_flight.iter_mut().filter(|(sequence, _)| *sequence < reply.sequence) {
+            *until = (*until).min(now + OVERTAKEN_REPLY_TIMEOUT);
         }
-        let ReplicaFetchBody::Answers(answers) = reply.body else {
+        let ReplicaFetchBody::Partitions(partition_replies) = reply.body else {
             self.close_session();
             return self.send(now, out);
         };
         let mut part = 0;
         let mut has_delivered = false;
-        for answer in answers {
-            let has_payload = answer.outcome.payload_bytes() > 0;
+        for partition_reply in partition_replies {
+            let has_payload = partition_reply.outcome.payload_bytes() > 0;
             let payload = has_payload.then_some(part);
             part += usize::from(has_payload);
-            has_delivered |= self.answer(now, answer, payload, out);
+            has_delivered |= self.handle_partition_reply(now, partition_reply, payload, out);
         }
-        if self.misses_offsets(now) {
+        if self.has_overdue_offsets(now) {
             self.close_session();
         }
         if !has_delivered {
@@ -403,62 +423,70 @@ impl Fetcher {
 
     /// Returns whether a partition has waited too long for a high watermark or log start that the leader
     /// considers already sent.
-    fn misses_offsets(&self, now: Instant) -> bool {
+    fn has_overdue_offsets(&self, now: Instant) -> bool {
         self.missed.iter().any(|(partition, (_, since))| {
-            now.since(*since) >= MISSED_MAX && self.partitions[partition].phase == Phase::Told
+            now.since(*since) >= MISSED_OFFSETS_TIMEOUT
+                && self.partitions[partition].phase == PartitionFetchPhase::InSession
         })
     }
 
     /// Handles the leader's reply for one partition. Returns `true` if the reply was delivered to the replica,
     /// and `false` if it was stale or a rejection.
-    fn answer(
+    fn handle_partition_reply(
         &mut self,
         now: Instant,
-        answer: PartitionAnswer,
-        part: Option<usize>,
+        partition_reply: PartitionFetchReply,
+        payload_index: Option<usize>,
         out: &mut Outbox<FetcherEffect>,
     ) -> bool {
-        let Some(entry) = self.partitions.get_mut(&answer.partition) else { return false };
-        let offsets = LeaderOffsets::of(answer.outcome);
-        let fits = guard!(ReplicaAnswerEpoch, answer.leader_epoch == entry.position.leader_epoch)
-            && guard!(ReplicaAnswerOffset, answer.offset == entry.position.offset)
-            && guard!(ReplicaAnswerLastEpoch, answer.last_epoch == entry.position.last_epoch);
-        if !fits || entry.phase != Phase::Told {
+        let Some(entry) = self.partitions.get_mut(&partition_reply.partition) else { return false };
+        let offsets = LeaderOffsets::from_outcome(partition_reply.outcome);
+        let matches_position =
+            guard!(ReplicaAnswerEpoch, partition_reply.leader_epoch == entry.position.leader_epoch)
+                && guard!(ReplicaAnswerOffset, partition_reply.offset == entry.position.offset)
+                && guard!(ReplicaAnswerLastEpoch, partition_reply.last_epoch == entry.position.last_epoch);
+        if !matches_position || entry.phase != PartitionFetchPhase::InSession {
             if let Some(offsets) = offsets.filter(|offsets| !entry.delivered.covers(*offsets)) {
-                self.missed.insert(answer.partition, (offsets, now));
+                self.missed.insert(partition_reply.partition, (offsets, now));
             }
             return false;
         }
         if let Some(offsets) = offsets {
             entry.delivered = offsets;
-            if self.missed.get(&answer.partition).is_some_and(|(missed, _)| offsets.covers(*missed)) {
-                self.missed.remove(&answer.partition);
+            if self.missed.get(&partition_reply.partition).is_some_and(|(missed, _)| offsets.covers(*missed))
+            {
+                self.missed.remove(&partition_reply.partition);
             }
         }
-        if let FetchOutcome::Refused(_) = answer.outcome {
-            self.pause(now, answer.partition);
+        if let FetchOutcome::Rejected(_) = partition_reply.outcome {
+            self.pause(now, partition_reply.partition);
             return false;
         }
-        let is_kept = matches!(answer.outcome, FetchOutcome::Data { .. });
-        let phase = if is_kept { Phase::Delivered } else { Phase::DeliveredLast };
-        self.set_phase(answer.partition, phase);
-        out.push(FetcherEffect::Deliver { answer, part });
+        let stays_in_session = matches!(partition_reply.outcome, FetchOutcome::Data { .. });
+        let phase = if stays_in_session {
+            PartitionFetchPhase::Delivered
+        } else {
+            PartitionFetchPhase::DeliveredNeedsResend
+        };
+        self.set_phase(partition_reply.partition, phase);
+        out.push(FetcherEffect::Deliver { partition_reply, payload_index });
         true
     }
 
     fn close_session(&mut self) {
         self.sequence = None;
-        self.unanswered.clear();
+        self.in_flight.clear();
         self.forgotten.clear();
         self.missed.clear();
-        let told = self.partitions.iter().filter(|(_, entry)| entry.phase == Phase::Told);
-        let busy = self.partitions.iter().filter(|(_, entry)| entry.phase == Phase::Delivered);
+        let in_session =
+            self.partitions.iter().filter(|(_, entry)| entry.phase == PartitionFetchPhase::InSession);
+        let busy = self.partitions.iter().filter(|(_, entry)| entry.phase == PartitionFetchPhase::Delivered);
         let busy: Vec<_> = busy.map(|(partition, _)| *partition).collect();
-        for partition in told.map(|(partition, _)| *partition).collect::<Vec<_>>() {
-            self.set_phase(partition, Phase::Changed);
+        for partition in in_session.map(|(partition, _)| *partition).collect::<Vec<_>>() {
+            self.set_phase(partition, PartitionFetchPhase::Changed);
         }
         for partition in busy {
-            self.set_phase(partition, Phase::DeliveredUnknown);
+            self.set_phase(partition, PartitionFetchPhase::DeliveredInClosedSession);
         }
     }
 
@@ -467,7 +495,7 @@ impl Fetcher {
     fn send_if_due(&mut self, now: Instant, out: &mut Outbox<FetcherEffect>) {
         let is_waiting = self
             .sequence
-            .is_some_and(|next| self.unanswered.back().is_some_and(|(newest, _)| newest + 1 == next));
+            .is_some_and(|next| self.in_flight.back().is_some_and(|(newest, _)| newest + 1 == next));
         if !is_waiting || !self.changed.is_empty() || !self.forgotten.is_empty() {
             self.send(now, out);
         }
@@ -495,7 +523,7 @@ impl Fetcher {
                 changed: self.take_changed(),
             };
             self.sequence = Some(sequence + 1);
-            self.unanswered.push_back((sequence, now + self.config.response_max));
+            self.in_flight.push_back((sequence, now + self.config.response_timeout));
             out.push(FetcherEffect::Send(fetch));
             if self.changed.is_empty() && self.forgotten.is_empty() {
                 break;
@@ -504,27 +532,27 @@ impl Fetcher {
     }
 
     fn take_forgotten(&mut self) -> Vec<TopicPartition> {
-        let some: Vec<_> = self.forgotten.iter().take(FETCH_PARTITIONS_MAX).copied().collect();
-        for partition in &some {
+        let batch: Vec<_> = self.forgotten.iter().take(FETCH_PARTITIONS_MAX).copied().collect();
+        for partition in &batch {
             self.forgotten.remove(partition);
         }
-        some
+        batch
     }
 
     fn take_changed(&mut self) -> Vec<PartitionFetch> {
-        let some: Vec<_> = self.changed.iter().take(FETCH_PARTITIONS_MAX).copied().collect();
-        let told = some.into_iter().map(|partition| {
-            self.set_phase(partition, Phase::Told);
+        let batch: Vec<_> = self.changed.iter().take(FETCH_PARTITIONS_MAX).copied().collect();
+        let fetches = batch.into_iter().map(|partition| {
+            self.set_phase(partition, PartitionFetchPhase::InSession);
             PartitionFetch { partition, position: self.partitions[&partition].position }
         });
-        told.collect()
+        fetches.collect()
     }
 
     fn resume(&mut self, now: Instant) {
         while let Some((until, partition)) = self.paused.first().copied()
             && until <= now
         {
-            self.set_phase(partition, Phase::Changed);
+            self.set_phase(partition, PartitionFetchPhase::Changed);
         }
     }
 }
@@ -534,15 +562,15 @@ impl Fetcher {
 /// While the log end stays the same, `safe_end` and `log_start` only increase, so the merge takes their maxima.
 /// Reports can arrive out of order: the outcomes of a reply are reported together, and a flush that completes
 /// in the meantime may be reported first.
-fn newest(known: FetchPosition, told: FetchPosition) -> FetchPosition {
-    let place = |position: &FetchPosition| (position.leader_epoch, position.last_epoch, position.offset);
-    if place(&known) != place(&told) {
-        return told;
+fn merge_position(current: FetchPosition, reported: FetchPosition) -> FetchPosition {
+    let log_end = |position: &FetchPosition| (position.leader_epoch, position.last_epoch, position.offset);
+    if log_end(&current) != log_end(&reported) {
+        return reported;
     }
     FetchPosition {
-        safe_end: told.safe_end.max(known.safe_end),
-        log_start: told.log_start.max(known.log_start),
-        ..told
+        safe_end: reported.safe_end.max(current.safe_end),
+        log_start: reported.log_start.max(current.log_start),
+        ..reported
     }
 }
 
@@ -551,7 +579,7 @@ fn backoff(failures: u32, max: Duration) -> Duration {
     BACKOFF_MIN.saturating_mul(1 << failures.min(16)).min(max)
 }
 
-impl Machine for Fetcher {
+impl Machine for ReplicaFetcher {
     type Input = FetcherInput;
     type Effect = FetcherEffect;
 
@@ -559,10 +587,10 @@ impl Machine for Fetcher {
         let now = now.mono;
         match input {
             FetcherInput::Changed(changes) => {
-                changes.into_iter().for_each(|change| self.change(now, change));
+                changes.into_iter().for_each(|change| self.apply_change(now, change));
                 self.send_if_due(now, out);
             }
-            FetcherInput::Reply(reply) => self.reply(now, reply, out),
+            FetcherInput::Reply(reply) => self.handle_reply(now, reply, out),
             FetcherInput::SendFailed => {
                 self.close_session();
                 self.retry_at = Some(now + backoff(self.failures, self.config.backoff_max));
@@ -579,13 +607,13 @@ impl Machine for Fetcher {
             }
             FetcherInput::Resume => {
                 while let Some((_, partition)) = self.paused.first().copied() {
-                    self.set_phase(partition, Phase::Changed);
+                    self.set_phase(partition, PartitionFetchPhase::Changed);
                 }
                 self.send_if_due(now, out);
             }
             FetcherInput::Registered(broker_epoch) => {
                 self.broker_epoch = broker_epoch;
-                self.session = self.session.max(sessions_begin(broker_epoch));
+                self.session = self.session.max(session_id_base(broker_epoch));
                 self.close_session();
                 self.send(now, out);
             }
@@ -595,7 +623,7 @@ impl Machine for Fetcher {
     fn handle_timeout(&mut self, now: Now, out: &mut Outbox<FetcherEffect>) {
         let now = now.mono;
         self.resume(now);
-        if self.unanswered.iter().any(|(_, until)| *until <= now) {
+        if self.in_flight.iter().any(|(_, until)| *until <= now) {
             self.close_session();
         }
         self.send_if_due(now, out);
@@ -603,13 +631,13 @@ impl Machine for Fetcher {
 
     fn next_timeout(&self) -> Option<Instant> {
         let resume = self.paused.first().map(|(until, _)| *until);
-        let lost = self.unanswered.iter().map(|(_, until)| *until);
-        lost.chain(resume).chain(self.retry_at).min()
+        let deadlines = self.in_flight.iter().map(|(_, until)| *until);
+        deadlines.chain(resume).chain(self.retry_at).min()
     }
 
     fn assert_invariants(&self) {
         for (partition, entry) in &self.partitions {
-            let is_changed = entry.phase == Phase::Changed;
+            let is_changed = entry.phase == PartitionFetchPhase::Changed;
             assert_eq!(self.changed.contains(partition), is_changed, "{partition:?} is listed as changed");
             assert!(
                 entry.position.leader_epoch > LeaderEpoch::NONE,
@@ -620,19 +648,20 @@ impl Machine for Fetcher {
             self.changed.iter().all(|partition| self.partitions.contains_key(partition)),
             "only followed partitions change"
         );
-        assert!(self.unanswered.iter().is_sorted_by_key(|(sequence, _)| *sequence), "fetches are in order");
+        assert!(self.in_flight.iter().is_sorted_by_key(|(sequence, _)| *sequence), "fetches are in order");
         assert!(
-            self.unanswered.iter().all(|(sequence, _)| self.sequence.is_some_and(|next| *sequence < next)),
+            self.in_flight.iter().all(|(sequence, _)| self.sequence.is_some_and(|next| *sequence < next)),
             "every fetch in flight was sent in this session"
         );
-        let paused = self.partitions.values().filter(|entry| matches!(entry.phase, Phase::Paused(_)));
+        let paused =
+            self.partitions.values().filter(|entry| matches!(entry.phase, PartitionFetchPhase::Paused(_)));
         assert_eq!(paused.count(), self.paused.len(), "each pause is listed");
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::message::PartitionAnswer;
+    use super::super::message::PartitionFetchReply;
     use super::*;
     use crate::ids::{Offset, PartitionIndex, TopicId};
     use crate::time::Timestamp;
@@ -657,37 +686,39 @@ mod tests {
 
     /// Drains the outbox and returns, for each fetch that was sent, the indexes of its changed partitions and
     /// of its forgotten partitions.
-    fn sent(out: &mut Outbox<FetcherEffect>) -> Vec<(Vec<i32>, Vec<i32>)> {
+    fn drain_sent_fetches(out: &mut Outbox<FetcherEffect>) -> Vec<(Vec<i32>, Vec<i32>)> {
         let fetches = out.drain().filter_map(|effect| match effect {
             FetcherEffect::Send(fetch) => Some(fetch),
             FetcherEffect::Deliver { .. } => None,
         });
-        let named = fetches.map(|fetch| {
+        let indexes = fetches.map(|fetch| {
             let changed = fetch.changed.iter().map(|changed| changed.partition.partition.0).collect();
             (changed, fetch.forgotten.iter().map(|partition| partition.partition.0).collect())
         });
-        named.collect()
+        indexes.collect()
     }
 
     /// The leader does not resend a high watermark. Without a new session, consumers of this follower would not
     /// see the last records until the next write.
     #[test]
-    fn a_high_watermark_that_came_only_with_a_dropped_answer_is_asked_for_again() {
-        for comes_again in [false, true] {
-            let times =
-                FetcherConfig { response_max: Duration::from_secs(3), backoff_max: Duration::from_secs(1) };
-            let (mut fetcher, mut out) = (Fetcher::new(times, BrokerEpoch(0), 0), Outbox::new());
-            let follow = PartitionChange::Follow { partition: partition(0), position: position(13) };
+    fn a_high_watermark_from_a_dropped_reply_is_fetched_again() {
+        for is_resent in [false, true] {
+            let config = FetcherConfig {
+                response_timeout: Duration::from_secs(3),
+                backoff_max: Duration::from_secs(1),
+            };
+            let (mut fetcher, mut out) = (ReplicaFetcher::new(config, BrokerEpoch(0), 0), Outbox::new());
+            let follow = FetchPartitionChange::Follow { partition: partition(0), position: position(13) };
             fetcher.handle(at(0), FetcherInput::Changed(vec![follow]), &mut out);
-            let answer = |offset| PartitionAnswer {
+            let partition_reply = |offset| PartitionFetchReply {
                 partition: partition(0),
                 leader_epoch: LeaderEpoch(1),
                 offset: Offset(offset),
                 last_epoch: LeaderEpoch(1),
                 outcome: FetchOutcome::Data { high_watermark: Offset(13), log_start: Offset(0), bytes: 0 },
             };
-            let reply = |sequence, answers| {
-                let body = ReplicaFetchBody::Answers(answers);
+            let reply = |sequence, partition_replies| {
+                let body = ReplicaFetchBody::Partitions(partition_replies);
                 FetcherInput::Reply(ReplicaFetchReply {
                     broker_epoch: BrokerEpoch(2),
                     session: 1,
@@ -695,55 +726,64 @@ mod tests {
                     body,
                 })
             };
-            fetcher.handle(at(10), reply(0, vec![answer(12)]), &mut out);
-            fetcher.handle(at(500), reply(1, if comes_again { vec![answer(13)] } else { vec![] }), &mut out);
-            let unmoved = PartitionChange::Moved { partition: partition(0), position: position(13) };
+            fetcher.handle(at(10), reply(0, vec![partition_reply(12)]), &mut out);
+            fetcher.handle(
+                at(500),
+                reply(1, if is_resent { vec![partition_reply(13)] } else { vec![] }),
+                &mut out,
+            );
+            let unmoved = FetchPartitionChange::Moved { partition: partition(0), position: position(13) };
             fetcher.handle(at(500), FetcherInput::Changed(vec![unmoved]), &mut out);
             assert_eq!(fetcher.session(), 1);
-            sent(&mut out);
+            drain_sent_fetches(&mut out);
             fetcher.handle(at(2500), reply(2, vec![]), &mut out);
-            let (session, named) = if comes_again { (1, vec![]) } else { (2, vec![0]) };
-            assert_eq!((fetcher.session(), sent(&mut out)), (session, vec![(named, vec![])]));
+            let (session, indexes) = if is_resent { (1, vec![]) } else { (2, vec![0]) };
+            assert_eq!((fetcher.session(), drain_sent_fetches(&mut out)), (session, vec![(indexes, vec![])]));
             fetcher.assert_invariants();
         }
     }
 
     #[test]
-    fn a_throttled_partition_rests_and_the_others_go_on() {
-        let times =
-            FetcherConfig { response_max: Duration::from_secs(3), backoff_max: Duration::from_secs(1) };
-        let mut fetcher = Fetcher::new(times, BrokerEpoch(1), 0);
+    fn a_throttled_partition_pauses_while_the_others_continue() {
+        let config =
+            FetcherConfig { response_timeout: Duration::from_secs(3), backoff_max: Duration::from_secs(1) };
+        let mut fetcher = ReplicaFetcher::new(config, BrokerEpoch(1), 0);
         let mut out = Outbox::new();
-        let follow = |index| PartitionChange::Follow { partition: partition(index), position: position(0) };
+        let follow =
+            |index| FetchPartitionChange::Follow { partition: partition(index), position: position(0) };
         fetcher.handle(at(0), FetcherInput::Changed(vec![follow(0), follow(1), follow(2)]), &mut out);
-        assert_eq!(sent(&mut out), [(vec![0, 1, 2], vec![])]);
-        let answer = PartitionAnswer {
+        assert_eq!(drain_sent_fetches(&mut out), [(vec![0, 1, 2], vec![])]);
+        let partition_reply = PartitionFetchReply {
             partition: partition(0),
             leader_epoch: LeaderEpoch(1),
             offset: Offset(0),
             last_epoch: LeaderEpoch(1),
             outcome: FetchOutcome::Data { high_watermark: Offset(50), log_start: Offset(0), bytes: 1000 },
         };
-        let body = ReplicaFetchBody::Answers(vec![answer]);
+        let body = ReplicaFetchBody::Partitions(vec![partition_reply]);
         let reply = ReplicaFetchReply { broker_epoch: BrokerEpoch(2), session: 1, sequence: 0, body };
         fetcher.handle(at(10), FetcherInput::Reply(reply), &mut out);
-        assert_eq!(sent(&mut out), []);
+        assert_eq!(drain_sent_fetches(&mut out), []);
         // Partition 0 exceeded the quota and pauses. So does partition 1, which the leader would otherwise
         // serve. Partition 2 is in sync.
         let until =
-            |index, ms| PartitionChange::Throttled { partition: partition(index), until: at(ms).mono };
-        let moved = PartitionChange::Moved { partition: partition(0), position: position(10) };
+            |index, ms| FetchPartitionChange::Throttled { partition: partition(index), until: at(ms).mono };
+        let moved = FetchPartitionChange::Moved { partition: partition(0), position: position(10) };
         fetcher.handle(at(10), FetcherInput::Changed(vec![moved, until(0, 505), until(1, 500)]), &mut out);
-        assert_eq!(sent(&mut out), [(vec![], vec![0, 1])]);
-        let moved = PartitionChange::Moved { partition: partition(2), position: position(5) };
+        assert_eq!(drain_sent_fetches(&mut out), [(vec![], vec![0, 1])]);
+        let moved = FetchPartitionChange::Moved { partition: partition(2), position: position(5) };
         fetcher.handle(at(20), FetcherInput::Changed(vec![moved]), &mut out);
-        assert_eq!(sent(&mut out), [(vec![2], vec![])]);
+        assert_eq!(drain_sent_fetches(&mut out), [(vec![2], vec![])]);
         assert_eq!(fetcher.next_timeout(), Some(at(500).mono));
         fetcher.handle(at(400), FetcherInput::Changed(vec![until(1, 600)]), &mut out);
         fetcher.handle_timeout(at(505), &mut out);
-        assert_eq!(sent(&mut out), [(vec![0], vec![])], "the partition resumes from its position");
+        assert_eq!(
+            drain_sent_fetches(&mut out),
+            [(vec![0], vec![])],
+            "the partition resumes from its position"
+        );
         fetcher.handle(at(510), FetcherInput::Resume, &mut out);
-        assert_eq!(sent(&mut out), [(vec![1], vec![])]);
+        assert_eq!(drain_sent_fetches(&mut out), [(vec![1], vec![])]);
         fetcher.assert_invariants();
     }
 }

@@ -12,9 +12,9 @@
 //! offset. It never truncates to its high watermark, which may be below records that were already acknowledged.
 //! It drops any reply that does not match its current fetch position.
 
-use super::exchange::{CutReason, Replicated, ReplicatedOutcome};
+use super::exchange::{LeaderFetchOutcome, LeaderFetchResult, TruncationReason};
 use super::message::FetchPosition;
-use super::{Effect, EpochEnd, Replica, Role};
+use super::{EpochEnd, Replica, ReplicaEffect, ReplicaRole};
 use crate::batch::StampedBatch;
 use crate::ids::{BrokerId, LeaderEpoch, Offset, PartitionEpoch};
 use crate::machine::Outbox;
@@ -30,12 +30,12 @@ pub struct FollowerState {
     /// The partition epoch of the metadata that named this leader.
     pub partition_epoch: PartitionEpoch,
     /// The offsets in the leader's latest reply. The follower adopts them as far as its own log reaches.
-    told: Told,
+    reported: ReportedOffsets,
 }
 
 /// The high watermark and log start offset that the leader reported in a fetch reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Told {
+struct ReportedOffsets {
     high_watermark: Offset,
     log_start: Offset,
 }
@@ -46,12 +46,12 @@ impl FollowerState {
         leader_epoch: LeaderEpoch,
         partition_epoch: PartitionEpoch,
     ) -> Self {
-        let told = Told { high_watermark: Offset::ZERO, log_start: Offset::ZERO };
-        Self { leader, leader_epoch, partition_epoch, told }
+        let reported = ReportedOffsets { high_watermark: Offset::ZERO, log_start: Offset::ZERO };
+        Self { leader, leader_epoch, partition_epoch, reported }
     }
 
     /// Copies the leader and partition epoch from a newer state with the same leader epoch.
-    pub(super) const fn renew(&mut self, newer: &Self) {
+    pub(super) const fn update_partition_state(&mut self, newer: &Self) {
         self.leader = newer.leader;
         self.partition_epoch = newer.partition_epoch;
     }
@@ -59,11 +59,11 @@ impl FollowerState {
 
 /// The reason why a follower ignores a fetch reply from the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum NotReplicated {
+pub(crate) enum ReplicationRejection {
     /// The reply is for a position, epoch or leader that is no longer current. This is normal and no error.
     Stale,
     /// The reply's batches do not continue the local log in offset or epoch. The string describes the mismatch.
-    Misfit(&'static str),
+    InvalidBatches(&'static str),
 }
 
 impl Replica {
@@ -72,9 +72,9 @@ impl Replica {
     /// Returns `None` if the replica follows no leader, has an append or truncation in flight, or waits for the
     /// object store.
     pub fn fetch_position(&self) -> Option<(BrokerId, FetchPosition)> {
-        let Role::Follower(follower) = &self.role else { return None };
+        let ReplicaRole::Follower(follower) = &self.role else { return None };
         let leader = follower.leader?;
-        if !self.is_settled() || self.waits_to_follow() {
+        if !self.is_settled() || self.is_waiting_to_follow() {
             return None;
         }
         let safe_end = if self.settings.acks_durable { self.log.flushed } else { self.log.end };
@@ -83,36 +83,39 @@ impl Replica {
             offset: self.log.end,
             safe_end,
             last_epoch: self.epochs.latest(),
-            log_start: self.log.start_kept,
+            log_start: self.log.persisted_start,
         };
         Some((leader, position))
     }
 
     /// Whether the log has no append or truncation in flight.
     pub(super) fn is_settled(&self) -> bool {
-        self.log.end == self.log.next && !self.log.is_cutting
+        self.log.end == self.log.next && !self.log.is_truncating
     }
 
     /// Checks whether the follower can apply a fetch reply from the leader; see [`super::Input::Replicate`].
-    pub(crate) fn check_replicated(&self, replicated: &Replicated) -> Result<(), NotReplicated> {
-        let Some((leader, position)) = self.fetch_position() else { return Err(NotReplicated::Stale) };
-        let is_mine = guard!(ReplicaAnswerLeader, replicated.leader == leader)
+    pub(crate) fn check_replicated(
+        &self,
+        replicated: &LeaderFetchResult,
+    ) -> Result<(), ReplicationRejection> {
+        let Some((leader, position)) = self.fetch_position() else { return Err(ReplicationRejection::Stale) };
+        let is_current = guard!(ReplicaAnswerLeader, replicated.leader == leader)
             && guard!(ReplicaAnswerEpoch, replicated.leader_epoch == position.leader_epoch)
             && guard!(ReplicaAnswerOffset, replicated.offset == position.offset)
             && guard!(ReplicaAnswerLastEpoch, replicated.last_epoch == position.last_epoch);
-        if !is_mine {
-            return Err(NotReplicated::Stale);
+        if !is_current {
+            return Err(ReplicationRejection::Stale);
         }
         match &replicated.outcome {
-            ReplicatedOutcome::Data { batches, log_start, .. }
-                if self.has_other_history(batches, *log_start) =>
+            LeaderFetchOutcome::Data { batches, log_start, .. }
+                if self.has_divergent_history(batches, *log_start) =>
             {
                 Ok(())
             }
-            ReplicatedOutcome::Data { batches, .. } => self.check_batches(batches, position.leader_epoch),
-            ReplicatedOutcome::Diverging(_)
-            | ReplicatedOutcome::OutOfRange { .. }
-            | ReplicatedOutcome::InStore => Ok(()),
+            LeaderFetchOutcome::Data { batches, .. } => self.check_batches(batches, position.leader_epoch),
+            LeaderFetchOutcome::Diverging(_)
+            | LeaderFetchOutcome::OutOfRange { .. }
+            | LeaderFetchOutcome::InStore => Ok(()),
         }
     }
 
@@ -122,20 +125,24 @@ impl Replica {
         &self,
         batches: &[StampedBatch],
         leader_epoch: LeaderEpoch,
-    ) -> Result<(), NotReplicated> {
+    ) -> Result<(), ReplicationRejection> {
         let (mut next, mut epoch) = (self.log.end, self.epochs.latest());
         for (n, batch) in batches.iter().enumerate() {
             let header = &batch.header;
             // An empty log may start in the middle of the leader's first batch (KIP-107).
-            let is_within = n == 0 && self.is_empty() && header.next_offset() > next;
-            if header.base_offset < next && !is_within {
-                return Err(NotReplicated::Misfit("a batch begins before the log's end"));
+            let straddles_log_start = n == 0 && self.is_empty() && header.next_offset() > next;
+            if header.base_offset < next && !straddles_log_start {
+                return Err(ReplicationRejection::InvalidBatches("a batch begins before the log's end"));
             }
             if !guard!(ReplicaBatchEpoch, header.leader_epoch <= leader_epoch) {
-                return Err(NotReplicated::Misfit("a batch is of an epoch above the leader's"));
+                return Err(ReplicationRejection::InvalidBatches(
+                    "a batch is of an epoch above the leader's",
+                ));
             }
             if header.leader_epoch < epoch || header.last_offset_delta < 0 {
-                return Err(NotReplicated::Misfit("a batch is of an older epoch than the one before"));
+                return Err(ReplicationRejection::InvalidBatches(
+                    "a batch is of an older epoch than the one before",
+                ));
             }
             (next, epoch) = (header.next_offset(), header.leader_epoch);
         }
@@ -149,7 +156,7 @@ impl Replica {
     /// Whether the leader's log starts at the local log end, in the middle of a batch that the local log lacks.
     /// The local records then belong to a different history. Epochs cannot reveal this, because the leader
     /// retains no epochs from before its log start.
-    fn has_other_history(&self, batches: &[StampedBatch], log_start: Offset) -> bool {
+    fn has_divergent_history(&self, batches: &[StampedBatch], log_start: Offset) -> bool {
         let overlaps = batches.first().is_some_and(|first| first.header.base_offset < self.log.end);
         overlaps && log_start == self.log.end && !self.is_empty()
     }
@@ -157,42 +164,51 @@ impl Replica {
     /// Whether this empty mirror replica starts at a higher offset than its leader. This happens when a
     /// truncation has moved the leader's log start back, and an empty log has no epoch that would reveal it.
     /// The topic may have been promoted since the truncation.
-    fn starts_too_late(
+    fn starts_after_leader(
         &self,
         batches: &[StampedBatch],
         log_start: Offset,
         leader_epoch: LeaderEpoch,
     ) -> bool {
-        let gets_copied = batches.first().is_some_and(|first| !super::is_promoted(first.header.leader_epoch));
-        let is_copy = if super::is_promoted(leader_epoch) { gets_copied } else { self.settings.is_mirror };
-        let may_start_in_store = self.settings.tiers || self.border_end().is_some();
+        let receives_copied_batch =
+            batches.first().is_some_and(|first| !super::is_promoted(first.header.leader_epoch));
+        let is_copy =
+            if super::is_promoted(leader_epoch) { receives_copied_batch } else { self.settings.is_mirror };
+        let may_start_in_store = self.settings.is_tiering_enabled || self.producer_snapshot_end().is_some();
         is_copy && !may_start_in_store && self.is_empty() && log_start < self.log.start
     }
 
-    pub(super) fn replicate(&mut self, now: Now, replicated: Replicated, out: &mut Outbox<Effect>) {
+    pub(super) fn replicate(
+        &mut self,
+        now: Now,
+        replicated: LeaderFetchResult,
+        out: &mut Outbox<ReplicaEffect>,
+    ) {
         if self.check_replicated(&replicated).is_err() {
             return;
         }
         match replicated.outcome {
-            ReplicatedOutcome::Data { log_start, batches, .. }
-                if self.has_other_history(&batches, log_start)
-                    || self.starts_too_late(&batches, log_start, replicated.leader_epoch) =>
+            LeaderFetchOutcome::Data { log_start, batches, .. }
+                if self.has_divergent_history(&batches, log_start)
+                    || self.starts_after_leader(&batches, log_start, replicated.leader_epoch) =>
             {
-                self.start_over(log_start, CutReason::BehindLogStart, out);
+                self.reset_log(log_start, TruncationReason::BehindLogStart, out);
             }
-            ReplicatedOutcome::Data { high_watermark, log_start, batches } => {
-                let Role::Follower(follower) = &mut self.role else {
+            LeaderFetchOutcome::Data { high_watermark, log_start, batches } => {
+                let ReplicaRole::Follower(follower) = &mut self.role else {
                     unreachable!("only a follower has a fetch position")
                 };
-                follower.told = Told { high_watermark, log_start };
+                follower.reported = ReportedOffsets { high_watermark, log_start };
                 self.append_replicated(now, batches, out);
                 if self.is_settled() {
-                    self.take_over_offsets(out);
+                    self.adopt_leader_offsets(out);
                 }
             }
-            ReplicatedOutcome::Diverging(end) => self.reconcile(end, out),
-            ReplicatedOutcome::OutOfRange { log_start, log_end } => self.leave_range(log_start, log_end, out),
-            ReplicatedOutcome::InStore => self.skip_ahead(now),
+            LeaderFetchOutcome::Diverging(end) => self.reconcile(end, out),
+            LeaderFetchOutcome::OutOfRange { log_start, log_end } => {
+                self.handle_out_of_range(log_start, log_end, out)
+            }
+            LeaderFetchOutcome::InStore => self.skip_ahead(now),
         }
     }
 
@@ -200,130 +216,142 @@ impl Replica {
         &mut self,
         now: Now,
         batches: Vec<StampedBatch>,
-        out: &mut Outbox<Effect>,
+        out: &mut Outbox<ReplicaEffect>,
     ) {
         if let Some(first) = batches.first().filter(|first| first.header.base_offset < self.log.end) {
             // Restart the log at the batch's base offset. The log start offset stays inside the batch, as on
             // the leader. There is no need to wait for the reset: the log is empty, and storage effects run in
             // order.
-            out.push(Effect::StartOver { at: first.header.base_offset, reason: CutReason::WithinBatch });
-            self.log.start_kept = self.log.start_kept.min(first.header.base_offset);
+            out.push(ReplicaEffect::ResetLog {
+                at: first.header.base_offset,
+                reason: TruncationReason::WithinBatch,
+            });
+            self.log.persisted_start = self.log.persisted_start.min(first.header.base_offset);
             // Deleted batches at these offsets belonged to a different history, so the producer state derived
             // from them is invalid.
-            if self.producers.wrote_at_or_behind(first.header.base_offset) {
+            if self.producers.has_writes_at_or_after(first.header.base_offset) {
                 self.producers = super::Producers::new();
             }
         }
-        let starts_within = batches.first().is_some_and(|first| first.header.base_offset < self.log.end);
+        let straddles_log_start =
+            batches.first().is_some_and(|first| first.header.base_offset < self.log.end);
         for batch in batches {
             let header = batch.header;
             let assigned =
                 self.epochs.assign(header.leader_epoch, header.base_offset.max(self.log.local_start));
             assert!(assigned, "check_batches verified that epochs do not decrease");
-            self.note_producer(now, &batch);
+            self.update_producer_state(now, &batch);
             self.log.next = header.next_offset();
             self.log.unflushed_since.get_or_insert(now.mono);
-            out.push(Effect::Append(batch));
+            out.push(ReplicaEffect::Append(batch));
         }
-        if starts_within {
-            out.push(Effect::AdvanceLogStart { to: self.log.local_start });
+        if straddles_log_start {
+            out.push(ReplicaEffect::AdvanceLogStart { to: self.log.local_start });
         }
     }
 
     /// Adopts the high watermark and log start offset that the leader reported. The high watermark is capped at
     /// the end of the local log, which the leader has verified, and the log start at the high watermark.
-    pub(super) fn take_over_offsets(&mut self, out: &mut Outbox<Effect>) {
-        let Role::Follower(FollowerState { told, .. }) = self.role else { return };
-        let high_watermark = told.high_watermark.min(self.log.end);
+    pub(super) fn adopt_leader_offsets(&mut self, out: &mut Outbox<ReplicaEffect>) {
+        let ReplicaRole::Follower(FollowerState { reported, .. }) = self.role else { return };
+        let high_watermark = reported.high_watermark.min(self.log.end);
         if high_watermark > self.high_watermark {
             self.high_watermark = high_watermark;
             self.wake_readers(out);
         }
-        if told.log_start > self.log.start {
-            self.advance_log_start(told.log_start.min(self.high_watermark), out);
+        if reported.log_start > self.log.start {
+            self.advance_log_start(reported.log_start.min(self.high_watermark), out);
         }
     }
 
     /// Handles a divergence from the leader's log: truncates to the lower of the two end offsets of the largest
     /// common epoch. If the logs diverge even earlier, the next fetch detects that (KIP-279).
-    fn reconcile(&mut self, theirs: EpochEnd, out: &mut Outbox<Effect>) {
-        let ours = self.epochs.end_offset_for(theirs.epoch, self.log.end);
-        let ours = if ours == EpochEnd::UNDEFINED { self.log.local_start } else { ours.end };
-        let to = planted!(DivergenceMinimum, theirs.end.min(self.log.end), theirs.end.min(ours));
+    fn reconcile(&mut self, remote: EpochEnd, out: &mut Outbox<ReplicaEffect>) {
+        let local = self.epochs.end_offset_for(remote.epoch, self.log.end);
+        let local = if local == EpochEnd::UNDEFINED { self.log.local_start } else { local.end };
+        let to = planted!(DivergenceMinimum, remote.end.min(self.log.end), remote.end.min(local));
         let to = to.max(Offset::ZERO);
-        let reason = CutReason::Diverged { epoch: theirs.epoch };
+        let reason = TruncationReason::Diverged { epoch: remote.epoch };
         if to < self.log.local_start {
-            self.start_over(to, reason, out);
+            self.reset_log(to, reason, out);
         } else {
-            self.cut(to, reason, out);
+            self.truncate(to, reason, out);
         }
     }
 
     /// Truncates or resets the log after the leader rejected the fetch offset as out of range. Uses the log
     /// start and end that the leader had at the time of the rejection, because later values could lead to the
     /// opposite decision (PR-10).
-    fn leave_range(&mut self, log_start: Offset, log_end: Offset, out: &mut Outbox<Effect>) {
+    fn handle_out_of_range(&mut self, log_start: Offset, log_end: Offset, out: &mut Outbox<ReplicaEffect>) {
         if self.log.end < log_start {
             self.tier.deleted_before = self.tier.deleted_before.max(log_start);
-            self.start_over(log_start, CutReason::BehindLogStart, out);
+            self.reset_log(log_start, TruncationReason::BehindLogStart, out);
         } else if (self.log.local_start..self.log.end).contains(&log_end) {
-            self.cut(log_end, CutReason::BeyondLogEnd, out);
+            self.truncate(log_end, TruncationReason::BeyondLogEnd, out);
         } else {
             // The local log shares no records with the leader's, so the follower must fetch the leader's entire
             // log.
-            self.start_over(log_start, CutReason::BeyondLogEnd, out);
+            self.reset_log(log_start, TruncationReason::BeyondLogEnd, out);
         }
     }
 
     /// Truncates the log at `to`, together with the epoch index, the producer state and the high watermark.
-    pub(super) fn cut(&mut self, to: Offset, reason: CutReason, out: &mut Outbox<Effect>) {
+    pub(super) fn truncate(&mut self, to: Offset, reason: TruncationReason, out: &mut Outbox<ReplicaEffect>) {
         assert!(self.is_settled(), "a log is truncated only while no append or truncation is in flight");
-        assert!(to >= self.log.local_start && to <= self.log.end, "the truncation offset lies within the log");
+        assert!(
+            to >= self.log.local_start && to <= self.log.end,
+            "the truncation offset lies within the log"
+        );
         self.epochs.truncate_end(to);
         if to == self.log.end {
             return; // only an epoch without records had to be removed
         }
         // Truncating to before a promotion restores the copied producers that the promotion discarded.
-        let undoes_promotion = self.producers.are_own() && !super::is_promoted(self.epochs.latest());
+        let undoes_promotion = self.producers.is_promoted() && !super::is_promoted(self.epochs.latest());
         // A mirror copies old batches, whose producers expire at once. The truncation may remove such a
         // producer's marker and so reopen its transaction.
         let may_have_expired = self.settings.is_mirror;
-        let rebuilds_producers =
-            undoes_promotion || may_have_expired || self.producers.wrote_at_or_behind(to);
-        out.push(Effect::Truncate { to, rebuilds_producers, reason });
-        self.log.is_cutting = true;
+        let rebuild_producers =
+            undoes_promotion || may_have_expired || self.producers.has_writes_at_or_after(to);
+        out.push(ReplicaEffect::Truncate { to, rebuild_producers, reason });
+        self.log.is_truncating = true;
         self.set_end(to);
     }
 
     /// Discards the entire local log and continues with an empty log at `offset`.
-    pub(super) fn start_over(&mut self, at: Offset, reason: CutReason, out: &mut Outbox<Effect>) {
+    pub(super) fn reset_log(
+        &mut self,
+        offset: Offset,
+        reason: TruncationReason,
+        out: &mut Outbox<ReplicaEffect>,
+    ) {
         assert!(self.is_settled(), "a log is reset only while no append or truncation is in flight");
-        out.push(Effect::StartOver { at, reason });
-        self.log.is_cutting = true;
-        (self.log.start, self.log.local_start, self.log.start_kept) = (at, at, at);
+        out.push(ReplicaEffect::ResetLog { at: offset, reason });
+        self.log.is_truncating = true;
+        (self.log.start, self.log.local_start, self.log.persisted_start) = (offset, offset, offset);
         // After an unclean election, the leader's log may start below the offset up to which this replica
         // deleted.
-        self.tier.deleted_before = self.tier.deleted_before.min(at);
-        self.forget_border();
+        self.tier.deleted_before = self.tier.deleted_before.min(offset);
+        self.clear_producer_snapshot();
         self.epochs.clear();
-        self.set_end(at);
+        self.set_end(offset);
         // The empty log is durable as soon as it exists.
-        (self.log.flushed, self.log.flush_asked) = (at, at);
+        (self.log.flushed, self.log.flush_requested) = (offset, offset);
         // Move the high watermark too, or it would lie outside the log (KAFKA-9491).
-        self.high_watermark = at;
-        self.ending.commit(at);
+        self.high_watermark = offset;
+        self.unreplicated_transactions.commit(offset);
         self.wake_all(out);
     }
 
     fn set_end(&mut self, end: Offset) {
         self.log.end = end;
         self.log.next = end;
-        self.ending.truncate_end(end);
+        self.unreplicated_transactions.truncate_end(end);
         self.log.flushed = self.log.flushed.min(end);
         // A flush that was in flight during the truncation does not count. Request it again for the remaining
         // records once the truncation completes, or they would never be reported as flushed.
-        self.log.flush_asked = self.log.flushed;
-        if self.log.flush_asked == end {
+        self.log.flush_requested = self.log.flushed;
+        if self.log.flush_requested == end {
             self.log.unflushed_since = None;
         }
         self.high_watermark = self.high_watermark.min(end);
@@ -331,31 +359,31 @@ impl Replica {
 
     /// Completes a truncation or reset. `end` can be below the requested offset, because storage removes only
     /// entire batches.
-    pub(super) fn truncated(
+    pub(super) fn handle_truncated(
         &mut self,
         now: Now,
         end: Offset,
         producers: Option<super::Producers>,
-        out: &mut Outbox<Effect>,
+        out: &mut Outbox<ReplicaEffect>,
     ) {
-        if self.has_ended() || !self.log.is_cutting {
+        if self.is_terminated() || !self.log.is_truncating {
             return;
         }
-        self.log.is_cutting = false;
+        self.log.is_truncating = false;
         if let Some(producers) = producers {
             self.producers = producers;
-            self.learn_from_border();
+            self.merge_producer_snapshot();
         }
         if end < self.log.end && self.log.end == self.log.next {
             self.epochs.truncate_end(end);
             self.log.start = self.log.start.min(end);
             self.log.local_start = self.log.local_start.min(end);
-            self.log.start_kept = self.log.start_kept.min(end);
+            self.log.persisted_start = self.log.persisted_start.min(end);
             self.set_end(end);
             self.restart_epoch();
         }
-        self.flush_rest(now, out);
-        self.follow_pointer(now, out);
-        self.advance(out);
+        self.schedule_remaining_flush(now, out);
+        self.reconcile_with_pointer(now, out);
+        self.advance_high_watermark(out);
     }
 }

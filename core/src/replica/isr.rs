@@ -16,7 +16,7 @@
 //! nothing while any exist. The leader relies on the controller's list for this, because its own
 //! `min.insync.replicas` may be outdated or come from a different configuration file.
 
-use super::exchange::{IsrMember, IsrRefusal, Leadership};
+use super::exchange::{IsrMember, IsrRejection, LeaderAssignment};
 use crate::guard;
 use crate::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch};
 use crate::planted;
@@ -35,7 +35,7 @@ const INELIGIBLE_DOUBLINGS_MAX: u32 = 3;
 
 /// The leader's record of one follower's replication progress, from its fetches in the current leader epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Progress {
+pub(super) struct FollowerProgress {
     /// The broker epoch of the incarnation that fetched. The other fields are valid only for this incarnation
     /// (KAFKA-15221).
     pub(super) broker_epoch: BrokerEpoch,
@@ -48,7 +48,7 @@ pub(super) struct Progress {
     /// The time of the follower's last fetch. If a later fetch reaches `leader_end_at_fetch`, the follower
     /// counts as caught up as of this time.
     fetched_at: Instant,
-    leader_end_then: Offset,
+    leader_end_at_fetch: Offset,
     /// The earliest time at which the leader may propose this follower for the ISR.
     ///
     /// - Normally this is the time of its last fetch.
@@ -57,12 +57,12 @@ pub(super) struct Progress {
     /// - After a rejected proposal, it is the end of the backoff, which further fetches do not shorten.
     candidate_from: Instant,
     /// How often the controller has rejected this incarnation of the follower since it was last in the ISR.
-    refusals: u32,
+    rejections: u32,
 }
 
 /// The broker epoch and log offsets that a follower reported in a validated fetch.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Fetched {
+pub(super) struct FollowerOffsets {
     pub(super) broker_epoch: BrokerEpoch,
     pub(super) end: Offset,
     pub(super) log_start: Offset,
@@ -70,27 +70,27 @@ pub(super) struct Fetched {
 
 /// An ISR proposal that was sent to the controller and is not resolved yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Proposal {
+struct PendingProposal {
     isr: Vec<IsrMember>,
     retry_at: Instant,
 }
 
-impl Proposal {
+impl PendingProposal {
     /// Whether `sent`, the ISR in a request to the controller, is this proposal. The request has a broker epoch
     /// for every member, so a proposed member without one matches any epoch.
-    fn asked(&self, asked: &[IsrMember]) -> bool {
-        let is_meant = |(meant, asked): (&IsrMember, &IsrMember)| {
-            meant.broker == asked.broker
-                && (meant.broker_epoch.is_none() || meant.broker_epoch == asked.broker_epoch)
+    fn matches(&self, sent: &[IsrMember]) -> bool {
+        let is_same_member = |(pending, sent): (&IsrMember, &IsrMember)| {
+            pending.broker == sent.broker
+                && (pending.broker_epoch.is_none() || pending.broker_epoch == sent.broker_epoch)
         };
-        self.isr.len() == asked.len() && self.isr.iter().zip(asked).all(is_meant)
+        self.isr.len() == sent.len() && self.isr.iter().zip(sent).all(is_same_member)
     }
 }
 
 /// The leader's record of a partition's committed ISR, pending ISR proposal and follower progress; see the
 /// [module](self).
 #[derive(Debug)]
-pub(super) struct Isr {
+pub(super) struct IsrTracker {
     broker: BrokerId,
     pub(super) partition_epoch: PartitionEpoch,
     pub(super) replicas: Vec<BrokerId>,
@@ -102,10 +102,10 @@ pub(super) struct Isr {
     /// replicas that the proposal removed from the ISR count as eligible until the metadata update arrives.
     pub(super) is_eligible_confirmed: bool,
     /// The latest ISR proposal, until it is resolved or rejected as ineligible.
-    proposal: Option<Proposal>,
+    proposal: Option<PendingProposal>,
     /// The maximal ISR: the committed members plus every replica proposed in the current partition epoch.
     maximal: Vec<BrokerId>,
-    pub(super) followers: SortedMap<BrokerId, Progress>,
+    pub(super) followers: SortedMap<BrokerId, FollowerProgress>,
     /// The replicas whose brokers are fenced or shutting down. They may be caught up and still fetching, but
     /// the controller would not admit them to the ISR (KIP-841).
     pub(super) inactive: Vec<BrokerId>,
@@ -116,14 +116,14 @@ pub(super) struct Isr {
 
 /// An ISR proposal for the leader to send to the controller now.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct ToPropose {
+pub(super) struct OutgoingProposal {
     pub(super) partition_epoch: PartitionEpoch,
     pub(super) isr: Vec<IsrMember>,
 }
 
-impl Isr {
-    pub(super) fn new(broker: BrokerId, leadership: Leadership, now: Instant) -> Self {
-        let Leadership { partition_epoch, replicas, isr, elr, .. } = leadership;
+impl IsrTracker {
+    pub(super) fn new(broker: BrokerId, leadership: LeaderAssignment, now: Instant) -> Self {
+        let LeaderAssignment { partition_epoch, replicas, isr, elr, .. } = leadership;
         Self {
             broker,
             partition_epoch,
@@ -142,26 +142,26 @@ impl Isr {
 
     /// Applies metadata with a newer partition epoch and the same leader epoch. This resolves any pending
     /// proposal.
-    pub(super) fn settle(&mut self, now: Instant, leadership: Leadership) {
-        let Leadership { partition_epoch, replicas, isr, elr, .. } = leadership;
+    pub(super) fn apply_newer_state(&mut self, now: Instant, leadership: LeaderAssignment) {
+        let LeaderAssignment { partition_epoch, replicas, isr, elr, .. } = leadership;
         self.partition_epoch = partition_epoch;
         self.followers.retain(|broker, _| replicas.contains(broker));
         self.replicas = replicas;
         self.eligible = elr;
         self.is_eligible_confirmed = true;
-        self.take_members(now, isr);
+        self.set_members(now, isr);
     }
 
     /// Whether `leadership` has the partition epoch that the tracker already holds. This is the case when the
     /// metadata deliver a state that the reply to an accepted proposal delivered first.
-    pub(super) fn knows(&self, leadership: &Leadership) -> bool {
+    pub(super) fn has_same_partition_epoch(&self, leadership: &LeaderAssignment) -> bool {
         self.partition_epoch == leadership.partition_epoch
     }
 
     /// Applies the parts of the metadata that the reply to a proposal lacks: the eligible leader replicas, and
     /// the replica list, which changes when the new ISR completes a reassignment.
-    pub(super) fn take_rest(&mut self, leadership: Leadership) {
-        let Leadership { replicas, elr, .. } = leadership;
+    pub(super) fn update_elr_and_replicas(&mut self, leadership: LeaderAssignment) {
+        let LeaderAssignment { replicas, elr, .. } = leadership;
         self.eligible = elr;
         self.is_eligible_confirmed = true;
         let is_replica = |broker: &BrokerId| replicas.contains(broker);
@@ -172,10 +172,10 @@ impl Isr {
         self.replicas = replicas;
     }
 
-    fn take_members(&mut self, now: Instant, isr: Vec<BrokerId>) {
+    fn set_members(&mut self, now: Instant, isr: Vec<BrokerId>) {
         for (broker, progress) in &mut self.followers {
             if isr.contains(broker) {
-                progress.refusals = 0;
+                progress.rejections = 0;
             } else if self.members.contains(broker) {
                 progress.candidate_from = now + PROPOSAL_RETRY;
             }
@@ -192,40 +192,47 @@ impl Isr {
     }
 
     /// Records a follower's progress, unless the fetch comes from an older incarnation of its broker.
-    pub(super) fn fetched(&mut self, now: Instant, broker: BrokerId, fetched: Fetched, leader_end: Offset) {
-        let Fetched { broker_epoch, end, log_start } = fetched;
-        let known = self.followers.get(&broker).copied();
-        if !guard!(FollowerBrokerEpoch, known.is_none_or(|known| broker_epoch >= known.broker_epoch)) {
+    pub(super) fn record_fetch(
+        &mut self,
+        now: Instant,
+        broker: BrokerId,
+        offsets: FollowerOffsets,
+        leader_end: Offset,
+    ) {
+        let FollowerOffsets { broker_epoch, end, log_start } = offsets;
+        let previous = self.followers.get(&broker).copied();
+        if !guard!(FollowerBrokerEpoch, previous.is_none_or(|previous| broker_epoch >= previous.broker_epoch))
+        {
             return;
         }
-        let known = known.filter(|known| known.broker_epoch == broker_epoch);
-        let mut caught_up_at = known.map_or(self.led_since, |known| known.caught_up_at);
+        let previous = previous.filter(|previous| previous.broker_epoch == broker_epoch);
+        let mut caught_up_at = previous.map_or(self.led_since, |previous| previous.caught_up_at);
         if end >= leader_end {
             caught_up_at = now;
-        } else if let Some(known) = known
-            && end >= known.leader_end_then
+        } else if let Some(previous) = previous
+            && end >= previous.leader_end_at_fetch
         {
-            caught_up_at = caught_up_at.max(known.fetched_at);
+            caught_up_at = caught_up_at.max(previous.fetched_at);
         }
-        let refused = known.filter(|known| known.refusals > 0);
-        let progress = Progress {
+        let rejected = previous.filter(|previous| previous.rejections > 0);
+        let progress = FollowerProgress {
             broker_epoch,
             end,
             log_start,
             caught_up_at,
             fetched_at: now,
-            leader_end_then: leader_end,
-            candidate_from: refused.map_or(now, |known| known.candidate_from),
-            refusals: refused.map_or(0, |known| known.refusals),
+            leader_end_at_fetch: leader_end,
+            candidate_from: rejected.map_or(now, |previous| previous.candidate_from),
+            rejections: rejected.map_or(0, |previous| previous.rejections),
         };
         self.followers.insert(broker, progress);
     }
 
     /// Records that the leader's log has grown beyond `previous_end`. Followers that were caught up start to
     /// lag now.
-    pub(super) fn log_grew(&mut self, now: Instant, before: Offset) {
+    pub(super) fn record_log_growth(&mut self, now: Instant, previous_end: Offset) {
         for progress in self.followers.values_mut() {
-            if progress.end >= before {
+            if progress.end >= previous_end {
                 progress.caught_up_at = now;
             }
         }
@@ -241,25 +248,25 @@ impl Isr {
     pub(super) fn propose(
         &mut self,
         now: Instant,
-        leader: &LeaderEnds,
+        leader: &LeaderLogOffsets,
         lag_max: Duration,
-    ) -> Option<ToPropose> {
+    ) -> Option<OutgoingProposal> {
         let partition_epoch = self.partition_epoch;
         if let Some(proposal) = &mut self.proposal {
             if now < proposal.retry_at {
                 return None;
             }
             proposal.retry_at = now + PROPOSAL_RETRY;
-            return Some(ToPropose { partition_epoch, isr: proposal.isr.clone() });
+            return Some(OutgoingProposal { partition_epoch, isr: proposal.isr.clone() });
         }
         if self.resume_at.is_some_and(|at| now < at) {
             return None;
         }
         self.resume_at = None;
         let joins: Vec<_> = self.joining(now, leader).collect();
-        let stays = |member: &BrokerId| !self.is_lagging(*member, now, leader.end, lag_max);
-        let mut next: Vec<_> = self.members.iter().copied().filter(stays).collect();
-        if joins.is_empty() && next.len() == self.members.len() && !self.has_unsettled() {
+        let is_retained = |member: &BrokerId| !self.is_lagging(*member, now, leader.end, lag_max);
+        let mut next: Vec<_> = self.members.iter().copied().filter(is_retained).collect();
+        if joins.is_empty() && next.len() == self.members.len() && !self.has_uncommitted_members() {
             return None;
         }
         next.extend(joins);
@@ -269,13 +276,13 @@ impl Isr {
                 self.maximal.push(broker);
             }
         }
-        self.proposal = Some(Proposal { isr: isr.clone(), retry_at: now + PROPOSAL_RETRY });
-        Some(ToPropose { partition_epoch, isr })
+        self.proposal = Some(PendingProposal { isr: isr.clone(), retry_at: now + PROPOSAL_RETRY });
+        Some(OutgoingProposal { partition_epoch, isr })
     }
 
     /// Whether the maximal ISR has members beyond the committed ISR. The controller may still add them by
     /// accepting a duplicate of a rejected proposal.
-    fn has_unsettled(&self) -> bool {
+    fn has_uncommitted_members(&self) -> bool {
         self.maximal.len() > self.members.len()
     }
 
@@ -283,8 +290,12 @@ impl Isr {
         IsrMember { broker, broker_epoch: self.followers.get(&broker).map(|progress| progress.broker_epoch) }
     }
 
-    fn joining<'a>(&'a self, now: Instant, leader: &'a LeaderEnds) -> impl Iterator<Item = BrokerId> + 'a {
-        let is_due = move |(_, progress): &(_, &Progress)| progress.candidate_from <= now;
+    fn joining<'a>(
+        &'a self,
+        now: Instant,
+        leader: &'a LeaderLogOffsets,
+    ) -> impl Iterator<Item = BrokerId> + 'a {
+        let is_due = move |(_, progress): &(_, &FollowerProgress)| progress.candidate_from <= now;
         self.candidates(leader).filter(is_due).map(|(broker, _)| broker)
     }
 
@@ -296,8 +307,8 @@ impl Isr {
     /// Returns the active followers outside the ISR that have caught up far enough to join it.
     fn candidates<'a>(
         &'a self,
-        leader: &'a LeaderEnds,
-    ) -> impl Iterator<Item = (BrokerId, &'a Progress)> + 'a {
+        leader: &'a LeaderLogOffsets,
+    ) -> impl Iterator<Item = (BrokerId, &'a FollowerProgress)> + 'a {
         let is_outside = |broker| !self.members.contains(broker) && !self.inactive.contains(broker);
         let outside = self.followers.iter().filter(move |(broker, _)| is_outside(broker));
         outside.filter_map(|(broker, progress)| {
@@ -328,11 +339,11 @@ impl Isr {
 
     /// Returns the time at which the next ISR proposal or resend is due, assuming that no fetch or reply
     /// arrives first.
-    pub(super) fn next_timeout(&self, leader: &LeaderEnds, lag_max: Duration) -> Option<Instant> {
+    pub(super) fn next_timeout(&self, leader: &LeaderLogOffsets, lag_max: Duration) -> Option<Instant> {
         if let Some(proposal) = &self.proposal {
             return Some(proposal.retry_at);
         }
-        if self.has_unsettled() {
+        if self.has_uncommitted_members() {
             return Some(self.resume_at.unwrap_or(self.led_since));
         }
         if self.replicas.len() == 1 {
@@ -350,14 +361,14 @@ impl Isr {
     /// the ISR may have changed.
     ///
     /// A rejection applies only to the latest proposal: a late reply must not resolve a newer one (PR-14).
-    pub(super) fn answered(
+    pub(super) fn handle_reply(
         &mut self,
         now: Instant,
         (proposed_at, proposed): (PartitionEpoch, &[IsrMember]),
-        answer: Result<(PartitionEpoch, Vec<BrokerId>), IsrRefusal>,
+        reply: Result<(PartitionEpoch, Vec<BrokerId>), IsrRejection>,
         lag_max: Duration,
     ) -> bool {
-        match answer {
+        match reply {
             Ok((partition_epoch, isr)) => {
                 if !guard!(IsrAnswerCurrent, partition_epoch > self.partition_epoch) {
                     return false;
@@ -366,42 +377,42 @@ impl Isr {
                 self.eligible.extend(&self.members);
                 self.eligible.retain(|replica| !isr.contains(replica));
                 self.is_eligible_confirmed = false;
-                self.take_members(now, isr);
+                self.set_members(now, isr);
                 true
             }
-            Err(refusal) => {
-                let is_newest = self.proposal.as_ref().is_some_and(|proposal| proposal.asked(proposed));
+            Err(rejection) => {
+                let is_newest = self.proposal.as_ref().is_some_and(|proposal| proposal.matches(proposed));
                 if !guard!(IsrAnswerCurrent, proposed_at == self.partition_epoch && is_newest) {
                     return false;
                 }
-                self.refused(now, refusal, lag_max)
+                self.handle_rejection(now, rejection, lag_max)
             }
         }
     }
 
-    fn refused(&mut self, now: Instant, refusal: IsrRefusal, lag_max: Duration) -> bool {
+    fn handle_rejection(&mut self, now: Instant, rejection: IsrRejection, lag_max: Duration) -> bool {
         let Some(proposal) = &mut self.proposal else { return false };
-        match refusal {
+        match rejection {
             // Newer partition metadata are on the way, and may contain the proposed ISR.
-            IsrRefusal::Stale => {
+            IsrRejection::Stale => {
                 proposal.retry_at = now + lag_max;
                 false
             }
-            IsrRefusal::Retry => {
+            IsrRejection::Retry => {
                 proposal.retry_at = now + PROPOSAL_RETRY;
                 false
             }
-            IsrRefusal::Ineligible => {
-                let refused = self.proposal.take().map(|proposal| proposal.isr).unwrap_or_default();
+            IsrRejection::Ineligible => {
+                let rejected = self.proposal.take().map(|proposal| proposal.isr).unwrap_or_default();
                 let mut has_joining = false;
-                for IsrMember { broker, .. } in refused {
+                for IsrMember { broker, .. } in rejected {
                     if !self.members.contains(&broker)
                         && let Some(progress) = self.followers.get_mut(&broker)
                     {
                         has_joining = true;
-                        let doublings = progress.refusals.min(INELIGIBLE_DOUBLINGS_MAX);
+                        let doublings = progress.rejections.min(INELIGIBLE_DOUBLINGS_MAX);
                         progress.candidate_from = now + INELIGIBLE_PAUSE * (1 << doublings);
-                        progress.refusals += 1;
+                        progress.rejections += 1;
                     }
                 }
                 // The controller may still accept a duplicate of the rejected proposal.
@@ -438,7 +449,7 @@ impl Isr {
 
 /// The leader's offsets against which a follower's progress is compared to decide its ISR membership.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct LeaderEnds {
+pub(super) struct LeaderLogOffsets {
     pub(super) end: Offset,
     pub(super) high_watermark: Offset,
     pub(super) epoch_start: Offset,
@@ -447,8 +458,8 @@ pub(super) struct LeaderEnds {
 }
 
 /// Whether the leader epoch in a follower's fetch equals the leader's current epoch.
-pub(super) fn is_of_epoch(named: LeaderEpoch, leader_epoch: LeaderEpoch) -> bool {
-    guard!(FollowerFetchEpoch, named == leader_epoch)
+pub(super) fn is_current_epoch(fetch_epoch: LeaderEpoch, leader_epoch: LeaderEpoch) -> bool {
+    guard!(FollowerFetchEpoch, fetch_epoch == leader_epoch)
 }
 
 #[cfg(test)]
@@ -456,26 +467,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_broker_that_is_about_to_stop_is_not_proposed_until_it_is_active_again() {
+    fn inactive_broker_is_not_proposed_until_it_is_active_again() {
         let now = Instant::ZERO;
-        let leadership = Leadership {
+        let leadership = LeaderAssignment {
             leader_epoch: LeaderEpoch(1),
             partition_epoch: PartitionEpoch(1),
             replicas: vec![BrokerId(1), BrokerId(2), BrokerId(3)],
             isr: vec![BrokerId(1)],
             elr: Vec::new(),
         };
-        let mut isr = Isr::new(BrokerId(1), leadership, now);
-        let ends = LeaderEnds {
+        let mut isr = IsrTracker::new(BrokerId(1), leadership, now);
+        let ends = LeaderLogOffsets {
             end: Offset(5),
             high_watermark: Offset(5),
             epoch_start: Offset(0),
             deleted_before: Offset(0),
         };
-        let fetched = Fetched { broker_epoch: BrokerEpoch(7), end: Offset(5), log_start: Offset(0) };
+        let offsets = FollowerOffsets { broker_epoch: BrokerEpoch(7), end: Offset(5), log_start: Offset(0) };
         let lag_max = Duration::from_secs(10);
         isr.inactive = vec![BrokerId(2)];
-        isr.fetched(now, BrokerId(2), fetched, Offset(5));
+        isr.record_fetch(now, BrokerId(2), offsets, Offset(5));
         assert_eq!(isr.propose(now, &ends, lag_max), None);
         assert_eq!(isr.next_timeout(&ends, lag_max), None, "no timeout is scheduled");
         isr.inactive = Vec::new();

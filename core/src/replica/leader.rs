@@ -1,9 +1,11 @@
 //! The leader's part of a replica: it tracks follower progress, advances the high watermark, and completes
 //! pending produce and DeleteRecords requests.
 
-use super::exchange::{IsrAccepted, IsrMember, IsrRefusal};
-use super::isr::{Fetched, Isr, LeaderEnds, ToPropose};
-use super::{Acks, Effect, Leadership, ProduceError, Produced, Reply, Settings};
+use super::exchange::{IsrAccepted, IsrMember, IsrRejection};
+use super::isr::{FollowerOffsets, IsrTracker, LeaderLogOffsets, OutgoingProposal};
+use super::{
+    Acks, LeaderAssignment, ProduceError, ProduceResult, ReplicaEffect, ReplicaReply, ReplicaSettings,
+};
 use crate::error_code::ErrorCode;
 use crate::guard;
 use crate::ids::{BrokerId, LeaderEpoch, Offset, PartitionEpoch, Token};
@@ -16,7 +18,7 @@ use std::collections::VecDeque;
 /// when the high watermark reaches the epoch's start offset. Only the truncation or reset of a mirror's log can
 /// change it back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HighWatermark {
+pub enum HighWatermarkStatus {
     /// The high watermark is below the start of this leader's epoch, so more records may be committed than it
     /// indicates.
     Unknown,
@@ -27,11 +29,11 @@ pub enum HighWatermark {
 
 /// A produce request whose append the log has not confirmed yet.
 #[derive(Debug)]
-struct InFlight {
+struct InFlightProduce {
     token: Token,
     end: Offset,
     acks: Acks,
-    answer: Produced,
+    produced: ProduceResult,
 }
 
 /// The state of a replica in the leader role.
@@ -42,13 +44,13 @@ pub struct LeaderState {
     /// The start offset of this leader epoch.
     pub epoch_start: Offset,
     /// Whether the high watermark is exact yet.
-    pub high_watermark: HighWatermark,
-    pub(super) isr: Isr,
+    pub high_watermark: HighWatermarkStatus,
+    pub(super) isr: IsrTracker,
     broker: BrokerId,
-    in_flight: VecDeque<InFlight>,
+    in_flight: VecDeque<InFlightProduce>,
     /// The `acks=all` produce requests that wait for replication, keyed by the offset that the high watermark
     /// must reach.
-    uncommitted: SortedMap<(Offset, Token), Produced>,
+    uncommitted: SortedMap<(Offset, Token), ProduceResult>,
     /// The pending DeleteRecords requests, keyed by the log start offset that every in-sync replica must reach.
     deletions: SortedMap<(Offset, Token), ()>,
     /// The offset below which acknowledged requests have deleted all records. It starts at the log start
@@ -59,18 +61,18 @@ pub struct LeaderState {
 impl LeaderState {
     pub(super) fn new(
         now: Instant,
-        leadership: Leadership,
+        leadership: LeaderAssignment,
         broker: BrokerId,
         epoch_start: Offset,
         high_watermark: Offset,
         log_start: Offset,
     ) -> Self {
-        let known = guard!(HighWatermarkKnown, high_watermark >= epoch_start);
+        let is_known = guard!(HighWatermarkKnown, high_watermark >= epoch_start);
         Self {
             leader_epoch: leadership.leader_epoch,
             epoch_start,
-            high_watermark: if known { HighWatermark::Known } else { HighWatermark::Unknown },
-            isr: Isr::new(broker, leadership, now),
+            high_watermark: if is_known { HighWatermarkStatus::Known } else { HighWatermarkStatus::Unknown },
+            isr: IsrTracker::new(broker, leadership, now),
             broker,
             in_flight: VecDeque::new(),
             uncommitted: SortedMap::new(),
@@ -106,19 +108,19 @@ impl LeaderState {
     }
 
     /// Returns the followers that have not fetched in this leader epoch.
-    pub fn unheard(&self) -> impl Iterator<Item = BrokerId> + '_ {
-        let is_unheard = |id: &BrokerId| *id != self.broker && !self.isr.followers.contains_key(id);
-        self.replicas().iter().copied().filter(is_unheard)
+    pub fn followers_without_fetch(&self) -> impl Iterator<Item = BrokerId> + '_ {
+        let has_not_fetched = |id: &BrokerId| *id != self.broker && !self.isr.followers.contains_key(id);
+        self.replicas().iter().copied().filter(has_not_fetched)
     }
 
     /// Returns the minimum of the high watermark and the log end offsets of all followers in the maximal ISR.
     /// Returns `None` until all these followers have fetched and the high watermark is known.
-    pub(super) fn least_end(&self, high_watermark: Offset) -> Option<Offset> {
-        let mut least = high_watermark;
+    pub(super) fn min_replicated_end(&self, high_watermark: Offset) -> Option<Offset> {
+        let mut min_end = high_watermark;
         for member in self.isr.maximal().iter().filter(|member| **member != self.broker) {
-            least = least.min(self.isr.followers.get(member)?.end);
+            min_end = min_end.min(self.isr.followers.get(member)?.end);
         }
-        (self.high_watermark == HighWatermark::Known).then_some(least)
+        (self.high_watermark == HighWatermarkStatus::Known).then_some(min_end)
     }
 
     /// Restarts the leader epoch at `end` after a mirror's log was truncated or reset. Caps each follower's
@@ -127,48 +129,55 @@ impl LeaderState {
         self.epoch_start = end;
         self.deleted_before = self.deleted_before.min(end);
         let is_known = high_watermark >= end;
-        self.high_watermark = if is_known { HighWatermark::Known } else { HighWatermark::Unknown };
+        self.high_watermark =
+            if is_known { HighWatermarkStatus::Known } else { HighWatermarkStatus::Unknown };
         for progress in self.isr.followers.values_mut() {
             progress.end = progress.end.min(high_watermark);
         }
     }
 
     /// Whether the ISR satisfies `min.insync.replicas`, according to both the local setting and the controller.
-    pub(super) fn has_min_isr(&self, settings: &Settings) -> bool {
-        let is_enough_here = self.isr().len() >= settings.min_isr.min(self.replicas().len());
-        let is_too_few_there = self.isr.is_eligible_confirmed && !self.isr.eligible.is_empty();
-        is_enough_here && !is_too_few_there
+    pub(super) fn has_min_isr(&self, settings: &ReplicaSettings) -> bool {
+        let meets_local_min_isr = self.isr().len() >= settings.min_isr.min(self.replicas().len());
+        let is_below_controller_min_isr = self.isr.is_eligible_confirmed && !self.isr.eligible.is_empty();
+        meets_local_min_isr && !is_below_controller_min_isr
     }
 
     /// Whether the high watermark may advance: the ISR is large enough and the controller can elect only ISR
     /// members, so a record that all members have is committed.
-    pub fn may_commit(&self, settings: &Settings) -> bool {
+    pub fn can_commit(&self, settings: &ReplicaSettings) -> bool {
         self.has_min_isr(settings) && self.isr.eligible.is_empty()
     }
 
     /// Whether the controller may elect the replica on `broker`, as far as the leader knows.
-    pub(super) fn may_be_elected(&self, broker: BrokerId) -> bool {
+    pub(super) fn can_be_elected(&self, broker: BrokerId) -> bool {
         self.isr.maximal().contains(&broker) || self.isr.eligible.contains(&broker)
     }
 
-    pub(super) fn follower_fetched(&mut self, now: Instant, broker: BrokerId, fetched: Fetched, end: Offset) {
-        self.isr.fetched(now, broker, fetched, end);
+    pub(super) fn record_follower_fetch(
+        &mut self,
+        now: Instant,
+        broker: BrokerId,
+        offsets: FollowerOffsets,
+        end: Offset,
+    ) {
+        self.isr.record_fetch(now, broker, offsets, end);
     }
 
-    pub(super) fn isr_answered(
+    pub(super) fn handle_isr_reply(
         &mut self,
         now: Instant,
         proposed: (PartitionEpoch, &[IsrMember]),
-        answer: Result<IsrAccepted, IsrRefusal>,
-        settings: &Settings,
+        reply: Result<IsrAccepted, IsrRejection>,
+        settings: &ReplicaSettings,
     ) -> bool {
-        if let Ok(accepted) = &answer
+        if let Ok(accepted) = &reply
             && !guard!(IsrAnswerLeaderEpoch, accepted.leader_epoch == self.leader_epoch)
         {
             return false;
         }
-        let answer = answer.map(|accepted| (accepted.partition_epoch, accepted.isr));
-        self.isr.answered(now, proposed, answer, settings.lag_max)
+        let reply = reply.map(|accepted| (accepted.partition_epoch, accepted.isr));
+        self.isr.handle_reply(now, proposed, reply, settings.lag_max)
     }
 
     pub(super) fn propose_isr(
@@ -176,18 +185,20 @@ impl LeaderState {
         now: Instant,
         end: Offset,
         high_watermark: Offset,
-        settings: &Settings,
-        out: &mut Outbox<Effect>,
+        settings: &ReplicaSettings,
+        out: &mut Outbox<ReplicaEffect>,
     ) {
-        let ends = self.ends(end, high_watermark);
-        if let Some(ToPropose { partition_epoch, isr }) = self.isr.propose(now, &ends, settings.lag_max) {
-            out.push(Effect::ProposeIsr { leader_epoch: self.leader_epoch, partition_epoch, isr });
+        let offsets = self.log_offsets(end, high_watermark);
+        if let Some(OutgoingProposal { partition_epoch, isr }) =
+            self.isr.propose(now, &offsets, settings.lag_max)
+        {
+            out.push(ReplicaEffect::ProposeIsr { leader_epoch: self.leader_epoch, partition_epoch, isr });
         }
     }
 
-    const fn ends(&self, end: Offset, high_watermark: Offset) -> LeaderEnds {
+    const fn log_offsets(&self, end: Offset, high_watermark: Offset) -> LeaderLogOffsets {
         let Self { epoch_start, deleted_before, .. } = *self;
-        LeaderEnds { end, high_watermark, epoch_start, deleted_before }
+        LeaderLogOffsets { end, high_watermark, epoch_start, deleted_before }
     }
 
     /// Returns the time at which [`Self::propose_isr`] is next due, assuming that no fetch or reply arrives
@@ -196,16 +207,21 @@ impl LeaderState {
         &self,
         end: Offset,
         high_watermark: Offset,
-        settings: &Settings,
+        settings: &ReplicaSettings,
     ) -> Option<Instant> {
-        let ends = self.ends(end, high_watermark);
-        self.isr.next_timeout(&ends, settings.lag_max)
+        let offsets = self.log_offsets(end, high_watermark);
+        self.isr.next_timeout(&offsets, settings.lag_max)
     }
 
     /// Computes the new high watermark: the minimum log end offset over the maximal ISR, but never less than
     /// `before`.
-    pub(super) fn advance(&mut self, before: Offset, own_end: Offset, settings: &Settings) -> Offset {
-        if !guard!(HighWatermarkMinIsr, self.may_commit(settings)) {
+    pub(super) fn advance_high_watermark(
+        &mut self,
+        before: Offset,
+        own_end: Offset,
+        settings: &ReplicaSettings,
+    ) -> Offset {
+        if !guard!(HighWatermarkMinIsr, self.can_commit(settings)) {
             return before;
         }
         let mut end = own_end;
@@ -217,59 +233,60 @@ impl LeaderState {
         }
         let after = end.max(before);
         if guard!(HighWatermarkKnown, after >= self.epoch_start) {
-            self.high_watermark = HighWatermark::Known;
+            self.high_watermark = HighWatermarkStatus::Known;
         }
         after
     }
 
-    pub(super) fn wait(&mut self, token: Token, end: Offset, acks: Acks, answer: Produced) {
-        if answer.is_duplicate && acks == Acks::All {
-            self.uncommitted.insert((end, token), answer);
+    pub(super) fn enqueue_produce(&mut self, token: Token, end: Offset, acks: Acks, produced: ProduceResult) {
+        if produced.is_duplicate && acks == Acks::All {
+            self.uncommitted.insert((end, token), produced);
         } else {
             // A duplicate queues after the in-flight requests, so that replies keep the order of the requests.
-            self.in_flight.push_back(InFlight { token, end, acks, answer });
+            self.in_flight.push_back(InFlightProduce { token, end, acks, produced });
         }
     }
 
     /// Replies to each produce request whose records the log end, or for `acks=all` the high watermark, has
     /// reached.
-    pub(super) fn answer_appended(
+    pub(super) fn complete_produces(
         &mut self,
         log_end: Offset,
         high_watermark: Offset,
-        settings: &Settings,
-        out: &mut Outbox<Effect>,
+        settings: &ReplicaSettings,
+        out: &mut Outbox<ReplicaEffect>,
     ) {
         while self.in_flight.front().is_some_and(|first| first.end <= log_end) {
-            let InFlight { token, end, acks, answer } =
+            let InFlightProduce { token, end, acks, produced } =
                 self.in_flight.pop_front().expect("the queue is not empty");
             if acks == Acks::All && end > high_watermark {
-                self.uncommitted.insert((end, token), answer);
+                self.uncommitted.insert((end, token), produced);
             } else {
-                self.answer_committed(token, acks, answer, settings, out);
+                self.reply_to_produce(token, acks, produced, settings, out);
             }
         }
-        while let Some(((_, token), answer)) =
+        while let Some(((_, token), produced)) =
             self.uncommitted.pop_first_if(|(end, _)| *end <= high_watermark)
         {
-            self.answer_committed(token, Acks::All, answer, settings, out);
+            self.reply_to_produce(token, Acks::All, produced, settings, out);
         }
     }
 
-    fn answer_committed(
+    fn reply_to_produce(
         &self,
         token: Token,
         acks: Acks,
-        answer: Produced,
-        settings: &Settings,
-        out: &mut Outbox<Effect>,
+        produced: ProduceResult,
+        settings: &ReplicaSettings,
+        out: &mut Outbox<ReplicaEffect>,
     ) {
         let is_enough = acks == Acks::Leader || guard!(AckMinIsr, self.has_min_isr(settings));
-        let result = if is_enough { Ok(answer) } else { Err(ErrorCode::NotEnoughReplicasAfterAppend.into()) };
-        out.push(Effect::Reply { token, reply: Reply::Produced(result) });
+        let result =
+            if is_enough { Ok(produced) } else { Err(ErrorCode::NotEnoughReplicasAfterAppend.into()) };
+        out.push(ReplicaEffect::Reply { token, reply: ReplicaReply::Produced(result) });
     }
 
-    pub(super) fn wait_for_deletion(&mut self, token: Token, before: Offset) {
+    pub(super) fn enqueue_deletion(&mut self, token: Token, before: Offset) {
         self.deletions.insert((before, token), ());
     }
 
@@ -278,13 +295,13 @@ impl LeaderState {
     ///
     /// The leader does not wait for replicas outside the ISR, which may be offline. Such a replica must apply
     /// the deletion before it rejoins, and the controller does not elect it while the ISR is large enough.
-    pub(super) fn answer_deletions(
+    pub(super) fn complete_deletions(
         &mut self,
         log_start: Offset,
-        settings: &Settings,
-        out: &mut Outbox<Effect>,
+        settings: &ReplicaSettings,
+        out: &mut Outbox<ReplicaEffect>,
     ) {
-        if self.deletions.is_empty() || !guard!(DeletionMinIsr, self.may_commit(settings)) {
+        if self.deletions.is_empty() || !guard!(DeletionMinIsr, self.can_commit(settings)) {
             return;
         }
         let others = self.isr.maximal().iter().filter(|replica| **replica != self.broker);
@@ -295,36 +312,42 @@ impl LeaderState {
             self.deletions.pop_first_if(|(before, _)| *before <= low_watermark)
         {
             self.deleted_before = self.deleted_before.max(before);
-            out.push(Effect::Reply { token, reply: Reply::RecordsDeleted(Ok(low_watermark)) });
+            out.push(ReplicaEffect::Reply { token, reply: ReplicaReply::RecordsDeleted(Ok(low_watermark)) });
         }
     }
 
     /// Fails all pending produce and DeleteRecords requests with `code`.
-    pub(super) fn refuse_all(&mut self, code: ErrorCode, out: &mut Outbox<Effect>) {
-        let in_flight = self.in_flight.drain(..).map(|waiting| waiting.token);
+    pub(super) fn reject_all(&mut self, code: ErrorCode, out: &mut Outbox<ReplicaEffect>) {
+        let in_flight = self.in_flight.drain(..).map(|pending| pending.token);
         let uncommitted = std::mem::take(&mut self.uncommitted).into_keys().map(|(_, token)| token);
         for token in in_flight.chain(uncommitted) {
-            out.push(Effect::Reply { token, reply: Reply::Produced(Err(ProduceError::from(code))) });
+            out.push(ReplicaEffect::Reply {
+                token,
+                reply: ReplicaReply::Produced(Err(ProduceError::from(code))),
+            });
         }
         for (_, token) in std::mem::take(&mut self.deletions).into_keys() {
-            out.push(Effect::Reply { token, reply: Reply::RecordsDeleted(Err(code)) });
+            out.push(ReplicaEffect::Reply { token, reply: ReplicaReply::RecordsDeleted(Err(code)) });
         }
     }
 
-    pub(super) fn forget(&mut self, token: Token) {
-        self.in_flight.retain(|waiting| waiting.token != token);
-        self.uncommitted.retain(|(_, waiting), _| *waiting != token);
-        self.deletions.retain(|(_, waiting), ()| *waiting != token);
+    pub(super) fn cancel_request(&mut self, token: Token) {
+        self.in_flight.retain(|pending| pending.token != token);
+        self.uncommitted.retain(|(_, pending), _| *pending != token);
+        self.deletions.retain(|(_, pending), ()| *pending != token);
     }
 
     pub(super) fn assert_invariants(&self, end: Offset, next: Offset, high_watermark: Offset) {
         self.isr.assert_invariants();
         assert!(
-            self.in_flight.iter().all(|waiting| waiting.end <= next),
+            self.in_flight.iter().all(|pending| pending.end <= next),
             "no produce request waits beyond the requested appends"
         );
-        assert!(self.uncommitted.keys().all(|(at, _)| *at > high_watermark), "the committed produce requests have received a reply");
-        if self.high_watermark == HighWatermark::Known {
+        assert!(
+            self.uncommitted.keys().all(|(at, _)| *at > high_watermark),
+            "the committed produce requests have received a reply"
+        );
+        if self.high_watermark == HighWatermarkStatus::Known {
             assert!(high_watermark >= self.epoch_start, "a known high watermark has reached its epoch");
         }
         assert!(self.epoch_start <= next && end <= next, "an epoch starts within the log");

@@ -78,7 +78,7 @@ pub struct ReplicaFetchReply {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReplicaFetchBody {
     /// The replies of the partitions that have an update. The list may be empty.
-    Answers(Vec<PartitionAnswer>),
+    Partitions(Vec<PartitionFetchReply>),
     /// The leader does not know the session or expected another sequence number. The follower must open a new
     /// session.
     UnknownSession,
@@ -86,7 +86,7 @@ pub enum ReplicaFetchBody {
 
 /// The leader's reply for one partition of a follower's fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PartitionAnswer {
+pub struct PartitionFetchReply {
     pub partition: TopicPartition,
     /// The leader epoch that the follower sent in its fetch.
     pub leader_epoch: LeaderEpoch,
@@ -99,7 +99,7 @@ pub struct PartitionAnswer {
     pub outcome: FetchOutcome,
 }
 
-impl PartitionAnswer {
+impl PartitionFetchReply {
     /// Whether the leader may send this reply's batches directly from the segment file (zero-copy).
     ///
     /// The socket references the file's pages until the follower has received them, and a log truncation can
@@ -109,7 +109,7 @@ impl PartitionAnswer {
     ///
     /// A follower below the high watermark may need batches that are no longer in memory, and the link's task
     /// must not block on the disk.
-    pub fn may_be_sent_from_file(&self) -> bool {
+    pub fn can_send_from_file(&self) -> bool {
         let FetchOutcome::Data { high_watermark, .. } = self.outcome else { return false };
         self.offset >= high_watermark
             && crate::guard!(FileForFollowerEpoch, self.last_epoch == self.leader_epoch)
@@ -141,7 +141,7 @@ pub enum FetchOutcome {
         log_end: Offset,
     },
     /// The leader rejected the fetch with this Kafka error code.
-    Refused(i16),
+    Rejected(i16),
     /// The fetch offset is no longer on the leader's disk, only in the object store. The follower must restart
     /// its log at the end of the store. Only partitions with a manifest pointer receive this outcome, so every
     /// node can decode it.
@@ -150,8 +150,8 @@ pub enum FetchOutcome {
 
 impl FetchOutcome {
     /// Creates the outcome that rejects a partition's fetch with `code`.
-    pub const fn refused(code: ErrorCode) -> Self {
-        Self::Refused(code.code())
+    pub const fn rejected(code: ErrorCode) -> Self {
+        Self::Rejected(code.code())
     }
 
     /// Returns the size in bytes of the payload part that belongs to this outcome, or 0 if there is none.
@@ -235,16 +235,16 @@ mod tests {
             FetchOutcome::Data { high_watermark: Offset(4), log_start: Offset(1), bytes: 200 },
             FetchOutcome::Diverging(EpochEnd { epoch: LeaderEpoch(2), end: Offset(70) }),
             FetchOutcome::OutOfRange { log_start: Offset(5), log_end: Offset(6) },
-            FetchOutcome::refused(ErrorCode::FencedLeaderEpoch),
+            FetchOutcome::rejected(ErrorCode::FencedLeaderEpoch),
         ];
-        let answers = outcomes.map(|outcome| PartitionAnswer {
+        let partitions = outcomes.map(|outcome| PartitionFetchReply {
             partition,
             leader_epoch: LeaderEpoch(5),
             offset: Offset(300),
             last_epoch: LeaderEpoch(4),
             outcome,
         });
-        let bodies = [ReplicaFetchBody::Answers(answers.into()), ReplicaFetchBody::UnknownSession];
+        let bodies = [ReplicaFetchBody::Partitions(partitions.into()), ReplicaFetchBody::UnknownSession];
         bodies
             .map(|body| ReplicaFetchReply { broker_epoch: BrokerEpoch(9), session: 2, sequence: 1, body })
             .into()
@@ -259,9 +259,11 @@ mod tests {
     fn released_bytes_stay_readable() {
         let topic = "07".repeat(16);
         assert_eq!(hex(&fetch().encode()), format!("12020001{topic}060ad804d604010001{topic}06"));
-        let at = format!("{topic}060ad80408");
-        let answers = format!("120201000 4{at}000802c801{at}0104 8c01{at}020a0c{at}039401").replace(' ', "");
-        let golden = [answers, "12020101".to_owned()];
+        let prefix = format!("{topic}060ad80408");
+        let partitions =
+            format!("120201000 4{prefix}000802c801{prefix}0104 8c01{prefix}020a0c{prefix}039401")
+                .replace(' ', "");
+        let golden = [partitions, "12020101".to_owned()];
         for (reply, golden) in replies().iter().zip(golden) {
             assert_eq!(hex(&reply.encode()), golden);
             assert_eq!(ReplicaFetchReply::decode(0, &reply.encode()).as_ref(), Ok(reply));
@@ -270,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn cut_overlong_and_newer_messages_are_refused() {
+    fn truncated_oversized_and_newer_messages_are_rejected() {
         let bytes = fetch().encode();
         assert_eq!(ReplicaFetch::decode(1, &bytes), Err(MalformedMessage));
         for len in 0..bytes.len() {

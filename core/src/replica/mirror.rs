@@ -11,9 +11,9 @@
 //! local writes start. A promotion raises the leader epoch by [`PROMOTED_EPOCH_MIN`], so the log itself marks
 //! that position for followers, for recovery and for the object store.
 
-use super::exchange::CutReason;
-use super::{Effect, Replica, Role};
-use crate::batch::{Content, Marker, StampedBatch, TransactionNumber, ValidBatch, stamp};
+use super::exchange::TruncationReason;
+use super::{Replica, ReplicaEffect, ReplicaRole};
+use crate::batch::{BatchContent, StampedBatch, TransactionMarker, TransactionNumber, ValidBatch, stamp};
 use crate::error_code::ErrorCode;
 use crate::ids::{LeaderEpoch, Offset};
 use crate::machine::Outbox;
@@ -37,7 +37,7 @@ pub const fn is_promoted(epoch: LeaderEpoch) -> bool {
 /// A mirror's request to change the log of a partition's leader. The leader ignores it if the leader epoch or
 /// log end no longer match.
 #[derive(Clone, Debug)]
-pub struct Copied {
+pub struct CopyRequest {
     /// The leader epoch for which the mirror made the request.
     pub leader_epoch: LeaderEpoch,
     /// The log end offset at the time when the mirror made the request.
@@ -55,7 +55,7 @@ pub enum CopyChange {
     StartAt(Offset),
     /// Truncate the log at this offset, at the operator's request. This is allowed only before the leader's
     /// first append in its epoch.
-    Cut(Offset),
+    Truncate(Offset),
 }
 
 /// A snapshot of the offsets and epochs of a mirror partition's leader, from which the mirror decides what to
@@ -97,7 +97,7 @@ impl Replica {
     /// Returns the leader's offsets and epochs, or `None` unless the replica [is copying](Replica::is_copying)
     /// for a mirror.
     pub fn copy_position(&self) -> Option<CopyPosition> {
-        let Role::Leader(leader) = &self.role else { return None };
+        let ReplicaRole::Leader(leader) = &self.role else { return None };
         let (start, end) = (self.log.start, self.log.next);
         let last_epoch = if start < end { self.epochs.epoch_of(end.plus(-1)) } else { None };
         self.is_copying().then(|| CopyPosition {
@@ -107,7 +107,7 @@ impl Replica {
             tiered_end: if self.pointer().is_tiered() { self.pointer().end } else { Offset::ZERO },
             end,
             high_watermark: self.high_watermark,
-            committed: leader.least_end(self.high_watermark),
+            committed: leader.min_replicated_end(self.high_watermark),
             last_epoch: last_epoch.unwrap_or(LeaderEpoch::NONE),
             is_settled: self.is_settled(),
             has_open_transaction: self.producers.first_unstable_offset().is_some(),
@@ -116,28 +116,33 @@ impl Replica {
 
     /// Rejects a produced batch while the partition is a mirror, because the batch would occupy an offset that
     /// belongs to the source.
-    pub(super) fn check_takes_writes(&self, batch: &ValidBatch) -> Result<(), ProduceError> {
+    pub(super) fn check_accepts_writes(&self, batch: &ValidBatch) -> Result<(), ProduceError> {
         if guard!(MirrorTakesNoWrites, !self.is_copying()) {
             return Ok(());
         }
         // A transaction can include the partition without having written to it. This error code stops its
         // coordinator from retrying the marker.
-        let is_marker = Content::of(batch.header(), batch.bytes()) != Content::Records;
+        let is_marker = BatchContent::from_batch(batch.header(), batch.bytes()) != BatchContent::Records;
         let code = if is_marker { ErrorCode::InvalidProducerEpoch } else { ErrorCode::PolicyViolation };
         Err(ProduceError { code, message: "the topic is a mirror of another cluster".to_owned() })
     }
 
     /// Applies a mirror's change to the log, unless the request was made for a different leader epoch or log
     /// end.
-    pub(super) fn take_copied(&mut self, now: Now, copied: Copied, out: &mut Outbox<Effect>) {
+    pub(super) fn apply_copy_request(
+        &mut self,
+        now: Now,
+        request: CopyRequest,
+        out: &mut Outbox<ReplicaEffect>,
+    ) {
         let Some(position) = self.copy_position() else { return };
-        let is_current = copied.leader_epoch == position.leader_epoch && copied.end == position.end;
+        let is_current = request.leader_epoch == position.leader_epoch && request.end == position.end;
         if !guard!(CopyPosition, is_current) {
             return;
         }
-        match copied.change {
+        match request.change {
             CopyChange::Append(batches) => {
-                if self.continues_with(&batches, position.leader_epoch) {
+                if self.can_append_copied(&batches, position.leader_epoch) {
                     self.append_replicated(now, batches, out);
                 }
             }
@@ -145,42 +150,42 @@ impl Replica {
                 self.advance_log_start(start.min(self.high_watermark), out);
             }
             CopyChange::StartAt(start) if position.is_settled => {
-                self.start_over(start, CutReason::SourceStartsLater, out);
+                self.reset_log(start, TruncationReason::SourceStartsLater, out);
                 self.restart_epoch();
             }
-            CopyChange::Cut(to)
+            CopyChange::Truncate(to)
                 if position.is_settled && (position.tiered_end..position.end).contains(&to) =>
             {
-                self.cut_copy(to, position, out);
+                self.truncate_copy(to, position, out);
             }
-            CopyChange::StartAt(_) | CopyChange::Cut(_) => {}
+            CopyChange::StartAt(_) | CopyChange::Truncate(_) => {}
         }
     }
 
-    fn continues_with(&self, batches: &[StampedBatch], leader_epoch: LeaderEpoch) -> bool {
+    fn can_append_copied(&self, batches: &[StampedBatch], leader_epoch: LeaderEpoch) -> bool {
         let mut next = self.log.next;
         // The source's log can start in the middle of a batch (KIP-107).
-        let mut may_begin_earlier = self.is_settled() && self.log.local_start == self.log.next;
+        let mut may_start_earlier = self.is_settled() && self.log.local_start == self.log.next;
         for StampedBatch { header, .. } in batches {
-            let fits = header.next_offset() > next && (header.base_offset >= next || may_begin_earlier);
+            let fits = header.next_offset() > next && (header.base_offset >= next || may_start_earlier);
             if !fits || header.leader_epoch != leader_epoch {
                 return false;
             }
-            (next, may_begin_earlier) = (header.next_offset(), false);
+            (next, may_start_earlier) = (header.next_offset(), false);
         }
         true
     }
 
-    fn cut_copy(&mut self, to: Offset, position: CopyPosition, out: &mut Outbox<Effect>) {
+    fn truncate_copy(&mut self, to: Offset, position: CopyPosition, out: &mut Outbox<ReplicaEffect>) {
         // Followers assume that two logs with the same epoch at an offset are equal, so an epoch must write
         // each offset only once.
         if !guard!(CopyCutInNewEpoch, position.last_epoch < position.leader_epoch) {
             return;
         }
         if to <= self.log.local_start {
-            self.start_over(to, CutReason::Ordered, out);
+            self.reset_log(to, TruncationReason::OperatorRequest, out);
         } else {
-            self.cut(to, CutReason::Ordered, out);
+            self.truncate(to, TruncationReason::OperatorRequest, out);
             self.wake_all(out);
         }
         self.restart_epoch();
@@ -189,7 +194,7 @@ impl Replica {
     /// Moves the start of the leader's epoch to the new log end after a truncation or reset. Does nothing on a
     /// follower.
     pub(super) fn restart_epoch(&mut self) {
-        let Role::Leader(leader) = &mut self.role else { return };
+        let ReplicaRole::Leader(leader) = &mut self.role else { return };
         self.epochs.truncate_end(self.log.next);
         let assigned = self.epochs.assign(leader.leader_epoch, self.log.next);
         assert!(assigned, "a leader's epoch is above every other epoch of its log");
@@ -199,8 +204,13 @@ impl Replica {
     /// Aborts the copied producers' open transactions and discards their state when a promoted leader epoch
     /// starts. These transactions have no coordinator in this cluster. If the leader fails partway, the next
     /// leader aborts the rest.
-    pub(super) fn end_copied_producers(&mut self, now: Now, epoch: LeaderEpoch, out: &mut Outbox<Effect>) {
-        if !is_promoted(epoch) || self.producers.are_own() {
+    pub(super) fn end_copied_producers(
+        &mut self,
+        now: Now,
+        epoch: LeaderEpoch,
+        out: &mut Outbox<ReplicaEffect>,
+    ) {
+        if !is_promoted(epoch) || self.producers.is_promoted() {
             return;
         }
         let open = self.producers.iter().filter(|(_, producer)| producer.open_transaction.is_some());
@@ -210,12 +220,17 @@ impl Replica {
             number: TransactionNumber::UNNUMBERED,
         };
         for producer in planted!(FailoverAborts, Vec::new(), open) {
-            let marker = stamp(&Marker::Abort.batch(producer, number, now.wall), self.log.next, epoch, None);
+            let marker = stamp(
+                &TransactionMarker::Abort.batch(producer, number, now.wall),
+                self.log.next,
+                epoch,
+                None,
+            );
             self.log.next = marker.header.next_offset();
             self.log.unflushed_since.get_or_insert(now.mono);
-            self.note_producer(now, &marker);
-            out.push(Effect::Append(marker));
+            self.update_producer_state(now, &marker);
+            out.push(ReplicaEffect::Append(marker));
         }
-        self.producers.forget_copied();
+        self.producers.discard_copied();
     }
 }

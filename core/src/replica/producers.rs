@@ -5,8 +5,8 @@
 //! validates new batches against it.
 
 use super::mirror::{FAILOVER_COORDINATOR, is_promoted};
-use super::transactions::{Aborted, AbortedIndex};
-use crate::batch::{BatchHeader, Content, Marker, TransactionNumber};
+use super::transactions::{AbortedIndex, AbortedTxn};
+use crate::batch::{BatchContent, BatchHeader, TransactionMarker, TransactionNumber};
 use crate::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Timestamp;
@@ -35,7 +35,7 @@ pub struct RetainedBatch {
 
 /// The state of one idempotent or transactional producer in a partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Producer {
+pub struct ProducerStateEntry {
     /// The latest producer epoch that wrote to this partition.
     pub epoch: ProducerEpoch,
     /// The producer's most recent batches in its current epoch, oldest first.
@@ -46,7 +46,7 @@ pub struct Producer {
     pub open_transaction: Option<Offset>,
 }
 
-impl Producer {
+impl ProducerStateEntry {
     /// Returns the last sequence number of the producer's latest batch, or −1 if no batch is retained.
     pub fn last_sequence(&self) -> Sequence {
         self.batches.back().map_or(Sequence(-1), |batch| batch.last_sequence)
@@ -60,7 +60,7 @@ impl Producer {
 
 /// The result of checking a valid batch against the producer state: new or duplicate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum BatchCheckResult {
     /// The batch is new and must be appended.
     Append,
     /// The batch is a retry of one of the producer's last five batches, or of its last marker. The leader
@@ -109,7 +109,7 @@ pub struct EndedTransaction {
     /// The offset of the marker.
     pub last_offset: Offset,
     /// Whether the transaction was committed or aborted.
-    pub marker: Marker,
+    pub marker: TransactionMarker,
 }
 
 /// The batches from which a replica rebuilds its producer state. Compaction retains them, at least as empty
@@ -139,7 +139,7 @@ impl ProducerBatches {
 /// aborted transactions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Producers {
-    producers: SortedMap<ProducerId, Producer>,
+    producers: SortedMap<ProducerId, ProducerStateEntry>,
     /// The first offsets of all open transactions. Every fetch needs the smallest, so this set avoids a scan of
     /// all producers.
     open: SortedSet<Offset>,
@@ -147,7 +147,7 @@ pub struct Producers {
     aborted: AbortedIndex,
     /// Whether the log belongs to a promoted mirror topic and the state of the copied producers has been
     /// discarded.
-    are_own: bool,
+    is_promoted: bool,
 }
 
 /// The format version of [`Producers::snapshot`]. The producers' last markers, if any, follow the
@@ -155,13 +155,13 @@ pub struct Producers {
 const SNAPSHOT_VERSION: u8 = 1;
 /// The snapshot version for a promoted mirror topic whose copied producers were discarded. The layout is that
 /// of `SNAPSHOT_VERSION`.
-const SNAPSHOT_VERSION_OWN: u8 = 2;
+const SNAPSHOT_VERSION_PROMOTED: u8 = 2;
 
 #[derive(Serialize, Deserialize)]
-struct Snapshot {
+struct ProducerStateSnapshot {
     /// The snapshot covers all batches before this offset.
     end: Offset,
-    producers: Vec<(ProducerId, Producer)>,
+    producers: Vec<(ProducerId, ProducerStateEntry)>,
 }
 
 /// The error for bytes that are not a valid producer-state snapshot. The caller then rebuilds the state from
@@ -187,7 +187,7 @@ impl Producers {
     }
 
     /// Iterates over all producers in order of producer id.
-    pub fn iter(&self) -> impl Iterator<Item = (ProducerId, &Producer)> {
+    pub fn iter(&self) -> impl Iterator<Item = (ProducerId, &ProducerStateEntry)> {
         self.producers.iter().map(|(id, producer)| (*id, producer))
     }
 
@@ -196,34 +196,34 @@ impl Producers {
     ///
     /// An unknown producer may start at any sequence number, because its state may have expired (KIP-360). A
     /// new epoch of a known producer must start at 0.
-    pub fn check(&self, batch: &BatchHeader) -> Result<Verdict, SequenceError> {
+    pub fn check(&self, batch: &BatchHeader) -> Result<BatchCheckResult, SequenceError> {
         let known = self.producers.get(&batch.producer_id).filter(|_| batch.has_producer_id());
         let Some(known) = known else {
-            return Ok(Verdict::Append);
+            return Ok(BatchCheckResult::Append);
         };
         let (epoch, base_sequence) = (batch.producer_epoch, batch.base_sequence);
         // Brokers write markers and group offsets without sequence numbers.
-        let is_numbered = !batch.attributes.is_control() && base_sequence >= Sequence(0);
-        if epoch == known.epoch && is_numbered {
-            let again = known
+        let has_sequence = !batch.attributes.is_control() && base_sequence >= Sequence(0);
+        if epoch == known.epoch && has_sequence {
+            let duplicate = known
                 .batches
                 .iter()
                 .find(|b| b.base_sequence == base_sequence && b.last_sequence == batch.last_sequence());
-            let is_current = |again: &&RetainedBatch| {
+            let is_current = |duplicate: &&RetainedBatch| {
                 let marker = self.last_marker(batch.producer_id);
                 marker.is_none_or(|marker| {
-                    guard!(DuplicateOfThisTransaction, marker.offset < again.base_offset)
+                    guard!(DuplicateOfThisTransaction, marker.offset < duplicate.base_offset)
                 })
             };
-            if let Some(again) = again.filter(is_current) {
-                return Ok(Verdict::Duplicate(*again));
+            if let Some(duplicate) = duplicate.filter(is_current) {
+                return Ok(BatchCheckResult::Duplicate(*duplicate));
             }
         }
         if !guard!(ProducerEpochNotStale, epoch >= known.epoch) {
             return Err(SequenceError::StaleEpoch { epoch, newest: known.epoch });
         }
-        if !is_numbered {
-            return Ok(Verdict::Append);
+        if !has_sequence {
+            return Ok(BatchCheckResult::Append);
         }
         if known.open_transaction.is_some() && !batch.attributes.is_transactional() {
             return Err(SequenceError::InTransaction);
@@ -234,7 +234,7 @@ impl Producers {
         if !guard!(ProducerSequenceIsNext, base_sequence == next) {
             return Err(SequenceError::OutOfOrder { base_sequence, last_sequence });
         }
-        Ok(Verdict::Append)
+        Ok(BatchCheckResult::Append)
     }
 
     /// Checks a transaction marker's epochs and detects duplicates. The coordinator resends a marker until it
@@ -243,19 +243,19 @@ impl Producers {
         &self,
         batch: &BatchHeader,
         coordinator_epoch: LeaderEpoch,
-    ) -> Result<Verdict, SequenceError> {
+    ) -> Result<BatchCheckResult, SequenceError> {
         self.check(batch)?;
-        let Some(last) = self.last_marker(batch.producer_id) else { return Ok(Verdict::Append) };
+        let Some(last) = self.last_marker(batch.producer_id) else { return Ok(BatchCheckResult::Append) };
         if !guard!(MarkerCoordinatorEpoch, coordinator_epoch >= last.transaction_number.coordinator_epoch) {
             return Err(SequenceError::StaleCoordinator);
         }
         let transaction_number = TransactionNumber { coordinator_epoch, number: batch.base_sequence };
         if coordinator_epoch != last.transaction_number.coordinator_epoch
-            || guard!(MarkerOnce, transaction_number.follows(last.transaction_number))
+            || guard!(MarkerOnce, transaction_number.is_after(last.transaction_number))
         {
-            return Ok(Verdict::Append);
+            return Ok(BatchCheckResult::Append);
         }
-        Ok(Verdict::Duplicate(RetainedBatch {
+        Ok(BatchCheckResult::Duplicate(RetainedBatch {
             base_sequence: transaction_number.number,
             last_sequence: transaction_number.number,
             base_offset: last.offset,
@@ -265,7 +265,7 @@ impl Producers {
     }
 
     /// Returns the state of the producer with this id, if it is tracked.
-    pub fn get(&self, id: ProducerId) -> Option<&Producer> {
+    pub fn get(&self, id: ProducerId) -> Option<&ProducerStateEntry> {
         self.producers.get(&id)
     }
 
@@ -277,7 +277,7 @@ impl Producers {
     /// Returns the last offsets of each producer's latest batch and latest marker.
     pub(crate) fn last_offsets(&self) -> impl Iterator<Item = Offset> {
         let markers = self.markers.values().map(|marker| marker.offset);
-        self.producers.values().filter_map(Producer::last_offset).chain(markers)
+        self.producers.values().filter_map(ProducerStateEntry::last_offset).chain(markers)
     }
 
     /// Returns the batches that compaction must retain so that the producer state can be rebuilt, even after a
@@ -286,7 +286,8 @@ impl Producers {
         // A replica that rebuilds its state from the log must recognise every batch that may be retried, not
         // only the latest (ST-10).
         let older = planted!(RetainedBatchesStay, 0, RETAINED_BATCHES_MAX - 1);
-        let batches = self.producers.values().flat_map(|it| it.batches.iter().rev().skip(1).take(older));
+        let batches =
+            self.producers.values().flat_map(|entry| entry.batches.iter().rev().skip(1).take(older));
         let last_offsets = batches.map(|batch| batch.last_offset).chain(self.last_offsets()).collect();
 
         // A truncation can remove all retained batches of a producer. It cannot remove an older batch, which
@@ -323,14 +324,14 @@ impl Producers {
     /// Updates the producer state with a batch of the log. Callers must pass each batch once, in log order.
     ///
     /// If the batch is the marker of a transaction that wrote to this partition, returns that transaction.
-    pub fn observe(&mut self, batch: &BatchHeader, content: Content) -> Option<EndedTransaction> {
-        if is_promoted(batch.leader_epoch) != self.are_own {
+    pub fn observe(&mut self, batch: &BatchHeader, content: BatchContent) -> Option<EndedTransaction> {
+        if is_promoted(batch.leader_epoch) != self.is_promoted {
             self.observe_promotion(content);
         }
         if !batch.has_producer_id() {
             return None;
         }
-        let producer = self.producers.entry(batch.producer_id).or_insert_with(|| Producer {
+        let producer = self.producers.entry(batch.producer_id).or_insert_with(|| ProducerStateEntry {
             epoch: batch.producer_epoch,
             batches: VecDeque::new(),
             last_timestamp: Timestamp::NONE,
@@ -341,9 +342,9 @@ impl Producers {
             producer.batches.clear();
         }
         producer.last_timestamp = batch.max_timestamp;
-        if content != Content::Records {
+        if content != BatchContent::Records {
             let first_offset = producer.open_transaction.take();
-            return self.observe_end(batch, content, first_offset);
+            return self.observe_control_batch(batch, content, first_offset);
         }
         if batch.attributes.is_transactional() && producer.open_transaction.is_none() {
             producer.open_transaction = Some(batch.base_offset);
@@ -364,51 +365,52 @@ impl Producers {
 
     /// Whether the state has passed a mirror's promotion, which discards the source cluster's producers. Always
     /// `false` for a topic that was never a mirror.
-    pub const fn are_own(&self) -> bool {
-        self.are_own
+    pub const fn is_promoted(&self) -> bool {
+        self.is_promoted
     }
 
     /// Discards the producers copied from a mirror's source, because local producers use the same ids. The
     /// index of aborted transactions is retained.
-    pub(super) fn forget_copied(&mut self) {
+    pub(super) fn discard_copied(&mut self) {
         if planted!(CopiedProducersForgotten, false, true) {
             *self = Self { aborted: std::mem::take(&mut self.aborted), ..Self::default() };
         }
-        self.are_own = true;
+        self.is_promoted = true;
     }
 
-    fn observe_promotion(&mut self, content: Content) {
-        if self.are_own {
+    fn observe_promotion(&mut self, content: BatchContent) {
+        if self.is_promoted {
             // This replica was promoted but wrote nothing, and its new leader had copied more batches from the
             // source.
-            self.are_own = false;
+            self.is_promoted = false;
             return;
         }
         // The abort markers of a failover still belong to the copied producers. Compaction may have emptied
         // such a marker.
-        let is_failover = matches!(content, Content::Marker(_, FAILOVER_COORDINATOR) | Content::OtherControl);
+        let is_failover =
+            matches!(content, BatchContent::Marker(_, FAILOVER_COORDINATOR) | BatchContent::OtherControl);
         if !is_failover {
-            self.forget_copied();
+            self.discard_copied();
         }
     }
 
-    fn observe_end(
+    fn observe_control_batch(
         &mut self,
         batch: &BatchHeader,
-        content: Content,
+        content: BatchContent,
         first_offset: Option<Offset>,
     ) -> Option<EndedTransaction> {
         if let Some(first_offset) = first_offset {
             self.open.remove(&first_offset);
         }
-        let Content::Marker(marker, coordinator_epoch) = content else { return None };
+        let BatchContent::Marker(marker, coordinator_epoch) = content else { return None };
         let (producer_id, last_offset) = (batch.producer_id, batch.last_offset());
         let transaction_number = TransactionNumber { coordinator_epoch, number: batch.base_sequence };
         self.markers.insert(producer_id, LastMarker { offset: last_offset, transaction_number });
         let first_offset = first_offset?;
-        if marker == Marker::Abort {
+        if marker == TransactionMarker::Abort {
             let stable_offset = self.first_unstable_offset().unwrap_or(batch.next_offset());
-            self.aborted.push(Aborted { producer_id, first_offset, last_offset, stable_offset });
+            self.aborted.push(AbortedTxn { producer_id, first_offset, last_offset, stable_offset });
         }
         Some(EndedTransaction { producer_id, first_offset, last_offset, marker })
     }
@@ -417,13 +419,14 @@ impl Producers {
     ///
     /// A transaction that is open in `older` counts as closed. Its chunks in the object store already record
     /// its outcome, and after an unclean election its marker might never arrive.
-    pub(super) fn add_older(&mut self, older: &Self) {
-        if self.are_own && !older.are_own {
+    pub(super) fn merge_older(&mut self, older: &Self) {
+        if self.is_promoted && !older.is_promoted {
             return;
         }
-        self.are_own |= older.are_own;
+        self.is_promoted |= older.is_promoted;
         for (id, old) in &older.producers {
-            let unseen = || Producer { batches: VecDeque::new(), open_transaction: None, ..old.clone() };
+            let unseen =
+                || ProducerStateEntry { batches: VecDeque::new(), open_transaction: None, ..old.clone() };
             let known = self.producers.entry(*id).or_insert_with(unseen);
             if known.epoch != old.epoch {
                 continue;
@@ -445,10 +448,10 @@ impl Producers {
 
     /// Whether the state reflects any batch or marker at or after `offset`. If not, truncating the log at
     /// `offset` leaves the producer state unchanged.
-    pub(crate) fn wrote_at_or_behind(&self, offset: Offset) -> bool {
+    pub(crate) fn has_writes_at_or_after(&self, offset: Offset) -> bool {
         // The producer of an aborted transaction may have expired.
         self.last_offsets().any(|last| last >= offset)
-            || !self.aborted.marked_within(offset, Offset(i64::MAX)).is_empty()
+            || !self.aborted.with_marker_in(offset, Offset(i64::MAX)).is_empty()
     }
 
     /// Returns the first offset of the oldest open transaction.
@@ -463,10 +466,15 @@ impl Producers {
     }
 
     /// Like [`Producers::expire`], but always retains the producers for which `should_retain` returns `true`.
-    pub fn expire_unless(&mut self, now: Timestamp, expiration_ms: i64, stays: impl Fn(ProducerId) -> bool) {
+    pub fn expire_unless(
+        &mut self,
+        now: Timestamp,
+        expiration_ms: i64,
+        should_retain: impl Fn(ProducerId) -> bool,
+    ) {
         self.producers.retain(|id, producer| {
             let is_recent = now.ms_since(producer.last_timestamp) < expiration_ms;
-            producer.open_transaction.is_some() || is_recent || stays(*id)
+            producer.open_transaction.is_some() || is_recent || should_retain(*id)
         });
         self.markers.retain(|id, _| self.producers.contains_key(id));
     }
@@ -474,8 +482,8 @@ impl Producers {
     /// Serializes the producer state. `end` is the offset after the last observed batch.
     pub fn snapshot(&self, end: Offset) -> Vec<u8> {
         let producers = self.producers.iter().map(|(id, producer)| (*id, producer.clone())).collect();
-        let version = if self.are_own { SNAPSHOT_VERSION_OWN } else { SNAPSHOT_VERSION };
-        let mut bytes = postcard::to_extend(&Snapshot { end, producers }, vec![version]);
+        let version = if self.is_promoted { SNAPSHOT_VERSION_PROMOTED } else { SNAPSHOT_VERSION };
+        let mut bytes = postcard::to_extend(&ProducerStateSnapshot { end, producers }, vec![version]);
         if !self.markers.is_empty() {
             bytes = bytes.and_then(|bytes| postcard::to_extend(&self.markers, bytes));
         }
@@ -485,22 +493,23 @@ impl Producers {
     /// Restores the state that [`Producers::snapshot`] serialized. Also returns the offset from which the
     /// caller must replay batches.
     pub fn from_snapshot(bytes: &[u8]) -> Result<(Self, Offset), SnapshotError> {
-        let [version @ (SNAPSHOT_VERSION | SNAPSHOT_VERSION_OWN), body @ ..] = bytes else {
+        let [version @ (SNAPSHOT_VERSION | SNAPSHOT_VERSION_PROMOTED), body @ ..] = bytes else {
             return Err(SnapshotError);
         };
-        let are_own = *version == SNAPSHOT_VERSION_OWN;
-        let (snapshot, rest) = postcard::take_from_bytes::<Snapshot>(body).map_err(|_| SnapshotError)?;
+        let is_promoted = *version == SNAPSHOT_VERSION_PROMOTED;
+        let (snapshot, rest) =
+            postcard::take_from_bytes::<ProducerStateSnapshot>(body).map_err(|_| SnapshotError)?;
         let (markers, rest) = match postcard::take_from_bytes::<SortedMap<_, _>>(rest) {
             Ok((markers, rest)) if !markers.is_empty() => (markers, rest),
             _ => (SortedMap::new(), rest),
         };
-        let lists_fit = snapshot.producers.iter().all(|(_, p)| p.batches.len() <= RETAINED_BATCHES_MAX);
-        if !rest.is_empty() || !lists_fit {
+        let is_within_limit = snapshot.producers.iter().all(|(_, p)| p.batches.len() <= RETAINED_BATCHES_MAX);
+        if !rest.is_empty() || !is_within_limit {
             return Err(SnapshotError);
         }
         let producers: SortedMap<_, _> = snapshot.producers.into_iter().collect();
         let open = producers.values().filter_map(|producer| producer.open_transaction).collect();
-        Ok((Self { producers, open, markers, aborted: AbortedIndex::default(), are_own }, snapshot.end))
+        Ok((Self { producers, open, markers, aborted: AbortedIndex::default(), is_promoted }, snapshot.end))
     }
 
     /// Panics if a producer's retained batches or the set of open transactions are inconsistent.
@@ -509,7 +518,10 @@ impl Producers {
             self.producers.values().filter_map(|producer| producer.open_transaction).collect();
         assert_eq!(open, self.open, "the set of open transactions matches the producers");
         for (id, producer) in &self.producers {
-            assert!(producer.batches.len() <= RETAINED_BATCHES_MAX, "producer {id} retains at most five batches");
+            assert!(
+                producer.batches.len() <= RETAINED_BATCHES_MAX,
+                "producer {id} retains at most five batches"
+            );
             for (a, b) in producer.batches.iter().zip(producer.batches.iter().skip(1)) {
                 assert!(
                     a.last_offset < b.base_offset,

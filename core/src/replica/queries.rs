@@ -2,9 +2,11 @@
 //! matches a timestamp.
 
 use super::epochs::EpochEnd;
-use super::leader::{HighWatermark, LeaderState};
+use super::leader::{HighWatermarkStatus, LeaderState};
 use super::producers::Producers;
-use super::{Aborted, Epochs, FetchOutcome, FollowerFetch, Replica, Role, Settings, isr};
+use super::{
+    AbortedTxn, FetchOutcome, FollowerFetch, LeaderEpochIndex, Replica, ReplicaRole, ReplicaSettings, isr,
+};
 use crate::error_code::ErrorCode;
 use crate::ids::{BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TopicPartition};
 use crate::time::Timestamp;
@@ -29,7 +31,7 @@ impl Isolation {
 
 /// The parameters of a consumer's fetch from one partition: offset, epochs and isolation level.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct FetchFrom {
+pub struct ConsumerFetchParams {
     /// The offset of the next record that the consumer wants to read.
     pub offset: Offset,
     /// The leader epoch in the consumer's metadata, used for fencing (KIP-320).
@@ -41,7 +43,7 @@ pub struct FetchFrom {
     /// offset.
     pub isolation: Isolation,
     /// Whether a follower replica may serve the fetch (KIP-392).
-    pub from_follower: bool,
+    pub allow_follower: bool,
 }
 
 /// The offset up to which a fetch may read a partition, and the partition's offsets to report in the response.
@@ -101,7 +103,7 @@ pub struct ActiveProducer {
 }
 
 /// The negative timestamps that have a special meaning in a ListOffsets request.
-mod special {
+mod special_timestamps {
     pub(super) const LATEST: i64 = -1;
     pub(super) const EARLIEST: i64 = -2;
     /// Requests the offset of the record with the largest timestamp (KIP-734).
@@ -121,20 +123,20 @@ impl Replica {
     }
 
     /// Returns the replica's current role: leader, follower or offline.
-    pub const fn role(&self) -> &Role {
+    pub const fn role(&self) -> &ReplicaRole {
         &self.role
     }
 
     /// Returns the replica's current settings.
-    pub const fn settings(&self) -> &Settings {
+    pub const fn settings(&self) -> &ReplicaSettings {
         &self.settings
     }
 
     /// Returns the leader epoch, or `None` if this replica is not the leader.
     pub const fn leader_epoch(&self) -> Option<LeaderEpoch> {
         match &self.role {
-            Role::Leader(leader) => Some(leader.leader_epoch),
-            Role::Follower(_) | Role::Offline(_) => None,
+            ReplicaRole::Leader(leader) => Some(leader.leader_epoch),
+            ReplicaRole::Follower(_) | ReplicaRole::Offline(_) => None,
         }
     }
 
@@ -162,22 +164,26 @@ impl Replica {
     /// it is open.
     pub fn last_stable_offset(&self) -> Offset {
         let open = planted!(StableBeforeOpen, None, self.producers.first_unstable_offset());
-        let unstable = open.into_iter().chain(self.ending.first_offset());
+        let unstable = open.into_iter().chain(self.unreplicated_transactions.first_offset());
         // Retention may have deleted the start of an open transaction.
         unstable.map(|first| first.max(self.log.start)).fold(self.high_watermark, Offset::min)
     }
 
     /// Returns the end offset of a read within `bounds`, and the aborted transactions that the reader must
     /// skip. A `read_committed` read ends early if it would span too many aborted transactions.
-    pub fn aborted_for(&self, from: FetchFrom, bounds: &FetchBounds) -> (Offset, Vec<Aborted>) {
-        if from.isolation == Isolation::ReadUncommitted {
+    pub fn read_end_and_aborted(
+        &self,
+        params: ConsumerFetchParams,
+        bounds: &FetchBounds,
+    ) -> (Offset, Vec<AbortedTxn>) {
+        if params.isolation == Isolation::ReadUncommitted {
             return (bounds.end, Vec::new());
         }
         let count_max = self.settings.aborted_per_read_max;
-        let end = self.producers.aborted().read_end(from.offset, bounds.end, count_max);
+        let end = self.producers.aborted().read_end(params.offset, bounds.end, count_max);
         (
             planted!(ReadEndsWithAbortedList, bounds.end, end),
-            self.producers.aborted().within(from.offset, end),
+            self.producers.aborted().overlapping(params.offset, end),
         )
     }
 
@@ -187,7 +193,7 @@ impl Replica {
     }
 
     /// Returns the log's leader epoch index.
-    pub const fn epochs(&self) -> &Epochs {
+    pub const fn epochs(&self) -> &LeaderEpochIndex {
         &self.epochs
     }
 
@@ -200,7 +206,7 @@ impl Replica {
     /// Serializes the producer state for a checkpoint at the log end. Returns `None` while an append is in
     /// flight, or if the replica is permanently offline.
     pub fn producers_snapshot(&self) -> Option<Vec<u8>> {
-        let is_settled = self.log.end == self.log.next && !self.has_ended();
+        let is_settled = self.log.end == self.log.next && !self.is_terminated();
         is_settled.then(|| self.producers.snapshot(self.log.end))
     }
 
@@ -214,33 +220,35 @@ impl Replica {
 
     /// Returns the range that a consumer's fetch may read, or the error to respond with. Checks the leader
     /// epoch first, then divergence, then the offset range.
-    pub fn fetch_bounds(&self, from: FetchFrom) -> Result<FetchBounds, ErrorCode> {
-        match (&self.role, from.from_follower) {
-            (Role::Follower(follower), true) => fence(from.current_leader_epoch, follower.leader_epoch)?,
-            _ => drop(self.fence(from.current_leader_epoch)?),
+    pub fn fetch_bounds(&self, params: ConsumerFetchParams) -> Result<FetchBounds, ErrorCode> {
+        match (&self.role, params.allow_follower) {
+            (ReplicaRole::Follower(follower), true) => {
+                check_epoch(params.current_leader_epoch, follower.leader_epoch)?
+            }
+            _ => drop(self.check_leader_epoch(params.current_leader_epoch)?),
         }
         let bounds = FetchBounds {
-            end: self.readable_end(from.isolation),
+            end: self.readable_end(params.isolation),
             high_watermark: self.high_watermark,
             last_stable_offset: self.last_stable_offset(),
             log_start: self.log.start,
             diverging: None,
         };
-        if let Some(fetched) = from.last_fetched_epoch {
+        if let Some(fetched) = params.last_fetched_epoch {
             let end = self.epochs.end_offset_for(fetched, self.log.end);
             if end == EpochEnd::UNDEFINED {
                 return Err(ErrorCode::OffsetOutOfRange);
             }
-            if end.epoch < fetched || end.end < from.offset {
+            if end.epoch < fetched || end.end < params.offset {
                 return Ok(FetchBounds { diverging: Some(end), ..bounds });
             }
         }
         // An offset between the high watermark and the log end is valid; there is just nothing to read yet
         // (CF-03).
-        if from.offset < self.log.start || from.offset > self.log.end {
+        if params.offset < self.log.start || params.offset > self.log.end {
             return Err(ErrorCode::OffsetOutOfRange);
         }
-        self.around_damage(from.offset, bounds)
+        self.limit_to_intact_records(params.offset, bounds)
     }
 
     /// Resolves a ListOffsets query for a timestamp or for a special value such as earliest or latest.
@@ -250,7 +258,7 @@ impl Replica {
         isolation: Isolation,
         current_leader_epoch: Option<LeaderEpoch>,
     ) -> Result<ListedOffset, ErrorCode> {
-        let leader_epoch = self.fence(current_leader_epoch)?;
+        let leader_epoch = self.check_leader_epoch(current_leader_epoch)?;
         let found = |offset, leader_epoch| {
             Ok(ListedOffset::Found { timestamp: Timestamp::NONE, offset, leader_epoch })
         };
@@ -259,27 +267,36 @@ impl Replica {
         let pointer = self.pointer();
         let has_uploaded = pointer.has_records() && pointer.end > self.log.start;
         match timestamp {
-            special::EARLIEST => found_with_epoch(self.log.start),
-            special::EARLIEST_LOCAL => found_with_epoch(self.log.local_start),
-            special::LATEST => found(self.known_end(isolation)?, leader_epoch),
-            special::MAX_TIMESTAMP => {
-                Ok(ListedOffset::LookupMaxTimestamp { end: self.known_end(isolation)? })
+            special_timestamps::EARLIEST => found_with_epoch(self.log.start),
+            special_timestamps::EARLIEST_LOCAL => found_with_epoch(self.log.local_start),
+            special_timestamps::LATEST => found(self.exact_readable_end(isolation)?, leader_epoch),
+            special_timestamps::MAX_TIMESTAMP => {
+                Ok(ListedOffset::LookupMaxTimestamp { end: self.exact_readable_end(isolation)? })
             }
-            special::LATEST_TIERED if has_uploaded => found(pointer.end.plus(-1), pointer.last_epoch),
-            special::EARLIEST_PENDING_UPLOAD if has_uploaded => found_with_epoch(pointer.end),
-            special::EARLIEST_PENDING_UPLOAD if self.settings.tiers => found_with_epoch(self.log.start),
-            special::LATEST_TIERED | special::EARLIEST_PENDING_UPLOAD => found(Offset(-1), LeaderEpoch::NONE),
+            special_timestamps::LATEST_TIERED if has_uploaded => {
+                found(pointer.end.plus(-1), pointer.last_epoch)
+            }
+            special_timestamps::EARLIEST_PENDING_UPLOAD if has_uploaded => found_with_epoch(pointer.end),
+            special_timestamps::EARLIEST_PENDING_UPLOAD if self.settings.is_tiering_enabled => {
+                found_with_epoch(self.log.start)
+            }
+            special_timestamps::LATEST_TIERED | special_timestamps::EARLIEST_PENDING_UPLOAD => {
+                found(Offset(-1), LeaderEpoch::NONE)
+            }
             time if time < 0 => Err(ErrorCode::UnsupportedVersion),
-            time => Ok(ListedOffset::Lookup { timestamp: Timestamp(time), end: self.known_end(isolation)? }),
+            time => Ok(ListedOffset::Lookup {
+                timestamp: Timestamp(time),
+                end: self.exact_readable_end(isolation)?,
+            }),
         }
     }
 
     /// Returns the end of the readable log, or OFFSET_NOT_AVAILABLE until the high watermark has reached the
     /// start of the leader's epoch (KIP-207).
-    fn known_end(&self, isolation: Isolation) -> Result<Offset, ErrorCode> {
+    fn exact_readable_end(&self, isolation: Isolation) -> Result<Offset, ErrorCode> {
         match &self.role {
-            Role::Leader(leader)
-                if !guard!(LatestOffsetKnown, leader.high_watermark != HighWatermark::Unknown) =>
+            ReplicaRole::Leader(leader)
+                if !guard!(LatestOffsetKnown, leader.high_watermark != HighWatermarkStatus::Unknown) =>
             {
                 Err(ErrorCode::OffsetNotAvailable)
             }
@@ -290,11 +307,11 @@ impl Replica {
     /// Returns the end offset of `epoch` for an OffsetForLeaderEpoch request (KIP-101, KIP-279, KIP-320).
     pub fn epoch_end(
         &self,
-        asked: LeaderEpoch,
+        epoch: LeaderEpoch,
         current_leader_epoch: Option<LeaderEpoch>,
     ) -> Result<EpochEnd, ErrorCode> {
-        self.fence(current_leader_epoch)?;
-        Ok(self.epochs.end_offset_for(asked, self.log.end))
+        self.check_leader_epoch(current_leader_epoch)?;
+        Ok(self.epochs.end_offset_for(epoch, self.log.end))
     }
 
     /// Returns the partition's producers for a DescribeProducers request (KIP-664). Fails unless this replica
@@ -317,9 +334,9 @@ impl Replica {
 
     /// Returns the leader epoch. Fails if this replica is not the leader, or if the client specified a
     /// different epoch (KIP-320).
-    fn fence(&self, believed: Option<LeaderEpoch>) -> Result<LeaderEpoch, ErrorCode> {
+    fn check_leader_epoch(&self, client_epoch: Option<LeaderEpoch>) -> Result<LeaderEpoch, ErrorCode> {
         let leader_epoch = self.leader()?.leader_epoch;
-        fence(believed, leader_epoch)?;
+        check_epoch(client_epoch, leader_epoch)?;
         Ok(leader_epoch)
     }
 
@@ -330,22 +347,22 @@ impl Replica {
     /// offsets up to the end of these appends are in range. Otherwise other followers would truncate records
     /// that the leader counts as replicated a moment later.
     pub fn follower_bounds(&self, fetch: &FollowerFetch) -> Result<FetchBounds, FetchOutcome> {
-        let leader = self.leader().map_err(FetchOutcome::refused)?;
+        let leader = self.leader().map_err(FetchOutcome::rejected)?;
         let FollowerFetch { broker, position, .. } = *fetch;
-        if !isr::is_of_epoch(position.leader_epoch, leader.leader_epoch) {
+        if !isr::is_current_epoch(position.leader_epoch, leader.leader_epoch) {
             let is_older = position.leader_epoch < leader.leader_epoch;
             let code = if is_older { ErrorCode::FencedLeaderEpoch } else { ErrorCode::UnknownLeaderEpoch };
-            return Err(FetchOutcome::refused(code));
+            return Err(FetchOutcome::rejected(code));
         }
         if broker == self.broker || !leader.replicas().contains(&broker) {
             // The follower may have newer partition metadata than this leader.
-            return Err(FetchOutcome::refused(ErrorCode::UnknownLeaderEpoch));
+            return Err(FetchOutcome::rejected(ErrorCode::UnknownLeaderEpoch));
         }
         let (log_start, log_end) = (self.log.start, self.log.end);
         if position.last_epoch != LeaderEpoch::NONE {
             let end = self.epochs.end_offset_for(position.last_epoch, log_end);
-            let parts = end.epoch < position.last_epoch || end.end < position.offset;
-            if end != EpochEnd::UNDEFINED && !guard!(FollowerNotDiverged, !parts) {
+            let is_diverged = end.epoch < position.last_epoch || end.end < position.offset;
+            if end != EpochEnd::UNDEFINED && !guard!(FollowerNotDiverged, !is_diverged) {
                 return Err(FetchOutcome::Diverging(end));
             }
         }
@@ -366,7 +383,7 @@ impl Replica {
             log_start,
             diverging: None,
         };
-        self.around_damage(position.offset, bounds).map_err(FetchOutcome::refused)
+        self.limit_to_intact_records(position.offset, bounds).map_err(FetchOutcome::rejected)
     }
 
     /// Whether a follower's empty log starts after the leader's log start and must be reset. An empty log has
@@ -381,13 +398,13 @@ impl Replica {
         // An earlier leader may have deleted more than this leader knows. A replica that moved back below that
         // offset and was elected before it caught up would assign committed offsets again.
         let may_be_deleted = position.offset <= self.high_watermark.max(leader.epoch_start);
-        !(may_be_deleted && leader.may_be_elected(fetch.broker))
+        !(may_be_deleted && leader.can_be_elected(fetch.broker))
     }
 
     /// Returns the replicas that may serve a consumer at `offset`, each with its log end offset: the leader,
     /// and the ISR members that have that offset (KIP-392). The list is empty on a follower.
     pub fn read_replicas(&self, offset: Offset) -> Vec<(BrokerId, Offset)> {
-        let Role::Leader(leader) = &self.role else { return Vec::new() };
+        let ReplicaRole::Leader(leader) = &self.role else { return Vec::new() };
         let mut serving = vec![(self.broker, self.log.end)];
         for (broker, progress) in &leader.isr.followers {
             if leader.isr().contains(broker) && progress.log_start <= offset && offset <= progress.end {
@@ -398,11 +415,11 @@ impl Replica {
     }
 }
 
-fn fence(believed: Option<LeaderEpoch>, leader_epoch: LeaderEpoch) -> Result<(), ErrorCode> {
-    let believed = believed.filter(|epoch| *epoch >= LeaderEpoch(0)).unwrap_or(leader_epoch);
-    if guard!(FetchLeaderEpoch, believed == leader_epoch) {
+fn check_epoch(client_epoch: Option<LeaderEpoch>, leader_epoch: LeaderEpoch) -> Result<(), ErrorCode> {
+    let client_epoch = client_epoch.filter(|epoch| *epoch >= LeaderEpoch(0)).unwrap_or(leader_epoch);
+    if guard!(FetchLeaderEpoch, client_epoch == leader_epoch) {
         Ok(())
-    } else if believed < leader_epoch {
+    } else if client_epoch < leader_epoch {
         Err(ErrorCode::FencedLeaderEpoch)
     } else {
         Err(ErrorCode::UnknownLeaderEpoch)

@@ -1,8 +1,8 @@
 //! Rebuilds a replica's log end offset, epoch index and producer state from the batch headers in its log.
 
-use super::epochs::Epochs;
+use super::epochs::LeaderEpochIndex;
 use super::producers::Producers;
-use crate::batch::{BatchHeader, Content};
+use crate::batch::{BatchContent, BatchHeader};
 use crate::ids::Offset;
 use crate::planted;
 
@@ -18,7 +18,7 @@ pub struct CorruptLog {
 
 /// The offsets, epoch index and producer state recovered from a log, from which a replica is created.
 #[derive(Clone, Debug, Default)]
-pub struct Recovered {
+pub struct RecoveredLog {
     /// The log start offset: the first retained offset.
     pub log_start: Offset,
     /// The log end offset: the offset after the last batch.
@@ -28,7 +28,7 @@ pub struct Recovered {
     /// The last checkpointed high watermark. It may be outdated, so it is only a lower bound.
     pub high_watermark: Offset,
     /// The leader epoch index of the entire log.
-    pub epochs: Epochs,
+    pub epochs: LeaderEpochIndex,
     /// The producer state as of the log end.
     pub producers: Producers,
 }
@@ -38,15 +38,15 @@ pub struct Recovered {
 /// The epoch index needs every batch after its checkpoint, and the producer state needs every batch after its
 /// snapshot. Passing earlier batches as well is harmless.
 #[derive(Clone, Debug, Default)]
-pub struct Recovery {
+pub struct ReplicaRecovery {
     log_start: Offset,
     log_end: Offset,
-    epochs: Epochs,
+    epochs: LeaderEpochIndex,
     producers: Producers,
     producers_end: Offset,
 }
 
-impl Recovery {
+impl ReplicaRecovery {
     /// Starts a recovery at the log start offset, without a checkpoint.
     pub fn from_log_start(log_start: Offset) -> Self {
         Self { log_start, log_end: log_start, producers_end: log_start, ..Self::default() }
@@ -58,25 +58,25 @@ impl Recovery {
     /// `checkpoint_end`, the caller must also pass the batches in between.
     pub fn from_checkpoint(
         log_start: Offset,
-        at: Offset,
-        epochs: Epochs,
+        checkpoint_end: Offset,
+        epochs: LeaderEpochIndex,
         producers: (Producers, Offset),
     ) -> Self {
         let (producers, producers_end) = producers;
-        Self { log_start, log_end: at.max(log_start), epochs, producers, producers_end }
+        Self { log_start, log_end: checkpoint_end.max(log_start), epochs, producers, producers_end }
     }
 
     /// Applies the next batch of the log. Fails if its offsets or leader epoch are inconsistent with the
     /// preceding batches.
-    pub fn observe(&mut self, batch: &BatchHeader, content: Content) -> Result<(), CorruptLog> {
+    pub fn observe(&mut self, batch: &BatchHeader, content: BatchContent) -> Result<(), CorruptLog> {
         let corrupt = |fault| Err(CorruptLog { base_offset: batch.base_offset, fault });
         if batch.last_offset_delta < 0 {
             return corrupt("its last offset lies before its first");
         }
         // Records may have been deleted up to the middle of the first batch (KIP-107).
-        let is_cut_by_start = batch.base_offset < self.log_start && self.log_end == self.log_start;
-        let is_cut_by_start = planted!(LogStartInsideBatch, false, is_cut_by_start);
-        if batch.base_offset >= self.log_end || is_cut_by_start {
+        let straddles_log_start = batch.base_offset < self.log_start && self.log_end == self.log_start;
+        let straddles_log_start = planted!(LogStartInsideBatch, false, straddles_log_start);
+        if batch.base_offset >= self.log_end || straddles_log_start {
             self.log_end = self.log_end.max(batch.next_offset());
         } else if batch.next_offset() > self.log_end {
             return corrupt("it overlaps the batch before");
@@ -100,34 +100,34 @@ impl Recovery {
 
     /// Completes the recovery and returns the state from which a replica starts. `flushed` is the offset up to
     /// which the log is known to be durable, and `high_watermark` is the checkpointed value.
-    pub fn finish(self, flushed: Offset, high_watermark: Offset) -> Recovered {
+    pub fn finish(self, flushed: Offset, high_watermark: Offset) -> RecoveredLog {
         let Self { log_start, log_end, mut epochs, mut producers, .. } = self;
         producers.aborted_mut().truncate_start(log_start);
         epochs.truncate_start(log_start);
-        Recovered { log_start, log_end, flushed: flushed.min(log_end), high_watermark, epochs, producers }
+        RecoveredLog { log_start, log_end, flushed: flushed.min(log_end), high_watermark, epochs, producers }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::batch::{Builder, Codec};
+    use crate::batch::{BatchBuilder, Codec};
     use crate::ids::{LeaderEpoch, ProducerEpoch, ProducerId, Sequence};
     use crate::time::Timestamp;
 
     fn batch(base_offset: i64, sequence: i32, records: i32) -> BatchHeader {
         let mut builder =
-            Builder::new(Codec::None).idempotent(ProducerId(7), ProducerEpoch(0), Sequence(sequence));
+            BatchBuilder::new(Codec::None).idempotent(ProducerId(7), ProducerEpoch(0), Sequence(sequence));
         (0..records).for_each(|_| builder.push(Timestamp(1), None, Some(b"value"), &[]));
         let header = *builder.build().header();
         BatchHeader { base_offset: Offset(base_offset), leader_epoch: LeaderEpoch(1), ..header }
     }
 
     #[test]
-    fn a_log_that_starts_inside_a_batch_is_whole() {
-        let mut recovery = Recovery::from_log_start(Offset(2));
-        recovery.observe(&batch(0, 0, 5), Content::Records).unwrap();
-        recovery.observe(&batch(5, 5, 1), Content::Records).unwrap();
+    fn log_that_starts_inside_a_batch_is_valid() {
+        let mut recovery = ReplicaRecovery::from_log_start(Offset(2));
+        recovery.observe(&batch(0, 0, 5), BatchContent::Records).unwrap();
+        recovery.observe(&batch(5, 5, 1), BatchContent::Records).unwrap();
         let recovered = recovery.finish(Offset(0), Offset(2));
         assert_eq!((recovered.log_start, recovered.log_end), (Offset(2), Offset(6)));
         let (_, producer) = recovered.producers.iter().next().expect("the producer is known");
@@ -135,9 +135,9 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_that_overlaps_another_is_corruption() {
-        let mut recovery = Recovery::from_log_start(Offset(0));
-        recovery.observe(&batch(0, 0, 5), Content::Records).unwrap();
-        assert!(recovery.observe(&batch(3, 5, 5), Content::Records).is_err());
+    fn overlapping_batch_is_reported_as_corruption() {
+        let mut recovery = ReplicaRecovery::from_log_start(Offset(0));
+        recovery.observe(&batch(0, 0, 5), BatchContent::Records).unwrap();
+        assert!(recovery.observe(&batch(3, 5, 5), BatchContent::Records).is_err());
     }
 }

@@ -3,10 +3,10 @@
 use crate::batch::TimestampType;
 use std::time::Duration;
 
-/// The settings that the replica state machine applies. Validation settings are in [`crate::batch::Rules`], and
+/// The settings that the replica state machine applies. Validation settings are in [`crate::batch::ValidationRules`], and
 /// retention settings in [`crate::retention`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Settings {
+pub struct ReplicaSettings {
     /// `min.insync.replicas`: the minimum ISR size for committing records and accepting `acks=all` writes.
     pub min_isr: usize,
     /// `highwater.acks.durable`: the high watermark counts only flushed records, so a power loss cannot remove
@@ -25,13 +25,13 @@ pub struct Settings {
     /// `replica.lag.time.max.ms`: a follower that lags for longer than this is removed from the ISR.
     pub lag_max: Duration,
     /// Whether `cleanup.policy` includes `delete`, which permits DeleteRecords requests.
-    pub deletes: bool,
+    pub allow_deletion: bool,
     /// Whether old records move from the local disk to the object store: `remote.storage.enable` is set and the
     /// topic is not compacted.
-    pub tiers: bool,
+    pub is_tiering_enabled: bool,
     /// The condition under which a newly elected replica restores records from the partition's backup before it
     /// leads.
-    pub backup: BackupUse,
+    pub backup: BackupRestorePolicy,
     /// Whether the topic is a mirror that has not been promoted, so that its batches come from a source
     /// cluster.
     pub is_mirror: bool,
@@ -40,7 +40,7 @@ pub struct Settings {
     pub aborted_per_read_max: usize,
 }
 
-impl Default for Settings {
+impl Default for ReplicaSettings {
     /// Returns Kafka's default settings.
     fn default() -> Self {
         Self {
@@ -52,9 +52,9 @@ impl Default for Settings {
             producer_expiration_ms: 86_400_000,
             producer_check_interval: Duration::from_secs(600),
             lag_max: Duration::from_millis(30_000),
-            deletes: true,
-            tiers: false,
-            backup: BackupUse::None,
+            allow_deletion: true,
+            is_tiering_enabled: false,
+            backup: BackupRestorePolicy::None,
             is_mirror: false,
             aborted_per_read_max: 500,
         }
@@ -64,7 +64,7 @@ impl Default for Settings {
 /// The condition under which a newly elected replica restores records from its partition's backup before it
 /// leads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BackupUse {
+pub enum BackupRestorePolicy {
     /// Do not restore missing records from the backup. Used for mirrors, whose source cluster has the records.
     None,
     /// Restore only if the local log ends before the backup does. Used for compacted topics, where two valid

@@ -15,14 +15,17 @@
 //! The replica never accesses the store itself. Its uploader polls [`Replica::tier_need`] and downloads the
 //! missing data.
 
-use super::exchange::CutReason;
-use super::{BackupUse, Effect, Epochs, FollowerState, Leadership, Replica, Role};
+use super::exchange::TruncationReason;
+use super::{
+    BackupRestorePolicy, FollowerState, LeaderAssignment, LeaderEpochIndex, Replica, ReplicaEffect,
+    ReplicaRole,
+};
 use crate::batch::StampedBatch;
 use crate::error_code::ErrorCode;
 use crate::ids::{LeaderEpoch, Offset, Token};
 use crate::machine::Outbox;
 use crate::sorted::SortedSet;
-use crate::tier::{Border, Pointer, PointerKind};
+use crate::tier::{ManifestPointer, PointerKind, ProducerSnapshot};
 use crate::time::{Instant, Now};
 use crate::{guard, planted};
 use std::sync::Arc;
@@ -30,41 +33,41 @@ use std::time::Duration;
 
 /// How long a follower waits for the object store after an `InStore` reply before it fetches from the leader
 /// again. The manifest pointer may have changed by then.
-const REFUSED_PAUSE: Duration = Duration::from_secs(1);
+const REFETCH_BACKOFF: Duration = Duration::from_secs(1);
 
 /// A replica's state for tiered storage and backups: the manifest pointer, and the work that waits for the
 /// object store.
 #[derive(Debug)]
-pub(super) struct Tier {
-    pointer: Pointer,
+pub(super) struct ReplicaTierState {
+    pointer: ManifestPointer,
     /// The leader epochs and producer state of the records that are no longer on the local disk.
-    border: Option<Arc<Border>>,
+    producer_snapshot: Option<Arc<ProducerSnapshot>>,
     /// The offset below which records were deliberately deleted. It overrides the lower start offset of an
     /// outdated manifest pointer.
     pub(super) deleted_before: Offset,
     /// The leadership that this replica was elected to, postponed until its log has caught up with the object
     /// store.
-    pub(super) elected: Option<Leadership>,
+    pub(super) pending_leadership: Option<LeaderAssignment>,
     /// Whether the follower must reset its log to the end of the object store.
-    skips_ahead: bool,
+    should_skip_ahead: bool,
     /// The time until which the follower pauses fetching, because the leader no longer has the next offset on
     /// its disk.
-    pub(super) asks_again_at: Option<Instant>,
+    pub(super) refetch_at: Option<Instant>,
     /// Whether all batches that the backup can provide have been downloaded into the log.
     is_downloaded: bool,
     /// The watch tokens of readers that wait for data from the object store.
     pub(super) watches: SortedSet<Token>,
 }
 
-impl Default for Tier {
+impl Default for ReplicaTierState {
     fn default() -> Self {
         Self {
-            pointer: Pointer::NONE,
-            border: None,
+            pointer: ManifestPointer::NONE,
+            producer_snapshot: None,
             deleted_before: Offset::ZERO,
-            elected: None,
-            skips_ahead: false,
-            asks_again_at: None,
+            pending_leadership: None,
+            should_skip_ahead: false,
+            refetch_at: None,
             is_downloaded: false,
             watches: SortedSet::new(),
         }
@@ -74,15 +77,15 @@ impl Default for Tier {
 /// The data that a replica needs its uploader to download from the object store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TierNeed {
-    /// The producer snapshot of the current manifest, to be delivered as [`super::Input::Border`].
-    Border,
+    /// The producer snapshot of the current manifest, to be delivered as [`super::Input::ProducerSnapshot`].
+    ProducerSnapshot,
     /// The backup's batches starting at this offset, to be delivered as [`super::Input::Downloaded`].
     Batches(Offset),
 }
 
 impl Replica {
-    /// Returns the committed manifest pointer, or [`Pointer::NONE`] if the partition has none.
-    pub const fn pointer(&self) -> &Pointer {
+    /// Returns the committed manifest pointer, or [`ManifestPointer::NONE`] if the partition has none.
+    pub const fn pointer(&self) -> &ManifestPointer {
         &self.tier.pointer
     }
 
@@ -94,32 +97,32 @@ impl Replica {
 
     /// Returns the manifest pointer through which to read `offset`, or `None` unless the offset is only in the
     /// object store.
-    pub fn cold_pointer(&self, offset: Offset) -> Option<Pointer> {
+    pub fn cold_pointer(&self, offset: Offset) -> Option<ManifestPointer> {
         let is_cold = self.log.start <= offset && offset < self.log.local_start;
         is_cold.then_some(self.tier.pointer)
     }
 
     /// Returns the end offset of the producer snapshot that this replica has loaded from the object store, if
     /// any.
-    pub fn border_end(&self) -> Option<Offset> {
-        self.tier.border.as_ref().map(|border| border.end)
+    pub fn producer_snapshot_end(&self) -> Option<Offset> {
+        self.tier.producer_snapshot.as_ref().map(|snapshot| snapshot.end)
     }
 
     /// Whether the replica was elected leader but must catch up with the object store before it leads.
-    pub const fn waits_to_lead(&self) -> bool {
-        self.tier.elected.is_some()
+    pub const fn is_waiting_to_lead(&self) -> bool {
+        self.tier.pending_leadership.is_some()
     }
 
     /// Whether the follower has paused fetching from its leader to wait for the object store.
-    pub(crate) const fn waits_to_follow(&self) -> bool {
-        self.tier.asks_again_at.is_some()
+    pub(crate) const fn is_waiting_to_follow(&self) -> bool {
+        self.tier.refetch_at.is_some()
     }
 
     /// Handles the leader's reply that the next offset is only in the object store: pauses fetching and
     /// schedules a log reset to the store's end.
     pub(super) fn skip_ahead(&mut self, now: Now) {
-        self.tier.skips_ahead = true;
-        self.tier.asks_again_at = Some(now.mono + REFUSED_PAUSE);
+        self.tier.should_skip_ahead = true;
+        self.tier.refetch_at = Some(now.mono + REFETCH_BACKOFF);
     }
 
     /// Whether the local log contains all records that the manifest pointer covers, or contained them before
@@ -140,18 +143,18 @@ impl Replica {
     /// Returns the data that the uploader must download from the object store for this replica, if any.
     pub fn tier_need(&self) -> Option<TierNeed> {
         let pointer = &self.tier.pointer;
-        if self.has_ended() || !pointer.has_records() {
+        if self.is_terminated() || !pointer.has_records() {
             return None;
         }
         match pointer.kind {
             PointerKind::Saved | PointerKind::Restoring => {
-                let downloads = self.waits_to_lead() && self.must_catch_up();
-                downloads.then_some(TierNeed::Batches(self.log.next))
+                let should_download = self.is_waiting_to_lead() && self.must_catch_up();
+                should_download.then_some(TierNeed::Batches(self.log.next))
             }
             PointerKind::Tiered if self.agrees_with_pointer() => {
-                self.lacks_history().then_some(TierNeed::Border)
+                self.is_missing_history().then_some(TierNeed::ProducerSnapshot)
             }
-            PointerKind::Tiered => self.wants_store_end().then_some(TierNeed::Border),
+            PointerKind::Tiered => self.should_reset_to_store_end().then_some(TierNeed::ProducerSnapshot),
         }
     }
 
@@ -160,20 +163,22 @@ impl Replica {
     ///
     /// A crash during DeleteRecords causes this state: the disk has the new log start, but the manifest pointer
     /// does not.
-    pub(super) fn lacks_history(&self) -> bool {
-        self.tier.pointer.has_records() && self.log.start < self.log.local_start && self.tier.border.is_none()
+    pub(super) fn is_missing_history(&self) -> bool {
+        self.tier.pointer.has_records()
+            && self.log.start < self.log.local_start
+            && self.tier.producer_snapshot.is_none()
     }
 
-    fn wants_store_end(&self) -> bool {
-        let has_reason = self.waits_to_lead() || self.tier.skips_ahead;
-        has_reason && matches!(self.role, Role::Follower(_))
+    fn should_reset_to_store_end(&self) -> bool {
+        let has_reason = self.is_waiting_to_lead() || self.tier.should_skip_ahead;
+        has_reason && matches!(self.role, ReplicaRole::Follower(_))
     }
 
     /// Whether the log must catch up with the object store before this replica may lead.
     pub(super) fn must_catch_up(&self) -> bool {
         let pointer = &self.tier.pointer;
         match pointer.kind {
-            PointerKind::Saved => self.lacks_saved_records() && !self.tier.is_downloaded,
+            PointerKind::Saved => self.is_missing_backup_records() && !self.tier.is_downloaded,
             PointerKind::Restoring => self.log.next < pointer.end && !self.tier.is_downloaded,
             PointerKind::Tiered if !pointer.has_records() => self.log.next < pointer.end,
             PointerKind::Tiered => !guard!(StoreWins, self.agrees_with_pointer()),
@@ -182,7 +187,7 @@ impl Replica {
 
     /// Whether the backup has records that the local log has lost through a disk failure, a power loss or an
     /// unclean election.
-    fn lacks_saved_records(&self) -> bool {
+    fn is_missing_backup_records(&self) -> bool {
         let (pointer, epoch) = (&self.tier.pointer, self.epochs.latest());
         // A log with a later epoch than the backup has continued without it, and the backup must now follow the
         // log.
@@ -190,104 +195,113 @@ impl Replica {
             return false;
         }
         match self.settings.backup {
-            BackupUse::None => false,
-            BackupUse::IfShorter => self.log.next < pointer.end,
-            BackupUse::IfDifferent => self.log.next < pointer.end || epoch < pointer.last_epoch,
+            BackupRestorePolicy::None => false,
+            BackupRestorePolicy::IfShorter => self.log.next < pointer.end,
+            BackupRestorePolicy::IfDifferent => self.log.next < pointer.end || epoch < pointer.last_epoch,
         }
     }
 
     /// Returns the offset up to which the local log is a prefix of the backup with these epochs (KIP-101,
     /// KIP-279).
-    pub fn common_end(&self, theirs: &Epochs) -> Offset {
+    pub fn common_end(&self, backup_epochs: &LeaderEpochIndex) -> Offset {
         let mut end = self.log.next;
-        for ours in self.epochs.entries().iter().rev() {
-            let found = theirs.end_offset_for(ours.epoch, self.tier.pointer.end);
-            if theirs.entries().iter().any(|entry| entry.epoch == ours.epoch) {
-                return end.min(found.end);
+        for local in self.epochs.entries().iter().rev() {
+            let backup_end = backup_epochs.end_offset_for(local.epoch, self.tier.pointer.end);
+            if backup_epochs.entries().iter().any(|entry| entry.epoch == local.epoch) {
+                return end.min(backup_end.end);
             }
-            end = end.min(ours.start);
+            end = end.min(local.start);
         }
         end
     }
 
-    pub(super) fn take_backup_epochs(&mut self, theirs: &Epochs, out: &mut Outbox<Effect>) {
+    pub(super) fn truncate_to_backup(
+        &mut self,
+        backup_epochs: &LeaderEpochIndex,
+        out: &mut Outbox<ReplicaEffect>,
+    ) {
         if self.tier_need().is_none() || self.tier.pointer.is_tiered() || !self.is_settled() {
             return;
         }
-        let end = self.common_end(theirs);
+        let end = self.common_end(backup_epochs);
         if end >= self.log.next {
             return;
         }
         if end > self.log.local_start {
-            self.cut(end, CutReason::BehindStore, out);
+            self.truncate(end, TruncationReason::BehindStore, out);
         } else {
-            self.start_over(self.tier.pointer.start, CutReason::BehindStore, out);
+            self.reset_log(self.tier.pointer.start, TruncationReason::BehindStore, out);
         }
     }
 
     /// Returns the log start offset that would survive a crash of all brokers. For a tiered log, only the
     /// manifest pointer persists a log start below the local start.
     pub(super) fn durable_start(&self) -> Offset {
-        let has_two_starts = self.settings.tiers || self.tier.pointer.is_tiered();
+        let has_two_starts = self.settings.is_tiering_enabled || self.tier.pointer.is_tiered();
         if has_two_starts && !guard!(DeletionWaitsForPointer, self.tier.pointer.start >= self.log.start) {
             return self.tier.pointer.start;
         }
         self.log.start
     }
 
-    pub(super) fn take_pointer(&mut self, now: Now, pointer: Pointer, out: &mut Outbox<Effect>) {
-        if self.has_ended() || pointer.version < self.tier.pointer.version {
+    pub(super) fn handle_pointer(
+        &mut self,
+        now: Now,
+        pointer: ManifestPointer,
+        out: &mut Outbox<ReplicaEffect>,
+    ) {
+        if self.is_terminated() || pointer.version < self.tier.pointer.version {
             return;
         }
         self.tier.pointer = pointer;
         if !pointer.is_tiered() {
-            self.tier.border = None;
+            self.tier.producer_snapshot = None;
         }
-        if let Role::Leader(leader) = &self.role
+        if let ReplicaRole::Leader(leader) = &self.role
             && self.must_catch_up()
         {
             // Another leader has uploaded records, so the same metadata update also ends this replica's
             // leadership.
-            let nobody = FollowerState::new(None, leader.leader_epoch, leader.partition_epoch());
-            self.stop_leading(nobody, out);
+            let leaderless = FollowerState::new(None, leader.leader_epoch, leader.partition_epoch());
+            self.stop_leading(leaderless, out);
         }
-        self.follow_pointer(now, out);
-        self.advance(out);
+        self.reconcile_with_pointer(now, out);
+        self.advance_high_watermark(out);
     }
 
     /// Aligns the log start with the manifest pointer, and starts a postponed leadership once the log has
     /// caught up. Called whenever the pointer, the log or the postponed leadership changes.
-    pub(super) fn follow_pointer(&mut self, now: Now, out: &mut Outbox<Effect>) {
+    pub(super) fn reconcile_with_pointer(&mut self, now: Now, out: &mut Outbox<ReplicaEffect>) {
         if self.tier.pointer.version == 0 {
             return;
         }
-        self.place_start(out);
+        self.align_log_start(out);
         let is_empty = self.log.local_start == self.log.next;
         let is_behind = self.tier.pointer.is_tiered() && !self.agrees_with_pointer();
-        self.tier.skips_ahead = is_behind && (is_empty || self.tier.skips_ahead);
-        if !self.waits_to_lead() || !self.is_settled() {
+        self.tier.should_skip_ahead = is_behind && (is_empty || self.tier.should_skip_ahead);
+        if !self.is_waiting_to_lead() || !self.is_settled() {
             return;
         }
-        if !self.must_catch_up() && !self.lacks_history() {
-            let leadership = self.tier.elected.take().expect("a leadership is pending");
-            self.begin_leading(now, leadership, out);
-            self.carry_on_leading(now, out);
-        } else if self.log.next < self.tier.pointer.start && self.needs_no_border() {
+        if !self.must_catch_up() && !self.is_missing_history() {
+            let leadership = self.tier.pending_leadership.take().expect("a leadership is pending");
+            self.become_leader(now, leadership, out);
+            self.apply_leadership_change(now, out);
+        } else if self.log.next < self.tier.pointer.start && self.can_reset_without_snapshot() {
             self.tier.deleted_before = self.tier.deleted_before.max(self.tier.pointer.start);
-            self.start_over(self.tier.pointer.start, CutReason::BehindStore, out);
+            self.reset_log(self.tier.pointer.start, TruncationReason::BehindStore, out);
         }
     }
 
-    fn needs_no_border(&self) -> bool {
+    fn can_reset_without_snapshot(&self) -> bool {
         !self.tier.pointer.is_tiered() || !self.tier.pointer.has_records()
     }
 
     /// Aligns the log start with the manifest pointer if the object store's records reach the local log, and
     /// otherwise with the first offset on disk.
-    fn place_start(&mut self, out: &mut Outbox<Effect>) {
+    fn align_log_start(&mut self, out: &mut Outbox<ReplicaEffect>) {
         let pointer = self.tier.pointer;
-        let joins_disk = pointer.is_tiered() && self.log.local_start <= pointer.end;
-        if !joins_disk {
+        let is_contiguous = pointer.is_tiered() && self.log.local_start <= pointer.end;
+        if !is_contiguous {
             if self.log.start < self.log.local_start {
                 self.advance_log_start(self.log.local_start, out);
             }
@@ -297,84 +311,99 @@ impl Replica {
         if start < self.log.start {
             // A log that was just opened or reset knows only its local start offset.
             self.log.start = start;
-            self.log.start_kept = self.log.start_kept.min(start);
-            self.tier.border = None;
+            self.log.persisted_start = self.log.persisted_start.min(start);
+            self.tier.producer_snapshot = None;
         }
         if pointer.start > self.log.start {
             self.advance_log_start(pointer.start.min(self.high_watermark), out);
         }
     }
 
-    pub(super) fn take_border(&mut self, now: Now, border: Arc<Border>, out: &mut Outbox<Effect>) {
+    pub(super) fn handle_producer_snapshot(
+        &mut self,
+        now: Now,
+        snapshot: Arc<ProducerSnapshot>,
+        out: &mut Outbox<ReplicaEffect>,
+    ) {
         let pointer = self.tier.pointer;
-        if self.has_ended() || !pointer.is_tiered() || border.end > pointer.end || self.log.is_cutting {
+        if self.is_terminated()
+            || !pointer.is_tiered()
+            || snapshot.end > pointer.end
+            || self.log.is_truncating
+        {
             return;
         }
-        if self.agrees_at(border.end, border.last_epoch()) {
-            if border.end >= self.log.local_start {
-                let is_first = self.tier.border.replace(border).is_none();
+        if self.agrees_at(snapshot.end, snapshot.last_epoch()) {
+            if snapshot.end >= self.log.local_start {
+                let is_first = self.tier.producer_snapshot.replace(snapshot).is_none();
                 if is_first {
-                    self.learn_from_border();
-                    self.follow_pointer(now, out);
+                    self.merge_producer_snapshot();
+                    self.reconcile_with_pointer(now, out);
                 }
             }
-        } else if self.wants_store_end() && !self.agrees_with_pointer() && self.is_settled() {
-            self.start_over(border.end, CutReason::BehindStore, out);
-            self.place_start(out);
+        } else if self.should_reset_to_store_end() && !self.agrees_with_pointer() && self.is_settled() {
+            self.reset_log(snapshot.end, TruncationReason::BehindStore, out);
+            self.align_log_start(out);
             // `handle_truncated` merges the snapshot once the reset has completed.
-            self.tier.border = Some(border);
+            self.tier.producer_snapshot = Some(snapshot);
         }
     }
 
     /// Merges the producer snapshot's epochs and producer state, which cover the records before the local log,
     /// into the state derived from local batches.
-    pub(super) fn learn_from_border(&mut self) {
-        let Some(border) = &self.tier.border else { return };
-        self.epochs.prepend(&border.epochs, self.log.local_start);
+    pub(super) fn merge_producer_snapshot(&mut self) {
+        let Some(snapshot) = &self.tier.producer_snapshot else { return };
+        self.epochs.prepend(&snapshot.epochs, self.log.local_start);
         self.epochs.truncate_start(self.log.start);
-        planted!(BorderHasProducers, (), self.producers.add_older(&border.producers));
+        planted!(BorderHasProducers, (), self.producers.merge_older(&snapshot.producers));
     }
 
     /// Discards the producer snapshot and any pending skip to the store's end. Called when the log is reset,
     /// which invalidates its history.
-    pub(super) fn forget_border(&mut self) {
-        self.tier.border = None;
-        self.tier.asks_again_at = None;
-        self.tier.skips_ahead = false;
+    pub(super) fn clear_producer_snapshot(&mut self) {
+        self.tier.producer_snapshot = None;
+        self.tier.refetch_at = None;
+        self.tier.should_skip_ahead = false;
     }
 
-    pub(super) fn delete_local(&mut self, to: Offset, out: &mut Outbox<Effect>) {
-        if self.has_ended() || self.log.is_cutting || to <= self.log.local_start || to > self.high_watermark {
+    pub(super) fn delete_local(&mut self, to: Offset, out: &mut Outbox<ReplicaEffect>) {
+        if self.is_terminated()
+            || self.log.is_truncating
+            || to <= self.log.local_start
+            || to > self.high_watermark
+        {
             return;
         }
         let pointer = &self.tier.pointer;
         let is_uploaded = pointer.is_tiered() && to <= pointer.end && self.agrees_with_pointer();
-        let is_remembered = self.border_end().is_some_and(|end| to <= end);
-        if guard!(LocalDeletionBelowPointer, is_uploaded && is_remembered) {
+        let is_in_snapshot = self.producer_snapshot_end().is_some_and(|end| to <= end);
+        if guard!(LocalDeletionBelowPointer, is_uploaded && is_in_snapshot) {
             self.advance_local_start(to, out);
         }
     }
 
-    pub(super) fn advance_local_start(&mut self, to: Offset, out: &mut Outbox<Effect>) {
+    pub(super) fn advance_local_start(&mut self, to: Offset, out: &mut Outbox<ReplicaEffect>) {
         if to > self.log.local_start {
             self.log.local_start = to;
             self.producers.aborted_mut().truncate_start(to);
         }
-        out.push(Effect::AdvanceLogStart { to });
+        out.push(ReplicaEffect::AdvanceLogStart { to });
     }
 
-    pub(super) fn take_downloaded(
+    pub(super) fn append_downloaded(
         &mut self,
         now: Now,
         mut batches: Vec<StampedBatch>,
         is_last: bool,
-        out: &mut Outbox<Effect>,
+        out: &mut Outbox<ReplicaEffect>,
     ) {
-        let Some(leader_epoch) = self.tier.elected.as_ref().map(|leadership| leadership.leader_epoch) else {
+        let Some(leader_epoch) =
+            self.tier.pending_leadership.as_ref().map(|leadership| leadership.leader_epoch)
+        else {
             return;
         };
-        let is_wanted = !self.tier.pointer.is_tiered() && self.must_catch_up();
-        if !is_wanted || !self.is_settled() {
+        let is_needed = !self.tier.pointer.is_tiered() && self.must_catch_up();
+        if !is_needed || !self.is_settled() {
             return;
         }
         batches.retain(|batch| batch.header.next_offset() > self.log.end);
@@ -383,39 +412,44 @@ impl Replica {
         }
         self.append_replicated(now, batches, out);
         self.tier.is_downloaded = is_last;
-        self.follow_pointer(now, out);
+        self.reconcile_with_pointer(now, out);
     }
 
     /// Defers a leadership until the log has caught up with the object store. The replica is a follower without
     /// a leader in the meantime.
-    pub(super) fn postpone(&mut self, now: Now, leadership: Leadership, out: &mut Outbox<Effect>) {
+    pub(super) fn postpone_leadership(
+        &mut self,
+        now: Now,
+        leadership: LeaderAssignment,
+        out: &mut Outbox<ReplicaEffect>,
+    ) {
         self.stop_leading(FollowerState::new(None, leadership.leader_epoch, leadership.partition_epoch), out);
-        self.tier.elected = Some(leadership);
-        self.follow_pointer(now, out);
+        self.tier.pending_leadership = Some(leadership);
+        self.reconcile_with_pointer(now, out);
     }
 
     /// Changes the replica to the follower role, from any role.
-    pub(super) fn stop_leading(&mut self, follower: FollowerState, out: &mut Outbox<Effect>) {
-        self.give_up_leadership(ErrorCode::NotLeaderOrFollower, out);
-        self.role = Role::Follower(follower);
-        self.tier.elected = None;
-        self.tier.asks_again_at = None;
+    pub(super) fn stop_leading(&mut self, follower: FollowerState, out: &mut Outbox<ReplicaEffect>) {
+        self.fail_waiters(ErrorCode::NotLeaderOrFollower, out);
+        self.role = ReplicaRole::Follower(follower);
+        self.tier.pending_leadership = None;
+        self.tier.refetch_at = None;
         self.tier.is_downloaded = false;
         // Drop any epoch in which nothing was written, so that the epoch index again depends only on the log.
         self.epochs.truncate_end(self.log.next);
     }
 
-    pub(super) fn watch_store(&mut self, token: Token, out: &mut Outbox<Effect>) {
-        if matches!(self.role, Role::Offline(_)) {
-            out.push(Effect::Wake { token });
+    pub(super) fn watch_store(&mut self, token: Token, out: &mut Outbox<ReplicaEffect>) {
+        if matches!(self.role, ReplicaRole::Offline(_)) {
+            out.push(ReplicaEffect::Wake { token });
         } else {
             self.tier.watches.insert(token);
         }
     }
 
-    pub(super) fn wake_cold_readers(&mut self, out: &mut Outbox<Effect>) {
+    pub(super) fn wake_cold_readers(&mut self, out: &mut Outbox<ReplicaEffect>) {
         for token in std::mem::take(&mut self.tier.watches) {
-            out.push(Effect::Wake { token });
+            out.push(ReplicaEffect::Wake { token });
         }
     }
 }

@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 /// An aborted transaction: the offset range in which a `read_committed` consumer must skip one producer's
 /// records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Aborted {
+pub struct AbortedTxn {
     /// The producer that wrote the aborted transaction.
     pub producer_id: ProducerId,
     /// The offset of the transaction's first record.
@@ -25,17 +25,17 @@ pub struct Aborted {
 
 /// The aborted transactions of a log, sorted by the offsets of their markers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AbortedIndex(Vec<Aborted>);
+pub struct AbortedIndex(Vec<AbortedTxn>);
 
-impl From<Vec<Aborted>> for AbortedIndex {
-    fn from(entries: Vec<Aborted>) -> Self {
+impl From<Vec<AbortedTxn>> for AbortedIndex {
+    fn from(entries: Vec<AbortedTxn>) -> Self {
         assert!(entries.is_sorted_by_key(|entry| entry.last_offset), "markers are in log order");
         Self(entries)
     }
 }
 
 impl AbortedIndex {
-    pub(super) fn push(&mut self, aborted: Aborted) {
+    pub(super) fn push(&mut self, aborted: AbortedTxn) {
         self.0.push(aborted);
     }
 
@@ -44,12 +44,12 @@ impl AbortedIndex {
     }
 
     /// Returns the aborted transactions whose marker is in the offset range `from..until`.
-    pub fn marked_within(&self, from: Offset, until: Offset) -> &[Aborted] {
+    pub fn with_marker_in(&self, from: Offset, until: Offset) -> &[AbortedTxn] {
         &self.0[self.position(from)..self.position(until.max(from))]
     }
 
     /// Returns the aborted transactions that may have records in the offset range `from..until`.
-    pub fn within(&self, from: Offset, until: Offset) -> Vec<Aborted> {
+    pub fn overlapping(&self, from: Offset, until: Offset) -> Vec<AbortedTxn> {
         let mut found = Vec::new();
         for entry in self.0[self.position(from)..].iter().take_while(|_| from < until) {
             found.extend((entry.first_offset < until).then_some(entry));
@@ -80,7 +80,7 @@ pub struct AbortedBatches(SortedMap<(ProducerId, Offset), Offset>);
 
 impl AbortedBatches {
     /// Builds the per-producer index from a list of aborted transactions.
-    pub fn of(aborted: &[Aborted]) -> Self {
+    pub fn from_transactions(aborted: &[AbortedTxn]) -> Self {
         Self(
             aborted
                 .iter()
@@ -91,23 +91,23 @@ impl AbortedBatches {
 
     /// Whether the batch belongs to one of the aborted transactions.
     pub fn contains(&self, batch: &BatchHeader) -> bool {
-        let is_around = |((id, _), first): (&(ProducerId, Offset), &Offset)| {
+        let spans_batch = |((id, _), first): (&(ProducerId, Offset), &Offset)| {
             *id == batch.producer_id && *first <= batch.base_offset
         };
         batch.attributes.is_transactional()
-            && self.0.range((batch.producer_id, batch.base_offset)..).next().is_some_and(is_around)
+            && self.0.range((batch.producer_id, batch.base_offset)..).next().is_some_and(spans_batch)
     }
 }
 
 /// The ended transactions whose marker is not yet below the high watermark. They still hold back the last
 /// stable offset, because the next leader may lack the marker.
 #[derive(Debug, Default)]
-pub(super) struct Ending {
+pub(super) struct UnreplicatedTransactions {
     by_marker: VecDeque<EndedTransaction>,
     first_offsets: SortedSet<Offset>,
 }
 
-impl Ending {
+impl UnreplicatedTransactions {
     pub(super) fn push(&mut self, ended: EndedTransaction) {
         self.first_offsets.insert(ended.first_offset);
         self.by_marker.push_back(ended);

@@ -19,7 +19,7 @@ const TEXT_BYTES_MAX: usize = 1000;
 
 /// Declares an ACL enum with each variant's Kafka wire code and display name. The metadata log stores a variant
 /// by its index, so add new variants at the end.
-macro_rules! coded {
+macro_rules! acl_enum {
     ($(#[$meta:meta])* $name:ident, $what:literal { $($variant:ident = $code:literal $word:literal,)* }) => {
         $(#[$meta])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -48,7 +48,7 @@ macro_rules! coded {
     };
 }
 
-coded! {
+acl_enum! {
     /// An operation that an ACL allows or denies.
     Operation, "operation" {
         All = 2 "all",
@@ -68,7 +68,7 @@ coded! {
     }
 }
 
-coded! {
+acl_enum! {
     /// The type of resource that an ACL protects.
     ResourceType, "resource type" {
         Topic = 2 "topic",
@@ -80,15 +80,15 @@ coded! {
     }
 }
 
-coded! {
+acl_enum! {
     /// How an ACL's name matches resource names: literally or as a prefix.
-    Pattern, "pattern type" {
+    PatternType, "pattern type" {
         Literal = 3 "literal",
         Prefixed = 4 "prefixed",
     }
 }
 
-coded! {
+acl_enum! {
     /// Whether an ACL allows or denies its operation.
     Permission, "permission type" {
         Deny = 2 "deny",
@@ -98,7 +98,7 @@ coded! {
 
 impl ResourceType {
     /// Returns the error code for a client that is not authorized to access a resource of this type.
-    pub const fn refusal(self) -> ErrorCode {
+    pub const fn authorization_error(self) -> ErrorCode {
         match self {
             Self::Topic => ErrorCode::TopicAuthorizationFailed,
             Self::Group => ErrorCode::GroupAuthorizationFailed,
@@ -109,7 +109,7 @@ impl ResourceType {
     }
 
     /// Whether `operation` applies to this resource type, meaning that some request requires that permission.
-    pub const fn has(self, operation: Operation) -> bool {
+    pub const fn supports(self, operation: Operation) -> bool {
         use Operation::*;
         matches!(
             (self, operation),
@@ -162,7 +162,7 @@ pub struct Acl {
     /// The type of resource that the ACL protects.
     pub resource_type: ResourceType,
     /// Whether `name` is a literal resource name or a prefix.
-    pub pattern: Pattern,
+    pub pattern: PatternType,
     /// The resource name or prefix. The literal name [`WILDCARD`] matches every resource.
     pub name: String,
     /// The principal to which the ACL applies, as `User:NAME`. `User:*` matches every user.
@@ -179,10 +179,10 @@ pub struct Acl {
 impl Acl {
     /// Converts an entry of a CreateAcls request into an ACL. Fails with a message for the client if the entry
     /// is invalid.
-    pub fn of(creation: AclCreation) -> Result<Self, String> {
+    pub fn from_creation(creation: AclCreation) -> Result<Self, String> {
         let acl = Self {
             resource_type: ResourceType::of_code(creation.resource_type)?,
-            pattern: Pattern::of_code(creation.resource_pattern_type)?,
+            pattern: PatternType::of_code(creation.resource_pattern_type)?,
             name: creation.resource_name,
             principal: creation.principal,
             host: creation.host,
@@ -203,7 +203,7 @@ impl Acl {
     }
 
     /// Converts the ACL into an entry of a CreateAcls request.
-    pub fn creation(&self) -> AclCreation {
+    pub fn to_creation(&self) -> AclCreation {
         AclCreation {
             resource_type: self.resource_type as i8,
             resource_name: self.name.clone(),
@@ -216,12 +216,12 @@ impl Acl {
     }
 
     /// Returns a warning if the ACL is valid but cannot have the effect that its author probably intended.
-    pub fn doubt(&self) -> Option<&'static str> {
+    pub fn warning(&self) -> Option<&'static str> {
         if self.name.ends_with(WILDCARD) && !self.is_for_every_name() {
             Some("* is a wildcard only as a whole literal name, and here it is an ordinary character")
         } else if !self.principal.starts_with("User:") {
             Some("the principal of every client begins with User:")
-        } else if self.host != WILDCARD && network(&self.host).is_none() {
+        } else if self.host != WILDCARD && parse_network(&self.host).is_none() {
             Some("a host is an IP address, a network such as 10.0.0.0/8, or *")
         } else {
             None
@@ -229,20 +229,20 @@ impl Acl {
     }
 
     pub(super) fn is_for_every_name(&self) -> bool {
-        self.pattern == Pattern::Literal && self.name == WILDCARD
+        self.pattern == PatternType::Literal && self.name == WILDCARD
     }
 
     /// Whether the ACL's name and pattern type match the resource name `name`.
     pub fn covers_name(&self, name: &str) -> bool {
         self.is_for_every_name()
             || self.name == name
-            || (self.pattern == Pattern::Prefixed && name.starts_with(&self.name))
+            || (self.pattern == PatternType::Prefixed && name.starts_with(&self.name))
     }
 
     pub(super) fn covers_host(&self, host: IpAddr) -> bool {
         self.host == WILDCARD
-            || network(&self.host)
-                .is_some_and(|(address, bits)| (address ^ number(host)).leading_zeros() >= bits)
+            || parse_network(&self.host)
+                .is_some_and(|(address, bits)| (address ^ address_bits(host)).leading_zeros() >= bits)
     }
 
     /// Whether the ACL applies to `operation`, directly or by implication. Only allow rules imply other
@@ -260,7 +260,7 @@ impl Acl {
 }
 
 /// Converts an IP address to its 128 bits as an IPv6 address, mapping IPv4 addresses into IPv6.
-const fn number(address: IpAddr) -> u128 {
+const fn address_bits(address: IpAddr) -> u128 {
     match address {
         IpAddr::V4(address) => address.to_ipv6_mapped().to_bits(),
         IpAddr::V6(address) => address.to_bits(),
@@ -269,22 +269,24 @@ const fn number(address: IpAddr) -> u128 {
 
 /// Parses an ACL's host into its [`address_bits`] and its prefix length in IPv6 terms. Returns `None` if the
 /// host is neither an IP address nor a network.
-fn network(host: &str) -> Option<(u128, u32)> {
-    let Some((address, bits)) = host.split_once('/') else { return Some((number(host.parse().ok()?), 128)) };
+fn parse_network(host: &str) -> Option<(u128, u32)> {
+    let Some((address, bits)) = host.split_once('/') else {
+        return Some((address_bits(host.parse().ok()?), 128));
+    };
     let address: IpAddr = address.parse().ok()?;
     let bits = u32::from(bits.parse::<u8>().ok()?) + if address.is_ipv4() { 96 } else { 0 };
-    (bits <= 128).then(|| (number(address), bits))
+    (bits <= 128).then(|| (address_bits(address), bits))
 }
 
 impl fmt::Display for Acl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {} on ", self.permission.word(), self.operation.word())?;
         match self.pattern {
-            Pattern::Prefixed => {
+            PatternType::Prefixed => {
                 write!(f, "every {} that begins with {}", self.resource_type.word(), quoted(&self.name))
             }
-            Pattern::Literal if self.name == WILDCARD => write!(f, "every {}", self.resource_type.word()),
-            Pattern::Literal => Resource(self.resource_type, &self.name).fmt(f),
+            PatternType::Literal if self.name == WILDCARD => write!(f, "every {}", self.resource_type.word()),
+            PatternType::Literal => Resource(self.resource_type, &self.name).fmt(f),
         }?;
         write!(f, " for {}", self.principal.escape_debug())?;
         if self.host == WILDCARD { Ok(()) } else { write!(f, " from {}", self.host.escape_debug()) }
@@ -297,7 +299,7 @@ pub struct AclFilter(DeleteAclsFilter);
 
 impl AclFilter {
     /// Returns a DescribeAcls request that matches all ACLs.
-    pub fn everything() -> DescribeAclsRequest {
+    pub fn describe_all() -> DescribeAclsRequest {
         DescribeAclsRequest {
             resource_type_filter: ANY,
             pattern_type_filter: ANY,
@@ -308,18 +310,21 @@ impl AclFilter {
     }
 
     /// Validates a filter of a DeleteAcls request. Fails with a message that names any unknown wire code.
-    pub(crate) fn of_deletion(filter: DeleteAclsFilter) -> Result<Self, String> {
-        let given = |code| (code != ANY).then_some(code);
-        given(filter.resource_type_filter).map(ResourceType::of_code).transpose()?;
-        given(filter.pattern_type_filter).filter(|code| *code != MATCH).map(Pattern::of_code).transpose()?;
-        given(filter.operation).map(Operation::of_code).transpose()?;
-        given(filter.permission_type).map(Permission::of_code).transpose()?;
+    pub(crate) fn from_delete_filter(filter: DeleteAclsFilter) -> Result<Self, String> {
+        let specific = |code| (code != ANY).then_some(code);
+        specific(filter.resource_type_filter).map(ResourceType::of_code).transpose()?;
+        specific(filter.pattern_type_filter)
+            .filter(|code| *code != MATCH)
+            .map(PatternType::of_code)
+            .transpose()?;
+        specific(filter.operation).map(Operation::of_code).transpose()?;
+        specific(filter.permission_type).map(Permission::of_code).transpose()?;
         Ok(Self(filter))
     }
 
     /// Validates the filter of a DescribeAcls request. Fails with a message that names any unknown wire code.
-    pub fn of_question(request: DescribeAclsRequest) -> Result<Self, String> {
-        Self::of_deletion(DeleteAclsFilter {
+    pub fn from_describe_request(request: DescribeAclsRequest) -> Result<Self, String> {
+        Self::from_delete_filter(DeleteAclsFilter {
             resource_type_filter: request.resource_type_filter,
             resource_name_filter: request.resource_name_filter,
             pattern_type_filter: request.pattern_type_filter,
@@ -331,7 +336,7 @@ impl AclFilter {
     }
 
     /// Returns a DeleteAcls filter that matches only `acl`.
-    pub fn only(acl: &Acl) -> DeleteAclsFilter {
+    pub fn delete_exactly(acl: &Acl) -> DeleteAclsFilter {
         DeleteAclsFilter {
             resource_type_filter: acl.resource_type as i8,
             resource_name_filter: Some(acl.name.clone()),
@@ -356,18 +361,22 @@ impl AclFilter {
     /// Whether the filter selects `acl`.
     pub fn matches(&self, acl: &Acl) -> bool {
         let filter = &self.0;
-        let code = |wanted: i8, found: i8| wanted == ANY || wanted == found;
-        let text =
-            |wanted: &Option<String>, found: &str| wanted.as_deref().is_none_or(|wanted| wanted == found);
+        let code_matches = |expected: i8, actual: i8| expected == ANY || expected == actual;
+        let text_matches = |expected: &Option<String>, actual: &str| {
+            expected.as_deref().is_none_or(|expected| expected == actual)
+        };
         let has_name = match filter.pattern_type_filter {
             MATCH => filter.resource_name_filter.as_deref().is_none_or(|name| acl.covers_name(name)),
-            pattern => code(pattern, acl.pattern as i8) && text(&filter.resource_name_filter, &acl.name),
+            pattern => {
+                code_matches(pattern, acl.pattern as i8)
+                    && text_matches(&filter.resource_name_filter, &acl.name)
+            }
         };
         has_name
-            && code(filter.resource_type_filter, acl.resource_type as i8)
-            && code(filter.operation, acl.operation as i8)
-            && code(filter.permission_type, acl.permission as i8)
-            && text(&filter.principal_filter, &acl.principal)
-            && text(&filter.host_filter, &acl.host)
+            && code_matches(filter.resource_type_filter, acl.resource_type as i8)
+            && code_matches(filter.operation, acl.operation as i8)
+            && code_matches(filter.permission_type, acl.permission as i8)
+            && text_matches(&filter.principal_filter, &acl.principal)
+            && text_matches(&filter.host_filter, &acl.host)
     }
 }

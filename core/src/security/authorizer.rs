@@ -1,7 +1,7 @@
 //! Authorizes operations against the cluster's ACLs, with the semantics of Kafka's StandardAuthorizer
 //! (KIP-801).
 
-use super::{Acl, AclFilter, NODE, Operation, Pattern, Permission, Resource, ResourceType, WILDCARD};
+use super::{Acl, AclFilter, NODE, Operation, PatternType, Permission, Resource, ResourceType, WILDCARD};
 use crate::config::{ConfigMap, parse_boolean};
 use crate::metadata::CowMap;
 use crate::sorted::SortedMap;
@@ -12,7 +12,7 @@ type ByName = CowMap<String, CowMap<Acl, ()>>;
 
 /// All ACLs of a cluster, indexed by resource type, pattern type and resource name.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Acls(SortedMap<(ResourceType, Pattern), ByName>);
+pub struct Acls(SortedMap<(ResourceType, PatternType), ByName>);
 
 impl Acls {
     /// Iterates over all ACLs in the sort order of [`Acl`].
@@ -22,10 +22,10 @@ impl Acls {
 
     /// Whether the cluster has exactly this ACL.
     pub fn contains(&self, acl: &Acl) -> bool {
-        self.named(acl.resource_type, acl.pattern, &acl.name).is_some_and(|rules| rules.contains_key(acl))
+        self.with_name(acl.resource_type, acl.pattern, &acl.name).is_some_and(|rules| rules.contains_key(acl))
     }
 
-    fn named(&self, kind: ResourceType, pattern: Pattern, name: &str) -> Option<&CowMap<Acl, ()>> {
+    fn with_name(&self, kind: ResourceType, pattern: PatternType, name: &str) -> Option<&CowMap<Acl, ()>> {
         self.0.get(&(kind, pattern))?.get(name)
     }
 
@@ -33,11 +33,12 @@ impl Acls {
     /// the filter limits the scan to the ACLs with that name, and a principal narrows it further.
     pub fn candidates<'a>(&'a self, filter: &'a AclFilter) -> Box<dyn Iterator<Item = &'a Acl> + 'a> {
         let Some(name) = filter.exact_name() else { return Box::new(self.iter()) };
-        let of_name = self.0.iter().filter_map(move |(kind, by_name)| Some((*kind, by_name.get(name)?)));
+        let matching_name =
+            self.0.iter().filter_map(move |(kind, by_name)| Some((*kind, by_name.get(name)?)));
         let Some(principal) = filter.principal() else {
-            return Box::new(of_name.flat_map(|(_, rules)| rules.iter()).map(|(acl, ())| acl));
+            return Box::new(matching_name.flat_map(|(_, rules)| rules.iter()).map(|(acl, ())| acl));
         };
-        Box::new(of_name.flat_map(move |((resource_type, pattern), rules)| {
+        Box::new(matching_name.flat_map(move |((resource_type, pattern), rules)| {
             // The smallest possible ACL of this principal, from which the scan starts.
             let first = Acl {
                 resource_type,
@@ -68,14 +69,15 @@ impl Acls {
     }
 
     /// Returns the literal, wildcard and prefixed ACLs that apply to a resource, for all principals.
-    pub fn of(&self, Resource(kind, name): Resource<'_>) -> impl Iterator<Item = &Acl> {
-        let literal =
-            [name, WILDCARD].into_iter().filter_map(move |name| self.named(kind, Pattern::Literal, name));
+    pub fn for_resource(&self, Resource(kind, name): Resource<'_>) -> impl Iterator<Item = &Acl> {
+        let literal = [name, WILDCARD]
+            .into_iter()
+            .filter_map(move |name| self.with_name(kind, PatternType::Literal, name));
         // Try the prefixes of the name from the shortest on. If no rule starts with a prefix, none starts with a longer one,
         // so the search ends there.
         let prefixes = name.char_indices().map(|(at, last)| &name[..at + last.len_utf8()]);
         let prefixed = prefixes.map_while(move |prefix| {
-            let (pattern, rules) = self.0.get(&(kind, Pattern::Prefixed))?.iter_from(prefix).next()?;
+            let (pattern, rules) = self.0.get(&(kind, PatternType::Prefixed))?.iter_from(prefix).next()?;
             pattern.starts_with(prefix).then(|| (pattern == prefix).then_some(rules))
         });
         literal.chain(prefixed.flatten()).flat_map(CowMap::iter).map(|(acl, ())| acl)
@@ -84,15 +86,15 @@ impl Acls {
 
 /// The principal and host of the client whose request is being authorized.
 #[derive(Clone, Copy, Debug)]
-pub struct Subject<'a> {
+pub struct AclSubject<'a> {
     /// The client's principal, as `User:NAME`.
     pub principal: &'a str,
     /// The client's IP address.
     pub host: IpAddr,
 }
 
-impl Subject<'_> {
-    fn meets(self, acl: &Acl, operation: Operation) -> bool {
+impl AclSubject<'_> {
+    fn matches(self, acl: &Acl, operation: Operation) -> bool {
         (acl.principal == self.principal || acl.principal == "User:*")
             && acl.covers_operation(operation)
             && acl.covers_host(self.host)
@@ -101,7 +103,7 @@ impl Subject<'_> {
 
 /// The result of an authorization check, with the reason for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Decision<'a> {
+pub enum AclDecision<'a> {
     /// Allowed because the principal is listed in `super.users` or is the node itself.
     SuperUser,
     /// Allowed or denied by this ACL.
@@ -112,9 +114,9 @@ pub enum Decision<'a> {
     NotAllowed,
 }
 
-impl Decision<'_> {
+impl AclDecision<'_> {
     /// Whether the operation is allowed.
-    pub fn allows(self) -> bool {
+    pub fn is_allowed(self) -> bool {
         match self {
             Self::SuperUser | Self::Unprotected => true,
             Self::Rule(acl) => acl.permission == Permission::Allow,
@@ -123,7 +125,7 @@ impl Decision<'_> {
     }
 }
 
-impl fmt::Display for Decision<'_> {
+impl fmt::Display for AclDecision<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::SuperUser => f.write_str("the user is in super.users"),
@@ -141,19 +143,19 @@ impl fmt::Display for Decision<'_> {
 #[derive(Clone, Debug, Default)]
 pub struct Authorizer {
     super_users: Vec<String>,
-    allows_unprotected: bool,
+    allow_if_no_acl: bool,
 }
 
 impl Authorizer {
     /// Creates the authorizer from a node's settings. Returns `None` if `authorizer.class.name` is unset or
     /// blank, which disables authorization.
-    pub fn of(settings: &ConfigMap) -> Option<Self> {
+    pub fn from_config(settings: &ConfigMap) -> Option<Self> {
         settings.get("authorizer.class.name").filter(|name| !name.trim().is_empty())?;
-        let allows_unprotected =
+        let allow_if_no_acl =
             settings.get("allow.everyone.if.no.acl.found").and_then(|text| parse_boolean(text));
         Some(Self {
             super_users: Self::super_users(settings),
-            allows_unprotected: allows_unprotected == Some(true),
+            allow_if_no_acl: allow_if_no_acl == Some(true),
         })
     }
 
@@ -165,8 +167,8 @@ impl Authorizer {
     }
 
     /// Whether everyone may access a resource that has no ACLs (`allow.everyone.if.no.acl.found`).
-    pub const fn allows_unprotected(&self) -> bool {
-        self.allows_unprotected
+    pub const fn allow_if_no_acl(&self) -> bool {
+        self.allow_if_no_acl
     }
 
     /// Whether the principal bypasses all ACLs, because it is a super user or the node itself.
@@ -179,30 +181,38 @@ impl Authorizer {
     pub fn decide<'a>(
         &self,
         acls: &'a Acls,
-        who: Subject<'_>,
+        subject: AclSubject<'_>,
         operation: Operation,
         resource: Resource<'_>,
-    ) -> Decision<'a> {
-        if self.is_super_user(who.principal) {
-            return Decision::SuperUser;
+    ) -> AclDecision<'a> {
+        if self.is_super_user(subject.principal) {
+            return AclDecision::SuperUser;
         }
-        match acls.of(resource).filter(|acl| who.meets(acl, operation)).min_by_key(|acl| acl.permission) {
-            Some(acl) => Decision::Rule(acl),
-            None if self.allows_unprotected && acls.of(resource).next().is_none() => Decision::Unprotected,
-            None => Decision::NotAllowed,
+        match acls
+            .for_resource(resource)
+            .filter(|acl| subject.matches(acl, operation))
+            .min_by_key(|acl| acl.permission)
+        {
+            Some(acl) => AclDecision::Rule(acl),
+            None if self.allow_if_no_acl && acls.for_resource(resource).next().is_none() => {
+                AclDecision::Unprotected
+            }
+            None => AclDecision::NotAllowed,
         }
     }
 
     /// Whether `subject` may write to at least one possible topic. If so, an idempotent producer needs no
     /// further permission (KIP-679).
-    pub fn allows_writing_somewhere(&self, acls: &Acls, who: Subject<'_>) -> bool {
+    pub fn can_write_any_topic(&self, acls: &Acls, subject: AclSubject<'_>) -> bool {
         // Topic names cannot contain a space, so this represents any name that no more specific ACL matches.
-        const FRESH: &str = " ";
-        let allows = |name: &str| self.decide(acls, who, Operation::Write, Resource::topic(name)).allows();
-        let mut own = acls
+        const UNMATCHED_NAME: &str = " ";
+        let allows =
+            |name: &str| self.decide(acls, subject, Operation::Write, Resource::topic(name)).is_allowed();
+        let mut write_acls = acls
             .iter()
-            .filter(|acl| acl.resource_type == ResourceType::Topic && who.meets(acl, Operation::Write));
-        allows(FRESH) || own.any(|acl| allows(&acl.name) || allows(&format!("{}{FRESH}", acl.name)))
+            .filter(|acl| acl.resource_type == ResourceType::Topic && subject.matches(acl, Operation::Write));
+        allows(UNMATCHED_NAME)
+            || write_acls.any(|acl| allows(&acl.name) || allows(&format!("{}{UNMATCHED_NAME}", acl.name)))
     }
 }
 
@@ -211,12 +221,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_exact_filter_meets_only_the_rules_of_its_name_and_principal() {
+    fn exact_filter_scans_only_acls_with_its_name_and_principal() {
         let mut acls = Acls::default();
         for n in 0..1000 {
             let acl = Acl {
                 resource_type: ResourceType::Topic,
-                pattern: Pattern::ALL[n / 500],
+                pattern: PatternType::ALL[n / 500],
                 name: format!("topic-{}", n % 5),
                 principal: format!("User:{}", n / 5 % 50),
                 host: WILDCARD.to_owned(),
@@ -226,7 +236,7 @@ mod tests {
             acls.set(&acl, true);
         }
         for acl in acls.iter() {
-            let filter = AclFilter::of_deletion(AclFilter::only(acl)).unwrap();
+            let filter = AclFilter::from_delete_filter(AclFilter::delete_exactly(acl)).unwrap();
             let candidates = Vec::from_iter(acls.candidates(&filter));
             assert_eq!(candidates.len(), 4, "two patterns, two operations");
             assert!(candidates.contains(&acl));

@@ -3,7 +3,7 @@
 //! separated by semicolons. Error messages never include a password.
 
 use super::sasl::Mechanism;
-use super::scram::{self, Credential, Hash, ITERATIONS, SALT_BYTES};
+use super::scram::{self, Hash, ITERATIONS, SALT_BYTES, ScramCredential};
 use super::{is_placeholder, jaas};
 use crate::config::ConfigMap;
 use base64::prelude::{BASE64_STANDARD as BASE64, Engine};
@@ -23,20 +23,20 @@ pub struct FirstUser {
     /// The hash function of the SCRAM mechanism to which the credential belongs.
     pub hash: Hash,
     /// The salted credential that the cluster stores instead of the password.
-    pub credential: Credential,
+    pub credential: ScramCredential,
 }
 
 /// The error for an invalid entry in the list of initial SCRAM users.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("user {entry}: {why}")]
+#[error("user {entry}: {reason}")]
 pub struct FirstUserError {
     /// The position of the invalid entry in the list, counted from 1.
     entry: usize,
-    why: String,
+    reason: String,
 }
 
 /// Formats an entry for the list of initial users, with the password in plain text.
-pub fn entry(hash: Hash, name: &str, password: &str) -> String {
+pub fn format_entry(hash: Hash, name: &str, password: &str) -> String {
     format!(
         "{}=[name={},password={}]",
         Mechanism::Scram(hash).name(),
@@ -48,7 +48,7 @@ pub fn entry(hash: Hash, name: &str, password: &str) -> String {
 impl FirstUser {
     /// Formats this user as a list entry that contains only the salted credential. The entry neither reveals
     /// the password nor suffices to authenticate.
-    pub fn entry(&self) -> String {
+    pub fn to_entry(&self) -> String {
         let credential = postcard::to_allocvec(&self.credential).expect("a credential can be encoded");
         let mechanism = Mechanism::Scram(self.hash).name();
         format!("{mechanism}=[name={},credential={}]", jaas::quote(&self.name), BASE64.encode(credential))
@@ -64,12 +64,14 @@ pub fn parse(text: &str, random: &str) -> Result<Vec<FirstUser>, FirstUserError>
         if rest.is_empty() {
             return Ok(users);
         }
-        let wrong = |why: String| FirstUserError { entry: users.len() + 1, why };
+        let to_error = |reason: String| FirstUserError { entry: users.len() + 1, reason };
         if users.len() == USERS_MAX {
-            return Err(wrong(format!("a cluster begins with at most {USERS_MAX}; add others when it runs")));
+            return Err(to_error(format!(
+                "a cluster begins with at most {USERS_MAX}; add others when it runs"
+            )));
         }
-        let (hash, fields, after) = split_entry(rest).ok_or_else(|| wrong(FORM.to_owned()))?;
-        let user = user(hash, &fields, random).map_err(wrong)?;
+        let (hash, fields, after) = split_entry(rest).ok_or_else(|| to_error(FORM.to_owned()))?;
+        let user = parse_user(hash, &fields, random).map_err(to_error)?;
         users.push(user);
         rest = after;
     }
@@ -79,7 +81,7 @@ pub fn parse(text: &str, random: &str) -> Result<Vec<FirstUser>, FirstUserError>
 /// a syntax error.
 fn split_entry(text: &str) -> Option<(Hash, ConfigMap, &str)> {
     let (mechanism, mut rest) = text.split_once("=[")?;
-    let Ok(Mechanism::Scram(hash)) = Mechanism::of(mechanism.trim()) else { return None };
+    let Ok(Mechanism::Scram(hash)) = Mechanism::from_name(mechanism.trim()) else { return None };
     let mut fields = ConfigMap::new();
     loop {
         let (name, after_name) = rest.split_once('=')?;
@@ -98,7 +100,7 @@ fn split_entry(text: &str) -> Option<(Hash, ConfigMap, &str)> {
     }
 }
 
-fn user(hash: Hash, fields: &ConfigMap, random: &str) -> Result<FirstUser, String> {
+fn parse_user(hash: Hash, fields: &ConfigMap, random: &str) -> Result<FirstUser, String> {
     const FIELDS: [&str; 6] = ["name", "password", "salt", "saltedpassword", "iterations", "credential"];
     if fields.keys().any(|field| !FIELDS.contains(&field.as_str())) {
         return Err(format!(
@@ -126,9 +128,11 @@ fn user(hash: Hash, fields: &ConfigMap, random: &str) -> Result<FirstUser, Strin
             return Err("the password is empty, or a placeholder that nothing has filled".to_owned());
         }
         (Some(password), salt, None) => {
-            let drawn =
-                || scram::letters(&hash.hmac(random.as_bytes(), name.as_bytes())[..SALT_BYTES]).into_bytes();
-            let salt = salt.unwrap_or_else(drawn);
+            let derive_salt = || {
+                scram::to_alphanumeric(&hash.hmac(random.as_bytes(), name.as_bytes())[..SALT_BYTES])
+                    .into_bytes()
+            };
+            let salt = salt.unwrap_or_else(derive_salt);
             let salted = hash.salted_password(password.as_bytes(), &salt, iterations);
             (salt, salted)
         }
@@ -140,7 +144,7 @@ fn user(hash: Hash, fields: &ConfigMap, random: &str) -> Result<FirstUser, Strin
             ));
         }
     };
-    Ok(FirstUser { name, hash, credential: Credential::new(hash, salt, iterations, &salted) })
+    Ok(FirstUser { name, hash, credential: ScramCredential::new(hash, salt, iterations, &salted) })
 }
 
 #[cfg(test)]
@@ -148,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_password_and_its_salted_form_give_the_same_credential() {
+    fn password_and_salted_password_yield_the_same_credential() {
         let salted = BASE64.encode(Hash::Sha256.salted_password(b"a,b]\"", b"salt", 8192));
         let text = format!(
             r#"SCRAM-SHA-256=[name=ada,password="a,b]\"",salt="c2FsdA==",iterations=8192];
@@ -156,12 +160,12 @@ mod tests {
         );
         let users = parse(&text, "random").unwrap();
         assert_eq!(users[0], users[1]);
-        assert_eq!(parse(&users[0].entry(), "other").unwrap(), users[..1]);
+        assert_eq!(parse(&users[0].to_entry(), "other").unwrap(), users[..1]);
     }
 
     #[test]
-    fn a_wrong_entry_is_refused_without_its_password() {
-        for (text, why) in [
+    fn invalid_entry_is_rejected_without_revealing_its_password() {
+        for (text, reason) in [
             ("PLAIN=[name=a,password=hunter2]", "the form is"),
             ("SCRAM-SHA-256=[name=a,password=hunter2", "the form is"),
             ("SCRAM-SHA-256=[name=a,password=x,hunter2=y]", "unknown field"),
@@ -171,7 +175,7 @@ mod tests {
             ("SCRAM-SHA-256=[name=a,password=hunter2,iterations=1]", "between 4096"),
         ] {
             let error = parse(text, "random").unwrap_err().to_string();
-            assert!(error.contains(why) && !error.contains("hunter2"), "{text}: {error}");
+            assert!(error.contains(reason) && !error.contains("hunter2"), "{text}: {error}");
         }
     }
 }

@@ -4,36 +4,37 @@
 use crate::config::ConfigMap;
 
 #[derive(Debug, PartialEq, Eq)]
-enum Token {
+enum JaasToken {
     Word(String),
-    Sign(char),
+    Punctuation(char),
 }
 
-const SIGNS: [char; 4] = ['=', ';', '{', '}'];
+const PUNCTUATION: [char; 4] = ['=', ';', '{', '}'];
 const FORM: &str = "the form is MODULE required NAME=\"VALUE\" ...;";
 
 /// Splits JAAS text into tokens, each paired with the byte position just after it.
-fn tokens(text: &str) -> Result<Vec<(Token, usize)>, String> {
+fn tokenize(text: &str) -> Result<Vec<(JaasToken, usize)>, String> {
     let (mut tokens, mut rest) = (Vec::new(), text.trim_start());
     while let Some(first) = rest.chars().next() {
-        let (token, behind) = if rest.starts_with("//") {
+        let (token, remainder) = if rest.starts_with("//") {
             (None, rest.split_once('\n').unwrap_or_default().1)
         } else if rest.starts_with("/*") {
             (None, rest.split_once("*/").ok_or("a comment does not end")?.1)
-        } else if SIGNS.contains(&first) {
-            (Some(Token::Sign(first)), &rest[1..])
+        } else if PUNCTUATION.contains(&first) {
+            (Some(JaasToken::Punctuation(first)), &rest[1..])
         } else if matches!(first, '"' | '\'') {
-            let (word, behind) = unquote(first, &rest[1..]).ok_or("a closing quote is missing")?;
-            (Some(Token::Word(word)), behind)
+            let (word, remainder) = unquote(first, &rest[1..]).ok_or("a closing quote is missing")?;
+            (Some(JaasToken::Word(word)), remainder)
         } else if matches!(first, '“' | '”' | '„' | '‘' | '’') {
             return Err("it has curly quotes: use straight ones (\")".to_owned());
         } else {
-            let (word, behind) = rest
-                .split_at(rest.find(|c: char| c.is_whitespace() || SIGNS.contains(&c)).unwrap_or(rest.len()));
-            (Some(Token::Word(word.to_owned())), behind)
+            let (word, remainder) = rest.split_at(
+                rest.find(|c: char| c.is_whitespace() || PUNCTUATION.contains(&c)).unwrap_or(rest.len()),
+            );
+            (Some(JaasToken::Word(word.to_owned())), remainder)
         };
-        tokens.extend(token.map(|token| (token, text.len() - behind.len())));
-        rest = behind.trim_start();
+        tokens.extend(token.map(|token| (token, text.len() - remainder.len())));
+        rest = remainder.trim_start();
     }
     Ok(tokens)
 }
@@ -63,17 +64,18 @@ pub fn quote(value: &str) -> String {
 
 /// Parses the options of all entries in a `sasl.jaas.config` value. The final semicolon is optional.
 pub fn options(text: &str) -> Result<ConfigMap, String> {
-    let tokens = Vec::from_iter(tokens(text)?.into_iter().map(|(token, _)| token));
+    let tokens = Vec::from_iter(tokenize(text)?.into_iter().map(|(token, _)| token));
     let mut options = ConfigMap::new();
-    for entry in tokens.split(|token| *token == Token::Sign(';')).filter(|entry| !entry.is_empty()) {
+    for entry in tokens.split(|token| *token == JaasToken::Punctuation(';')).filter(|entry| !entry.is_empty())
+    {
         let is_flag =
             |word: &str| ["required", "requisite", "sufficient", "optional"].contains(&&*word.to_lowercase());
         let pairs = match entry {
-            [Token::Word(_), Token::Word(flag), pairs @ ..] if is_flag(flag) => pairs,
+            [JaasToken::Word(_), JaasToken::Word(flag), pairs @ ..] if is_flag(flag) => pairs,
             _ => return Err(format!("the login module or the word 'required' is missing: {FORM}")),
         };
         for (number, pair) in (1..).zip(pairs.chunks(3)) {
-            let [Token::Word(name), Token::Sign('='), Token::Word(value)] = pair else {
+            let [JaasToken::Word(name), JaasToken::Punctuation('='), JaasToken::Word(value)] = pair else {
                 return Err(format!("option {number} cannot be read: {FORM}"));
             };
             options.insert(name.clone(), value.clone());
@@ -86,10 +88,10 @@ pub fn options(text: &str) -> Result<ConfigMap, String> {
 /// file.
 pub fn expand(entries: &str, properties: &ConfigMap) -> Result<String, String> {
     let mut expanded = Vec::new();
-    for (token, _) in tokens(entries)? {
+    for (token, _) in tokenize(entries)? {
         expanded.push(match token {
-            Token::Sign(sign) => sign.to_string(),
-            Token::Word(word) => quote(&expand_word(&word, properties)?),
+            JaasToken::Punctuation(punctuation) => punctuation.to_string(),
+            JaasToken::Word(word) => quote(&expand_word(&word, properties)?),
         });
     }
     Ok(expanded.join(" "))
@@ -113,12 +115,12 @@ fn expand_word(mut word: &str, properties: &ConfigMap) -> Result<String, String>
 /// Returns the entries of the section `NAME { ENTRIES };` in a JAAS file, or `None` if the file has no section
 /// with this name.
 pub fn section<'a>(text: &'a str, name: &str) -> Result<Option<&'a str>, String> {
-    let tokens = tokens(text)?;
-    let begins = |pair: &[(Token, usize)]| matches!(pair, [(Token::Word(word), _), (Token::Sign('{'), _)] if word == name);
-    let Some(at) = tokens.windows(2).position(begins) else { return Ok(None) };
-    let (_, end) = tokens[at..]
+    let tokens = tokenize(text)?;
+    let is_section_start = |pair: &[(JaasToken, usize)]| matches!(pair, [(JaasToken::Word(word), _), (JaasToken::Punctuation('{'), _)] if word == name);
+    let Some(start) = tokens.windows(2).position(is_section_start) else { return Ok(None) };
+    let (_, end) = tokens[start..]
         .iter()
-        .find(|(token, _)| *token == Token::Sign('}'))
+        .find(|(token, _)| *token == JaasToken::Punctuation('}'))
         .ok_or("a closing brace is missing")?;
-    Ok(Some(&text[tokens[at + 1].1..end - 1]))
+    Ok(Some(&text[tokens[start + 1].1..end - 1]))
 }

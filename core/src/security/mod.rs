@@ -12,11 +12,11 @@ mod state;
 mod token;
 
 pub use acl::{
-    Acl, AclFilter, CLUSTER_NAME, Operation, Pattern, Permission, Resource, ResourceType, WILDCARD,
+    Acl, AclFilter, CLUSTER_NAME, Operation, PatternType, Permission, Resource, ResourceType, WILDCARD,
 };
-pub use authorizer::{Acls, Authorizer, Decision, Subject};
-pub use settings::{ClientAuth, ListenerSettings, SecurityProtocol, decides_logins, is_for_listeners};
-pub use state::{Security, SecurityRecord};
+pub use authorizer::{AclDecision, AclSubject, Acls, Authorizer};
+pub use settings::{ClientAuth, ListenerSettings, SecurityProtocol, affects_authentication, is_per_listener};
+pub use state::{SecurityMetadata, SecurityRecord};
 pub use token::{DelegationToken, TokenSettings};
 
 use serde::{Deserialize, Serialize};
@@ -61,6 +61,6 @@ pub fn is_placeholder(password: &str) -> bool {
 /// it to 250 bytes.
 pub fn quoted(text: &str) -> String {
     const BYTES_MAX: usize = 250;
-    let shown = &text[..text.floor_char_boundary(BYTES_MAX)];
-    format!("{shown:?}{}", if shown.len() < text.len() { "..." } else { "" })
+    let prefix = &text[..text.floor_char_boundary(BYTES_MAX)];
+    format!("{prefix:?}{}", if prefix.len() < text.len() { "..." } else { "" })
 }

@@ -4,13 +4,13 @@
 //! authentication succeeds or fails.
 
 use super::scram::{ClientFirst, Hash, split_header};
-use super::{ListenerSettings, Security, TokenSettings, is_placeholder, jaas};
+use super::{ListenerSettings, SecurityMetadata, TokenSettings, is_placeholder, jaas};
 use crate::guard;
 use crate::time::Timestamp;
 
 /// The error text that a client receives for both a wrong password and an unknown user name, so that it cannot
 /// distinguish them.
-const WRONG: &str = "the user name or the password is wrong";
+const INVALID_CREDENTIALS: &str = "the user name or the password is wrong";
 /// The maximum size of a SCRAM client-first message, which the broker must buffer until the client's next
 /// message.
 const SCRAM_BYTES_MAX: usize = 8 << 10;
@@ -42,7 +42,7 @@ impl Mechanism {
     }
 
     /// Looks up a mechanism by name, ignoring case. The error message lists the supported names.
-    pub fn of(name: &str) -> Result<Self, String> {
+    pub fn from_name(name: &str) -> Result<Self, String> {
         let found = Self::ALL.into_iter().find(|known| known.name().eq_ignore_ascii_case(name));
         found.ok_or_else(|| {
             format!("Highwater has no mechanism {name}; it has {}", Self::ALL.map(Self::name).join(", "))
@@ -55,7 +55,7 @@ pub const KEY_CLAIM: &str = "highwater_key";
 
 /// The claims of a validated OAuth token.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Claims {
+pub struct OAuthClaims {
     /// The user whose ACLs and quotas apply to the token's holder.
     pub user: String,
     /// When the token expires.
@@ -65,10 +65,10 @@ pub struct Claims {
     pub key: Option<String>,
 }
 
-impl Claims {
+impl OAuthClaims {
     /// Returns the claims, or an error if the token is bound to a record key. Listeners that do not check
     /// record keys must call this, because a bound token would have all of its user's permissions there.
-    pub fn unbound(self) -> Result<Self, String> {
+    pub fn require_unbound(self) -> Result<Self, String> {
         match self.key {
             None => Ok(self),
             Some(_) => Err(format!(
@@ -85,24 +85,24 @@ pub trait BearerValidator: std::fmt::Debug + Send + Sync {
     fn has_keys(&self) -> bool;
 
     /// Verifies a token and returns its claims, or the reason for rejecting it. Does not block.
-    fn verify(&self, token: &str, now: Timestamp) -> Result<Claims, String>;
+    fn verify(&self, token: &str, now: Timestamp) -> Result<OAuthClaims, String>;
 
     /// Verifies a token and returns its user and expiry time. Rejects a token that is bound to a record key.
     fn validate(&self, token: &str, now: Timestamp) -> Result<(String, Timestamp), String> {
-        let claims = self.verify(token, now)?.unbound()?;
+        let claims = self.verify(token, now)?.require_unbound()?;
         Ok((claims.user, claims.expires))
     }
 }
 
 /// The settings, credentials, time and randomness that the broker needs to process one SASL message.
 #[derive(Clone, Copy, Debug)]
-pub struct Realm<'a> {
+pub struct AuthenticationContext<'a> {
     /// The listener's settings for the SASL mechanism in use.
     pub settings: ListenerSettings<'a>,
     /// The cluster's SCRAM credentials and delegation tokens.
-    pub security: &'a Security,
+    pub security: &'a SecurityMetadata,
     /// The listener's validator for OAUTHBEARER tokens, if it has one.
-    pub bearers: Option<&'a dyn BearerValidator>,
+    pub bearer_validator: Option<&'a dyn BearerValidator>,
     /// The current wall-clock time, against which token expiry is checked.
     pub now: Timestamp,
     /// A fresh random string, used as the server nonce in SCRAM.
@@ -111,7 +111,7 @@ pub struct Realm<'a> {
 
 /// The result of a successful SASL authentication: the client's principal and the broker's final message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Proven {
+pub struct AuthenticatedPrincipal {
     /// The authenticated principal, as `User:NAME`.
     pub principal: String,
     /// Whether the client authenticated with a delegation token.
@@ -122,7 +122,7 @@ pub struct Proven {
     pub message: String,
 }
 
-impl Proven {
+impl AuthenticatedPrincipal {
     fn user(name: &str) -> Self {
         Self { principal: format!("User:{name}"), is_token: false, expires: None, message: String::new() }
     }
@@ -130,33 +130,33 @@ impl Proven {
 
 /// The reason why a SASL authentication failed, in one version for the client and one for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Failure {
+pub struct SaslFailure {
     /// The error text to send to the client, which may omit details.
-    pub told: String,
+    pub client_message: String,
     /// The actual cause of the failure, for the operator.
     pub cause: String,
 }
 
-impl Failure {
+impl SaslFailure {
     /// Creates a failure whose cause is safe to disclose to the client.
-    pub fn open(cause: impl Into<String>) -> Self {
+    pub fn disclosed(cause: impl Into<String>) -> Self {
         let cause = cause.into();
-        Self { told: cause.clone(), cause }
+        Self { client_message: cause.clone(), cause }
     }
 
-    fn wrong(is_known: bool) -> Self {
+    fn invalid_credentials(is_known: bool) -> Self {
         let cause = if is_known { "the password is wrong" } else { "this mechanism has no such user" };
-        Self { told: WRONG.to_owned(), cause: cause.to_owned() }
+        Self { client_message: INVALID_CREDENTIALS.to_owned(), cause: cause.to_owned() }
     }
 }
 
 /// The result of successfully processing one SASL message from a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum SaslStep {
     /// The broker sends this challenge, and the client must respond to it.
     Challenge(String),
     /// Authentication has succeeded, and the exchange is complete.
-    Proven(Proven),
+    Authenticated(AuthenticatedPrincipal),
 }
 
 /// The broker's state for one SASL authentication in progress.
@@ -165,56 +165,70 @@ pub enum Step {
 /// client-first message with a challenge, and then waits for the client-final message, which completes the
 /// exchange.
 #[derive(Clone, Debug)]
-pub struct Exchange {
+pub struct SaslExchange {
     /// The SASL mechanism that the client selected.
     pub mechanism: Mechanism,
     /// The user name that the client claims, or an empty string until the client has sent one.
     pub user: String,
     /// The SCRAM client-first message and the challenge sent in response, while the broker waits for the
     /// client-final message.
-    challenged: Option<(ClientFirst, String)>,
+    scram_challenge: Option<(ClientFirst, String)>,
 }
 
-impl Exchange {
+impl SaslExchange {
     /// Creates an exchange that waits for the client's first message.
     pub const fn new(mechanism: Mechanism) -> Self {
-        Self { mechanism, user: String::new(), challenged: None }
+        Self { mechanism, user: String::new(), scram_challenge: None }
     }
 
     /// Processes the client's next SASL message, and returns either a challenge or the authenticated principal.
-    pub fn step(&mut self, realm: Realm<'_>, message: &[u8]) -> Result<Step, Failure> {
+    pub fn step(
+        &mut self,
+        context: AuthenticationContext<'_>,
+        message: &[u8],
+    ) -> Result<SaslStep, SaslFailure> {
         let message = str::from_utf8(message).map_err(|_| self.malformed())?;
         match self.mechanism {
-            Mechanism::Plain => self.plain(realm, message).map(Step::Proven),
-            Mechanism::Scram(hash) => self.scram(realm, hash, message),
-            Mechanism::OAuthBearer => self.bearer(realm, message).map(Step::Proven),
+            Mechanism::Plain => self.authenticate_plain(context, message).map(SaslStep::Authenticated),
+            Mechanism::Scram(hash) => self.step_scram(context, hash, message),
+            Mechanism::OAuthBearer => self.authenticate_bearer(context, message).map(SaslStep::Authenticated),
         }
     }
 
-    fn malformed(&self) -> Failure {
-        Failure::open(format!("the client's message is not legal in {}", self.mechanism.name()))
+    fn malformed(&self) -> SaslFailure {
+        SaslFailure::disclosed(format!("the client's message is not legal in {}", self.mechanism.name()))
     }
 
-    fn plain(&mut self, realm: Realm<'_>, message: &str) -> Result<Proven, Failure> {
-        let [acts_as, user, password] = Vec::from_iter(message.splitn(4, '\0'))[..] else {
+    fn authenticate_plain(
+        &mut self,
+        context: AuthenticationContext<'_>,
+        message: &str,
+    ) -> Result<AuthenticatedPrincipal, SaslFailure> {
+        let [authorization_id, user, password] = Vec::from_iter(message.splitn(4, '\0'))[..] else {
             return Err(self.malformed());
         };
         user.clone_into(&mut self.user);
-        check_acts_as(Some(acts_as).filter(|name| !name.is_empty()), user)?;
+        check_authorization_id(Some(authorization_id).filter(|name| !name.is_empty()), user)?;
         let options =
-            jaas::options(realm.settings.text("sasl.jaas.config").unwrap_or_default()).unwrap_or_default();
-        let is_usable = |known: &&String| !known.is_empty() && !user.is_empty() && !is_placeholder(known);
-        let known = options.get(&format!("user_{user}")).filter(is_usable);
+            jaas::options(context.settings.text("sasl.jaas.config").unwrap_or_default()).unwrap_or_default();
+        let is_usable =
+            |expected: &&String| !expected.is_empty() && !user.is_empty() && !is_placeholder(expected);
+        let expected = options.get(&format!("user_{user}")).filter(is_usable);
         // Compare digests, whose length does not depend on the length of the passwords.
         let digest = |text: &str| Hash::Sha256.digest(text.as_bytes());
-        match known.is_some_and(|known| digest(known) == digest(password)) {
-            true => Ok(Proven::user(user)),
-            false => Err(Failure::wrong(known.is_some())),
+        match expected.is_some_and(|expected| digest(expected) == digest(password)) {
+            true => Ok(AuthenticatedPrincipal::user(user)),
+            false => Err(SaslFailure::invalid_credentials(expected.is_some())),
         }
     }
 
-    fn scram(&mut self, realm: Realm<'_>, hash: Hash, message: &str) -> Result<Step, Failure> {
-        let (first, challenge) = match self.challenged.take() {
+    fn step_scram(
+        &mut self,
+        context: AuthenticationContext<'_>,
+        hash: Hash,
+        message: &str,
+    ) -> Result<SaslStep, SaslFailure> {
+        let (first, challenge) = match self.scram_challenge.take() {
             Some((first, challenge)) => (first, Some(challenge)),
             None if message.len() > SCRAM_BYTES_MAX => return Err(self.malformed()),
             None => (ClientFirst::parse(message).ok_or_else(|| self.malformed())?, None),
@@ -222,53 +236,60 @@ impl Exchange {
         self.user.clone_from(&first.user);
         // Look up the credential for each message, so that authentication fails if the user is removed during
         // the exchange.
-        let (credential, proven) = if first.is_token {
-            let settings = TokenSettings::of(realm.settings)
-                .ok_or_else(|| Failure::open("this broker has no delegation tokens"))?;
-            let token = realm.security.tokens.get(&first.user);
-            let token = token.filter(|token| guard!(TokenNotExpired, realm.now < token.expires));
-            let proven = token.map(|token| Proven {
+        let (credential, authenticated) = if first.is_token {
+            let settings = TokenSettings::from_settings(context.settings)
+                .ok_or_else(|| SaslFailure::disclosed("this broker has no delegation tokens"))?;
+            let token = context.security.tokens.get(&first.user);
+            let token = token.filter(|token| guard!(TokenNotExpired, context.now < token.expires));
+            let authenticated = token.map(|token| AuthenticatedPrincipal {
                 principal: token.owner.clone(),
                 is_token: true,
                 expires: Some(token.expires),
                 message: String::new(),
             });
-            (settings.credential(hash, &first.user), proven)
+            (settings.credential(hash, &first.user), authenticated)
         } else {
-            let (credential, is_known) = realm.security.credential(hash, &first.user);
-            (credential, is_known.then(|| Proven::user(&first.user)))
+            let (credential, is_known) = context.security.credential(hash, &first.user);
+            (credential, is_known.then(|| AuthenticatedPrincipal::user(&first.user)))
         };
         let Some(challenge) = challenge else {
-            let challenge = first.challenge(&credential, realm.nonce);
-            self.challenged = Some((first, challenge.clone()));
-            return Ok(Step::Challenge(challenge));
+            let challenge = first.challenge(&credential, context.nonce);
+            self.scram_challenge = Some((first, challenge.clone()));
+            return Ok(SaslStep::Challenge(challenge));
         };
-        match (first.verify(hash, &credential, &challenge, message), proven) {
-            (Some(message), Some(proven)) => Ok(Step::Proven(Proven { message, ..proven })),
-            (Some(_), None) => Err(Failure::open("the delegation token has expired")),
-            (None, proven) => Err(Failure::wrong(proven.is_some())),
+        match (first.verify(hash, &credential, &challenge, message), authenticated) {
+            (Some(message), Some(authenticated)) => {
+                Ok(SaslStep::Authenticated(AuthenticatedPrincipal { message, ..authenticated }))
+            }
+            (Some(_), None) => Err(SaslFailure::disclosed("the delegation token has expired")),
+            (None, authenticated) => Err(SaslFailure::invalid_credentials(authenticated.is_some())),
         }
     }
 
-    fn bearer(&mut self, realm: Realm<'_>, message: &str) -> Result<Proven, Failure> {
-        let (acts_as, pairs) = split_header(message).ok_or_else(|| self.malformed())?;
+    fn authenticate_bearer(
+        &mut self,
+        context: AuthenticationContext<'_>,
+        message: &str,
+    ) -> Result<AuthenticatedPrincipal, SaslFailure> {
+        let (authorization_id, pairs) = split_header(message).ok_or_else(|| self.malformed())?;
         let auth = pairs.split('\x01').find_map(|pair| pair.strip_prefix("auth=")?.split_once(' '));
         let (_, token) = auth
             .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
             .ok_or_else(|| self.malformed())?;
-        let validator = realm
-            .bearers
-            .ok_or_else(|| Failure::open("the broker was started without OAUTHBEARER on this listener"))?;
-        let (user, expires) = validator.validate(token.trim(), realm.now).map_err(Failure::open)?;
+        let validator = context.bearer_validator.ok_or_else(|| {
+            SaslFailure::disclosed("the broker was started without OAUTHBEARER on this listener")
+        })?;
+        let (user, expires) =
+            validator.validate(token.trim(), context.now).map_err(SaslFailure::disclosed)?;
         self.user = user;
-        check_acts_as(acts_as.as_deref(), &self.user)?;
-        Ok(Proven { expires: Some(expires), ..Proven::user(&self.user) })
+        check_authorization_id(authorization_id.as_deref(), &self.user)?;
+        Ok(AuthenticatedPrincipal { expires: Some(expires), ..AuthenticatedPrincipal::user(&self.user) })
     }
 }
 
-fn check_acts_as(acts_as: Option<&str>, user: &str) -> Result<(), Failure> {
-    match acts_as.is_none_or(|other| other == user) {
+fn check_authorization_id(authorization_id: Option<&str>, user: &str) -> Result<(), SaslFailure> {
+    match authorization_id.is_none_or(|other| other == user) {
         true => Ok(()),
-        false => Err(Failure::open("the authorization id names another user")),
+        false => Err(SaslFailure::disclosed("the authorization id names another user")),
     }
 }

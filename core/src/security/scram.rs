@@ -71,7 +71,7 @@ impl Hash {
 /// The SCRAM credential that a broker stores instead of a password: salt, iteration count, stored key and
 /// server key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Credential {
+pub struct ScramCredential {
     salt: Vec<u8>,
     /// The number of PBKDF2 iterations with which the password was hashed.
     pub iterations: u32,
@@ -79,7 +79,7 @@ pub struct Credential {
     server_key: Secret,
 }
 
-impl Credential {
+impl ScramCredential {
     /// Derives a credential from a [salted password](Hash::salted_password).
     pub fn new(hash: Hash, salt: Vec<u8>, iterations: u32, salted: &[u8]) -> Self {
         Self {
@@ -91,33 +91,35 @@ impl Credential {
     }
 
     /// Derives a credential from a password, using the minimum permitted number of iterations.
-    pub fn of_password(hash: Hash, password: &Secret, salt: &[u8]) -> Self {
+    pub fn from_password(hash: Hash, password: &Secret, salt: &[u8]) -> Self {
         let iterations = *ITERATIONS.start();
         Self::new(hash, salt.to_vec(), iterations, &hash.salted_password(&password.0, salt, iterations))
     }
 
     /// Whether this credential was derived from `password`.
-    pub(super) fn is_of(&self, hash: Hash, password: &[u8]) -> bool {
+    pub(super) fn matches_password(&self, hash: Hash, password: &[u8]) -> bool {
         let salted = hash.salted_password(password, &self.salt, self.iterations);
         Self::new(hash, self.salt.clone(), self.iterations, &salted).stored_key == self.stored_key
     }
 
     /// Creates a fake credential for an unknown user, which no password matches. Its salt format and iteration
     /// count imitate `template`, so that the challenge does not reveal whether the user exists.
-    pub(super) fn decoy(hash: Hash, user: &str, key: &[u8], like: Option<&Self>) -> Self {
+    pub(super) fn decoy(hash: Hash, user: &str, key: &[u8], template: Option<&Self>) -> Self {
         let mut salt = Hash::Sha512.hmac(key, &hash.digest(user.as_bytes()).0);
-        salt.truncate(like.map_or(SALT_BYTES, |like| like.salt.len()));
-        if like.is_none_or(|like| like.salt.is_ascii()) {
-            salt = letters(&salt).into_bytes();
+        salt.truncate(template.map_or(SALT_BYTES, |template| template.salt.len()));
+        if template.is_none_or(|template| template.salt.is_ascii()) {
+            salt = to_alphanumeric(&salt).into_bytes();
         }
-        let (iterations, zeroes) =
-            (like.map_or(*ITERATIONS.start(), |like| like.iterations), Secret(vec![0; hash.bytes()]));
+        let (iterations, zeroes) = (
+            template.map_or(*ITERATIONS.start(), |template| template.iterations),
+            Secret(vec![0; hash.bytes()]),
+        );
         Self { salt, iterations, stored_key: zeroes.clone(), server_key: zeroes }
     }
 
     /// XORs `key` with SCRAM's client signature. This turns a client key into a client proof, and a proof back
     /// into the key.
-    fn masked(&self, hash: Hash, transcript: &str, key: &[u8]) -> Vec<u8> {
+    fn xor_client_signature(&self, hash: Hash, transcript: &str, key: &[u8]) -> Vec<u8> {
         hash.hmac(&self.stored_key.0, transcript.as_bytes()).iter().zip(key).map(|(a, b)| a ^ b).collect()
     }
 
@@ -141,21 +143,22 @@ pub(crate) fn check_user_name(user: &str) -> Result<(), String> {
 }
 
 /// Maps each random byte to a digit or a lowercase letter.
-pub fn letters(random: &[u8]) -> String {
+pub fn to_alphanumeric(random: &[u8]) -> String {
     random.iter().filter_map(|byte| char::from_digit(u32::from(byte % 36), 36)).collect()
 }
 
 /// Splits off the GS2 header with which SCRAM and OAUTHBEARER messages start (RFC 5801). Returns the
 /// authorization id, if any, and the rest of the message, or `None` if the header is malformed.
 pub(super) fn split_header(message: &str) -> Option<(Option<String>, &str)> {
-    let (acts_as, rest) = message.strip_prefix(['n', 'y'])?.strip_prefix(',')?.split_once(',')?;
-    let acts_as = if acts_as.is_empty() { "" } else { acts_as.strip_prefix("a=")? };
-    Some((Some(unescaped(acts_as)?).filter(|name| !name.is_empty()), rest))
+    let (authorization_id, rest) = message.strip_prefix(['n', 'y'])?.strip_prefix(',')?.split_once(',')?;
+    let authorization_id =
+        if authorization_id.is_empty() { "" } else { authorization_id.strip_prefix("a=")? };
+    Some((Some(unescape_name(authorization_id)?).filter(|name| !name.is_empty()), rest))
 }
 
-fn unescaped(name: &str) -> Option<String> {
-    let is_legal = name.split('=').skip(1).all(|rest| rest.starts_with("2C") || rest.starts_with("3D"));
-    is_legal.then(|| name.replace("=2C", ",").replace("=3D", "="))
+fn unescape_name(name: &str) -> Option<String> {
+    let is_valid = name.split('=').skip(1).all(|rest| rest.starts_with("2C") || rest.starts_with("3D"));
+    is_valid.then(|| name.replace("=2C", ",").replace("=3D", "="))
 }
 
 /// The SCRAM client-first message, from which both client and broker compute the rest of the exchange.
@@ -185,19 +188,20 @@ impl ClientFirst {
 
     /// Parses a client-first message, ignoring unknown extensions. Returns `None` if the message is invalid.
     pub fn parse(message: &str) -> Option<Self> {
-        let (acts_as, bare) = split_header(message)?;
+        let (authorization_id, bare) = split_header(message)?;
         let mut fields = bare.split(',');
-        let user = unescaped(fields.next()?.strip_prefix("n=")?)?;
+        let user = unescape_name(fields.next()?.strip_prefix("n=")?)?;
         let nonce = fields.next()?.strip_prefix("r=")?.to_owned();
         let is_token = fields.any(|field| field.eq_ignore_ascii_case(TOKEN_EXTENSION));
         let header = message[..message.len() - bare.len()].to_owned();
-        let is_legal = !user.is_empty() && !nonce.is_empty() && acts_as.is_none_or(|other| other == user);
-        is_legal.then(|| Self { user, is_token, header, bare: bare.to_owned(), nonce })
+        let is_valid =
+            !user.is_empty() && !nonce.is_empty() && authorization_id.is_none_or(|other| other == user);
+        is_valid.then(|| Self { user, is_token, header, bare: bare.to_owned(), nonce })
     }
 
     /// Returns the broker's challenge (the server-first message), with the combined nonce, the salt and the
     /// iteration count.
-    pub(crate) fn challenge(&self, credential: &Credential, server_nonce: &str) -> String {
+    pub(crate) fn challenge(&self, credential: &ScramCredential, server_nonce: &str) -> String {
         format!(
             "r={}{server_nonce},s={},i={}",
             self.nonce,
@@ -211,18 +215,21 @@ impl ClientFirst {
     pub fn prove(&self, hash: Hash, password: &Secret, challenge: &str) -> Option<(String, String)> {
         // Bound the iteration count, so that a broker can neither obtain a weak hash of the password nor
         // exhaust the client's CPU.
-        const ITERATIONS_TAKEN: RangeInclusive<u32> = *ITERATIONS.start()..=1 << 20;
+        const ACCEPTED_ITERATIONS: RangeInclusive<u32> = *ITERATIONS.start()..=1 << 20;
         let mut fields = challenge.split(',');
         let nonce = fields.next()?.strip_prefix("r=").filter(|nonce| nonce.starts_with(&self.nonce))?;
         let salt = BASE64.decode(fields.next()?.strip_prefix("s=")?).ok()?;
         let iterations =
-            fields.next()?.strip_prefix("i=")?.parse().ok().filter(|n| ITERATIONS_TAKEN.contains(n))?;
+            fields.next()?.strip_prefix("i=")?.parse().ok().filter(|n| ACCEPTED_ITERATIONS.contains(n))?;
         let salted = hash.salted_password(&password.0, &salt, iterations);
-        let credential = Credential::new(hash, salt, iterations, &salted);
-        let unproven = format!("c={},r={nonce}", BASE64.encode(&self.header));
-        let transcript = format!("{},{challenge},{unproven}", self.bare);
-        let proof = credential.masked(hash, &transcript, &hash.hmac(&salted, b"Client Key"));
-        Some((format!("{unproven},p={}", BASE64.encode(proof)), credential.server_final(hash, &transcript)))
+        let credential = ScramCredential::new(hash, salt, iterations, &salted);
+        let without_proof = format!("c={},r={nonce}", BASE64.encode(&self.header));
+        let transcript = format!("{},{challenge},{without_proof}", self.bare);
+        let proof = credential.xor_client_signature(hash, &transcript, &hash.hmac(&salted, b"Client Key"));
+        Some((
+            format!("{without_proof},p={}", BASE64.encode(proof)),
+            credential.server_final(hash, &transcript),
+        ))
     }
 
     /// Verifies the proof in the client-final message. Returns the server-final message, or `None` if the
@@ -230,17 +237,17 @@ impl ClientFirst {
     pub(crate) fn verify(
         &self,
         hash: Hash,
-        credential: &Credential,
+        credential: &ScramCredential,
         challenge: &str,
         client_final: &str,
     ) -> Option<String> {
-        let (unproven, proof) = client_final.rsplit_once(",p=")?;
+        let (without_proof, proof) = client_final.rsplit_once(",p=")?;
         let proof = BASE64.decode(proof).ok().filter(|proof| proof.len() == hash.bytes())?;
         let nonce = challenge.split(',').next()?.strip_prefix("r=")?;
         // librdkafka before 2.6.1 prepends its own nonce a second time.
-        unproven.strip_prefix("c=")?.split(',').nth(1)?.strip_prefix("r=")?.strip_suffix(nonce)?;
-        let transcript = format!("{},{challenge},{unproven}", self.bare);
-        let key = credential.masked(hash, &transcript, &proof);
+        without_proof.strip_prefix("c=")?.split(',').nth(1)?.strip_prefix("r=")?.strip_suffix(nonce)?;
+        let transcript = format!("{},{challenge},{without_proof}", self.bare);
+        let key = credential.xor_client_signature(hash, &transcript, &proof);
         (hash.digest(&key) == credential.stored_key).then(|| credential.server_final(hash, &transcript))
     }
 }

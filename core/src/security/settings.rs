@@ -2,7 +2,7 @@
 
 use super::sasl::Mechanism;
 use super::{is_placeholder, jaas};
-use crate::config::{BROKER, ConfigMap, Layers, list, parse_long};
+use crate::config::{BROKER, ConfigLayers, ConfigMap, parse_long, split_list};
 
 /// A listener's security protocol, which determines whether its connections use TLS, SASL, both or neither.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -32,9 +32,11 @@ impl SecurityProtocol {
 
     /// Returns the protocol that `map`, a value of `listener.security.protocol.map`, assigns to `listener`.
     pub fn of_listener(map: &str, listener: &str) -> Result<Self, String> {
-        let mut pairs = list(map).filter_map(|pair| pair.split_once(':'));
+        let mut pairs = split_list(map).filter_map(|pair| pair.split_once(':'));
         match pairs.find(|(name, _)| name.trim().eq_ignore_ascii_case(listener)) {
-            Some((_, protocol)) => Self::of(protocol).map_err(|why| format!("listener {listener}: {why}")),
+            Some((_, protocol)) => {
+                Self::of(protocol).map_err(|reason| format!("listener {listener}: {reason}"))
+            }
             None => Err(format!(
                 "listener.security.protocol.map has no protocol for listener {listener}; {listener}:PLAINTEXT is one"
             )),
@@ -55,23 +57,23 @@ pub enum ClientAuth {
 
 /// Whether a broker setting, with or without a listener prefix, affects how clients or nodes authenticate. A
 /// user who can change such a setting can impersonate other users.
-pub fn decides_logins(setting: &str) -> bool {
+pub fn affects_authentication(setting: &str) -> bool {
     let name = BROKER.definition(setting).map_or(setting, |definition| definition.name);
     name.starts_with("ssl.") || name.starts_with("sasl.")
 }
 
 /// Whether a security setting can be overridden for an individual listener.
-pub fn is_for_listeners(setting: &str) -> bool {
+pub fn is_per_listener(setting: &str) -> bool {
     ["ssl.", "sasl.", "connections.max.reauth.ms", "connection.failed."]
         .iter()
-        .any(|start| setting.starts_with(start))
+        .any(|prefix| setting.starts_with(prefix))
 }
 
 /// A view of a node's settings for one listener. A lookup tries `listener.name.LISTENER.MECHANISM.NAME`, then
 /// `listener.name.LISTENER.NAME`, then `NAME`.
 #[derive(Clone, Copy)]
 pub struct ListenerSettings<'a> {
-    layers: Layers<'a>,
+    layers: ConfigLayers<'a>,
     listener: &'a str,
     mechanism: Option<Mechanism>,
 }
@@ -84,37 +86,37 @@ impl std::fmt::Debug for ListenerSettings<'_> {
 
 impl<'a> ListenerSettings<'a> {
     /// Creates the view for a listener of a running broker, including dynamic settings.
-    pub const fn new(layers: Layers<'a>, listener: &'a str) -> Self {
+    pub const fn new(layers: ConfigLayers<'a>, listener: &'a str) -> Self {
         Self { layers, listener, mechanism: None }
     }
 
     /// Creates a view of static settings only. Used at broker startup, and by clients, which pass an empty
     /// listener name.
-    pub const fn fixed(fixed: &'a ConfigMap, listener: &'a str) -> Self {
+    pub const fn fixed(static_config: &'a ConfigMap, listener: &'a str) -> Self {
         const NONE: &ConfigMap = &ConfigMap::new();
-        Self::new(Layers { dynamic: NONE, dynamic_default: NONE, fixed }, listener)
+        Self::new(ConfigLayers { dynamic: NONE, dynamic_default: NONE, static_config }, listener)
     }
 
     /// Returns a view that also considers the overrides for one SASL mechanism.
     #[must_use]
-    pub const fn with(self, mechanism: Mechanism) -> Self {
+    pub const fn with_mechanism(self, mechanism: Mechanism) -> Self {
         Self { mechanism: Some(mechanism), ..self }
     }
 
     /// Returns the view for another listener of the same node.
     #[must_use]
-    pub const fn of(self, listener: &'a str) -> Self {
+    pub const fn for_listener(self, listener: &'a str) -> Self {
         Self::new(self.layers, listener)
     }
 
     /// Whether the setting `name` has a listener-specific override.
-    pub fn has_own(self, name: &str) -> bool {
+    pub fn has_override(self, name: &str) -> bool {
         self.find(name).is_some_and(|(full_name, _)| full_name != name)
     }
 
     /// Returns the key that overrides the setting `name` for only this listener and, if one is selected, this
     /// mechanism.
-    pub fn own_name(self, name: &str) -> String {
+    pub fn override_name(self, name: &str) -> String {
         let mechanism = self.mechanism.map(|mechanism| format!("{}.", mechanism.name())).unwrap_or_default();
         format!("listener.name.{}.{mechanism}{name}", self.listener).to_ascii_lowercase()
     }
@@ -122,12 +124,13 @@ impl<'a> ListenerSettings<'a> {
     /// Returns the most specific key under which the setting `name` is configured, and its value. Does not
     /// consider defaults.
     pub fn find(self, name: &str) -> Option<(&'a str, &'a str)> {
-        let Layers { dynamic, dynamic_default, fixed } = self.layers;
-        let under = |name: &str| {
-            [dynamic, dynamic_default, fixed].into_iter().find_map(|map| map.get_key_value(name))
+        let ConfigLayers { dynamic, dynamic_default, static_config } = self.layers;
+        let lookup = |name: &str| {
+            [dynamic, dynamic_default, static_config].into_iter().find_map(|map| map.get_key_value(name))
         };
-        let own = [self, Self { mechanism: None, ..self }].into_iter().filter(|_| is_for_listeners(name));
-        let found = own.filter_map(|scope| under(&scope.own_name(name))).next().or_else(|| under(name));
+        let scopes = [self, Self { mechanism: None, ..self }].into_iter().filter(|_| is_per_listener(name));
+        let found =
+            scopes.filter_map(|scope| lookup(&scope.override_name(name))).next().or_else(|| lookup(name));
         found.map(|(name, value)| (name.as_str(), value.trim()))
     }
 
@@ -169,8 +172,8 @@ impl<'a> ListenerSettings<'a> {
 
     /// Returns the SASL mechanisms that are enabled on this listener.
     pub fn mechanisms(self) -> impl Iterator<Item = Mechanism> {
-        list(self.text("sasl.enabled.mechanisms").unwrap_or_default())
-            .filter_map(|name| Mechanism::of(name).ok())
+        split_list(self.text("sasl.enabled.mechanisms").unwrap_or_default())
+            .filter_map(|name| Mechanism::from_name(name).ok())
     }
 
     /// Checks that the listener enables at least one SASL mechanism and configures each one correctly. The
@@ -178,9 +181,9 @@ impl<'a> ListenerSettings<'a> {
     pub fn check_sasl(self) -> Result<(), String> {
         let enabled = self.find("sasl.enabled.mechanisms").filter(|(_, names)| !names.is_empty());
         let (setting, names) = enabled.ok_or("SASL needs sasl.enabled.mechanisms, such as SCRAM-SHA-512")?;
-        list(names).try_for_each(|name| {
-            let mechanism = Mechanism::of(name).map_err(|why| format!("{setting}: {why}"))?;
-            self.with(mechanism).check_mechanism(mechanism)
+        split_list(names).try_for_each(|name| {
+            let mechanism = Mechanism::from_name(name).map_err(|reason| format!("{setting}: {reason}"))?;
+            self.with_mechanism(mechanism).check_mechanism(mechanism)
         })
     }
 
@@ -196,7 +199,7 @@ impl<'a> ListenerSettings<'a> {
             ));
         }
         let (setting, text) = self.find("sasl.jaas.config").unwrap_or_default();
-        let options = jaas::options(text).map_err(|why| format!("{setting}: {why}"))?;
+        let options = jaas::options(text).map_err(|reason| format!("{setting}: {reason}"))?;
         if let Some((option, _)) = options.iter().find(|(_, value)| is_placeholder(value)) {
             return Err(format!(
                 "{setting}: the JAAS option {option} is a placeholder that nothing has filled"
@@ -205,7 +208,7 @@ impl<'a> ListenerSettings<'a> {
         match mechanism {
             Mechanism::Plain if !options.keys().any(|name| name.starts_with("user_")) => Err(format!(
                 "PLAIN has no users: set {}=org.apache.kafka.common.security.plain.PlainLoginModule required user_NAME=\"PASSWORD\";",
-                self.own_name("sasl.jaas.config")
+                self.override_name("sasl.jaas.config")
             )),
             Mechanism::OAuthBearer if self.text("sasl.oauthbearer.jwks.endpoint.url").is_none() => Err(
                 "OAUTHBEARER needs sasl.oauthbearer.jwks.endpoint.url: this broker takes no unsigned tokens"

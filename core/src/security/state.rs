@@ -1,6 +1,6 @@
 //! The part of the cluster metadata that holds ACLs, SCRAM credentials and delegation tokens.
 
-use super::scram::{Credential, Hash};
+use super::scram::{Hash, ScramCredential};
 use super::{Acl, Acls, DelegationToken, Secret};
 use crate::metadata::CowMap;
 use serde::{Deserialize, Serialize};
@@ -12,7 +12,7 @@ pub enum SecurityRecord {
     /// Adds the ACL if the flag is `true`, and removes it otherwise.
     Acl(Acl, bool),
     /// Sets a user's SCRAM credential for one hash function, or removes it if `None`.
-    Credential(String, Hash, Option<Credential>),
+    Credential(String, Hash, Option<ScramCredential>),
     /// Sets the delegation token with this id, or removes it if `None`.
     Token(String, Option<DelegationToken>),
     /// Sets the key from which all brokers derive the same fake SCRAM salt for an unknown user.
@@ -22,23 +22,25 @@ pub enum SecurityRecord {
 /// The cluster's ACLs, SCRAM credentials and delegation tokens. Cloning is cheap, because it only increments a
 /// few reference counts.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Security {
+pub struct SecurityMetadata {
     /// The cluster's ACLs. While another owner holds this `Arc`, a change allocates a new one, so caches can
     /// detect changes by comparing pointers.
     pub acls: Arc<Acls>,
     /// SCRAM credentials by hash function and user.
-    pub credentials: CowMap<(Hash, String), Credential>,
+    pub credentials: CowMap<(Hash, String), ScramCredential>,
     /// Delegation tokens by id, including expired tokens that have not been removed yet.
     pub tokens: CowMap<String, DelegationToken>,
     pub(crate) decoy_key: Option<Arc<Secret>>,
 }
 
-impl Security {
+impl SecurityMetadata {
     /// Returns the SCRAM credential to authenticate `user` against, and whether the user exists. For an unknown
     /// user, returns a realistic decoy.
-    pub(crate) fn credential(&self, hash: Hash, user: &str) -> (Credential, bool) {
-        let like = self.credentials.iter_from(&(hash, String::new())).next().map(|(_, like)| like);
-        let decoy = Credential::decoy(hash, user, self.decoy_key.as_ref().map_or(&[], |key| &key.0), like);
+    pub(crate) fn credential(&self, hash: Hash, user: &str) -> (ScramCredential, bool) {
+        let template =
+            self.credentials.iter_from(&(hash, String::new())).next().map(|(_, template)| template);
+        let decoy =
+            ScramCredential::decoy(hash, user, self.decoy_key.as_ref().map_or(&[], |key| &key.0), template);
         self.credentials.get(&(hash, user.to_owned())).map_or((decoy, false), |real| (real.clone(), true))
     }
 
@@ -46,7 +48,7 @@ impl Security {
     /// the password in plain text. The check takes milliseconds, even for an unknown user.
     pub fn has_password(&self, hash: Hash, user: &str, password: &str) -> bool {
         let (credential, is_known) = self.credential(hash, user);
-        credential.is_of(hash, password.as_bytes()) && is_known
+        credential.matches_password(hash, password.as_bytes()) && is_known
     }
 
     pub(crate) fn replay(&mut self, record: &SecurityRecord) {
@@ -64,8 +66,8 @@ impl Security {
     pub(crate) fn changes_since(&self, before: &Self) -> Vec<SecurityRecord> {
         let key = self.decoy_key.as_deref().filter(|_| self.decoy_key != before.decoy_key);
         let mut records = Vec::from_iter(key.cloned().map(SecurityRecord::DecoyKey));
-        for (with, without, is_present) in [(before, self, false), (self, before, true)] {
-            let changed = with.acls.iter().filter(|acl| !without.acls.contains(acl));
+        for (source, other, is_present) in [(before, self, false), (self, before, true)] {
+            let changed = source.acls.iter().filter(|acl| !other.acls.contains(acl));
             records.extend(changed.map(|acl| SecurityRecord::Acl(acl.clone(), is_present)));
         }
         let credentials = changes(&before.credentials, &self.credentials);
@@ -88,9 +90,10 @@ fn set<K: Ord + Clone, V: Clone>(map: &mut CowMap<K, V>, key: K, value: Option<V
 
 fn changes<K: Ord + Clone, V: Clone + PartialEq>(
     before: &CowMap<K, V>,
-    now: &CowMap<K, V>,
+    current: &CowMap<K, V>,
 ) -> impl Iterator<Item = (K, Option<V>)> {
-    let gone = before.iter().filter(|(key, _)| !now.contains_key(*key)).map(|(key, _)| (key.clone(), None));
-    let changed = now.iter().filter(|(key, value)| before.get(*key) != Some(*value));
-    gone.chain(changed.map(|(key, value)| (key.clone(), Some(value.clone()))))
+    let removed =
+        before.iter().filter(|(key, _)| !current.contains_key(*key)).map(|(key, _)| (key.clone(), None));
+    let changed = current.iter().filter(|(key, value)| before.get(*key) != Some(*value));
+    removed.chain(changed.map(|(key, value)| (key.clone(), Some(value.clone()))))
 }

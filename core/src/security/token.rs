@@ -1,7 +1,7 @@
 //! Delegation tokens: short-lived credentials with which a client authenticates as the token's owner (KIP-48,
 //! KIP-373).
 
-use super::scram::{Credential, Hash, ITERATIONS};
+use super::scram::{Hash, ITERATIONS, ScramCredential};
 use super::{ListenerSettings, Secret};
 use crate::time::Timestamp;
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -41,18 +41,18 @@ impl DelegationToken {
 #[derive(Clone, Debug)]
 pub struct TokenSettings {
     key: Secret,
-    pub(crate) period_ms: i64,
-    pub(crate) lifetime_ms: i64,
+    pub(crate) renew_period_ms: i64,
+    pub(crate) max_lifetime_ms: i64,
 }
 
 impl TokenSettings {
     /// Reads the delegation token settings. Returns `None` if the node has no secret key, which disables
     /// delegation tokens.
-    pub fn of(settings: ListenerSettings<'_>) -> Option<Self> {
+    pub fn from_settings(settings: ListenerSettings<'_>) -> Option<Self> {
         Some(Self {
             key: settings.text("delegation.token.secret.key")?.into(),
-            period_ms: settings.number("delegation.token.expiry.time.ms"),
-            lifetime_ms: settings.number("delegation.token.max.lifetime.ms"),
+            renew_period_ms: settings.number("delegation.token.expiry.time.ms"),
+            max_lifetime_ms: settings.number("delegation.token.max.lifetime.ms"),
         })
     }
 
@@ -62,9 +62,9 @@ impl TokenSettings {
     }
 
     /// Derives the SCRAM credential against which a client that authenticates with the token `id` is verified.
-    pub(crate) fn credential(&self, hash: Hash, id: &str) -> Credential {
+    pub(crate) fn credential(&self, hash: Hash, id: &str) -> ScramCredential {
         let (password, iterations) = (BASE64_STANDARD.encode(self.hmac(id).0), *ITERATIONS.start());
         let salted = hash.salted_password(password.as_bytes(), id.as_bytes(), iterations);
-        Credential::new(hash, id.into(), iterations, &salted)
+        ScramCredential::new(hash, id.into(), iterations, &salted)
     }
 }

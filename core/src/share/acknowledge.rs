@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use highwater_protocol::ErrorCode;
 
-use super::partition::{Effect, SharePartition, count};
-use super::reason::{FailureReason, Why};
-use super::runs::{Death, Fate, Holder, Run};
+use super::partition::{SharePartition, SharePartitionEffect, offset_count};
+use super::reason::{FailureReason, ReasonStatus};
+use super::runs::{DeadLetterCause, HolderId, RecordRun, RecordState};
 use crate::ids::{Offset, Token};
 use crate::machine::Outbox;
 use crate::time::Now;
@@ -14,7 +14,7 @@ use crate::{guard, planted};
 
 /// The outcome that a member reports for a record that it acquired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum AcknowledgementKind {
     /// The log contains no record at this offset.
     Gap,
     /// The member processed the record successfully.
@@ -29,10 +29,10 @@ pub enum Kind {
     Renew,
 }
 
-impl Kind {
+impl AcknowledgementKind {
     /// Converts the acknowledge type of a request. Returns `None` for an unknown code.
-    pub const fn of(number: i8) -> Option<Self> {
-        match number {
+    pub const fn from_code(code: i8) -> Option<Self> {
+        match code {
             0 => Some(Self::Gap),
             1 => Some(Self::Accept),
             2 => Some(Self::Release),
@@ -49,7 +49,7 @@ pub struct Acknowledgement {
     pub first: Offset,
     pub last: Offset,
     /// Either one kind for the entire range, or one kind for each offset.
-    pub kinds: Vec<Kind>,
+    pub kinds: Vec<AcknowledgementKind>,
     /// The reason why processing of the records failed, if the member reported one.
     pub reason: Option<Arc<FailureReason>>,
 }
@@ -60,9 +60,9 @@ pub enum AcknowledgementError {
     /// The offset ranges are negative, out of order or overlapping, or do not match the number of kinds.
     Malformed(&'static str),
     /// The member never acquired these records, or no longer holds their locks.
-    NotHeld,
+    NotAcquired,
     /// The member tried to renew a lock, but the group disables renewal (`share.renew.acknowledge.enable`).
-    NoRenewal,
+    RenewalDisabled,
     /// The acknowledgement was not persisted before the timeout.
     NotStored(ErrorCode),
 }
@@ -72,7 +72,7 @@ impl AcknowledgementError {
     pub const fn code(self) -> ErrorCode {
         match self {
             Self::Malformed(_) => ErrorCode::InvalidRequest,
-            Self::NotHeld | Self::NoRenewal => ErrorCode::InvalidRecordState,
+            Self::NotAcquired | Self::RenewalDisabled => ErrorCode::InvalidRecordState,
             Self::NotStored(code) => code,
         }
     }
@@ -82,7 +82,7 @@ impl AcknowledgementError {
 struct AcknowledgedRange {
     first: Offset,
     last: Offset,
-    kind: Kind,
+    kind: AcknowledgementKind,
     reason: Option<Arc<FailureReason>>,
 }
 
@@ -92,111 +92,121 @@ impl SharePartition {
         &mut self,
         now: Now,
         token: Token,
-        by: Holder,
+        holder: HolderId,
         acknowledgements: &[Acknowledgement],
-        out: &mut Outbox<Effect>,
+        out: &mut Outbox<SharePartitionEffect>,
     ) {
-        let parts = match parts(acknowledgements).and_then(|parts| self.check(by, parts)) {
-            Ok(parts) => parts,
-            Err(error) => return out.push(Effect::Acknowledged { token, result: Err(error) }),
+        let ranges = match merge_into_ranges(acknowledgements)
+            .and_then(|ranges| self.validate_ranges(holder, ranges))
+        {
+            Ok(ranges) => ranges,
+            Err(error) => return out.push(SharePartitionEffect::Acknowledged { token, result: Err(error) }),
         };
         let mut is_stored = true;
-        for AcknowledgedRange { first, last, kind, reason } in parts {
+        for AcknowledgedRange { first, last, kind, reason } in ranges {
             for (first, run) in self.runs.within(first, last).collect::<Vec<_>>() {
-                is_stored &= kind == Kind::Renew;
+                is_stored &= kind == AcknowledgementKind::Renew;
                 self.acknowledge_run(now, (first, run), kind, reason.as_ref());
             }
         }
         // SH-02: reply only after the new state is persisted, or the next leader could undo a confirmed
         // acknowledgement.
         if guard!(ShareAcknowledgedStored, is_stored) {
-            return out.push(Effect::Acknowledged { token, result: Ok(()) });
+            return out.push(SharePartitionEffect::Acknowledged { token, result: Ok(()) });
         }
-        self.waiting.push_back((self.untold(), now.mono + self.settings.store_timeout, token));
+        self.pending_acks.push_back((self.next_revision(), now.mono + self.settings.store_timeout, token));
     }
 
     fn acknowledge_run(
         &mut self,
         now: Now,
-        (first, run): (Offset, Run),
-        kind: Kind,
+        (first, run): (Offset, RecordRun),
+        kind: AcknowledgementKind,
         reason: Option<&Arc<FailureReason>>,
     ) {
-        let fate = match kind {
-            Kind::Gap | Kind::Accept => Fate::Done,
-            Kind::Release => self.back(now, &run),
-            Kind::Return => {
-                let uncounted = |run: &Run| Run { deliveries: run.deliveries.saturating_sub(1), ..*run };
-                self.runs.change(first, run.last, uncounted);
-                Fate::Available { from: now.mono }
+        let state = match kind {
+            AcknowledgementKind::Gap | AcknowledgementKind::Accept => RecordState::Done,
+            AcknowledgementKind::Release => self.state_after_release(now, &run),
+            AcknowledgementKind::Return => {
+                let uncounted =
+                    |run: &RecordRun| RecordRun { deliveries: run.deliveries.saturating_sub(1), ..*run };
+                self.runs.update(first, run.last, uncounted);
+                RecordState::Available { from: now.mono }
             }
-            Kind::Reject => self.dead(Death::Rejected),
-            Kind::Renew => {
+            AcknowledgementKind::Reject => self.state_after_giving_up(DeadLetterCause::Rejected),
+            AcknowledgementKind::Renew => {
                 let lock_duration = self.settings.lock_duration;
-                let renewed = |run: &Run| match run.fate {
-                    Fate::Acquired { by, since, .. } => {
+                let renewed = |run: &RecordRun| match run.state {
+                    RecordState::Acquired { holder, since, .. } => {
                         let until = planted!(ShareRenewalFromNow, since, now.mono) + lock_duration;
-                        Run { fate: Fate::Acquired { by, since, until }, ..*run }
+                        RecordRun { state: RecordState::Acquired { holder, since, until }, ..*run }
                     }
                     _ => *run,
                 };
-                return self.runs.change(first, run.last, renewed);
+                return self.runs.update(first, run.last, renewed);
             }
         };
-        self.decide(first, run.last, |_| fate);
-        if let (Fate::Dying { .. }, Some(reason)) = (fate, reason) {
-            self.reasons.insert(first, run.last, Why::Told(reason.clone()));
+        self.transition(first, run.last, |_| state);
+        if let (RecordState::DeadLettering { .. }, Some(reason)) = (state, reason) {
+            self.reasons.insert(first, run.last, ReasonStatus::Reported(reason.clone()));
         }
     }
 
     /// Checks that `holder` has acquired every record in `ranges` and that any renewal is allowed. Returns the
     /// ranges without the offsets below the share partition's start, which the log may have deleted meanwhile.
-    fn check(
+    fn validate_ranges(
         &self,
-        by: Holder,
-        mut parts: Vec<AcknowledgedRange>,
+        holder: HolderId,
+        mut ranges: Vec<AcknowledgedRange>,
     ) -> Result<Vec<AcknowledgedRange>, AcknowledgementError> {
-        if !self.settings.may_renew && parts.iter().any(|part| part.kind == Kind::Renew) {
-            return Err(AcknowledgementError::NoRenewal);
+        if !self.settings.can_renew && ranges.iter().any(|range| range.kind == AcknowledgementKind::Renew) {
+            return Err(AcknowledgementError::RenewalDisabled);
         }
-        parts.retain(|part| part.last >= self.runs.start());
-        for part in &mut parts {
-            part.first = part.first.max(self.runs.start());
-            let is_held = |run: Run| matches!(run.fate, Fate::Acquired { by: has, .. } if has == by);
-            let is_seen = part.last < self.runs.end();
-            let is_held = is_seen && self.runs.within(part.first, part.last).all(|(_, run)| is_held(run));
-            if !is_seen || !guard!(ShareRecordsHeld, is_held) {
-                return Err(AcknowledgementError::NotHeld);
+        ranges.retain(|range| range.last >= self.runs.start());
+        for range in &mut ranges {
+            range.first = range.first.max(self.runs.start());
+            let is_acquired = |run: RecordRun| matches!(run.state, RecordState::Acquired { holder: owner, .. } if owner == holder);
+            let is_tracked = range.last < self.runs.end();
+            let is_acquired =
+                is_tracked && self.runs.within(range.first, range.last).all(|(_, run)| is_acquired(run));
+            if !is_tracked || !guard!(ShareRecordsHeld, is_acquired) {
+                return Err(AcknowledgementError::NotAcquired);
             }
         }
-        Ok(parts)
+        Ok(ranges)
     }
 }
 
 /// Converts acknowledgements into the fewest possible ranges with one kind each. Merging matters because some
 /// clients acknowledge each record separately.
-fn parts(acknowledgements: &[Acknowledgement]) -> Result<Vec<AcknowledgedRange>, AcknowledgementError> {
-    let mut parts: Vec<AcknowledgedRange> = Vec::new();
+fn merge_into_ranges(
+    acknowledgements: &[Acknowledgement],
+) -> Result<Vec<AcknowledgedRange>, AcknowledgementError> {
+    let mut ranges: Vec<AcknowledgedRange> = Vec::new();
     for Acknowledgement { first, last, kinds, reason } in acknowledgements {
-        let add = |parts: &mut Vec<AcknowledgedRange>, first: Offset, last: Offset, kind: Kind| match parts
-            .last_mut()
-        {
-            Some(part) if part.last.plus(1) == first && part.kind == kind && part.reason == *reason => {
-                part.last = last;
+        let add = |ranges: &mut Vec<AcknowledgedRange>,
+                   first: Offset,
+                   last: Offset,
+                   kind: AcknowledgementKind| match ranges.last_mut() {
+            Some(range) if range.last.plus(1) == first && range.kind == kind && range.reason == *reason => {
+                range.last = last;
             }
-            _ => parts.push(AcknowledgedRange { first, last, kind, reason: reason.clone() }),
+            _ => ranges.push(AcknowledgedRange { first, last, kind, reason: reason.clone() }),
         };
-        if *first < Offset::ZERO || last < first || parts.last().is_some_and(|before| before.last >= *first) {
+        if *first < Offset::ZERO
+            || last < first
+            || ranges.last().is_some_and(|previous| previous.last >= *first)
+        {
             return Err(AcknowledgementError::Malformed("offsets are to rise"));
         }
         if let [kind] = kinds.as_slice() {
-            add(&mut parts, *first, *last, *kind);
+            add(&mut ranges, *first, *last, *kind);
             continue;
         }
-        if kinds.len() != count(*first, *last) {
+        if kinds.len() != offset_count(*first, *last) {
             return Err(AcknowledgementError::Malformed("one answer for all records, or one for each"));
         }
-        (first.0..).map(Offset).zip(kinds).for_each(|(at, kind)| add(&mut parts, at, at, *kind));
+        (first.0..).map(Offset).zip(kinds).for_each(|(offset, kind)| add(&mut ranges, offset, offset, *kind));
     }
-    Ok(parts)
+    Ok(ranges)
 }

@@ -1,7 +1,7 @@
 //! Acquisition: selects the available records of a [`SharePartition`] and locks them for a fetching member.
 
-use super::partition::{SharePartition, count};
-use super::runs::{Fate, Holder, Revision, Run};
+use super::partition::{SharePartition, offset_count};
+use super::runs::{HolderId, RecordRun, RecordState, StateRevision};
 use crate::ids::Offset;
 use crate::time::{Instant, Now};
 
@@ -17,7 +17,7 @@ pub struct AcquireLimits {
 
 /// A range of consecutive records that a member has just acquired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Acquired {
+pub struct AcquiredRange {
     pub first: Offset,
     pub last: Offset,
     /// The delivery count of each record, including this delivery.
@@ -30,17 +30,20 @@ impl SharePartition {
     ///
     /// Returns `None` while the group is at its lock limit or paused, or until its start offset is persisted.
     pub fn next_read(&self, now: Now) -> Option<Offset> {
-        if self.held() >= self.settings.locks_max || self.is_paused(now) || !self.has_begun() {
+        if self.acquired_count() >= self.settings.locks_max
+            || self.is_paused(now)
+            || !self.is_start_persisted()
+        {
             return None;
         }
-        let free = self.runs.iter().find(|(_, run)| self.is_free(now, run));
-        Some(free.map_or(self.runs.end(), |(offset, _)| offset))
+        let acquirable = self.runs.iter().find(|(_, run)| self.is_acquirable(now, run));
+        Some(acquirable.map_or(self.runs.end(), |(offset, _)| offset))
     }
 
     /// Whether any tracked record can be acquired now. Ignores records that have not been read from the log
     /// yet.
-    pub(super) fn has_free(&self, now: Now) -> bool {
-        self.runs.iter().any(|(_, run)| self.is_free(now, run))
+    pub(super) fn has_acquirable(&self, now: Now) -> bool {
+        self.runs.iter().any(|(_, run)| self.is_acquirable(now, run))
     }
 
     /// Locks acquirable records of `batches` (the first and last offset of each) for `holder`, within `limits`
@@ -48,27 +51,28 @@ impl SharePartition {
     pub(super) fn acquire(
         &mut self,
         now: Now,
-        by: Holder,
+        holder: HolderId,
         batches: &[(Offset, Offset)],
         limits: AcquireLimits,
-    ) -> Vec<Acquired> {
-        let mut room = self.settings.locks_max.saturating_sub(self.held());
-        let mut wanted = limits.records_max;
-        let mut acquired: Vec<Acquired> = Vec::new();
+    ) -> Vec<AcquiredRange> {
+        let mut free_locks = self.settings.locks_max.saturating_sub(self.acquired_count());
+        let mut records_remaining = limits.records_max;
+        let mut acquired: Vec<AcquiredRange> = Vec::new();
         let start = self.runs.start();
         for (first, last) in batches.iter().filter(|(_, last)| *last >= start).copied() {
-            if wanted == 0 || room == 0 {
+            if records_remaining == 0 || free_locks == 0 {
                 break;
             }
             let first = first.max(start);
-            self.see(first, last);
-            let left = if limits.is_strict { wanted.min(room) } else { room };
-            let taken = self.take(now, by, (first, last), left, acquired.is_empty());
-            let records = taken.iter().map(|run| count(run.first, run.last)).sum();
-            (wanted, room) = (wanted.saturating_sub(records), room.saturating_sub(records));
-            let is_alone = taken.iter().any(|run| self.is_last_delivery(run.deliveries));
-            acquired.extend(taken);
-            if is_alone {
+            self.track_range(first, last);
+            let records_max = if limits.is_strict { records_remaining.min(free_locks) } else { free_locks };
+            let ranges = self.acquire_range(now, holder, (first, last), records_max, acquired.is_empty());
+            let records = ranges.iter().map(|run| offset_count(run.first, run.last)).sum();
+            (records_remaining, free_locks) =
+                (records_remaining.saturating_sub(records), free_locks.saturating_sub(records));
+            let has_final_delivery = ranges.iter().any(|run| self.is_last_delivery(run.deliveries));
+            acquired.extend(ranges);
+            if has_final_delivery {
                 break;
             }
         }
@@ -77,29 +81,36 @@ impl SharePartition {
 
     /// Starts tracking the new records from `first` to `last` as available. Untracked offsets before `first`
     /// are a gap in the log and become done.
-    fn see(&mut self, first: Offset, last: Offset) {
-        let run = |fate| Run { last: Offset::ZERO, fate, deliveries: 0, told_in: Revision::default() };
+    fn track_range(&mut self, first: Offset, last: Offset) {
+        let run = |state| RecordRun {
+            last: Offset::ZERO,
+            state,
+            deliveries: 0,
+            revision: StateRevision::default(),
+        };
         if self.runs.end() < first {
-            self.runs.push(first.plus(-1), run(Fate::Done));
+            self.runs.push(first.plus(-1), run(RecordState::Done));
         }
         if self.runs.end() <= last {
-            self.runs.push(last, run(Fate::Available { from: Instant::ZERO }));
+            self.runs.push(last, run(RecordState::Available { from: Instant::ZERO }));
         }
     }
 
     /// Marks the available offsets from `first` to `last` as done, because the log contains no deliverable
     /// records there.
-    pub(super) fn miss(&mut self, first: Offset, last: Offset) {
+    pub(super) fn mark_missing(&mut self, first: Offset, last: Offset) {
         let first = first.max(self.runs.start());
         if first > last {
             return;
         }
         // The log may contain untracked records before `first`, and these must stay available.
-        self.see(self.runs.end(), last);
-        let free =
-            self.runs.within(first, last).filter(|(_, run)| matches!(run.fate, Fate::Available { .. }));
-        for (first, run) in free.collect::<Vec<_>>() {
-            self.decide(first, run.last, |_| Fate::Done);
+        self.track_range(self.runs.end(), last);
+        let acquirable = self
+            .runs
+            .within(first, last)
+            .filter(|(_, run)| matches!(run.state, RecordState::Available { .. }));
+        for (first, run) in acquirable.collect::<Vec<_>>() {
+            self.transition(first, run.last, |_| RecordState::Done);
         }
     }
 
@@ -107,34 +118,34 @@ impl SharePartition {
     ///
     /// A record on its final delivery attempt is delivered alone: if that record crashes consumers, it wastes
     /// no attempts of other records. `is_first_range` is true if this fetch has acquired nothing yet.
-    fn take(
+    fn acquire_range(
         &mut self,
         now: Now,
-        by: Holder,
+        holder: HolderId,
         (first, last): (Offset, Offset),
-        mut left: usize,
-        is_first: bool,
-    ) -> Vec<Acquired> {
-        let mut taken: Vec<Acquired> = Vec::new();
-        for (first, run) in self.runs.within(first, last).filter(|(_, run)| self.is_free(now, run)) {
+        mut remaining: usize,
+        is_first_range: bool,
+    ) -> Vec<AcquiredRange> {
+        let mut ranges: Vec<AcquiredRange> = Vec::new();
+        for (first, run) in self.runs.within(first, last).filter(|(_, run)| self.is_acquirable(now, run)) {
             let deliveries = run.deliveries + 1;
-            let is_last = self.is_last_delivery(deliveries);
-            if left == 0 || (is_last && !(is_first && taken.is_empty())) {
+            let is_final_delivery = self.is_last_delivery(deliveries);
+            if remaining == 0 || (is_final_delivery && !(is_first_range && ranges.is_empty())) {
                 break;
             }
-            let records = if is_last { 1 } else { left.min(count(first, run.last)) };
-            left -= records;
-            taken.push(Acquired { first, last: first.plus(records as i64 - 1), deliveries });
-            if is_last {
+            let records = if is_final_delivery { 1 } else { remaining.min(offset_count(first, run.last)) };
+            remaining -= records;
+            ranges.push(AcquiredRange { first, last: first.plus(records as i64 - 1), deliveries });
+            if is_final_delivery {
                 break;
             }
         }
         let until = now.mono + self.settings.lock_duration;
-        for Acquired { first, last, deliveries } in &taken {
-            let fate = Fate::Acquired { by, since: now.mono, until };
-            self.runs.change(*first, *last, |run| Run { fate, deliveries: *deliveries, ..*run });
+        for AcquiredRange { first, last, deliveries } in &ranges {
+            let state = RecordState::Acquired { holder, since: now.mono, until };
+            self.runs.update(*first, *last, |run| RecordRun { state, deliveries: *deliveries, ..*run });
         }
-        taken
+        ranges
     }
 
     const fn is_last_delivery(&self, deliveries: u16) -> bool {

@@ -16,25 +16,29 @@
 
 mod acknowledge;
 mod acquire;
-mod brake;
-mod figures;
-mod figures_message;
-mod letter;
+mod backlog;
+mod circuit_breaker;
+mod dead_letter;
 mod partition;
 mod reason;
 mod runs;
 mod sessions;
+mod stats;
+mod stats_message;
 mod store;
-mod undone;
 
-pub use acknowledge::{Acknowledgement, AcknowledgementError, Kind};
-pub use acquire::{AcquireLimits, Acquired};
-pub use figures::ShareFigures;
-pub use figures_message::{heard as heard_figures, told as told_figures};
-pub use letter::{GivenUp, LetterFrom, REDRIVES_GROUP, letter_headers, origin_of, redriven};
-pub use partition::{Bury, Effect, Input, Retries, SharePartition, ShareSettings};
-pub use reason::{FailureReason, REASON_BYTES_MAX, Why};
-pub use runs::{Death, Fate, Holder, Revision, Run, Runs};
-pub use sessions::{EndedShareSession, ShareSessionKey, ShareSessions, ShareTurn};
-pub use store::{Store, StoredFate, StoredRun, StoredState, Window};
-pub use undone::{Left, Undone};
+pub use acknowledge::{Acknowledgement, AcknowledgementError, AcknowledgementKind};
+pub use acquire::{AcquireLimits, AcquiredRange};
+pub use backlog::{BacklogOffsets, PartitionBacklog};
+pub use dead_letter::{
+    DeadLetterOrigin, FailedRecord, REDRIVES_GROUP, dead_letter_headers, parse_origin, redrive_headers,
+};
+pub use partition::{
+    DeadLetterRequest, RetryBackoff, SharePartition, SharePartitionEffect, SharePartitionInput, ShareSettings,
+};
+pub use reason::{FailureReason, REASON_BYTES_MAX, ReasonStatus};
+pub use runs::{DeadLetterCause, HolderId, RecordRun, RecordRuns, RecordState, StateRevision};
+pub use sessions::{EndedShareSession, ShareSessionContext, ShareSessionKey, ShareSessions};
+pub use stats::ShareStats;
+pub use stats_message::{from_message as heard_figures, to_message as told_figures};
+pub use store::{ShareStateWrite, StateWindow, StoredRecordState, StoredRun, StoredSharePartition};

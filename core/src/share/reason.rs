@@ -14,7 +14,7 @@ pub const REASON_BYTES_MAX: usize = 4096;
 
 /// The memory limit for the failure reasons of one share partition. Reasons beyond the limit are recorded as
 /// lost.
-const KEPT_BYTES_MAX: usize = 1 << 20;
+const RETAINED_BYTES_MAX: usize = 1 << 20;
 
 /// The estimated memory use of a failure reason in addition to its text.
 const OVERHEAD_BYTES: usize = 100;
@@ -57,20 +57,20 @@ impl FailureReason {
 
 /// The failure reason of records that a share group gives up, or the cause of its absence.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Why {
+pub enum ReasonStatus {
     /// No member reported a failure reason.
-    Untold,
+    NotReported,
     /// The last member that acquired the records reported this failure reason.
-    Told(Arc<FailureReason>),
+    Reported(Arc<FailureReason>),
     /// Any reported failure reason was lost, because the state was reloaded or the memory limit was reached.
     Lost,
 }
 
-impl Why {
+impl ReasonStatus {
     fn bytes(&self) -> usize {
         match self {
-            Self::Told(reason) => reason.text.len() + OVERHEAD_BYTES,
-            Self::Untold | Self::Lost => 0,
+            Self::Reported(reason) => reason.text.len() + OVERHEAD_BYTES,
+            Self::NotReported | Self::Lost => 0,
         }
     }
 }
@@ -78,59 +78,66 @@ impl Why {
 /// The failure reasons of a partition's records that await dead letters. Offsets without an entry are
 /// [`ReasonStatus::NotReported`].
 #[derive(Debug, Default)]
-pub(super) struct Reasons {
+pub(super) struct FailureReasonMap {
     /// Maps the first offset of each range to its last offset and failure reason. Ranges do not overlap.
-    known: SortedMap<Offset, (Offset, Why)>,
+    ranges: SortedMap<Offset, (Offset, ReasonStatus)>,
     bytes: usize,
 }
 
-impl Reasons {
+impl FailureReasonMap {
     /// Sets the failure reason of the offsets from `first` to `last`, or marks it as lost if the memory limit
     /// would be exceeded.
-    pub(super) fn insert(&mut self, first: Offset, last: Offset, why: Why) {
+    pub(super) fn insert(&mut self, first: Offset, last: Offset, status: ReasonStatus) {
         self.remove(first, last);
-        let why = if self.bytes + why.bytes() > KEPT_BYTES_MAX { Why::Lost } else { why };
-        self.put(first, last, why);
+        let status =
+            if self.bytes + status.bytes() > RETAINED_BYTES_MAX { ReasonStatus::Lost } else { status };
+        self.insert_range(first, last, status);
     }
 
-    fn put(&mut self, first: Offset, last: Offset, why: Why) {
-        if first <= last && why != Why::Untold {
-            self.bytes += why.bytes();
-            self.known.insert(first, (last, why));
+    fn insert_range(&mut self, first: Offset, last: Offset, status: ReasonStatus) {
+        if first <= last && status != ReasonStatus::NotReported {
+            self.bytes += status.bytes();
+            self.ranges.insert(first, (last, status));
         }
     }
 
     /// Removes the failure reasons of the offsets from `first` to `last`, whose dead letters are written or no
     /// longer needed.
     pub(super) fn remove(&mut self, first: Offset, last: Offset) {
-        let touched: Vec<Offset> = self.touching(first, last).map(|(at, _)| at).collect();
-        for at in touched {
-            let Some((end, why)) = self.known.remove(&at) else { continue };
-            self.bytes -= why.bytes();
-            self.put(at, end.min(first.plus(-1)), why.clone());
-            self.put(at.max(last.plus(1)), end, why);
+        let overlapping_starts: Vec<Offset> = self.overlapping(first, last).map(|(start, _)| start).collect();
+        for start in overlapping_starts {
+            let Some((end, status)) = self.ranges.remove(&start) else { continue };
+            self.bytes -= status.bytes();
+            self.insert_range(start, end.min(first.plus(-1)), status.clone());
+            self.insert_range(start.max(last.plus(1)), end, status);
         }
     }
 
-    fn touching(&self, first: Offset, last: Offset) -> impl Iterator<Item = (Offset, &(Offset, Why))> {
-        let from = self.known.range(..=first).next_back().map_or(first, |(at, _)| *at);
-        let range = self.known.range(from..=last.max(from));
-        range.filter(move |(at, (end, _))| *end >= first && **at <= last).map(|(at, known)| (*at, known))
+    fn overlapping(
+        &self,
+        first: Offset,
+        last: Offset,
+    ) -> impl Iterator<Item = (Offset, &(Offset, ReasonStatus))> {
+        let from = self.ranges.range(..=first).next_back().map_or(first, |(start, _)| *start);
+        let range = self.ranges.range(from..=last.max(from));
+        range
+            .filter(move |(start, (end, _))| *end >= first && **start <= last)
+            .map(|(start, entry)| (*start, entry))
     }
 
     /// Splits the offsets from `first` to `last` into consecutive ranges with one failure reason each.
-    pub(super) fn within(&self, first: Offset, last: Offset) -> Vec<(Offset, Offset, Why)> {
+    pub(super) fn within(&self, first: Offset, last: Offset) -> Vec<(Offset, Offset, ReasonStatus)> {
         let mut parts = Vec::new();
         let mut next = first;
-        for (at, (end, why)) in self.touching(first, last) {
-            if next < at {
-                parts.push((next, at.plus(-1), Why::Untold));
+        for (start, (end, status)) in self.overlapping(first, last) {
+            if next < start {
+                parts.push((next, start.plus(-1), ReasonStatus::NotReported));
             }
-            parts.push((at.max(next), (*end).min(last), why.clone()));
+            parts.push((start.max(next), (*end).min(last), status.clone()));
             next = end.plus(1);
         }
         if next <= last {
-            parts.push((next, last, Why::Untold));
+            parts.push((next, last, ReasonStatus::NotReported));
         }
         parts
     }
@@ -140,37 +147,40 @@ impl Reasons {
 mod tests {
     use super::*;
 
-    fn told(text: &str) -> Why {
-        Why::Told(Arc::new(FailureReason::new(Some(3), text)))
+    fn reported(text: &str) -> ReasonStatus {
+        ReasonStatus::Reported(Arc::new(FailureReason::new(Some(3), text)))
     }
 
     #[test]
-    fn records_are_cut_where_the_reason_changes() {
-        let mut reasons = Reasons::default();
-        reasons.insert(Offset(2), Offset(6), told("a"));
-        reasons.insert(Offset(5), Offset(5), Why::Lost);
-        reasons.insert(Offset(8), Offset(9), told("b"));
-        let parts = |reasons: &Reasons, first, last| {
+    fn ranges_split_where_the_reason_changes() {
+        let mut reasons = FailureReasonMap::default();
+        reasons.insert(Offset(2), Offset(6), reported("a"));
+        reasons.insert(Offset(5), Offset(5), ReasonStatus::Lost);
+        reasons.insert(Offset(8), Offset(9), reported("b"));
+        let parts = |reasons: &FailureReasonMap, first, last| {
             let parts = reasons.within(Offset(first), Offset(last)).into_iter();
-            parts.map(|(first, last, why)| (first.0, last.0, why)).collect::<Vec<_>>()
+            parts.map(|(first, last, status)| (first.0, last.0, status)).collect::<Vec<_>>()
         };
         let expected = [
-            (1, 1, Why::Untold),
-            (2, 4, told("a")),
-            (5, 5, Why::Lost),
-            (6, 6, told("a")),
-            (7, 7, Why::Untold),
-            (8, 8, told("b")),
+            (1, 1, ReasonStatus::NotReported),
+            (2, 4, reported("a")),
+            (5, 5, ReasonStatus::Lost),
+            (6, 6, reported("a")),
+            (7, 7, ReasonStatus::NotReported),
+            (8, 8, reported("b")),
         ];
         assert_eq!(parts(&reasons, 1, 8), expected);
         reasons.remove(Offset(3), Offset(8));
-        assert_eq!(parts(&reasons, 2, 9), [(2, 2, told("a")), (3, 8, Why::Untold), (9, 9, told("b"))]);
+        assert_eq!(
+            parts(&reasons, 2, 9),
+            [(2, 2, reported("a")), (3, 8, ReasonStatus::NotReported), (9, 9, reported("b"))]
+        );
         reasons.remove(Offset::ZERO, Offset(i64::MAX - 1));
-        assert_eq!((reasons.bytes, reasons.known.len()), (0, 0));
+        assert_eq!((reasons.bytes, reasons.ranges.len()), (0, 0));
     }
 
     #[test]
-    fn a_long_error_output_keeps_its_end() {
+    fn long_text_is_truncated_from_the_start() {
         let text = "ü".repeat(REASON_BYTES_MAX) + "x";
         let reason = FailureReason::new(None, text);
         assert!(reason.text().ends_with("üx") && reason.text().starts_with('ü'));
@@ -178,12 +188,12 @@ mod tests {
     }
 
     #[test]
-    fn reasons_have_a_limited_memory() {
-        let mut reasons = Reasons::default();
+    fn memory_for_reasons_is_bounded() {
+        let mut reasons = FailureReasonMap::default();
         let long = "x".repeat(REASON_BYTES_MAX);
-        (0..1000).for_each(|at| reasons.insert(Offset(at), Offset(at), told(&long)));
-        assert!(reasons.bytes <= KEPT_BYTES_MAX);
-        let [first, last] = [0, 999].map(|at| reasons.within(Offset(at), Offset(at)).remove(0).2);
-        assert_eq!((first, last), (told(&long), Why::Lost));
+        (0..1000).for_each(|offset| reasons.insert(Offset(offset), Offset(offset), reported(&long)));
+        assert!(reasons.bytes <= RETAINED_BYTES_MAX);
+        let [first, last] = [0, 999].map(|offset| reasons.within(Offset(offset), Offset(offset)).remove(0).2);
+        assert_eq!((first, last), (reported(&long), ReasonStatus::Lost));
     }
 }

@@ -14,7 +14,7 @@ use crate::time::Instant;
 /// Identifies a group member as the holder of record locks. The id is valid for the duration of the member's
 /// share session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Holder(pub u64);
+pub struct HolderId(pub u64);
 
 /// The delivery state of a record in a share group.
 ///
@@ -29,7 +29,7 @@ pub struct Holder(pub u64);
 ///
 /// A group without a dead-letter topic moves records to `Done` instead of `DeadLettering`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum RecordState {
     /// A member can acquire the record once its backoff has ended.
     Available {
         /// The end of the retry backoff that follows the record's last delivery.
@@ -38,18 +38,18 @@ pub enum Fate {
     /// A member holds a lock on the record.
     Acquired {
         /// The member that holds the lock.
-        by: Holder,
+        holder: HolderId,
         /// The time at which the member acquired the record. Renewing the lock does not change it.
         since: Instant,
         /// The time at which the lock expires.
         until: Instant,
     },
     /// The group has given the record up, and its dead letter is not written yet.
-    Dying {
+    DeadLettering {
         /// The reason why the group gave the record up.
-        of: Death,
+        cause: DeadLetterCause,
         /// Whether a request to write the dead letter is in flight.
-        is_asked: bool,
+        is_requested: bool,
     },
     /// The record is finished and will not be delivered again.
     Done,
@@ -57,32 +57,32 @@ pub enum Fate {
 
 /// The reason why a share group gives a record up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Death {
+pub enum DeadLetterCause {
     /// A member rejected the record.
     Rejected,
     /// The record reached the group's delivery count limit.
-    DeliveredTooOften,
+    DeliveryLimitReached,
 }
 
 /// A range of consecutive records with the same state and delivery count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Run {
+pub struct RecordRun {
     /// The last offset of the run, inclusive.
     pub last: Offset,
     /// The delivery state of all records in the run.
-    pub fate: Fate,
+    pub state: RecordState,
     /// The delivery count of each record in the run.
     pub deliveries: u16,
     /// The revision that persists the run's last state change. The records are neither delivered nor
     /// dead-lettered until that revision is stored.
-    pub told_in: Revision,
+    pub revision: StateRevision,
 }
 
 /// The sequence number of a share partition's persisted state. Each write increments it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Revision(pub u64);
+pub struct StateRevision(pub u64);
 
-impl Revision {
+impl StateRevision {
     /// Returns the following revision.
     pub const fn next(self) -> Self {
         Self(self.0 + 1)
@@ -91,12 +91,12 @@ impl Revision {
 
 /// The delivery states of all tracked records of one share partition. See the [module](self).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Runs {
+pub struct RecordRuns {
     start: Offset,
-    runs: SortedMap<Offset, Run>,
+    runs: SortedMap<Offset, RecordRun>,
 }
 
-impl Runs {
+impl RecordRuns {
     /// Creates an empty set of runs that starts at `start`.
     pub(crate) const fn from_start(start: Offset) -> Self {
         Self { start, runs: SortedMap::new() }
@@ -113,88 +113,88 @@ impl Runs {
     }
 
     /// Appends a run that covers the offsets from the current end to `last`.
-    pub fn push(&mut self, last: Offset, run: Run) {
+    pub fn push(&mut self, last: Offset, run: RecordRun) {
         let first = self.end();
         assert!(first <= last, "a run is not empty");
-        self.runs.insert(first, Run { last, ..run });
-        self.join(first);
+        self.runs.insert(first, RecordRun { last, ..run });
+        self.merge_with_previous(first);
     }
 
     /// Iterates in order over the runs that overlap `first..=last`, clipped to that range and each with its
     /// first offset.
-    pub fn within(&self, first: Offset, last: Offset) -> impl Iterator<Item = (Offset, Run)> + '_ {
-        let from = self.runs.range(..=first).next_back().map_or(first, |(at, _)| *at);
+    pub fn within(&self, first: Offset, last: Offset) -> impl Iterator<Item = (Offset, RecordRun)> + '_ {
+        let from = self.runs.range(..=first).next_back().map_or(first, |(offset, _)| *offset);
         self.runs.range(from..=last.max(from)).filter(move |(_, run)| run.last >= first).filter_map(
-            move |(at, run)| {
-                let (from, to) = ((*at).max(first), run.last.min(last));
-                (from <= to).then_some((from, Run { last: to, ..*run }))
+            move |(offset, run)| {
+                let (from, to) = ((*offset).max(first), run.last.min(last));
+                (from <= to).then_some((from, RecordRun { last: to, ..*run }))
             },
         )
     }
 
     /// Iterates over all runs in order, each with its first offset.
-    pub fn iter(&self) -> impl DoubleEndedIterator<Item = (Offset, &Run)> + '_ {
-        self.runs.iter().map(|(at, run)| (*at, run))
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = (Offset, &RecordRun)> + '_ {
+        self.runs.iter().map(|(offset, run)| (*offset, run))
     }
 
     /// Applies `transform` to the runs of the offsets from `first` to `last`, splitting and merging runs as
     /// needed. Panics unless all these offsets are tracked.
-    pub fn change(&mut self, first: Offset, last: Offset, to: impl Fn(&Run) -> Run) {
+    pub fn update(&mut self, first: Offset, last: Offset, transform: impl Fn(&RecordRun) -> RecordRun) {
         assert!(self.start <= first && last < self.end(), "only tracked offsets can be updated");
         self.split(first);
         self.split(last.plus(1));
         for (_, run) in self.runs.range_mut(first..=last) {
-            *run = Run { last: run.last, ..to(run) };
+            *run = RecordRun { last: run.last, ..transform(run) };
         }
-        let changed: Vec<Offset> = self.runs.range(first..=last).map(|(at, _)| *at).collect();
-        changed.into_iter().for_each(|at| self.join(at));
-        self.join(last.plus(1));
+        let changed: Vec<Offset> = self.runs.range(first..=last).map(|(offset, _)| *offset).collect();
+        changed.into_iter().for_each(|offset| self.merge_with_previous(offset));
+        self.merge_with_previous(last.plus(1));
     }
 
     /// Advances the start offset to `new_start` and drops the state of earlier records. The start never moves
     /// backwards.
-    pub fn advance(&mut self, to: Offset) {
-        if to <= self.start {
+    pub fn advance(&mut self, new_start: Offset) {
+        if new_start <= self.start {
             return;
         }
-        if to < self.end() {
-            self.split(to);
-            self.runs = self.runs.split_off(&to);
+        if new_start < self.end() {
+            self.split(new_start);
+            self.runs = self.runs.split_off(&new_start);
         } else {
             self.runs.clear();
         }
-        self.start = to;
+        self.start = new_start;
     }
 
     /// Splits the run that contains `offset`, if any, so that a run starts at `offset`.
-    fn split(&mut self, at: Offset) {
-        let Some((_, run)) = self.runs.range_mut(..at).next_back() else { return };
-        if run.last < at {
+    fn split(&mut self, offset: Offset) {
+        let Some((_, run)) = self.runs.range_mut(..offset).next_back() else { return };
+        if run.last < offset {
             return;
         }
         let rest = *run;
-        run.last = at.plus(-1);
-        self.runs.insert(at, rest);
+        run.last = offset.plus(-1);
+        self.runs.insert(offset, rest);
     }
 
     /// Merges the run that starts at `offset` into the previous run if both have the same state, delivery count
     /// and revision.
-    fn join(&mut self, at: Offset) {
-        let Some(run) = self.runs.get(&at).copied() else { return };
-        if let Some((_, before)) = self.runs.range_mut(..at).next_back()
-            && (Run { last: run.last, ..*before }) == run
+    fn merge_with_previous(&mut self, offset: Offset) {
+        let Some(run) = self.runs.get(&offset).copied() else { return };
+        if let Some((_, previous)) = self.runs.range_mut(..offset).next_back()
+            && (RecordRun { last: run.last, ..*previous }) == run
         {
-            before.last = run.last;
-            self.runs.remove(&at);
+            previous.last = run.last;
+            self.runs.remove(&offset);
         }
     }
 
     /// Panics if the runs have a gap or overlap.
     pub fn assert_invariants(&self) {
         let mut next = self.start;
-        for (at, run) in &self.runs {
-            assert_eq!(*at, next, "runs follow each other without a gap");
-            assert!(run.last >= *at, "a run is not empty");
+        for (offset, run) in &self.runs {
+            assert_eq!(*offset, next, "runs follow each other without a gap");
+            assert!(run.last >= *offset, "a run is not empty");
             next = run.last.plus(1);
         }
     }
@@ -204,37 +204,37 @@ impl Runs {
 mod tests {
     use super::*;
 
-    fn run(deliveries: u16) -> Run {
-        Run { last: Offset(0), fate: Fate::Done, deliveries, told_in: Revision(0) }
+    fn run(deliveries: u16) -> RecordRun {
+        RecordRun { last: Offset(0), state: RecordState::Done, deliveries, revision: StateRevision(0) }
     }
 
-    fn shown(runs: &Runs) -> String {
+    fn render(runs: &RecordRuns) -> String {
         runs.assert_invariants();
-        let shown = runs.iter().map(|(at, run)| format!("{at}-{}:{}", run.last, run.deliveries));
-        shown.collect::<Vec<_>>().join(" ")
+        let parts = runs.iter().map(|(offset, run)| format!("{offset}-{}:{}", run.last, run.deliveries));
+        parts.collect::<Vec<_>>().join(" ")
     }
 
     #[test]
-    fn a_change_splits_and_equal_neighbours_join() {
-        let mut runs = Runs::from_start(Offset(10));
+    fn update_splits_runs_and_merges_equal_neighbours() {
+        let mut runs = RecordRuns::from_start(Offset(10));
         runs.push(Offset(19), run(1));
         runs.push(Offset(29), run(1));
-        assert_eq!(shown(&runs), "10-29:1");
-        runs.change(Offset(12), Offset(14), |_| run(2));
-        assert_eq!(shown(&runs), "10-11:1 12-14:2 15-29:1");
-        runs.change(Offset(14), Offset(20), |run| Run { deliveries: run.deliveries + 1, ..*run });
-        assert_eq!(shown(&runs), "10-11:1 12-13:2 14-14:3 15-20:2 21-29:1");
-        runs.change(Offset(10), Offset(29), |_| run(7));
-        assert_eq!(shown(&runs), "10-29:7");
+        assert_eq!(render(&runs), "10-29:1");
+        runs.update(Offset(12), Offset(14), |_| run(2));
+        assert_eq!(render(&runs), "10-11:1 12-14:2 15-29:1");
+        runs.update(Offset(14), Offset(20), |run| RecordRun { deliveries: run.deliveries + 1, ..*run });
+        assert_eq!(render(&runs), "10-11:1 12-13:2 14-14:3 15-20:2 21-29:1");
+        runs.update(Offset(10), Offset(29), |_| run(7));
+        assert_eq!(render(&runs), "10-29:7");
     }
 
     #[test]
-    fn what_is_done_goes_from_the_start() {
-        let mut runs = Runs::from_start(Offset(0));
+    fn advance_drops_runs_below_the_new_start() {
+        let mut runs = RecordRuns::from_start(Offset(0));
         runs.push(Offset(9), run(1));
-        runs.change(Offset(5), Offset(9), |_| run(2));
+        runs.update(Offset(5), Offset(9), |_| run(2));
         runs.advance(Offset(3));
-        assert_eq!(shown(&runs), "3-4:1 5-9:2");
+        assert_eq!(render(&runs), "3-4:1 5-9:2");
         runs.advance(Offset(2));
         assert_eq!(runs.start(), Offset(3), "the start never decreases");
         runs.advance(Offset(100));
@@ -242,17 +242,17 @@ mod tests {
     }
 
     #[test]
-    fn a_range_sees_its_part_of_each_run() {
-        let mut runs = Runs::from_start(Offset(0));
+    fn within_clips_runs_to_the_range() {
+        let mut runs = RecordRuns::from_start(Offset(0));
         runs.push(Offset(9), run(1));
         runs.push(Offset(19), run(2));
-        let seen = |first, last| {
+        let ranges = |first, last| {
             let within = runs.within(Offset(first), Offset(last));
-            within.map(|(at, run)| (at.0, run.last.0, run.deliveries)).collect::<Vec<_>>()
+            within.map(|(offset, run)| (offset.0, run.last.0, run.deliveries)).collect::<Vec<_>>()
         };
-        assert_eq!(seen(3, 12), [(3, 9, 1), (10, 12, 2)]);
-        assert_eq!(seen(10, 10), [(10, 10, 2)]);
-        assert_eq!(seen(18, 40), [(18, 19, 2)]);
-        assert_eq!(seen(20, 40), []);
+        assert_eq!(ranges(3, 12), [(3, 9, 1), (10, 12, 2)]);
+        assert_eq!(ranges(10, 10), [(10, 10, 2)]);
+        assert_eq!(ranges(18, 40), [(18, 19, 2)]);
+        assert_eq!(ranges(20, 40), []);
     }
 }

@@ -5,7 +5,7 @@ use std::{slice, vec};
 /// Iterates over the entries of a sequence of chunks. It replaces `Iterator::flatten`, which generates several
 /// times as much code.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Flat<Chunks, Entries> {
+pub(super) struct FlattenChunks<Chunks, Entries> {
     /// The remaining entries of the first chunk.
     pub(super) front: Entries,
     /// The chunks between the first and the last.
@@ -14,12 +14,12 @@ pub(super) struct Flat<Chunks, Entries> {
     pub(super) back: Entries,
 }
 
-impl<Chunks, Entries> Flat<Chunks, Entries>
+impl<Chunks, Entries> FlattenChunks<Chunks, Entries>
 where
     Chunks: DoubleEndedIterator<Item: IntoIterator<IntoIter = Entries>>,
     Entries: DoubleEndedIterator + ExactSizeIterator + Default,
 {
-    pub(super) fn whole(chunks: Chunks) -> Self {
+    pub(super) fn new(chunks: Chunks) -> Self {
         Self { front: Entries::default(), middle: chunks, back: Entries::default() }
     }
 
@@ -44,13 +44,13 @@ where
     }
 }
 
-type Borrowed<'a, T> = Flat<slice::Iter<'a, Vec<T>>, slice::Iter<'a, T>>;
-type BorrowedMut<'a, T> = Flat<slice::IterMut<'a, Vec<T>>, slice::IterMut<'a, T>>;
-type Owned<T> = Flat<vec::IntoIter<Vec<T>>, vec::IntoIter<T>>;
+type BorrowedEntries<'a, T> = FlattenChunks<slice::Iter<'a, Vec<T>>, slice::Iter<'a, T>>;
+type BorrowedEntriesMut<'a, T> = FlattenChunks<slice::IterMut<'a, Vec<T>>, slice::IterMut<'a, T>>;
+type OwnedEntries<T> = FlattenChunks<vec::IntoIter<Vec<T>>, vec::IntoIter<T>>;
 
 /// An iterator over the entries of a `SortedMap`, in key order.
 #[derive(Debug)]
-pub struct Iter<'a, K, V>(pub(super) Borrowed<'a, (K, V)>);
+pub struct Iter<'a, K, V>(pub(super) BorrowedEntries<'a, (K, V)>);
 
 impl<K, V> Clone for Iter<'_, K, V> {
     fn clone(&self) -> Self {
@@ -80,7 +80,7 @@ impl<K, V> DoubleEndedIterator for Iter<'_, K, V> {
 
 /// An iterator over the entries of a `SortedMap`, in key order, with mutable references to the values.
 #[derive(Debug)]
-pub struct IterMut<'a, K, V>(pub(super) BorrowedMut<'a, (K, V)>);
+pub struct IterMut<'a, K, V>(pub(super) BorrowedEntriesMut<'a, (K, V)>);
 
 impl<'a, K, V> Iterator for IterMut<'a, K, V> {
     type Item = (&'a K, &'a mut V);
@@ -100,7 +100,7 @@ impl<K, V> DoubleEndedIterator for IterMut<'_, K, V> {
 
 /// An owning iterator over the entries of a `SortedMap`, in key order.
 #[derive(Debug)]
-pub struct IntoIter<K, V>(pub(super) Owned<(K, V)>);
+pub struct IntoIter<K, V>(pub(super) OwnedEntries<(K, V)>);
 
 impl<K, V> Iterator for IntoIter<K, V> {
     type Item = (K, V);

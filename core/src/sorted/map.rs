@@ -1,6 +1,6 @@
 //! [`SortedMap`]: lookup, insertion and removal, and the splitting and merging of its chunks.
 
-use super::iter::{Flat, IntoIter, Iter, IterMut};
+use super::iter::{FlattenChunks, IntoIter, Iter, IterMut};
 use std::borrow::Borrow;
 use std::cmp::Ordering;
 use std::mem;
@@ -20,7 +20,7 @@ pub struct SortedMap<K, V> {
 
 /// The position at which a map entry is stored or would be inserted. `index` may equal the length of the chunk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct Place {
+struct EntryPosition {
     chunk: usize,
     index: usize,
 }
@@ -48,12 +48,12 @@ impl<K, V> SortedMap<K, V> {
 
     /// Iterates over the entries in key order.
     pub fn iter(&self) -> Iter<'_, K, V> {
-        Iter(Flat::whole(self.chunks.iter()))
+        Iter(FlattenChunks::new(self.chunks.iter()))
     }
 
     /// Iterates over the entries in key order, with mutable references to the values.
     pub fn iter_mut(&mut self) -> IterMut<'_, K, V> {
-        IterMut(Flat::whole(self.chunks.iter_mut()))
+        IterMut(FlattenChunks::new(self.chunks.iter_mut()))
     }
 
     /// Iterates over the keys in ascending order.
@@ -98,52 +98,52 @@ impl<K, V> SortedMap<K, V> {
         if self.is_empty() {
             return None;
         }
-        Some(self.remove_at(Place::default()))
+        Some(self.remove_at(EntryPosition::default()))
     }
 
     /// Removes and returns the entry with the smallest key, if `predicate` returns `true` for that key.
-    pub fn pop_first_if(&mut self, takes: impl FnOnce(&K) -> bool) -> Option<(K, V)> {
+    pub fn pop_first_if(&mut self, predicate: impl FnOnce(&K) -> bool) -> Option<(K, V)> {
         let (first, _) = self.first_key_value()?;
-        if takes(first) { self.pop_first() } else { None }
+        if predicate(first) { self.pop_first() } else { None }
     }
 
     /// Removes and returns the entry with the largest key.
     pub fn pop_last(&mut self) -> Option<(K, V)> {
         let end = self.end();
-        Some(self.remove_at(Place { chunk: end.chunk, index: end.index.checked_sub(1)? }))
+        Some(self.remove_at(EntryPosition { chunk: end.chunk, index: end.index.checked_sub(1)? }))
     }
 
     /// Retains only the entries for which `predicate` returns `true`. Visits the entries in key order.
-    pub fn retain(&mut self, mut keeps: impl FnMut(&K, &mut V) -> bool) {
+    pub fn retain(&mut self, mut predicate: impl FnMut(&K, &mut V) -> bool) {
         for chunk in &mut self.chunks {
-            chunk.retain_mut(|(key, value)| keeps(key, value));
+            chunk.retain_mut(|(key, value)| predicate(key, value));
         }
         self.len = self.chunks.iter().map(Vec::len).sum();
         self.merge_all_small_chunks();
     }
 
     /// Removes the entries for which `predicate` returns `true`, and returns them in key order.
-    pub fn take_if(&mut self, mut takes: impl FnMut(&K, &mut V) -> bool) -> Vec<(K, V)> {
-        let mut taken = Vec::new();
+    pub fn take_if(&mut self, mut predicate: impl FnMut(&K, &mut V) -> bool) -> Vec<(K, V)> {
+        let mut removed = Vec::new();
         for chunk in &mut self.chunks {
-            taken.extend(chunk.extract_if(.., |(key, value)| takes(key, value)));
+            removed.extend(chunk.extract_if(.., |(key, value)| predicate(key, value)));
         }
-        self.len -= taken.len();
+        self.len -= removed.len();
         self.merge_all_small_chunks();
-        taken
+        removed
     }
 
     /// Returns the position just after the last entry.
-    fn end(&self) -> Place {
+    fn end(&self) -> EntryPosition {
         match self.chunks.last() {
-            Some(last) => Place { chunk: self.chunks.len() - 1, index: last.len() },
-            None => Place::default(),
+            Some(last) => EntryPosition { chunk: self.chunks.len() - 1, index: last.len() },
+            None => EntryPosition::default(),
         }
     }
 
     /// Inserts `entry` at `position`, splitting the chunk if it is full. Returns the entry's final position.
-    fn insert_at(&mut self, mut place: Place, entry: (K, V)) -> Place {
-        let is_full = self.chunks.get(place.chunk).is_some_and(|chunk| chunk.len() == CHUNK_ENTRIES_MAX);
+    fn insert_at(&mut self, mut position: EntryPosition, entry: (K, V)) -> EntryPosition {
+        let is_full = self.chunks.get(position.chunk).is_some_and(|chunk| chunk.len() == CHUNK_ENTRIES_MAX);
         if self.chunks.is_empty() {
             // Most maps never need a second chunk.
             self.chunks.reserve_exact(1);
@@ -151,24 +151,24 @@ impl<K, V> SortedMap<K, V> {
         } else if is_full {
             // Keys often arrive in ascending order. Splitting in the middle would then leave every chunk half
             // empty.
-            let split_at = if place == self.end() { CHUNK_ENTRIES_MAX } else { CHUNK_ENTRIES_MAX / 2 };
-            let upper = self.chunks[place.chunk].split_off(split_at);
-            self.chunks.insert(place.chunk + 1, upper);
-            if place.index >= split_at {
-                place = Place { chunk: place.chunk + 1, index: place.index - split_at };
+            let split_at = if position == self.end() { CHUNK_ENTRIES_MAX } else { CHUNK_ENTRIES_MAX / 2 };
+            let upper = self.chunks[position.chunk].split_off(split_at);
+            self.chunks.insert(position.chunk + 1, upper);
+            if position.index >= split_at {
+                position = EntryPosition { chunk: position.chunk + 1, index: position.index - split_at };
             }
         }
-        self.chunks[place.chunk].insert(place.index, entry);
+        self.chunks[position.chunk].insert(position.index, entry);
         self.len += 1;
-        place
+        position
     }
 
-    fn remove_at(&mut self, place: Place) -> (K, V) {
-        let entry = self.chunks[place.chunk].remove(place.index);
+    fn remove_at(&mut self, position: EntryPosition) -> (K, V) {
+        let entry = self.chunks[position.chunk].remove(position.index);
         self.len -= 1;
-        self.merge_if_small(place.chunk);
-        if place.chunk > 0 {
-            self.merge_if_small(place.chunk - 1);
+        self.merge_if_small(position.chunk);
+        if position.chunk > 0 {
+            self.merge_if_small(position.chunk - 1);
         }
         entry
     }
@@ -204,14 +204,14 @@ impl<K, V> SortedMap<K, V> {
         }
     }
 
-    fn value_at(&mut self, place: Place) -> &mut V {
-        &mut self.chunks[place.chunk][place.index].1
+    fn value_at(&mut self, position: EntryPosition) -> &mut V {
+        &mut self.chunks[position.chunk][position.index].1
     }
 }
 
 impl<K: Ord, V> SortedMap<K, V> {
     /// Returns `Ok` with the position of `key`, or `Err` with the position at which it would be inserted.
-    fn search<Q: Ord + ?Sized>(&self, key: &Q) -> Result<Place, Place>
+    fn search<Q: Ord + ?Sized>(&self, key: &Q) -> Result<EntryPosition, EntryPosition>
     where
         K: Borrow<Q>,
     {
@@ -226,18 +226,18 @@ impl<K: Ord, V> SortedMap<K, V> {
                 end = middle;
             }
         }
-        let Some(entries) = self.chunks.get(chunk) else { return Err(Place::default()) };
+        let Some(entries) = self.chunks.get(chunk) else { return Err(EntryPosition::default()) };
         let mut index = 0;
         let mut end = entries.len();
         while index < end {
             let middle = index + (end - index) / 2;
             match entries[middle].0.borrow().cmp(key) {
                 Ordering::Less => index = middle + 1,
-                Ordering::Equal => return Ok(Place { chunk, index: middle }),
+                Ordering::Equal => return Ok(EntryPosition { chunk, index: middle }),
                 Ordering::Greater => end = middle,
             }
         }
-        Err(Place { chunk, index })
+        Err(EntryPosition { chunk, index })
     }
 
     /// Returns the stored key and the value for `key`.
@@ -245,8 +245,8 @@ impl<K: Ord, V> SortedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        let Ok(place) = self.search(key) else { return None };
-        let (key, value) = &self.chunks[place.chunk][place.index];
+        let Ok(position) = self.search(key) else { return None };
+        let (key, value) = &self.chunks[position.chunk][position.index];
         Some((key, value))
     }
 
@@ -264,8 +264,8 @@ impl<K: Ord, V> SortedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        let Ok(place) = self.search(key) else { return None };
-        Some(self.value_at(place))
+        let Ok(position) = self.search(key) else { return None };
+        Some(self.value_at(position))
     }
 
     /// Whether the map contains `key`.
@@ -279,9 +279,9 @@ impl<K: Ord, V> SortedMap<K, V> {
     /// Inserts `value` for `key`, and returns the previous value, if any.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
         match self.search(&key) {
-            Ok(place) => Some(mem::replace(self.value_at(place), value)),
-            Err(place) => {
-                self.insert_at(place, (key, value));
+            Ok(position) => Some(mem::replace(self.value_at(position), value)),
+            Err(position) => {
+                self.insert_at(position, (key, value));
                 None
             }
         }
@@ -289,8 +289,8 @@ impl<K: Ord, V> SortedMap<K, V> {
 
     /// Returns the entry for `key`, for in-place modification or insertion.
     pub fn entry(&mut self, key: K) -> Entry<'_, K, V> {
-        let found = self.search(&key);
-        Entry { map: self, key, found }
+        let search_result = self.search(&key);
+        Entry { map: self, key, search_result }
     }
 
     /// Removes `key` from the map, and returns the stored key and value.
@@ -298,8 +298,8 @@ impl<K: Ord, V> SortedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        let Ok(place) = self.search(key) else { return None };
-        Some(self.remove_at(place))
+        let Ok(position) = self.search(key) else { return None };
+        Some(self.remove_at(position))
     }
 
     /// Removes `key` from the map, and returns its value.
@@ -324,39 +324,43 @@ impl<K: Ord, V> SortedMap<K, V> {
         if self.is_empty() {
             return Self::new();
         }
-        let (Ok(place) | Err(place)) = self.search(key);
-        let mut chunks = self.chunks.split_off(place.chunk + 1);
-        chunks.insert(0, self.chunks[place.chunk].split_off(place.index));
+        let (Ok(position) | Err(position)) = self.search(key);
+        let mut chunks = self.chunks.split_off(position.chunk + 1);
+        chunks.insert(0, self.chunks[position.chunk].split_off(position.index));
         let len = chunks.iter().map(Vec::len).sum();
         let mut upper = Self { chunks, len };
         self.len -= len;
         // Either half of the split chunk may be empty.
         upper.merge_if_small(0);
-        if place.chunk > 0 {
-            self.merge_if_small(place.chunk - 1);
+        if position.chunk > 0 {
+            self.merge_if_small(position.chunk - 1);
         }
         upper
     }
 
     /// Returns the position of the range's first entry and the position just after its last. Returns `None` if
     /// the start position is not before the end position.
-    fn places<Q: Ord + ?Sized>(&self, start: Bound<&Q>, end: Bound<&Q>) -> Option<(Place, Place)>
+    fn range_positions<Q: Ord + ?Sized>(
+        &self,
+        start: Bound<&Q>,
+        end: Bound<&Q>,
+    ) -> Option<(EntryPosition, EntryPosition)>
     where
         K: Borrow<Q>,
     {
-        let place_of = |key: &Q, is_behind_key: bool| match self.search(key) {
-            Ok(place) if is_behind_key => Place { index: place.index + 1, ..place },
-            Ok(place) | Err(place) => place,
+        let position_of = |key: &Q, is_after_key: bool| match self.search(key) {
+            Ok(position) if is_after_key => EntryPosition { index: position.index + 1, ..position },
+            Ok(position) | Err(position) => position,
         };
         let from = match start {
-            Bound::Unbounded => Place::default(),
-            Bound::Included(key) => place_of(key, false),
-            Bound::Excluded(key) => place_of(key, true),
+            Bound::Unbounded => EntryPosition::default(),
+            Bound::Included(key) => position_of(key, false),
+            Bound::Excluded(key) => position_of(key, true),
         };
         let to = match end {
             Bound::Unbounded => self.end(),
-            Bound::Included(key) => place_of(key, true),
-            Bound::Excluded(key) => place_of(key, false),
+            Bound::Included(key) => position_of(key, true),
+            Bound::Excluded(key) => position_of(key, false),
         };
         if from < to { Some((from, to)) } else { None }
     }
@@ -366,12 +370,12 @@ impl<K: Ord, V> SortedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        let Some((from, to)) = self.places(range.start_bound(), range.end_bound()) else {
-            return Iter(Flat::default());
+        let Some((from, to)) = self.range_positions(range.start_bound(), range.end_bound()) else {
+            return Iter(FlattenChunks::default());
         };
         Iter(match &self.chunks[from.chunk..=to.chunk] {
-            [only] => Flat { front: only[from.index..to.index].iter(), ..Flat::default() },
-            [first, middle @ .., last] => Flat {
+            [only] => FlattenChunks { front: only[from.index..to.index].iter(), ..FlattenChunks::default() },
+            [first, middle @ .., last] => FlattenChunks {
                 front: first[from.index..].iter(),
                 middle: middle.iter(),
                 back: last[..to.index].iter(),
@@ -385,12 +389,14 @@ impl<K: Ord, V> SortedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        let Some((from, to)) = self.places(range.start_bound(), range.end_bound()) else {
-            return IterMut(Flat::default());
+        let Some((from, to)) = self.range_positions(range.start_bound(), range.end_bound()) else {
+            return IterMut(FlattenChunks::default());
         };
         IterMut(match &mut self.chunks[from.chunk..=to.chunk] {
-            [only] => Flat { front: only[from.index..to.index].iter_mut(), ..Flat::default() },
-            [first, middle @ .., last] => Flat {
+            [only] => {
+                FlattenChunks { front: only[from.index..to.index].iter_mut(), ..FlattenChunks::default() }
+            }
+            [first, middle @ .., last] => FlattenChunks {
                 front: first[from.index..].iter_mut(),
                 middle: middle.iter_mut(),
                 back: last[..to.index].iter_mut(),
@@ -405,7 +411,7 @@ impl<K, V> IntoIterator for SortedMap<K, V> {
     type IntoIter = IntoIter<K, V>;
 
     fn into_iter(self) -> IntoIter<K, V> {
-        IntoIter(Flat::whole(self.chunks.into_iter()))
+        IntoIter(FlattenChunks::new(self.chunks.into_iter()))
     }
 }
 
@@ -414,26 +420,26 @@ impl<K, V> IntoIterator for SortedMap<K, V> {
 pub struct Entry<'a, K, V> {
     map: &'a mut SortedMap<K, V>,
     key: K,
-    found: Result<Place, Place>,
+    search_result: Result<EntryPosition, EntryPosition>,
 }
 
 impl<'a, K, V> Entry<'a, K, V> {
     /// Calls `modify` on the value if the entry is occupied.
     #[must_use]
-    pub fn and_modify(self, change: impl FnOnce(&mut V)) -> Self {
-        if let Ok(place) = self.found {
-            change(self.map.value_at(place));
+    pub fn and_modify(self, modify: impl FnOnce(&mut V)) -> Self {
+        if let Ok(position) = self.search_result {
+            modify(self.map.value_at(position));
         }
         self
     }
 
     /// Returns the entry's value, first inserting the result of `default` if the entry is vacant.
-    pub fn or_insert_with(self, make: impl FnOnce() -> V) -> &'a mut V {
-        let place = match self.found {
-            Ok(place) => place,
-            Err(place) => self.map.insert_at(place, (self.key, make())),
+    pub fn or_insert_with(self, default: impl FnOnce() -> V) -> &'a mut V {
+        let position = match self.search_result {
+            Ok(position) => position,
+            Err(position) => self.map.insert_at(position, (self.key, default())),
         };
-        self.map.value_at(place)
+        self.map.value_at(position)
     }
 
     /// Returns the entry's value, first inserting `value` if the entry is vacant.

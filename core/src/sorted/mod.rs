@@ -17,4 +17,4 @@ mod traits;
 
 pub use iter::{IntoIter, Iter, IterMut};
 pub use map::{Entry, SortedMap};
-pub use set::{Members, SortedSet};
+pub use set::{SetIter, SortedSet};

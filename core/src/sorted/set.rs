@@ -11,7 +11,7 @@ pub struct SortedSet<T>(SortedMap<T, ()>);
 
 /// An iterator over the members of a [`SortedSet`], in ascending order.
 #[derive(Debug)]
-pub struct Members<'a, T>(Iter<'a, T, ()>);
+pub struct SetIter<'a, T>(Iter<'a, T, ()>);
 
 impl<T> SortedSet<T> {
     /// Creates an empty set without allocating.
@@ -35,8 +35,8 @@ impl<T> SortedSet<T> {
     }
 
     /// Iterates over the members in ascending order.
-    pub fn iter(&self) -> Members<'_, T> {
-        Members(self.0.iter())
+    pub fn iter(&self) -> SetIter<'_, T> {
+        SetIter(self.0.iter())
     }
 
     /// Returns the smallest member.
@@ -60,8 +60,8 @@ impl<T> SortedSet<T> {
     }
 
     /// Retains only the members for which `predicate` returns `true`. Visits the members in ascending order.
-    pub fn retain(&mut self, mut keeps: impl FnMut(&T) -> bool) {
-        self.0.retain(|member, ()| keeps(member));
+    pub fn retain(&mut self, mut predicate: impl FnMut(&T) -> bool) {
+        self.0.retain(|member, ()| predicate(member));
     }
 }
 
@@ -98,11 +98,11 @@ impl<T: Ord> SortedSet<T> {
     }
 
     /// Iterates over the members in `range`. A range that ends before it starts yields nothing.
-    pub fn range<Q: Ord + ?Sized>(&self, range: impl RangeBounds<Q>) -> Members<'_, T>
+    pub fn range<Q: Ord + ?Sized>(&self, range: impl RangeBounds<Q>) -> SetIter<'_, T>
     where
         T: Borrow<Q>,
     {
-        Members(self.0.range(range))
+        SetIter(self.0.range(range))
     }
 
     /// Iterates over the members of this set that are not in `other`.
@@ -133,20 +133,20 @@ impl<T> IntoIterator for SortedSet<T> {
 
 impl<'a, T> IntoIterator for &'a SortedSet<T> {
     type Item = &'a T;
-    type IntoIter = Members<'a, T>;
+    type IntoIter = SetIter<'a, T>;
 
-    fn into_iter(self) -> Members<'a, T> {
+    fn into_iter(self) -> SetIter<'a, T> {
         self.iter()
     }
 }
 
-impl<T> Clone for Members<'_, T> {
+impl<T> Clone for SetIter<'_, T> {
     fn clone(&self) -> Self {
         Self(self.0.clone())
     }
 }
 
-impl<'a, T> Iterator for Members<'a, T> {
+impl<'a, T> Iterator for SetIter<'a, T> {
     type Item = &'a T;
 
     fn next(&mut self) -> Option<&'a T> {
@@ -154,7 +154,7 @@ impl<'a, T> Iterator for Members<'a, T> {
     }
 }
 
-impl<T> DoubleEndedIterator for Members<'_, T> {
+impl<T> DoubleEndedIterator for SetIter<'_, T> {
     fn next_back(&mut self) -> Option<Self::Item> {
         Some(self.0.next_back()?.0)
     }

@@ -12,11 +12,11 @@ use std::ops::{Bound, RangeBounds};
 const KEYS: u16 = 700;
 
 #[derive(Clone, Debug)]
-enum Step {
+enum MapOperation {
     /// Inserts consecutive keys, given as the first key and a count, so that chunks fill up.
     Insert(u16, u16),
     Remove(u16, u16),
-    Count(u16),
+    Increment(u16),
     PopFirst,
     PopFirstBelow(u16),
     PopLast,
@@ -27,19 +27,19 @@ enum Step {
     Range(Bound<u16>, Bound<u16>, u32),
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn any_operation() -> impl Strategy<Value = MapOperation> {
     let bound = || prop_oneof![1 => Just(Bound::Unbounded), 3 => (0..KEYS).prop_map(Bound::Included), 3 => (0..KEYS).prop_map(Bound::Excluded)];
     prop_oneof![
-        8 => (0..KEYS, 1..100_u16).prop_map(|(first, count)| Step::Insert(first, count)),
-        4 => (0..KEYS, 1..100_u16).prop_map(|(first, count)| Step::Remove(first, count)),
-        4 => (0..KEYS).prop_map(Step::Count),
-        2 => Just(Step::PopFirst),
-        1 => (0..KEYS).prop_map(Step::PopFirstBelow),
-        2 => Just(Step::PopLast),
-        1 => (1..40_u16).prop_map(Step::RetainMultiples),
-        1 => (0..KEYS, 0..KEYS).prop_map(|(from, to)| Step::TakeBetween(from, to)),
-        2 => (0..KEYS).prop_map(Step::SplitAndAppend),
-        6 => (bound(), bound(), any::<u32>()).prop_map(|(start, end, ends)| Step::Range(start, end, ends)),
+        8 => (0..KEYS, 1..100_u16).prop_map(|(first, count)| MapOperation::Insert(first, count)),
+        4 => (0..KEYS, 1..100_u16).prop_map(|(first, count)| MapOperation::Remove(first, count)),
+        4 => (0..KEYS).prop_map(MapOperation::Increment),
+        2 => Just(MapOperation::PopFirst),
+        1 => (0..KEYS).prop_map(MapOperation::PopFirstBelow),
+        2 => Just(MapOperation::PopLast),
+        1 => (1..40_u16).prop_map(MapOperation::RetainMultiples),
+        1 => (0..KEYS, 0..KEYS).prop_map(|(from, to)| MapOperation::TakeBetween(from, to)),
+        2 => (0..KEYS).prop_map(MapOperation::SplitAndAppend),
+        6 => (bound(), bound(), any::<u32>()).prop_map(|(start, end, ends)| MapOperation::Range(start, end, ends)),
     ]
 }
 
@@ -60,37 +60,42 @@ fn assert_same(map: &SortedMap<u16, usize>, model: &BTreeMap<u16, usize>) {
     assert!(map.chunks.len() <= 1 || map.chunks.iter().all(|chunk| !chunk.is_empty()));
 }
 
-fn take(step: Step, value: usize, map: &mut SortedMap<u16, usize>, model: &mut BTreeMap<u16, usize>) {
-    match step {
-        Step::Insert(first, count) => {
+fn apply_operation(
+    operation: MapOperation,
+    value: usize,
+    map: &mut SortedMap<u16, usize>,
+    model: &mut BTreeMap<u16, usize>,
+) {
+    match operation {
+        MapOperation::Insert(first, count) => {
             for key in first..first + count {
                 assert_eq!(map.insert(key, value), model.insert(key, value));
             }
         }
-        Step::Remove(first, count) => {
+        MapOperation::Remove(first, count) => {
             for key in first..first + count {
                 assert_eq!(map.get(&key), model.get(&key));
                 assert_eq!(map.remove(&key), model.remove(&key));
             }
         }
-        Step::Count(key) => {
+        MapOperation::Increment(key) => {
             *map.entry(key).and_modify(|value| *value += 2).or_default() += 1;
             *model.entry(key).and_modify(|value| *value += 2).or_default() += 1;
         }
-        Step::PopFirst => assert_eq!(map.pop_first(), model.pop_first()),
-        Step::PopFirstBelow(end) => {
+        MapOperation::PopFirst => assert_eq!(map.pop_first(), model.pop_first()),
+        MapOperation::PopFirstBelow(end) => {
             assert_eq!(map.pop_first_if(|key| *key < end), model.extract_if(..end, |_, _| true).next());
         }
-        Step::PopLast => assert_eq!(map.pop_last(), model.pop_last()),
-        Step::RetainMultiples(of) => {
-            map.retain(|key, _| key % of == 0);
-            model.retain(|key, _| key % of == 0);
+        MapOperation::PopLast => assert_eq!(map.pop_last(), model.pop_last()),
+        MapOperation::RetainMultiples(divisor) => {
+            map.retain(|key, _| key % divisor == 0);
+            model.retain(|key, _| key % divisor == 0);
         }
-        Step::TakeBetween(from, to) => {
+        MapOperation::TakeBetween(from, to) => {
             let is_between = |key: &u16, _: &mut usize| (from..to).contains(key);
             assert_eq!(map.take_if(is_between), Vec::from_iter(model.extract_if(.., is_between)));
         }
-        Step::SplitAndAppend(key) => {
+        MapOperation::SplitAndAppend(key) => {
             let mut upper = map.split_off(&key);
             let mut model_upper = model.split_off(&key);
             assert_same(map, model);
@@ -98,7 +103,7 @@ fn take(step: Step, value: usize, map: &mut SortedMap<u16, usize>, model: &mut B
             map.append(&mut upper);
             model.append(&mut model_upper);
         }
-        Step::Range(start, end, ends) => {
+        MapOperation::Range(start, end, ends) => {
             let is_inside = |key: &u16| (start, end).contains(key);
             let expected = from_both_ends(model.iter().filter(|(key, _)| is_inside(key)), ends);
             assert_eq!(from_both_ends(map.range((start, end)), ends), expected);
@@ -112,11 +117,11 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, rng_seed: RngSeed::Fixed(41), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_map_behaves_as_a_btree_map(steps in prop::collection::vec(step(), 0..120), ends: u32) {
+    fn a_map_behaves_as_a_btree_map(operations in prop::collection::vec(any_operation(), 0..120), ends: u32) {
         let mut map = SortedMap::new();
         let mut model = BTreeMap::new();
-        for (value, step) in steps.into_iter().enumerate() {
-            take(step, value, &mut map, &mut model);
+        for (value, operation) in operations.into_iter().enumerate() {
+            apply_operation(operation, value, &mut map, &mut model);
             assert_same(&map, &model);
         }
         // Maps with the same entries are equal even if their chunks differ.
@@ -149,7 +154,7 @@ proptest! {
 }
 
 #[test]
-fn chunks_are_full_after_rising_keys_and_go_away_with_their_entries() {
+fn ascending_inserts_fill_chunks_and_removals_merge_them() {
     let entries = 100 * CHUNK_ENTRIES_MAX;
     let mut map: SortedMap<usize, ()> = (0..entries).map(|key| (key, ())).collect();
     assert_eq!(map.chunks.len(), 100);

@@ -12,8 +12,8 @@
 //! count as uploaded only once a committed pointer covers them. The crate `highwater-tier` implements the
 //! object formats, uploads and cold reads.
 
-mod border;
 mod pointer;
+mod producer_snapshot;
 
-pub use border::Border;
-pub use pointer::{ObjectId, OldestPiece, Pointer, PointerKind, PointerProposal};
+pub use pointer::{ManifestPointer, ObjectId, OldestChunk, PointerKind, PointerProposal};
+pub use producer_snapshot::ProducerSnapshot;

@@ -38,19 +38,19 @@ pub enum PointerKind {
 /// A summary of a manifest's first chunk, which lets retention avoid requests to the store until that chunk is
 /// due for deletion.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OldestPiece {
+pub struct OldestChunk {
     /// The offset after the chunk's last record.
     pub end: Offset,
     /// The total size of the chunk's record batches.
     pub bytes: u64,
     /// The time from which retention measures the chunk's age: its largest timestamp, or the upload time if its
     /// records have no timestamp.
-    pub ages_from: Timestamp,
+    pub retention_timestamp: Timestamp,
 }
 
 /// The metadata entry that names a partition's current manifest and summarises the records in the object store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Pointer {
+pub struct ManifestPointer {
     /// The pointer's version, which every change increments. 0 means that the partition has no pointer.
     pub version: u64,
     /// Whether the objects are a backup, a tiered part of the log, or a backup that is being restored.
@@ -64,18 +64,18 @@ pub struct Pointer {
     /// The total size of the record batches in the manifest's chunks.
     pub bytes: u64,
     /// The number of chunks in the manifest.
-    pub pieces: u64,
+    pub chunks: u64,
     /// The largest timestamp of the uploaded records.
     pub max_timestamp: Timestamp,
     /// A summary of the manifest's first chunk, for retention.
-    pub oldest: OldestPiece,
+    pub oldest: OldestChunk,
     /// The time at which the last chunk was read from the log for upload, by the leader's clock.
     pub uploaded_at: Timestamp,
     /// The id of the manifest object. It is `Some` if and only if `start < end`.
-    pub list: Option<ObjectId>,
+    pub manifest: Option<ObjectId>,
 }
 
-impl Pointer {
+impl ManifestPointer {
     /// The placeholder for a partition that has no manifest pointer.
     pub const NONE: Self = Self::empty(0, PointerKind::Saved, Offset::ZERO);
 
@@ -88,17 +88,17 @@ impl Pointer {
             end: start,
             last_epoch: LeaderEpoch::NONE,
             bytes: 0,
-            pieces: 0,
+            chunks: 0,
             max_timestamp: Timestamp::NONE,
-            oldest: OldestPiece { end: start, bytes: 0, ages_from: Timestamp::NONE },
+            oldest: OldestChunk { end: start, bytes: 0, retention_timestamp: Timestamp::NONE },
             uploaded_at: Timestamp::NONE,
-            list: None,
+            manifest: None,
         }
     }
 
     /// Whether the store contains any records of the partition.
     pub const fn has_records(&self) -> bool {
-        self.list.is_some()
+        self.manifest.is_some()
     }
 
     /// Whether the uploaded objects are part of the log rather than a backup, so that replicas depend on the
@@ -110,8 +110,8 @@ impl Pointer {
     /// Whether `0 <= start <= end` holds, and the pointer names a manifest if and only if that range is not
     /// empty.
     pub fn is_consistent(&self) -> bool {
-        let is_in_order = Offset::ZERO <= self.start && self.start <= self.end;
-        is_in_order && self.has_records() == (self.start < self.end)
+        let is_ordered = Offset::ZERO <= self.start && self.start <= self.end;
+        is_ordered && self.has_records() == (self.start < self.end)
     }
 }
 
@@ -123,5 +123,5 @@ pub struct PointerProposal {
     /// The leader epoch in which the sender leads the partition.
     pub leader_epoch: LeaderEpoch,
     /// The proposed pointer. Its version identifies the pointer that it replaces.
-    pub pointer: Pointer,
+    pub pointer: ManifestPointer,
 }

@@ -11,7 +11,7 @@
 //! buffer. The lengths must add up to exactly the frame's size. Peers negotiate the frame format in the
 //! handshake; each sender is responsible for the kinds and versions of its messages.
 
-use super::{Class, Part};
+use super::{PayloadPart, TrafficClass};
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -29,7 +29,7 @@ pub const FRAME_PARTS_MAX: usize = 16 << 10;
 const FIXED_BYTES: usize = 8;
 
 /// The frame format versions that this build supports.
-pub const FORMATS: FormatRange = FormatRange { min: 1, max: Format::NEWEST.version() };
+pub const FORMATS: FormatRange = FormatRange { min: 1, max: FrameFormat::NEWEST.version() };
 
 /// The type of message in a frame, which selects its handler. New variants must be appended, because the codes
 /// are on the wire.
@@ -92,7 +92,7 @@ impl FrameKind {
     ];
 
     /// Converts a wire code to a frame kind. Returns `None` if this build does not know the code.
-    pub const fn of(code: u8) -> Option<Self> {
+    pub const fn from_code(code: u8) -> Option<Self> {
         Some(match code {
             0 => Self::Link,
             1 => Self::Quorum,
@@ -173,27 +173,27 @@ pub enum FrameError {
     Truncated,
     /// The frame kind is unknown to this build.
     #[error("frame kind {0} is unknown")]
-    Kind(u8),
+    UnknownKind(u8),
     /// The header is larger than [`FRAME_HEADER_BYTES_MAX`].
     #[error("a header of {0} bytes is beyond {FRAME_HEADER_BYTES_MAX}")]
-    HeaderLength(usize),
+    HeaderTooLarge(usize),
     /// The payload has more than [`FRAME_PARTS_MAX`] parts.
     #[error("{0} payload parts are more than {FRAME_PARTS_MAX}")]
-    Parts(usize),
+    TooManyParts(usize),
     /// The frame is larger than [`TrafficClass::frame_bytes_max`].
     #[error("a frame of {0} bytes is beyond its class's limit")]
-    Length(u64),
+    TooLarge(u64),
     /// The declared lengths of the header and parts do not add up to the bytes in the frame.
-    #[error("the lengths promise {promised} bytes where {present} are")]
-    Fill {
+    #[error("the lengths promise {declared} bytes where {present} are")]
+    LengthMismatch {
         /// The sum of the declared header and part lengths, in bytes.
-        promised: u64,
+        declared: u64,
         /// The number of bytes that the frame actually contains for its header and parts.
         present: usize,
     },
     /// A link message between the transports cannot be parsed.
     #[error("a link notice does not parse")]
-    Notice,
+    MalformedLinkMessage,
 }
 
 impl Frame {
@@ -214,37 +214,37 @@ impl Frame {
     }
 
     /// Like [`Frame::wire_bytes`], with `extra_parts` appended to the payload.
-    pub fn wire_bytes_with(&self, more: &[Part]) -> u64 {
+    pub fn wire_bytes_with(&self, extra_parts: &[PayloadPart]) -> u64 {
         let fixed = FRAME_LENGTH_BYTES + FIXED_BYTES + self.header.len();
-        self.part_lengths(more).fold(fixed as u64, |sum, length| sum + 4 + length)
+        self.part_lengths(extra_parts).fold(fixed as u64, |sum, length| sum + 4 + length)
     }
 
-    fn part_lengths(&self, more: &[Part]) -> impl Iterator<Item = u64> {
-        self.payload.iter().map(|part| part.len() as u64).chain(more.iter().map(Part::size))
+    fn part_lengths(&self, extra_parts: &[PayloadPart]) -> impl Iterator<Item = u64> {
+        self.payload.iter().map(|part| part.len() as u64).chain(extra_parts.iter().map(PayloadPart::size))
     }
 
     /// Checks that the header size, the part count and the total size are within the limits for `class`.
-    pub fn check(&self, class: Class) -> Result<(), FrameError> {
+    pub fn check(&self, class: TrafficClass) -> Result<(), FrameError> {
         self.check_with(&[], class)
     }
 
     /// Like [`Frame::check`], with `extra_parts` appended to the payload.
-    pub fn check_with(&self, more: &[Part], class: Class) -> Result<(), FrameError> {
+    pub fn check_with(&self, extra_parts: &[PayloadPart], class: TrafficClass) -> Result<(), FrameError> {
         if self.header.len() > FRAME_HEADER_BYTES_MAX {
-            return Err(FrameError::HeaderLength(self.header.len()));
+            return Err(FrameError::HeaderTooLarge(self.header.len()));
         }
-        let parts = self.payload.len() + more.len();
+        let parts = self.payload.len() + extra_parts.len();
         if parts > FRAME_PARTS_MAX {
-            return Err(FrameError::Parts(parts));
+            return Err(FrameError::TooManyParts(parts));
         }
-        let length = self.wire_bytes_with(more) - FRAME_LENGTH_BYTES as u64;
-        if length > class.frame_bytes_max() as u64 { Err(FrameError::Length(length)) } else { Ok(()) }
+        let length = self.wire_bytes_with(extra_parts) - FRAME_LENGTH_BYTES as u64;
+        if length > class.frame_bytes_max() as u64 { Err(FrameError::TooLarge(length)) } else { Ok(()) }
     }
 }
 
 /// A version of the frame format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Format {
+pub enum FrameFormat {
     /// The first frame format, described in the module documentation.
     V1,
     /// A hypothetical future format, with which tests verify that two builds negotiate a common format.
@@ -252,12 +252,12 @@ pub enum Format {
     Next,
 }
 
-impl Format {
+impl FrameFormat {
     /// The newest frame format that this build supports.
     pub(crate) const NEWEST: Self = Self::V1;
 
     /// Returns the format with this version number, or `None` if this build does not support it.
-    pub const fn of(version: u8) -> Option<Self> {
+    pub const fn from_version(version: u8) -> Option<Self> {
         match version {
             1 => Some(Self::V1),
             #[cfg(test)]
@@ -282,8 +282,8 @@ impl Format {
     }
 
     /// Like [`Self::encode_head`], with `extra_parts` appended to the frame's payload.
-    pub fn encode_head_with(self, frame: &Frame, more: &[Part]) -> Bytes {
-        let parts = frame.payload.len() + more.len();
+    pub fn encode_head_with(self, frame: &Frame, extra_parts: &[PayloadPart]) -> Bytes {
+        let parts = frame.payload.len() + extra_parts.len();
         let mut head = BytesMut::with_capacity(FIXED_BYTES + 4 * parts + frame.header.len() + 1);
         head.put_u8(frame.kind.code());
         head.put_u8(frame.version);
@@ -294,7 +294,7 @@ impl Format {
         }
         head.put_u16(u16::try_from(parts).expect("a checked frame has few parts"));
         head.put_u32(u32::try_from(frame.header.len()).expect("a checked frame has a short header"));
-        for length in frame.part_lengths(more) {
+        for length in frame.part_lengths(extra_parts) {
             head.put_u32(u32::try_from(length).expect("a checked frame has short parts"));
         }
         head.put_slice(&frame.header);
@@ -319,60 +319,60 @@ impl Format {
     /// against the available bytes before it allocates one handle per part.
     pub fn decode(self, bytes: Bytes) -> Result<Frame, FrameError> {
         let mut rest = bytes;
-        let fixed = self.split(&mut rest)?;
-        let kind = FrameKind::of(fixed.kind).ok_or(FrameError::Kind(fixed.kind))?;
+        let fixed = self.split_fixed_fields(&mut rest)?;
+        let kind = FrameKind::from_code(fixed.kind).ok_or(FrameError::UnknownKind(fixed.kind))?;
         if fixed.parts > FRAME_PARTS_MAX {
-            return Err(FrameError::Parts(fixed.parts));
+            return Err(FrameError::TooManyParts(fixed.parts));
         }
         if fixed.header_bytes > FRAME_HEADER_BYTES_MAX {
-            return Err(FrameError::HeaderLength(fixed.header_bytes));
+            return Err(FrameError::HeaderTooLarge(fixed.header_bytes));
         }
         if rest.len() < 4 * fixed.parts {
             return Err(FrameError::Truncated);
         }
         let lengths = rest.split_to(4 * fixed.parts);
-        let lengths = || lengths.chunks_exact(4).map(|length| u32_of(length) as usize);
-        let promised = lengths().fold(fixed.header_bytes as u64, |sum, length| sum + length as u64);
-        if promised != rest.len() as u64 {
-            return Err(FrameError::Fill { promised, present: rest.len() });
+        let lengths = || lengths.chunks_exact(4).map(|length| read_u32(length) as usize);
+        let declared = lengths().fold(fixed.header_bytes as u64, |sum, length| sum + length as u64);
+        if declared != rest.len() as u64 {
+            return Err(FrameError::LengthMismatch { declared, present: rest.len() });
         }
         let header = rest.split_to(fixed.header_bytes);
         let payload = lengths().map(|length| rest.split_to(length)).collect();
         Ok(Frame { kind, version: fixed.version, header, payload })
     }
 
-    fn split(self, rest: &mut Bytes) -> Result<Fixed, FrameError> {
+    fn split_fixed_fields(self, rest: &mut Bytes) -> Result<FixedFields, FrameError> {
         #[cfg(test)]
         if self == Self::Next {
             if rest.get(2) != Some(&0xee) {
                 return Err(FrameError::Truncated);
             }
-            let mut without = BytesMut::from(&rest[..2]);
-            without.put_slice(&rest[3..]);
-            *rest = without.freeze();
+            let mut stripped = BytesMut::from(&rest[..2]);
+            stripped.put_slice(&rest[3..]);
+            *rest = stripped.freeze();
         }
         if rest.len() < FIXED_BYTES {
             return Err(FrameError::Truncated);
         }
         let fixed = rest.split_to(FIXED_BYTES);
-        Ok(Fixed {
+        Ok(FixedFields {
             kind: fixed[0],
             version: fixed[1],
             parts: usize::from(u16::from_be_bytes([fixed[2], fixed[3]])),
-            header_bytes: u32_of(&fixed[4..]) as usize,
+            header_bytes: read_u32(&fixed[4..]) as usize,
         })
     }
 }
 
 /// The fixed-size fields at the start of an encoded frame.
-struct Fixed {
+struct FixedFields {
     kind: u8,
     version: u8,
     parts: usize,
     header_bytes: usize,
 }
 
-fn u32_of(bytes: &[u8]) -> u32 {
+fn read_u32(bytes: &[u8]) -> u32 {
     u32::from_be_bytes([bytes[0], bytes[1], bytes[2], bytes[3]])
 }
 

@@ -11,7 +11,7 @@
 //!
 //! New fields may only be appended. A receiver ignores trailing fields that it does not know.
 
-use super::{Class, FORMATS, Format, FormatRange, PeerAddress, PeerIdentity};
+use super::{FORMATS, FormatRange, FrameFormat, PeerAddress, PeerIdentity, TrafficClass};
 use crate::guard;
 use crate::ids::BrokerId;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -42,7 +42,7 @@ pub struct Hello {
     /// The id of the node that the dialer expects at this address.
     pub to: BrokerId,
     /// The traffic class that the connection will carry.
-    pub class: Class,
+    pub class: TrafficClass,
     /// The dialer's own listening address, if it announces one, so that a receiver with an outdated address can
     /// switch immediately. It is encoded after the other fields, where older releases ignore it.
     #[serde(skip)]
@@ -51,7 +51,7 @@ pub struct Hello {
 
 /// The listener's reply to a [`Hello`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum HelloAnswer {
+pub enum HelloReply {
     /// The listener accepts the connection, and frames may follow.
     Accepted {
         /// The negotiated format version for all frames on this connection.
@@ -62,22 +62,22 @@ pub enum HelloAnswer {
         from: PeerIdentity,
     },
     /// The listener rejects the hello and closes the connection.
-    Refused(HandshakeRefusal),
+    Rejected(HandshakeRejection),
 }
 
 /// A decoded hello reply, the addresses of other nodes that follow its fields, and the total size in bytes.
 ///
 /// A node includes these addresses in its reply to a discovery hello ([`super::ANY_PEER`]). A new node can thus
 /// find the entire quorum from one address, as with `controller.quorum.bootstrap.servers` in KIP-853.
-pub type Answered = (HelloAnswer, Vec<(BrokerId, PeerAddress)>, usize);
+pub type DecodedHelloReply = (HelloReply, Vec<(BrokerId, PeerAddress)>, usize);
 
 /// The reason why a node rejects a peer handshake.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum HandshakeRefusal {
+pub enum HandshakeRejection {
     /// The two nodes belong to different clusters.
     ForeignCluster {
         /// The cluster id of the rejecting node.
-        ours: String,
+        cluster_id: String,
     },
     /// A live node on a different data directory already uses the same node id.
     IdInUse {
@@ -88,7 +88,7 @@ pub enum HandshakeRefusal {
     /// The two nodes have no frame format in common.
     UnsupportedFormat {
         /// The frame formats that the rejecting node supports.
-        ours: FormatRange,
+        formats: FormatRange,
     },
     /// The node at the dialled address is not the one that the dialer expected.
     WrongNode {
@@ -103,18 +103,18 @@ pub enum HandshakeRefusal {
     Busy,
 }
 
-impl fmt::Display for HandshakeRefusal {
+impl fmt::Display for HandshakeRejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::ForeignCluster { ours } => {
-                write!(f, "the refusing node belongs to another cluster, {ours}")
+            Self::ForeignCluster { cluster_id: local } => {
+                write!(f, "the refusing node belongs to another cluster, {local}")
             }
             Self::IdInUse { id, directory_id } => {
                 let directory = crate::ids::TopicId(*directory_id);
                 write!(f, "another node with id {id} is alive, on the data directory with id {directory}")
             }
-            Self::UnsupportedFormat { ours } => {
-                write!(f, "the refusing node speaks frame formats {ours}, of which the other has none")
+            Self::UnsupportedFormat { formats: local } => {
+                write!(f, "the refusing node speaks frame formats {local}, of which the other has none")
             }
             Self::WrongNode { id } => write!(f, "the node at this address has id {id}"),
             Self::Malformed => f.write_str("the hello is malformed"),
@@ -143,22 +143,22 @@ pub enum HelloError {
 /// incomplete. Rejects a wrong magic or an excessive length before the caller waits for more bytes or
 /// allocates.
 pub fn hello_bytes(bytes: &[u8]) -> Result<Option<usize>, HelloError> {
-    let known = bytes.len().min(MAGIC.len());
-    if bytes[..known] != MAGIC[..known] {
+    let magic_len = bytes.len().min(MAGIC.len());
+    if bytes[..magic_len] != MAGIC[..magic_len] {
         let mut first = [0; 4];
-        first[..known].copy_from_slice(&bytes[..known]);
+        first[..magic_len].copy_from_slice(&bytes[..magic_len]);
         return Err(HelloError::Magic(first));
     }
     let Some(prefix) = bytes.first_chunk::<PREFIX_BYTES>() else { return Ok(None) };
-    let whole = PREFIX_BYTES + usize::from(u16::from_be_bytes([prefix[4], prefix[5]]));
-    if whole > HELLO_BYTES_MAX { Err(HelloError::Length(whole)) } else { Ok(Some(whole)) }
+    let total_bytes = PREFIX_BYTES + usize::from(u16::from_be_bytes([prefix[4], prefix[5]]));
+    if total_bytes > HELLO_BYTES_MAX { Err(HelloError::Length(total_bytes)) } else { Ok(Some(total_bytes)) }
 }
 
-fn fields(message: &impl Serialize) -> Vec<u8> {
+fn encode_fields(message: &impl Serialize) -> Vec<u8> {
     postcard::to_allocvec(message).expect("serialising to a vector cannot fail")
 }
 
-fn enclose(fields: &[u8]) -> Bytes {
+fn add_prefix(fields: &[u8]) -> Bytes {
     let mut bytes = BytesMut::with_capacity(PREFIX_BYTES + fields.len());
     bytes.put_slice(&MAGIC);
     bytes.put_u16(u16::try_from(fields.len()).expect("variable-length fields are bounded"));
@@ -167,68 +167,68 @@ fn enclose(fields: &[u8]) -> Bytes {
 }
 
 /// A decoded handshake message, the trailing bytes after its known fields, and the total size in bytes.
-type Decoded<'a, T> = (T, &'a [u8], usize);
+type DecodedMessage<'a, T> = (T, &'a [u8], usize);
 
 /// Decodes the handshake message at the start of `bytes`. Returns `None` while it is incomplete.
-fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<Option<Decoded<'_, T>>, HelloError> {
-    let Some(whole) = hello_bytes(bytes)? else { return Ok(None) };
-    let Some(fields) = bytes.get(PREFIX_BYTES..whole) else { return Ok(None) };
+fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<Option<DecodedMessage<'_, T>>, HelloError> {
+    let Some(total_bytes) = hello_bytes(bytes)? else { return Ok(None) };
+    let Some(fields) = bytes.get(PREFIX_BYTES..total_bytes) else { return Ok(None) };
     // Fields that a later release appended remain in the trailing bytes.
-    let (message, later) = postcard::take_from_bytes(fields).map_err(|_| HelloError::Malformed)?;
-    Ok(Some((message, later, whole)))
+    let (message, trailing) = postcard::take_from_bytes(fields).map_err(|_| HelloError::Malformed)?;
+    Ok(Some((message, trailing, total_bytes)))
 }
 
 impl Hello {
     /// Encodes the hello, including its magic and length prefix.
     pub fn encode(&self) -> Bytes {
-        let mut fields = fields(self);
+        let mut fields = encode_fields(self);
         if let Some(address) = self.address.as_ref().filter(|address| address.host.len() <= HOST_BYTES_MAX) {
-            fields.extend(self::fields(address));
+            fields.extend(self::encode_fields(address));
         }
-        enclose(&fields)
+        add_prefix(&fields)
     }
 
     /// Decodes the hello at the start of `bytes`, and returns it with its size in bytes. Returns `None` while
     /// it is incomplete.
     pub fn decode(bytes: &[u8]) -> Result<Option<(Self, usize)>, HelloError> {
-        let Some((hello, later, whole)) = decode::<Self>(bytes)? else { return Ok(None) };
-        let address = postcard::take_from_bytes(later).ok().map(|(address, _)| address);
-        Ok(Some((Self { address, ..hello }, whole)))
+        let Some((hello, trailing, total_bytes)) = decode::<Self>(bytes)? else { return Ok(None) };
+        let address = postcard::take_from_bytes(trailing).ok().map(|(address, _)| address);
+        Ok(Some((Self { address, ..hello }, total_bytes)))
     }
 }
 
-impl HelloAnswer {
+impl HelloReply {
     /// Encodes the reply, followed by as many addresses of `other_peers` as fit within [`HELLO_BYTES_MAX`].
-    pub fn encode<'a>(&self, others: impl IntoIterator<Item = (BrokerId, &'a PeerAddress)>) -> Bytes {
-        let mut fields = fields(self);
-        for other in others.into_iter().filter(|(_, address)| address.host.len() <= HOST_BYTES_MAX) {
-            let other = self::fields(&other);
+    pub fn encode<'a>(&self, other_peers: impl IntoIterator<Item = (BrokerId, &'a PeerAddress)>) -> Bytes {
+        let mut fields = encode_fields(self);
+        for other in other_peers.into_iter().filter(|(_, address)| address.host.len() <= HOST_BYTES_MAX) {
+            let other = self::encode_fields(&other);
             if PREFIX_BYTES + fields.len() + other.len() > HELLO_BYTES_MAX {
                 break;
             }
             fields.extend(other);
         }
-        enclose(&fields)
+        add_prefix(&fields)
     }
 
     /// Decodes the reply at the start of `bytes`, and returns it with any addresses of other nodes and the
     /// total size in bytes. Returns `None` while it is incomplete.
-    pub fn decode(bytes: &[u8]) -> Result<Option<Answered>, HelloError> {
-        let Some((answer, mut later, whole)) = decode(bytes)? else { return Ok(None) };
-        let mut others = Vec::new();
-        while let Ok((other, rest)) = postcard::take_from_bytes(later) {
-            others.push(other);
-            later = rest;
+    pub fn decode(bytes: &[u8]) -> Result<Option<DecodedHelloReply>, HelloError> {
+        let Some((reply, mut trailing, total_bytes)) = decode(bytes)? else { return Ok(None) };
+        let mut other_peers = Vec::new();
+        while let Ok((other, rest)) = postcard::take_from_bytes(trailing) {
+            other_peers.push(other);
+            trailing = rest;
         }
-        Ok(Some((answer, others, whole)))
+        Ok(Some((reply, other_peers, total_bytes)))
     }
 }
 
 /// The result of a successful peer handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Accepted {
+pub struct AcceptedHandshake {
     /// The negotiated format for all frames on the connection.
-    pub format: Format,
+    pub format: FrameFormat,
     /// The identity of the remote node.
     pub peer: PeerIdentity,
 }
@@ -247,39 +247,45 @@ pub struct LocalPeer {
 
 impl LocalPeer {
     /// Builds the hello that this node sends when it connects to node `to`.
-    pub fn hello(&self, to: BrokerId, class: Class) -> Hello {
+    pub fn hello(&self, to: BrokerId, class: TrafficClass) -> Hello {
         let (cluster_id, address) = (self.cluster_id.clone(), self.address.clone());
         Hello { formats: FORMATS, cluster_id, from: self.identity, to, class, address }
     }
 
     /// Validates a received hello and negotiates the frame format. `connected_peer` is the currently connected
     /// peer with the sender's node id, if any.
-    pub fn accept(&self, hello: &Hello, alive: Option<&PeerIdentity>) -> Result<Accepted, HandshakeRefusal> {
-        self.accept_in(FORMATS, hello, alive)
+    pub fn accept(
+        &self,
+        hello: &Hello,
+        connected_peer: Option<&PeerIdentity>,
+    ) -> Result<AcceptedHandshake, HandshakeRejection> {
+        self.accept_with_formats(FORMATS, hello, connected_peer)
     }
 
-    fn accept_in(
+    fn accept_with_formats(
         &self,
-        ours: FormatRange,
+        formats: FormatRange,
         hello: &Hello,
-        alive: Option<&PeerIdentity>,
-    ) -> Result<Accepted, HandshakeRefusal> {
-        let newest = ours.newest_common(hello.formats);
-        let format = newest.and_then(Format::of).ok_or(HandshakeRefusal::UnsupportedFormat { ours })?;
+        connected_peer: Option<&PeerIdentity>,
+    ) -> Result<AcceptedHandshake, HandshakeRejection> {
+        let newest = formats.newest_common(hello.formats);
+        let format = newest
+            .and_then(FrameFormat::from_version)
+            .ok_or(HandshakeRejection::UnsupportedFormat { formats })?;
         if hello.to != self.identity.id {
             // A discovery hello skips the cluster check: the dialer only wants to learn this node's id.
-            if hello.to != super::WHOEVER {
+            if hello.to != super::ANY_PEER {
                 self.check_cluster(hello.cluster_id.as_deref())?;
             }
-            return Err(HandshakeRefusal::WrongNode { id: self.identity.id });
+            return Err(HandshakeRejection::WrongNode { id: self.identity.id });
         }
-        self.check(hello.cluster_id.as_deref(), &hello.from, alive)?;
-        Ok(Accepted { format, peer: hello.from })
+        self.check_peer(hello.cluster_id.as_deref(), &hello.from, connected_peer)?;
+        Ok(AcceptedHandshake { format, peer: hello.from })
     }
 
     /// Builds the reply to a hello that this node has accepted.
-    pub fn answer(&self, accepted: Accepted) -> HelloAnswer {
-        HelloAnswer::Accepted {
+    pub fn reply(&self, accepted: AcceptedHandshake) -> HelloReply {
+        HelloReply::Accepted {
             format: accepted.format.version(),
             cluster_id: self.cluster_id.clone(),
             from: self.identity,
@@ -289,32 +295,33 @@ impl LocalPeer {
     /// Validates the reply to a hello that was sent to node `to`. The flag in an error is `true` if the peer
     /// rejected the hello, and `false` if this node rejects the reply, in which case the caller must send the
     /// rejection to the peer.
-    pub fn conclude(
+    pub fn check_reply(
         &self,
         to: BrokerId,
-        answer: &HelloAnswer,
-        alive: Option<&PeerIdentity>,
-    ) -> Result<Accepted, (HandshakeRefusal, bool)> {
-        let (format, cluster_id, from) = match answer {
-            HelloAnswer::Refused(refusal) => return Err((refusal.clone(), true)),
-            HelloAnswer::Accepted { format, cluster_id, from } => (*format, cluster_id.as_deref(), from),
+        reply: &HelloReply,
+        connected_peer: Option<&PeerIdentity>,
+    ) -> Result<AcceptedHandshake, (HandshakeRejection, bool)> {
+        let (format, cluster_id, from) = match reply {
+            HelloReply::Rejected(rejection) => return Err((rejection.clone(), true)),
+            HelloReply::Accepted { format, cluster_id, from } => (*format, cluster_id.as_deref(), from),
         };
-        let known = Format::of(format).filter(|_| (FORMATS.min..=FORMATS.max).contains(&format));
-        let format = known.ok_or((HandshakeRefusal::UnsupportedFormat { ours: FORMATS }, false))?;
+        let supported =
+            FrameFormat::from_version(format).filter(|_| (FORMATS.min..=FORMATS.max).contains(&format));
+        let format = supported.ok_or((HandshakeRejection::UnsupportedFormat { formats: FORMATS }, false))?;
         if from.id != to {
-            return Err((HandshakeRefusal::WrongNode { id: from.id }, false));
+            return Err((HandshakeRejection::WrongNode { id: from.id }, false));
         }
-        self.check(cluster_id, from, alive).map_err(|refusal| (refusal, false))?;
-        Ok(Accepted { format, peer: *from })
+        self.check_peer(cluster_id, from, connected_peer).map_err(|rejection| (rejection, false))?;
+        Ok(AcceptedHandshake { format, peer: *from })
     }
 
-    fn check_cluster(&self, cluster_id: Option<&str>) -> Result<(), HandshakeRefusal> {
+    fn check_cluster(&self, cluster_id: Option<&str>) -> Result<(), HandshakeRejection> {
         if cluster_id.is_some_and(|id| id.len() > CLUSTER_ID_BYTES_MAX) {
-            return Err(HandshakeRefusal::Malformed);
+            return Err(HandshakeRejection::Malformed);
         }
         match (self.cluster_id.as_deref(), cluster_id) {
-            (Some(ours), Some(theirs)) if !guard!(PeerClusterId, ours == theirs) => {
-                Err(HandshakeRefusal::ForeignCluster { ours: ours.to_owned() })
+            (Some(local_id), Some(remote_id)) if !guard!(PeerClusterId, local_id == remote_id) => {
+                Err(HandshakeRejection::ForeignCluster { cluster_id: local_id.to_owned() })
             }
             _ => Ok(()),
         }
@@ -322,18 +329,18 @@ impl LocalPeer {
 
     /// Performs the checks that dialer and listener share: the cluster ids must match, and the peer's node id
     /// must not be in use on another data directory.
-    fn check(
+    fn check_peer(
         &self,
         cluster_id: Option<&str>,
         from: &PeerIdentity,
-        alive: Option<&PeerIdentity>,
-    ) -> Result<(), HandshakeRefusal> {
+        connected_peer: Option<&PeerIdentity>,
+    ) -> Result<(), HandshakeRejection> {
         self.check_cluster(cluster_id)?;
         // A peer that presents this node's id is another node that was configured with the same id.
-        let holder = if from.id == self.identity.id { Some(&self.identity) } else { alive };
+        let holder = if from.id == self.identity.id { Some(&self.identity) } else { connected_peer };
         match holder {
             Some(holder) if !guard!(PeerDirectoryId, holder.directory_id == from.directory_id) => {
-                Err(HandshakeRefusal::IdInUse { id: from.id, directory_id: holder.directory_id })
+                Err(HandshakeRejection::IdInUse { id: from.id, directory_id: holder.directory_id })
             }
             _ => Ok(()),
         }
@@ -356,58 +363,64 @@ mod tests {
 
     /// Runs a handshake between two builds that support the given formats. `FrameFormat::Next` represents the
     /// next release.
-    fn meeting(dialer: FormatRange, listener: FormatRange) -> Result<Format, HandshakeRefusal> {
-        let hello = Hello { formats: dialer, ..local(1, Some("c")).hello(BrokerId(2), Class::Bulk) };
-        local(2, Some("c")).accept_in(listener, &hello, None).map(|accepted| accepted.format)
+    fn negotiate(dialer: FormatRange, listener: FormatRange) -> Result<FrameFormat, HandshakeRejection> {
+        let hello = Hello { formats: dialer, ..local(1, Some("c")).hello(BrokerId(2), TrafficClass::Bulk) };
+        local(2, Some("c")).accept_with_formats(listener, &hello, None).map(|accepted| accepted.format)
     }
 
     #[test]
-    fn two_releases_find_the_newest_format_that_both_speak() {
-        let this = FORMATS;
+    fn releases_negotiate_newest_common_format() {
+        let current = FORMATS;
         let next = FormatRange { min: 1, max: 2 };
-        let after = FormatRange { min: 2, max: 2 };
-        assert_eq!(meeting(this, this), Ok(Format::V1));
-        assert_eq!(meeting(next, this), Ok(Format::V1), "only the dialer is upgraded");
-        assert_eq!(meeting(this, next), Ok(Format::V1), "only the listener is upgraded");
-        assert_eq!(meeting(next, next), Ok(Format::Next), "both nodes are upgraded");
+        let next_only = FormatRange { min: 2, max: 2 };
+        assert_eq!(negotiate(current, current), Ok(FrameFormat::V1));
+        assert_eq!(negotiate(next, current), Ok(FrameFormat::V1), "only the dialer is upgraded");
+        assert_eq!(negotiate(current, next), Ok(FrameFormat::V1), "only the listener is upgraded");
+        assert_eq!(negotiate(next, next), Ok(FrameFormat::Next), "both nodes are upgraded");
         assert_eq!(
-            meeting(after, this),
-            Err(HandshakeRefusal::UnsupportedFormat { ours: this }),
+            negotiate(next_only, current),
+            Err(HandshakeRejection::UnsupportedFormat { formats: current }),
             "a release was skipped"
         );
-        assert_eq!(meeting(this, after), Err(HandshakeRefusal::UnsupportedFormat { ours: after }));
+        assert_eq!(
+            negotiate(current, next_only),
+            Err(HandshakeRejection::UnsupportedFormat { formats: next_only })
+        );
     }
 
     #[test]
-    fn formats_differ_in_bytes_and_not_in_what_arrives() {
+    fn formats_encode_differently_but_decode_to_same_frame() {
         let frame =
             Frame::with_payload(FrameKind::Forward, 4, &b"header"[..], vec![Bytes::from_static(b"body")]);
-        let [this, next] = [Format::V1, Format::Next].map(|format| format.encode(&frame).slice(4..));
-        assert_ne!(this, next);
-        assert_eq!(Format::V1.decode(this.clone()).as_ref(), Ok(&frame));
-        assert_eq!(Format::Next.decode(next.clone()), Ok(frame));
-        assert!(Format::V1.decode(next).is_err() && Format::Next.decode(this).is_err());
+        let [current, next] =
+            [FrameFormat::V1, FrameFormat::Next].map(|format| format.encode(&frame).slice(4..));
+        assert_ne!(current, next);
+        assert_eq!(FrameFormat::V1.decode(current.clone()).as_ref(), Ok(&frame));
+        assert_eq!(FrameFormat::Next.decode(next.clone()), Ok(frame));
+        assert!(FrameFormat::V1.decode(next).is_err() && FrameFormat::Next.decode(current).is_err());
     }
 
     #[test]
-    fn an_answer_in_a_format_never_offered_is_refused() {
+    fn reply_with_unoffered_format_is_rejected() {
         let (one, two) = (local(1, None), local(2, None));
-        let accepted = Accepted { format: Format::Next, peer: one.identity };
-        let refused = one.conclude(BrokerId(2), &two.answer(accepted), None);
-        assert_eq!(refused, Err((HandshakeRefusal::UnsupportedFormat { ours: FORMATS }, false)));
+        let accepted = AcceptedHandshake { format: FrameFormat::Next, peer: one.identity };
+        let result = one.check_reply(BrokerId(2), &two.reply(accepted), None);
+        assert_eq!(result, Err((HandshakeRejection::UnsupportedFormat { formats: FORMATS }, false)));
     }
 
     #[test]
-    fn who_is_refused_and_why() {
+    fn listener_rejects_invalid_hellos_with_reason() {
         let listener = local(2, Some("here"));
         let hello = |cluster: Option<&str>, from: PeerIdentity, to: i32| Hello {
             from,
             ..LocalPeer { identity: from, cluster_id: cluster.map(str::to_owned), address: None }
-                .hello(BrokerId(to), Class::Control)
+                .hello(BrokerId(to), TrafficClass::Control)
         };
-        let alive = identity(1, 1);
-        let in_use =
-            |id, directory: u8| HandshakeRefusal::IdInUse { id: BrokerId(id), directory_id: [directory; 16] };
+        let connected_peer = identity(1, 1);
+        let in_use = |id, directory: u8| HandshakeRejection::IdInUse {
+            id: BrokerId(id),
+            directory_id: [directory; 16],
+        };
         let long = "x".repeat(CLUSTER_ID_BYTES_MAX + 1);
         let cases = [
             ("the same cluster", hello(Some("here"), identity(1, 1), 2), None),
@@ -415,52 +428,56 @@ mod tests {
             (
                 "a foreign cluster",
                 hello(Some("there"), identity(1, 1), 2),
-                Some(HandshakeRefusal::ForeignCluster { ours: "here".into() }),
+                Some(HandshakeRejection::ForeignCluster { cluster_id: "here".into() }),
             ),
             ("an id that is in use", hello(Some("here"), identity(1, 7), 2), Some(in_use(1, 1))),
             ("our own id", hello(Some("here"), identity(2, 7), 2), Some(in_use(2, 2))),
             (
                 "an old address",
                 hello(Some("here"), identity(1, 1), 3),
-                Some(HandshakeRefusal::WrongNode { id: BrokerId(2) }),
+                Some(HandshakeRejection::WrongNode { id: BrokerId(2) }),
             ),
-            ("an endless name", hello(Some(&long), identity(1, 1), 2), Some(HandshakeRefusal::Malformed)),
+            ("an endless name", hello(Some(&long), identity(1, 1), 2), Some(HandshakeRejection::Malformed)),
         ];
-        for (story, hello, refusal) in cases {
-            assert_eq!(listener.accept(&hello, Some(&alive)).err(), refusal, "{story}");
+        for (description, hello, rejection) in cases {
+            assert_eq!(listener.accept(&hello, Some(&connected_peer)).err(), rejection, "{description}");
         }
         let reformatted = hello(Some("here"), identity(1, 7), 2);
-        assert!(listener.accept(&reformatted, None).is_ok(), "a new disk is accepted once the old node has disconnected");
+        assert!(
+            listener.accept(&reformatted, None).is_ok(),
+            "a new disk is accepted once the old node has disconnected"
+        );
     }
 
     #[test]
-    fn the_side_that_connects_judges_too() {
+    fn dialer_validates_the_reply() {
         let one = local(1, Some("here"));
-        let answer = |cluster: Option<&str>, from: PeerIdentity| HelloAnswer::Accepted {
+        let reply = |cluster: Option<&str>, from: PeerIdentity| HelloReply::Accepted {
             format: 1,
             cluster_id: cluster.map(str::to_owned),
             from,
         };
-        let ours = |refusal| Err((refusal, false));
+        let local_rejection = |rejection| Err((rejection, false));
         let two = identity(2, 2);
-        let conclude =
-            |answer: HelloAnswer, alive: Option<&PeerIdentity>| one.conclude(BrokerId(2), &answer, alive);
-        let accepted = Ok(Accepted { format: Format::V1, peer: two });
-        assert_eq!(conclude(answer(Some("here"), two), Some(&two)), accepted);
-        assert_eq!(conclude(answer(None, two), None), accepted, "the peer has not joined a cluster yet");
-        let foreign = ours(HandshakeRefusal::ForeignCluster { ours: "here".into() });
-        assert_eq!(conclude(answer(Some("there"), two), None), foreign);
-        let wrong = ours(HandshakeRefusal::WrongNode { id: BrokerId(3) });
-        assert_eq!(conclude(answer(Some("here"), identity(3, 3)), None), wrong);
-        let reused = ours(HandshakeRefusal::IdInUse { id: BrokerId(2), directory_id: [2; 16] });
-        assert_eq!(conclude(answer(Some("here"), identity(2, 9)), Some(&two)), reused);
-        let theirs = Err((HandshakeRefusal::Stopping, true));
-        assert_eq!(conclude(HelloAnswer::Refused(HandshakeRefusal::Stopping), None), theirs);
+        let check_reply = |reply: HelloReply, connected_peer: Option<&PeerIdentity>| {
+            one.check_reply(BrokerId(2), &reply, connected_peer)
+        };
+        let accepted = Ok(AcceptedHandshake { format: FrameFormat::V1, peer: two });
+        assert_eq!(check_reply(reply(Some("here"), two), Some(&two)), accepted);
+        assert_eq!(check_reply(reply(None, two), None), accepted, "the peer has not joined a cluster yet");
+        let foreign = local_rejection(HandshakeRejection::ForeignCluster { cluster_id: "here".into() });
+        assert_eq!(check_reply(reply(Some("there"), two), None), foreign);
+        let wrong = local_rejection(HandshakeRejection::WrongNode { id: BrokerId(3) });
+        assert_eq!(check_reply(reply(Some("here"), identity(3, 3)), None), wrong);
+        let reused = local_rejection(HandshakeRejection::IdInUse { id: BrokerId(2), directory_id: [2; 16] });
+        assert_eq!(check_reply(reply(Some("here"), identity(2, 9)), Some(&two)), reused);
+        let remote_rejection = Err((HandshakeRejection::Stopping, true));
+        assert_eq!(check_reply(HelloReply::Rejected(HandshakeRejection::Stopping), None), remote_rejection);
     }
 
     #[test]
-    fn a_later_release_may_say_more() {
-        let hello = local(1, Some("c")).hello(BrokerId(2), Class::Bulk);
+    fn unknown_trailing_fields_are_ignored() {
+        let hello = local(1, Some("c")).hello(BrokerId(2), TrafficClass::Bulk);
         let mut bytes = hello.encode().to_vec();
         bytes.extend_from_slice(b"what only a later release knows");
         let length = (bytes.len() - PREFIX_BYTES) as u16;

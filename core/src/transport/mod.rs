@@ -23,21 +23,21 @@
 
 mod frame;
 mod hello;
-mod notice;
+mod link_message;
 mod part;
-mod questions;
+mod pending_requests;
 
 pub use frame::{
-    FORMATS, FRAME_HEADER_BYTES_MAX, FRAME_LENGTH_BYTES, FRAME_PARTS_MAX, Format, FormatRange, Frame,
-    FrameError, FrameKind,
+    FORMATS, FRAME_HEADER_BYTES_MAX, FRAME_LENGTH_BYTES, FRAME_PARTS_MAX, FormatRange, Frame, FrameError,
+    FrameFormat, FrameKind,
 };
 pub use hello::{
-    Accepted, Answered, CLUSTER_ID_BYTES_MAX, HELLO_BYTES_MAX, HandshakeRefusal, Hello, HelloAnswer,
-    HelloError, LocalPeer, hello_bytes,
+    AcceptedHandshake, CLUSTER_ID_BYTES_MAX, DecodedHelloReply, HELLO_BYTES_MAX, HandshakeRejection, Hello,
+    HelloError, HelloReply, LocalPeer, hello_bytes,
 };
-pub use notice::Notice;
-pub use part::{FilePart, Part};
-pub use questions::OpenQuestions;
+pub use link_message::LinkMessage;
+pub use part::{FilePart, PayloadPart};
+pub use pending_requests::PendingRequests;
 
 use crate::ids::BrokerId;
 use serde::{Deserialize, Serialize};
@@ -49,19 +49,19 @@ pub const PEER_LISTENER: &str = "PEER";
 
 /// The destination id of a hello that only discovers which node listens at an address. No node has this id, so
 /// the receiver rejects the hello with its own id.
-pub const WHOEVER: BrokerId = BrokerId(-1);
+pub const ANY_PEER: BrokerId = BrokerId(-1);
 
 /// Selects which of the two connections to a peer carries a frame, so that heartbeats never queue after record
 /// data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Class {
+pub enum TrafficClass {
     /// Small, urgent frames for the quorum, heartbeats and registration, which the control runtime handles.
     Control,
     /// Replication and forwarded requests.
     Bulk,
 }
 
-impl Class {
+impl TrafficClass {
     /// Both traffic classes.
     pub const ALL: [Self; 2] = [Self::Control, Self::Bulk];
 
@@ -84,7 +84,7 @@ impl Class {
     }
 }
 
-impl fmt::Display for Class {
+impl fmt::Display for TrafficClass {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())
     }
@@ -167,7 +167,7 @@ pub trait PeerTransport: Send + Sync {
     /// Queues a frame for sending, or returns the reason why it cannot. A frame addressed to the local node
     /// reaches its own handler later, from another task, so a state machine can treat local and remote peers
     /// alike.
-    fn try_send(&self, to: BrokerId, class: Class, frame: Frame) -> Result<(), SendError>;
+    fn try_send(&self, to: BrokerId, class: TrafficClass, frame: Frame) -> Result<(), SendError>;
 
     /// Like [`PeerTransport::try_send`], but appends `parts` to the frame's payload. A transport that can send
     /// from files reads them only when it sends the frame. The default implementation reads them immediately,
@@ -175,9 +175,9 @@ pub trait PeerTransport: Send + Sync {
     fn try_send_parts(
         &self,
         to: BrokerId,
-        class: Class,
+        class: TrafficClass,
         mut frame: Frame,
-        parts: Vec<Part>,
+        parts: Vec<PayloadPart>,
     ) -> Result<(), SendError> {
         for part in parts {
             let Ok(bytes) = part.into_bytes() else { return Ok(()) };
@@ -193,9 +193,9 @@ pub trait PeerTransport: Send + Sync {
 
     /// Discovers the node at `address`, whose id is unknown. The transport retries until it learns the id, and
     /// then uses `address` for that node unless another address was set in the meantime.
-    fn find(&self, at: PeerAddress) {
+    fn find(&self, address: PeerAddress) {
         // Test networks already know all their nodes.
-        let _ = at;
+        let _ = address;
     }
 
     /// Sets the cluster id, once a node that started without one has learned it.
@@ -211,19 +211,19 @@ pub trait PeerTransport: Send + Sync {
 /// must not block.
 pub trait PeerHandler: Send + Sync {
     /// Handles a received frame. Frames of one class from one connection are delivered sequentially.
-    fn received(&self, from: &PeerIdentity, class: Class, frame: Frame);
+    fn on_frame(&self, from: &PeerIdentity, class: TrafficClass, frame: Frame);
 
     /// Handles a change in the state of the connection to `peer`.
-    fn link(&self, peer: BrokerId, link: LinkEvent);
+    fn on_link_event(&self, peer: BrokerId, link: LinkEvent);
 
     /// Handles an incoming connection on which `peer` announced `from` as its listening address.
-    fn called(&self, peer: BrokerId, from: &PeerAddress) {
+    fn on_peer_address(&self, peer: BrokerId, from: &PeerAddress) {
         // Not every handler tracks addresses.
         let _ = (peer, from);
     }
 
     /// Handles the discovery that the node at the address of `peer` belongs to another cluster, `cluster_id`.
-    fn strange(&self, peer: BrokerId, cluster_id: &str) {
+    fn on_foreign_cluster(&self, peer: BrokerId, cluster_id: &str) {
         // Not every handler reports this to operators.
         let _ = (peer, cluster_id);
     }

@@ -33,14 +33,14 @@ pub trait FilePart: Any + Send + Sync {
 
 /// One part of the payload that follows the head of a peer frame or a response.
 #[derive(Clone)]
-pub enum Part {
+pub enum PayloadPart {
     /// Bytes in memory. Large buffers are sent without copying.
     Bytes(Bytes),
     /// A byte range of a file.
     File(Arc<dyn FilePart>),
 }
 
-impl Part {
+impl PayloadPart {
     /// Returns the size of the part in bytes.
     pub fn size(&self) -> u64 {
         match self {
@@ -67,7 +67,7 @@ impl Part {
     }
 }
 
-impl fmt::Debug for Part {
+impl fmt::Debug for PayloadPart {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Bytes(bytes) => write!(f, "Bytes({})", bytes.len()),

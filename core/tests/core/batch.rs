@@ -3,9 +3,9 @@
 
 use bytes::Bytes;
 use highwater_core::batch::{
-    Attributes, BatchError, BatchHeader, Builder, Codec, Compression, HEADER_BYTES, Header, Recompression,
-    Record, RecordError, Rules, Scratch, TimestampType, ValidBatch, crc_holds, records, stamp, validate,
-    validate_with,
+    BatchAttributes, BatchBuilder, BatchError, BatchHeader, Codec, Compression, DecompressionScratch,
+    HEADER_BYTES, Header, Recompression, Record, RecordError, TimestampType, ValidBatch, ValidationRules,
+    is_crc_valid, records, stamp, validate, validate_with,
 };
 use highwater_core::error_code::ErrorCode;
 use highwater_core::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
@@ -15,12 +15,12 @@ use proptest::prelude::*;
 const CODECS: [Codec; 5] = [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
 
-fn rules() -> Rules {
-    Rules { now: NOW, ..Rules::default() }
+fn rules() -> ValidationRules {
+    ValidationRules { now: NOW, ..ValidationRules::default() }
 }
 
 fn batch_of(codec: Codec, values: &[&str]) -> ValidBatch {
-    let mut builder = Builder::new(codec);
+    let mut builder = BatchBuilder::new(codec);
     for (i, value) in values.iter().enumerate() {
         builder.push(Timestamp(NOW.0 + i as i64), Some(b"key"), Some(value.as_bytes()), &[]);
     }
@@ -52,58 +52,63 @@ fn with_records(codec: Codec, count: i32, section: &[u8]) -> Bytes {
     })
 }
 
-fn refusal(bytes: Bytes, rules: &Rules) -> BatchError {
+fn validation_error(bytes: Bytes, rules: &ValidationRules) -> BatchError {
     validate(bytes, rules).expect_err("the batch must be rejected")
 }
 
-fn all(bytes: &Bytes) -> Vec<Record> {
+fn read_records(bytes: &Bytes) -> Vec<Record> {
     records(bytes).unwrap().collect::<Result<_, _>>().unwrap()
 }
 
 #[test]
-fn every_codec_is_taken_as_sent_and_reads_back() {
+fn every_codec_is_accepted_without_copying_and_reads_back() {
     for codec in CODECS {
         let sent = batch_of(codec, &["one", "two", "three"]);
-        let taken = validate(sent.bytes().clone(), &rules()).unwrap();
-        assert_eq!(taken.bytes().as_ptr(), sent.bytes().as_ptr(), "{codec:?}: shared, not copied");
-        assert_eq!(taken.header(), sent.header());
-        let values: Vec<_> = all(taken.bytes()).into_iter().map(|r| (r.offset.0, r.value.unwrap())).collect();
+        let accepted = validate(sent.bytes().clone(), &rules()).unwrap();
+        assert_eq!(accepted.bytes().as_ptr(), sent.bytes().as_ptr(), "{codec:?}: shared, not copied");
+        assert_eq!(accepted.header(), sent.header());
+        let values: Vec<_> =
+            read_records(accepted.bytes()).into_iter().map(|r| (r.offset.0, r.value.unwrap())).collect();
         assert_eq!(values, [(0, Bytes::from("one")), (1, Bytes::from("two")), (2, Bytes::from("three"))]);
     }
 }
 
 #[test]
-fn plain_snappy_as_librdkafka_sends_it_is_taken() {
+fn raw_snappy_from_librdkafka_is_accepted() {
     let plain = batch_of(Codec::None, &["one", "two"]);
-    let packed = snap::raw::Encoder::new().compress_vec(&plain.bytes()[HEADER_BYTES..]).unwrap();
-    let taken = validate(with_records(Codec::Snappy, 2, &packed), &rules()).unwrap();
-    assert_eq!(all(taken.bytes()).len(), 2);
+    let compressed = snap::raw::Encoder::new().compress_vec(&plain.bytes()[HEADER_BYTES..]).unwrap();
+    let accepted = validate(with_records(Codec::Snappy, 2, &compressed), &rules()).unwrap();
+    assert_eq!(read_records(accepted.bytes()).len(), 2);
 }
 
 #[test]
-fn a_request_holds_exactly_one_whole_batch_of_todays_format() {
+fn a_request_must_contain_exactly_one_complete_batch_in_the_current_format() {
     let good = batch_of(Codec::None, &["a", "b"]);
     let bytes = good.bytes();
-    for cut in [0, 1, 16, 60, 61, bytes.len() - 1] {
-        assert_eq!(refusal(bytes.slice(..cut), &rules()), BatchError::Missing, "truncated at {cut}");
+    for length in [0, 1, 16, 60, 61, bytes.len() - 1] {
+        assert_eq!(
+            validation_error(bytes.slice(..length), &rules()),
+            BatchError::Missing,
+            "truncated at {length}"
+        );
     }
     let twice = Bytes::from([&bytes[..], bytes].concat());
-    assert_eq!(refusal(twice, &rules()), BatchError::Several);
+    assert_eq!(validation_error(twice, &rules()), BatchError::Several);
     for magic in [0, 1] {
         let old = altered(&good, |b| b[16] = magic);
-        assert_eq!(refusal(old.clone(), &rules()), BatchError::OldFormat(magic as i8));
-        assert_eq!(refusal(old, &rules()).code(), ErrorCode::InvalidRecord);
+        assert_eq!(validation_error(old.clone(), &rules()), BatchError::OldFormat(magic as i8));
+        assert_eq!(validation_error(old, &rules()).code(), ErrorCode::InvalidRecord);
     }
     let unknown = altered(&good, |b| b[16] = 7);
-    assert_eq!(refusal(unknown, &rules()).code(), ErrorCode::CorruptMessage);
-    let endless = altered(&good, |b| b[8..12].copy_from_slice(&i32::MAX.to_be_bytes()));
-    assert_eq!(refusal(endless, &rules()), BatchError::Missing);
+    assert_eq!(validation_error(unknown, &rules()).code(), ErrorCode::CorruptMessage);
+    let oversized = altered(&good, |b| b[8..12].copy_from_slice(&i32::MAX.to_be_bytes()));
+    assert_eq!(validation_error(oversized, &rules()), BatchError::Missing);
 }
 
 #[test]
-fn what_the_header_claims_must_hold() {
-    type Change = fn(&mut Vec<u8>);
-    let table: &[(&str, Change, ErrorCode)] = &[
+fn invalid_header_fields_are_rejected() {
+    type BatchMutation = fn(&mut Vec<u8>);
+    let table: &[(&str, BatchMutation, ErrorCode)] = &[
         ("count above records", |b| b[57..61].copy_from_slice(&3i32.to_be_bytes()), ErrorCode::InvalidRecord),
         ("offset delta above count", |b| b[26] = 7, ErrorCode::InvalidRecord),
         (
@@ -129,9 +134,9 @@ fn what_the_header_claims_must_hold() {
         ("base offset", |b| b[7] = 1, ErrorCode::InvalidRecord),
         ("id without sequence", |b| b[43..51].copy_from_slice(&5i64.to_be_bytes()), ErrorCode::InvalidRecord),
     ];
-    for (what, change, code) in table {
+    for (case, change, code) in table {
         let bytes = altered(&batch_of(Codec::None, &["a", "b"]), change);
-        assert_eq!(refusal(bytes, &rules()).code(), *code, "{what}");
+        assert_eq!(validation_error(bytes, &rules()).code(), *code, "{case}");
     }
 }
 
@@ -139,11 +144,11 @@ fn what_the_header_claims_must_hold() {
 fn a_wrong_crc_is_corruption() {
     let mut bytes = batch_of(Codec::None, &["a"]).bytes().to_vec();
     *bytes.last_mut().unwrap() ^= 1;
-    assert_eq!(refusal(bytes.into(), &rules()).code(), ErrorCode::CorruptMessage);
+    assert_eq!(validation_error(bytes.into(), &rules()).code(), ErrorCode::CorruptMessage);
 }
 
 #[test]
-fn lying_record_lengths_are_refused_without_allocating() {
+fn invalid_record_lengths_are_rejected_without_allocating() {
     let max = [0xfe, 0xff, 0xff, 0xff, 0x0f]; // i32::MAX
     let table: &[(&str, Vec<u8>)] = &[
         ("length beyond the batch", [&max[..], &[0; 8]].concat()),
@@ -159,14 +164,14 @@ fn lying_record_lengths_are_refused_without_allocating() {
         ("offset delta 1 first", vec![12, 0, 0, 2, 1, 1, 0]),
         ("no record at all", vec![]),
     ];
-    for (what, section) in table {
-        let error = refusal(with_records(Codec::None, 1, section), &rules());
-        assert!(matches!(error, BatchError::Records { .. }), "{what}: {error}");
-        let mut packed = zstd::encode_all(&section[..], 1).unwrap();
-        let error = refusal(with_records(Codec::Zstd, 1, &packed), &rules());
-        assert!(matches!(error, BatchError::Records { .. }), "{what}, compressed: {error}");
-        packed.truncate(3);
-        refusal(with_records(Codec::Zstd, 1, &packed), &rules());
+    for (case, section) in table {
+        let error = validation_error(with_records(Codec::None, 1, section), &rules());
+        assert!(matches!(error, BatchError::Records { .. }), "{case}: {error}");
+        let mut compressed = zstd::encode_all(&section[..], 1).unwrap();
+        let error = validation_error(with_records(Codec::Zstd, 1, &compressed), &rules());
+        assert!(matches!(error, BatchError::Records { .. }), "{case}, compressed: {error}");
+        compressed.truncate(3);
+        validation_error(with_records(Codec::Zstd, 1, &compressed), &rules());
     }
     assert!(
         validate(with_records(Codec::None, 1, &[12, 0, 0, 0, 1, 1, 0]), &rules()).is_ok(),
@@ -175,15 +180,16 @@ fn lying_record_lengths_are_refused_without_allocating() {
 }
 
 #[test]
-fn garbage_is_no_codecs_output() {
+fn garbage_is_rejected_under_every_codec() {
     for codec in &CODECS[1..] {
-        let error = refusal(with_records(*codec, 1, b"this is not compressed data at all"), &rules());
+        let error =
+            validation_error(with_records(*codec, 1, b"this is not compressed data at all"), &rules());
         assert_eq!(error.code(), ErrorCode::InvalidRecord, "{codec:?}");
     }
 }
 
 #[test]
-fn a_bomb_goes_off_in_a_small_window() {
+fn a_decompression_bomb_is_rejected_at_the_size_limit() {
     // One record with 64 MiB of zeroes, which compresses to a few KiB.
     let size = 64 << 20;
     let mut section = Vec::new();
@@ -200,51 +206,54 @@ fn a_bomb_goes_off_in_a_small_window() {
     varint(&mut section, size);
     section.extend(std::iter::repeat_n(0, size as usize));
     section.push(0);
-    let packed = zstd::encode_all(&section[..], 1).unwrap();
-    let bytes = with_records(Codec::Zstd, 1, &packed);
+    let compressed = zstd::encode_all(&section[..], 1).unwrap();
+    let bytes = with_records(Codec::Zstd, 1, &compressed);
     assert!(bytes.len() < 16 << 10);
-    let tight = Rules { decompressed_bytes_max: 1 << 20, ..rules() };
-    let error = refusal(bytes.clone(), &tight);
+    let tight = ValidationRules { decompressed_bytes_max: 1 << 20, ..rules() };
+    let error = validation_error(bytes.clone(), &tight);
     assert_eq!(error, BatchError::Records { index: 0, fault: "a record is longer than its batch" });
     assert!(validate(bytes, &rules()).is_ok(), "within the limit the batch is unusual but valid");
 
     // Many small records that together exceed the limit: decompression stops in mid-stream.
     let record = [12, 0, 0, 0, 1, 1, 0];
     let many = zstd::encode_all(&record.repeat(300_000)[..], 1).unwrap();
-    let error = refusal(with_records(Codec::Zstd, 300_000, &many), &tight);
+    let error = validation_error(with_records(Codec::Zstd, 300_000, &many), &tight);
     assert!(matches!(error, BatchError::Records { .. } | BatchError::Bomb { .. }), "{error}");
 }
 
 #[test]
-fn zstd_needs_a_request_that_knows_it() {
-    let old = Rules { takes_zstd: false, ..rules() };
-    assert_eq!(refusal(batch_of(Codec::Zstd, &["a"]).bytes().clone(), &old), BatchError::ZstdTooOld);
+fn zstd_needs_a_request_version_that_supports_it() {
+    let old = ValidationRules { allow_zstd: false, ..rules() };
+    assert_eq!(validation_error(batch_of(Codec::Zstd, &["a"]).bytes().clone(), &old), BatchError::ZstdTooOld);
     assert!(validate(batch_of(Codec::Lz4, &["a"]).bytes().clone(), &old).is_ok());
 }
 
 #[test]
-fn size_limits_are_the_topics() {
+fn the_size_limits_of_the_topic_apply() {
     let bytes = batch_of(Codec::None, &["0123456789"]).bytes().clone();
-    let exact = Rules { batch_bytes_max: bytes.len(), ..rules() };
+    let exact = ValidationRules { batch_bytes_max: bytes.len(), ..rules() };
     assert!(validate(bytes.clone(), &exact).is_ok());
-    let small = Rules { batch_bytes_max: bytes.len() - 1, ..rules() };
-    assert_eq!(refusal(bytes.clone(), &small).code(), ErrorCode::MessageTooLarge);
+    let small = ValidationRules { batch_bytes_max: bytes.len() - 1, ..rules() };
+    assert_eq!(validation_error(bytes.clone(), &small).code(), ErrorCode::MessageTooLarge);
     // Everything but the header may have been discarded on receipt. The header alone yields the same error.
-    assert_eq!(refusal(bytes.slice(..HEADER_BYTES), &small), refusal(bytes.clone(), &small));
-    let segment = Rules { segment_bytes_max: bytes.len() - 1, ..rules() };
-    assert_eq!(refusal(bytes, &segment).code(), ErrorCode::RecordListTooLarge);
+    assert_eq!(
+        validation_error(bytes.slice(..HEADER_BYTES), &small),
+        validation_error(bytes.clone(), &small)
+    );
+    let segment = ValidationRules { segment_bytes_max: bytes.len() - 1, ..rules() };
+    assert_eq!(validation_error(bytes, &segment).code(), ErrorCode::RecordListTooLarge);
 }
 
 #[test]
-fn compacted_topics_want_keys_and_say_which_record_has_none() {
-    let compacted = Rules { is_compacted: true, ..rules() };
-    let mut builder = Builder::new(Codec::Gzip);
+fn compacted_topics_require_keys_and_report_records_without_one() {
+    let compacted = ValidationRules { is_compacted: true, ..rules() };
+    let mut builder = BatchBuilder::new(Codec::Gzip);
     for key in [Some(&b"k"[..]), None, Some(b""), None] {
         builder.push(NOW, key, Some(b"v"), &[]);
     }
     let bytes = builder.build().bytes().clone();
     assert!(validate(bytes.clone(), &rules()).is_ok());
-    let error = refusal(bytes, &compacted);
+    let error = validation_error(bytes, &compacted);
     assert_eq!(error.code(), ErrorCode::InvalidRecord);
     let message = "a record of a compacted topic needs a key".to_string();
     assert_eq!(
@@ -256,23 +265,23 @@ fn compacted_topics_want_keys_and_say_which_record_has_none() {
 /// As in Kafka 4.3, the error is `INVALID_TIMESTAMP` if any record fails the timestamp check, even if other
 /// records have other errors. That code tells the producer that it may be able to resend the batch later.
 #[test]
-fn a_wrong_timestamp_decides_the_code_wherever_it_is() {
-    let mut builder = Builder::new(Codec::None);
+fn an_invalid_timestamp_in_any_record_determines_the_error_code() {
+    let mut builder = BatchBuilder::new(Codec::None);
     builder.push(NOW, None, None, &[]);
     builder.push(Timestamp(NOW.0 + 1_000_000_000), Some(b"key"), None, &[]);
-    let compacted = Rules { is_compacted: true, ..rules() };
-    let error = refusal(builder.build().bytes().clone(), &compacted);
+    let compacted = ValidationRules { is_compacted: true, ..rules() };
+    let error = validation_error(builder.build().bytes().clone(), &compacted);
     assert_eq!((error.code(), error.record_errors().len()), (ErrorCode::InvalidTimestamp, 2));
-    let mut builder = Builder::new(Codec::None);
+    let mut builder = BatchBuilder::new(Codec::None);
     builder.push(Timestamp(NOW.0 + 1_000_000_000), None, None, &[]);
-    let error = refusal(builder.build().bytes().clone(), &compacted);
+    let error = validation_error(builder.build().bytes().clone(), &compacted);
     assert_eq!(error.code(), ErrorCode::InvalidRecord, "a record without a key is not checked further");
 }
 
 /// The Java consumer cannot read truncated LZ4 frames or frames with linked blocks, and would be stuck at such
 /// a batch forever.
 #[test]
-fn lz4_frames_that_are_not_whole_or_of_linked_blocks_are_refused() {
+fn lz4_frames_that_are_truncated_or_have_linked_blocks_are_rejected() {
     use std::io::Write;
     let plain = batch_of(Codec::None, &["x"]);
     let frame = |info| {
@@ -283,21 +292,21 @@ fn lz4_frames_that_are_not_whole_or_of_linked_blocks_are_refused() {
     let info = lz4_flex::frame::FrameInfo::new();
     let independent = frame(info.clone().block_mode(lz4_flex::frame::BlockMode::Independent));
     assert!(validate(with_records(Codec::Lz4, 1, &independent), &rules()).is_ok());
-    for odd in [
+    for unreadable in [
         frame(info.block_mode(lz4_flex::frame::BlockMode::Linked)),
         independent[..independent.len() - 4].to_vec(),
         independent[..independent.len() - 1].to_vec(),
     ] {
-        let error = refusal(with_records(Codec::Lz4, 1, &odd), &rules());
+        let error = validation_error(with_records(Codec::Lz4, 1, &unreadable), &rules());
         assert!(matches!(error, BatchError::Decompression { codec: "lz4" }), "{error}");
     }
 }
 
 #[test]
 fn timestamps_stay_within_the_topics_limits() {
-    let rules = Rules { timestamp_before_ms_max: 1000, timestamp_after_ms_max: 60_000, ..rules() };
+    let rules = ValidationRules { timestamp_before_ms_max: 1000, timestamp_after_ms_max: 60_000, ..rules() };
     for (offset, ok) in [(0, true), (-1000, true), (-1001, false), (60_000, true), (60_001, false)] {
-        let mut builder = Builder::new(Codec::None);
+        let mut builder = BatchBuilder::new(Codec::None);
         builder.push(NOW, None, None, &[]);
         builder.push(Timestamp(NOW.0 + offset), None, None, &[]);
         let built = builder.build();
@@ -307,40 +316,44 @@ fn timestamps_stay_within_the_topics_limits() {
         if let Err(error) = outcome {
             assert_eq!((error.code(), error.record_errors()[0].index), (ErrorCode::InvalidTimestamp, 1));
         }
-        let append = Rules { timestamp_type: TimestampType::LogAppendTime, ..rules };
-        let claims = altered(&built, |bytes| bytes[22] |= 8);
+        let append = ValidationRules { timestamp_type: TimestampType::LogAppendTime, ..rules };
+        let with_append_time_flag = altered(&built, |bytes| bytes[22] |= 8);
         assert_eq!(
-            refusal(claims.clone(), &append).code(),
+            validation_error(with_append_time_flag.clone(), &append).code(),
             ErrorCode::InvalidTimestamp,
             "only the broker may set LogAppendTime"
         );
-        if let Ok(taken) = validate(claims, &rules) {
+        if let Ok(accepted) = validate(with_append_time_flag, &rules) {
             assert_eq!(
-                taken.header().attributes.timestamp_type(),
+                accepted.header().attributes.timestamp_type(),
                 TimestampType::CreateTime,
                 "a CreateTime topic clears the producer's flag"
             );
         }
         assert!(validate(bytes, &append).is_ok(), "with LogAppendTime the producer's time does not matter");
     }
-    let mut untimed = Builder::new(Codec::None);
+    let mut untimed = BatchBuilder::new(Codec::None);
     untimed.push(Timestamp::NONE, None, None, &[]);
     assert!(validate(untimed.build().bytes().clone(), &rules).is_ok(), "a missing timestamp is valid");
 }
 
 #[test]
-fn a_max_timestamp_that_lies_is_set_right_over_the_same_records() {
+fn a_wrong_max_timestamp_is_corrected_without_copying_the_records() {
     let sent = batch_of(Codec::Lz4, &["a", "b"]);
-    let lying = altered(&sent, |b| b[35..43].copy_from_slice(&i64::MAX.to_be_bytes()));
-    let taken = validate(lying.clone(), &rules()).unwrap();
-    assert_eq!(taken.header().max_timestamp, Timestamp(NOW.0 + 1));
-    let stamped = stamp(&taken, Offset(5), LeaderEpoch(2), None);
+    let wrong_max_timestamp = altered(&sent, |b| b[35..43].copy_from_slice(&i64::MAX.to_be_bytes()));
+    let accepted = validate(wrong_max_timestamp.clone(), &rules()).unwrap();
+    assert_eq!(accepted.header().max_timestamp, Timestamp(NOW.0 + 1));
+    let stamped = stamp(&accepted, Offset(5), LeaderEpoch(2), None);
     assert_eq!(stamped.head().len(), HEADER_BYTES);
-    assert_eq!(stamped.rest().as_ptr(), lying[HEADER_BYTES..].as_ptr(), "record bytes are shared");
-    assert!(crc_holds(&joined(&stamped)));
+    assert_eq!(
+        stamped.rest().as_ptr(),
+        wrong_max_timestamp[HEADER_BYTES..].as_ptr(),
+        "record bytes are shared"
+    );
+    assert!(is_crc_valid(&stamped_bytes(&stamped)));
 }
 
-fn joined(stamped: &highwater_core::batch::StampedBatch) -> Bytes {
+fn stamped_bytes(stamped: &highwater_core::batch::StampedBatch) -> Bytes {
     [stamped.head(), stamped.rest()].concat().into()
 }
 
@@ -351,26 +364,26 @@ fn stamping_sets_offset_and_epoch_outside_the_crc() {
     assert_eq!(stamped.head().len(), 16);
     assert_eq!(stamped.rest().as_ptr(), sent.bytes()[16..].as_ptr());
     assert_eq!(stamped.size_bytes(), sent.size_bytes());
-    let stored = joined(&stamped);
-    assert!(crc_holds(&stored));
+    let stored = stamped_bytes(&stamped);
+    assert!(is_crc_valid(&stored));
     let header = BatchHeader::parse(&stored).unwrap();
     assert_eq!(header, stamped.header);
     assert_eq!(
         (header.base_offset, header.next_offset(), header.leader_epoch),
         (Offset(41), Offset(43), LeaderEpoch(3))
     );
-    assert_eq!(all(&stored).last().unwrap().offset, Offset(42));
+    assert_eq!(read_records(&stored).last().unwrap().offset, Offset(42));
 }
 
 #[test]
 fn log_append_time_is_the_time_of_all_records() {
     let sent = batch_of(Codec::Gzip, &["a", "b"]);
     let later = Timestamp(NOW.0 + 77);
-    let stored = joined(&stamp(&sent, Offset(0), LeaderEpoch(0), Some(later)));
-    assert!(crc_holds(&stored));
+    let stored = stamped_bytes(&stamp(&sent, Offset(0), LeaderEpoch(0), Some(later)));
+    assert!(is_crc_valid(&stored));
     let header = BatchHeader::parse(&stored).unwrap();
     assert_eq!(header.attributes.timestamp_type(), TimestampType::LogAppendTime);
-    assert!(all(&stored).iter().all(|r| r.timestamp == later));
+    assert!(read_records(&stored).iter().all(|r| r.timestamp == later));
 }
 
 #[test]
@@ -381,49 +394,56 @@ fn the_topics_codec_overrides_the_producers() {
             let sent = batch_of(from, &[&long, &long, &long]);
             for level in [None, Some(1), Some(9)] {
                 let to = Compression { codec: to, level };
-                let rules = Rules { recompression: Recompression::To(to), ..rules() };
-                let taken = validate(sent.bytes().clone(), &rules).unwrap();
-                assert_eq!(taken.header().attributes.codec(), Ok(to.codec));
-                assert!(crc_holds(taken.bytes()));
-                assert_eq!(all(taken.bytes()), all(sent.bytes()), "{from:?} to {to:?}");
-                let kept = taken.bytes().as_ptr() == sent.bytes().as_ptr();
-                assert_eq!(kept, from == to.codec, "a batch that already has the topic's codec is not rewritten");
+                let rules = ValidationRules { recompression: Recompression::To(to), ..rules() };
+                let accepted = validate(sent.bytes().clone(), &rules).unwrap();
+                assert_eq!(accepted.header().attributes.codec(), Ok(to.codec));
+                assert!(is_crc_valid(accepted.bytes()));
+                assert_eq!(read_records(accepted.bytes()), read_records(sent.bytes()), "{from:?} to {to:?}");
+                let is_shared = accepted.bytes().as_ptr() == sent.bytes().as_ptr();
+                assert_eq!(
+                    is_shared,
+                    from == to.codec,
+                    "a batch that already has the topic's codec is not rewritten"
+                );
             }
         }
     }
-    let plain =
-        Rules { recompression: Recompression::To(Codec::None.into()), batch_bytes_max: 1000, ..rules() };
+    let plain = ValidationRules {
+        recompression: Recompression::To(Codec::None.into()),
+        batch_bytes_max: 1000,
+        ..rules()
+    };
     let small = batch_of(Codec::Zstd, &[&long, &long, &long]);
     assert!(small.size_bytes() < 1000);
-    let code = refusal(small.bytes().clone(), &plain).code();
+    let code = validation_error(small.bytes().clone(), &plain).code();
     assert_eq!(code, ErrorCode::MessageTooLarge, "it would not fit once decompressed");
 }
 
 #[test]
-fn idempotent_batches_are_numbered_to_their_last_record() {
+fn the_last_sequence_of_an_idempotent_batch_wraps_around() {
     let mut builder =
-        Builder::new(Codec::None).idempotent(ProducerId(7), ProducerEpoch(0), Sequence(i32::MAX));
+        BatchBuilder::new(Codec::None).idempotent(ProducerId(7), ProducerEpoch(0), Sequence(i32::MAX));
     builder.push(NOW, None, Some(b"a"), &[]);
     builder.push(NOW, None, Some(b"b"), &[]);
-    let taken = validate(builder.build().bytes().clone(), &rules()).unwrap();
-    assert!(taken.header().has_producer_id());
-    assert_eq!(taken.header().last_sequence(), Sequence(0));
+    let accepted = validate(builder.build().bytes().clone(), &rules()).unwrap();
+    assert!(accepted.header().has_producer_id());
+    assert_eq!(accepted.header().last_sequence(), Sequence(0));
 }
 
 #[test]
 fn a_cleaned_batch_keeps_offsets_ids_and_end() {
-    let mut builder = Builder::new(Codec::Lz4).idempotent(ProducerId(7), ProducerEpoch(1), Sequence(4));
+    let mut builder = BatchBuilder::new(Codec::Lz4).idempotent(ProducerId(7), ProducerEpoch(1), Sequence(4));
     for i in 0..5 {
         builder.push(Timestamp(NOW.0 + i), Some(&[i as u8]), Some(b"v"), &[]);
     }
-    let stored = joined(&stamp(&builder.build(), Offset(100), LeaderEpoch(6), None));
+    let stored = stamped_bytes(&stamp(&builder.build(), Offset(100), LeaderEpoch(6), None));
     let original = BatchHeader::parse(&stored).unwrap();
-    let mut retained = Builder::retaining(&original);
-    let kept: Vec<_> = all(&stored).into_iter().filter(|r| r.offset.0 % 2 == 1).collect();
-    kept.iter().for_each(|r| retained.keep(r));
+    let mut retained = BatchBuilder::retaining(&original);
+    let survivors: Vec<_> = read_records(&stored).into_iter().filter(|r| r.offset.0 % 2 == 1).collect();
+    survivors.iter().for_each(|r| retained.retain(r));
     let cleaned = retained.build();
-    assert!(crc_holds(cleaned.bytes()));
-    assert_eq!(all(cleaned.bytes()), kept);
+    assert!(is_crc_valid(cleaned.bytes()));
+    assert_eq!(read_records(cleaned.bytes()), survivors);
     let header = cleaned.header();
     assert_eq!((header.base_offset, header.next_offset()), (Offset(100), Offset(105)));
     assert_eq!((header.producer_id, header.last_sequence()), (ProducerId(7), Sequence(8)));
@@ -433,32 +453,36 @@ fn a_cleaned_batch_keeps_offsets_ids_and_end() {
 /// An empty batch must not declare a codec, because readers would try to decompress its empty records section
 /// and fail.
 #[test]
-fn a_batch_that_is_kept_for_its_numbers_has_no_codec_and_its_time() {
+fn an_emptied_batch_drops_its_codec_and_retains_sequences_and_max_timestamp() {
     for codec in [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
-        let mut builder = Builder::new(codec).idempotent(ProducerId(7), ProducerEpoch(1), Sequence(4));
+        let mut builder = BatchBuilder::new(codec).idempotent(ProducerId(7), ProducerEpoch(1), Sequence(4));
         for i in 0..5 {
             builder.push(Timestamp(NOW.0 + i), Some(b"k"), Some(b"v"), &[]);
         }
-        let stored = joined(&stamp(&builder.build(), Offset(100), LeaderEpoch(6), None));
+        let stored = stamped_bytes(&stamp(&builder.build(), Offset(100), LeaderEpoch(6), None));
         let original = BatchHeader::parse(&stored).unwrap();
-        let with_horizon = Builder::retaining(&original).delete_horizon(Timestamp(1));
-        for emptied in [Builder::retaining(&original).build(), with_horizon.build()] {
-            assert!(crc_holds(emptied.bytes()));
+        let with_horizon = BatchBuilder::retaining(&original).delete_horizon(Timestamp(1));
+        for emptied in [BatchBuilder::retaining(&original).build(), with_horizon.build()] {
+            assert!(is_crc_valid(emptied.bytes()));
             let header = emptied.header();
             assert_eq!((header.next_offset(), header.record_count), (Offset(105), 0));
-            assert_eq!((header.attributes, emptied.size_bytes()), (Attributes::default(), 61), "{codec:?}");
+            assert_eq!(
+                (header.attributes, emptied.size_bytes()),
+                (BatchAttributes::default(), 61),
+                "{codec:?}"
+            );
             assert_eq!(
                 (header.base_timestamp, header.max_timestamp),
                 (Timestamp::NONE, original.max_timestamp)
             );
             assert_eq!((header.producer_id, header.last_sequence()), (ProducerId(7), Sequence(8)));
-            assert!(all(emptied.bytes()).is_empty());
+            assert!(read_records(emptied.bytes()).is_empty());
             // An earlier release left the codec set on emptied batches. Rebuilding such a batch clears the
             // codec.
             let mut sealed = BatchHeader { attributes: original.attributes, ..*header };
-            sealed.seal(&[]);
-            assert!(all(&Bytes::copy_from_slice(&sealed.encode())).is_empty());
-            assert_eq!(Builder::retaining(&sealed).build().bytes(), emptied.bytes());
+            sealed.update_crc(&[]);
+            assert!(read_records(&Bytes::copy_from_slice(&sealed.encode())).is_empty());
+            assert_eq!(BatchBuilder::retaining(&sealed).build().bytes(), emptied.bytes());
         }
     }
 }
@@ -468,17 +492,17 @@ fn nullable_bytes(len_max: usize) -> impl Strategy<Value = Option<Vec<u8>>> {
 }
 
 /// The inputs for one generated record: timestamp delta, key, value and headers.
-type Parts = (i64, Option<Vec<u8>>, Option<Vec<u8>>, Vec<(Vec<u8>, Option<Vec<u8>>)>);
+type RecordFields = (i64, Option<Vec<u8>>, Option<Vec<u8>>, Vec<(Vec<u8>, Option<Vec<u8>>)>);
 
-fn parts() -> impl Strategy<Value = Vec<Parts>> {
+fn arbitrary_records() -> impl Strategy<Value = Vec<RecordFields>> {
     let header = (proptest::collection::vec(any::<u8>(), 0..10), nullable_bytes(10));
     let headers = proptest::collection::vec(header, 0..3);
     let record = (-1_000_000..1_000_000i64, nullable_bytes(20), nullable_bytes(3000), headers);
     proptest::collection::vec(record, 1..20)
 }
 
-fn built(codec: Codec, parts: &[Parts]) -> ValidBatch {
-    let mut builder = Builder::new(codec);
+fn build_batch(codec: Codec, parts: &[RecordFields]) -> ValidBatch {
+    let mut builder = BatchBuilder::new(codec);
     for (delta, key, value, headers) in parts {
         let headers: Vec<_> = headers
             .iter()
@@ -494,11 +518,11 @@ proptest! {
 
     /// Any batch from the builder passes validation unchanged, and its records read back as they were pushed.
     #[test]
-    fn what_is_built_is_valid(parts in parts(), codec in 0..5usize) {
-        let sent = built(CODECS[codec], &parts);
-        let taken = validate(sent.bytes().clone(), &rules()).unwrap();
-        prop_assert_eq!(taken.header(), sent.header());
-        let read = all(taken.bytes());
+    fn built_batches_are_valid(parts in arbitrary_records(), codec in 0..5usize) {
+        let sent = build_batch(CODECS[codec], &parts);
+        let accepted = validate(sent.bytes().clone(), &rules()).unwrap();
+        prop_assert_eq!(accepted.header(), sent.header());
+        let read = read_records(accepted.bytes());
         prop_assert_eq!(read.len(), parts.len());
         for (i, (record, (delta, key, value, headers))) in read.iter().zip(&parts).enumerate() {
             prop_assert_eq!(record.offset, Offset(i as i64));
@@ -513,19 +537,19 @@ proptest! {
     /// Validation never panics on mutated bytes with a valid CRC. If it accepts the batch, every record is
     /// readable.
     #[test]
-    fn altered_bytes_are_refused_or_read_in_full(
-        parts in parts(), codec in 0..5usize,
+    fn altered_bytes_are_rejected_or_fully_readable(
+        parts in arbitrary_records(), codec in 0..5usize,
         changes in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4),
     ) {
-        let bytes = altered(&built(CODECS[codec], &parts), |bytes| {
+        let bytes = altered(&build_batch(CODECS[codec], &parts), |bytes| {
             for (at, to) in &changes {
                 let at = at.index(bytes.len());
                 bytes[at] = *to;
             }
         });
-        let mut scratch = Scratch::new();
-        if let Ok(taken) = validate_with(&mut scratch, bytes, &rules()) {
-            prop_assert_eq!(records(taken.bytes()).unwrap().filter(Result::is_ok).count(), taken.header().record_count as usize);
+        let mut scratch = DecompressionScratch::new();
+        if let Ok(accepted) = validate_with(&mut scratch, bytes, &rules()) {
+            prop_assert_eq!(records(accepted.bytes()).unwrap().filter(Result::is_ok).count(), accepted.header().record_count as usize);
         }
         let next = batch_of(CODECS[codec], &["after"]);
         prop_assert!(validate_with(&mut scratch, next.bytes().clone(), &rules()).is_ok(), "the scratch buffer is reusable");
@@ -548,24 +572,24 @@ fn java_batches() -> Vec<(Codec, Bytes)> {
 }
 
 #[test]
-fn batches_of_the_java_client_are_taken_and_read() {
+fn batches_of_the_java_client_are_accepted_and_read() {
     let batches = java_batches();
     assert_eq!(batches.len(), CODECS.len());
     for (codec, bytes) in &batches {
-        let taken = validate(bytes.clone(), &rules()).unwrap();
-        let header = taken.header();
-        assert_eq!(taken.bytes().as_ptr(), bytes.as_ptr(), "{codec:?}: not copied");
+        let accepted = validate(bytes.clone(), &rules()).unwrap();
+        let header = accepted.header();
+        assert_eq!(accepted.bytes().as_ptr(), bytes.as_ptr(), "{codec:?}: not copied");
         assert_eq!(header.attributes.codec(), Ok(*codec));
         assert_eq!((header.producer_id, header.producer_epoch), (ProducerId(4711), ProducerEpoch(2)));
         assert_eq!((header.base_sequence, header.last_sequence()), (Sequence(9), Sequence(11)));
         assert_eq!(header.max_timestamp, Timestamp(NOW.0 + 5));
         let header_of_first = Header { key: "h".into(), value: Some("x".into()) };
-        let want = [
+        let expected = [
             (NOW.0, Some("k1"), Some("value one value one value one"), vec![header_of_first]),
             (NOW.0 + 5, None, None, vec![]),
             (NOW.0 + 3, Some(""), Some(""), vec![]),
         ];
-        for (record, (time, key, value, headers)) in all(bytes).iter().zip(want) {
+        for (record, (time, key, value, headers)) in read_records(bytes).iter().zip(expected) {
             assert_eq!(record.timestamp, Timestamp(time));
             assert_eq!(record.key.as_deref(), key.map(str::as_bytes));
             assert_eq!(record.value.as_deref(), value.map(str::as_bytes));
@@ -577,7 +601,8 @@ fn batches_of_the_java_client_are_taken_and_read() {
 #[test]
 fn the_builder_writes_what_java_writes() {
     let (_, java) = java_batches().into_iter().find(|(codec, _)| *codec == Codec::None).unwrap();
-    let mut builder = Builder::new(Codec::None).idempotent(ProducerId(4711), ProducerEpoch(2), Sequence(9));
+    let mut builder =
+        BatchBuilder::new(Codec::None).idempotent(ProducerId(4711), ProducerEpoch(2), Sequence(9));
     let header = Header { key: "h".into(), value: Some("x".into()) };
     builder.push(NOW, Some(b"k1"), Some(b"value one value one value one"), &[header]);
     builder.push(Timestamp(NOW.0 + 5), None, None, &[]);

@@ -2,8 +2,8 @@
 //! or truncated, or a fetch registers no watch.
 
 use highwater_core::fetch::{
-    Answer, Begun, Budget, FetchPartition, SessionId, SessionRequest, Sessions, SessionsLimits, TopicKey,
-    Watches,
+    FetchBudget, FetchPartition, FetchSessionCache, FetchSessionLimits, PartitionFetchResult,
+    PartitionWatches, SessionId, SessionRequest, StartedFetch, TopicKey,
 };
 use highwater_core::ids::{Offset, PartitionIndex, Token};
 use highwater_core::replica::Isolation;
@@ -13,44 +13,44 @@ use proptest::prelude::*;
 const PARTITIONS: usize = 5;
 
 #[derive(Clone, Copy, Debug)]
-enum Step {
+enum FetchTestStep {
     /// Appends one record to the partition with this index.
     Append(usize),
     /// The consumer sends a fetch. Each record counts as one byte, so `bytes_max` also limits the number of
     /// records. If `should_watch`, the broker registers watches; if `is_response_lost`, the consumer never gets
     /// the response.
-    Fetch { room: i32, waits: bool, is_answer_lost: bool },
+    Fetch { bytes_max: i32, should_watch: bool, is_response_lost: bool },
 }
 
-fn steps() -> impl Strategy<Value = Vec<Step>> {
+fn steps() -> impl Strategy<Value = Vec<FetchTestStep>> {
     let step = prop_oneof![
-        2 => (0..PARTITIONS).prop_map(Step::Append),
+        2 => (0..PARTITIONS).prop_map(FetchTestStep::Append),
         1 => (0..4, any::<bool>(), prop::bool::weighted(0.2))
-            .prop_map(|(room, waits, is_answer_lost)| Step::Fetch { room, waits, is_answer_lost }),
+            .prop_map(|(bytes_max, should_watch, is_response_lost)| FetchTestStep::Fetch { bytes_max, should_watch, is_response_lost }),
     ];
     proptest::collection::vec(step, 1..60)
 }
 
 /// A broker's fetch session cache with a model of its partitions and of one consumer.
-struct World {
-    sessions: Sessions,
+struct FetchSessionHarness {
+    sessions: FetchSessionCache,
     ends: [i64; PARTITIONS],
-    watches: [Watches; PARTITIONS],
+    watches: [PartitionWatches; PARTITIONS],
     /// The consumer's next offset to fetch in each partition. `sent_positions` holds the offsets that it last
     /// sent to the broker.
     positions: [i64; PARTITIONS],
-    told: [i64; PARTITIONS],
+    sent_positions: [i64; PARTITIONS],
     session: Option<(SessionId, i32)>,
 }
 
-impl World {
+impl FetchSessionHarness {
     fn new() -> Self {
         Self {
-            sessions: Sessions::new(SessionsLimits::default(), 1),
+            sessions: FetchSessionCache::new(FetchSessionLimits::default(), 1),
             ends: [0; PARTITIONS],
             watches: Default::default(),
             positions: [0; PARTITIONS],
-            told: [-1; PARTITIONS],
+            sent_positions: [-1; PARTITIONS],
             session: None,
         }
     }
@@ -64,13 +64,14 @@ impl World {
             // This test uses the slot number as the watch token.
             woken
                 .iter()
-                .for_each(|token| self.sessions.wake(id, highwater_core::fetch::Slot(token.0 as u32)));
+                .for_each(|token| self.sessions.wake(id, highwater_core::fetch::FetchSlot(token.0 as u32)));
         }
     }
 
-    fn wanted(&mut self) -> Vec<FetchPartition> {
-        let moved: Vec<_> = (0..PARTITIONS).filter(|p| self.positions[*p] != self.told[*p]).collect();
-        self.told = self.positions;
+    fn take_changed_partitions(&mut self) -> Vec<FetchPartition> {
+        let moved: Vec<_> =
+            (0..PARTITIONS).filter(|p| self.positions[*p] != self.sent_positions[*p]).collect();
+        self.sent_positions = self.positions;
         moved
             .into_iter()
             .map(|p| FetchPartition {
@@ -86,70 +87,73 @@ impl World {
     }
 
     /// Runs one fetch and returns the number of partitions that the broker read.
-    fn fetch(&mut self, room: i32, waits: bool, is_answer_lost: bool) -> usize {
-        let wanted = self.wanted();
+    fn fetch(&mut self, bytes_max: i32, should_watch: bool, is_response_lost: bool) -> usize {
+        let requested = self.take_changed_partitions();
         let (session_id, epoch) = self.session.map_or((0, 0), |(id, epoch)| (id.0, epoch));
         let request = SessionRequest { session_id, epoch, uses_topic_ids: false };
-        let begun = self.sessions.begin(Instant::ZERO, request, wanted, &[], &mut Vec::new()).unwrap();
-        let Begun::Session { id, epoch, .. } = begun else { panic!("the cache has capacity for a session") };
+        let started =
+            self.sessions.start_fetch(Instant::ZERO, request, requested, &[], &mut Vec::new()).unwrap();
+        let StartedFetch::Session { id, epoch, .. } = started else {
+            panic!("the cache has capacity for a session")
+        };
         self.session = Some((id, epoch));
-        let set = self.sessions.set(id, epoch).unwrap();
-        let work = set.take_dirty();
-        let mut budget = Budget::new(room, 100);
-        for (slot, wanted) in &work {
-            let p = wanted.partition.0 as usize;
-            let there = (self.ends[p] - wanted.fetch_offset.0) as usize;
-            let limit = budget.limit(wanted.partition_bytes_max);
-            let bytes = there.min(limit.bytes_max.max(usize::from(limit.at_least_one_batch)));
+        let set = self.sessions.set_mut(id, epoch).unwrap();
+        let dirty = set.take_dirty();
+        let mut budget = FetchBudget::new(bytes_max, 100);
+        for (slot, requested) in &dirty {
+            let p = requested.partition.0 as usize;
+            let available = (self.ends[p] - requested.fetch_offset.0) as usize;
+            let limit = budget.limit(requested.partition_bytes_max);
+            let bytes = available.min(limit.bytes_max.max(usize::from(limit.at_least_one_batch)));
             budget.spend(bytes);
-            if waits && set.arm(*slot) {
+            if should_watch && set.arm(*slot) {
                 self.watches[p].add(
                     Token(u64::from(slot.0)),
                     Offset(self.ends[p]),
                     Isolation::ReadUncommitted,
                 );
             }
-            if is_answer_lost {
+            if is_response_lost {
                 continue;
             }
-            let answer = Answer {
+            let result = PartitionFetchResult {
                 bytes,
-                is_cut: there > bytes,
+                has_omitted_records: available > bytes,
                 is_urgent: false,
                 high_watermark: Offset(self.ends[p]),
                 log_start: Offset::ZERO,
             };
-            if set.answer(*slot, answer) && bytes > 0 {
-                self.positions[p] = wanted.fetch_offset.0 + bytes as i64;
+            if set.record_result(*slot, result) && bytes > 0 {
+                self.positions[p] = requested.fetch_offset.0 + bytes as i64;
             }
         }
         self.sessions.assert_invariants();
-        work.len()
+        dirty.len()
     }
 }
 
 proptest! {
     #[test]
-    fn everything_arrives_and_then_nothing_is_read(steps in steps()) {
-        let mut world = World::new();
+    fn all_records_arrive_and_an_idle_session_reads_nothing(steps in steps()) {
+        let mut harness = FetchSessionHarness::new();
         for step in steps {
             match step {
-                Step::Append(partition) => world.append(partition),
-                Step::Fetch { room, waits, is_answer_lost } => {
-                    world.fetch(room, waits, is_answer_lost);
+                FetchTestStep::Append(partition) => harness.append(partition),
+                FetchTestStep::Fetch { bytes_max, should_watch, is_response_lost } => {
+                    harness.fetch(bytes_max, should_watch, is_response_lost);
                 }
             }
         }
         // Each fetch returns one record, so this number of fetches delivers all records only if the session is
         // fair to its partitions.
-        let left: i64 = (0..PARTITIONS).map(|p| world.ends[p] - world.positions[p]).sum();
-        for _ in 0..left + 2 {
-            world.fetch(1, true, false);
+        let remaining: i64 = (0..PARTITIONS).map(|p| harness.ends[p] - harness.positions[p]).sum();
+        for _ in 0..remaining + 2 {
+            harness.fetch(1, true, false);
         }
-        prop_assert_eq!(world.positions, world.ends);
-        prop_assert_eq!(world.fetch(100, true, false), 0, "an idle session reads nothing");
-        world.append(3);
-        prop_assert_eq!(world.fetch(100, true, false), 1, "only the partition with a new record is read");
-        prop_assert_eq!(world.positions, world.ends);
+        prop_assert_eq!(harness.positions, harness.ends);
+        prop_assert_eq!(harness.fetch(100, true, false), 0, "an idle session reads nothing");
+        harness.append(3);
+        prop_assert_eq!(harness.fetch(100, true, false), 1, "only the partition with a new record is read");
+        prop_assert_eq!(harness.positions, harness.ends);
     }
 }

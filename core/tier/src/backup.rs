@@ -4,7 +4,7 @@
 //! entire cluster. A backup includes user credentials and all dynamic configuration, except the credentials for
 //! the object store and for mirror sources.
 
-use crate::sealed::{self, FormatError, Tag};
+use crate::sealed::{self, EnvelopeTag, FormatError};
 use crate::store::{Store, StoreError};
 use bytes::Bytes;
 use highwater_core::config::BROKER;
@@ -19,12 +19,12 @@ use std::fmt;
 use std::time::Duration;
 
 /// The name prefix of metadata backups in the object store.
-pub const BACKUPS: &str = "metadata/";
+pub const BACKUPS_PREFIX: &str = "metadata/";
 
 /// The maximum tolerated difference between the clocks of two nodes, in milliseconds.
 const CLOCK_SKEW_MS_MAX: i64 = 60_000;
 
-const TAG: Tag = *b"HWmd";
+const TAG: EnvelopeTag = *b"HWmd";
 
 /// The parsed object name of a metadata backup. Names sort by generation and metadata offset, so wrong clocks
 /// do not affect their order.
@@ -42,7 +42,7 @@ impl BackupName {
     /// Parses the object name of a backup. Returns `None` unless `name` has exactly the form that `Display`
     /// produces.
     pub fn parse(name: &str) -> Option<Self> {
-        let mut fields = name.strip_prefix(BACKUPS)?.split('-');
+        let mut fields = name.strip_prefix(BACKUPS_PREFIX)?.split('-');
         let parsed = Self {
             generation: fields.next()?.parse().ok()?,
             offset: Offset(fields.next()?.parse().ok()?),
@@ -60,13 +60,13 @@ impl BackupName {
 
 impl fmt::Display for BackupName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{BACKUPS}{:04}-{:012}-{:013}", self.generation, self.offset.0, self.time.0)
+        write!(f, "{BACKUPS_PREFIX}{:04}-{:012}-{:013}", self.generation, self.offset.0, self.time.0)
     }
 }
 
 /// A decoded backup of a cluster's metadata at one offset.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Backup {
+pub struct MetadataBackup {
     /// The name of the backup's object in the store.
     pub name: BackupName,
     /// The metadata image that the backup contains.
@@ -75,7 +75,7 @@ pub struct Backup {
 
 /// The serialized form of a metadata backup.
 #[derive(Serialize, Deserialize)]
-struct Stored {
+struct StoredBackup {
     name: BackupName,
     /// The records of the metadata snapshot. Each is encoded as in the metadata log, with its own version.
     records: Vec<Vec<u8>>,
@@ -103,22 +103,25 @@ pub enum BackupError {
 pub fn encode(generation: u32, image: &MetadataImage, now: Timestamp) -> (BackupName, Bytes) {
     let name = BackupName { generation, offset: image.offset(), time: now.max(Timestamp(0)) };
     let records = image.snapshot();
-    let records =
-        records.iter().filter(|record| !is_key_of_store(record)).map(encode_without_login).collect();
-    (name, sealed::seal(TAG, &Stored { name, records }))
+    let records = records
+        .iter()
+        .filter(|record| !is_store_credential(record))
+        .map(encode_without_mirror_credentials)
+        .collect();
+    (name, sealed::seal(TAG, &StoredBackup { name, records }))
 }
 
 /// Whether the record holds a sensitive or unknown object store setting. Backups omit these, so that read
 /// access to the store does not reveal a key that can write and delete.
-fn is_key_of_store(record: &Record) -> bool {
+fn is_store_credential(record: &Record) -> bool {
     let Record::Config { name, .. } = record else { return false };
-    let is_of_store = name.starts_with("highwater.tiering.") || name.starts_with("rsm.config.");
-    is_of_store && BROKER.definition(name).is_none_or(|definition| definition.is_sensitive())
+    let is_store_setting = name.starts_with("highwater.tiering.") || name.starts_with("rsm.config.");
+    is_store_setting && BROKER.definition(name).is_none_or(|definition| definition.is_sensitive())
 }
 
 /// Encodes a metadata record, blanking a mirror's client credentials. A restore does not recreate mirrors, so
 /// the backup does not need them.
-fn encode_without_login(record: &Record) -> Vec<u8> {
+fn encode_without_mirror_credentials(record: &Record) -> Vec<u8> {
     let Record::Mirror(MirrorRecord::Mirror(name, Some(mirror))) = record else { return record.encode() };
     let mirror = Mirror { client: Secret::default(), ..(**mirror).clone() };
     Record::Mirror(MirrorRecord::Mirror(name.clone(), Some(Box::new(mirror)))).encode()
@@ -141,7 +144,7 @@ pub async fn list(store: &dyn Store) -> Result<Vec<BackupName>, StoreError> {
     let mut names = Vec::new();
     let mut after: Option<String> = None;
     loop {
-        let mut page = store.list(BACKUPS, after.as_deref()).await?;
+        let mut page = store.list(BACKUPS_PREFIX, after.as_deref()).await?;
         names.extend(page.iter().filter_map(|listed| BackupName::parse(&listed.name)));
         let Some(last) = page.pop() else { break };
         after = Some(last.name);
@@ -156,22 +159,22 @@ pub fn newest_at(names: &[BackupName], time: Timestamp) -> Option<BackupName> {
 }
 
 /// Downloads and decodes a metadata backup.
-pub async fn load(store: &dyn Store, name: BackupName) -> Result<Backup, BackupError> {
+pub async fn load(store: &dyn Store, name: BackupName) -> Result<MetadataBackup, BackupError> {
     let bytes = store.get(&name.to_string(), None).await.map_err(|error| BackupError::Store(name, error))?;
     decode(name, &bytes)
 }
 
 /// Decodes and validates `bytes` as the contents of the backup object `name`.
-pub fn decode(name: BackupName, bytes: &[u8]) -> Result<Backup, BackupError> {
-    let malformed = |why| BackupError::Format(name, FormatError::Malformed(why));
-    let stored: Stored = sealed::open(TAG, bytes).map_err(|error| BackupError::Format(name, error))?;
+pub fn decode(name: BackupName, bytes: &[u8]) -> Result<MetadataBackup, BackupError> {
+    let malformed = |reason| BackupError::Format(name, FormatError::Malformed(reason));
+    let stored: StoredBackup = sealed::open(TAG, bytes).map_err(|error| BackupError::Format(name, error))?;
     if stored.name != name {
         return Err(malformed("it was written under another name"));
     }
     let mut image = MetadataImage::default();
     for bytes in &stored.records {
         let record = Record::decode(bytes).map_err(|_| malformed("it has an unknown kind of record"))?;
-        if !can_follow(&image, &record) {
+        if !can_replay(&image, &record) {
             return Err(malformed("its records contradict each other"));
         }
         image.replay(&record);
@@ -184,13 +187,13 @@ pub fn decode(name: BackupName, bytes: &[u8]) -> Result<Backup, BackupError> {
     if image.cluster_id().is_none() {
         return Err(malformed("it names no cluster"));
     }
-    image.pass(name.offset.0 - image.offset().0);
-    Ok(Backup { name, image })
+    image.skip_records(name.offset.0 - image.offset().0);
+    Ok(MetadataBackup { name, image })
 }
 
 /// Whether `record` is a valid next snapshot record for `image`. This check is needed because
 /// [`MetadataImage::replay`] trusts its input and panics on an inconsistent record.
-fn can_follow(image: &MetadataImage, record: &Record) -> bool {
+fn can_replay(image: &MetadataImage, record: &Record) -> bool {
     match record {
         Record::Cluster { .. } => image.cluster_id().is_none(),
         Record::Topic { id, name } => image.topic(name).is_none() && image.topic_by_id(*id).is_none(),
@@ -199,7 +202,7 @@ fn can_follow(image: &MetadataImage, record: &Record) -> bool {
             .is_some_and(|topic| topic.partition_count() == partition.partition.0),
         Record::Config { resource: ConfigResource::Topic(id), .. } => image.topic_by_id(*id).is_some(),
         Record::RegisterBroker { id, registration } => {
-            image.broker(*id).is_none_or(|before| before.epoch < registration.epoch)
+            image.broker(*id).is_none_or(|previous| previous.epoch < registration.epoch)
         }
         Record::ProducerIds { next } => *next >= image.next_producer_id(),
         Record::Pointer { partition, pointer } => {
@@ -225,18 +228,18 @@ fn can_follow(image: &MetadataImage, record: &Record) -> bool {
 /// Whether the cluster has acquired `generation` for a restore that its metadata do not reflect yet. No backup
 /// may be written in that state: it would be the newest, so garbage collection would delete all data that is
 /// still to be restored.
-pub const fn awaits_restore(image: &MetadataImage, generation: u32) -> bool {
+pub const fn is_restore_pending(image: &MetadataImage, generation: u32) -> bool {
     image.restored_generation() < generation
 }
 
 /// Decides when the active controller writes a metadata backup. A new controller starts with an empty schedule,
 /// so its first backup is due immediately.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Schedule {
+pub struct BackupSchedule {
     last: Option<(BackupName, Instant)>,
 }
 
-impl Schedule {
+impl BackupSchedule {
     /// Returns the name of the last backup recorded in this schedule, if any.
     pub fn last(&self) -> Option<BackupName> {
         self.last.map(|(name, _)| name)
@@ -253,12 +256,15 @@ impl Schedule {
     /// Whether a backup of the committed `image` is due: `interval` has elapsed, the last backup is outdated,
     /// and no restore is pending.
     pub fn is_due(&self, now: Now, interval: Duration, generation: u32, image: &MetadataImage) -> bool {
-        let has_rested = self.last.is_none_or(|(_, at)| now.mono.since(at) >= interval);
-        has_rested && !self.is_current(now, generation, image) && !awaits_restore(image, generation)
+        let has_interval_elapsed =
+            self.last.is_none_or(|(_, started_at)| now.mono.since(started_at) >= interval);
+        has_interval_elapsed
+            && !self.is_current(now, generation, image)
+            && !is_restore_pending(image, generation)
     }
 
     /// Records that the backup `name`, whose upload started at `started_at`, is now in the store.
-    pub const fn written(&mut self, at: Instant, name: BackupName) {
-        self.last = Some((name, at));
+    pub const fn record_written(&mut self, started_at: Instant, name: BackupName) {
+        self.last = Some((name, started_at));
     }
 }

@@ -2,7 +2,7 @@
 //! Restore request and its response.
 
 use crate::backup::BackupName;
-use crate::upload::Shortfall;
+use crate::upload::UploadShortfall;
 use bytes::Bytes;
 use highwater_core::ids::{BrokerId, Offset};
 use highwater_core::time::Timestamp;
@@ -10,86 +10,90 @@ use serde::{Deserialize, Serialize};
 
 /// The first byte of an encoded control request. No encoded restoration starts with this byte, so older
 /// releases reject the request.
-const MARK: u8 = 0xff;
+const REQUEST_TAG: u8 = 0xff;
 
 /// A request from `highwater backup` to the active controller.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Command {
+pub enum BackupControlRequest {
     /// Queries the list of backups, and how much of each topic the newest backup covers.
     Status,
     /// Starts a backup immediately. The backup runs in the background, and the command polls by repeating the
     /// request with the same id.
-    BackUp(Order),
+    BackUp(BackupRequest),
     /// Takes ownership of the store back by writing the ownership marker of the next generation.
     Reclaim {
         /// The generation of the newest marker as shown to the operator, or `None` if the store had no marker.
         /// Nothing is reclaimed if the generation has changed since.
-        after: Option<u32>,
+        expected_generation: Option<u32>,
         /// Whether to take ownership. If false, the request is a dry run that only reports the current owner.
-        executes: bool,
+        execute: bool,
     },
 }
 
 /// An operator's request for an immediate backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Order {
+pub struct BackupRequest {
     /// A random number that identifies the request when the command polls for the result.
-    pub number: u64,
+    #[serde(rename = "number")]
+    pub id: u64,
     /// The names of the topics to back up. Empty means all topics.
     pub topics: Vec<String>,
     /// Whether to check the store for missing objects before the backup.
-    pub audits: bool,
+    #[serde(rename = "audits")]
+    pub audit: bool,
     /// Whether to upload again every log that is complete on its local disk.
-    pub is_anew: bool,
+    #[serde(rename = "is_anew")]
+    pub reupload_all: bool,
     /// Whether a tiered partition whose manifest is lost abandons the records that are no longer on its local
     /// disk.
-    pub gives_up_lost: bool,
+    #[serde(rename = "gives_up_lost")]
+    pub abandon_lost: bool,
 }
 
 /// The active controller's reply to a [`BackupControlRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Answer {
+pub enum BackupControlReply {
     /// The reply to [`BackupControlRequest::Status`].
-    Status(Status),
+    Status(BackupOverview),
     /// The backup is still running. The text describes what it is waiting for.
-    Waiting(String),
+    InProgress(String),
     /// The backup has been written. The value lists any requested data that it lacks.
-    BackedUp(Gaps),
+    BackedUp(BackupGaps),
     /// The reply to [`BackupControlRequest::Reclaim`]: the store's ownership after the request.
-    Owner(Ownership),
+    Owner(OwnershipReport),
 }
 
 /// The requested data that a completed backup does not contain.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Gaps {
+pub struct BackupGaps {
     /// The objects that are missing from the store, and whose records are not on any local disk.
-    pub missing: Vec<Missing>,
+    pub missing: Vec<MissingObject>,
     /// The partitions, as `topic-number`, whose leaders could not complete the upload, each with the reason.
-    pub shortfalls: Vec<(String, Shortfall)>,
+    pub shortfalls: Vec<(String, UploadShortfall)>,
 }
 
 /// An object that the cluster's metadata reference, but that is missing from the store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Missing {
+pub struct MissingObject {
     /// The object's partition, as `topic-number`.
     pub partition: String,
     /// The object's name in the store.
     pub object: String,
     /// Whether the object is the partition's manifest, without which none of the partition's objects can be
     /// read.
-    pub is_list: bool,
+    pub is_manifest: bool,
 }
 
 /// The state of a cluster's backups, as reported by `highwater backup status`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Status {
+pub struct BackupOverview {
     /// The URL of the object store (`highwater.tiering.url`).
     pub url: String,
     /// This cluster's metadata backups in the store, oldest first.
     pub backups: Vec<BackupName>,
     /// The time in milliseconds for which the metadata have had changes that are in no backup. Zero if the
     /// newest backup is current.
-    pub behind_ms: u64,
+    pub lag_ms: u64,
     /// The configured upload interval in milliseconds (`highwater.tiering.interval.ms`).
     pub interval_ms: u64,
     /// A description of the problem that prevents the controller from using the store normally, if there is
@@ -100,66 +104,67 @@ pub struct Status {
     pub may_write: bool,
     /// The objects that the last audit found missing, and that have not been uploaded again from a local disk
     /// since.
-    pub missing: Vec<Missing>,
+    pub missing: Vec<MissingObject>,
     /// The backup status of each topic that currently exists in the cluster.
-    pub topics: Vec<TopicStatus>,
+    pub topics: Vec<TopicBackupStatus>,
 }
 
 /// The backup and upload progress of one topic, as part of a [`BackupOverview`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TopicStatus {
+pub struct TopicBackupStatus {
     pub name: String,
     /// Whether the topic's configuration causes its new records to be uploaded.
-    pub is_uploaded: bool,
+    pub is_upload_enabled: bool,
     /// For each partition, the end offset in the newest backup and the time at which it was uploaded. `None` if
     /// that backup does not cover the partition.
-    pub ends: Vec<Option<(Offset, Timestamp)>>,
+    pub backup_ends: Vec<Option<(Offset, Timestamp)>>,
     /// For each partition, the end offset uploaded so far and the time of that upload, or `None` if there is no
     /// upload. The next backup will cover these records.
-    pub uploads: Vec<Option<(Offset, Timestamp)>>,
+    pub uploaded_ends: Vec<Option<(Offset, Timestamp)>>,
 }
 
 /// The controller's report on which cluster owns a store, for `highwater backup reclaim`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ownership {
+pub struct OwnershipReport {
     /// The generation of the newest ownership marker and the id of the cluster that wrote it. `None` if the
     /// store has no marker.
-    pub claim: Option<(u32, String)>,
+    pub marker: Option<(u32, String)>,
     /// Whether this cluster owns the store, with no foreign lease, no contest by another cluster and no pending
     /// restore.
-    pub is_settled: bool,
+    pub is_owned: bool,
     /// Whether the store contains only another cluster's backups, so that this cluster has nothing to reclaim.
-    pub was_never_ours: bool,
+    pub is_unrelated: bool,
     /// The topics for which the newest backup contains records that this cluster has not uploaded itself.
     pub topics_ahead: Vec<String>,
     /// The time of the newest backup, if another cluster or a copy of this cluster wrote it.
     pub newest_backup_at: Option<Timestamp>,
     /// The node of another cluster that is still renewing the store's lease, if there is one.
-    pub held_by: Option<BrokerId>,
+    pub foreign_lease_holder: Option<BrokerId>,
 }
 
-impl Status {
+impl BackupOverview {
     /// Removes the entries and missing objects of all topics for which `is_selected` returns false.
-    pub fn retain_topics(&mut self, is_meant: impl Fn(&str) -> bool) {
-        self.topics.retain(|topic| is_meant(&topic.name));
-        self.missing.retain(|it| it.partition.rsplit_once('-').is_none_or(|(topic, _)| is_meant(topic)));
+    pub fn retain_topics(&mut self, is_selected: impl Fn(&str) -> bool) {
+        self.topics.retain(|topic| is_selected(&topic.name));
+        self.missing
+            .retain(|missing| missing.partition.rsplit_once('-').is_none_or(|(topic, _)| is_selected(topic)));
     }
 }
 
-impl Command {
+impl BackupControlRequest {
     /// Encodes the request as the payload of a Restore request.
     pub fn encode(&self) -> Bytes {
-        postcard::to_extend(self, vec![MARK]).expect("postcard can serialize every field").into()
+        postcard::to_extend(self, vec![REQUEST_TAG]).expect("postcard can serialize every field").into()
     }
 
     /// Decodes the output of [`BackupControlRequest::encode`]. Returns `None` if the bytes are not a control
     /// request.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        postcard::from_bytes(bytes.strip_prefix(&[MARK])?).ok()
+        postcard::from_bytes(bytes.strip_prefix(&[REQUEST_TAG])?).ok()
     }
 }
 
-impl Answer {
+impl BackupControlReply {
     /// Encodes the reply as the payload of a Restore response.
     pub fn encode(&self) -> Bytes {
         postcard::to_allocvec(self).expect("postcard can serialize every field").into()

@@ -14,7 +14,7 @@
 //! Safety depends only on terms. Times decide only how long a successor waits, so that a copy does not acquire
 //! a lease that is in use.
 
-use crate::sealed::{self, Tag};
+use crate::sealed::{self, EnvelopeTag};
 use crate::store::{Store, StoreError, StoreErrorKind};
 use bytes::Bytes;
 use highwater_core::ids::BrokerId;
@@ -22,13 +22,13 @@ use highwater_core::time::{Instant, Now, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-const TAG: Tag = *b"HWle";
+const TAG: EnvelopeTag = *b"HWle";
 
 /// The maximum tolerated difference between the clocks of two nodes.
 pub const CLOCK_SKEW: Duration = Duration::from_secs(60);
 
 /// The maximum time for which a deposed controller, including its in-flight requests, can still renew a lease.
-const STRAGGLING_MAX: Duration = Duration::from_secs(20);
+const STALE_RENEWAL_WINDOW: Duration = Duration::from_secs(20);
 
 /// Returns the interval at which the holder renews its lease, given `highwater.tiering.metadata.interval.ms`.
 pub fn renewal_interval(backup_interval: Duration) -> Duration {
@@ -70,10 +70,10 @@ impl Lease {
 
     /// Tries to create this term with a conditional PUT, and returns whether the store now holds it with this
     /// token. Reads the term back, because a failed PUT may have taken effect.
-    pub async fn take(&self, store: &dyn Store) -> Result<bool, StoreError> {
+    pub async fn acquire(&self, store: &dyn Store) -> Result<bool, StoreError> {
         let put = store.put_new(&name(self.generation, self.term), sealed::seal(TAG, self)).await;
         match (read(store, self.generation, self.term).await?, put) {
-            (Some(found), _) => Ok(found.is_ok_and(|found| found.token == self.token)),
+            (Some(stored), _) => Ok(stored.is_ok_and(|stored| stored.token == self.token)),
             (None, put) => put.map(|()| false),
         }
     }
@@ -90,13 +90,13 @@ impl Lease {
             return Ok(true);
         }
         let own = read(store, self.generation, self.term).await?;
-        Ok(matches!(own, Some(Ok(found)) if found.token != self.token))
+        Ok(matches!(own, Some(Ok(stored)) if stored.token != self.token))
     }
 }
 
 /// Marks a lease term whose object exists but cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Unreadable;
+pub struct UnreadableLease;
 
 fn prefix(generation: u32) -> String {
     format!("leases/{generation:04}-")
@@ -110,7 +110,7 @@ pub fn name(generation: u32, term: u64) -> String {
 async fn get(store: &dyn Store, name: &str) -> Result<Option<Bytes>, StoreError> {
     match store.get(name, None).await {
         Err(error) if error.kind == StoreErrorKind::NotFound => Ok(None),
-        got => got.map(Some),
+        result => result.map(Some),
     }
 }
 
@@ -118,10 +118,10 @@ async fn read(
     store: &dyn Store,
     generation: u32,
     term: u64,
-) -> Result<Option<Result<Lease, Unreadable>>, StoreError> {
+) -> Result<Option<Result<Lease, UnreadableLease>>, StoreError> {
     let decode = |bytes: Bytes| {
         let lease = sealed::open::<Lease>(TAG, &bytes).ok();
-        lease.filter(|lease| (lease.generation, lease.term) == (generation, term)).ok_or(Unreadable)
+        lease.filter(|lease| (lease.generation, lease.term) == (generation, term)).ok_or(UnreadableLease)
     };
     Ok(get(store, &name(generation, term)).await?.map(decode))
 }
@@ -131,25 +131,25 @@ async fn read(
 pub async fn newest(
     store: &dyn Store,
     generation: u32,
-    seen: Option<u64>,
-) -> Result<Option<Result<Lease, Unreadable>>, StoreError> {
-    let first = match seen {
+    known_term: Option<u64>,
+) -> Result<Option<Result<Lease, UnreadableLease>>, StoreError> {
+    let first = match known_term {
         Some(term) => term,
-        None => last_listed(store, generation).await?,
+        None => last_listed_term(store, generation).await?,
     };
     // A listing may omit the newest terms.
-    let mut found = None;
+    let mut latest = None;
     for term in first.. {
         match read(store, generation, term).await? {
-            Some(lease) => found = Some(lease),
+            Some(lease) => latest = Some(lease),
             None if term == first => {}
             None => break,
         }
     }
-    Ok(found)
+    Ok(latest)
 }
 
-async fn last_listed(store: &dyn Store, generation: u32) -> Result<u64, StoreError> {
+async fn last_listed_term(store: &dyn Store, generation: u32) -> Result<u64, StoreError> {
     let prefix = prefix(generation);
     let (mut after, mut last) = (prefix.clone(), 0);
     loop {
@@ -180,52 +180,53 @@ pub async fn is_contested(store: &dyn Store, generation: u32) -> Result<bool, St
 
 /// Tracks the renewals of a lease that another controller holds, to determine when the lease has expired.
 #[derive(Clone, Copy, Debug)]
-pub struct Watch {
-    seen: Lease,
-    begun_at: Instant,
+pub struct LeaseObserver {
+    lease: Lease,
+    started_at: Instant,
     changed_at: Instant,
     changes: u32,
 }
 
-impl Watch {
+impl LeaseObserver {
     /// Starts observing from a first reading of the lease.
     pub const fn new(lease: Lease, now: Instant) -> Self {
-        Self { seen: lease, begun_at: now, changed_at: now, changes: 0 }
+        Self { lease, started_at: now, changed_at: now, changes: 0 }
     }
 
     /// Records a new reading of the lease. A newer term restarts the observation, and an old renewal that
     /// arrives late is ignored.
-    pub fn see(&mut self, lease: Lease, now: Instant) {
-        if lease.term > self.seen.term {
+    pub fn observe(&mut self, lease: Lease, now: Instant) {
+        if lease.term > self.lease.term {
             *self = Self::new(lease, now);
-        } else if lease.renewals > self.seen.renewals {
-            *self = Self { seen: lease, changed_at: now, changes: self.changes + 1, ..*self };
+        } else if lease.renewals > self.lease.renewals {
+            *self = Self { lease, changed_at: now, changes: self.changes + 1, ..*self };
         }
     }
 
     /// Returns the term under observation.
     pub const fn term(&self) -> u64 {
-        self.seen.term
+        self.lease.term
     }
 
     /// Whether the observed lease was released or has expired, so that the next term may be acquired.
     pub fn has_expired(&self, now: Now) -> bool {
-        let Self { seen, changed_at, changes, .. } = *self;
-        let is_long_over = changes == 0 && seen.age(now.wall) >= seen.duration().saturating_add(CLOCK_SKEW);
-        seen.is_released || is_long_over || now.mono.since(changed_at) >= seen.duration()
+        let Self { lease, changed_at, changes, .. } = *self;
+        let is_long_expired =
+            changes == 0 && lease.age(now.wall) >= lease.duration().saturating_add(CLOCK_SKEW);
+        lease.is_released || is_long_expired || now.mono.since(changed_at) >= lease.duration()
     }
 
     /// Whether the lease has been renewed for longer than a deposed controller of the local cluster could renew
     /// it, which implies that another cluster holds it.
     pub fn is_held_elsewhere(&self) -> bool {
-        self.changes >= 3 && self.changed_at.since(self.begun_at) >= STRAGGLING_MAX
+        self.changes >= 3 && self.changed_at.since(self.started_at) >= STALE_RENEWAL_WINDOW
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::memory::{MemoryStore, finish};
+    use crate::memory::{MemoryStore, run_ready};
 
     const FIRST: Lease = Lease {
         generation: 1,
@@ -239,41 +240,50 @@ mod tests {
     };
 
     #[test]
-    fn one_of_two_takes_a_term_and_the_holder_before_finds_out() {
+    fn only_one_rival_acquires_a_term_and_the_previous_holder_notices() {
         let store = MemoryStore::default();
         let [next, rival] = [8, 9].map(|token| Lease { term: 1, token, ..FIRST });
-        assert_eq!((finish(FIRST.take(&store)), finish(FIRST.is_lost(&store))), (Ok(true), Ok(false)));
         assert_eq!(
-            [next, rival, next].map(|lease| finish(lease.take(&store))),
+            (run_ready(FIRST.acquire(&store)), run_ready(FIRST.is_lost(&store))),
+            (Ok(true), Ok(false))
+        );
+        assert_eq!(
+            [next, rival, next].map(|lease| run_ready(lease.acquire(&store))),
             [Ok(true), Ok(false), Ok(true)]
         );
         assert_eq!(
-            [FIRST, next, rival].map(|lease| finish(lease.is_lost(&store))),
+            [FIRST, next, rival].map(|lease| run_ready(lease.is_lost(&store))),
             [Ok(true), Ok(false), Ok(true)]
         );
 
-        finish(contest(&store, 1)).unwrap();
-        assert_eq!([0, 1].map(|generation| finish(is_contested(&store, generation))), [Ok(false), Ok(true)]);
+        run_ready(contest(&store, 1)).unwrap();
+        assert_eq!(
+            [0, 1].map(|generation| run_ready(is_contested(&store, generation))),
+            [Ok(false), Ok(true)]
+        );
         for seen in [None, Some(0)] {
-            assert_eq!(finish(newest(&store, 1, seen)), Ok(Some(Ok(next))));
+            assert_eq!(run_ready(newest(&store, 1, seen)), Ok(Some(Ok(next))));
         }
-        assert_eq!(finish(newest(&store, 0, None)), Ok(None));
+        assert_eq!(run_ready(newest(&store, 0, None)), Ok(None));
     }
 
     #[test]
-    fn a_lease_expires_only_in_silence() {
+    fn lease_expires_only_without_renewals() {
         let at = |seconds: u32| Now {
             mono: Instant::ZERO + Duration::from_secs(seconds.into()),
             wall: Timestamp(i64::from(seconds) * 1000),
         };
-        let mut watch = Watch::new(FIRST, at(5).mono);
-        assert_eq!([35, 36].map(|seconds| watch.has_expired(at(seconds))), [false, true]);
+        let mut observer = LeaseObserver::new(FIRST, at(5).mono);
+        assert_eq!([35, 36].map(|seconds| observer.has_expired(at(seconds))), [false, true]);
         for renewals in 1..=3 {
-            assert!(!watch.is_held_elsewhere());
-            watch.see(Lease { renewals: renewals.into(), ..FIRST }, at(10 * renewals).mono);
+            assert!(!observer.is_held_elsewhere());
+            observer.observe(Lease { renewals: renewals.into(), ..FIRST }, at(10 * renewals).mono);
         }
-        assert!(watch.is_held_elsewhere() && !watch.has_expired(at(60)));
-        assert!(Watch::new(FIRST, at(91).mono).has_expired(at(91)), "the age exceeds any tolerated clock skew");
-        assert!(Watch::new(Lease { is_released: true, ..FIRST }, at(0).mono).has_expired(at(0)));
+        assert!(observer.is_held_elsewhere() && !observer.has_expired(at(60)));
+        assert!(
+            LeaseObserver::new(FIRST, at(91).mono).has_expired(at(91)),
+            "the age exceeds any tolerated clock skew"
+        );
+        assert!(LeaseObserver::new(Lease { is_released: true, ..FIRST }, at(0).mono).has_expired(at(0)));
     }
 }

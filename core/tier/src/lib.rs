@@ -24,15 +24,15 @@
 #![forbid(unsafe_code)]
 
 pub mod backup;
-pub mod claim;
+pub mod chunk;
 pub mod cold;
 pub mod control;
 pub mod garbage;
 pub mod lease;
-pub mod list;
+pub mod manifest;
 pub mod memory;
 pub mod names;
-pub mod piece;
+pub mod ownership;
 pub mod probe;
 pub mod restore;
 pub mod sealed;

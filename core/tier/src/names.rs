@@ -13,27 +13,27 @@ use highwater_core::tier::ObjectId;
 use std::fmt;
 
 /// The name prefix of all partition objects in the store.
-pub const TOPICS: &str = "topics/";
+pub const TOPICS_PREFIX: &str = "topics/";
 
 /// The type of a partition's object, which determines the extension of its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ObjectKind {
     /// A chunk: record batches followed by a footer (`.piece`).
-    Piece,
+    Chunk,
     /// A manifest page: older entries that were moved out of a manifest's root (`.page`).
-    Page,
+    ManifestPage,
     /// The root object of a manifest (`.list`).
-    List,
+    Manifest,
 }
 
 impl ObjectKind {
-    const ALL: [Self; 3] = [Self::Piece, Self::Page, Self::List];
+    const ALL: [Self; 3] = [Self::Chunk, Self::ManifestPage, Self::Manifest];
 
     const fn extension(self) -> &'static str {
         match self {
-            Self::Piece => "piece",
-            Self::Page => "page",
-            Self::List => "list",
+            Self::Chunk => "piece",
+            Self::ManifestPage => "page",
+            Self::Manifest => "list",
         }
     }
 }
@@ -50,8 +50,8 @@ pub struct ObjectName {
 
 impl ObjectName {
     /// Returns the name of the root object of the manifest `id`.
-    pub const fn list(partition: TopicPartition, id: ObjectId) -> Self {
-        Self { partition, id, kind: ObjectKind::List }
+    pub const fn manifest(partition: TopicPartition, id: ObjectId) -> Self {
+        Self { partition, id, kind: ObjectKind::Manifest }
     }
 
     /// Parses an object name. Returns `None` unless `name` has exactly the form that `Display` produces.
@@ -87,7 +87,7 @@ impl fmt::Display for ObjectName {
 
 /// Returns the name prefix of all objects of a topic.
 pub fn topic_prefix(topic_id: TopicId) -> String {
-    format!("{TOPICS}{:032x}/", u128::from_be_bytes(topic_id.0))
+    format!("{TOPICS_PREFIX}{:032x}/", u128::from_be_bytes(topic_id.0))
 }
 
 /// Returns the name prefix of all objects of a partition.
@@ -98,7 +98,7 @@ pub fn partition_prefix(partition: TopicPartition) -> String {
 /// Splits an object name into the topic id and the remainder after the topic's prefix. Returns `None` if the
 /// name has no topic prefix.
 pub fn split_topic(name: &str) -> Option<(TopicId, &str)> {
-    let (hex, rest) = name.strip_prefix(TOPICS)?.split_once('/')?;
+    let (hex, rest) = name.strip_prefix(TOPICS_PREFIX)?.split_once('/')?;
     let topic_id = TopicId(u128::from_str_radix(hex, 16).ok()?.to_be_bytes());
     name.starts_with(&topic_prefix(topic_id)).then_some((topic_id, rest))
 }
@@ -111,21 +111,21 @@ mod tests {
         "topics/07070707070707070707070707070707/3/0001-000000000020-4-500-00000000000000ff.piece";
 
     #[test]
-    fn a_name_is_read_as_it_was_written() {
+    fn object_name_round_trips() {
         let partition = TopicPartition { topic_id: TopicId([7; 16]), partition: PartitionIndex(3) };
         let (leader_epoch, metadata_offset) = (LeaderEpoch(4), Offset(500));
         let id = ObjectId { generation: 1, version: 20, leader_epoch, metadata_offset, random: 255 };
-        let name = ObjectName { partition, id, kind: ObjectKind::Piece };
+        let name = ObjectName { partition, id, kind: ObjectKind::Chunk };
         assert_eq!(name.to_string(), NAME);
         assert_eq!(ObjectName::parse(NAME), Some(name));
     }
 
     #[test]
-    fn names_of_others_are_not_ours() {
-        for (ours, theirs) in
+    fn non_canonical_names_are_rejected() {
+        for (valid, invalid) in
             [(".piece", ".piece.bak"), ("/3/", "/03/"), ("ff.", "ff-1."), ("topics/07", "topics/7")]
         {
-            assert_eq!(ObjectName::parse(&NAME.replace(ours, theirs)), None, "{theirs}");
+            assert_eq!(ObjectName::parse(&NAME.replace(valid, invalid)), None, "{invalid}");
         }
     }
 }

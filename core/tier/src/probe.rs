@@ -1,8 +1,8 @@
 //! Checks that an object store is usable before a cluster relies on it: when a node starts, and when the store
 //! settings change.
 
-use crate::claim::{self, CLAIMS, ClaimError, Owner, Standing};
 use crate::names::ObjectName;
+use crate::ownership::{self, MARKERS_PREFIX, OwnershipError, OwnershipStatus, StoreOwner};
 use crate::store::{Store, StoreError, StoreErrorKind};
 use bytes::Bytes;
 use highwater_core::metadata::MetadataImage;
@@ -10,22 +10,22 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 /// The timeout that callers apply to a store check. A forwarded request is resent after twice this duration.
-pub const TIME_MAX: Duration = Duration::from_secs(5);
+pub const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The name of the empty object that tests write permission. All nodes use the same name, so crashes leave at
 /// most one such object behind.
-pub const PROBE: &str = "probe";
+pub const PROBE_OBJECT: &str = "probe";
 
 /// The number of most recently uploaded manifests that must exist in a new store. An outdated copy of the store
 /// lacks the newest ones.
-const LISTS_CHECKED: usize = 32;
+const MANIFESTS_CHECKED: usize = 32;
 
 /// The reason why a cluster cannot switch to another object store.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unfit {
+pub enum StoreChangeError {
     /// A store request failed, or the ownership marker cannot be read.
     #[error("{0}")]
-    Claim(ClaimError),
+    Ownership(OwnershipError),
     /// The store belongs to another cluster, which has this id.
     #[error(
         "it belongs to another cluster, {0}. Choose another prefix; only a cluster without topics \
@@ -37,12 +37,12 @@ pub enum Unfit {
         "it lacks objects that this cluster has uploaded, such as {0}. Copy all objects of the present \
          store there first"
     )]
-    Lacks(String),
+    MissingObject(String),
 }
 
-impl From<StoreError> for Unfit {
+impl From<StoreError> for StoreChangeError {
     fn from(error: StoreError) -> Self {
-        Self::Claim(error.into())
+        Self::Ownership(error.into())
     }
 }
 
@@ -50,14 +50,14 @@ impl From<StoreError> for Unfit {
 /// leases need.
 pub async fn check_access(store: &dyn Store) -> Result<(), StoreError> {
     // List first, because some servers create a missing bucket on a PUT.
-    store.list(CLAIMS, None).await?;
-    match store.put_new(PROBE, Bytes::new()).await {
+    store.list(MARKERS_PREFIX, None).await?;
+    match store.put_new(PROBE_OBJECT, Bytes::new()).await {
         // Another node has written the probe object.
-        Err(error) if error.kind == StoreErrorKind::Exists => store.put(PROBE, Vec::new()).await?,
+        Err(error) if error.kind == StoreErrorKind::Exists => store.put(PROBE_OBJECT, Vec::new()).await?,
         put => put?,
     }
-    let read = store.get(PROBE, None).await;
-    store.delete(PROBE).await?;
+    let read = store.get(PROBE_OBJECT, None).await;
+    store.delete(PROBE_OBJECT).await?;
     match read {
         // Another node has deleted the probe object.
         Err(error) if error.kind == StoreErrorKind::NotFound => Ok(()),
@@ -67,29 +67,31 @@ pub async fn check_access(store: &dyn Store) -> Result<(), StoreError> {
 
 /// Checks that the cluster with this metadata image can switch to `store`, by verifying the store's owner,
 /// newest manifests and permissions.
-pub async fn check_change(store: &dyn Store, image: &MetadataImage) -> Result<(), Unfit> {
-    let newest = claim::newest(store, None).await.map_err(Unfit::Claim)?;
-    let standing = match Owner::of(image) {
-        Some(owner) => Standing::of(newest, &owner),
-        None => newest.map_or(Standing::Unclaimed, Standing::Foreign),
+pub async fn check_change(store: &dyn Store, image: &MetadataImage) -> Result<(), StoreChangeError> {
+    let newest = ownership::newest(store, None).await.map_err(StoreChangeError::Ownership)?;
+    let status = match StoreOwner::from_image(image) {
+        Some(owner) => OwnershipStatus::from_newest(newest, &owner),
+        None => newest.map_or(OwnershipStatus::Unowned, OwnershipStatus::Foreign),
     };
-    let lists = newest_lists(image);
-    let can_be_restored_into =
-        image.pointers().all(|(_, it)| !it.has_records()) && image.topics().all(|topic| topic.is_internal());
-    match standing {
-        Standing::Foreign(claim) if !can_be_restored_into => {
-            return Err(Unfit::Foreign(claim.owner.cluster_id));
+    let manifests = newest_manifests(image);
+    let can_be_restored_into = image.pointers().all(|(_, pointer)| !pointer.has_records())
+        && image.topics().all(|topic| topic.is_internal());
+    match status {
+        OwnershipStatus::Foreign(marker) if !can_be_restored_into => {
+            return Err(StoreChangeError::Foreign(marker.owner.cluster_id));
         }
-        Standing::Unclaimed if !lists.is_empty() => {
-            return Err(Unfit::Lacks(claim::name(image.restored_generation())));
+        OwnershipStatus::Unowned if !manifests.is_empty() => {
+            return Err(StoreChangeError::MissingObject(ownership::marker_name(image.restored_generation())));
         }
         _ => {}
     }
     // Issue all requests before awaiting the first, so that a real store serves them concurrently.
-    let reads: Vec<_> = lists.iter().map(|name| store.get(name, Some(0..1))).collect();
-    for (name, read) in lists.into_iter().zip(reads) {
+    let reads: Vec<_> = manifests.iter().map(|name| store.get(name, Some(0..1))).collect();
+    for (name, read) in manifests.into_iter().zip(reads) {
         match read.await {
-            Err(error) if error.kind == StoreErrorKind::NotFound => return Err(Unfit::Lacks(name)),
+            Err(error) if error.kind == StoreErrorKind::NotFound => {
+                return Err(StoreChangeError::MissingObject(name));
+            }
             read => drop(read?),
         }
     }
@@ -97,14 +99,14 @@ pub async fn check_change(store: &dyn Store, image: &MetadataImage) -> Result<()
 }
 
 /// Returns the object names of the most recently uploaded manifests among those that a new store must contain.
-fn newest_lists(image: &MetadataImage) -> Vec<String> {
-    let mut lists: Vec<_> = image
+fn newest_manifests(image: &MetadataImage) -> Vec<String> {
+    let mut manifests: Vec<_> = image
         .pointers()
-        .filter(|(_, pointer)| claim::is_needed(image, pointer))
+        .filter(|(_, pointer)| ownership::is_required_in_store(image, pointer))
         .filter_map(|(partition, pointer)| {
-            Some((pointer.uploaded_at, ObjectName::list(partition, pointer.list?)))
+            Some((pointer.uploaded_at, ObjectName::manifest(partition, pointer.manifest?)))
         })
         .collect();
-    lists.sort_by_key(|(uploaded_at, _)| Reverse(*uploaded_at));
-    lists.iter().take(LISTS_CHECKED).map(|(_, name)| name.to_string()).collect()
+    manifests.sort_by_key(|(uploaded_at, _)| Reverse(*uploaded_at));
+    manifests.iter().take(MANIFESTS_CHECKED).map(|(_, name)| name.to_string()).collect()
 }

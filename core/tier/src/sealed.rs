@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 const VERSION: u8 = 1;
 
 /// Identifies the type of an envelope's contents, so that one type is never decoded as another.
-pub type Tag = [u8; 4];
+pub type EnvelopeTag = [u8; 4];
 
 /// The reason why bytes read from the object store cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -23,7 +23,7 @@ pub enum FormatError {
     Checksum,
     /// A newer release wrote the object in this format version, which this release cannot read.
     #[error("a newer release wrote it in format {0}, and this one reads up to {VERSION}")]
-    Newer(u8),
+    NewerVersion(u8),
     /// The checksum matches, but the contents are invalid or not the expected object. The text gives the
     /// details.
     #[error("it is malformed: {0}")]
@@ -31,7 +31,7 @@ pub enum FormatError {
 }
 
 /// Serializes `value` into an envelope with `tag`, the format version and a checksum.
-pub fn seal<T: Serialize>(tag: Tag, value: &T) -> Bytes {
+pub fn seal<T: Serialize>(tag: EnvelopeTag, value: &T) -> Bytes {
     let mut head = tag.to_vec();
     head.push(VERSION);
     let mut bytes = postcard::to_extend(value, head).expect("numbers and lists in memory always serialize");
@@ -40,7 +40,7 @@ pub fn seal<T: Serialize>(tag: Tag, value: &T) -> Bytes {
 }
 
 /// Verifies the checksum, tag and version of an envelope that [`seal`] wrote, and deserializes its value.
-pub fn open<T: DeserializeOwned>(tag: Tag, bytes: &[u8]) -> Result<T, FormatError> {
+pub fn open<T: DeserializeOwned>(tag: EnvelopeTag, bytes: &[u8]) -> Result<T, FormatError> {
     let (covered, crc) = bytes.split_last_chunk::<4>().ok_or(FormatError::Checksum)?;
     if covered.is_empty() || crc32c(covered) != u32::from_be_bytes(*crc) {
         return Err(FormatError::Checksum);
@@ -49,7 +49,7 @@ pub fn open<T: DeserializeOwned>(tag: Tag, bytes: &[u8]) -> Result<T, FormatErro
         return Err(FormatError::Malformed("it is another kind of object"));
     };
     if *version > VERSION {
-        return Err(FormatError::Newer(*version));
+        return Err(FormatError::NewerVersion(*version));
     }
     match postcard::take_from_bytes(body) {
         Ok((value, [])) => Ok(value),
@@ -62,22 +62,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_wrong_bit_and_every_cut_is_found() {
+    fn bit_flips_and_truncations_are_detected() {
         let sealed = seal(*b"test", &(7u64, "text"));
         assert_eq!(open(*b"test", &sealed), Ok((7u64, "text".to_owned())));
-        for at in 0..sealed.len() {
-            assert_eq!(open::<(u64, String)>(*b"test", &sealed[..at]), Err(FormatError::Checksum));
+        for position in 0..sealed.len() {
+            assert_eq!(open::<(u64, String)>(*b"test", &sealed[..position]), Err(FormatError::Checksum));
             let mut damaged = sealed.to_vec();
-            damaged[at] ^= 1 << (at % 8);
+            damaged[position] ^= 1 << (position % 8);
             assert_eq!(open::<(u64, String)>(*b"test", &damaged), Err(FormatError::Checksum));
         }
         assert!(matches!(open::<(u64, String)>(*b"else", &sealed), Err(FormatError::Malformed(_))));
     }
 
     #[test]
-    fn a_newer_version_is_named() {
+    fn newer_version_is_reported() {
         let mut newer = b"test\x02\x07".to_vec();
         newer.extend(crc32c(&newer).to_be_bytes());
-        assert_eq!(open::<u64>(*b"test", &newer), Err(FormatError::Newer(2)));
+        assert_eq!(open::<u64>(*b"test", &newer), Err(FormatError::NewerVersion(2)));
     }
 }

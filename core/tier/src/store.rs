@@ -10,36 +10,36 @@ use std::ops::Range;
 use std::pin::Pin;
 
 /// The maximum number of objects that one [`Store::list`] call returns.
-pub const LISTED_MAX: usize = 1000;
+pub const LIST_PAGE_SIZE: usize = 1000;
 
 /// The future of an object store request. It runs on any executor, and dropping it abandons the request.
-pub type Pending<T> = Pin<Box<dyn Future<Output = Result<T, StoreError>> + Send>>;
+pub type StoreFuture<T> = Pin<Box<dyn Future<Output = Result<T, StoreError>> + Send>>;
 
 /// An object store, or a directory that is used as one. Object names are relative to the prefix in the store's
 /// URL.
 pub trait Store: fmt::Debug + Send + Sync {
     /// Writes an object whose contents are the concatenation of `parts`. The write is atomic, and the object is
     /// durable once the request succeeds.
-    fn put(&self, name: &str, parts: Vec<Bytes>) -> Pending<()>;
+    fn put(&self, name: &str, parts: Vec<Bytes>) -> StoreFuture<()>;
 
     /// Like [`Store::put`], but fails with [`StoreErrorKind::Exists`] if an object with this name exists.
-    fn put_new(&self, name: &str, body: Bytes) -> Pending<()>;
+    fn put_new(&self, name: &str, body: Bytes) -> StoreFuture<()>;
 
     /// Reads an object, or a non-empty byte range of it. Returns fewer bytes if the object ends within the
     /// range.
-    fn get(&self, name: &str, range: Option<Range<u64>>) -> Pending<Bytes>;
+    fn get(&self, name: &str, range: Option<Range<u64>>) -> StoreFuture<Bytes>;
 
     /// Deletes an object. Deleting an object that does not exist succeeds.
-    fn delete(&self, name: &str) -> Pending<()>;
+    fn delete(&self, name: &str) -> StoreFuture<()>;
 
     /// Lists up to [`LIST_PAGE_SIZE`] objects under `prefix` whose names sort after `after`, in name order.
     /// `prefix` must end with a slash. An empty result marks the end of the listing.
-    fn list(&self, prefix: &str, after: Option<&str>) -> Pending<Vec<Listed>>;
+    fn list(&self, prefix: &str, after: Option<&str>) -> StoreFuture<Vec<ListedObject>>;
 }
 
 /// One object in the result of [`Store::list`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Listed {
+pub struct ListedObject {
     /// The object's full name, including the requested prefix.
     pub name: String,
     /// The object's size in bytes.
@@ -55,7 +55,7 @@ pub enum StoreErrorKind {
     Exists,
     /// The store rejects requests until an operator fixes something, such as the credentials, bucket, region or
     /// clock.
-    Refused,
+    Rejected,
     /// The object is in an archive storage class, and an operator must restore it before it can be read.
     Archived,
     /// The store is unreachable, slow or overloaded.

@@ -1,11 +1,11 @@
 //! The client's handle to a cluster: bootstrap addresses, partition leaders, one connection per broker, and
 //! retries.
 
-mod brokers;
+mod cluster_client;
 mod starting;
-mod view;
+mod state;
 
-pub(crate) use brokers::Brokers;
+pub(crate) use cluster_client::ClusterClient;
 
 use super::waits::Wait;
 use super::{ClientError, ClientOptions, Connection, Dial};
@@ -20,7 +20,7 @@ use std::time::Duration;
 
 /// The maximum age of a broker's metadata, in milliseconds. If it is older, the client sends its next metadata
 /// request to another broker.
-const AGE_MS_MAX: i64 = 2000;
+const METADATA_AGE_MS_MAX: i64 = 2000;
 
 /// The timeouts, retry policy and connection options of a [`Cluster`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,14 +61,14 @@ pub struct BrokerAddress {
 impl BrokerAddress {
     /// Parses `host:port` or `[v6]:port`. Like the Java client, it ignores a protocol prefix such as `SSL://`.
     pub fn parse(address: &str) -> Result<Self, ClientError> {
-        let wrong = || ClientError::Address(address.into());
+        let invalid_address = || ClientError::Address(address.into());
         let without_protocol = address.split_once("://").map_or(address, |(_, rest)| rest);
-        let (host, port) = without_protocol.trim().rsplit_once(':').ok_or_else(wrong)?;
+        let (host, port) = without_protocol.trim().rsplit_once(':').ok_or_else(invalid_address)?;
         let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
         if host.is_empty() {
-            return Err(wrong());
+            return Err(invalid_address());
         }
-        Ok(Self { host: host.into(), port: port.parse().map_err(|_| wrong())? })
+        Ok(Self { host: host.into(), port: port.parse().map_err(|_| invalid_address())? })
     }
 }
 
@@ -105,7 +105,7 @@ pub struct Partition {
 #[derive(Debug)]
 pub struct Cluster<D> {
     dial: Arc<D>,
-    pub(crate) brokers: Brokers,
+    pub(crate) brokers: ClusterClient,
 }
 
 impl<D> Clone for Cluster<D> {
@@ -120,7 +120,7 @@ impl<D: Dial> Cluster<D> {
     pub fn new(dial: D, bootstrap: &str, options: ClusterOptions) -> Result<Self, ClientError> {
         let bootstrap = bootstrap.split(',').map(BrokerAddress::parse).collect::<Result<Vec<_>, _>>()?;
         let dial = Arc::new(dial);
-        Ok(Self { brokers: Brokers::new(dial.clone(), bootstrap, options), dial })
+        Ok(Self { brokers: ClusterClient::new(dial.clone(), bootstrap, options), dial })
     }
 
     /// Returns the options with which this handle was created.
@@ -166,13 +166,13 @@ impl<D: Dial> Cluster<D> {
 
     /// Sends a request to any reachable broker, with retries.
     pub async fn send<R: Request + Sync>(&self, request: &R) -> Result<R::Response, ClientError> {
-        Ok(self.retry(|| self.brokers.ask(request)).await?.1)
+        Ok(self.retry(|| self.brokers.send_to_any(request)).await?.1)
     }
 
     /// Sends a request to any reachable broker, without retries. The broker must respond within
     /// [`ClientOptions::request_max`].
     pub async fn send_once<R: Request + Sync>(&self, request: &R) -> Result<R::Response, ClientError> {
-        Ok(self.brokers.ask(request).await?.1)
+        Ok(self.brokers.send_to_any(request).await?.1)
     }
 
     /// Sends a request to `broker`, without retries. Refreshes the metadata first if the broker is unknown.

@@ -4,8 +4,8 @@
 //! when the last one is dropped. As in Kafka's own clients, a request timeout closes the connection, because
 //! all later responses on the stream would be late too.
 
-use super::{Call, ClientError, Dial, Login};
-use crate::frames::Frames;
+use super::{ClientError, ClientFuture, Dial, Login};
+use crate::frames::FrameReader;
 use crate::stream::Stream;
 use bytes::Bytes;
 use highwater_core::sync::{Mutex, MutexGuard};
@@ -54,60 +54,60 @@ impl Default for ClientOptions {
 /// A cloneable handle to a connection to one broker.
 #[derive(Clone, Debug)]
 pub struct Connection {
-    shared: Arc<Shared>,
+    shared: Arc<ConnectionState>,
     frames: mpsc::UnboundedSender<Bytes>,
     versions: Arc<BTreeMap<i16, (i16, i16)>>,
 }
 
 /// The state that a connection's handles share with its background task.
 #[derive(Debug)]
-struct Shared {
+struct ConnectionState {
     options: ClientOptions,
     /// Limits the number of in-flight requests, which also bounds the queue of outgoing frames.
-    room: Arc<Semaphore>,
-    calls: Mutex<Calls>,
-    overdue: Notify,
-    ended: Notify,
+    in_flight_permits: Arc<Semaphore>,
+    requests: Mutex<RequestQueue>,
+    timed_out: Notify,
+    closed: Notify,
 }
 
 #[derive(Debug, Default)]
-struct Calls {
-    correlation_id_next: i32,
+struct RequestQueue {
+    next_correlation_id: i32,
     /// The in-flight requests in the order in which they were sent. Kafka's protocol guarantees that responses
     /// arrive in that order.
-    waiting: VecDeque<Waiting>,
-    ended: Option<ClientError>,
+    in_flight: VecDeque<InFlightRequest>,
+    close_reason: Option<ClientError>,
     /// Requests deferred until SASL authentication completes, because the broker accepts no other requests
     /// meanwhile. `None` outside authentication.
-    held: Option<Vec<(Bytes, Option<Waiting>)>>,
+    deferred: Option<Vec<(Bytes, Option<InFlightRequest>)>>,
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct InFlightRequest {
     correlation_id: i32,
     /// The request's API key, or `None` for a Highwater-specific request.
     key: Option<ApiKey>,
-    since: Instant,
-    answer: oneshot::Sender<Result<Bytes, ClientError>>,
+    sent_at: Instant,
+    response_sender: oneshot::Sender<Result<Bytes, ClientError>>,
     /// The in-flight permit, held until the response arrives even if the caller has stopped waiting.
-    _room: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 /// A request that has been sent and whose response can be awaited.
 #[derive(Debug)]
 #[must_use = "the answer may be an error"]
 pub struct Pending<R> {
-    answer: Answer,
+    response: ResponseReceiver,
     version: i16,
     request: PhantomData<fn() -> R>,
 }
 
 /// The non-generic part of a [`Pending`], which receives the raw response frame.
 #[derive(Debug)]
-struct Answer {
+struct ResponseReceiver {
     frame: oneshot::Receiver<Result<Bytes, ClientError>>,
     deadline: Instant,
-    shared: Arc<Shared>,
+    shared: Arc<ConnectionState>,
 }
 
 impl Connection {
@@ -131,22 +131,25 @@ impl Connection {
 
     /// Creates a connection on an already connected stream, and negotiates API versions.
     pub async fn open<S: Stream>(stream: S, options: ClientOptions) -> Result<Self, ClientError> {
-        let shared = Arc::new(Shared {
-            room: Arc::new(Semaphore::new(options.requests_in_flight_max.max(1))),
+        let shared = Arc::new(ConnectionState {
+            in_flight_permits: Arc::new(Semaphore::new(options.requests_in_flight_max.max(1))),
             options,
-            calls: Mutex::default(),
-            overdue: Notify::new(),
-            ended: Notify::new(),
+            requests: Mutex::default(),
+            timed_out: Notify::new(),
+            closed: Notify::new(),
         });
         let (frames, queue) = mpsc::unbounded_channel();
         tokio::spawn(drive(stream, queue, shared.clone()));
-        Self::negotiated(shared, frames).await
+        Self::with_negotiated_versions(shared, frames).await
     }
 
-    fn negotiated(shared: Arc<Shared>, frames: mpsc::UnboundedSender<Bytes>) -> Call<'static, Self> {
+    fn with_negotiated_versions(
+        shared: Arc<ConnectionState>,
+        frames: mpsc::UnboundedSender<Bytes>,
+    ) -> ClientFuture<'static, Self> {
         Box::pin(async move {
-            let first = ApiVersionsRequest::VERSIONS.max;
-            let versions = BTreeMap::from([(ApiKey::ApiVersions.code(), (0, first))]);
+            let max_version = ApiVersionsRequest::VERSIONS.max;
+            let versions = BTreeMap::from([(ApiKey::ApiVersions.code(), (0, max_version))]);
             let mut connection = Self { shared, frames, versions: Arc::new(versions) };
             connection.versions = Arc::new(connection.negotiate().await?);
             Ok(connection)
@@ -159,24 +162,25 @@ impl Connection {
         login: &'a Login,
     ) -> Pin<Box<dyn Future<Output = Result<(), ClientError>> + Send + 'a>> {
         Box::pin(async move {
-            self.shared.calls().held = Some(Vec::new());
-            let lifetime = login.run(self).await.inspect_err(|error| self.shared.end(error.clone()))?;
-            let mut calls = self.shared.calls();
-            for (frame, waiting) in calls.held.take().into_iter().flatten() {
-                self.enqueue(&mut calls, frame, waiting)?;
+            self.shared.lock_requests().deferred = Some(Vec::new());
+            let lifetime =
+                login.authenticate(self).await.inspect_err(|error| self.shared.close(error.clone()))?;
+            let mut calls = self.shared.lock_requests();
+            for (frame, request) in calls.deferred.take().into_iter().flatten() {
+                self.enqueue(&mut calls, frame, request)?;
             }
             if let Some(lifetime) = lifetime {
-                self.log_in_after(lifetime / 4 * 3, login.clone());
+                self.schedule_reauthentication(lifetime / 4 * 3, login.clone());
             }
             Ok(())
         })
     }
 
-    fn log_in_after(&self, time: Duration, login: Login) {
+    fn schedule_reauthentication(&self, delay: Duration, login: Login) {
         let (shared, frames, versions) =
             (self.shared.clone(), self.frames.downgrade(), self.versions.clone());
         tokio::spawn(async move {
-            if timeout(time, shared.ended.notified()).await.is_err()
+            if timeout(delay, shared.closed.notified()).await.is_err()
                 && let Some(frames) = frames.upgrade()
             {
                 // A failure closes the connection, which reports the error to its callers.
@@ -187,14 +191,19 @@ impl Connection {
 
     /// Queues a frame for sending, or defers it during authentication. The caller holds the lock on the request
     /// queue, so that frames and in-flight requests have the same order.
-    fn enqueue(&self, calls: &mut Calls, frame: Bytes, waiting: Option<Waiting>) -> Result<(), ClientError> {
-        if let Some(held) = &mut calls.held
-            && !waiting.as_ref().is_some_and(|waiting| waiting.key.is_some_and(is_login))
+    fn enqueue(
+        &self,
+        calls: &mut RequestQueue,
+        frame: Bytes,
+        request: Option<InFlightRequest>,
+    ) -> Result<(), ClientError> {
+        if let Some(deferred) = &mut calls.deferred
+            && !request.as_ref().is_some_and(|request| request.key.is_some_and(is_sasl_request))
         {
-            held.push((frame, waiting));
+            deferred.push((frame, request));
             return Ok(());
         }
-        calls.waiting.extend(waiting);
+        calls.in_flight.extend(request);
         self.frames.send(frame).map_err(|_| ClientError::Closed)
     }
 
@@ -206,21 +215,22 @@ impl Connection {
             client_software_version: env!("CARGO_PKG_VERSION").into(),
         };
         let newest = ApiVersionsRequest::VERSIONS.max;
-        let frame = self.begin_in(&request, newest).await?.answer.frame().await?;
-        let answer = if frame.get(4..6) == Some(&ErrorCode::UnsupportedVersion.code().to_be_bytes()) {
+        let frame = self.begin_in(&request, newest).await?.response.frame().await?;
+        let response = if frame.get(4..6) == Some(&ErrorCode::UnsupportedVersion.code().to_be_bytes()) {
             // The rejection uses version 0. Kafka lists only ApiVersions itself in it, and before 2.4 lists
             // nothing.
-            let (_, refusal) = decode_response::<ApiVersionsRequest>(&frame, 0)?;
-            let own = refusal.api_keys.iter().find(|api| api.api_key == ApiKey::ApiVersions.code());
-            let version = own.map_or(0, |api| api.max_version.clamp(0, newest));
+            let (_, rejection) = decode_response::<ApiVersionsRequest>(&frame, 0)?;
+            let api_versions =
+                rejection.api_keys.iter().find(|api| api.api_key == ApiKey::ApiVersions.code());
+            let version = api_versions.map_or(0, |api| api.max_version.clamp(0, newest));
             self.begin_in(&request, version).await?.answer().await?
         } else {
             decode_response::<ApiVersionsRequest>(&frame, newest)?.1
         };
-        if answer.error_code.is_error() {
-            return Err(ClientError::kafka(answer.error_code));
+        if response.error_code.is_error() {
+            return Err(ClientError::kafka(response.error_code));
         }
-        Ok(answer.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version))).collect())
+        Ok(response.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version))).collect())
     }
 
     /// Returns the newest version of `R` that both client and broker support.
@@ -247,7 +257,7 @@ impl Connection {
         let frame = |correlation_id, client_id: &str| {
             request_frame(request, version, correlation_id, Some(client_id))
         };
-        self.begin_frame(Some(R::KEY), version, frame).await
+        self.start_request(Some(R::KEY), version, frame).await
     }
 
     /// Calls the REST API of the broker's schema registry, with the permissions of this connection's principal.
@@ -259,12 +269,12 @@ impl Connection {
         request: &SchemaRegistryRequest,
     ) -> Result<SchemaRegistryResponse, ClientError> {
         if !self.versions.contains_key(&SchemaRegistryRequest::KEY) {
-            let why = "this broker has no schema registry".to_owned();
-            return Err(ClientError::Kafka(ErrorCode::UnsupportedVersion, Some(why)));
+            let message = "this broker has no schema registry".to_owned();
+            return Err(ClientError::Kafka(ErrorCode::UnsupportedVersion, Some(message)));
         }
         let frame = |correlation_id, client_id: &str| request.frame(correlation_id, client_id);
-        let pending: Pending<()> = self.begin_frame(None, SchemaRegistryRequest::VERSION, frame).await?;
-        Ok(SchemaRegistryResponse::from_frame(&pending.answer.frame().await?)?)
+        let pending: Pending<()> = self.start_request(None, SchemaRegistryRequest::VERSION, frame).await?;
+        Ok(SchemaRegistryResponse::from_frame(&pending.response.frame().await?)?)
     }
 
     /// Sends one request of the `highwater restore` command.
@@ -274,12 +284,12 @@ impl Connection {
     #[doc(hidden)]
     pub async fn restore(&self, request: &RestoreRequest) -> Result<RestoreResponse, ClientError> {
         if !self.versions.contains_key(&RestoreRequest::KEY) {
-            let why = "this broker cannot restore a backup".to_owned();
-            return Err(ClientError::Kafka(ErrorCode::UnsupportedVersion, Some(why)));
+            let message = "this broker cannot restore a backup".to_owned();
+            return Err(ClientError::Kafka(ErrorCode::UnsupportedVersion, Some(message)));
         }
         let frame = |correlation_id, client_id: &str| request.frame(correlation_id, client_id);
-        let pending: Pending<()> = self.begin_frame(None, RestoreRequest::VERSION, frame).await?;
-        Ok(RestoreResponse::from_frame(&pending.answer.frame().await?)?)
+        let pending: Pending<()> = self.start_request(None, RestoreRequest::VERSION, frame).await?;
+        Ok(RestoreResponse::from_frame(&pending.response.frame().await?)?)
     }
 
     /// Sends one request of the `highwater mirror` command.
@@ -289,106 +299,107 @@ impl Connection {
     #[doc(hidden)]
     pub async fn mirror(&self, request: &MirrorRequest) -> Result<MirrorResponse, ClientError> {
         if !self.versions.contains_key(&MirrorRequest::KEY) {
-            let why = "this broker has no mirrors: it is not Highwater, or an older release".to_owned();
-            return Err(ClientError::Kafka(ErrorCode::UnsupportedVersion, Some(why)));
+            let message = "this broker has no mirrors: it is not Highwater, or an older release".to_owned();
+            return Err(ClientError::Kafka(ErrorCode::UnsupportedVersion, Some(message)));
         }
         let frame = |correlation_id, client_id: &str| request.frame(correlation_id, client_id);
-        let pending: Pending<()> = self.begin_frame(None, MirrorRequest::VERSION, frame).await?;
-        Ok(MirrorResponse::from_frame(&pending.answer.frame().await?)?)
+        let pending: Pending<()> = self.start_request(None, MirrorRequest::VERSION, frame).await?;
+        Ok(MirrorResponse::from_frame(&pending.response.frame().await?)?)
     }
 
     /// Acquires an in-flight permit, and sends the frame that `encode` builds from a correlation id and the
     /// client id.
-    async fn begin_frame<R>(
+    async fn start_request<R>(
         &self,
         key: Option<ApiKey>,
         version: i16,
         encode: impl Fn(i32, &str) -> Result<Bytes, EncodeError>,
     ) -> Result<Pending<R>, ClientError> {
-        let room = self.wait_for_room(key).await?;
-        let answer = self.send_frame(key, room, &encode)?;
-        Ok(Pending { answer, version, request: PhantomData })
+        let permit = self.acquire_permit(key).await?;
+        let response = self.send_frame(key, permit, &encode)?;
+        Ok(Pending { response, version, request: PhantomData })
     }
 
-    fn wait_for_room(&self, key: Option<ApiKey>) -> Call<'_, OwnedSemaphorePermit> {
+    fn acquire_permit(&self, key: Option<ApiKey>) -> ClientFuture<'_, OwnedSemaphorePermit> {
         Box::pin(async move {
-            let permits = u32::from(!key.is_some_and(is_login));
-            let room = self.shared.room.clone();
-            let room = timeout(self.shared.options.request_max, room.acquire_many_owned(permits)).await;
-            let room = room.map_err(|_| ClientError::TimedOut)?;
-            room.map_err(|_| self.shared.closed())
+            let permits = u32::from(!key.is_some_and(is_sasl_request));
+            let permit = self.shared.in_flight_permits.clone();
+            let permit = timeout(self.shared.options.request_max, permit.acquire_many_owned(permits)).await;
+            let permit = permit.map_err(|_| ClientError::TimedOut)?;
+            permit.map_err(|_| self.shared.closed_error())
         })
     }
 
     fn send_frame(
         &self,
         key: Option<ApiKey>,
-        room: OwnedSemaphorePermit,
+        permit: OwnedSemaphorePermit,
         encode: &dyn Fn(i32, &str) -> Result<Bytes, EncodeError>,
-    ) -> Result<Answer, ClientError> {
-        let (waiting, answer) = oneshot::channel();
+    ) -> Result<ResponseReceiver, ClientError> {
+        let (waiter, receiver) = oneshot::channel();
         {
-            let mut calls = self.shared.calls();
-            if let Some(error) = &calls.ended {
+            let mut calls = self.shared.lock_requests();
+            if let Some(error) = &calls.close_reason {
                 return Err(error.clone());
             }
-            let correlation_id = calls.correlation_id_next;
+            let correlation_id = calls.next_correlation_id;
             let frame = encode(correlation_id, &self.shared.options.client_id)?;
-            calls.correlation_id_next = correlation_id.wrapping_add(1);
-            let since = Instant::now();
-            let waiting = Waiting { correlation_id, key, since, answer: waiting, _room: room };
-            self.enqueue(&mut calls, frame, Some(waiting))?;
+            calls.next_correlation_id = correlation_id.wrapping_add(1);
+            let sent_at = Instant::now();
+            let waiter =
+                InFlightRequest { correlation_id, key, sent_at, response_sender: waiter, _permit: permit };
+            self.enqueue(&mut calls, frame, Some(waiter))?;
         }
         let deadline = Instant::now() + self.shared.options.request_max;
-        Ok(Answer { frame: answer, deadline, shared: self.shared.clone() })
+        Ok(ResponseReceiver { frame: receiver, deadline, shared: self.shared.clone() })
     }
 
     /// Sends a request to which the broker does not respond, namely a Produce request with `acks=0`.
     pub fn send_unanswered<R: Request>(&self, request: &R) -> Result<(), ClientError> {
         let version = self.version::<R>()?;
-        let mut calls = self.shared.calls();
-        if let Some(error) = &calls.ended {
+        let mut calls = self.shared.lock_requests();
+        if let Some(error) = &calls.close_reason {
             return Err(error.clone());
         }
-        let correlation_id = calls.correlation_id_next;
-        calls.correlation_id_next = correlation_id.wrapping_add(1);
+        let correlation_id = calls.next_correlation_id;
+        calls.next_correlation_id = correlation_id.wrapping_add(1);
         let frame = request_frame(request, version, correlation_id, Some(&self.shared.options.client_id))?;
         self.enqueue(&mut calls, frame, None)
     }
 
     /// Whether the connection has closed.
     pub fn is_closed(&self) -> bool {
-        self.shared.calls().ended.is_some()
+        self.shared.lock_requests().close_reason.is_some()
     }
 
     /// Returns a monitor for the connection's in-flight requests, which does not keep the connection open.
-    pub(super) fn watch(&self) -> Watch {
-        Watch(Arc::downgrade(&self.shared))
+    pub(super) fn monitor(&self) -> ConnectionMonitor {
+        ConnectionMonitor(Arc::downgrade(&self.shared))
     }
 }
 
 /// Whether `key` is a SASL request. Such requests bypass the deferred requests and need no in-flight permit.
-const fn is_login(key: ApiKey) -> bool {
+const fn is_sasl_request(key: ApiKey) -> bool {
     matches!(key, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate)
 }
 
 /// A weak handle that observes a connection's in-flight requests without keeping the connection open.
 #[derive(Debug)]
-pub(super) struct Watch(Weak<Shared>);
+pub(super) struct ConnectionMonitor(Weak<ConnectionState>);
 
-impl Watch {
+impl ConnectionMonitor {
     /// Whether the monitored connection has closed or been dropped.
-    pub(super) fn is_over(&self) -> bool {
-        self.0.upgrade().is_none_or(|shared| shared.calls().ended.is_some())
+    pub(super) fn is_closed(&self) -> bool {
+        self.0.upgrade().is_none_or(|shared| shared.lock_requests().close_reason.is_some())
     }
 
     /// Returns the API key and send time of the oldest in-flight request. Returns `None` if there is none, or
     /// if it is Highwater-specific.
-    pub(super) fn awaited(&self) -> Option<(ApiKey, Instant)> {
+    pub(super) fn oldest_in_flight(&self) -> Option<(ApiKey, Instant)> {
         let shared = self.0.upgrade()?;
-        let calls = shared.calls();
-        let first = calls.waiting.front()?;
-        Some((first.key?, first.since))
+        let calls = shared.lock_requests();
+        let oldest = calls.in_flight.front()?;
+        Some((oldest.key?, oldest.sent_at))
     }
 }
 
@@ -396,19 +407,19 @@ impl<R: Request> Pending<R> {
     /// Waits for the response and decodes it.
     pub async fn answer(self) -> Result<R::Response, ClientError> {
         let version = self.version;
-        let frame = self.answer.frame().await?;
+        let frame = self.response.frame().await?;
         Ok(decode_response::<R>(&frame, version)?.1)
     }
 }
 
-impl Answer {
+impl ResponseReceiver {
     /// Waits for the raw response frame. A timeout closes the connection.
-    fn frame(self) -> Call<'static, Bytes> {
+    fn frame(self) -> ClientFuture<'static, Bytes> {
         Box::pin(async move {
-            match timeout(left_until(self.deadline), self.frame).await {
-                Ok(answered) => answered.map_err(|_| ClientError::Closed)?,
+            match timeout(time_until(self.deadline), self.frame).await {
+                Ok(result) => result.map_err(|_| ClientError::Closed)?,
                 Err(_) => {
-                    self.shared.overdue.notify_one();
+                    self.shared.timed_out.notify_one();
                     Err(ClientError::TimedOut)
                 }
             }
@@ -416,46 +427,54 @@ impl Answer {
     }
 }
 
-impl Shared {
-    fn calls(&self) -> MutexGuard<'_, Calls> {
-        self.calls.lock()
+impl ConnectionState {
+    fn lock_requests(&self) -> MutexGuard<'_, RequestQueue> {
+        self.requests.lock()
     }
 
     /// Returns the error for a request made after the connection closed: the cause if it is not retriable, and
     /// otherwise `Closed`. A TLS rejection can arrive before the first request is sent.
-    fn closed(&self) -> ClientError {
-        self.calls().ended.clone().filter(|cause| !cause.is_retriable()).unwrap_or(ClientError::Closed)
+    fn closed_error(&self) -> ClientError {
+        self.lock_requests()
+            .close_reason
+            .clone()
+            .filter(|cause| !cause.is_retriable())
+            .unwrap_or(ClientError::Closed)
     }
 
     /// Marks the connection as closed, and fails all in-flight, deferred and future requests.
-    fn end(&self, error: ClientError) {
-        let waiting = {
-            let mut calls = self.calls();
-            calls.ended.get_or_insert_with(|| error.clone());
-            let held = calls.held.take().into_iter().flatten().filter_map(|(_, waiting)| waiting);
-            std::mem::take(&mut calls.waiting).into_iter().chain(held)
+    fn close(&self, error: ClientError) {
+        let requests = {
+            let mut calls = self.lock_requests();
+            calls.close_reason.get_or_insert_with(|| error.clone());
+            let deferred = calls.deferred.take().into_iter().flatten().filter_map(|(_, requests)| requests);
+            std::mem::take(&mut calls.in_flight).into_iter().chain(deferred)
         };
-        self.ended.notify_one();
-        self.room.close();
-        for call in waiting {
+        self.closed.notify_one();
+        self.in_flight_permits.close();
+        for call in requests {
             // The caller may have stopped waiting.
-            let _ = call.answer.send(Err(error.clone()));
+            let _ = call.response_sender.send(Err(error.clone()));
         }
     }
 }
 
 /// The connection's background task, which reads and writes concurrently until either direction ends or a
 /// request times out.
-async fn drive<S: Stream>(stream: S, mut frames: mpsc::UnboundedReceiver<Bytes>, shared: Arc<Shared>) {
+async fn drive<S: Stream>(
+    stream: S,
+    mut frames: mpsc::UnboundedReceiver<Bytes>,
+    shared: Arc<ConnectionState>,
+) {
     let (reader, writer) = tokio::io::split(stream);
     let error = tokio::select! {
         biased;
-        () = shared.overdue.notified() => ClientError::TimedOut,
+        () = shared.timed_out.notified() => ClientError::TimedOut,
         error = read(reader, &shared) => error,
         error = write(writer, &mut frames) => error,
     };
     // The frame queue outlives this call, so that no sender finds it closed before the cause is recorded.
-    shared.end(error);
+    shared.close(error);
 }
 
 async fn write<S: Stream>(
@@ -479,8 +498,8 @@ async fn write<S: Stream>(
     ClientError::Closed
 }
 
-async fn read<S: Stream>(reader: ReadHalf<S>, shared: &Shared) -> ClientError {
-    let mut frames = Frames::new(reader, shared.options.response_bytes_max);
+async fn read<S: Stream>(reader: ReadHalf<S>, shared: &ConnectionState) -> ClientError {
+    let mut frames = FrameReader::new(reader, shared.options.response_bytes_max);
     loop {
         if let Err(error) = frames.next().await.and_then(|frame| deliver(frame, shared)) {
             return error;
@@ -488,23 +507,23 @@ async fn read<S: Stream>(reader: ReadHalf<S>, shared: &Shared) -> ClientError {
     }
 }
 
-fn deliver(frame: Bytes, shared: &Shared) -> Result<(), ClientError> {
+fn deliver(frame: Bytes, shared: &ConnectionState) -> Result<(), ClientError> {
     let correlation_id = frame.first_chunk().map(|id| i32::from_be_bytes(*id));
     let call = {
-        let mut calls = shared.calls();
-        match calls.waiting.front() {
-            Some(call) if Some(call.correlation_id) == correlation_id => calls.waiting.pop_front(),
+        let mut calls = shared.lock_requests();
+        match calls.in_flight.front() {
+            Some(call) if Some(call.correlation_id) == correlation_id => calls.in_flight.pop_front(),
             _ => None,
         }
     };
     // The caller may have stopped waiting. That is no error: the response still arrived in order.
-    let _ = call.ok_or(ClientError::Correlation)?.answer.send(Ok(frame));
+    let _ = call.ok_or(ClientError::Correlation)?.response_sender.send(Ok(frame));
     Ok(())
 }
 
 /// Returns the time remaining until `deadline`. The simulated clock supports only timeouts that are given as a
 /// duration.
-fn left_until(deadline: Instant) -> Duration {
+fn time_until(deadline: Instant) -> Duration {
     deadline.saturating_duration_since(Instant::now())
 }
 
@@ -519,13 +538,13 @@ pub(super) async fn retry<T, F>(
 where
     F: Future<Output = Result<T, ClientError>>,
 {
-    let mut pause = backoff;
+    let mut delay = backoff;
     loop {
-        match timeout(left_until(deadline), call()).await {
-            Ok(Err(error)) if error.is_retriable() && Instant::now() + pause < deadline => {
-                log_retry(&error, pause);
-                tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(backoff_max);
+        match timeout(time_until(deadline), call()).await {
+            Ok(Err(error)) if error.is_retriable() && Instant::now() + delay < deadline => {
+                log_retry(&error, delay);
+                tokio::time::sleep(delay).await;
+                delay = (delay * 2).min(backoff_max);
             }
             Ok(result) => return result,
             Err(_) => return Err(ClientError::TimedOut),
@@ -534,6 +553,6 @@ where
 }
 
 /// Logs a retry. It is a separate function because the generic [`retry`] is compiled once for each caller.
-fn log_retry(error: &ClientError, pause: Duration) {
-    tracing::debug!(%error, ?pause, "retrying");
+fn log_retry(error: &ClientError, delay: Duration) {
+    tracing::debug!(%error, pause = ?delay, "retrying");
 }

@@ -3,9 +3,9 @@
 //! All work except a group member's heartbeats happens in [`Consumer::poll`]. As everywhere in Kafka, a
 //! position is the offset of the next record to read.
 
-use super::cluster::Brokers;
-use super::membership::{Membership, MembershipOptions};
-use super::{Call, ClientError, Cluster, Dial, GroupOffsets, LostRecords, Topic, offsets};
+use super::cluster::ClusterClient;
+use super::membership::{GroupMembership, MembershipOptions};
+use super::{ClientError, ClientFuture, Cluster, Dial, GroupOffsets, LostRecords, Topic, offsets};
 use highwater_core::batch::Header;
 use highwater_core::client::consumer::{self, Position};
 use highwater_core::client::producer::Lane;
@@ -87,14 +87,14 @@ pub struct ConsumedRecord {
 /// Reads records from a cluster.
 #[derive(Debug)]
 pub struct Consumer<D: Dial> {
-    reader: Reader,
+    core: ConsumerCore,
     dial: PhantomData<Cluster<D>>,
 }
 
 /// The implementation of [`Consumer`], without the [`Dial`] type parameter so that it is compiled only once.
 #[derive(Debug)]
-struct Reader {
-    cluster: Brokers,
+struct ConsumerCore {
+    cluster: ClusterClient,
     options: ConsumerOptions,
     /// The assigned partitions, each with its position once that is known.
     positions: BTreeMap<Lane, Option<Position>>,
@@ -105,9 +105,9 @@ struct Reader {
     out_of_range: BTreeSet<Lane>,
     /// The reset policy for partitions whose position was out of range.
     out_of_range_reset: Reset,
-    group: Option<Group>,
+    group: Option<GroupState>,
     /// The time of the last metadata request for a leaderless partition.
-    looked_at: Option<Instant>,
+    last_leader_lookup: Option<Instant>,
     /// The damaged ranges that were skipped since the last call to [`Consumer::take_lost`].
     lost: Vec<LostRecords>,
     /// The partitions whose latest fetch returned `KAFKA_STORAGE_ERROR`, each with the time at which these
@@ -117,8 +117,8 @@ struct Reader {
 }
 
 #[derive(Debug)]
-struct Group {
-    membership: Membership,
+struct GroupState {
+    membership: GroupMembership,
     committed_at: Instant,
 }
 
@@ -131,9 +131,12 @@ impl<D: Dial> Consumer<D> {
         partitions: impl IntoIterator<Item = (Lane, Option<Offset>)>,
     ) -> Self {
         let position = |offset| Position { offset, leader_epoch: LeaderEpoch::NONE };
-        let positions = partitions.into_iter().map(|(lane, offset)| (lane, offset.map(position))).collect();
-        let reader = Reader::new(cluster.brokers, options, positions, None);
-        Self { reader, dial: PhantomData }
+        let positions = partitions
+            .into_iter()
+            .map(|(topic_partition, offset)| (topic_partition, offset.map(position)))
+            .collect();
+        let core = ConsumerCore::unpositioned(cluster.brokers, options, positions, None);
+        Self { core, dial: PhantomData }
     }
 
     /// Creates a consumer that joins a group, which divides the partitions of `topics` among its members.
@@ -143,17 +146,18 @@ impl<D: Dial> Consumer<D> {
         membership: MembershipOptions,
         topics: impl IntoIterator<Item = String>,
     ) -> Self {
-        let membership = Membership::new(cluster.brokers.clone(), membership, topics.into_iter().collect());
-        let group = Some(Group { membership, committed_at: Instant::now() });
-        let reader = Reader::new(cluster.brokers, options, BTreeMap::new(), group);
-        Self { reader, dial: PhantomData }
+        let membership =
+            GroupMembership::new(cluster.brokers.clone(), membership, topics.into_iter().collect());
+        let group = Some(GroupState { membership, committed_at: Instant::now() });
+        let core = ConsumerCore::unpositioned(cluster.brokers, options, BTreeMap::new(), group);
+        Self { core, dial: PhantomData }
     }
 
     /// Makes the consumer skip the records of aborted transactions, and wait for open transactions to end
     /// (`isolation.level=read_committed`).
     #[must_use]
     pub fn read_committed(mut self) -> Self {
-        self.reader.isolation = Isolation::ReadCommitted;
+        self.core.isolation = Isolation::ReadCommitted;
         self
     }
 
@@ -161,7 +165,7 @@ impl<D: Dial> Consumer<D> {
     /// applies to them too.
     #[must_use]
     pub fn when_out_of_range(mut self, reset: Reset) -> Self {
-        self.reader.out_of_range_reset = reset;
+        self.core.out_of_range_reset = reset;
         self
     }
 
@@ -171,41 +175,49 @@ impl<D: Dial> Consumer<D> {
     /// Set `auto_commit` to `None`, and end the transaction before the next poll, which may hand the partitions
     /// to another member.
     pub fn group_offsets(&self) -> Option<GroupOffsets> {
-        self.reader.group.as_ref().map(|group| group.membership.offsets(self.reader.read()))
+        self.core.group.as_ref().map(|group| group.membership.offsets(self.core.consumed_positions()))
     }
 
     /// Discards all positions, so that the next poll resumes at the committed offsets, or else according to
     /// [`Reset`]. Call it if the transaction that processed the polled records was not committed.
     pub fn rewind(&mut self) {
-        self.reader.positions.values_mut().for_each(|position| *position = None);
-        self.reader.out_of_range.clear();
+        self.core.positions.values_mut().for_each(|position| *position = None);
+        self.core.out_of_range.clear();
     }
 
     /// Iterates over the assigned partitions, each with its next offset once that is known.
     pub fn positions(&self) -> impl Iterator<Item = (&Lane, Option<Offset>)> {
-        self.reader.positions.iter().map(|(lane, position)| (lane, position.map(|position| position.offset)))
+        self.core
+            .positions
+            .iter()
+            .map(|(topic_partition, position)| (topic_partition, position.map(|position| position.offset)))
     }
 
     /// Returns the damaged ranges that the consumer has skipped since the last call.
     pub fn take_lost(&mut self) -> Vec<LostRecords> {
-        std::mem::take(&mut self.reader.lost)
+        std::mem::take(&mut self.core.lost)
     }
 
     /// Returns the assigned partition that its broker has been unable to read from disk or object store for the
     /// longest time, and that duration. [`Consumer::poll`] continues to fetch the partition.
     pub fn unreadable(&self) -> Option<(&Lane, Duration)> {
-        let assigned =
-            self.reader.unreadable.iter().filter(|(lane, _)| self.reader.positions.contains_key(lane));
-        assigned.min_by_key(|(_, since)| **since).map(|(lane, since)| (lane, since.elapsed()))
+        let assigned = self
+            .core
+            .unreadable
+            .iter()
+            .filter(|(topic_partition, _)| self.core.positions.contains_key(topic_partition));
+        assigned
+            .min_by_key(|(_, since)| **since)
+            .map(|(topic_partition, since)| (topic_partition, since.elapsed()))
     }
 
     /// Sets the position of a partition to `offset`. Returns `false` if the partition is not assigned to this
     /// consumer.
-    pub fn seek(&mut self, lane: &Lane, offset: Offset) -> bool {
+    pub fn seek(&mut self, topic_partition: &Lane, offset: Offset) -> bool {
         let position = Position { offset, leader_epoch: LeaderEpoch::NONE };
-        match self.reader.positions.get_mut(lane) {
-            Some(at) => {
-                *at = Some(position);
+        match self.core.positions.get_mut(topic_partition) {
+            Some(current) => {
+                *current = Some(position);
                 true
             }
             None => false,
@@ -214,13 +226,13 @@ impl<D: Dial> Consumer<D> {
 
     /// Stops fetching a partition until [`Consumer::resume`] or the group's next rebalance. The position is
     /// retained.
-    pub fn pause(&mut self, lane: &Lane) {
-        self.reader.paused.insert(lane.clone());
+    pub fn pause(&mut self, topic_partition: &Lane) {
+        self.core.paused.insert(topic_partition.clone());
     }
 
     /// Resumes fetching a partition that [`Consumer::pause`] has paused.
-    pub fn resume(&mut self, lane: &Lane) {
-        self.reader.paused.remove(lane);
+    pub fn resume(&mut self, topic_partition: &Lane) {
+        self.core.paused.remove(topic_partition);
     }
 
     /// Fetches the next records. The result may be empty; after a retriable error, it backs off and returns no
@@ -229,28 +241,28 @@ impl<D: Dial> Consumer<D> {
     /// A group's consumer joins on the first poll, and rejoins after each rebalance. Not cancel-safe: positions
     /// may have advanced past records that a dropped call would have returned.
     pub async fn poll(&mut self) -> Result<Vec<ConsumedRecord>, ClientError> {
-        self.reader.poll().await
+        self.core.poll().await
     }
 
     /// Commits the positions of a group's consumer. All records that [`Consumer::poll`] has returned count as
     /// consumed.
     pub async fn commit(&mut self) -> Result<(), ClientError> {
-        self.reader.commit().await
+        self.core.commit().await
     }
 
     /// Commits if automatic commits are enabled, and leaves the group, so that the other members need not wait
     /// for a session timeout.
     pub async fn close(self) -> Result<(), ClientError> {
-        self.reader.close().await
+        self.core.close().await
     }
 }
 
-impl Reader {
-    fn new(
-        cluster: Brokers,
+impl ConsumerCore {
+    fn unpositioned(
+        cluster: ClusterClient,
         options: ConsumerOptions,
         positions: BTreeMap<Lane, Option<Position>>,
-        group: Option<Group>,
+        group: Option<GroupState>,
     ) -> Self {
         Self {
             cluster,
@@ -260,20 +272,20 @@ impl Reader {
             group,
             paused: BTreeSet::new(),
             out_of_range: BTreeSet::new(),
-            looked_at: None,
+            last_leader_lookup: None,
             lost: Vec::new(),
             unreadable: BTreeMap::new(),
             isolation: Isolation::default(),
         }
     }
 
-    fn poll(&mut self) -> Call<'_, Vec<ConsumedRecord>> {
+    fn poll(&mut self) -> ClientFuture<'_, Vec<ConsumedRecord>> {
         Box::pin(async move {
             match self.try_poll().await {
                 Err(error) if error.is_retriable() => {
                     tracing::debug!(%error, "poll failed");
-                    for lane in self.positions.keys() {
-                        self.cluster.forget(&lane.topic);
+                    for topic_partition in self.positions.keys() {
+                        self.cluster.forget(&topic_partition.topic);
                     }
                     sleep(self.cluster.options().retry_backoff).await;
                     Ok(Vec::new())
@@ -283,9 +295,9 @@ impl Reader {
         })
     }
 
-    fn commit(&mut self) -> Call<'_, ()> {
+    fn commit(&mut self) -> ClientFuture<'_, ()> {
         Box::pin(async move {
-            let positions = self.read();
+            let positions = self.consumed_positions();
             let Some(group) = &mut self.group else { return Ok(()) };
             group.committed_at = Instant::now();
             group.membership.commit(&positions).await
@@ -293,13 +305,17 @@ impl Reader {
     }
 
     /// Returns the position after the last consumed record, for each partition whose position is known.
-    fn read(&self) -> BTreeMap<Lane, Position> {
-        self.positions.iter().filter_map(|(lane, at)| Some((lane.clone(), (*at)?))).collect()
+    fn consumed_positions(&self) -> BTreeMap<Lane, Position> {
+        self.positions
+            .iter()
+            .filter_map(|(topic_partition, position)| Some((topic_partition.clone(), (*position)?)))
+            .collect()
     }
 
-    fn close(self) -> Call<'static, ()> {
+    fn close(self) -> ClientFuture<'static, ()> {
         Box::pin(async move {
-            let positions = if self.options.auto_commit.is_some() { self.read() } else { BTreeMap::new() };
+            let positions =
+                if self.options.auto_commit.is_some() { self.consumed_positions() } else { BTreeMap::new() };
             match self.group {
                 Some(group) => group.membership.close(&positions).await,
                 None => Ok(()),
@@ -308,19 +324,20 @@ impl Reader {
     }
 
     async fn try_poll(&mut self) -> Result<Vec<ConsumedRecord>, ClientError> {
-        self.keep_membership().await?;
+        self.maintain_membership().await?;
         self.find_positions().await?;
-        if self.positions.keys().all(|lane| self.paused.contains(lane)) {
+        if self.positions.keys().all(|topic_partition| self.paused.contains(topic_partition)) {
             sleep(self.options.fetch_wait_max).await;
             return Ok(Vec::new());
         }
         self.fetch().await
     }
 
-    async fn keep_membership(&mut self) -> Result<(), ClientError> {
+    async fn maintain_membership(&mut self) -> Result<(), ClientError> {
         let Some(group) = &self.group else { return Ok(()) };
-        let is_due = self.options.auto_commit.is_some_and(|every| group.committed_at.elapsed() >= every);
-        let must_join = group.membership.must_join();
+        let is_due =
+            self.options.auto_commit.is_some_and(|interval| group.committed_at.elapsed() >= interval);
+        let must_join = group.membership.should_join();
         if self.options.auto_commit.is_some() && (is_due || must_join) {
             // Also commit before a rebalance, because another member may resume from these offsets. A rejected
             // commit means that it is too late, and the join reports any lasting error.
@@ -333,8 +350,8 @@ impl Reader {
             self.positions.clear();
             self.paused.clear();
             self.out_of_range.clear();
-            let lanes = group.membership.join().await?;
-            self.positions = lanes.into_iter().map(|lane| (lane, None)).collect();
+            let partitions = group.membership.join().await?;
+            self.positions = partitions.into_iter().map(|lane| (lane, None)).collect();
         }
         Ok(())
     }
@@ -342,28 +359,33 @@ impl Reader {
     /// Initialises the partitions that have no position, from the committed offset or else according to
     /// [`Reset`].
     async fn find_positions(&mut self) -> Result<(), ClientError> {
-        let unknown = |positions: &BTreeMap<Lane, Option<Position>>| -> Vec<Lane> {
-            positions.iter().filter(|(_, at)| at.is_none()).map(|(lane, _)| lane.clone()).collect()
+        let without_position = |positions: &BTreeMap<Lane, Option<Position>>| -> Vec<Lane> {
+            positions
+                .iter()
+                .filter(|(_, current)| current.is_none())
+                .map(|(topic_partition, _)| topic_partition.clone())
+                .collect()
         };
-        let lanes = unknown(&self.positions);
-        if lanes.is_empty() {
+        let partitions = without_position(&self.positions);
+        if partitions.is_empty() {
             return Ok(());
         }
         if let Some(group) = &mut self.group {
-            for (lane, position) in group.membership.committed(&lanes).await? {
-                if !self.out_of_range.contains(&lane) {
-                    self.positions.insert(lane, Some(position));
+            for (topic_partition, position) in group.membership.committed(&partitions).await? {
+                if !self.out_of_range.contains(&topic_partition) {
+                    self.positions.insert(topic_partition, Some(position));
                 }
             }
         }
-        let (gone, new): (Vec<_>, Vec<_>) =
-            unknown(&self.positions).into_iter().partition(|lane| self.out_of_range.contains(lane));
-        self.reset(&gone, self.out_of_range_reset).await?;
-        self.reset(&new, self.options.reset).await
+        let (out_of_range, unpositioned): (Vec<_>, Vec<_>) = without_position(&self.positions)
+            .into_iter()
+            .partition(|topic_partition| self.out_of_range.contains(topic_partition));
+        self.reset(&out_of_range, self.out_of_range_reset).await?;
+        self.reset(&unpositioned, self.options.reset).await
     }
 
-    async fn reset(&mut self, lanes: &[Lane], reset: Reset) -> Result<(), ClientError> {
-        if lanes.is_empty() {
+    async fn reset(&mut self, partitions: &[Lane], reset: Reset) -> Result<(), ClientError> {
+        if partitions.is_empty() {
             return Ok(());
         }
         let timestamp = match reset {
@@ -372,7 +394,8 @@ impl Reader {
             Reset::Refuse => return Err(ClientError::kafka(ErrorCode::OffsetOutOfRange)),
         };
         let found =
-            offsets::list_boxed(&self.cluster, lanes.iter().collect(), timestamp, self.isolation).await?;
+            offsets::list_boxed(&self.cluster, partitions.iter().collect(), timestamp, self.isolation)
+                .await?;
         for (lane, found) in found.offsets {
             let position = Position { offset: found.offset, leader_epoch: LeaderEpoch::NONE };
             self.out_of_range.remove(&lane);
@@ -391,21 +414,21 @@ impl Reader {
 
     /// Sends one fetch request to each leader concurrently, and collects the records.
     async fn fetch(&mut self) -> Result<Vec<ConsumedRecord>, ClientError> {
-        let mut begun = Vec::new();
+        let mut in_flight = Vec::new();
         for (leader, request) in self.fetch_requests().await? {
-            begun.push(self.cluster.broker(leader).await?.begin(&request).await?);
+            in_flight.push(self.cluster.broker(leader).await?.begin(&request).await?);
         }
         let mut records = Vec::new();
-        let mut failed = None;
-        for pending in begun {
-            let read = match pending.answer().await {
-                Ok(answer) => self.take_answer(answer, &mut records),
+        let mut failure = None;
+        for pending in in_flight {
+            let result = match pending.answer().await {
+                Ok(response) => self.handle_fetch_response(response, &mut records),
                 Err(error) => Err(error),
             };
             // Return the records from the other leaders even if this fetch failed.
-            failed = read.err().or(failed);
+            failure = result.err().or(failure);
         }
-        match failed {
+        match failure {
             Some(error) if records.is_empty() => Err(error),
             _ => Ok(records),
         }
@@ -415,26 +438,35 @@ impl Reader {
         let mut requests = BTreeMap::new();
         let mut topic: Option<Arc<Topic>> = None;
         let mut leaderless = None;
-        for (lane, position) in self.positions.iter().filter(|(lane, _)| !self.paused.contains(lane)) {
+        for (topic_partition, position) in
+            self.positions.iter().filter(|(topic_partition, _)| !self.paused.contains(topic_partition))
+        {
             let Some(position) = position else { continue };
-            let known = match topic.take_if(|topic| *topic.name == *lane.topic) {
-                Some(known) => known,
-                None => self.cluster.topic(&lane.topic).await?,
+            let metadata = match topic.take_if(|topic| *topic.name == *topic_partition.topic) {
+                Some(metadata) => metadata,
+                None => self.cluster.topic(&topic_partition.topic).await?,
             };
-            match known.leader(lane.partition) {
+            match metadata.leader(topic_partition.partition) {
                 Ok((leader, epoch)) => {
                     let request = requests
                         .entry(leader)
                         .or_insert_with(|| fetch_request(&self.options, self.isolation));
-                    add(request, &known, lane.partition, epoch, position, self.options.partition_bytes_max);
+                    add_partition(
+                        request,
+                        &metadata,
+                        topic_partition.partition,
+                        epoch,
+                        position,
+                        self.options.partition_bytes_max,
+                    );
                 }
-                Err(error) => leaderless = Some((lane.topic.clone(), error)),
+                Err(error) => leaderless = Some((topic_partition.topic.clone(), error)),
             }
-            topic = Some(known);
+            topic = Some(metadata);
         }
         match leaderless {
             Some((_, error)) if requests.is_empty() => return Err(error),
-            Some((topic, _)) => self.look_for_leader(&topic).await,
+            Some((topic, _)) => self.refresh_leaders(&topic).await,
             None => {}
         }
         Ok(requests)
@@ -442,58 +474,64 @@ impl Reader {
 
     /// Refreshes the metadata of a topic with a leaderless partition, at most once per maximum retry backoff,
     /// while other partitions are still fetched.
-    async fn look_for_leader(&mut self, topic: &str) {
-        if self.looked_at.is_some_and(|at| at.elapsed() < self.cluster.options().retry_backoff_max) {
+    async fn refresh_leaders(&mut self, topic: &str) {
+        if self
+            .last_leader_lookup
+            .is_some_and(|last_lookup| last_lookup.elapsed() < self.cluster.options().retry_backoff_max)
+        {
             return;
         }
-        self.looked_at = Some(Instant::now());
-        if let Err(error) = self.cluster.ask_for_topic(topic).await {
+        self.last_leader_lookup = Some(Instant::now());
+        if let Err(error) = self.cluster.fetch_topic(topic).await {
             tracing::debug!(topic, %error, "leader lookup failed");
         }
     }
 
-    fn take_answer(
+    fn handle_fetch_response(
         &mut self,
-        answer: FetchResponse,
+        response: FetchResponse,
         records: &mut Vec<ConsumedRecord>,
     ) -> Result<(), ClientError> {
-        if answer.error_code.is_error() {
-            return Err(ClientError::kafka(answer.error_code));
+        if response.error_code.is_error() {
+            return Err(ClientError::kafka(response.error_code));
         }
-        let mut failed = None;
-        for topic in answer.responses {
+        let mut failure = None;
+        for topic in response.responses {
             // From version 13 on, responses identify topics by id instead of name (KIP-516).
-            let named = (!topic.topic.is_empty()).then_some(topic.topic);
-            let Some(name) = named.or_else(|| self.cluster.topic_name(topic.topic_id)) else { continue };
+            let response_name = (!topic.topic.is_empty()).then_some(topic.topic);
+            let Some(name) = response_name.or_else(|| self.cluster.topic_name(topic.topic_id)) else {
+                continue;
+            };
             let name: Arc<str> = name.into();
             for partition in topic.partitions {
-                let lane = Lane { topic: name.clone(), partition: PartitionIndex(partition.partition_index) };
-                failed = self.take_partition(lane, partition, records).err().or(failed);
+                let topic_partition =
+                    Lane { topic: name.clone(), partition: PartitionIndex(partition.partition_index) };
+                failure = self.handle_partition_data(topic_partition, partition, records).err().or(failure);
             }
         }
-        failed.map_or(Ok(()), Err)
+        failure.map_or(Ok(()), Err)
     }
 
-    fn take_partition(
+    fn handle_partition_data(
         &mut self,
-        lane: Lane,
+        topic_partition: Lane,
         data: PartitionData,
         records: &mut Vec<ConsumedRecord>,
     ) -> Result<(), ClientError> {
-        let Some(at) = self.positions.get_mut(&lane) else { return Ok(()) };
-        let Some(position) = *at else { return Ok(()) };
+        let Some(current) = self.positions.get_mut(&topic_partition) else { return Ok(()) };
+        let Some(position) = *current else { return Ok(()) };
         if data.error_code == ErrorCode::KafkaStorageError {
-            self.unreadable.entry(lane.clone()).or_insert_with(Instant::now);
+            self.unreadable.entry(topic_partition.clone()).or_insert_with(Instant::now);
         } else {
-            self.unreadable.remove(&lane);
+            self.unreadable.remove(&topic_partition);
         }
         match data.error_code {
             ErrorCode::None => {}
             ErrorCode::OffsetOutOfRange => {
                 // The log start has advanced or the log was truncated, so the position must be reset according
                 // to `Reset`.
-                *at = None;
-                self.out_of_range.insert(lane);
+                *current = None;
+                self.out_of_range.insert(topic_partition);
                 return match self.out_of_range_reset {
                     Reset::Refuse => Err(ClientError::kafka(ErrorCode::OffsetOutOfRange)),
                     _ => Ok(()),
@@ -501,16 +539,16 @@ impl Reader {
             }
             ErrorCode::CorruptMessage if Offset(data.readable_from) > position.offset => {
                 let next = Offset(data.readable_from);
-                let lost = LostRecords { lane, first: position.offset, next };
+                let lost = LostRecords { lane: topic_partition, first: position.offset, next };
                 if !self.options.skips_lost {
                     return Err(ClientError::Lost(lost));
                 }
-                *at = Some(Position { offset: next, leader_epoch: LeaderEpoch::NONE });
+                *current = Some(Position { offset: next, leader_epoch: LeaderEpoch::NONE });
                 self.lost.push(lost);
                 return Ok(());
             }
             code => {
-                self.cluster.forget(&lane.topic);
+                self.cluster.forget(&topic_partition.topic);
                 return Err(ClientError::kafka(code));
             }
         }
@@ -518,7 +556,7 @@ impl Reader {
             // The log was truncated, and no longer contains the records consumed beyond this offset (KIP-595,
             // KIP-320).
             let offset = Offset(data.diverging_epoch.end_offset).min(position.offset);
-            *at = Some(Position { offset, leader_epoch: LeaderEpoch::NONE });
+            *current = Some(Position { offset, leader_epoch: LeaderEpoch::NONE });
             return Ok(());
         }
         let aborted = data
@@ -528,9 +566,9 @@ impl Reader {
             .map(|aborted| (Offset(aborted.first_offset), ProducerId(aborted.producer_id)));
         let fetched = consumer::read_committed(data.records.unwrap_or_default(), position, aborted.collect())
             .map_err(|error| ClientError::Kafka(ErrorCode::CorruptMessage, Some(error.to_string())))?;
-        *at = Some(fetched.position);
+        *current = Some(fetched.position);
         records.extend(fetched.records.into_iter().map(|record| ConsumedRecord {
-            lane: lane.clone(),
+            lane: topic_partition.clone(),
             offset: record.offset,
             timestamp: record.timestamp,
             key: record.key,
@@ -552,7 +590,7 @@ fn fetch_request(options: &ConsumerOptions, isolation: Isolation) -> FetchReques
 }
 
 /// Adds a partition to a fetch request, reusing the last topic entry if it is for the same topic.
-fn add(
+fn add_partition(
     request: &mut FetchRequest,
     topic: &Topic,
     partition: PartitionIndex,

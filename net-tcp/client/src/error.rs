@@ -104,11 +104,11 @@ impl fmt::Display for ClientError {
             Self::FrameLength(length) => write!(f, "an answer of {length} bytes"),
             Self::Kafka(code, Some(message)) => write!(f, "{code}: {message}"),
             Self::Kafka(code, None) => write!(f, "{code}"),
-            Self::Security(why) => f.write_str(why),
+            Self::Security(reason) => f.write_str(reason),
             Self::Lost(lost) => lost.fmt(f),
             Self::Address(address) => write!(f, "{address:?} is not host:port"),
-            Self::WrongAddress { told, by, why } => {
-                write!(f, "the broker at {by} tells clients to connect to {told}, and that fails: {why}")
+            Self::WrongAddress { told, by, why: reason } => {
+                write!(f, "the broker at {by} tells clients to connect to {told}, and that fails: {reason}")
             }
         }
     }

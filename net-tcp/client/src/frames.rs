@@ -4,29 +4,29 @@ use crate::ClientError;
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-const PREFIX: usize = 4;
+const LENGTH_PREFIX_BYTES: usize = 4;
 /// The first byte of a TLS alert record, which a TLS listener sends in response to a plaintext request.
 const TLS_ALERT: u8 = 0x15;
 /// The minimum buffer space reserved for a read, so that one read can return several short responses.
 const READ_BYTES_MIN: usize = 4 << 10;
 /// The most memory reserved on the basis of a frame's declared length alone. Beyond this, the buffer grows in
 /// proportion to the bytes received.
-const TRUSTED_BYTES_MAX: usize = 4 << 20;
+const PREALLOCATED_BYTES_MAX: usize = 4 << 20;
 
-pub(crate) struct Frames<R> {
+pub(crate) struct FrameReader<R> {
     reader: R,
     buf: BytesMut,
     frame_bytes_max: usize,
 }
 
-impl<R: AsyncRead + Unpin> Frames<R> {
+impl<R: AsyncRead + Unpin> FrameReader<R> {
     pub(crate) fn new(reader: R, frame_bytes_max: usize) -> Self {
         Self { reader, buf: BytesMut::new(), frame_bytes_max }
     }
 
     /// Reads the next response frame, and returns it without its length prefix.
     pub(crate) async fn next(&mut self) -> Result<Bytes, ClientError> {
-        self.fill(PREFIX).await?;
+        self.fill(LENGTH_PREFIX_BYTES).await?;
         if let [TLS_ALERT, 3, 0..=4, 0, ..] = self.buf[..] {
             return Err(ClientError::Security(
                 "this listener speaks TLS: set security.protocol to SSL or SASL_SSL".to_owned(),
@@ -41,9 +41,10 @@ impl<R: AsyncRead + Unpin> Frames<R> {
 
     async fn fill(&mut self, bytes: usize) -> Result<(), ClientError> {
         while self.buf.len() < bytes {
-            let have = self.buf.len();
-            if self.buf.capacity() == have {
-                self.buf.reserve((bytes - have).clamp(READ_BYTES_MIN, have.max(TRUSTED_BYTES_MAX)));
+            let buffered = self.buf.len();
+            if self.buf.capacity() == buffered {
+                self.buf
+                    .reserve((bytes - buffered).clamp(READ_BYTES_MIN, buffered.max(PREALLOCATED_BYTES_MAX)));
             }
             if self.reader.read_buf(&mut self.buf).await? == 0 {
                 return Err(ClientError::Closed);
@@ -58,10 +59,10 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn answers_come_whole_however_they_are_cut() {
+    async fn frames_are_reassembled_at_any_split_point() {
         let sent = b"\0\0\0\x03one\0\0\0\0\0\0\0\x05three";
-        for cut in 0..sent.len() {
-            let mut frames = Frames::new(AsyncReadExt::chain(&sent[..cut], &sent[cut..]), 5);
+        for split in 0..sent.len() {
+            let mut frames = FrameReader::new(AsyncReadExt::chain(&sent[..split], &sent[split..]), 5);
             for expected in ["one", "", "three"] {
                 assert_eq!(frames.next().await.expect("the frame is complete"), expected);
             }
@@ -70,11 +71,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_length_alone_costs_bounded_memory() {
+    async fn declared_length_allocates_bounded_memory() {
         let sent = [&(1i32 << 30).to_be_bytes()[..], &[0; 10_000]].concat();
-        let mut frames = Frames::new(&sent[..], usize::MAX);
+        let mut frames = FrameReader::new(&sent[..], usize::MAX);
         assert!(matches!(frames.next().await, Err(ClientError::Closed)));
-        assert!(frames.buf.capacity() <= 2 * TRUSTED_BYTES_MAX);
-        assert!(matches!(Frames::new(&sent[..], 100).next().await, Err(ClientError::FrameLength(_))));
+        assert!(frames.buf.capacity() <= 2 * PREALLOCATED_BYTES_MAX);
+        assert!(matches!(FrameReader::new(&sent[..], 100).next().await, Err(ClientError::FrameLength(_))));
     }
 }

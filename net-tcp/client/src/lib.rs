@@ -65,7 +65,7 @@ use tokio::net::TcpStream;
 
 /// A boxed future that yields `T` or a client error. The compiler regenerates the future of an `async fn` in
 /// each crate that awaits it, whereas a boxed future is compiled only in this crate.
-type Call<'a, T> = Pin<Box<dyn Future<Output = Result<T, ClientError>> + Send + 'a>>;
+type ClientFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, ClientError>> + Send + 'a>>;
 
 /// Opens a client's connections to brokers, for example over TCP or TLS.
 pub trait Dial: Send + Sync + 'static {

@@ -3,7 +3,7 @@
 use crate::{ClientError, Connection};
 use highwater_core::security::Secret;
 use highwater_core::security::sasl::Mechanism;
-use highwater_core::security::scram::{ClientFirst, Hash, SALT_BYTES, letters};
+use highwater_core::security::scram::{ClientFirst, Hash, SALT_BYTES, to_alphanumeric};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest};
 use ring::rand::SystemRandom;
@@ -14,7 +14,7 @@ use std::time::Duration;
 /// Returns a random alphanumeric string with more than 128 bits of entropy, for nonces, salts and passwords.
 pub fn random_text() -> String {
     let random = ring::rand::generate::<[u8; SALT_BYTES]>(&SystemRandom::new());
-    letters(&random.expect("the operating system provides random numbers").expose())
+    to_alphanumeric(&random.expect("the operating system provides random numbers").expose())
 }
 
 /// Provides a client's tokens for SASL OAUTHBEARER.
@@ -47,40 +47,45 @@ impl Login {
 
     /// Authenticates `connection`. Returns the session lifetime, or `None` if the session does not expire
     /// (KIP-368).
-    pub(crate) async fn run(&self, connection: &Connection) -> Result<Option<Duration>, ClientError> {
-        self.shake_hands(connection).await?;
-        let last = match self {
+    pub(crate) async fn authenticate(
+        &self,
+        connection: &Connection,
+    ) -> Result<Option<Duration>, ClientError> {
+        self.handshake(connection).await?;
+        let final_response = match self {
             Self::Plain(user, password) => {
-                say(connection, [b"\0", user.as_bytes(), b"\0", &password.0].concat()).await?
+                send_auth_bytes(connection, [b"\0", user.as_bytes(), b"\0", &password.0].concat()).await?
             }
             Self::Scram(hash, user, password) | Self::DelegationToken(hash, user, password) => {
-                let first = ClientFirst::new(user, matches!(self, Self::DelegationToken(..)), random_text());
-                scram(connection, *hash, &first, password).await?
+                let client_first =
+                    ClientFirst::new(user, matches!(self, Self::DelegationToken(..)), random_text());
+                scram(connection, *hash, &client_first, password).await?
             }
             Self::Bearer(source) => {
                 let token = source.clone().token().await.map_err(ClientError::Security)?;
-                let last = say(connection, format!("n,,\x01auth=Bearer {token}\x01\x01").into()).await?;
-                if !last.auth_bytes.is_empty() {
+                let final_response =
+                    send_auth_bytes(connection, format!("n,,\x01auth=Bearer {token}\x01\x01").into()).await?;
+                if !final_response.auth_bytes.is_empty() {
                     return Err(ClientError::Security(format!(
                         "the broker refuses the token: {}",
-                        String::from_utf8_lossy(&last.auth_bytes)
+                        String::from_utf8_lossy(&final_response.auth_bytes)
                     )));
                 }
-                last
+                final_response
             }
         };
-        Ok((last.session_lifetime_ms > 0)
-            .then(|| Duration::from_millis(last.session_lifetime_ms.unsigned_abs())))
+        Ok((final_response.session_lifetime_ms > 0)
+            .then(|| Duration::from_millis(final_response.session_lifetime_ms.unsigned_abs())))
     }
 
-    async fn shake_hands(&self, connection: &Connection) -> Result<(), ClientError> {
+    async fn handshake(&self, connection: &Connection) -> Result<(), ClientError> {
         let mechanism = self.mechanism().name();
-        let answer = connection.send(&SaslHandshakeRequest { mechanism: mechanism.to_owned() }).await?;
-        Err(ClientError::Security(match answer.error_code {
+        let response = connection.send(&SaslHandshakeRequest { mechanism: mechanism.to_owned() }).await?;
+        Err(ClientError::Security(match response.error_code {
             ErrorCode::None => return Ok(()),
             ErrorCode::UnsupportedSaslMechanism => format!(
                 "sasl.mechanism is {mechanism}, and this listener has only {}",
-                answer.mechanisms.join(", ")
+                response.mechanisms.join(", ")
             ),
             ErrorCode::IllegalSaslState => {
                 "this listener has no SASL: set security.protocol to PLAINTEXT or SSL".to_owned()
@@ -90,25 +95,33 @@ impl Login {
     }
 }
 
-async fn say(connection: &Connection, message: Vec<u8>) -> Result<SaslAuthenticateResponse, ClientError> {
-    let answer = connection.send(&SaslAuthenticateRequest { auth_bytes: message.into() }).await?;
-    match answer.error_code {
-        ErrorCode::None => Ok(answer),
-        code => Err(ClientError::Security(answer.error_message.unwrap_or_else(|| code.to_string()))),
+async fn send_auth_bytes(
+    connection: &Connection,
+    message: Vec<u8>,
+) -> Result<SaslAuthenticateResponse, ClientError> {
+    let response = connection.send(&SaslAuthenticateRequest { auth_bytes: message.into() }).await?;
+    match response.error_code {
+        ErrorCode::None => Ok(response),
+        code => Err(ClientError::Security(response.error_message.unwrap_or_else(|| code.to_string()))),
     }
 }
 
 async fn scram(
     connection: &Connection,
     hash: Hash,
-    first: &ClientFirst,
+    client_first: &ClientFirst,
     password: &Secret,
 ) -> Result<SaslAuthenticateResponse, ClientError> {
-    let impostor =
+    let unverified_broker =
         || ClientError::Security("the broker has not proved that it knows the password".to_owned());
-    let challenge = say(connection, first.message().into()).await?.auth_bytes;
-    let (proof, expected) =
-        first.prove(hash, password, &String::from_utf8_lossy(&challenge)).ok_or_else(impostor)?;
-    let last = say(connection, proof.into()).await?;
-    if last.auth_bytes.starts_with(expected.as_bytes()) { Ok(last) } else { Err(impostor()) }
+    let challenge = send_auth_bytes(connection, client_first.message().into()).await?.auth_bytes;
+    let (proof, expected) = client_first
+        .prove(hash, password, &String::from_utf8_lossy(&challenge))
+        .ok_or_else(unverified_broker)?;
+    let final_response = send_auth_bytes(connection, proof.into()).await?;
+    if final_response.auth_bytes.starts_with(expected.as_bytes()) {
+        Ok(final_response)
+    } else {
+        Err(unverified_broker())
+    }
 }

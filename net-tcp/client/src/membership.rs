@@ -5,9 +5,9 @@
 //! heartbeats and records when the generation ends. The owner of the membership polls
 //! [`GroupMembership::should_join`] and then rejoins.
 
-use super::cluster::Brokers;
+use super::cluster::ClusterClient;
 use super::{ClientError, Connection, GroupOffsets};
-use highwater_core::client::consumer::{Assignment, Position, Subscriber, assign_ranges};
+use highwater_core::client::consumer::{PartitionAssignment, Position, Subscriber, assign_ranges};
 use highwater_core::client::producer::Lane;
 use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex};
 use highwater_core::sorted::SortedMap;
@@ -30,7 +30,7 @@ use tokio::time::{sleep, timeout};
 const PROTOCOL_TYPE: &str = "consumer";
 const PROTOCOL: &str = "range";
 /// How long a closing member retries its final commit and its LeaveGroup request.
-const CLOSE_MAX: Duration = Duration::from_secs(5);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The encoding version for subscriptions and assignments; all Kafka clients can read it.
 const CONSUMER_PROTOCOL_VERSION: i16 = 0;
 
@@ -63,35 +63,35 @@ impl MembershipOptions {
 }
 
 #[derive(Debug)]
-pub(super) struct Membership {
-    cluster: Brokers,
+pub(super) struct GroupMembership {
+    cluster: ClusterClient,
     options: MembershipOptions,
     topics: Vec<String>,
     /// A dedicated connection to the coordinator. A join blocks until the slowest member has joined, and would
     /// delay all later responses on a shared connection.
     coordinator: Option<Connection>,
     member_id: String,
-    generation: Option<Generation>,
+    generation: Option<GroupGeneration>,
 }
 
 #[derive(Debug)]
-struct Generation {
+struct GroupGeneration {
     id: i32,
     /// Set when a heartbeat reports a rebalance, is rejected, or cannot reach the coordinator.
-    is_over: Arc<AtomicBool>,
+    is_ended: Arc<AtomicBool>,
     /// Dropping this sender, together with the generation, stops the heartbeat task.
-    _heartbeats: oneshot::Sender<()>,
+    _stop_heartbeats: oneshot::Sender<()>,
 }
 
-impl Membership {
-    pub(super) fn new(cluster: Brokers, options: MembershipOptions, topics: Vec<String>) -> Self {
+impl GroupMembership {
+    pub(super) fn new(cluster: ClusterClient, options: MembershipOptions, topics: Vec<String>) -> Self {
         Self { cluster, options, topics, coordinator: None, member_id: String::new(), generation: None }
     }
 
     /// Whether the member must join the group before it fetches, because it has no generation or its generation
     /// has ended.
-    pub(super) fn must_join(&self) -> bool {
-        self.generation.as_ref().is_none_or(|generation| generation.is_over.load(Relaxed))
+    pub(super) fn should_join(&self) -> bool {
+        self.generation.as_ref().is_none_or(|generation| generation.is_ended.load(Relaxed))
     }
 
     /// Combines `positions` with this member's identity, for a transactional offset commit. Without a
@@ -114,8 +114,8 @@ impl Membership {
             let coordinator = self.coordinator().await?;
             match self.try_join(&coordinator).await {
                 Ok((generation_id, assignment)) => {
-                    self.begin_generation(coordinator, generation_id);
-                    return Ok(lanes(&assignment));
+                    self.start_generation(coordinator, generation_id);
+                    return Ok(assigned_partitions(&assignment));
                 }
                 // The coordinator issued a member id to rejoin with (KIP-394), or another member joined
                 // meanwhile.
@@ -131,7 +131,10 @@ impl Membership {
         }
     }
 
-    async fn try_join(&mut self, coordinator: &Connection) -> Result<(i32, Assignment), ClientError> {
+    async fn try_join(
+        &mut self,
+        coordinator: &Connection,
+    ) -> Result<(i32, PartitionAssignment), ClientError> {
         let subscription = ConsumerProtocolSubscription { topics: self.topics.clone(), ..Default::default() };
         let metadata = subscription.to_versioned_bytes(CONSUMER_PROTOCOL_VERSION)?;
         let joined = coordinator
@@ -149,7 +152,7 @@ impl Membership {
         if joined.error_code == ErrorCode::MemberIdRequired {
             self.member_id.clone_from(&joined.member_id);
         }
-        refused(joined.error_code)?;
+        check_error_code(joined.error_code)?;
         self.member_id.clone_from(&joined.member_id);
         let is_leader = joined.leader == joined.member_id;
         let assignments = if is_leader { self.assign(&joined).await? } else { Vec::new() };
@@ -164,8 +167,8 @@ impl Membership {
                 assignments,
             })
             .await?;
-        refused(synced.error_code)?;
-        let mut assignment = Assignment::new();
+        check_error_code(synced.error_code)?;
+        let mut assignment = PartitionAssignment::new();
         if !synced.assignment.is_empty() {
             let (assigned, _) = ConsumerProtocolAssignment::from_versioned_bytes(&synced.assignment)?;
             for topic in assigned.assigned_partitions {
@@ -211,68 +214,78 @@ impl Membership {
             .collect()
     }
 
-    fn begin_generation(&mut self, coordinator: Connection, id: i32) {
+    fn start_generation(&mut self, coordinator: Connection, id: i32) {
         let request = HeartbeatRequest {
             group_id: self.options.group_id.clone(),
             generation_id: id,
             member_id: self.member_id.clone(),
             group_instance_id: self.options.instance_id.clone(),
         };
-        let is_over = Arc::new(AtomicBool::new(false));
-        let (ends, ended) = oneshot::channel();
-        let (over, interval) = (is_over.clone(), self.options.heartbeat_interval);
+        let is_ended = Arc::new(AtomicBool::new(false));
+        let (stop_sender, stop_receiver) = oneshot::channel();
+        let (ended_flag, interval) = (is_ended.clone(), self.options.heartbeat_interval);
         tokio::spawn(async move {
             tokio::select! {
                 biased;
-                _ = ended => {}
-                () = send_heartbeats(&coordinator, &request, interval, &over) => over.store(true, Relaxed),
+                _ = stop_receiver => {}
+                () = send_heartbeats(&coordinator, &request, interval, &ended_flag) => ended_flag.store(true, Relaxed),
             }
         });
-        self.generation = Some(Generation { id, is_over, _heartbeats: ends });
+        self.generation = Some(GroupGeneration { id, is_ended, _stop_heartbeats: stop_sender });
     }
 
     /// Fetches the group's committed offsets for `partitions`. Partitions without a committed offset are
     /// omitted.
-    pub(super) async fn committed(&mut self, lanes: &[Lane]) -> Result<Vec<(Lane, Position)>, ClientError> {
+    pub(super) async fn committed(
+        &mut self,
+        partitions: &[Lane],
+    ) -> Result<Vec<(Lane, Position)>, ClientError> {
         let mut by_topic: SortedMap<&str, Vec<i32>> = SortedMap::new();
-        for lane in lanes {
-            by_topic.entry(&lane.topic).or_default().push(lane.partition.0);
+        for topic_partition in partitions {
+            by_topic.entry(&topic_partition.topic).or_default().push(topic_partition.partition.0);
         }
-        let (mut older, mut newer) = (Vec::new(), Vec::new());
+        let (mut legacy_topics, mut group_topics) = (Vec::new(), Vec::new());
         for (name, partition_indexes) in by_topic {
             let topic_id = self.cluster.topic(name).await?.id;
             let name = name.to_string();
-            older.push(OffsetFetchRequestTopic {
+            legacy_topics.push(OffsetFetchRequestTopic {
                 name: name.clone(),
                 partition_indexes: partition_indexes.clone(),
             });
-            newer.push(OffsetFetchRequestTopics { name, topic_id, partition_indexes });
+            group_topics.push(OffsetFetchRequestTopics { name, topic_id, partition_indexes });
         }
         let group_id = self.options.group_id.clone();
         let group = OffsetFetchRequestGroup {
             group_id: group_id.clone(),
             member_id: None,
-            topics: Some(newer),
+            topics: Some(group_topics),
             ..Default::default()
         };
-        let request =
-            OffsetFetchRequest { group_id, topics: Some(older), groups: vec![group], require_stable: true };
-        let answer = self.coordinator().await?.send(&request).await?;
+        let request = OffsetFetchRequest {
+            group_id,
+            topics: Some(legacy_topics),
+            groups: vec![group],
+            require_stable: true,
+        };
+        let response = self.coordinator().await?.send(&request).await?;
         // Before version 8 the response has one top-level error code; later versions have one per group.
-        let codes = answer.groups.iter().map(|group| group.error_code);
-        codes.chain([answer.error_code]).try_for_each(|code| self.heed(code))?;
-        let mut found = Vec::new();
-        let mut take = |topic: &str, partition, code, offset, epoch| {
-            refused(code)?;
+        let codes = response.groups.iter().map(|group| group.error_code);
+        codes.chain([response.error_code]).try_for_each(|code| self.handle_error_code(code))?;
+        let mut positions = Vec::new();
+        let mut add_position = |topic: &str, partition, code, offset, epoch| {
+            check_error_code(code)?;
             if offset >= 0 {
-                let lane = Lane { topic: topic.into(), partition: PartitionIndex(partition) };
-                found.push((lane, Position { offset: Offset(offset), leader_epoch: LeaderEpoch(epoch) }));
+                let topic_partition = Lane { topic: topic.into(), partition: PartitionIndex(partition) };
+                positions.push((
+                    topic_partition,
+                    Position { offset: Offset(offset), leader_epoch: LeaderEpoch(epoch) },
+                ));
             }
             Ok::<(), ClientError>(())
         };
-        for topic in &answer.topics {
+        for topic in &response.topics {
             for p in &topic.partitions {
-                take(
+                add_position(
                     &topic.name,
                     p.partition_index,
                     p.error_code,
@@ -281,7 +294,7 @@ impl Membership {
                 )?;
             }
         }
-        for group in &answer.groups {
+        for group in &response.groups {
             for topic in &group.topics {
                 // From version 10 on, responses identify topics by id instead of name.
                 let name = match topic.name.is_empty() {
@@ -289,7 +302,7 @@ impl Membership {
                     false => topic.name.clone(),
                 };
                 for p in &topic.partitions {
-                    take(
+                    add_position(
                         &name,
                         p.partition_index,
                         p.error_code,
@@ -299,7 +312,7 @@ impl Membership {
                 }
             }
         }
-        Ok(found)
+        Ok(positions)
     }
 
     /// Commits `positions` in the current generation. Does nothing if the member has no generation.
@@ -310,15 +323,15 @@ impl Membership {
         }
         let generation_id = generation.id;
         let mut topics: Vec<OffsetCommitRequestTopic> = Vec::new();
-        for (lane, position) in positions {
-            if topics.last().is_none_or(|topic| *topic.name != *lane.topic) {
-                let topic_id = self.cluster.topic(&lane.topic).await?.id;
-                let name = lane.topic.to_string();
+        for (topic_partition, position) in positions {
+            if topics.last().is_none_or(|topic| *topic.name != *topic_partition.topic) {
+                let topic_id = self.cluster.topic(&topic_partition.topic).await?.id;
+                let name = topic_partition.topic.to_string();
                 topics.push(OffsetCommitRequestTopic { name, topic_id, partitions: Vec::new() });
             }
             let partitions = &mut topics.last_mut().expect("the topic entry exists").partitions;
             partitions.push(OffsetCommitRequestPartition {
-                partition_index: lane.partition.0,
+                partition_index: topic_partition.partition.0,
                 committed_offset: position.offset.0,
                 committed_leader_epoch: position.leader_epoch.0,
                 committed_metadata: None,
@@ -332,32 +345,32 @@ impl Membership {
             topics,
             ..Default::default()
         };
-        let answer = self.coordinator().await?.send(&request).await?;
-        let mut codes = answer.topics.iter().flat_map(|topic| &topic.partitions).map(|p| p.error_code);
-        codes.try_for_each(|code| self.heed(code))
+        let response = self.coordinator().await?.send(&request).await?;
+        let mut codes = response.topics.iter().flat_map(|topic| &topic.partitions).map(|p| p.error_code);
+        codes.try_for_each(|code| self.handle_error_code(code))
     }
 
     /// Commits `positions` and leaves the group. Both steps are retried after retriable errors, such as a
     /// coordinator change, for at most `CLOSE_TIMEOUT` in total.
     pub(super) async fn close(mut self, positions: &BTreeMap<Lane, Position>) -> Result<(), ClientError> {
-        let closes = async {
+        let commit_and_leave = async {
             let committed = loop {
                 match self.commit(positions).await {
-                    Err(error) if error.is_retriable() => self.lose_coordinator().await,
+                    Err(error) if error.is_retriable() => self.reset_coordinator().await,
                     result => break result,
                 }
             };
             loop {
                 match self.leave().await {
-                    Err(error) if error.is_retriable() => self.lose_coordinator().await,
+                    Err(error) if error.is_retriable() => self.reset_coordinator().await,
                     result => break committed.and(result),
                 }
             }
         };
-        timeout(CLOSE_MAX, closes).await.unwrap_or(Err(ClientError::TimedOut))
+        timeout(CLOSE_TIMEOUT, commit_and_leave).await.unwrap_or(Err(ClientError::TimedOut))
     }
 
-    async fn lose_coordinator(&mut self) {
+    async fn reset_coordinator(&mut self) {
         self.coordinator = None;
         sleep(self.cluster.options().retry_backoff).await;
     }
@@ -377,18 +390,18 @@ impl Membership {
                 reason: Some("it closes".into()),
             }],
         };
-        let answer = self.coordinator().await?.send(&request).await?;
-        refused(answer.error_code)?;
-        match answer.members.first().map(|member| member.error_code) {
+        let response = self.coordinator().await?.send(&request).await?;
+        check_error_code(response.error_code)?;
+        match response.members.first().map(|member| member.error_code) {
             // The coordinator has already removed the member.
             Some(ErrorCode::UnknownMemberId) | None => Ok(()),
-            Some(code) => refused(code),
+            Some(code) => check_error_code(code),
         }
     }
 
     /// Converts an error code into a result, and discards the coordinator connection or the generation if the
     /// code shows that it is no longer valid.
-    fn heed(&mut self, code: ErrorCode) -> Result<(), ClientError> {
+    fn handle_error_code(&mut self, code: ErrorCode) -> Result<(), ClientError> {
         match code {
             ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable => self.coordinator = None,
             ErrorCode::UnknownMemberId
@@ -397,7 +410,7 @@ impl Membership {
             | ErrorCode::FencedInstanceId => self.generation = None,
             _ => {}
         }
-        refused(code)
+        check_error_code(code)
     }
 
     async fn coordinator(&mut self) -> Result<Connection, ClientError> {
@@ -422,13 +435,13 @@ async fn send_heartbeats(
     coordinator: &Connection,
     request: &HeartbeatRequest,
     interval: Duration,
-    is_over: &AtomicBool,
+    is_ended: &AtomicBool,
 ) {
     loop {
         sleep(interval).await;
-        match coordinator.send(request).await.map(|answer| answer.error_code) {
+        match coordinator.send(request).await.map(|response| response.error_code) {
             Ok(ErrorCode::None) => {}
-            Ok(ErrorCode::RebalanceInProgress) => is_over.store(true, Relaxed),
+            Ok(ErrorCode::RebalanceInProgress) => is_ended.store(true, Relaxed),
             Ok(code) => {
                 tracing::debug!(group = request.group_id, %code, "the generation has ended");
                 return;
@@ -441,14 +454,14 @@ async fn send_heartbeats(
     }
 }
 
-fn lanes(assignment: &Assignment) -> Vec<Lane> {
-    let of_topic = |(topic, partitions): (&String, &Vec<PartitionIndex>)| {
+fn assigned_partitions(assignment: &PartitionAssignment) -> Vec<Lane> {
+    let topic_partitions = |(topic, partitions): (&String, &Vec<PartitionIndex>)| {
         let topic: Arc<str> = topic.as_str().into();
         partitions.iter().map(move |&partition| Lane { topic: topic.clone(), partition }).collect::<Vec<_>>()
     };
-    assignment.iter().flat_map(of_topic).collect()
+    assignment.iter().flat_map(topic_partitions).collect()
 }
 
-pub(super) fn refused(code: ErrorCode) -> Result<(), ClientError> {
+pub(super) fn check_error_code(code: ErrorCode) -> Result<(), ClientError> {
     if code.is_error() { Err(ClientError::kafka(code)) } else { Ok(()) }
 }

@@ -1,7 +1,7 @@
 //! Offset lookups with ListOffsets, for the consumer and the command line.
 
-use super::cluster::Brokers;
-use super::{Call, ClientError, Cluster, Dial, Topic};
+use super::cluster::ClusterClient;
+use super::{ClientError, ClientFuture, Cluster, Dial, Topic};
 use highwater_core::client::producer::Lane;
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex};
 use highwater_core::replica::Isolation;
@@ -41,13 +41,13 @@ pub struct FoundOffsets {
 /// [`EARLIEST`]. Retries after retriable errors.
 pub async fn list<D: Dial>(
     cluster: &Cluster<D>,
-    lane: &Lane,
+    topic_partition: &Lane,
     timestamp: Timestamp,
 ) -> Result<FoundOffset, ClientError> {
     cluster
         .retry(|| async {
-            let mut found = list_all(cluster, [lane], timestamp).await?;
-            let offset = found.offsets.remove(lane);
+            let mut found = list_all(cluster, [topic_partition], timestamp).await?;
+            let offset = found.offsets.remove(topic_partition);
             offset.ok_or_else(|| found.failed.unwrap_or(ClientError::Correlation))
         })
         .await
@@ -56,89 +56,99 @@ pub async fn list<D: Dial>(
 /// Like [`list`] for many partitions, with one request to each leader and no retries.
 pub async fn list_all<'a, D: Dial>(
     cluster: &Cluster<D>,
-    lanes: impl IntoIterator<Item = &'a Lane>,
+    partitions: impl IntoIterator<Item = &'a Lane>,
     timestamp: Timestamp,
 ) -> Result<FoundOffsets, ClientError> {
-    list_readable(cluster, lanes, timestamp, Isolation::ReadUncommitted).await
+    list_readable(cluster, partitions, timestamp, Isolation::ReadUncommitted).await
 }
 
 /// Like [`list_all`], with an isolation level. With `ReadCommitted`, the log ends at the last stable offset.
 pub async fn list_readable<'a, D: Dial>(
     cluster: &Cluster<D>,
-    lanes: impl IntoIterator<Item = &'a Lane>,
+    partitions: impl IntoIterator<Item = &'a Lane>,
     timestamp: Timestamp,
     isolation: Isolation,
 ) -> Result<FoundOffsets, ClientError> {
-    let lanes = Vec::from_iter(lanes);
-    list_boxed(&cluster.brokers, lanes, timestamp, isolation).await
+    let partitions = Vec::from_iter(partitions);
+    list_boxed(&cluster.brokers, partitions, timestamp, isolation).await
 }
 
 pub(crate) fn list_boxed<'a>(
-    cluster: &'a Brokers,
-    lanes: Vec<&'a Lane>,
+    cluster: &'a ClusterClient,
+    partitions: Vec<&'a Lane>,
     timestamp: Timestamp,
     isolation: Isolation,
-) -> Call<'a, FoundOffsets> {
-    Box::pin(ask_leaders(cluster, lanes, timestamp, isolation))
+) -> ClientFuture<'a, FoundOffsets> {
+    Box::pin(query_leaders(cluster, partitions, timestamp, isolation))
 }
 
-async fn ask_leaders(
-    cluster: &Brokers,
-    lanes: Vec<&Lane>,
+async fn query_leaders(
+    cluster: &ClusterClient,
+    partitions: Vec<&Lane>,
     timestamp: Timestamp,
     isolation: Isolation,
 ) -> Result<FoundOffsets, ClientError> {
     let mut found = FoundOffsets::default();
     let mut requests: BTreeMap<BrokerId, ListOffsetsRequest> = BTreeMap::new();
     let mut topic: Option<Arc<Topic>> = None;
-    for lane in lanes {
-        let known = match topic.take_if(|topic| *topic.name == *lane.topic) {
-            Some(known) => known,
-            None => cluster.topic(&lane.topic).await?,
+    for topic_partition in partitions {
+        let metadata = match topic.take_if(|topic| *topic.name == *topic_partition.topic) {
+            Some(metadata) => metadata,
+            None => cluster.topic(&topic_partition.topic).await?,
         };
-        match known.leader(lane.partition) {
+        match metadata.leader(topic_partition.partition) {
             Ok((leader, leader_epoch)) => {
-                let request = requests.entry(leader).or_insert_with(|| of_a_client(isolation));
-                add(request, lane, leader_epoch, timestamp);
+                let request = requests.entry(leader).or_insert_with(|| consumer_request(isolation));
+                add_partition(request, topic_partition, leader_epoch, timestamp);
             }
-            Err(error) => found.fail(cluster, &lane.topic, error),
+            Err(error) => found.record_failure(cluster, &topic_partition.topic, error),
         }
-        topic = Some(known);
+        topic = Some(metadata);
     }
-    let mut begun = Vec::new();
+    let mut in_flight = Vec::new();
     for (leader, request) in requests {
         let pending = match cluster.broker(leader).await {
             Ok(broker) => broker.begin(&request).await,
             Err(error) => Err(error),
         };
-        begun.push((request, pending));
+        in_flight.push((request, pending));
     }
-    for (request, pending) in begun {
-        let answer = match pending {
+    for (request, pending) in in_flight {
+        let response = match pending {
             Ok(pending) => pending.answer().await,
             Err(error) => Err(error),
         };
-        match answer {
-            Ok(answer) => found.take(cluster, answer),
+        match response {
+            Ok(response) => found.add_response(cluster, response),
             Err(error) => {
-                request.topics.iter().for_each(|topic| found.fail(cluster, &topic.name, error.clone()));
+                request
+                    .topics
+                    .iter()
+                    .for_each(|topic| found.record_failure(cluster, &topic.name, error.clone()));
             }
         }
     }
     Ok(found)
 }
 
-fn of_a_client(isolation: Isolation) -> ListOffsetsRequest {
+fn consumer_request(isolation: Isolation) -> ListOffsetsRequest {
     ListOffsetsRequest { replica_id: -1, isolation_level: isolation.level(), ..Default::default() }
 }
 
-fn add(request: &mut ListOffsetsRequest, lane: &Lane, leader_epoch: LeaderEpoch, timestamp: Timestamp) {
-    if request.topics.last().is_none_or(|topic| *topic.name != *lane.topic) {
-        request.topics.push(ListOffsetsTopic { name: lane.topic.to_string(), partitions: Vec::new() });
+fn add_partition(
+    request: &mut ListOffsetsRequest,
+    topic_partition: &Lane,
+    leader_epoch: LeaderEpoch,
+    timestamp: Timestamp,
+) {
+    if request.topics.last().is_none_or(|topic| *topic.name != *topic_partition.topic) {
+        request
+            .topics
+            .push(ListOffsetsTopic { name: topic_partition.topic.to_string(), partitions: Vec::new() });
     }
     let partitions = &mut request.topics.last_mut().expect("the topic entry exists").partitions;
     partitions.push(ListOffsetsPartition {
-        partition_index: lane.partition.0,
+        partition_index: topic_partition.partition.0,
         current_leader_epoch: leader_epoch.0,
         timestamp: timestamp.0,
         ..Default::default()
@@ -146,28 +156,29 @@ fn add(request: &mut ListOffsetsRequest, lane: &Lane, leader_epoch: LeaderEpoch,
 }
 
 impl FoundOffsets {
-    fn take(&mut self, cluster: &Brokers, answer: ListOffsetsResponse) {
-        for topic in answer.topics {
+    fn add_response(&mut self, cluster: &ClusterClient, response: ListOffsetsResponse) {
+        for topic in response.topics {
             let name: Arc<str> = topic.name.into();
             for partition in topic.partitions {
                 if partition.error_code.is_error() {
-                    self.fail(cluster, &name, ClientError::kafka(partition.error_code));
+                    self.record_failure(cluster, &name, ClientError::kafka(partition.error_code));
                     continue;
                 }
-                let lane = Lane { topic: name.clone(), partition: PartitionIndex(partition.partition_index) };
+                let topic_partition =
+                    Lane { topic: name.clone(), partition: PartitionIndex(partition.partition_index) };
                 let offset = FoundOffset {
                     offset: Offset(partition.offset),
                     timestamp: Timestamp(partition.timestamp),
                     leader_epoch: LeaderEpoch(partition.leader_epoch),
                 };
-                self.offsets.insert(lane, offset);
+                self.offsets.insert(topic_partition, offset);
             }
         }
     }
 
     /// Records the error of a failed lookup, and discards the topic's metadata so that the next attempt
     /// refreshes its leaders.
-    fn fail(&mut self, cluster: &Brokers, topic: &str, error: ClientError) {
+    fn record_failure(&mut self, cluster: &ClusterClient, topic: &str, error: ClientError) {
         cluster.forget(topic);
         self.failed.get_or_insert(error);
     }

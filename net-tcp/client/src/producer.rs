@@ -1,15 +1,15 @@
 //! The producer, which partitions, batches and sends records, and reports the outcome of each.
 //!
-//! One task drives the [`Accumulator`], which makes all decisions. One task per broker sends that broker's
+//! One task drives the [`RecordAccumulator`], which makes all decisions. One task per broker sends that broker's
 //! requests in the decided order. Handles are cheap to clone, and accepted records are still delivered or
 //! failed after all handles are dropped.
 
-use super::cluster::Brokers;
+use super::cluster::ClusterClient;
 use super::{ClientError, Cluster, Dial, Pending, Topic};
 use highwater_core::client::partitioner::Partitioner;
 use highwater_core::client::producer::{
-    Accumulator, BatchId, Delivery, DeliveryError, Lane, NewRecord, Outgoing, ProduceRefusal, SendResult,
-    Settings,
+    BatchId, DeliveryError, Lane, NewRecord, OutgoingBatch, ProduceRejection, RecordAccumulator,
+    RecordDelivery, SendResult, Settings,
 };
 use highwater_core::ids::{BrokerId, Offset, PartitionIndex, ProducerEpoch, ProducerId, Token};
 use highwater_core::sorted::SortedMap;
@@ -78,27 +78,27 @@ impl Default for ProducerOptions {
 /// Sends records to a cluster.
 #[derive(Debug)]
 pub struct Producer<D> {
-    inner: Arc<Inner<D>>,
+    inner: Arc<ProducerState<D>>,
 }
 
 #[derive(Debug)]
-struct Inner<D> {
+struct ProducerState<D> {
     cluster: Cluster<D>,
     options: ProducerOptions,
     partitioners: Mutex<SortedMap<String, Partitioner>>,
-    room: Arc<Semaphore>,
-    commands: mpsc::UnboundedSender<Command>,
+    buffer_permits: Arc<Semaphore>,
+    commands: mpsc::UnboundedSender<ProducerCommand>,
 }
 
 #[derive(Debug)]
-enum Command {
-    Send { lane: Lane, record: NewRecord, fate: Fate },
+enum ProducerCommand {
+    Send { topic_partition: Lane, record: NewRecord, pending: PendingRecord },
     Flush(oneshot::Sender<()>),
 }
 
 /// The state that a transaction shares with the producer that sends its records.
 #[derive(Debug)]
-pub(super) struct Sending {
+pub(super) struct TransactionContext {
     pub(super) transactional_id: String,
     /// The first error from sending a record or committing offsets in this transaction.
     pub(super) failure: tokio::sync::OnceCell<SendError>,
@@ -107,10 +107,10 @@ pub(super) struct Sending {
 /// A record that awaits its delivery result: the channel for that result, and the record's share of the buffer
 /// limit.
 #[derive(Debug)]
-struct Fate {
-    told: oneshot::Sender<Result<RecordMetadata, DeliveryError>>,
+struct PendingRecord {
+    result_sender: oneshot::Sender<Result<RecordMetadata, DeliveryError>>,
     partition: PartitionIndex,
-    _room: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 /// The partition and offset of a delivered record.
@@ -172,7 +172,7 @@ impl<D> Clone for Producer<D> {
     }
 }
 
-impl<D> Inner<D> {
+impl<D> ProducerState<D> {
     fn partitioners(&self) -> MutexGuard<'_, SortedMap<String, Partitioner>> {
         self.partitioners.lock()
     }
@@ -181,22 +181,31 @@ impl<D> Inner<D> {
 impl<D: Dial> Producer<D> {
     /// Creates a producer. An idempotent producer first obtains its producer id from a broker.
     pub async fn new(cluster: Cluster<D>, options: ProducerOptions) -> Result<Self, ClientError> {
-        let identity = if options.idempotent { Some(identify(&cluster.brokers).await?) } else { None };
-        let accumulator = Accumulator::new(options.settings, identity);
+        let identity =
+            if options.idempotent { Some(init_producer_id(&cluster.brokers).await?) } else { None };
+        let accumulator = RecordAccumulator::new(options.settings, identity);
         Ok(Self::start(cluster, options, accumulator, None))
     }
 
     pub(super) fn start(
         cluster: Cluster<D>,
         options: ProducerOptions,
-        accumulator: Accumulator,
-        transaction: Option<Arc<Sending>>,
+        accumulator: RecordAccumulator,
+        transaction: Option<Arc<TransactionContext>>,
     ) -> Self {
         let (commands, queue) = mpsc::unbounded_channel();
-        let driver = Driver::new(cluster.brokers.clone(), &options, accumulator, transaction);
+        let driver = ProducerDriver::new(cluster.brokers.clone(), &options, accumulator, transaction);
         driver.spawn(queue);
-        let room = Arc::new(Semaphore::new(options.buffer_bytes_max as usize));
-        Self { inner: Arc::new(Inner { cluster, options, partitioners: Mutex::default(), room, commands }) }
+        let buffer_permits = Arc::new(Semaphore::new(options.buffer_bytes_max as usize));
+        Self {
+            inner: Arc::new(ProducerState {
+                cluster,
+                options,
+                partitioners: Mutex::default(),
+                buffer_permits,
+                commands,
+            }),
+        }
     }
 
     /// Queues a record for sending. It goes to `partition` if given, or else to the partition for its key;
@@ -213,37 +222,37 @@ impl<D: Dial> Producer<D> {
         let size_bytes = record.size_bytes();
         let permits = u32::try_from(size_bytes)
             .map_or(inner.options.buffer_bytes_max, |n| n.min(inner.options.buffer_bytes_max));
-        let room = inner.room.clone().acquire_many_owned(permits.max(1)).await;
-        let room = room.map_err(|_| ClientError::Closed)?;
-        let known = inner.cluster.topic(topic).await?;
+        let permit = inner.buffer_permits.clone().acquire_many_owned(permits.max(1)).await;
+        let permit = permit.map_err(|_| ClientError::Closed)?;
+        let metadata = inner.cluster.topic(topic).await?;
         if !inner.partitioners().contains_key(topic) {
             // Records can wait for a broker that is down, but a wrong advertised address never recovers, so
             // fail early.
             inner.cluster.brokers.check_addresses().await?;
         }
-        let partition = self.choose(&known, partition, &record)?;
-        let lane = Lane { topic: topic.into(), partition };
-        let (told, fate) = oneshot::channel();
-        let fate_told = Fate { told, partition, _room: room };
-        let command = Command::Send { lane, record, fate: fate_told };
+        let partition = self.choose_partition(&metadata, partition, &record)?;
+        let topic_partition = Lane { topic: topic.into(), partition };
+        let (result_sender, receiver) = oneshot::channel();
+        let pending = PendingRecord { result_sender, partition, _permit: permit };
+        let command = ProducerCommand::Send { topic_partition, record, pending };
         inner.commands.send(command).map_err(|_| ClientError::Closed)?;
-        Ok(InFlight(fate))
+        Ok(InFlight(receiver))
     }
 
     /// Sends lingering batches immediately, and waits until all records sent so far are delivered or have
     /// failed.
     pub async fn flush(&self) {
         let (done, flushed) = oneshot::channel();
-        if self.inner.commands.send(Command::Flush(done)).is_ok() {
+        if self.inner.commands.send(ProducerCommand::Flush(done)).is_ok() {
             // A driver that has stopped has nothing left to flush.
             let _ = flushed.await;
         }
     }
 
-    fn choose(
+    fn choose_partition(
         &self,
         topic: &Topic,
-        asked: Option<PartitionIndex>,
+        requested: Option<PartitionIndex>,
         record: &NewRecord,
     ) -> Result<PartitionIndex, ClientError> {
         let options = &self.inner.options;
@@ -254,20 +263,22 @@ impl<D: Dial> Producer<D> {
         }
         let partitioner = partitioners.get_mut(&topic.name).expect("the partitioner was just inserted");
         let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-        let is_led = |partition| topic.leader(partition).is_ok();
+        let has_leader = |partition| topic.leader(partition).is_ok();
         let (key, size_bytes) = (record.key.as_deref(), record.size_bytes());
-        let chosen = partitioner.partition(asked, key, size_bytes, partitions, is_led);
+        let chosen = partitioner.partition(requested, key, size_bytes, partitions, has_leader);
         chosen.map_err(|e| ClientError::Kafka(ErrorCode::UnknownTopicOrPartition, Some(e.to_string())))
     }
 }
 
-async fn identify(cluster: &Brokers) -> Result<(ProducerId, ProducerEpoch), ClientError> {
+async fn init_producer_id(cluster: &ClusterClient) -> Result<(ProducerId, ProducerEpoch), ClientError> {
     let request = InitProducerIdRequest { transaction_timeout_ms: i32::MAX, ..Default::default() };
     cluster
         .retry(|| async {
-            let answer = cluster.any().await?.send(&request).await?;
-            match answer.error_code {
-                ErrorCode::None => Ok((ProducerId(answer.producer_id), ProducerEpoch(answer.producer_epoch))),
+            let response = cluster.any().await?.send(&request).await?;
+            match response.error_code {
+                ErrorCode::None => {
+                    Ok((ProducerId(response.producer_id), ProducerEpoch(response.producer_epoch)))
+                }
                 code => Err(ClientError::kafka(code)),
             }
         })
@@ -275,85 +286,86 @@ async fn identify(cluster: &Brokers) -> Result<(ProducerId, ProducerEpoch), Clie
 }
 
 /// The result of one attempt to send a record batch.
-struct Settled {
-    lane: Lane,
+struct BatchOutcome {
+    topic_partition: Lane,
     id: BatchId,
     outcome: SendResult,
 }
 
 /// The channel that reports batch outcomes to the driver, with one message for all batches of a request.
-type Settlements = mpsc::UnboundedSender<Vec<Settled>>;
+type OutcomeSender = mpsc::UnboundedSender<Vec<BatchOutcome>>;
 
 /// The record batches for one Produce request to one broker, each with its topic id.
-struct Shipment {
-    batches: Vec<(Outgoing, Uuid)>,
+struct RequestBatches {
+    batches: Vec<(OutgoingBatch, Uuid)>,
 }
 
-/// The producer's background task, which feeds commands and batch outcomes to the [`Accumulator`] and
+/// The producer's background task, which feeds commands and batch outcomes to the [`RecordAccumulator`] and
 /// dispatches ready batches.
-struct Driver {
-    cluster: Brokers,
-    accumulator: Accumulator,
-    transaction: Option<Arc<Sending>>,
+struct ProducerDriver {
+    cluster: ClusterClient,
+    accumulator: RecordAccumulator,
+    transaction: Option<Arc<TransactionContext>>,
     acks: Acks,
     started: Instant,
-    token_next: u64,
-    fates: SortedMap<Token, Fate>,
+    next_token: u64,
+    pending_records: SortedMap<Token, PendingRecord>,
     flushes: Vec<oneshot::Sender<()>>,
     /// One request queue per broker, so that an unavailable broker does not block the others.
-    brokers: SortedMap<BrokerId, mpsc::UnboundedSender<Shipment>>,
-    settled: Settlements,
-    settlements: mpsc::UnboundedReceiver<Vec<Settled>>,
+    brokers: SortedMap<BrokerId, mpsc::UnboundedSender<RequestBatches>>,
+    outcome_sender: OutcomeSender,
+    outcome_receiver: mpsc::UnboundedReceiver<Vec<BatchOutcome>>,
 }
 
-impl Driver {
+impl ProducerDriver {
     fn new(
-        cluster: Brokers,
+        cluster: ClusterClient,
         options: &ProducerOptions,
-        accumulator: Accumulator,
-        transaction: Option<Arc<Sending>>,
+        accumulator: RecordAccumulator,
+        transaction: Option<Arc<TransactionContext>>,
     ) -> Self {
-        let (settled, settlements) = mpsc::unbounded_channel();
+        let (outcome_sender, outcome_receiver) = mpsc::unbounded_channel();
         Self {
             cluster,
             accumulator,
             transaction,
             acks: options.acks,
             started: Instant::now(),
-            token_next: 0,
-            fates: SortedMap::new(),
+            next_token: 0,
+            pending_records: SortedMap::new(),
             flushes: Vec::new(),
             brokers: SortedMap::new(),
-            settled,
-            settlements,
+            outcome_sender,
+            outcome_receiver,
         }
     }
 
     /// Spawns the driver's task. This function is not generic, so that the task is compiled in this crate.
-    fn spawn(self, commands: mpsc::UnboundedReceiver<Command>) {
+    fn spawn(self, commands: mpsc::UnboundedReceiver<ProducerCommand>) {
         tokio::spawn(self.run(commands));
     }
 
     /// Runs until all producer handles are dropped and every accepted record is delivered or has failed.
-    async fn run(mut self, mut commands: mpsc::UnboundedReceiver<Command>) {
+    async fn run(mut self, mut commands: mpsc::UnboundedReceiver<ProducerCommand>) {
         let mut is_open = true;
         while is_open || !self.accumulator.is_empty() {
-            let due = self.accumulator.next_timeout().map(|at| self.started + at.since(CoreInstant::ZERO));
+            let deadline =
+                self.accumulator.next_timeout().map(|at| self.started + at.since(CoreInstant::ZERO));
             tokio::select! {
                 biased;
-                () = sleep_until(due.unwrap_or(self.started)), if due.is_some() => {}
-                settled = self.settlements.recv() => self.settle(settled),
+                () = sleep_until(deadline.unwrap_or(self.started)), if deadline.is_some() => {}
+                outcomes = self.outcome_receiver.recv() => self.handle_outcomes(outcomes),
                 command = commands.recv(), if is_open => match command {
-                    Some(command) => self.take(command, &mut commands),
+                    Some(command) => self.handle_commands(command, &mut commands),
                     None => is_open = false,
                 },
             }
-            let late = self.accumulator.handle_timeout(self.now());
-            self.tell(late);
-            if self.accumulator.wants_identity() {
+            let expired = self.accumulator.handle_timeout(self.now());
+            self.report_deliveries(expired);
+            if self.accumulator.needs_new_identity() {
                 self.renew_identity().await;
             }
-            self.ship(!is_open);
+            self.send_ready(!is_open);
             if self.accumulator.is_empty() {
                 for flush in self.flushes.drain(..) {
                     // The caller of `flush` may have stopped waiting.
@@ -370,58 +382,62 @@ impl Driver {
 
     /// Handles `command` and all commands queued after it, so that records that were sent together share
     /// batches.
-    fn take(&mut self, command: Command, more: &mut mpsc::UnboundedReceiver<Command>) {
+    fn handle_commands(
+        &mut self,
+        command: ProducerCommand,
+        commands: &mut mpsc::UnboundedReceiver<ProducerCommand>,
+    ) {
         const COMMANDS_MAX: usize = 1000;
         let now = self.now();
         let mut next = Some(command);
         for _ in 0..COMMANDS_MAX {
             match next {
-                Some(Command::Send { lane, record, fate }) => {
-                    let token = Token(self.token_next);
-                    self.token_next += 1;
-                    self.fates.insert(token, fate);
-                    self.accumulator.push(now, &lane, &record, token);
+                Some(ProducerCommand::Send { topic_partition, record, pending }) => {
+                    let token = Token(self.next_token);
+                    self.next_token += 1;
+                    self.pending_records.insert(token, pending);
+                    self.accumulator.push(now, &topic_partition, &record, token);
                 }
-                Some(Command::Flush(done)) => self.flushes.push(done),
+                Some(ProducerCommand::Flush(done)) => self.flushes.push(done),
                 None => return,
             }
-            next = more.try_recv().ok();
+            next = commands.try_recv().ok();
         }
         if let Some(command) = next {
-            self.take(command, more);
+            self.handle_commands(command, commands);
         }
     }
 
-    fn settle(&mut self, settled: Option<Vec<Settled>>) {
+    fn handle_outcomes(&mut self, outcomes: Option<Vec<BatchOutcome>>) {
         let now = self.now();
-        let mut next = settled;
-        while let Some(settled) = next {
-            for Settled { lane, id, outcome } in settled {
-                let deliveries = self.accumulator.settle(now, &lane, id, outcome);
-                self.tell(deliveries);
+        let mut next = outcomes;
+        while let Some(outcomes) = next {
+            for BatchOutcome { topic_partition, id, outcome } in outcomes {
+                let deliveries = self.accumulator.complete_batch(now, &topic_partition, id, outcome);
+                self.report_deliveries(deliveries);
             }
-            next = self.settlements.try_recv().ok();
+            next = self.outcome_receiver.try_recv().ok();
         }
     }
 
-    fn tell(&mut self, deliveries: Vec<Delivery>) {
-        for Delivery { token, result } in deliveries {
+    fn report_deliveries(&mut self, deliveries: Vec<RecordDelivery>) {
+        for RecordDelivery { token, result } in deliveries {
             if let (Some(transaction), Err(error)) = (&self.transaction, &result) {
                 let _ = transaction.failure.set(SendError::Delivery(error.clone()));
             }
-            if let Some(fate) = self.fates.remove(&token) {
-                let partition = fate.partition;
+            if let Some(pending) = self.pending_records.remove(&token) {
+                let partition = pending.partition;
                 // The caller may have dropped its `InFlight` handle.
-                let _ = fate.told.send(result.map(|offset| RecordMetadata { partition, offset }));
+                let _ = pending.result_sender.send(result.map(|offset| RecordMetadata { partition, offset }));
             }
         }
     }
 
     async fn renew_identity(&mut self) {
-        match identify(&self.cluster).await {
+        match init_producer_id(&self.cluster).await {
             Ok(identity) => {
-                let given_up = self.accumulator.renew_identity(identity);
-                self.tell(given_up);
+                let failed = self.accumulator.renew_identity(identity);
+                self.report_deliveries(failed);
             }
             // The next record or timeout triggers another attempt.
             Err(error) => tracing::warn!(%error, "could not renew the producer id"),
@@ -429,55 +445,65 @@ impl Driver {
     }
 
     /// Sends the batches that are ready, grouped into requests by partition leader.
-    fn ship(&mut self, closes: bool) {
-        let flushes = closes || !self.flushes.is_empty();
-        let mut shipments: SortedMap<BrokerId, Shipment> = SortedMap::new();
-        let mut leaderless: SortedMap<Arc<str>, Vec<Outgoing>> = SortedMap::new();
-        for outgoing in self.accumulator.take_ready(self.now(), flushes) {
-            match self.cluster.known_leader(&outgoing.lane.topic, outgoing.lane.partition) {
+    fn send_ready(&mut self, is_closing: bool) {
+        let should_flush = is_closing || !self.flushes.is_empty();
+        let mut requests: SortedMap<BrokerId, RequestBatches> = SortedMap::new();
+        let mut leaderless: SortedMap<Arc<str>, Vec<OutgoingBatch>> = SortedMap::new();
+        for outgoing in self.accumulator.take_ready(self.now(), should_flush) {
+            match self.cluster.known_leader(&outgoing.partition.topic, outgoing.partition.partition) {
                 Some((leader, topic_id)) => {
-                    let shipment = shipments.entry(leader).or_insert(Shipment { batches: Vec::new() });
+                    let request_batches =
+                        requests.entry(leader).or_insert(RequestBatches { batches: Vec::new() });
                     // Batches of the same partition are adjacent.
-                    if shipment.batches.last().is_some_and(|(last, _)| last.lane == outgoing.lane) {
+                    if request_batches
+                        .batches
+                        .last()
+                        .is_some_and(|(last, _)| last.partition == outgoing.partition)
+                    {
                         // Kafka rejects a request with more than one batch for a partition.
-                        let full =
-                            std::mem::replace(shipment, Shipment { batches: vec![(outgoing, topic_id)] });
+                        let full = std::mem::replace(
+                            request_batches,
+                            RequestBatches { batches: vec![(outgoing, topic_id)] },
+                        );
                         self.send_to(leader, full);
                     } else {
-                        shipment.batches.push((outgoing, topic_id));
+                        request_batches.batches.push((outgoing, topic_id));
                     }
                 }
-                None => leaderless.entry(outgoing.lane.topic.clone()).or_default().push(outgoing),
+                None => leaderless.entry(outgoing.partition.topic.clone()).or_default().push(outgoing),
             }
         }
         for (topic, batches) in leaderless {
-            self.look_up(topic, batches);
+            self.refresh_leaders(topic, batches);
         }
-        for (leader, shipment) in shipments {
-            self.send_to(leader, shipment);
+        for (leader, request_batches) in requests {
+            self.send_to(leader, request_batches);
         }
     }
 
-    fn send_to(&mut self, leader: BrokerId, shipment: Shipment) {
+    fn send_to(&mut self, leader: BrokerId, request_batches: RequestBatches) {
         let queue = self.brokers.entry(leader).or_insert_with(|| {
-            let (queue, shipments) = mpsc::unbounded_channel();
-            let (cluster, settled, acks) = (self.cluster.clone(), self.settled.clone(), self.acks);
+            let (queue, requests) = mpsc::unbounded_channel();
+            let (cluster, outcome_sender, acks) =
+                (self.cluster.clone(), self.outcome_sender.clone(), self.acks);
             let id = self.transaction.as_ref().map(|transaction| transaction.transactional_id.clone());
-            tokio::spawn(async move { serve_broker(&cluster, leader, acks, id, shipments, settled).await });
+            tokio::spawn(
+                async move { serve_broker(&cluster, leader, acks, id, requests, outcome_sender).await },
+            );
             queue
         });
-        assert!(queue.send(shipment).is_ok(), "a broker's task lives as long as its queue");
+        assert!(queue.send(request_batches).is_ok(), "a broker's task lives as long as its queue");
     }
 
     /// Refreshes the metadata of `topic` with one request, and then returns `batches` to the accumulator for a
     /// retry.
-    fn look_up(&self, topic: Arc<str>, batches: Vec<Outgoing>) {
-        let (cluster, settled) = (self.cluster.clone(), self.settled.clone());
+    fn refresh_leaders(&self, topic: Arc<str>, batches: Vec<OutgoingBatch>) {
+        let (cluster, outcome_sender) = (self.cluster.clone(), self.outcome_sender.clone());
         tokio::spawn(async move {
             if let Err(error) = cluster.refresh(Some(&[&topic])).await {
                 tracing::debug!(%topic, %error, "leader lookup failed");
             }
-            settle_all(&settled, batches, SendResult::NotSent);
+            report_outcomes(&outcome_sender, batches, SendResult::NotSent);
         });
     }
 }
@@ -485,78 +511,85 @@ impl Driver {
 /// Sends one broker's Produce requests in order. Separate tasks await the responses, so that several requests
 /// can be in flight.
 async fn serve_broker(
-    cluster: &Brokers,
+    cluster: &ClusterClient,
     broker: BrokerId,
     acks: Acks,
     transactional_id: Option<String>,
-    mut shipments: mpsc::UnboundedReceiver<Shipment>,
-    settled: Settlements,
+    mut requests: mpsc::UnboundedReceiver<RequestBatches>,
+    outcome_sender: OutcomeSender,
 ) {
-    while let Some(Shipment { batches }) = shipments.recv().await {
+    while let Some(RequestBatches { batches }) = requests.recv().await {
         let request = produce_request(&batches, acks, cluster.options().client.request_max);
         let request = ProduceRequest { transactional_id: transactional_id.clone(), ..request };
-        let begun = match cluster.broker(broker).await {
+        let sent = match cluster.broker(broker).await {
             Ok(connection) if acks == Acks::None => connection.send_unanswered(&request).map(|()| None),
             Ok(connection) => connection.begin(&request).await.map(Some),
             Err(error) => Err(error),
         };
-        match begun {
+        match sent {
             Ok(Some(pending)) => {
-                let settled = settled.clone();
+                let outcome_sender = outcome_sender.clone();
                 let cluster = cluster.clone();
-                tokio::spawn(async move { answer(&cluster, pending, batches, &settled).await });
+                tokio::spawn(
+                    async move { await_response(&cluster, pending, batches, &outcome_sender).await },
+                );
             }
             Ok(None) => {
-                settle_all(&settled, without_ids(batches), SendResult::Appended { base_offset: Offset(-1) });
+                report_outcomes(
+                    &outcome_sender,
+                    without_ids(batches),
+                    SendResult::Appended { base_offset: Offset(-1) },
+                );
             }
             Err(error) => {
                 tracing::debug!(%broker, %error, "produce not sent");
                 forget_topics(cluster, &batches);
-                settle_all(&settled, without_ids(batches), SendResult::NotSent);
+                report_outcomes(&outcome_sender, without_ids(batches), SendResult::NotSent);
             }
         }
     }
 }
 
-async fn answer(
-    cluster: &Brokers,
+async fn await_response(
+    cluster: &ClusterClient,
     pending: Pending<ProduceRequest>,
-    batches: Vec<(Outgoing, Uuid)>,
-    settled: &Settlements,
+    batches: Vec<(OutgoingBatch, Uuid)>,
+    outcome_sender: &OutcomeSender,
 ) {
-    let answer = match pending.answer().await {
-        Ok(answer) => answer,
+    let response = match pending.answer().await {
+        Ok(response) => response,
         Err(error) => {
             tracing::debug!(%error, "produce request failed without an answer");
             forget_topics(cluster, &batches);
-            return settle_all(settled, without_ids(batches), SendResult::Unknown);
+            return report_outcomes(outcome_sender, without_ids(batches), SendResult::Unknown);
         }
     };
-    let outcomes = outcomes(&answer);
-    let outcome = |(Outgoing { lane, id, .. }, topic_id): (Outgoing, Uuid)| {
-        // From version 13 on, responses identify topics by id instead of name (KIP-516).
-        let found = outcomes
-            .get(&(&*lane.topic, Uuid::default(), lane.partition))
-            .or_else(|| outcomes.get(&("", topic_id, lane.partition)));
-        let outcome = found.cloned().unwrap_or(SendResult::Unknown);
-        if !matches!(outcome, SendResult::Appended { .. }) {
-            cluster.forget(&lane.topic);
-        }
-        Settled { lane, id, outcome }
-    };
+    let outcomes = outcomes(&response);
+    let outcome =
+        |(OutgoingBatch { partition: topic_partition, id, .. }, topic_id): (OutgoingBatch, Uuid)| {
+            // From version 13 on, responses identify topics by id instead of name (KIP-516).
+            let found = outcomes
+                .get(&(&*topic_partition.topic, Uuid::default(), topic_partition.partition))
+                .or_else(|| outcomes.get(&("", topic_id, topic_partition.partition)));
+            let outcome = found.cloned().unwrap_or(SendResult::Unknown);
+            if !matches!(outcome, SendResult::Appended { .. }) {
+                cluster.forget(&topic_partition.topic);
+            }
+            BatchOutcome { topic_partition, id, outcome }
+        };
     // The driver may have stopped.
-    let _ = settled.send(batches.into_iter().map(outcome).collect());
+    let _ = outcome_sender.send(batches.into_iter().map(outcome).collect());
 }
 
 /// Indexes the partition results of a Produce response by topic name, or by topic id if the response has no
 /// names.
-fn outcomes(answer: &ProduceResponse) -> SortedMap<(&str, Uuid, PartitionIndex), SendResult> {
+fn outcomes(response: &ProduceResponse) -> SortedMap<(&str, Uuid, PartitionIndex), SendResult> {
     let mut outcomes = SortedMap::new();
-    for topic in &answer.responses {
+    for topic in &response.responses {
         let id = if topic.name.is_empty() { topic.topic_id } else { Uuid::default() };
         for partition in &topic.partition_responses {
             let outcome = match partition.error_code.is_error() {
-                true => SendResult::Refused(refusal(partition)),
+                true => SendResult::Rejected(parse_rejection(partition)),
                 false => SendResult::Appended { base_offset: Offset(partition.base_offset) },
             };
             outcomes.insert((topic.name.as_str(), id, PartitionIndex(partition.index)), outcome);
@@ -566,42 +599,54 @@ fn outcomes(answer: &ProduceResponse) -> SortedMap<(&str, Uuid, PartitionIndex),
 }
 
 /// Extracts the broker's error code and messages for a rejected batch and for its individual records.
-fn refusal(answer: &PartitionProduceResponse) -> ProduceRefusal {
-    let message = answer.error_message.as_deref().filter(|message| !message.is_empty());
-    let faults = answer.record_errors.iter().map(|fault| {
-        let message = fault.batch_index_error_message.as_deref().or(message);
-        (fault.batch_index, message.unwrap_or(answer.error_code.name()).into())
+fn parse_rejection(response: &PartitionProduceResponse) -> ProduceRejection {
+    let message = response.error_message.as_deref().filter(|message| !message.is_empty());
+    let record_errors = response.record_errors.iter().map(|record_error| {
+        let message = record_error.batch_index_error_message.as_deref().or(message);
+        (record_error.batch_index, message.unwrap_or(response.error_code.name()).into())
     });
-    ProduceRefusal { code: answer.error_code, message: message.map(Into::into), records: faults.collect() }
+    ProduceRejection {
+        code: response.error_code,
+        message: message.map(Into::into),
+        records: record_errors.collect(),
+    }
 }
 
 /// Discards the cached metadata of the batches' topics, because their leaders may have changed after any
 /// failure.
-fn forget_topics(cluster: &Brokers, batches: &[(Outgoing, Uuid)]) {
-    for (Outgoing { lane, .. }, _) in batches {
-        cluster.forget(&lane.topic);
+fn forget_topics(cluster: &ClusterClient, batches: &[(OutgoingBatch, Uuid)]) {
+    for (OutgoingBatch { partition: topic_partition, .. }, _) in batches {
+        cluster.forget(&topic_partition.topic);
     }
 }
 
-fn without_ids(batches: Vec<(Outgoing, Uuid)>) -> impl Iterator<Item = Outgoing> {
+fn without_ids(batches: Vec<(OutgoingBatch, Uuid)>) -> impl Iterator<Item = OutgoingBatch> {
     batches.into_iter().map(|(outgoing, _)| outgoing)
 }
 
-fn settle_all(settled: &Settlements, batches: impl IntoIterator<Item = Outgoing>, outcome: SendResult) {
-    let settle = |Outgoing { lane, id, .. }| Settled { lane, id, outcome: outcome.clone() };
+fn report_outcomes(
+    outcome_sender: &OutcomeSender,
+    batches: impl IntoIterator<Item = OutgoingBatch>,
+    outcome: SendResult,
+) {
+    let to_outcome = |OutgoingBatch { partition: topic_partition, id, .. }| BatchOutcome {
+        topic_partition,
+        id,
+        outcome: outcome.clone(),
+    };
     // The driver may have stopped.
-    let _ = settled.send(batches.into_iter().map(settle).collect());
+    let _ = outcome_sender.send(batches.into_iter().map(to_outcome).collect());
 }
 
-fn produce_request(batches: &[(Outgoing, Uuid)], acks: Acks, timeout: Duration) -> ProduceRequest {
+fn produce_request(batches: &[(OutgoingBatch, Uuid)], acks: Acks, timeout: Duration) -> ProduceRequest {
     let mut topics: SortedMap<&str, TopicProduceData> = SortedMap::new();
-    for (Outgoing { lane, bytes, .. }, topic_id) in batches {
-        let topic = topics.entry(&lane.topic).or_insert_with(|| TopicProduceData {
-            name: lane.topic.to_string(),
+    for (OutgoingBatch { partition: topic_partition, bytes, .. }, topic_id) in batches {
+        let topic = topics.entry(&topic_partition.topic).or_insert_with(|| TopicProduceData {
+            name: topic_partition.topic.to_string(),
             topic_id: *topic_id,
             ..Default::default()
         });
-        let data = PartitionProduceData { index: lane.partition.0, records: Some(bytes.clone()) };
+        let data = PartitionProduceData { index: topic_partition.partition.0, records: Some(bytes.clone()) };
         topic.partition_data.push(data);
     }
     ProduceRequest {

@@ -1,11 +1,13 @@
 //! The share consumer: a member of a share group, which acknowledges records individually (KIP-932).
 //!
-//! One task drives the [`Member`], which makes all decisions. One task per broker sends that broker's requests,
+//! One task drives the [`ClientShareMember`], which makes all decisions. One task per broker sends that broker's requests,
 //! so that an unavailable broker does not block the others.
 
-use super::cluster::Brokers;
+use super::cluster::ClusterClient;
 use super::{ClientError, Cluster, Connection, Dial};
-use highwater_core::client::share::{Delivery, Effect, FoundTopic, Input, Member, Settings};
+use highwater_core::client::share::{
+    ClientShareMember, Delivery, ShareMemberEffect, ShareMemberInput, ShareMemberSettings, TopicLeaders,
+};
 use highwater_core::ids::{BrokerId, Token, TopicId};
 use highwater_core::machine::{Machine, Outbox};
 use highwater_core::sorted::SortedMap;
@@ -23,13 +25,13 @@ pub use highwater_core::client::share::{AcknowledgeType, LostAcknowledgement, Sh
 pub use highwater_core::share::FailureReason;
 
 /// The timeout for finding the group's coordinator. After it, the heartbeat fails and the member retries.
-const COORDINATOR_MAX: Duration = Duration::from_secs(5);
+const FIND_COORDINATOR_TIMEOUT: Duration = Duration::from_secs(5);
 /// The extra time, beyond the fetch wait, allowed for records that a broker has already sent to arrive.
-const UNDER_WAY_MAX: Duration = Duration::from_millis(250);
+const IN_FLIGHT_GRACE_PERIOD: Duration = Duration::from_millis(250);
 /// How long [`ShareConsumer::close`] waits for unresponsive brokers.
-const CLOSE_MAX: Duration = Duration::from_secs(30);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum number of failed acknowledgements that are retained for the next commit to report.
-const LOST_MAX: usize = 10_000;
+const LOST_ACKNOWLEDGEMENTS_MAX: usize = 10_000;
 
 /// The group identity, fetch limits and acknowledgement mode of a [`ShareConsumer`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -102,20 +104,20 @@ impl ShareOptions {
 #[derive(Debug)]
 pub struct ShareConsumer {
     options: ShareOptions,
-    commands: mpsc::UnboundedSender<Command>,
-    arrivals: mpsc::UnboundedReceiver<Result<Vec<SharedRecord>, ClientError>>,
+    commands: mpsc::UnboundedSender<ShareCommand>,
+    record_receiver: mpsc::UnboundedReceiver<Result<Vec<SharedRecord>, ClientError>>,
     /// Records that have been received but not yet returned by a poll.
-    waiting: VecDeque<SharedRecord>,
+    buffered: VecDeque<SharedRecord>,
     /// The total number of records that polls have returned.
     returned: u64,
     /// The polled records that the next poll or commit accepts implicitly, keyed by the sequence number of
     /// their `Delivery`.
-    unsaid: SortedMap<u64, Delivery>,
+    unacknowledged: SortedMap<u64, Delivery>,
 }
 
 #[derive(Debug)]
-enum Command {
-    Want(u64),
+enum ShareCommand {
+    RequestRecords(u64),
     Acknowledge(Delivery, AcknowledgeType),
     Fail(Delivery, AcknowledgeType, FailureReason),
     Return(Delivery),
@@ -131,11 +133,11 @@ impl ShareConsumer {
         topics: impl IntoIterator<Item = String>,
     ) -> Self {
         let (commands, queue) = mpsc::unbounded_channel();
-        let (arrive, arrivals) = mpsc::unbounded_channel();
-        let driver = Driver::new(cluster.brokers, &options, topics.into_iter().collect(), arrive);
+        let (record_sender, record_receiver) = mpsc::unbounded_channel();
+        let driver = ShareDriver::new(cluster.brokers, &options, topics.into_iter().collect(), record_sender);
         driver.spawn(queue);
-        let (waiting, unsaid) = (VecDeque::new(), SortedMap::new());
-        Self { options, commands, arrivals, waiting, returned: 0, unsaid }
+        let (buffered, unacknowledged) = (VecDeque::new(), SortedMap::new());
+        Self { options, commands, record_receiver, buffered, returned: 0, unacknowledged }
     }
 
     /// Returns the next records, at most [`ShareOptions::records_max`]. The result may be empty.
@@ -149,25 +151,25 @@ impl ShareConsumer {
     /// it to request only as many records as there are idle workers.
     pub async fn poll_at_most(&mut self, records_max: usize) -> Result<Vec<SharedRecord>, ClientError> {
         if self.options.accepts_by_polling {
-            self.accept_unsaid();
+            self.accept_unacknowledged();
         }
-        while let Ok(arrived) = self.arrivals.try_recv() {
-            self.waiting.extend(arrived?);
+        while let Ok(received) = self.record_receiver.try_recv() {
+            self.buffered.extend(received?);
         }
-        if self.waiting.is_empty() && records_max > 0 {
+        if self.buffered.is_empty() && records_max > 0 {
             // If the driver has failed, its error arrives through the record channel.
-            let _ = self.tell(Command::Want(self.returned + records_max as u64));
-            if let Ok(arrived) = timeout(self.options.wait_max, self.arrivals.recv()).await {
-                self.waiting.extend(arrived.ok_or(ClientError::Closed)??);
+            let _ = self.send_command(ShareCommand::RequestRecords(self.returned + records_max as u64));
+            if let Ok(received) = timeout(self.options.wait_max, self.record_receiver.recv()).await {
+                self.buffered.extend(received.ok_or(ClientError::Closed)??);
             }
             // Stop fetching, so that no records are locked while the application is busy.
-            let _ = self.tell(Command::Want(0));
+            let _ = self.send_command(ShareCommand::RequestRecords(0));
         }
-        let records: Vec<_> = self.waiting.drain(..records_max.min(self.waiting.len())).collect();
+        let records: Vec<_> = self.buffered.drain(..records_max.min(self.buffered.len())).collect();
         self.returned += records.len() as u64;
         if self.options.accepts_by_polling {
             let delivery = |record: &SharedRecord| (record.delivery.number(), record.delivery);
-            self.unsaid.extend(records.iter().map(delivery));
+            self.unacknowledged.extend(records.iter().map(delivery));
         }
         Ok(records)
     }
@@ -176,22 +178,22 @@ impl ShareConsumer {
     /// released after this call go to other members rather than back to this one.
     pub async fn stop_taking(&mut self) -> Vec<SharedRecord> {
         // If the driver has failed, no fetch is in flight.
-        let _ = self.tell(Command::Want(0));
+        let _ = self.send_command(ShareCommand::RequestRecords(0));
         // A fetch may still be in flight.
-        let arrivals = async {
-            while let Some(Ok(arrived)) = self.arrivals.recv().await {
-                self.waiting.extend(arrived);
+        let drain = async {
+            while let Some(Ok(records)) = self.record_receiver.recv().await {
+                self.buffered.extend(records);
             }
         };
-        let _ = timeout(self.options.wait_max + UNDER_WAY_MAX, arrivals).await;
-        self.waiting.drain(..).collect()
+        let _ = timeout(self.options.wait_max + IN_FLIGHT_GRACE_PERIOD, drain).await;
+        self.buffered.drain(..).collect()
     }
 
     /// Acknowledges a record. The acknowledgement is sent with the next poll, or after a short delay.
     pub fn acknowledge(&mut self, record: &SharedRecord, kind: AcknowledgeType) {
-        self.unsaid.remove(&record.delivery.number());
+        self.unacknowledged.remove(&record.delivery.number());
         // If the driver has failed, the next poll reports the error.
-        let _ = self.tell(Command::Acknowledge(record.delivery, kind));
+        let _ = self.send_command(ShareCommand::Acknowledge(record.delivery, kind));
     }
 
     /// Like [`ShareConsumer::acknowledge`], with the reason why processing the record failed. If the group now
@@ -202,17 +204,17 @@ impl ShareConsumer {
         kind: AcknowledgeType,
         reason: FailureReason,
     ) {
-        self.unsaid.remove(&record.delivery.number());
+        self.unacknowledged.remove(&record.delivery.number());
         // If the driver has failed, the next poll reports the error.
-        let _ = self.tell(Command::Fail(record.delivery, kind, reason));
+        let _ = self.send_command(ShareCommand::Fail(record.delivery, kind, reason));
     }
 
     /// Releases a record that the application has not processed, so that another member can acquire it. This
     /// delivery does not count as an attempt, except on Apache Kafka.
     pub fn give_back(&mut self, record: &SharedRecord) {
-        self.unsaid.remove(&record.delivery.number());
+        self.unacknowledged.remove(&record.delivery.number());
         // If the driver has failed, the next poll reports the error.
-        let _ = self.tell(Command::Return(record.delivery));
+        let _ = self.send_command(ShareCommand::Return(record.delivery));
     }
 
     /// Acknowledges all `records` with the same `kind`.
@@ -228,10 +230,10 @@ impl ShareConsumer {
     /// the last commit; their records may be redelivered.
     pub async fn commit(&mut self) -> Result<Vec<LostAcknowledgement>, ClientError> {
         if self.options.accepts_by_polling {
-            self.accept_unsaid();
+            self.accept_unacknowledged();
         }
         let (done, committed) = oneshot::channel();
-        self.tell(Command::Commit(done))?;
+        self.send_command(ShareCommand::Commit(done))?;
         committed.await.map_err(|_| ClientError::Closed)
     }
 
@@ -240,75 +242,75 @@ impl ShareConsumer {
     /// accept them.
     pub async fn close(self) -> Result<(), ClientError> {
         let (done, closed) = oneshot::channel();
-        if self.tell(Command::Close(done)).is_err() {
+        if self.send_command(ShareCommand::Close(done)).is_err() {
             return Ok(()); // the driver has already failed and reported its error
         }
-        let closed = timeout(CLOSE_MAX, closed).await;
+        let closed = timeout(CLOSE_TIMEOUT, closed).await;
         closed.map_err(|_| ClientError::TimedOut)?.map_err(|_| ClientError::Closed)
     }
 
-    fn accept_unsaid(&mut self) {
-        for delivery in std::mem::take(&mut self.unsaid).into_values() {
+    fn accept_unacknowledged(&mut self) {
+        for delivery in std::mem::take(&mut self.unacknowledged).into_values() {
             // If the driver has failed, the next poll reports the error.
-            let _ = self.tell(Command::Acknowledge(delivery, AcknowledgeType::Accept));
+            let _ = self.send_command(ShareCommand::Acknowledge(delivery, AcknowledgeType::Accept));
         }
     }
 
-    fn tell(&self, command: Command) -> Result<(), ClientError> {
+    fn send_command(&self, command: ShareCommand) -> Result<(), ClientError> {
         self.commands.send(command).map_err(|_| ClientError::Closed)
     }
 }
 
-/// An input for the [`Member`] state machine, or a fatal error that stops the consumer.
-type Heard = Result<Input, ClientError>;
+/// An input for the [`ClientShareMember`] state machine, or a fatal error that stops the consumer.
+type InputResult = Result<ShareMemberInput, ClientError>;
 
 #[derive(Debug)]
-enum Call {
+enum ShareRequest {
     Fetch(ShareFetchRequest),
     Acknowledge(ShareAcknowledgeRequest),
 }
 
-/// The share consumer's background task, which feeds commands and responses to the [`Member`] and executes its
+/// The share consumer's background task, which feeds commands and responses to the [`ClientShareMember`] and executes its
 /// effects.
-struct Driver {
-    cluster: Brokers,
-    member: Member,
+struct ShareDriver {
+    cluster: ClusterClient,
+    member: ClientShareMember,
     group_id: String,
     topics: Vec<String>,
-    outbox: Outbox<Effect>,
+    outbox: Outbox<ShareMemberEffect>,
     started: Instant,
-    token_last: Token,
+    last_token: Token,
     commits: SortedMap<Token, oneshot::Sender<Vec<LostAcknowledgement>>>,
     lost: Vec<LostAcknowledgement>,
-    arrive: mpsc::UnboundedSender<Result<Vec<SharedRecord>, ClientError>>,
+    record_sender: mpsc::UnboundedSender<Result<Vec<SharedRecord>, ClientError>>,
     /// One request queue per broker. Dropping a queue closes its connection, and the broker then releases the
     /// member's records.
-    brokers: SortedMap<BrokerId, mpsc::UnboundedSender<Call>>,
+    brokers: SortedMap<BrokerId, mpsc::UnboundedSender<ShareRequest>>,
     coordinator: mpsc::UnboundedSender<ShareGroupHeartbeatRequest>,
-    hear: mpsc::UnboundedSender<Heard>,
-    heard: mpsc::UnboundedReceiver<Heard>,
-    is_over: bool,
+    input_sender: mpsc::UnboundedSender<InputResult>,
+    input_receiver: mpsc::UnboundedReceiver<InputResult>,
+    is_finished: bool,
 }
 
-impl Driver {
+impl ShareDriver {
     fn new(
-        cluster: Brokers,
+        cluster: ClusterClient,
         options: &ShareOptions,
         topics: Vec<String>,
-        arrive: mpsc::UnboundedSender<Result<Vec<SharedRecord>, ClientError>>,
+        record_sender: mpsc::UnboundedSender<Result<Vec<SharedRecord>, ClientError>>,
     ) -> Self {
-        let member = Member::new(Settings {
+        let member = ClientShareMember::new(ShareMemberSettings {
             group_id: options.group_id.clone(),
             member_id: options.member_id.clone(),
             topics: topics.clone(),
             fetch_wait_max: options.wait_max,
             fetch_bytes_max: options.fetch_bytes_max,
-            renews_locks: options.renews_locks,
+            renew_locks: options.renews_locks,
             retry_backoff: cluster.options().retry_backoff,
         });
-        let (hear, heard) = mpsc::unbounded_channel();
+        let (input_sender, input_receiver) = mpsc::unbounded_channel();
         let (coordinator, heartbeats) = mpsc::unbounded_channel();
-        tokio::spawn(serve_coordinator(cluster.clone(), heartbeats, hear.clone()));
+        tokio::spawn(serve_coordinator(cluster.clone(), heartbeats, input_sender.clone()));
         Self {
             cluster,
             member,
@@ -316,53 +318,53 @@ impl Driver {
             topics,
             outbox: Outbox::new(),
             started: Instant::now(),
-            token_last: Token(0),
+            last_token: Token(0),
             commits: SortedMap::new(),
             lost: Vec::new(),
-            arrive,
+            record_sender,
             brokers: SortedMap::new(),
             coordinator,
-            hear,
-            heard,
-            is_over: false,
+            input_sender,
+            input_receiver,
+            is_finished: false,
         }
     }
 
     /// Spawns the driver's task. This function is not generic, so that the task is compiled in this crate.
-    fn spawn(self, commands: mpsc::UnboundedReceiver<Command>) {
+    fn spawn(self, commands: mpsc::UnboundedReceiver<ShareCommand>) {
         tokio::spawn(self.run(commands));
     }
 
     /// Runs until the member has left the group or has failed permanently.
-    async fn run(mut self, mut commands: mpsc::UnboundedReceiver<Command>) {
+    async fn run(mut self, mut commands: mpsc::UnboundedReceiver<ShareCommand>) {
         let mut closing: Vec<oneshot::Sender<()>> = Vec::new();
         let mut is_open = true;
         self.member.handle_timeout(self.now(), &mut self.outbox);
         loop {
-            self.carry_out();
-            if self.is_over {
+            self.execute_effects();
+            if self.is_finished {
                 break;
             }
-            let due = self.member.next_timeout().map(|at| self.started + at.since(CoreInstant::ZERO));
+            let deadline = self.member.next_timeout().map(|at| self.started + at.since(CoreInstant::ZERO));
             tokio::select! {
                 biased;
-                () = sleep_until(due.unwrap_or(self.started)), if due.is_some() => {
+                () = sleep_until(deadline.unwrap_or(self.started)), if deadline.is_some() => {
                     self.member.handle_timeout(self.now(), &mut self.outbox);
                 }
-                heard = self.heard.recv() => match heard {
-                    Some(Ok(input)) => self.input(input),
+                received = self.input_receiver.recv() => match received {
+                    Some(Ok(input)) => self.handle_input(input),
                     Some(Err(error)) => self.fail(error),
                     None => unreachable!("the driver holds a sender"),
                 },
                 command = commands.recv(), if is_open => match command {
-                    Some(Command::Close(done)) => {
+                    Some(ShareCommand::Close(done)) => {
                         closing.push(done);
-                        self.input(Input::Close);
+                        self.handle_input(ShareMemberInput::Close);
                     }
-                    Some(command) => self.take(command),
+                    Some(command) => self.handle_command(command),
                     None => {
                         is_open = false;
-                        self.input(Input::Close);
+                        self.handle_input(ShareMemberInput::Close);
                     }
                 },
             }
@@ -378,83 +380,96 @@ impl Driver {
         Now { mono: CoreInstant::from_nanos(nanos), wall: Timestamp::NONE }
     }
 
-    fn input(&mut self, input: Input) {
+    fn handle_input(&mut self, input: ShareMemberInput) {
         self.member.handle(self.now(), input, &mut self.outbox);
     }
 
-    fn take(&mut self, command: Command) {
+    fn handle_command(&mut self, command: ShareCommand) {
         match command {
-            Command::Want(records) => self.input(Input::Want(records)),
-            Command::Acknowledge(delivery, kind) => self.input(Input::Acknowledge(delivery, kind)),
-            Command::Fail(delivery, kind, reason) => self.input(Input::Fail(delivery, kind, reason)),
-            Command::Return(delivery) => self.input(Input::Return(delivery)),
-            Command::Commit(done) => {
-                self.token_last.0 += 1;
-                self.commits.insert(self.token_last, done);
-                self.input(Input::Commit(self.token_last));
+            ShareCommand::RequestRecords(records) => self.handle_input(ShareMemberInput::Demand(records)),
+            ShareCommand::Acknowledge(delivery, kind) => {
+                self.handle_input(ShareMemberInput::Acknowledge(delivery, kind))
             }
-            Command::Close(_) => unreachable!("the run loop handles this command"),
+            ShareCommand::Fail(delivery, kind, reason) => {
+                self.handle_input(ShareMemberInput::Fail(delivery, kind, reason))
+            }
+            ShareCommand::Return(delivery) => self.handle_input(ShareMemberInput::Return(delivery)),
+            ShareCommand::Commit(done) => {
+                self.last_token.0 += 1;
+                self.commits.insert(self.last_token, done);
+                self.handle_input(ShareMemberInput::Commit(self.last_token));
+            }
+            ShareCommand::Close(_) => unreachable!("the run loop handles this command"),
         }
     }
 
     fn fail(&mut self, error: ClientError) {
         // The consumer may have been dropped.
-        let _ = self.arrive.send(Err(error));
-        self.is_over = true;
+        let _ = self.record_sender.send(Err(error));
+        self.is_finished = true;
     }
 
-    fn carry_out(&mut self) {
-        let effects: Vec<Effect> = self.outbox.drain().collect();
+    fn execute_effects(&mut self) {
+        let effects: Vec<ShareMemberEffect> = self.outbox.drain().collect();
         for effect in effects {
             match effect {
-                Effect::Heartbeat(request) => {
-                    assert!(self.coordinator.send(request).is_ok(), "the heartbeat task lives as long as the queue");
+                ShareMemberEffect::Heartbeat(request) => {
+                    assert!(
+                        self.coordinator.send(request).is_ok(),
+                        "the heartbeat task lives as long as the queue"
+                    );
                 }
-                Effect::FindLeaders => self.find_leaders(),
-                Effect::Fetch(broker, request) => self.send_to(broker, Call::Fetch(request)),
-                Effect::Acknowledge(broker, request) => self.send_to(broker, Call::Acknowledge(request)),
-                Effect::Disconnect(broker) => {
+                ShareMemberEffect::FindLeaders => self.find_leaders(),
+                ShareMemberEffect::Fetch(broker, request) => {
+                    self.send_to(broker, ShareRequest::Fetch(request))
+                }
+                ShareMemberEffect::Acknowledge(broker, request) => {
+                    self.send_to(broker, ShareRequest::Acknowledge(request))
+                }
+                ShareMemberEffect::Disconnect(broker) => {
                     self.brokers.remove(&broker);
                 }
-                Effect::Records(records) => {
+                ShareMemberEffect::Records(records) => {
                     // If the consumer was dropped, the member is about to close, which releases these records.
-                    let _ = self.arrive.send(Ok(records));
+                    let _ = self.record_sender.send(Ok(records));
                 }
-                Effect::Lost(lost) => self.remember_lost(lost),
-                Effect::Committed(token) => {
+                ShareMemberEffect::AcknowledgementsLost(lost) => self.remember_lost(lost),
+                ShareMemberEffect::Committed(token) => {
                     if let Some(done) = self.commits.remove(&token) {
                         // The caller of `commit` may have stopped waiting.
                         let _ = done.send(std::mem::take(&mut self.lost));
                     }
                 }
-                Effect::Failed(code, message) => self.fail(ClientError::Kafka(code, message)),
-                Effect::Closed => self.is_over = true,
+                ShareMemberEffect::Failed(code, message) => self.fail(ClientError::Kafka(code, message)),
+                ShareMemberEffect::Closed => self.is_finished = true,
             }
         }
     }
 
     fn remember_lost(&mut self, lost: Vec<LostAcknowledgement>) {
         for lost in lost {
-            let LostAcknowledgement { lane, first, last, error } = &lost;
-            let (group, topic, partition) = (&self.group_id, &lane.topic, lane.partition.0);
+            let LostAcknowledgement { lane: topic_partition, first, last, error } = &lost;
+            let (group, topic, partition) =
+                (&self.group_id, &topic_partition.topic, topic_partition.partition.0);
             tracing::debug!(group, %topic, partition, %first, %last, %error, "acknowledgement failed");
-            if self.lost.len() < LOST_MAX {
+            if self.lost.len() < LOST_ACKNOWLEDGEMENTS_MAX {
                 self.lost.push(lost);
             }
         }
     }
 
-    fn send_to(&mut self, broker: BrokerId, call: Call) {
+    fn send_to(&mut self, broker: BrokerId, request: ShareRequest) {
         let queue = self.brokers.entry(broker).or_insert_with(|| {
-            let (queue, calls) = mpsc::unbounded_channel();
-            tokio::spawn(serve_broker(self.cluster.clone(), broker, calls, self.hear.clone()));
+            let (queue, requests) = mpsc::unbounded_channel();
+            tokio::spawn(serve_broker(self.cluster.clone(), broker, requests, self.input_sender.clone()));
             queue
         });
-        assert!(queue.send(call).is_ok(), "a broker's task lives as long as its queue");
+        assert!(queue.send(request).is_ok(), "a broker's task lives as long as its queue");
     }
 
     fn find_leaders(&self) {
-        let (cluster, topics, hear) = (self.cluster.clone(), self.topics.clone(), self.hear.clone());
+        let (cluster, topics, input_sender) =
+            (self.cluster.clone(), self.topics.clone(), self.input_sender.clone());
         tokio::spawn(async move {
             // Stale cached metadata may be the reason for this lookup.
             topics.iter().for_each(|topic| cluster.forget(topic));
@@ -464,44 +479,45 @@ impl Driver {
             }
             let found = topics.iter().filter_map(|name| {
                 let topic = cluster.known_topic(name)?;
-                let led = |(index, partition): (&_, &super::Partition)| Some((*index, partition.leader?));
-                let leaders = topic.partitions.iter().filter_map(led).collect();
-                Some(FoundTopic { name: name.as_str().into(), id: TopicId(topic.id.0), leaders })
+                let with_leader =
+                    |(index, partition): (&_, &super::Partition)| Some((*index, partition.leader?));
+                let leaders = topic.partitions.iter().filter_map(with_leader).collect();
+                Some(TopicLeaders { name: name.as_str().into(), id: TopicId(topic.id.0), leaders })
             });
             // The driver may have stopped.
-            let _ = hear.send(Ok(Input::Found(found.collect())));
+            let _ = input_sender.send(Ok(ShareMemberInput::LeadersFound(found.collect())));
         });
     }
 }
 
 /// Sends each queued heartbeat to the group's current coordinator, and passes the response to the driver.
 async fn serve_coordinator(
-    cluster: Brokers,
+    cluster: ClusterClient,
     mut heartbeats: mpsc::UnboundedReceiver<ShareGroupHeartbeatRequest>,
-    hear: mpsc::UnboundedSender<Heard>,
+    input_sender: mpsc::UnboundedSender<InputResult>,
 ) {
     let mut coordinator = None;
     while let Some(request) = heartbeats.recv().await {
-        let answer = heartbeat(&cluster, &mut coordinator, &request).await;
-        if !matches!(&answer, Ok(answer) if !answer.error_code.is_error()) {
+        let response = heartbeat(&cluster, &mut coordinator, &request).await;
+        if !matches!(&response, Ok(response) if !response.error_code.is_error()) {
             coordinator = None;
         }
-        if hear.send(heard(answer).map(Input::Heartbeat)).is_err() {
+        if input_sender.send(discard_retriable_error(response).map(ShareMemberInput::Heartbeat)).is_err() {
             return;
         }
     }
 }
 
 async fn heartbeat(
-    cluster: &Brokers,
+    cluster: &ClusterClient,
     coordinator: &mut Option<BrokerId>,
     request: &ShareGroupHeartbeatRequest,
 ) -> Result<ShareGroupHeartbeatResponse, ClientError> {
     let found = match *coordinator {
         Some(known) => known,
-        None => match timeout(COORDINATOR_MAX, cluster.coordinator(&request.group_id)).await {
+        None => match timeout(FIND_COORDINATOR_TIMEOUT, cluster.coordinator(&request.group_id)).await {
             Ok(Ok(found)) => found,
-            // The `Member` decides which error codes are retriable.
+            // The `ClientShareMember` decides which error codes are retriable.
             Ok(Err(ClientError::Kafka(error_code, error_message))) => {
                 return Ok(ShareGroupHeartbeatResponse { error_code, error_message, ..Default::default() });
             }
@@ -516,31 +532,32 @@ async fn heartbeat(
 /// Sends one broker's requests sequentially over a dedicated connection. When that connection closes, the
 /// broker releases the member's records.
 async fn serve_broker(
-    cluster: Brokers,
+    cluster: ClusterClient,
     broker: BrokerId,
-    mut calls: mpsc::UnboundedReceiver<Call>,
-    hear: mpsc::UnboundedSender<Heard>,
+    mut requests: mpsc::UnboundedReceiver<ShareRequest>,
+    input_sender: mpsc::UnboundedSender<InputResult>,
 ) {
     let mut connection = None;
-    while let Some(call) = calls.recv().await {
-        let input = match call {
-            Call::Fetch(request) => {
-                let answer = ask(&cluster, broker, &mut connection, &request).await;
-                heard(answer).map(|answer| Input::Fetched(broker, answer))
+    while let Some(queued) = requests.recv().await {
+        let input = match queued {
+            ShareRequest::Fetch(request) => {
+                let response = send_request(&cluster, broker, &mut connection, &request).await;
+                discard_retriable_error(response).map(|response| ShareMemberInput::Fetched(broker, response))
             }
-            Call::Acknowledge(request) => {
-                let answer = ask(&cluster, broker, &mut connection, &request).await;
-                heard(answer).map(|answer| Input::Acknowledged(broker, answer))
+            ShareRequest::Acknowledge(request) => {
+                let response = send_request(&cluster, broker, &mut connection, &request).await;
+                discard_retriable_error(response)
+                    .map(|response| ShareMemberInput::Acknowledged(broker, response))
             }
         };
-        if hear.send(input).is_err() {
+        if input_sender.send(input).is_err() {
             return;
         }
     }
 }
 
-async fn ask<R: Request + Sync>(
-    cluster: &Brokers,
+async fn send_request<R: Request + Sync>(
+    cluster: &ClusterClient,
     broker: BrokerId,
     connection: &mut Option<Connection>,
     request: &R,
@@ -554,9 +571,9 @@ async fn ask<R: Request + Sync>(
 
 /// Maps a retriable error or a Kafka error code to `Ok(None)`, so that the member retries the request. Any
 /// other error is fatal.
-fn heard<A>(answer: Result<A, ClientError>) -> Result<Option<A>, ClientError> {
-    match answer {
-        Ok(answer) => Ok(Some(answer)),
+fn discard_retriable_error<A>(response: Result<A, ClientError>) -> Result<Option<A>, ClientError> {
+    match response {
+        Ok(response) => Ok(Some(response)),
         Err(error) if error.is_retriable() || matches!(error, ClientError::Kafka(..)) => {
             tracing::debug!(%error, "share group request failed");
             Ok(None)

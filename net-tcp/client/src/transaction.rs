@@ -4,11 +4,11 @@
 //! transaction, and each transaction has its own producer epoch. A delayed request from one transaction
 //! therefore cannot become part of the next.
 
-use super::membership::refused;
-use super::producer::Sending;
+use super::membership::check_error_code;
+use super::producer::TransactionContext;
 use super::{Acks, ClientError, Cluster, Dial, InFlight, Producer, ProducerOptions, SendError};
 use highwater_core::client::consumer::Position;
-use highwater_core::client::producer::{Accumulator, Lane, NewRecord};
+use highwater_core::client::producer::{Lane, NewRecord, RecordAccumulator};
 use highwater_core::ids::{BrokerId, PartitionIndex, ProducerEpoch, ProducerId};
 use highwater_core::time::millis_i32;
 use highwater_protocol::messages::{
@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The first EndTxn version whose response contains the next producer epoch (KIP-890).
-const NEXT_EPOCH_SINCE: i16 = 5;
+const END_TXN_VERSION_MIN: i16 = 5;
 
 /// The transactional id and transaction timeout of a [`TransactionalProducer`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -90,7 +90,7 @@ impl GroupOffsets {
 pub struct TransactionalProducer<D> {
     cluster: Cluster<D>,
     options: ProducerOptions,
-    own: TransactionOptions,
+    transaction_options: TransactionOptions,
     identity: (ProducerId, ProducerEpoch),
     /// Whether records or offsets were sent in the current epoch, and the coordinator has not yet confirmed the
     /// end of that transaction.
@@ -104,9 +104,9 @@ pub struct TransactionalProducer<D> {
 /// aborts it.
 #[derive(Debug)]
 pub struct Transaction<'a, D> {
-    of: &'a mut TransactionalProducer<D>,
-    records: Producer<D>,
-    sending: Arc<Sending>,
+    producer: &'a mut TransactionalProducer<D>,
+    record_producer: Producer<D>,
+    context: Arc<TransactionContext>,
 }
 
 impl<D: Dial> TransactionalProducer<D> {
@@ -115,16 +115,16 @@ impl<D: Dial> TransactionalProducer<D> {
     pub async fn new(
         cluster: Cluster<D>,
         options: ProducerOptions,
-        own: TransactionOptions,
+        transaction_options: TransactionOptions,
     ) -> Result<Self, ClientError> {
-        if cluster.retry(|| cluster.any()).await?.version::<EndTxnRequest>()? < NEXT_EPOCH_SINCE {
+        if cluster.retry(|| cluster.any()).await?.version::<EndTxnRequest>()? < END_TXN_VERSION_MIN {
             return Err(ClientError::UnsupportedApi(ApiKey::EndTxn));
         }
         let options = ProducerOptions { idempotent: true, acks: Acks::All, ..options };
         let mut producer = Self {
             cluster,
             options,
-            own,
+            transaction_options,
             identity: (ProducerId::NONE, ProducerEpoch(-1)),
             is_epoch_used: false,
             coordinators: BTreeMap::new(),
@@ -141,25 +141,27 @@ impl<D: Dial> TransactionalProducer<D> {
         }
         // With the same seed in every transaction, all records without a key would go to one partition.
         self.options.partitioner_seed = self.options.partitioner_seed.wrapping_add(1);
-        let sending = Arc::new(Sending {
-            transactional_id: self.own.transactional_id.clone(),
+        let context = Arc::new(TransactionContext {
+            transactional_id: self.transaction_options.transactional_id.clone(),
             failure: Default::default(),
         });
-        let accumulator = Accumulator::of_transaction(self.options.settings, self.identity);
-        let records =
-            Producer::start(self.cluster.clone(), self.options.clone(), accumulator, Some(sending.clone()));
-        Ok(Transaction { of: self, records, sending })
+        let accumulator = RecordAccumulator::for_transaction(self.options.settings, self.identity);
+        let record_producer =
+            Producer::start(self.cluster.clone(), self.options.clone(), accumulator, Some(context.clone()));
+        Ok(Transaction { producer: self, record_producer, context })
     }
 
     async fn init(&mut self) -> Result<(), ClientError> {
         let request = InitProducerIdRequest {
-            transactional_id: Some(self.own.transactional_id.clone()),
-            transaction_timeout_ms: millis_i32(self.own.timeout),
+            transactional_id: Some(self.transaction_options.transactional_id.clone()),
+            transaction_timeout_ms: millis_i32(self.transaction_options.timeout),
             producer_id: self.identity.0.0,
             producer_epoch: self.identity.1.0,
         };
-        let answer = self.ask(None, &request, |answer| refused(answer.error_code)).await?;
-        self.begin_epoch(answer.producer_id, answer.producer_epoch);
+        let response = self
+            .send_to_coordinator(None, &request, |response| check_error_code(response.error_code))
+            .await?;
+        self.start_epoch(response.producer_id, response.producer_epoch);
         Ok(())
     }
 
@@ -168,58 +170,61 @@ impl<D: Dial> TransactionalProducer<D> {
             return Ok(());
         }
         let request = EndTxnRequest {
-            transactional_id: self.own.transactional_id.clone(),
+            transactional_id: self.transaction_options.transactional_id.clone(),
             producer_id: self.identity.0.0,
             producer_epoch: self.identity.1.0,
             committed,
         };
-        let answer = self.ask(None, &request, |answer| refused(answer.error_code)).await?;
-        self.begin_epoch(answer.producer_id, answer.producer_epoch);
+        let response = self
+            .send_to_coordinator(None, &request, |response| check_error_code(response.error_code))
+            .await?;
+        self.start_epoch(response.producer_id, response.producer_epoch);
         Ok(())
     }
 
-    const fn begin_epoch(&mut self, id: i64, epoch: i16) {
+    const fn start_epoch(&mut self, id: i64, epoch: i16) {
         (self.identity, self.is_epoch_used) = ((ProducerId(id), ProducerEpoch(epoch)), false);
     }
 
     /// Sends a request to the coordinator of `group`, or to the transaction coordinator if `group` is `None`.
     /// Retries while sending or `check` fails with a retriable error.
-    async fn ask<R: Request + Sync>(
+    async fn send_to_coordinator<R: Request + Sync>(
         &mut self,
         group: Option<&str>,
         request: &R,
         check: fn(&R::Response) -> Result<(), ClientError>,
     ) -> Result<R::Response, ClientError> {
-        let (cluster, id, key) = (&self.cluster, &self.own.transactional_id, group.map(str::to_owned));
-        let mut last = self.coordinators.remove(&key);
+        let (cluster, id, key) =
+            (&self.cluster, &self.transaction_options.transactional_id, group.map(str::to_owned));
+        let mut cached = self.coordinators.remove(&key);
         let attempt = || {
-            let last = last.take();
+            let cached = cached.take();
             async move {
-                let coordinator = match (last, group) {
-                    (Some(last), _) => last,
+                let coordinator = match (cached, group) {
+                    (Some(cached), _) => cached,
                     (None, Some(group)) => cluster.coordinator(group).await?,
                     (None, None) => cluster.transaction_coordinator(id).await?,
                 };
-                let answer = cluster.send_to(coordinator, request).await.map_err(|error| match error {
+                let response = cluster.send_to(coordinator, request).await.map_err(|error| match error {
                     // The coordinator has left the cluster since it was looked up.
-                    ClientError::Kafka(ErrorCode::BrokerNotAvailable, why) => {
-                        ClientError::Kafka(ErrorCode::CoordinatorNotAvailable, why)
+                    ClientError::Kafka(ErrorCode::BrokerNotAvailable, message) => {
+                        ClientError::Kafka(ErrorCode::CoordinatorNotAvailable, message)
                     }
                     error => error,
                 })?;
-                check(&answer).map(|()| (coordinator, answer))
+                check(&response).map(|()| (coordinator, response))
             }
         };
-        let (coordinator, answer) = cluster.retry(attempt).await?;
+        let (coordinator, response) = cluster.retry(attempt).await?;
         self.coordinators.insert(key, coordinator);
-        Ok(answer)
+        Ok(response)
     }
 
     async fn commit_offsets(&mut self, offsets: &GroupOffsets) -> Result<(), ClientError> {
         let mut by_topic: BTreeMap<&str, Vec<_>> = BTreeMap::new();
-        for (lane, position) in &offsets.positions {
-            by_topic.entry(&lane.topic).or_default().push(TxnOffsetCommitRequestPartition {
-                partition_index: lane.partition.0,
+        for (topic_partition, position) in &offsets.positions {
+            by_topic.entry(&topic_partition.topic).or_default().push(TxnOffsetCommitRequestPartition {
+                partition_index: topic_partition.partition.0,
                 committed_offset: position.offset.0,
                 committed_leader_epoch: position.leader_epoch.0,
                 committed_metadata: None,
@@ -234,7 +239,7 @@ impl<D: Dial> TransactionalProducer<D> {
             });
         }
         let request = TxnOffsetCommitRequest {
-            transactional_id: self.own.transactional_id.clone(),
+            transactional_id: self.transaction_options.transactional_id.clone(),
             group_id: offsets.group_id.clone(),
             producer_id: self.identity.0.0,
             producer_epoch: self.identity.1.0,
@@ -244,14 +249,14 @@ impl<D: Dial> TransactionalProducer<D> {
             topics,
         };
         self.is_epoch_used = true;
-        let asked = self.ask(Some(&offsets.group_id), &request, |answer| {
-            answer
+        let result = self.send_to_coordinator(Some(&offsets.group_id), &request, |response| {
+            response
                 .topics
                 .iter()
                 .flat_map(|topic| &topic.partitions)
-                .try_for_each(|partition| refused(partition.error_code))
+                .try_for_each(|partition| check_error_code(partition.error_code))
         });
-        asked.await.map(drop)
+        result.await.map(drop)
     }
 }
 
@@ -264,9 +269,9 @@ impl<D: Dial> Transaction<'_, D> {
         partition: Option<PartitionIndex>,
         record: NewRecord,
     ) -> Result<InFlight, SendError> {
-        let sent = self.records.send(topic, partition, record).await;
-        self.of.is_epoch_used |= sent.is_ok();
-        sent.inspect_err(|error| self.fail(error.clone()))
+        let sent = self.record_producer.send(topic, partition, record).await;
+        self.producer.is_epoch_used |= sent.is_ok();
+        sent.inspect_err(|error| self.record_failure(error.clone()))
     }
 
     /// Adds a group's offsets to this transaction. The coordinator rejects them if the group has rebalanced
@@ -275,13 +280,13 @@ impl<D: Dial> Transaction<'_, D> {
         if offsets.positions.is_empty() {
             return Ok(());
         }
-        let sent = self.of.commit_offsets(offsets).await;
-        sent.inspect_err(|error| self.fail(error.clone().into()))
+        let sent = self.producer.commit_offsets(offsets).await;
+        sent.inspect_err(|error| self.record_failure(error.clone().into()))
     }
 
-    fn fail(&self, error: SendError) {
+    fn record_failure(&self, error: SendError) {
         // Retain only the first failure, which causes the later ones.
-        let _ = self.sending.failure.set(error);
+        let _ = self.context.failure.set(error);
     }
 
     /// Waits for all records, and commits the transaction. If any record or offset commit has failed, aborts
@@ -290,14 +295,14 @@ impl<D: Dial> Transaction<'_, D> {
     /// After a [`SendError::Client`], the transaction may nevertheless be committed. The group's committed
     /// offsets show whether it was.
     pub async fn commit(self) -> Result<(), SendError> {
-        self.records.flush().await;
-        let failure = self.sending.failure.get().cloned();
-        let ended = self.of.end(failure.is_none()).await;
+        self.record_producer.flush().await;
+        let failure = self.context.failure.get().cloned();
+        let ended = self.producer.end(failure.is_none()).await;
         failure.map_or(ended.map_err(SendError::Client), Err)
     }
 
     /// Aborts the transaction. Consumers with `read_committed` isolation never see its records.
     pub async fn abort(self) -> Result<(), ClientError> {
-        self.of.end(false).await
+        self.producer.end(false).await
     }
 }

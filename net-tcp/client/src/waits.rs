@@ -13,11 +13,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// A wait expires if no new attempt starts within this time after the last one ended.
-const ASKED_MAX: Duration = Duration::from_secs(3);
+const WAIT_EXPIRY: Duration = Duration::from_secs(3);
 
 /// The lower bound for the entry count on which pruning is based. The tracker prunes expired waits when it
 /// reaches twice that count.
-const KEPT_MIN: usize = 64;
+const PRUNE_BASE_MIN: usize = 64;
 
 /// A resource that a client call is waiting for.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,73 +48,76 @@ pub struct Wait {
 }
 
 #[derive(Debug)]
-struct Lack {
+struct WaitEntry {
     since: Instant,
     /// The time at which the last attempt failed, or the deadline of the attempt in progress.
     until: Instant,
-    why: ClientError,
+    error: ClientError,
 }
 
 /// Tracks the resources that a client's calls are waiting for. See the [module](self).
 #[derive(Debug, Default)]
-pub(super) struct Waits {
-    lacks: SortedMap<Awaited, Lack>,
+pub(super) struct WaitTracker {
+    entries: SortedMap<Awaited, WaitEntry>,
     /// The number of entries that remained after the last pruning.
-    kept: usize,
+    len_after_prune: usize,
 }
 
-impl Waits {
+impl WaitTracker {
     /// Records the start of an attempt to obtain `awaited`, which will finish within `timeout`.
-    pub(super) fn begins(&mut self, what: Awaited, at_most: Duration) {
+    pub(super) fn start_attempt(&mut self, awaited: Awaited, timeout: Duration) {
         let now = Instant::now();
         // Prune here too, because the application may never request a snapshot.
-        if self.lacks.len() >= 2 * self.kept.max(KEPT_MIN) {
-            self.clear_old(now);
+        if self.entries.len() >= 2 * self.len_after_prune.max(PRUNE_BASE_MIN) {
+            self.prune_expired(now);
         }
-        let lack =
-            self.lacks.entry(what).or_insert(Lack { since: now, until: now, why: ClientError::TimedOut });
-        if lack.until + ASKED_MAX < now {
-            lack.since = now;
+        let entry = self.entries.entry(awaited).or_insert(WaitEntry {
+            since: now,
+            until: now,
+            error: ClientError::TimedOut,
+        });
+        if entry.until + WAIT_EXPIRY < now {
+            entry.since = now;
         }
-        lack.until = now + at_most;
+        entry.until = now + timeout;
     }
 
     /// Records that an attempt to obtain `awaited` failed with `error`.
-    pub(super) fn lacks(&mut self, what: Awaited, why: &ClientError) {
-        self.begins(what.clone(), Duration::ZERO);
-        if let Some(lack) = self.lacks.get_mut(&what) {
-            lack.why = why.clone();
+    pub(super) fn record_failure(&mut self, awaited: Awaited, error: &ClientError) {
+        self.start_attempt(awaited.clone(), Duration::ZERO);
+        if let Some(entry) = self.entries.get_mut(&awaited) {
+            entry.error = error.clone();
         }
     }
 
     /// Records the outcome of an attempt that `start_attempt` announced.
-    pub(super) fn end<T>(&mut self, what: Awaited, outcome: &Result<T, ClientError>) {
+    pub(super) fn finish_attempt<T>(&mut self, awaited: Awaited, outcome: &Result<T, ClientError>) {
         match outcome {
-            Ok(_) => self.has(&what),
-            Err(why) => self.lacks(what, why),
+            Ok(_) => self.record_success(&awaited),
+            Err(error) => self.record_failure(awaited, error),
         }
     }
 
     /// Removes the wait for `awaited`, which is now available.
-    pub(super) fn has(&mut self, what: &Awaited) {
-        self.lacks.remove(what);
+    pub(super) fn record_success(&mut self, awaited: &Awaited) {
+        self.entries.remove(awaited);
     }
 
     /// Returns the current waits. A wait that was not retried counts only up to the end of its last attempt.
-    pub(super) fn all(&mut self) -> Vec<Wait> {
+    pub(super) fn snapshot(&mut self) -> Vec<Wait> {
         let now = Instant::now();
-        self.clear_old(now);
-        let wait = |(what, lack): (&Awaited, &Lack)| Wait {
-            what: what.clone(),
-            time: lack.until.min(now).saturating_duration_since(lack.since),
-            why: lack.why.clone(),
+        self.prune_expired(now);
+        let wait = |(awaited, entry): (&Awaited, &WaitEntry)| Wait {
+            what: awaited.clone(),
+            time: entry.until.min(now).saturating_duration_since(entry.since),
+            why: entry.error.clone(),
         };
-        self.lacks.iter().map(wait).collect()
+        self.entries.iter().map(wait).collect()
     }
 
-    fn clear_old(&mut self, now: Instant) {
-        self.lacks.retain(|_, lack| lack.until + ASKED_MAX >= now);
-        self.kept = self.lacks.len();
+    fn prune_expired(&mut self, now: Instant) {
+        self.entries.retain(|_, entry| entry.until + WAIT_EXPIRY >= now);
+        self.len_after_prune = self.entries.len();
     }
 }
 
@@ -128,38 +131,38 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_asked_for_again_was_lacking_all_the_time() {
-        let mut waits = Waits::default();
-        waits.lacks(group(), &ClientError::Closed);
+    async fn repeated_failure_extends_the_wait() {
+        let mut waits = WaitTracker::default();
+        waits.record_failure(group(), &ClientError::Closed);
         sleep(Duration::from_millis(5)).await;
-        assert_eq!(waits.all()[0].time, Duration::ZERO, "there was no second attempt");
-        waits.lacks(group(), &ClientError::Closed);
-        assert!(waits.all()[0].time >= Duration::from_millis(5));
-        waits.has(&group());
-        assert_eq!(waits.all(), []);
+        assert_eq!(waits.snapshot()[0].time, Duration::ZERO, "there was no second attempt");
+        waits.record_failure(group(), &ClientError::Closed);
+        assert!(waits.snapshot()[0].time >= Duration::from_millis(5));
+        waits.record_success(&group());
+        assert_eq!(waits.snapshot(), []);
     }
 
     #[test]
-    fn what_nobody_looks_at_is_forgotten_all_the_same() {
-        let mut waits = Waits::default();
-        for number in 0..10 * KEPT_MIN {
-            let what = Awaited::Coordinator(number.to_string());
-            waits.lacks(what.clone(), &ClientError::Closed);
-            let lack = waits.lacks.get_mut(&what).expect("the entry was just inserted");
-            lack.until -= 2 * ASKED_MAX;
+    fn expired_entries_are_pruned_without_snapshots() {
+        let mut waits = WaitTracker::default();
+        for number in 0..10 * PRUNE_BASE_MIN {
+            let awaited = Awaited::Coordinator(number.to_string());
+            waits.record_failure(awaited.clone(), &ClientError::Closed);
+            let entry = waits.entries.get_mut(&awaited).expect("the entry was just inserted");
+            entry.until -= 2 * WAIT_EXPIRY;
         }
-        assert!(waits.lacks.len() <= 2 * KEPT_MIN, "{}", waits.lacks.len());
+        assert!(waits.entries.len() <= 2 * PRUNE_BASE_MIN, "{}", waits.entries.len());
     }
 
     #[tokio::test]
-    async fn an_attempt_is_waited_for_while_it_lasts() {
-        let mut waits = Waits::default();
-        waits.begins(group(), Duration::from_secs(60));
+    async fn attempt_in_progress_counts_as_a_wait() {
+        let mut waits = WaitTracker::default();
+        waits.start_attempt(group(), Duration::from_secs(60));
         sleep(Duration::from_millis(5)).await;
-        let all = waits.all();
-        assert!(all[0].time >= Duration::from_millis(5) && all[0].why == ClientError::TimedOut);
-        let lack = waits.lacks.get_mut(&group()).expect("just put there");
-        lack.until = lack.since - ASKED_MAX;
-        assert_eq!(waits.all(), [], "the wait has expired");
+        let snapshot = waits.snapshot();
+        assert!(snapshot[0].time >= Duration::from_millis(5) && snapshot[0].why == ClientError::TimedOut);
+        let entry = waits.entries.get_mut(&group()).expect("just put there");
+        entry.until = entry.since - WAIT_EXPIRY;
+        assert_eq!(waits.snapshot(), [], "the wait has expired");
     }
 }

@@ -10,13 +10,13 @@ use std::time::SystemTime;
 
 /// A certificate authority with its private key. All keys are ECDSA P-256, which every Kafka client supports.
 #[derive(Debug)]
-pub struct Authority(Issuer<'static, KeyPair>);
+pub struct CertificateAuthority(Issuer<'static, KeyPair>);
 
-impl Authority {
+impl CertificateAuthority {
     /// Creates a self-signed certificate authority. Returns its certificate and its private key, both as PEM.
-    pub fn create(valid: Range<SystemTime>) -> Result<(String, String), rcgen::Error> {
+    pub fn create(validity: Range<SystemTime>) -> Result<(String, String), rcgen::Error> {
         // The random suffix distinguishes this CA from those of other clusters in error messages.
-        let mut params = params(&format!("Highwater authority {}", &random_text()[..6]), &[], valid)?;
+        let mut params = params(&format!("Highwater authority {}", &random_text()[..6]), &[], validity)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let key = KeyPair::generate()?;
@@ -34,9 +34,9 @@ impl Authority {
         &self,
         name: &str,
         hosts: &[String],
-        valid: Range<SystemTime>,
+        validity: Range<SystemTime>,
     ) -> Result<String, rcgen::Error> {
-        let mut params = params(name, hosts, valid)?;
+        let mut params = params(name, hosts, validity)?;
         params.is_ca = IsCa::ExplicitNoCa;
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -47,9 +47,13 @@ impl Authority {
     }
 }
 
-fn params(name: &str, hosts: &[String], valid: Range<SystemTime>) -> Result<CertificateParams, rcgen::Error> {
+fn params(
+    name: &str,
+    hosts: &[String],
+    validity: Range<SystemTime>,
+) -> Result<CertificateParams, rcgen::Error> {
     let mut params = CertificateParams::new(hosts)?;
     params.distinguished_name.push(DnType::CommonName, name);
-    (params.not_before, params.not_after) = (valid.start.into(), valid.end.into());
+    (params.not_before, params.not_after) = (validity.start.into(), validity.end.into());
     Ok(params)
 }

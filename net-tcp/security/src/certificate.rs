@@ -27,22 +27,22 @@ pub(crate) fn parse(der: &[u8]) -> Result<X509Certificate<'_>, String> {
 }
 
 /// Formats a distinguished name as Java does (RFC 2253). The principals in existing Kafka ACLs use this format.
-pub(crate) fn distinguished(name: &X509Name<'_>) -> String {
+pub(crate) fn distinguished_name(name: &X509Name<'_>) -> String {
     let mut parts =
-        Vec::from_iter(name.iter().map(|part| Vec::from_iter(part.iter().map(attribute)).join("+")));
+        Vec::from_iter(name.iter().map(|part| Vec::from_iter(part.iter().map(format_attribute)).join("+")));
     parts.reverse();
     parts.join(",")
 }
 
-fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
+fn format_attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
     let oid = attribute.attr_type().to_id_string();
-    match (KEYWORDS.iter().find(|(known, _)| *known == oid), text_of(attribute)) {
-        (Some((_, word)), Some(text)) => format!("{word}={}", escaped(&text)),
+    match (KEYWORDS.iter().find(|(known, _)| *known == oid), attribute_text(attribute)) {
+        (Some((_, short_name)), Some(text)) => format!("{short_name}={}", escape_value(&text)),
         (keyword, _) => {
             let der = attribute.attr_value().to_der_vec().unwrap_or_default();
             format!(
                 "{}=#{}",
-                keyword.map_or(oid.as_str(), |(_, word)| word),
+                keyword.map_or(oid.as_str(), |(_, short_name)| short_name),
                 String::from_iter(der.iter().map(|byte| format!("{byte:02x}")))
             )
         }
@@ -55,7 +55,7 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
 /// Older Java releases decode all string types as UTF-8 and replace invalid bytes, which maps different names
 /// to the same principal. This function therefore also returns `None` for a value that is invalid in its
 /// declared encoding.
-fn text_of(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
+fn attribute_text(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     let value = attribute.attr_value();
     if value.class() != Class::Universal {
         return None;
@@ -73,16 +73,16 @@ fn text_of(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     }
 }
 
-fn escaped(text: &str) -> String {
+fn escape_value(text: &str) -> String {
     const BLANKS: [char; 2] = [' ', '\r'];
     let inner = text.len() - text.trim_start_matches(BLANKS).len()..text.trim_end_matches(BLANKS).len();
     let mut escaped = String::with_capacity(text.len());
-    for (at, c) in text.char_indices() {
+    for (index, c) in text.char_indices() {
         if c == '\0' {
             escaped.push_str("\\00");
             continue;
         }
-        if ",=+<>#;\"\\".contains(c) || !inner.contains(&at) {
+        if ",=+<>#;\"\\".contains(c) || !inner.contains(&index) {
             escaped.push('\\');
         }
         escaped.push(c);
@@ -92,19 +92,19 @@ fn escaped(text: &str) -> String {
 
 /// Formats a distinguished name, quoted, for an error message. The name may come from an unauthenticated peer,
 /// so a very long name is replaced by its length.
-pub(crate) fn shown(name: &X509Name<'_>) -> String {
+pub(crate) fn display_name(name: &X509Name<'_>) -> String {
     const NAME_BYTES_MAX: usize = 1024;
     match name.as_raw().len() {
-        ..=NAME_BYTES_MAX => quoted(&distinguished(name)),
+        ..=NAME_BYTES_MAX => quoted(&distinguished_name(name)),
         bytes => format!("(a name of {bytes} bytes)"),
     }
 }
 
 /// Describes a DER certificate for error messages, for example `"CN=ada" of issuer "CN=authority"`.
-pub(crate) fn title(der: &[u8]) -> String {
+pub(crate) fn describe_certificate(der: &[u8]) -> String {
     parse(der).map_or_else(
         |_| "that cannot be read".to_owned(),
-        |parsed| format!("{} of issuer {}", shown(parsed.subject()), shown(parsed.issuer())),
+        |parsed| format!("{} of issuer {}", display_name(parsed.subject()), display_name(parsed.issuer())),
     )
 }
 
@@ -136,11 +136,11 @@ pub(crate) fn has_common_name(parsed: &X509Certificate<'_>, host: &str) -> bool 
     if has_dns_names || host.parse::<IpAddr>().is_ok() {
         return false;
     }
-    let Some(name) = parsed.subject().iter_common_name().last().and_then(text_of) else {
+    let Some(name) = parsed.subject().iter_common_name().last().and_then(attribute_text) else {
         return false;
     };
     match (name.strip_prefix("*."), host.split_once('.')) {
-        (Some(domain), Some((_, of_host))) => domain.eq_ignore_ascii_case(of_host),
+        (Some(domain), Some((_, host_domain))) => domain.eq_ignore_ascii_case(host_domain),
         _ => name.eq_ignore_ascii_case(host),
     }
 }
@@ -158,17 +158,18 @@ pub(crate) fn is_authority(parsed: &X509Certificate<'_>) -> bool {
     parsed.is_ca() && may_sign
 }
 
-pub(crate) fn date(time: ASN1Time) -> String {
+pub(crate) fn format_time(time: ASN1Time) -> String {
     jiff::Timestamp::from_second(time.timestamp()).map_or_else(|_| time.to_string(), |time| time.to_string())
 }
 
 /// Returns an error message if the certificate has expired or is not valid yet, and `None` if it is valid now.
-pub(crate) fn untimely(parsed: &X509Certificate<'_>) -> Option<String> {
+pub(crate) fn validity_error(parsed: &X509Certificate<'_>) -> Option<String> {
     let (now, validity) = (ASN1Time::now(), parsed.validity());
     if validity.not_after < now {
-        return Some(format!("it expired at {}", date(validity.not_after)));
+        return Some(format!("it expired at {}", format_time(validity.not_after)));
     }
-    (now < validity.not_before).then(|| format!("it is not valid before {}", date(validity.not_before)))
+    (now < validity.not_before)
+        .then(|| format!("it is not valid before {}", format_time(validity.not_before)))
 }
 
 #[cfg(test)]
@@ -177,15 +178,15 @@ mod tests {
 
     /// Formats a distinguished name whose only attribute is a common name with the ASN.1 type `tag` and the
     /// bytes `value`.
-    fn written(tag: u8, value: &[u8]) -> String {
+    fn format_common_name(tag: u8, value: &[u8]) -> String {
         let wrap = |tag: u8, bytes: &[u8]| [&[tag, u8::try_from(bytes.len()).unwrap()], bytes].concat();
         let attribute = [wrap(0x06, &[0x55, 4, 3]), wrap(tag, value)].concat();
         let der = wrap(0x30, &wrap(0x31, &wrap(0x30, &attribute)));
-        distinguished(&X509Name::from_der(&der).unwrap().1)
+        distinguished_name(&X509Name::from_der(&der).unwrap().1)
     }
 
     #[test]
-    fn each_type_of_string_is_written_as_in_java() {
+    fn every_string_type_is_formatted_as_in_java() {
         for (kind, tag, value, name) in [
             ("UTF8String", 0x0c, "o_é".as_bytes(), "CN=o_é"),
             ("PrintableString", 0x13, b"o_s", "CN=o_s"),
@@ -201,7 +202,7 @@ mod tests {
             ("no UTF-8", 0x0c, b"o\xff", "CN=#0c026fff"),
             ("half a character", 0x1e, b"\0o\0", "CN=#1e03006f00"),
         ] {
-            assert_eq!(written(tag, value), name, "{kind}");
+            assert_eq!(format_common_name(tag, value), name, "{kind}");
         }
     }
 }

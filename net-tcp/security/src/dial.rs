@@ -2,7 +2,7 @@
 //! Java client and librdkafka.
 
 use crate::oauth::TokenEndpoint;
-use crate::{Role, Socket, Tls};
+use crate::{MaybeTlsStream, TlsContext, TlsRole};
 use highwater_client::{Dial, Login, TcpDial};
 use highwater_core::config::{ConfigMap, properties};
 use highwater_core::security::sasl::Mechanism;
@@ -49,7 +49,7 @@ pub const CLIENT_SETTINGS: &[&str] = &[
 /// plaintext.
 #[derive(Clone, Debug, Default)]
 pub struct SecureDial {
-    tls: Option<Arc<Tls>>,
+    tls: Option<Arc<TlsContext>>,
     login: Option<Login>,
 }
 
@@ -65,9 +65,9 @@ impl SecureDial {
     pub fn of(settings: &ConfigMap) -> Result<Self, String> {
         let settings = ListenerSettings::fixed(settings, "");
         let protocol = SecurityProtocol::of(settings.text("security.protocol").unwrap_or("PLAINTEXT"));
-        let protocol = protocol.map_err(|why| format!("security.protocol: {why}"))?;
+        let protocol = protocol.map_err(|reason| format!("security.protocol: {reason}"))?;
         Ok(Self {
-            tls: protocol.has_tls.then(|| Tls::load(settings, Role::Client)).transpose()?,
+            tls: protocol.has_tls.then(|| TlsContext::load(settings, TlsRole::Client)).transpose()?,
             login: protocol.has_sasl.then(|| login(settings)).transpose()?,
         })
     }
@@ -80,10 +80,11 @@ impl SecureDial {
 
 fn login(settings: ListenerSettings<'_>) -> Result<Login, String> {
     let mechanism = settings.text("sasl.mechanism").or_else(|| settings.text("sasl.mechanisms"));
-    let mechanism = Mechanism::of(mechanism.ok_or("SASL needs sasl.mechanism, such as SCRAM-SHA-512")?)?;
+    let mechanism =
+        Mechanism::from_name(mechanism.ok_or("SASL needs sasl.mechanism, such as SCRAM-SHA-512")?)?;
     let options = jaas::options(settings.text("sasl.jaas.config").unwrap_or_default())
-        .map_err(|why| format!("sasl.jaas.config: {why}"))?;
-    let given = |option: &str| {
+        .map_err(|reason| format!("sasl.jaas.config: {reason}"))?;
+    let credential = |option: &str| {
         let found =
             settings.text(&format!("sasl.{option}")).or_else(|| options.get(option).map(String::as_str));
         found.ok_or_else(|| {
@@ -92,23 +93,25 @@ fn login(settings: ListenerSettings<'_>) -> Result<Login, String> {
     };
     let is_token = options.get("tokenauth").is_some_and(|value| value.eq_ignore_ascii_case("true"));
     Ok(match mechanism {
-        Mechanism::Plain => Login::Plain(given("username")?.into(), given("password")?.into()),
+        Mechanism::Plain => Login::Plain(credential("username")?.into(), credential("password")?.into()),
         Mechanism::Scram(hash) if is_token => {
-            Login::DelegationToken(hash, given("username")?.into(), given("password")?.into())
+            Login::DelegationToken(hash, credential("username")?.into(), credential("password")?.into())
         }
-        Mechanism::Scram(hash) => Login::Scram(hash, given("username")?.into(), given("password")?.into()),
-        Mechanism::OAuthBearer => Login::Bearer(Arc::new(TokenEndpoint::of(settings, &options)?)),
+        Mechanism::Scram(hash) => {
+            Login::Scram(hash, credential("username")?.into(), credential("password")?.into())
+        }
+        Mechanism::OAuthBearer => Login::Bearer(Arc::new(TokenEndpoint::from_settings(settings, &options)?)),
     })
 }
 
 impl Dial for SecureDial {
-    type Stream = Socket;
+    type Stream = MaybeTlsStream;
 
-    async fn dial(&self, host: &str, port: u16) -> io::Result<Socket> {
+    async fn dial(&self, host: &str, port: u16) -> io::Result<MaybeTlsStream> {
         let stream = TcpDial::default().dial(host, port).await?;
         match &self.tls {
-            Some(tls) => Socket::connect(tls, Some(host), stream).await,
-            None => Ok(Socket::plain(stream)),
+            Some(tls) => MaybeTlsStream::connect(tls, Some(host), stream).await,
+            None => Ok(MaybeTlsStream::plain(stream)),
         }
     }
 

@@ -1,6 +1,6 @@
 //! A blocking HTTP and HTTPS client whose trust store is configured through Kafka's `ssl.*` settings.
 
-use crate::store::{Store, TRUSTED};
+use crate::store::{CertificateStore, TRUST_STORE};
 use highwater_core::config::ConfigMap;
 use highwater_core::security::ListenerSettings;
 use std::net::IpAddr;
@@ -15,12 +15,12 @@ const BODY_BYTES_MAX: u64 = 64 << 20;
 /// Builds a TLS configuration that trusts the trust store in `settings`, or the system's certificate
 /// authorities if none is set.
 pub(crate) fn tls_config(settings: &ConfigMap) -> Result<TlsConfig, String> {
-    let store = Store::load(ListenerSettings::fixed(settings, ""), &TRUSTED)?;
+    let store = CertificateStore::load(ListenerSettings::fixed(settings, ""), &TRUST_STORE)?;
     let trusted =
         store.map_or_else(|| rustls_native_certs::load_native_certs().certs, |store| store.certificates);
     let roots = RootCerts::from(trusted.iter().map(|der| Certificate::from_der(der).to_owned()));
-    let cryptography = Arc::new(crate::cryptography());
-    Ok(TlsConfig::builder().root_certs(roots).unversioned_rustls_crypto_provider(cryptography).build())
+    let provider = Arc::new(crate::crypto_provider());
+    Ok(TlsConfig::builder().root_certs(roots).unversioned_rustls_crypto_provider(provider).build())
 }
 
 /// A blocking HTTP client for one server, with connection reuse. It does not follow redirects, so credentials
@@ -60,19 +60,19 @@ impl HttpClient {
         target: &str,
         headers: &[(&str, &str)],
         body: &[u8],
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<(u16, Vec<u8>), String> {
         let mut request = Request::builder().method(method).uri(format!("{}{target}", self.base));
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
-        let answer = if body.is_empty() {
-            request.body(()).map(|request| self.run(request, patience))
+        let response = if body.is_empty() {
+            request.body(()).map(|request| self.run(request, timeout))
         } else {
-            request.body(body).map(|request| self.run(request, patience))
+            request.body(body).map(|request| self.run(request, timeout))
         };
-        answer.map_err(|error| error.to_string())?.map_err(|error| match error {
-            ureq::Error::Timeout(_) => format!("no answer within {} s", patience.as_secs()),
+        response.map_err(|error| error.to_string())?.map_err(|error| match error {
+            ureq::Error::Timeout(_) => format!("no answer within {} s", timeout.as_secs()),
             ureq::Error::Io(error) => error.to_string(),
             other => other.to_string(),
         })
@@ -81,11 +81,11 @@ impl HttpClient {
     fn run(
         &self,
         request: Request<impl ureq::AsSendBody>,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<(u16, Vec<u8>), ureq::Error> {
-        let request = self.agent.configure_request(request).timeout_global(Some(patience)).build();
-        let mut answer = self.agent.run(request)?;
-        let body = answer.body_mut().with_config().limit(BODY_BYTES_MAX).read_to_vec()?;
-        Ok((answer.status().as_u16(), body))
+        let request = self.agent.configure_request(request).timeout_global(Some(timeout)).build();
+        let mut response = self.agent.run(request)?;
+        let body = response.body_mut().with_config().limit(BODY_BYTES_MAX).read_to_vec()?;
+        Ok((response.status().as_u16(), body))
     }
 }

@@ -43,48 +43,49 @@ impl fmt::Display for TokenError {
     }
 }
 
-enum Material {
+enum KeyMaterial {
     Ring(DecodingKey),
     P521(p521::ecdsa::VerifyingKey),
 }
 
 /// An identity provider's public key for verifying token signatures.
-pub(crate) struct Key {
+pub(crate) struct JsonWebKey {
     id: Option<String>,
     /// The `alg` header values that are allowed with this key. The restriction prevents a token from having the
     /// key's bytes interpreted under another algorithm.
     algorithms: &'static [&'static str],
-    material: Material,
+    material: KeyMaterial,
 }
 
-impl fmt::Debug for Key {
+impl fmt::Debug for JsonWebKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Key").field("id", &self.id).finish_non_exhaustive()
+        f.debug_struct("JsonWebKey").field("id", &self.id).finish_non_exhaustive()
     }
 }
 
-impl Key {
+impl JsonWebKey {
     /// Parses one entry of a JSON Web Key Set. Returns `None` for malformed or unsupported keys, for encryption
     /// keys, and for symmetric keys, with which any reader of the set could sign tokens.
-    pub(crate) fn of(jwk: &Value) -> Option<Self> {
+    pub(crate) fn from_json(jwk: &Value) -> Option<Self> {
         if jwk["use"] == "enc" {
             return None;
         }
-        let number = |name: &str| number(jwk[name].as_str()?);
-        let point =
-            |bytes| Some([&[4][..], &padded(&number("x")?, bytes)?, &padded(&number("y")?, bytes)?].concat());
+        let number = |name: &str| decode_number(jwk[name].as_str()?);
+        let point = |bytes| {
+            Some([&[4][..], &left_pad(&number("x")?, bytes)?, &left_pad(&number("y")?, bytes)?].concat())
+        };
         let (algorithms, material): (&'static [&str], _) = match (jwk["kty"].as_str()?, jwk["crv"].as_str()) {
             ("RSA", _) => (
                 &["RS256", "RS384", "RS512", "PS256", "PS384", "PS512"],
-                Material::Ring(DecodingKey::from_rsa_raw_components(&number("n")?, &number("e")?)),
+                KeyMaterial::Ring(DecodingKey::from_rsa_raw_components(&number("n")?, &number("e")?)),
             ),
-            ("EC", Some("P-256")) => (&["ES256"], Material::Ring(DecodingKey::from_ec_der(&point(32)?))),
-            ("EC", Some("P-384")) => (&["ES384"], Material::Ring(DecodingKey::from_ec_der(&point(48)?))),
+            ("EC", Some("P-256")) => (&["ES256"], KeyMaterial::Ring(DecodingKey::from_ec_der(&point(32)?))),
+            ("EC", Some("P-384")) => (&["ES384"], KeyMaterial::Ring(DecodingKey::from_ec_der(&point(48)?))),
             ("EC", Some("P-521")) => {
-                (&["ES512"], Material::P521(p521::ecdsa::VerifyingKey::from_sec1_bytes(&point(66)?).ok()?))
+                (&["ES512"], KeyMaterial::P521(p521::ecdsa::VerifyingKey::from_sec1_bytes(&point(66)?).ok()?))
             }
             ("OKP", Some("Ed25519")) => {
-                (&["EdDSA"], Material::Ring(DecodingKey::from_ed_der(&padded(&number("x")?, 32)?)))
+                (&["EdDSA"], KeyMaterial::Ring(DecodingKey::from_ed_der(&left_pad(&number("x")?, 32)?)))
             }
             _ => return None,
         };
@@ -93,10 +94,10 @@ impl Key {
 
     fn has_signed(&self, algorithm: &str, message: &str, signature: &str) -> bool {
         match &self.material {
-            Material::Ring(key) => algorithm.parse::<Algorithm>().is_ok_and(|algorithm| {
+            KeyMaterial::Ring(key) => algorithm.parse::<Algorithm>().is_ok_and(|algorithm| {
                 jsonwebtoken::crypto::verify(signature, message.as_bytes(), key, algorithm).unwrap_or(false)
             }),
-            Material::P521(key) => decode(signature)
+            KeyMaterial::P521(key) => decode(signature)
                 .and_then(|bytes| p521::ecdsa::Signature::from_slice(&bytes).ok())
                 .is_some_and(|signature| key.verify(message.as_bytes(), &signature).is_ok()),
         }
@@ -104,30 +105,31 @@ impl Key {
 }
 
 /// Verifies that one of `keys` signed the token, and returns the token's claims without validating them.
-pub(crate) fn verified_claims(token: &str, keys: &[Key]) -> Result<Value, TokenError> {
+pub(crate) fn verified_claims(token: &str, keys: &[JsonWebKey]) -> Result<Value, TokenError> {
     if token.len() > TOKEN_BYTES_MAX {
         return Err(TokenError::Malformed);
     }
     let (message, signature) = token.rsplit_once('.').ok_or(TokenError::Malformed)?;
     let (header, claims) = message.split_once('.').ok_or(TokenError::Malformed)?;
-    let header = object(header)?;
+    let header = decode_object(header)?;
     if header.get("crit").is_some() {
         return Err(TokenError::Critical);
     }
     let algorithm = header["alg"].as_str().ok_or(TokenError::Malformed)?;
     let id = header["kid"].as_str();
-    let fits = |key: &&Key| key.algorithms.contains(&algorithm) && (id.is_none() || key.id.as_deref() == id);
-    let candidates = Vec::from_iter(keys.iter().filter(fits).take(KEYS_TRIED_MAX));
+    let is_match =
+        |key: &&JsonWebKey| key.algorithms.contains(&algorithm) && (id.is_none() || key.id.as_deref() == id);
+    let candidates = Vec::from_iter(keys.iter().filter(is_match).take(KEYS_TRIED_MAX));
     if candidates.is_empty() {
         return Err(TokenError::NoKey { id: id.map(str::to_owned), algorithm: algorithm.to_owned() });
     }
     if !candidates.iter().any(|key| key.has_signed(algorithm, message, signature)) {
         return Err(TokenError::WrongSignature);
     }
-    object(claims)
+    decode_object(claims)
 }
 
-fn object(part: &str) -> Result<Value, TokenError> {
+fn decode_object(part: &str) -> Result<Value, TokenError> {
     let value = decode(part).and_then(|bytes| serde_json::from_slice::<Value>(&bytes).ok());
     value.filter(Value::is_object).ok_or(TokenError::Malformed)
 }
@@ -139,10 +141,10 @@ fn decode(text: &str) -> Option<Vec<u8>> {
 
 /// Decodes a base64url big-endian integer and strips its leading zeros. Providers written in Java prepend a
 /// sign byte (RFC 7518, 6.3.1.1).
-fn number(text: &str) -> Option<Vec<u8>> {
+fn decode_number(text: &str) -> Option<Vec<u8>> {
     Some(decode(text)?.into_iter().skip_while(|byte| *byte == 0).collect())
 }
 
-fn padded(number: &[u8], bytes: usize) -> Option<Vec<u8>> {
+fn left_pad(number: &[u8], bytes: usize) -> Option<Vec<u8>> {
     Some([&vec![0; bytes.checked_sub(number.len())?], number].concat())
 }

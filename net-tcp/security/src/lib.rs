@@ -20,34 +20,34 @@
 mod authority;
 mod blocking;
 mod certificate;
-mod check;
 mod dial;
 mod http;
 mod jwt;
 mod mapping;
 mod oauth;
-mod refusal;
+mod rejection;
 mod signature;
 mod socket;
 mod store;
 mod tls;
+mod verifier;
 mod version1;
 
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
-pub use authority::Authority;
+pub use authority::CertificateAuthority;
 pub use dial::{CLIENT_SETTINGS, SecureDial};
 pub use highwater_core::config::ConfigMap;
 pub use highwater_core::security::SecurityProtocol;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub use http::HttpClient;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
-pub use oauth::Jwks;
+pub use oauth::JwksValidator;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
-pub use socket::Socket;
+pub use socket::MaybeTlsStream;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub use store::inline_stores;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
-pub use tls::{Nodes, Renewable, Role, Tls};
+pub use tls::{NodeTrustPolicy, ReloadableTls, TlsContext, TlsRole};
 
 use std::io::{self, Read};
 use std::path::Path;
@@ -57,26 +57,29 @@ use std::sync::Arc;
     deprecated,
     reason = "ring has no post-quantum key exchange; aws-lc, which has, adds minutes to every build"
 )]
-fn cryptography() -> rustls::crypto::CryptoProvider {
+fn crypto_provider() -> rustls::crypto::CryptoProvider {
     rustls::crypto::ring::default_provider()
 }
 
 /// Creates the encrypter for TLS session tickets. It uses a random key that rotates every six hours.
 #[allow(deprecated, reason = "as for `cryptography`")]
-fn tickets() -> Result<Arc<dyn rustls::server::ProducesTickets>, rustls::Error> {
+fn new_ticketer() -> Result<Arc<dyn rustls::server::ProducesTickets>, rustls::Error> {
     rustls::crypto::ring::Ticketer::new()
 }
 
 /// The maximum total size of the keys and certificates in one file or directory.
-const BYTES_MAX: usize = 4 << 20;
+const STORE_BYTES_MAX: usize = 4 << 20;
 
 /// Reads a file of keys or certificates. Fails if the file is empty or reaches `STORE_BYTES_MAX`.
 fn read_file(path: impl AsRef<Path>) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
-    let read = std::fs::File::open(path).and_then(|file| file.take(BYTES_MAX as u64).read_to_end(&mut bytes));
+    let read =
+        std::fs::File::open(path).and_then(|file| file.take(STORE_BYTES_MAX as u64).read_to_end(&mut bytes));
     match read {
         Ok(0) => Err("the file is empty".to_owned()),
-        Ok(BYTES_MAX) => Err("the file has more than 4 MiB, too much for keys and certificates".to_owned()),
+        Ok(STORE_BYTES_MAX) => {
+            Err("the file has more than 4 MiB, too much for keys and certificates".to_owned())
+        }
         Ok(_) => Ok(bytes),
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Err(format!(
             "{error}: the account of this process must be able to enter the directory and to read the file"
@@ -94,23 +97,23 @@ fn read_store(path: &str) -> Result<Vec<u8>, String> {
     files.retain(|file| file.is_file());
     files.sort();
     files.dedup();
-    let mut all = Vec::new();
+    let mut certificates = Vec::new();
     for file in files {
         let Ok(bytes) = read_file(file) else { continue };
-        if ascii(&bytes).contains("-----BEGIN CERTIFICATE") {
-            all.extend(bytes);
+        if ascii_text(&bytes).contains("-----BEGIN CERTIFICATE") {
+            certificates.extend(bytes);
         }
-        if all.len() > BYTES_MAX {
+        if certificates.len() > STORE_BYTES_MAX {
             return Err("the directory has more than 4 MiB of certificates".to_owned());
         }
     }
-    if all.is_empty() {
+    if certificates.is_empty() {
         return Err("the directory has no PEM file with a certificate that can be read".to_owned());
     }
-    Ok(all)
+    Ok(certificates)
 }
 
 /// Extracts the ASCII characters from text encoded as UTF-8 or UTF-16, with or without a byte order mark.
-fn ascii(bytes: &[u8]) -> String {
+fn ascii_text(bytes: &[u8]) -> String {
     bytes.iter().filter(|byte| (1..0x80).contains(*byte)).map(|byte| char::from(*byte)).collect()
 }

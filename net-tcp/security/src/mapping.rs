@@ -4,13 +4,13 @@
 use highwater_core::pattern::{Pattern, PatternLimits};
 
 #[derive(Clone, Debug)]
-enum Rule {
+enum MappingRule {
     Default,
     Replace { pattern: Pattern, replacement: String, case: fn(&str) -> String },
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct MappingRules(Vec<Rule>);
+pub(crate) struct MappingRules(Vec<MappingRule>);
 
 impl MappingRules {
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
@@ -19,7 +19,7 @@ impl MappingRules {
         while !rest.is_empty() {
             let malformed = || format!("'{rest}' is neither DEFAULT nor RULE:PATTERN/REPLACEMENT/[LU]");
             let (rule, after_rule) = match rest.strip_prefix("DEFAULT") {
-                Some(after) => (Rule::Default, after),
+                Some(after) => (MappingRule::Default, after),
                 None => {
                     let fields = rest.strip_prefix("RULE:").ok_or_else(malformed)?;
                     let (pattern, after) = split_at_slash(fields).ok_or_else(malformed)?;
@@ -27,7 +27,7 @@ impl MappingRules {
                     let (case, after) = split_case(after);
                     let pattern = Pattern::compile(pattern, PatternLimits::OPERATOR)
                         .map_err(|error| format!("'{pattern}' is not a valid pattern: {error}"))?;
-                    (Rule::Replace { pattern, replacement: replacement.to_owned(), case }, after)
+                    (MappingRule::Replace { pattern, replacement: replacement.to_owned(), case }, after)
                 }
             };
             rules.push(rule);
@@ -41,10 +41,10 @@ impl MappingRules {
 
     /// Maps a distinguished name to a user name with the first rule that matches the entire name. Returns
     /// `None` if no rule matches.
-    pub(crate) fn user(&self, name: &str) -> Option<String> {
+    pub(crate) fn map_to_user(&self, name: &str) -> Option<String> {
         self.0.iter().find_map(|rule| match rule {
-            Rule::Default => Some(name.to_owned()),
-            Rule::Replace { pattern, replacement, case } => {
+            MappingRule::Default => Some(name.to_owned()),
+            MappingRule::Replace { pattern, replacement, case } => {
                 pattern.matches(name).then(|| case(&pattern.replace_all(name, replacement)))
             }
         })
@@ -79,12 +79,12 @@ mod tests {
 
     /// A rule applies only if it matches the entire distinguished name (see redpanda#4501).
     #[test]
-    fn the_first_rule_that_fits_the_whole_name_wins() {
+    fn first_rule_that_matches_the_entire_name_wins() {
         let rules =
             MappingRules::parse(r"RULE:CN=(\w+)/$1_alone/U, RULE:^CN=(.*?),OU=(a\/b).*$/$1@$2/L").unwrap();
-        assert_eq!(rules.user("CN=Ada").as_deref(), Some("ADA_ALONE"));
-        assert_eq!(rules.user("CN=Ada,OU=a/b,C=UK").as_deref(), Some("ada@a/b"));
-        assert_eq!(rules.user("CN=Ada,OU=other"), None);
+        assert_eq!(rules.map_to_user("CN=Ada").as_deref(), Some("ADA_ALONE"));
+        assert_eq!(rules.map_to_user("CN=Ada,OU=a/b,C=UK").as_deref(), Some("ada@a/b"));
+        assert_eq!(rules.map_to_user("CN=Ada,OU=other"), None);
         assert!(MappingRules::parse("RULE:(/x/").is_err() && MappingRules::parse("DEFAULT,x").is_err());
     }
 }

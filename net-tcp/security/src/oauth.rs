@@ -1,12 +1,12 @@
 //! SASL OAUTHBEARER with an identity provider (KIP-768). Brokers validate tokens with the provider's keys, and
 //! clients request tokens from the provider.
 
-use crate::jwt::{self, Key, TokenError};
-use crate::{ascii, read_file};
+use crate::jwt::{self, JsonWebKey, TokenError};
+use crate::{ascii_text, read_file};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use highwater_client::TokenSource;
-use highwater_core::config::{ConfigMap, list};
-use highwater_core::security::sasl::{BearerValidator, Claims, KEY_CLAIM};
+use highwater_core::config::{ConfigMap, split_list};
+use highwater_core::security::sasl::{BearerValidator, KEY_CLAIM, OAuthClaims};
 use highwater_core::security::{ListenerSettings, Secret, jaas};
 use highwater_core::sync::{Mutex, RwLock};
 use highwater_core::time::Timestamp;
@@ -16,25 +16,25 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(4);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 /// The minimum interval between two early downloads of the key set, regardless of how many tokens refer to an
 /// unknown key.
-const DOWNLOAD_PAUSE: Duration = Duration::from_secs(10);
+const DOWNLOAD_INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// The interval between download attempts while no keys are loaded. It is short because no client can
 /// authenticate until then.
-const FIRST_DOWNLOAD_PAUSE: Duration = Duration::from_secs(1);
+const INITIAL_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The location from which an OAuth key set or token is read: a local file or an HTTP(S) URL.
 #[derive(Debug)]
-enum Source {
+enum ProviderEndpoint {
     File(String),
     Http(ureq::Agent, String),
 }
 
-impl Source {
+impl ProviderEndpoint {
     /// Parses a `file:`, `http://` or `https://` URL. As in Kafka, `options`, the options of
     /// `sasl.jaas.config`, specify the trust store for the provider.
-    fn of(url: &str, options: &ConfigMap) -> Result<Self, String> {
+    fn from_url(url: &str, options: &ConfigMap) -> Result<Self, String> {
         if let Some(path) = url.strip_prefix("file:") {
             return Ok(Self::File(path.strip_prefix("//").unwrap_or(path).to_owned()));
         }
@@ -46,28 +46,34 @@ impl Source {
         let config = ureq::Agent::config_builder()
             .tls_config(crate::http::tls_config(options)?)
             .https_only(!url.starts_with("http:"))
-            .timeout_global(Some(ANSWER_TIME_MAX));
+            .timeout_global(Some(REQUEST_TIMEOUT));
         Ok(Self::Http(config.build().into(), url.to_owned()))
     }
 }
 
-fn json(bytes: &[u8]) -> Result<Value, String> {
-    serde_json::from_str(&ascii(bytes)).map_err(|error| format!("it is not JSON: {error}"))
+fn parse_json(bytes: &[u8]) -> Result<Value, String> {
+    serde_json::from_str(&ascii_text(bytes)).map_err(|error| format!("it is not JSON: {error}"))
 }
 
-fn json_answer(answer: Result<ureq::http::Response<ureq::Body>, ureq::Error>) -> Result<Value, String> {
-    json(&answer.and_then(|answer| answer.into_body().read_to_vec()).map_err(|error| error.to_string())?)
+fn parse_json_response(
+    response: Result<ureq::http::Response<ureq::Body>, ureq::Error>,
+) -> Result<Value, String> {
+    parse_json(
+        &response
+            .and_then(|response| response.into_body().read_to_vec())
+            .map_err(|error| error.to_string())?,
+    )
 }
 
 /// Validates OAuth bearer tokens for a listener. Holds the identity provider's JSON Web Key Set and the
 /// expected issuer and audiences.
 #[derive(Debug)]
-pub struct Jwks {
+pub struct JwksValidator {
     origin: String,
-    source: Source,
-    keys: RwLock<Vec<Key>>,
+    source: ProviderEndpoint,
+    keys: RwLock<Vec<JsonWebKey>>,
     interval: Duration,
-    asked_at: Mutex<Instant>,
+    last_load_at: Mutex<Instant>,
     /// Whether the keys should be downloaded early, because a token matched no key or the last download failed.
     is_outdated: AtomicBool,
     audiences: Vec<String>,
@@ -76,31 +82,36 @@ pub struct Jwks {
     skew_ms: i64,
 }
 
-impl Jwks {
+impl JwksValidator {
     /// Creates a validator and loads the provider's keys. Blocks. An unreadable key file is an error, but a
     /// failed download is only logged, and [`JwksValidator::refresh`] retries it.
     pub fn load(settings: ListenerSettings<'_>) -> Result<Self, String> {
         let (setting, url) = settings.find("sasl.oauthbearer.jwks.endpoint.url").unwrap_or_default();
-        let audiences = list(settings.text("sasl.oauthbearer.expected.audience").unwrap_or_default());
+        let audiences = split_list(settings.text("sasl.oauthbearer.expected.audience").unwrap_or_default());
         let jwks = Self {
             origin: format!("{setting}={url}"),
-            source: Source::of(url, &jaas::options(settings.text("sasl.jaas.config").unwrap_or_default())?)?,
+            source: ProviderEndpoint::from_url(
+                url,
+                &jaas::options(settings.text("sasl.jaas.config").unwrap_or_default())?,
+            )?,
             keys: RwLock::default(),
             interval: Duration::from_millis(
                 settings.number("sasl.oauthbearer.jwks.endpoint.refresh.ms").unsigned_abs(),
             ),
-            asked_at: Mutex::new(Instant::now()),
+            last_load_at: Mutex::new(Instant::now()),
             is_outdated: AtomicBool::new(false),
             audiences: audiences.map(str::to_owned).collect(),
             issuer: settings.text("sasl.oauthbearer.expected.issuer").map(str::to_owned),
             user_claim: settings.text("sasl.oauthbearer.sub.claim.name").unwrap_or("sub").to_owned(),
             skew_ms: settings.number("sasl.oauthbearer.clock.skew.seconds") * 1000,
         };
-        match (jwks.read(), &jwks.source) {
-            (Err(why), Source::File(_)) => return Err(why),
+        match (jwks.load_keys(), &jwks.source) {
+            (Err(reason), ProviderEndpoint::File(_)) => return Err(reason),
             // The provider may be starting at the same time as this node, or may even depend on it.
-            (Err(why), Source::Http(..)) => {
-                tracing::warn!("{why}; OAUTHBEARER authentication is unavailable until the provider's keys are loaded");
+            (Err(reason), ProviderEndpoint::Http(..)) => {
+                tracing::warn!(
+                    "{reason}; OAUTHBEARER authentication is unavailable until the provider's keys are loaded"
+                );
             }
             (Ok(()), _) => {}
         }
@@ -109,31 +120,32 @@ impl Jwks {
 
     /// Reloads the provider's keys: from a file on every call, from a URL only when a download is due. On
     /// error, the previous keys remain in use. Blocks.
-    pub fn renew(&self) -> Result<(), String> {
-        let mut asked_at = self.asked_at.lock();
-        let pause = if !self.has_keys() {
-            FIRST_DOWNLOAD_PAUSE
+    pub fn refresh(&self) -> Result<(), String> {
+        let mut last_load_at = self.last_load_at.lock();
+        let wait = if !self.has_keys() {
+            INITIAL_RETRY_INTERVAL
         } else if self.is_outdated.load(Relaxed) {
-            DOWNLOAD_PAUSE.min(self.interval)
+            DOWNLOAD_INTERVAL_MIN.min(self.interval)
         } else {
             self.interval
         };
-        if matches!(self.source, Source::Http(..)) && asked_at.elapsed() < pause {
+        if matches!(self.source, ProviderEndpoint::Http(..)) && last_load_at.elapsed() < wait {
             return Ok(());
         }
-        *asked_at = Instant::now();
-        let read = self.read();
-        self.is_outdated.store(read.is_err(), Relaxed);
-        read
+        *last_load_at = Instant::now();
+        let result = self.load_keys();
+        self.is_outdated.store(result.is_err(), Relaxed);
+        result
     }
 
-    fn read(&self) -> Result<(), String> {
+    fn load_keys(&self) -> Result<(), String> {
         let set = match &self.source {
-            Source::File(path) => read_file(path).and_then(|bytes| json(&bytes)),
-            Source::Http(agent, url) => json_answer(agent.get(url).call()),
+            ProviderEndpoint::File(path) => read_file(path).and_then(|bytes| parse_json(&bytes)),
+            ProviderEndpoint::Http(agent, url) => parse_json_response(agent.get(url).call()),
         };
-        let set = set.map_err(|why| format!("{}: {why}", self.origin))?;
-        let keys = Vec::from_iter(set["keys"].as_array().into_iter().flatten().filter_map(Key::of));
+        let set = set.map_err(|reason| format!("{}: {reason}", self.origin))?;
+        let keys =
+            Vec::from_iter(set["keys"].as_array().into_iter().flatten().filter_map(JsonWebKey::from_json));
         if keys.is_empty() {
             return Err(format!("{}: it has no public key for signatures under \"keys\"", self.origin));
         }
@@ -142,7 +154,7 @@ impl Jwks {
     }
 
     /// Verifies a token's signature, issuer and audience, and returns its claims. Does not check the expiry.
-    fn claims(&self, token: &str) -> Result<Value, String> {
+    fn validated_claims(&self, token: &str) -> Result<Value, String> {
         let claims = jwt::verified_claims(token, &self.keys.read()).map_err(|error| {
             // The provider may have rotated its keys. For a token without a key id, a wrong signature is the
             // only sign of that.
@@ -155,25 +167,25 @@ impl Jwks {
             return Err("the token's issuer is not sasl.oauthbearer.expected.issuer".to_owned());
         }
         let is_expected = |audience: &Value| self.audiences.iter().any(|expected| *audience == **expected);
-        let is_for_us = match &claims["aud"] {
+        let has_expected_audience = match &claims["aud"] {
             Value::Null => self.audiences.is_empty(),
             Value::Array(audiences) => audiences.iter().any(is_expected),
             audience => is_expected(audience),
         };
-        if !is_for_us {
+        if !has_expected_audience {
             return Err("the token's audience is not in sasl.oauthbearer.expected.audience".to_owned());
         }
         Ok(claims)
     }
 }
 
-impl BearerValidator for Jwks {
+impl BearerValidator for JwksValidator {
     fn has_keys(&self) -> bool {
         !self.keys.read().is_empty()
     }
 
-    fn verify(&self, token: &str, now: Timestamp) -> Result<Claims, String> {
-        let claims = self.claims(token)?;
+    fn verify(&self, token: &str, now: Timestamp) -> Result<OAuthClaims, String> {
+        let claims = self.validated_claims(token)?;
         let ms = |claim: &str| {
             claims[claim]
                 .as_f64()
@@ -189,7 +201,7 @@ impl BearerValidator for Jwks {
         }
         let user = claims[&self.user_claim].as_str().filter(|user| !user.trim().is_empty());
         let user = user.ok_or_else(|| format!("the token lacks the claim {}", self.user_claim))?;
-        Ok(Claims { user: user.to_owned(), expires, key: bound_key(&claims)? })
+        Ok(OAuthClaims { user: user.to_owned(), expires, key: bound_key(&claims)? })
     }
 }
 
@@ -210,45 +222,45 @@ fn bound_key(claims: &Value) -> Result<Option<String>, String> {
 /// Supplies a client with OAuth tokens, either from a file or through the client credentials grant (RFC 6749).
 #[derive(Debug)]
 pub(crate) struct TokenEndpoint {
-    source: Source,
+    source: ProviderEndpoint,
     credentials: Secret,
     scope: Option<String>,
     /// The most recent token and the time until which it is reused, which is half of its lifetime.
-    kept: Mutex<Option<(Secret, Instant)>>,
+    cached: Mutex<Option<(Secret, Instant)>>,
 }
 
 impl TokenEndpoint {
     const URL: &str = "sasl.oauthbearer.token.endpoint.url";
 
-    pub(crate) fn of(settings: ListenerSettings<'_>, options: &ConfigMap) -> Result<Self, String> {
-        let given = |name: &str, option: &str| {
+    pub(crate) fn from_settings(settings: ListenerSettings<'_>, options: &ConfigMap) -> Result<Self, String> {
+        let lookup = |name: &str, option: &str| {
             let names = ["client.credentials.", ""].map(|infix| format!("sasl.oauthbearer.{infix}{name}"));
             names
                 .iter()
                 .find_map(|name| settings.text(name))
                 .or_else(|| options.get(option).map(String::as_str))
         };
-        let credentials = [given("client.id", "clientId"), given("client.secret", "clientSecret")]
+        let credentials = [lookup("client.id", "clientId"), lookup("client.secret", "clientSecret")]
             .map(Option::unwrap_or_default);
         Ok(Self {
-            source: Source::of(
+            source: ProviderEndpoint::from_url(
                 settings.text(Self::URL).ok_or_else(|| format!("OAUTHBEARER needs {}", Self::URL))?,
                 options,
             )?,
             credentials: Secret(credentials.join(":").into()),
-            scope: given("scope", "scope").map(str::to_owned),
-            kept: Mutex::default(),
+            scope: lookup("scope", "scope").map(str::to_owned),
+            cached: Mutex::default(),
         })
     }
 
-    fn get(&self) -> Result<String, String> {
+    fn fetch_token(&self) -> Result<String, String> {
         let (agent, url) = match &self.source {
-            Source::File(path) => return Ok(ascii(&read_file(path)?).trim().to_owned()),
-            Source::Http(agent, url) => (agent, url),
+            ProviderEndpoint::File(path) => return Ok(ascii_text(&read_file(path)?).trim().to_owned()),
+            ProviderEndpoint::Http(agent, url) => (agent, url),
         };
-        let mut kept = self.kept.lock();
-        if let Some((token, _)) = kept.as_ref().filter(|(_, until)| Instant::now() < *until) {
-            return Ok(ascii(&token.0));
+        let mut cached = self.cached.lock();
+        if let Some((token, _)) = cached.as_ref().filter(|(_, until)| Instant::now() < *until) {
+            return Ok(ascii_text(&token.0));
         }
         let form = [("grant_type", "client_credentials")]
             .into_iter()
@@ -256,10 +268,10 @@ impl TokenEndpoint {
         let request = agent
             .post(url)
             .header("Authorization", format!("Basic {}", BASE64_STANDARD.encode(&self.credentials.0)));
-        let answer = json_answer(request.send_form(form))?;
-        let token = answer["access_token"].as_str().ok_or("the answer has no access_token")?;
-        let half_life = Duration::from_secs(answer["expires_in"].as_u64().unwrap_or_default() / 2);
-        *kept = Instant::now().checked_add(half_life).map(|until| (token.into(), until));
+        let response = parse_json_response(request.send_form(form))?;
+        let token = response["access_token"].as_str().ok_or("the answer has no access_token")?;
+        let cache_ttl = Duration::from_secs(response["expires_in"].as_u64().unwrap_or_default() / 2);
+        *cached = Instant::now().checked_add(cache_ttl).map(|until| (token.into(), until));
         Ok(token.to_owned())
     }
 }
@@ -268,9 +280,10 @@ impl TokenSource for TokenEndpoint {
     #[expect(clippy::disallowed_methods, reason = "the simulator has no identity provider")]
     fn token(self: Arc<Self>) -> Pin<Box<dyn Future<Output = Result<String, String>> + Send>> {
         Box::pin(async move {
-            let got =
-                tokio::task::spawn_blocking(move || self.get()).await.map_err(|error| error.to_string())?;
-            got.map_err(|why| format!("{} gives no token: {why}", Self::URL))
+            let result = tokio::task::spawn_blocking(move || self.fetch_token())
+                .await
+                .map_err(|error| error.to_string())?;
+            result.map_err(|reason| format!("{} gives no token: {reason}", Self::URL))
         })
     }
 }

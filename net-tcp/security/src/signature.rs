@@ -8,7 +8,7 @@ use x509_parser::public_key::PublicKey as ParsedKey;
 use yasna::models::TaggedDerValue;
 
 /// A description of the signature algorithms that ring can verify, for error messages.
-pub(crate) const SUPPORTED: &str = "RSA from 2048 bits with SHA-256, SHA-384 or SHA-512, ECDSA on P-256 or P-384 with \
+pub(crate) const SUPPORTED_ALGORITHMS: &str = "RSA from 2048 bits with SHA-256, SHA-384 or SHA-512, ECDSA on P-256 or P-384 with \
                                     SHA-256 or SHA-384, and Ed25519";
 
 /// The OID and name of each signature algorithm that occurs in practice but that ring does not support.
@@ -33,9 +33,9 @@ pub(crate) struct PublicKey {
 }
 
 impl PublicKey {
-    pub(crate) fn of(certificate: &X509Certificate<'_>) -> Option<Self> {
-        let parsed = yasna::parse_der(certificate.public_key().raw, |from| {
-            from.read_sequence(|fields| {
+    pub(crate) fn from_certificate(certificate: &X509Certificate<'_>) -> Option<Self> {
+        let parsed = yasna::parse_der(certificate.public_key().raw, |reader| {
+            reader.read_sequence(|fields| {
                 let algorithm = fields.next().read_tagged_der()?;
                 let (bits, _length) = fields.next().read_bitvec_bytes()?;
                 Ok(Self { algorithm, bits })
@@ -58,8 +58,8 @@ impl PublicKey {
     /// Whether the certificate `der` carries a valid signature for this public key, made with one of
     /// `algorithms`.
     pub(crate) fn has_issued(&self, der: &[u8], algorithms: &[&dyn SignatureVerificationAlgorithm]) -> bool {
-        let parts = yasna::parse_der(der, |from| {
-            from.read_sequence(|fields| {
+        let parts = yasna::parse_der(der, |reader| {
+            reader.read_sequence(|fields| {
                 Ok((
                     fields.next().read_der()?,
                     fields.next().read_tagged_der()?,
@@ -67,9 +67,9 @@ impl PublicKey {
                 ))
             })
         });
-        let Ok((content, named, (signature, _length))) = parts else { return false };
+        let Ok((content, signature_algorithm, (signature, _length))) = parts else { return false };
         algorithms.iter().any(|algorithm| {
-            algorithm.signature_alg_id().as_ref() == named.value()
+            algorithm.signature_alg_id().as_ref() == signature_algorithm.value()
                 && self.has_signed(*algorithm, &content, &signature)
         })
     }
@@ -77,7 +77,7 @@ impl PublicKey {
 
 /// Returns the name of the algorithm that signed a certificate, if ring is known not to support it.
 pub(crate) fn unsupported_signature(certificate: &X509Certificate<'_>) -> Option<&'static str> {
-    name_in(&UNSUPPORTED_SIGNATURES, &certificate.signature_algorithm.algorithm)
+    lookup_oid_name(&UNSUPPORTED_SIGNATURES, &certificate.signature_algorithm.algorithm)
 }
 
 /// Describes a certificate's key type, such as `P-521` or a short RSA key, if ring is known not to support it.
@@ -88,10 +88,10 @@ pub(crate) fn unsupported_key(certificate: &X509Certificate<'_>) -> Option<Strin
         return (bits < RSA_BITS_MIN).then(|| format!("RSA with {bits} bits"));
     }
     let curve = key.algorithm.parameters.as_ref()?.as_oid().ok()?;
-    name_in(&UNSUPPORTED_CURVES, &curve).map(str::to_owned)
+    lookup_oid_name(&UNSUPPORTED_CURVES, &curve).map(str::to_owned)
 }
 
-fn name_in(names: &[(&str, &'static str)], oid: &Oid<'_>) -> Option<&'static str> {
+fn lookup_oid_name(names: &[(&str, &'static str)], oid: &Oid<'_>) -> Option<&'static str> {
     /// The maximum length of an OID to look up; all OIDs in the tables are shorter. An unauthenticated peer
     /// controls the length, and the cost of formatting grows with it.
     const OID_BYTES_MAX: usize = 32;

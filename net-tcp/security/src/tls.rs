@@ -1,11 +1,11 @@
 //! Loads the keys, trust store, protocol versions and cipher suites for TLS handshakes from the `ssl.*`
 //! settings, and reloads them when they change.
 
-use crate::certificate::{date, is_authority, parse, title, untimely};
-use crate::check::{Check, check_host};
+use crate::certificate::{describe_certificate, format_time, is_authority, parse, validity_error};
 use crate::mapping::MappingRules;
-use crate::store::{KEYS, Store, TRUSTED};
-use highwater_core::config::list;
+use crate::store::{CertificateStore, KEY_STORE, TRUST_STORE};
+use crate::verifier::{HandshakeVerifier, check_host};
+use highwater_core::config::split_list;
 use highwater_core::security::{ClientAuth, ListenerSettings, Secret};
 use highwater_core::sync::Mutex;
 use rustls::client::danger::ServerCertVerifier;
@@ -22,12 +22,12 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 const MAPPING_RULES: &str = "ssl.principal.mapping.rules";
-const CHECKED: &str = "loading has checked that a cipher fits a version";
+const VERSIONS_VALIDATED: &str = "loading has checked that a cipher fits a version";
 
 /// Defines which certificates identify a cluster node, in addition to those with this node's own subject. A
 /// trusted issuer is not sufficient, because clients may have the same issuer.
 #[derive(Clone, Debug, Default)]
-pub struct Nodes {
+pub struct NodeTrustPolicy {
     /// The principals in `super.users`. A certificate that maps to one of them is accepted as a node's.
     pub principals: Vec<String>,
     /// The controllers' host names. A certificate that is valid for one of them is accepted as a node's. Filled
@@ -36,13 +36,13 @@ pub struct Nodes {
     pub hosts: Vec<String>,
     /// Whether nodes authenticate to each other with SASL. If so, the connecting node needs no client
     /// certificate.
-    pub must_log_in: bool,
+    pub requires_sasl: bool,
 }
 
 /// The kind of endpoint that uses a TLS configuration. It determines which stores are required and how peers
 /// are verified.
 #[derive(Clone, Debug)]
-pub enum Role {
+pub enum TlsRole {
     /// A TLS client, with or without a client certificate.
     Client,
     /// A listener for Kafka clients, or the admin port.
@@ -51,14 +51,14 @@ pub enum Role {
     /// listener.
     TrustingAs(String),
     /// A node on connections to and from other nodes, where it acts as both client and server.
-    Node(Nodes),
+    Node(NodeTrustPolicy),
 }
 
-impl Role {
+impl TlsRole {
     /// Returns the listener settings from which this role reads its trust store.
-    fn trusting<'a>(&'a self, settings: ListenerSettings<'a>) -> ListenerSettings<'a> {
+    fn trust_settings<'a>(&'a self, settings: ListenerSettings<'a>) -> ListenerSettings<'a> {
         match self {
-            Self::TrustingAs(listener) => settings.of(listener),
+            Self::TrustingAs(listener) => settings.for_listener(listener),
             Self::Client | Self::Listener | Self::Node(_) => settings,
         }
     }
@@ -67,9 +67,9 @@ impl Role {
         match self {
             Self::Client => ClientAuth::None,
             Self::Listener => settings.client_auth(),
-            Self::TrustingAs(_) if settings.has_own("ssl.client.auth") => settings.client_auth(),
+            Self::TrustingAs(_) if settings.has_override("ssl.client.auth") => settings.client_auth(),
             Self::TrustingAs(_) => ClientAuth::Requested,
-            Self::Node(nodes) if nodes.must_log_in => ClientAuth::None,
+            Self::Node(nodes) if nodes.requires_sasl => ClientAuth::None,
             Self::Node(_) => ClientAuth::Required,
         }
     }
@@ -78,8 +78,8 @@ impl Role {
 /// An immutable snapshot of an endpoint's TLS configuration: its key, trust store, protocol versions and cipher
 /// suites.
 #[derive(Clone, Debug)]
-pub struct Tls {
-    pub(crate) role: Role,
+pub struct TlsContext {
+    pub(crate) role: TlsRole,
     /// This endpoint's private key and certificate chain, with the settings and files that they came from, for
     /// error messages. `None` for a client without a certificate.
     identity: Option<(Arc<CertifiedKey>, String)>,
@@ -95,35 +95,35 @@ pub struct Tls {
     pub(crate) provider: Arc<CryptoProvider>,
     versions: Vec<&'static SupportedProtocolVersion>,
     pub(crate) client_auth: ClientAuth,
-    pub(crate) checks_host: bool,
+    pub(crate) should_verify_host: bool,
     pub(crate) rules: MappingRules,
     /// Encrypts the session tickets with which a listener's clients resume TLS sessions. Reloading the keys or
     /// settings invalidates all tickets. `None` for clients and for connections between nodes.
     tickets: Option<Arc<dyn ProducesTickets>>,
 }
 
-impl Tls {
+impl TlsContext {
     /// Loads the TLS configuration for `role`, and reads its key store and trust store. An error message names
     /// the setting and the file at fault.
-    pub fn load(settings: ListenerSettings<'_>, role: Role) -> Result<Arc<Self>, String> {
-        let identity = Store::load(settings, &KEYS)?.map(identity).transpose()?;
-        if identity.is_none() && !matches!(role, Role::Client) {
+    pub fn load(settings: ListenerSettings<'_>, role: TlsRole) -> Result<Arc<Self>, String> {
+        let identity = CertificateStore::load(settings, &KEY_STORE)?.map(load_identity).transpose()?;
+        if identity.is_none() && !matches!(role, TlsRole::Client) {
             return Err("TLS needs a key and a certificate in ssl.keystore.location; `highwater secure init` makes them".to_owned());
         }
         let client_auth = role.client_auth(settings);
-        let trust_store = Store::load(role.trusting(settings), &TRUSTED)?;
+        let trust_store = CertificateStore::load(role.trust_settings(settings), &TRUST_STORE)?;
         // Anyone can obtain a certificate for admin.example.org from a public CA, and a mapping rule might
         // shorten that to admin.
-        let needs_whole_names = trust_store.is_none() && matches!(role, Role::Node(_));
+        let needs_full_names = trust_store.is_none() && matches!(role, TlsRole::Node(_));
         let (trusted, trust_origin) = match trust_store {
             Some(store) => (store.certificates, store.origin),
-            None if matches!(role, Role::Client) => (
+            None if matches!(role, TlsRole::Client) => (
                 rustls_native_certs::load_native_certs().certs,
                 "the system's trust store (ssl.truststore.location names another)".to_owned(),
             ),
             // As in Kafka, trust the system's CAs. Also trust the node's own certificate, so that it can
             // connect to itself.
-            None if matches!(role, Role::Node(_)) => {
+            None if matches!(role, TlsRole::Node(_)) => {
                 let mut trusted = rustls_native_certs::load_native_certs().certs;
                 trusted.extend(identity.iter().map(|(key, _)| key.cert[0].clone()));
                 (trusted, "the system's trust store (ssl.truststore.location names another)".to_owned())
@@ -138,12 +138,14 @@ impl Tls {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(authorities.iter().cloned());
         let versions = versions(settings)?;
-        let naming = if settings.has_own(MAPPING_RULES) { settings } else { role.trusting(settings) };
-        let rules = match naming.text(MAPPING_RULES) {
-            Some(rules) if !needs_whole_names => MappingRules::parse(rules),
+        let mapping_settings =
+            if settings.has_override(MAPPING_RULES) { settings } else { role.trust_settings(settings) };
+        let rules = match mapping_settings.text(MAPPING_RULES) {
+            Some(rules) if !needs_full_names => MappingRules::parse(rules),
             _ => MappingRules::parse("DEFAULT"),
         };
-        let tickets = matches!(role, Role::Listener | Role::TrustingAs(_)).then(crate::tickets).transpose();
+        let tickets =
+            matches!(role, TlsRole::Listener | TlsRole::TrustingAs(_)).then(crate::new_ticketer).transpose();
         let tls = Arc::new(Self {
             tickets: tickets.map_err(|error| format!("no key for session tickets: {error}"))?,
             role,
@@ -156,55 +158,55 @@ impl Tls {
             provider: Arc::new(provider(settings, &versions)?),
             versions,
             client_auth,
-            checks_host: settings
+            should_verify_host: settings
                 .text("ssl.endpoint.identification.algorithm")
                 .is_some_and(|name| name != "none"),
-            rules: rules.map_err(|why| format!("{MAPPING_RULES}: {why}"))?,
+            rules: rules.map_err(|reason| format!("{MAPPING_RULES}: {reason}"))?,
         });
-        if let Role::Node(_) = tls.role {
-            tls.check_own()?;
+        if let TlsRole::Node(_) = tls.role {
+            tls.verify_own_certificate()?;
         }
         Ok(tls)
     }
 
-    pub(crate) fn own(&self) -> Option<&CertificateDer<'static>> {
+    pub(crate) fn own_certificate(&self) -> Option<&CertificateDer<'static>> {
         self.identity.as_ref()?.0.cert.first()
     }
 
     /// Verifies this endpoint's own certificate as a peer with the same trust store would. Succeeds if there is
     /// no certificate or the trust store is empty.
-    fn check_own(self: &Arc<Self>) -> Result<(), String> {
+    fn verify_own_certificate(self: &Arc<Self>) -> Result<(), String> {
         let Some((key, origin)) = self.identity.as_ref().filter(|_| !self.trusted.is_empty()) else {
             return Ok(());
         };
-        let (check, now, own, issuers) =
-            (Check::new(self, false), UnixTime::now(), &key.cert[0], &key.cert[1..]);
-        check
+        let (verifier, now, own, issuers) =
+            (HandshakeVerifier::new(self, false), UnixTime::now(), &key.cert[0], &key.cert[1..]);
+        verifier
             .verify_server_cert(own, issuers, &ServerName::from(Ipv4Addr::LOCALHOST), &[], now)
             .map(drop)
-            .map_err(|error| format!("{origin}: {}", check.words(&error)))
+            .map_err(|error| format!("{origin}: {}", verifier.describe_error(&error)))
     }
 
     /// Returns a warning if clients that connect to `host` may reject this endpoint's certificate. This is not
     /// an error, because their trust store may differ from the local one.
-    pub fn doubt(self: &Arc<Self>, host: &str) -> Option<String> {
-        let (own, (_, origin)) = self.own().zip(self.identity.as_ref())?;
+    pub fn certificate_warning(self: &Arc<Self>, host: &str) -> Option<String> {
+        let (own, (_, origin)) = self.own_certificate().zip(self.identity.as_ref())?;
         let wrong_host = |error| {
             format!(
                 "{origin}: the certificate {} does not fit: {}",
-                title(own),
-                self.reason(own, &[], &error)
+                describe_certificate(own),
+                self.rejection_reason(own, &[], &error)
             )
         };
-        self.check_own().and_then(|()| check_host(own, host).map_err(wrong_host)).err()
+        self.verify_own_certificate().and_then(|()| check_host(own, host).map_err(wrong_host)).err()
     }
 
     /// Derives a client configuration that trusts only this endpoint's own certificate and also presents it.
     /// Used to check a node's health from its own machine.
-    pub fn mirror(&self) -> Arc<Self> {
-        let trusted = Vec::from_iter(self.own().cloned());
+    pub fn loopback_client(&self) -> Arc<Self> {
+        let trusted = Vec::from_iter(self.own_certificate().cloned());
         Arc::new(Self {
-            role: Role::Client,
+            role: TlsRole::Client,
             authorities: Vec::new(),
             roots: Arc::new(RootCertStore::empty()),
             trusted,
@@ -215,21 +217,28 @@ impl Tls {
 
     /// Returns a description of this endpoint's certificate and its expiry time in seconds since the Unix
     /// epoch, or `None` if there is no certificate.
-    pub fn certificate(&self) -> Option<(String, i64)> {
-        let expires = parse(self.own()?).ok()?.validity().not_after;
-        Some((format!("{}, valid until {}", title(self.own()?), date(expires)), expires.timestamp()))
+    pub fn certificate_summary(&self) -> Option<(String, i64)> {
+        let expires = parse(self.own_certificate()?).ok()?.validity().not_after;
+        Some((
+            format!(
+                "{}, valid until {}",
+                describe_certificate(self.own_certificate()?),
+                format_time(expires)
+            ),
+            expires.timestamp(),
+        ))
     }
 
     fn resolver(&self) -> Option<Arc<SingleCertAndKey>> {
         self.identity.as_ref().map(|(key, _)| Arc::new(key.clone().into()))
     }
 
-    pub(crate) fn server_config(&self, check: Arc<Check>) -> Arc<ServerConfig> {
+    pub(crate) fn server_config(&self, verifier: Arc<HandshakeVerifier>) -> Arc<ServerConfig> {
         let builder = ServerConfig::builder_with_provider(self.provider.clone())
             .with_protocol_versions(&self.versions)
-            .expect(CHECKED);
+            .expect(VERSIONS_VALIDATED);
         let mut config = builder
-            .with_client_cert_verifier(check)
+            .with_client_cert_verifier(verifier)
             .with_cert_resolver(self.resolver().expect("only clients lack a key"));
         config.ignore_client_order = true;
         // Clients store their sessions in tickets, so the listener needs no session cache.
@@ -241,11 +250,11 @@ impl Tls {
         Arc::new(config)
     }
 
-    pub(crate) fn client_config(&self, check: Arc<Check>) -> Arc<ClientConfig> {
+    pub(crate) fn client_config(&self, verifier: Arc<HandshakeVerifier>) -> Arc<ClientConfig> {
         let builder = ClientConfig::builder_with_provider(self.provider.clone())
             .with_protocol_versions(&self.versions)
-            .expect(CHECKED);
-        let builder = builder.dangerous().with_custom_certificate_verifier(check);
+            .expect(VERSIONS_VALIDATED);
+        let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
         Arc::new(match self.resolver() {
             Some(resolver) => builder.with_client_cert_resolver(resolver),
             None => builder.with_no_client_auth(),
@@ -271,20 +280,23 @@ fn issuer_names(trusted: &[CertificateDer<'_>]) -> Vec<DistinguishedName> {
     names.into_iter().map(DistinguishedName::from).collect()
 }
 
-fn identity(store: Store) -> Result<(Arc<CertifiedKey>, String), String> {
-    let key = store.identity().map_err(|why| format!("{}: {why}", store.origin))?;
-    match untimely(&parse(&key.cert[0])?) {
-        Some(why) => {
-            Err(format!("{}: the certificate {} cannot be used: {why}", store.origin, title(&key.cert[0])))
-        }
+fn load_identity(store: CertificateStore) -> Result<(Arc<CertifiedKey>, String), String> {
+    let key = store.identity().map_err(|reason| format!("{}: {reason}", store.origin))?;
+    match validity_error(&parse(&key.cert[0])?) {
+        Some(reason) => Err(format!(
+            "{}: the certificate {} cannot be used: {reason}",
+            store.origin,
+            describe_certificate(&key.cert[0])
+        )),
         None => Ok((Arc::new(key), store.origin)),
     }
 }
 
 fn versions(settings: ListenerSettings<'_>) -> Result<Vec<&'static SupportedProtocolVersion>, String> {
     let enabled = settings.text("ssl.enabled.protocols");
-    let is_enabled =
-        |name| enabled.is_none_or(|enabled| list(enabled).any(|word| word.eq_ignore_ascii_case(name)));
+    let is_enabled = |name| {
+        enabled.is_none_or(|enabled| split_list(enabled).any(|entry| entry.eq_ignore_ascii_case(name)))
+    };
     let versions = Vec::from_iter(
         [("TLSv1.3", &TLS13), ("TLSv1.2", &TLS12)]
             .into_iter()
@@ -303,14 +315,16 @@ fn provider(
 ) -> Result<CryptoProvider, String> {
     let name =
         |suite: &SupportedCipherSuite| suite.suite().as_str().unwrap_or_default().replace("TLS13_", "TLS_");
-    let mut provider = crate::cryptography();
+    let mut provider = crate::crypto_provider();
     let suites = &mut provider.cipher_suites;
     suites.retain(|suite| versions.contains(&suite.version()));
     // Prefer AES-128, which is the fastest on CPUs with AES instructions.
     suites.sort_by_key(|suite| !name(suite).contains("AES_128"));
-    if let Some(wanted) = settings.text("ssl.cipher.suites") {
+    if let Some(configured) = settings.text("ssl.cipher.suites") {
         let known = std::mem::take(suites);
-        suites.extend(list(wanted).filter_map(|word| known.iter().find(|suite| name(suite) == word)));
+        suites.extend(
+            split_list(configured).filter_map(|entry| known.iter().find(|suite| name(suite) == entry)),
+        );
         if suites.is_empty() {
             return Err(format!(
                 "ssl.cipher.suites has none of {}",
@@ -324,45 +338,45 @@ fn provider(
 /// Holds a [`TlsContext`] that can be reloaded when its files or settings change. Existing connections continue
 /// with the context that they started with.
 #[derive(Debug)]
-pub struct Renewable(Mutex<(Arc<Tls>, Vec<Option<Secret>>)>);
+pub struct ReloadableTls(Mutex<(Arc<TlsContext>, Vec<Option<Secret>>)>);
 
-impl Renewable {
+impl ReloadableTls {
     /// Loads the initial TLS context with [`TlsContext::load`], and remembers its inputs to detect later
     /// changes.
-    pub fn load(settings: ListenerSettings<'_>, role: Role) -> Result<Self, String> {
+    pub fn load(settings: ListenerSettings<'_>, role: TlsRole) -> Result<Self, String> {
         let sources = sources(settings, &role);
-        Ok(Self(Mutex::new((Tls::load(settings, role)?, sources))))
+        Ok(Self(Mutex::new((TlsContext::load(settings, role)?, sources))))
     }
 
     /// Returns the TLS context to use for a new connection.
-    pub fn current(&self) -> Arc<Tls> {
+    pub fn current(&self) -> Arc<TlsContext> {
         self.0.lock().0.clone()
     }
 
     /// Reloads the TLS context if a setting or a store file has changed, and returns whether it did. On error,
     /// the previous context remains in use. Blocks.
-    pub fn renew(&self, settings: ListenerSettings<'_>) -> Result<bool, String> {
+    pub fn reload_if_changed(&self, settings: ListenerSettings<'_>) -> Result<bool, String> {
         let sources = sources(settings, &self.current().role);
         if self.0.lock().1 == sources {
             return Ok(false);
         }
-        let renewed = Tls::load(settings, self.current().role.clone())?;
-        *self.0.lock() = (renewed, sources);
+        let reloaded = TlsContext::load(settings, self.current().role.clone())?;
+        *self.0.lock() = (reloaded, sources);
         Ok(true)
     }
 }
 
 /// Returns all setting values and file contents from which a TLS context is loaded, for change detection.
 /// Contents are compared because copies and links may preserve a file's modification time.
-fn sources(settings: ListenerSettings<'_>, role: &Role) -> Vec<Option<Secret>> {
-    let mut sources = sources_of_listener(settings);
-    if let Role::TrustingAs(listener) = role {
-        sources.extend(sources_of_listener(settings.of(listener)));
+fn sources(settings: ListenerSettings<'_>, role: &TlsRole) -> Vec<Option<Secret>> {
+    let mut sources = listener_sources(settings);
+    if let TlsRole::TrustingAs(listener) = role {
+        sources.extend(listener_sources(settings.for_listener(listener)));
     }
     sources
 }
 
-fn sources_of_listener(settings: ListenerSettings<'_>) -> Vec<Option<Secret>> {
+fn listener_sources(settings: ListenerSettings<'_>) -> Vec<Option<Secret>> {
     let names = highwater_core::config::BROKER
         .definitions()
         .map(|definition| definition.name)

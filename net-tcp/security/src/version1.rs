@@ -5,7 +5,7 @@
 //! 5280, 6.1). A version 1 certificate has no extensions, and is never accepted as an intermediate issuer. If
 //! an issuer has a constraint that this module does not check, the certificate is rejected.
 
-use crate::certificate::{is_authority, parse, untimely};
+use crate::certificate::{is_authority, parse, validity_error};
 use crate::signature::PublicKey;
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm};
@@ -31,13 +31,13 @@ pub(crate) fn verify(
     let mut current = der;
     for intermediates_below in 0..=intermediates.len() {
         let certificate = parse(current).map_err(|_| Fault::BadEncoding)?;
-        if untimely(&certificate).is_some() {
+        if validity_error(&certificate).is_some() {
             return Err(Fault::Expired);
         }
         let has_issued = |issuer: &X509Certificate<'_>| {
             issuer.subject().as_raw() == certificate.issuer().as_raw()
-                && may_issue(issuer, intermediates_below)
-                && PublicKey::of(issuer).is_some_and(|key| key.has_issued(current, algorithms))
+                && can_issue(issuer, intermediates_below)
+                && PublicKey::from_certificate(issuer).is_some_and(|key| key.has_issued(current, algorithms))
         };
         if authorities.iter().any(|authority| parse(authority).is_ok_and(|authority| has_issued(&authority)))
         {
@@ -52,19 +52,20 @@ pub(crate) fn verify(
     Err(Fault::UnknownIssuer)
 }
 
-fn may_issue(issuer: &X509Certificate<'_>, intermediates_below: usize) -> bool {
-    let is_met = |extension: &x509_parser::prelude::X509Extension<'_>| match extension.parsed_extension() {
-        ParsedExtension::BasicConstraints(constraints) => {
-            constraints.path_len_constraint.is_none_or(|max| intermediates_below <= max as usize)
-        }
-        ParsedExtension::KeyUsage(_) => true,
-        // A certificate without extensions is valid for both client and server authentication, so its issuer
-        // must allow both.
-        ParsedExtension::ExtendedKeyUsage(usage) => usage.any || (usage.client_auth && usage.server_auth),
-        ParsedExtension::NameConstraints(_) | ParsedExtension::ParseError { .. } => false,
-        _ => !extension.critical,
-    };
-    is_authority(issuer) && issuer.extensions().iter().all(is_met)
+fn can_issue(issuer: &X509Certificate<'_>, intermediates_below: usize) -> bool {
+    let is_satisfied =
+        |extension: &x509_parser::prelude::X509Extension<'_>| match extension.parsed_extension() {
+            ParsedExtension::BasicConstraints(constraints) => {
+                constraints.path_len_constraint.is_none_or(|max| intermediates_below <= max as usize)
+            }
+            ParsedExtension::KeyUsage(_) => true,
+            // A certificate without extensions is valid for both client and server authentication, so its issuer
+            // must allow both.
+            ParsedExtension::ExtendedKeyUsage(usage) => usage.any || (usage.client_auth && usage.server_auth),
+            ParsedExtension::NameConstraints(_) | ParsedExtension::ParseError { .. } => false,
+            _ => !extension.critical,
+        };
+    is_authority(issuer) && issuer.extensions().iter().all(is_satisfied)
 }
 
 /// Whether `signed` is a valid signature of a TLS 1.2 handshake message for the public key in the certificate
@@ -75,10 +76,12 @@ pub(crate) fn has_signed_tls12(
     signed: &DigitallySignedStruct,
     supported: &WebPkiSupportedAlgorithms,
 ) -> bool {
-    let Some(key) = parse(der).ok().and_then(|parsed| PublicKey::of(&parsed)) else { return false };
+    let Some(key) = parse(der).ok().and_then(|parsed| PublicKey::from_certificate(&parsed)) else {
+        return false;
+    };
     // In TLS 1.2 a signature scheme does not specify the curve, so it can map to several algorithms.
-    let of_scheme = supported.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
-    of_scheme
+    let scheme_mappings = supported.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
+    scheme_mappings
         .flat_map(|(_, algorithms)| algorithms.iter())
         .any(|algorithm| key.has_signed(*algorithm, message, signed.signature()))
 }

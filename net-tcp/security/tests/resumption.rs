@@ -3,7 +3,7 @@
 use highwater_client::Stream;
 use highwater_core::config::ConfigMap;
 use highwater_core::security::ListenerSettings;
-use highwater_security::{Authority, Role, Socket, Tls};
+use highwater_security::{CertificateAuthority, MaybeTlsStream, TlsContext, TlsRole};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, HandshakeKind, RootCertStore, SupportedProtocolVersion};
@@ -16,45 +16,45 @@ use tokio_rustls::TlsConnector;
 /// Builds a TLS client that caches sessions for resumption, as Java clients do. `identity` holds its key and
 /// certificate as PEM.
 #[allow(deprecated, reason = "the product uses ring, too")]
-fn client(authority: &str, own: &str, version: &'static SupportedProtocolVersion) -> TlsConnector {
+fn client(authority: &str, identity: &str, version: &'static SupportedProtocolVersion) -> TlsConnector {
     let certificate = |pem: &str| CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
     let mut roots = RootCertStore::empty();
     roots.add(certificate(authority)).unwrap();
     let builder = ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
     let builder = builder.with_protocol_versions(&[version]).unwrap().with_root_certificates(roots);
-    let key = PrivateKeyDer::from_pem_slice(own.as_bytes()).unwrap();
-    Arc::new(builder.with_client_auth_cert(vec![certificate(own)], key).unwrap()).into()
+    let key = PrivateKeyDer::from_pem_slice(identity.as_bytes()).unwrap();
+    Arc::new(builder.with_client_auth_cert(vec![certificate(identity)], key).unwrap()).into()
 }
 
 /// Connects `client` to a listener that uses `server`. Returns whether the TLS session was resumed, and the
 /// user that the listener authenticated.
-async fn meet(server: &Arc<Tls>, client: &TlsConnector) -> (bool, Option<String>) {
+async fn handshake(server: &Arc<TlsContext>, client: &TlsConnector) -> (bool, Option<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-    let serving = async {
-        let mut socket = Socket::accept(server.clone(), listener.accept().await.unwrap().0);
+    let server_side = async {
+        let mut socket = MaybeTlsStream::accept(server.clone(), listener.accept().await.unwrap().0);
         let user = std::future::poll_fn(|cx| socket.poll_handshake(cx)).await.unwrap();
         socket.write_all(b"served").await.unwrap();
         socket.flush().await.unwrap();
         user
     };
-    let calling = async {
+    let client_side = async {
         let mut stream = client.connect("localhost".try_into().unwrap(), stream).await.unwrap();
         // In TLS 1.3 the session ticket arrives after the handshake, so read some data to receive it.
         stream.read_exact(&mut [0; 6]).await.unwrap();
         stream.get_ref().1.handshake_kind() == Some(HandshakeKind::Resumed)
     };
-    tokio::join!(calling, serving)
+    tokio::join!(client_side, server_side)
 }
 
 #[tokio::test]
-async fn a_resumed_session_has_its_user_and_ends_with_the_listeners_keys() {
+async fn resumed_session_retains_its_user_until_the_listener_reloads() {
     let day = Duration::from_secs(86_400);
-    let valid = || SystemTime::now() - day..SystemTime::now() + day;
-    let (authority, key) = Authority::create(valid()).unwrap();
-    let issuer = Authority::open(&authority, &key).unwrap();
-    let node = issuer.issue("node", &["localhost".to_owned()], valid()).unwrap();
-    let ada = issuer.issue("ada", &[], valid()).unwrap();
+    let validity = || SystemTime::now() - day..SystemTime::now() + day;
+    let (authority, key) = CertificateAuthority::create(validity()).unwrap();
+    let issuer = CertificateAuthority::open(&authority, &key).unwrap();
+    let node = issuer.issue("node", &["localhost".to_owned()], validity()).unwrap();
+    let ada = issuer.issue("ada", &[], validity()).unwrap();
     let settings = [
         ("ssl.keystore.key", &*node),
         ("ssl.truststore.certificates", &authority),
@@ -62,11 +62,15 @@ async fn a_resumed_session_has_its_user_and_ends_with_the_listeners_keys() {
     ];
     let settings: ConfigMap =
         settings.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-    let load = || Tls::load(ListenerSettings::fixed(&settings, "SSL"), Role::Listener).unwrap();
+    let load = || TlsContext::load(ListenerSettings::fixed(&settings, "SSL"), TlsRole::Listener).unwrap();
     for version in rustls::ALL_VERSIONS {
         let (server, client, user) = (load(), client(&authority, &ada, version), Some("CN=ada".to_owned()));
-        assert_eq!(meet(&server, &client).await, (false, user.clone()));
-        assert_eq!(meet(&server, &client).await, (true, user.clone()), "{version:?}");
-        assert_eq!(meet(&load(), &client).await, (false, user), "a reload invalidates tickets, as the trust store may have changed");
+        assert_eq!(handshake(&server, &client).await, (false, user.clone()));
+        assert_eq!(handshake(&server, &client).await, (true, user.clone()), "{version:?}");
+        assert_eq!(
+            handshake(&load(), &client).await,
+            (false, user),
+            "a reload invalidates tickets, as the trust store may have changed"
+        );
     }
 }

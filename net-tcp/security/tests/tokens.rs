@@ -5,7 +5,7 @@ use highwater_core::config::ConfigMap;
 use highwater_core::security::ListenerSettings;
 use highwater_core::security::sasl::BearerValidator;
 use highwater_core::time::Timestamp;
-use highwater_security::Jwks;
+use highwater_security::JwksValidator;
 use p521::ecdsa::signature::Signer;
 use p521::ecdsa::{Signature, SigningKey};
 use serde_json::{Value, json};
@@ -15,14 +15,14 @@ use std::net::TcpListener;
 const TOKEN: &str = include_str!("files/token.jwt");
 const KEYS: &str = include_str!("files/jwks.json");
 
-fn provider(url: &str) -> Jwks {
+fn provider(url: &str) -> JwksValidator {
     let settings =
         [("sasl.oauthbearer.jwks.endpoint.url", url), ("sasl.oauthbearer.expected.audience", "kafka")];
     let settings = ConfigMap::from(settings.map(|(name, value)| (name.to_owned(), value.to_owned())));
-    Jwks::load(ListenerSettings::fixed(&settings, "")).unwrap()
+    JwksValidator::load(ListenerSettings::fixed(&settings, "")).unwrap()
 }
 
-fn user(keys: &Value, token: &str) -> Result<String, String> {
+fn validate_user(keys: &Value, token: &str) -> Result<String, String> {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, keys.to_string()).unwrap();
     let checked =
@@ -31,42 +31,43 @@ fn user(keys: &Value, token: &str) -> Result<String, String> {
 }
 
 #[test]
-fn a_modulus_may_have_a_sign_byte_and_padding() {
+fn modulus_may_have_a_sign_byte_and_padding() {
     let mut keys: Value = serde_json::from_str(KEYS).unwrap();
     let modulus = BASE64.decode(keys["keys"][0]["n"].as_str().unwrap()).unwrap();
     keys["keys"][0]["n"] = BASE64_URL_SAFE.encode([&[0], &modulus[..]].concat()).into();
-    assert_eq!(user(&keys, TOKEN).as_deref(), Ok("ada"));
+    assert_eq!(validate_user(&keys, TOKEN).as_deref(), Ok("ada"));
 }
 
 #[test]
-fn es512_counts_also_without_a_key_id_and_crit_does_not() {
-    let [old, present, foreign] =
+fn es512_is_accepted_without_a_key_id_and_crit_is_rejected() {
+    let [old, current, foreign] =
         [1, 2, 3].map(|byte| SigningKey::from_slice(&[&[0; 65][..], &[byte]].concat()).unwrap());
     let public = |key: &SigningKey, id: &str| {
         let point = key.verifying_key().to_sec1_point(false);
         let (x, y) = point.as_bytes()[1..].split_at(66);
         json!({ "kty": "EC", "crv": "P-521", "kid": id, "x": BASE64.encode(x), "y": BASE64.encode(y) })
     };
-    let keys = json!({ "keys": [public(&old, "old"), public(&present, "present")] });
-    let judged = |key: &SigningKey, header: Value| {
+    let keys = json!({ "keys": [public(&old, "old"), public(&current, "present")] });
+    let validate = |key: &SigningKey, header: Value| {
         let claims = json!({ "sub": "jürgen", "aud": ["other", "kafka"], "exp": 5000 });
         let message = [header, claims].map(|part| BASE64.encode(part.to_string())).join(".");
         let signature: Signature = key.sign(message.as_bytes());
-        user(&keys, &format!("{message}.{}", BASE64.encode(signature.to_bytes()))).unwrap_or_else(|why| why)
+        validate_user(&keys, &format!("{message}.{}", BASE64.encode(signature.to_bytes())))
+            .unwrap_or_else(|error| error)
     };
-    assert_eq!(judged(&present, json!({ "alg": "ES512", "kid": "present" })), "jürgen");
-    assert_eq!(judged(&present, json!({ "alg": "ES512" })), "jürgen");
-    assert_eq!(judged(&present, json!({ "alg": "ES512", "kid": "old" })), "the token's signature is wrong");
-    assert_eq!(judged(&foreign, json!({ "alg": "ES512" })), "the token's signature is wrong");
-    assert!(judged(&present, json!({ "alg": "ES256" })).contains("no such key"));
-    assert!(judged(&present, json!({ "alg": "ES512", "crit": ["x"], "x": 1 })).contains("crit"));
+    assert_eq!(validate(&current, json!({ "alg": "ES512", "kid": "present" })), "jürgen");
+    assert_eq!(validate(&current, json!({ "alg": "ES512" })), "jürgen");
+    assert_eq!(validate(&current, json!({ "alg": "ES512", "kid": "old" })), "the token's signature is wrong");
+    assert_eq!(validate(&foreign, json!({ "alg": "ES512" })), "the token's signature is wrong");
+    assert!(validate(&current, json!({ "alg": "ES256" })).contains("no such key"));
+    assert!(validate(&current, json!({ "alg": "ES512", "crit": ["x"], "x": 1 })).contains("crit"));
 }
 
 #[test]
-fn a_provider_that_is_down_at_the_start_is_asked_again() {
+fn key_download_is_retried_if_the_provider_is_down_at_startup() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}/keys", listener.local_addr().unwrap());
-    let serving = std::thread::spawn(move || {
+    let server = std::thread::spawn(move || {
         for (status, body) in [("503 Starting", ""), ("200 OK", KEYS)] {
             let mut stream = listener.accept().unwrap().0;
             let mut request = Vec::new();
@@ -86,7 +87,7 @@ fn a_provider_that_is_down_at_the_start_is_asked_again() {
     let jwks = provider(&url);
     assert!(!jwks.has_keys());
     std::thread::sleep(std::time::Duration::from_secs(1));
-    jwks.renew().unwrap();
+    jwks.refresh().unwrap();
     jwks.validate(TOKEN.trim(), Timestamp(2_000_000)).unwrap();
-    serving.join().unwrap();
+    server.join().unwrap();
 }

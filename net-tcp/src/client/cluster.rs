@@ -22,10 +22,10 @@ pub struct BrokerAddress {
 impl BrokerAddress {
     /// Parses `host:port`. An IPv6 host is written in brackets: `[v6]:port`.
     pub fn parse(address: &str) -> Result<Self, ClientError> {
-        Ok(Self::of(current::BrokerAddress::parse(address)?))
+        Ok(Self::from_current(current::BrokerAddress::parse(address)?))
     }
 
-    pub(super) fn of(address: current::BrokerAddress) -> Self {
+    pub(super) fn from_current(address: current::BrokerAddress) -> Self {
         Self { host: address.host, port: address.port }
     }
 
@@ -89,12 +89,12 @@ impl<D: Dial> Cluster<D> {
 
     /// See [`highwater_client::Cluster::unreached`].
     pub fn unreached(&self) -> Option<(Duration, ClientError)> {
-        self.0.unreached().map(|(time, why)| (time, why.into()))
+        self.0.unreached().map(|(elapsed, error)| (elapsed, error.into()))
     }
 
     /// See [`highwater_client::Cluster::brokers`].
     pub fn brokers(&self) -> BTreeMap<BrokerId, BrokerAddress> {
-        self.0.brokers().into_iter().map(|(id, address)| (id, BrokerAddress::of(address))).collect()
+        self.0.brokers().into_iter().map(|(id, address)| (id, BrokerAddress::from_current(address))).collect()
     }
 
     /// See [`highwater_client::Cluster::topic_name`].
@@ -122,8 +122,8 @@ impl<D: Dial> Cluster<D> {
         F: Future<Output = Result<T, ClientError>>,
     {
         let attempt = || {
-            let called = call();
-            async { called.await.map_err(ClientError::into_current) }
+            let future = call();
+            async { future.await.map_err(ClientError::into_current) }
         };
         Ok(self.0.retry(attempt).await?)
     }

@@ -86,8 +86,8 @@ impl<D: Dial> Consumer<D> {
     }
 
     /// See [`highwater_client::Consumer::seek`].
-    pub fn seek(&mut self, lane: &Lane, offset: Offset) -> bool {
-        self.0.seek(lane, offset)
+    pub fn seek(&mut self, partition: &Lane, offset: Offset) -> bool {
+        self.0.seek(partition, offset)
     }
 
     /// See [`highwater_client::Consumer::poll`].

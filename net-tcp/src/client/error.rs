@@ -92,15 +92,15 @@ impl From<current::ClientError> for ClientError {
             Current::FrameLength(length) => Self::FrameLength(length),
             Current::Kafka(code, message) => Self::Kafka(code, message),
             Current::Address(address) => Self::Address(address),
-            Current::WrongAddress { told, by, why } => Self::WrongAddress {
-                told: BrokerAddress::of(told),
-                by: BrokerAddress::of(by),
-                why: Box::new(Self::from(*why)),
+            Current::WrongAddress { told, by, why: reason } => Self::WrongAddress {
+                told: BrokerAddress::from_current(told),
+                by: BrokerAddress::from_current(by),
+                why: Box::new(Self::from(*reason)),
             },
             // The broker reported the lost records with this error code.
             Current::Lost(lost) => Self::Kafka(ErrorCode::CorruptMessage, Some(lost.to_string())),
             // `Io` is unsuitable: it is retriable and cannot carry the reason.
-            Current::Security(why) => Self::Kafka(ErrorCode::SaslAuthenticationFailed, Some(why)),
+            Current::Security(reason) => Self::Kafka(ErrorCode::SaslAuthenticationFailed, Some(reason)),
         }
     }
 }
@@ -185,10 +185,10 @@ mod tests {
     use highwater_client::{Lane, LostRecords, Offset, PartitionIndex};
 
     #[test]
-    fn errors_of_later_releases_keep_their_reason() {
-        let refused = ClientError::from(current::ClientError::Security("the password is wrong".to_owned()));
-        assert!(refused.to_string().ends_with("the password is wrong"), "{refused}");
-        assert!(!refused.is_retriable() && !refused.is_indeterminate());
+    fn newer_errors_keep_their_reason_when_converted() {
+        let rejected = ClientError::from(current::ClientError::Security("the password is wrong".to_owned()));
+        assert!(rejected.to_string().ends_with("the password is wrong"), "{rejected}");
+        assert!(!rejected.is_retriable() && !rejected.is_indeterminate());
 
         let lane = Lane { topic: "orders".into(), partition: PartitionIndex(3) };
         let lost = ClientError::from(current::ClientError::Lost(LostRecords {
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_error_passes_through_todays_client_unchanged() {
+    fn old_error_round_trips_through_the_current_error_type() {
         let address = |port| BrokerAddress { host: "a".to_owned(), port };
         let why = Box::new(ClientError::Io(io::ErrorKind::ConnectionRefused));
         let error = ClientError::WrongAddress { told: address(1), by: address(2), why };

@@ -19,18 +19,18 @@ pub struct FoundOffsets {
 /// See [`highwater_client::offsets::list`].
 pub async fn list<D: Dial>(
     cluster: &Cluster<D>,
-    lane: &Lane,
+    partition: &Lane,
     timestamp: Timestamp,
 ) -> Result<FoundOffset, ClientError> {
-    Ok(current::list(&cluster.0, lane, timestamp).await?)
+    Ok(current::list(&cluster.0, partition, timestamp).await?)
 }
 
 /// See [`highwater_client::offsets::list_all`].
 pub async fn list_all<'a, D: Dial>(
     cluster: &Cluster<D>,
-    lanes: impl IntoIterator<Item = &'a Lane>,
+    partitions: impl IntoIterator<Item = &'a Lane>,
     timestamp: Timestamp,
 ) -> Result<FoundOffsets, ClientError> {
-    let found = current::list_all(&cluster.0, lanes, timestamp).await?;
+    let found = current::list_all(&cluster.0, partitions, timestamp).await?;
     Ok(FoundOffsets { offsets: found.offsets, failed: found.failed.map(ClientError::from) })
 }

@@ -5,16 +5,16 @@
 //! dialer tries the preferred address first. If no node responds there, or a different node does, it tries the
 //! other addresses immediately. It backs off only after a full round over the addresses.
 
-use super::call::{CallError, Called};
+use super::connect::{ConnectError, HandshakeResult};
 use super::handshake::HandshakeError;
-use super::link::{Link, LinkEnd};
+use super::link::{LinkCloseReason, PeerLink};
+use super::peer_table::DialAttempt;
 use super::queue::SendQueue;
-use super::roster::Attempt;
-use super::{Dialing, Shared};
+use super::{DialTarget, TransportContext};
 use highwater_client::Dial;
 use highwater_core::sorted::SortedMap;
 use highwater_core::transport::{
-    Accepted, Class, HandshakeRefusal, HelloAnswer, LinkEvent, Notice, PeerAddress,
+    AcceptedHandshake, HandshakeRejection, HelloReply, LinkEvent, LinkMessage, PeerAddress, TrafficClass,
 };
 use std::fmt;
 use std::io;
@@ -27,51 +27,52 @@ use tokio::time::{Instant, timeout};
 #[derive(Debug)]
 enum DialError {
     /// Connecting or the handshake failed, so no hello reply arrived.
-    Call(CallError),
+    Connect(ConnectError),
     /// The handshake was rejected: by the peer if `by_peer` is true, and otherwise by this node.
-    Refused { refusal: HandshakeRefusal, by_peer: bool },
+    Rejected { rejection: HandshakeRejection, by_peer: bool },
     /// The node at the dialed address belongs to a different cluster.
-    Strange { theirs: String, own: String },
+    ForeignCluster { remote_cluster_id: String, local_cluster_id: String },
     /// The attempt was cancelled, because the peer's address changed or was removed, or because the transport
     /// is stopping.
-    Void,
+    Cancelled,
 }
 
 impl fmt::Display for DialError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Call(error) => error.fmt(f),
-            Self::Refused { refusal, by_peer: true } => write!(f, "it refuses this node: {refusal}"),
-            Self::Refused { refusal, by_peer: false } => write!(f, "this node refuses it: {refusal}"),
-            Self::Strange { theirs, own } => {
+            Self::Connect(error) => error.fmt(f),
+            Self::Rejected { rejection, by_peer: true } => write!(f, "it refuses this node: {rejection}"),
+            Self::Rejected { rejection, by_peer: false } => write!(f, "this node refuses it: {rejection}"),
+            Self::ForeignCluster { remote_cluster_id, local_cluster_id } => {
                 write!(
                     f,
-                    "the node there belongs to cluster {theirs}, and the data directory of this node to cluster {own}"
+                    "the node there belongs to cluster {remote_cluster_id}, and the data directory of this node to cluster {local_cluster_id}"
                 )
             }
-            Self::Void => f.write_str("its address changed"),
+            Self::Cancelled => f.write_str("its address changed"),
         }
     }
 }
 
 impl DialError {
     /// Whether the connection was refused, which means that no process listens at the address.
-    fn is_refused_connection(&self) -> bool {
-        matches!(self, Self::Call(CallError::Connect(error)) if error.kind() == io::ErrorKind::ConnectionRefused)
+    fn is_connection_refused(&self) -> bool {
+        matches!(self, Self::Connect(ConnectError::Io(error)) if error.kind() == io::ErrorKind::ConnectionRefused)
     }
 
     /// Whether the error will persist until an operator fixes a configuration, so that a quick retry is
     /// pointless.
-    fn is_lasting(&self) -> bool {
+    fn is_permanent(&self) -> bool {
         match self {
-            Self::Refused { refusal, .. } => {
-                !matches!(refusal, HandshakeRefusal::Stopping | HandshakeRefusal::Busy)
+            Self::Rejected { rejection, .. } => {
+                !matches!(rejection, HandshakeRejection::Stopping | HandshakeRejection::Busy)
             }
             // A TLS certificate was rejected.
-            Self::Call(CallError::Connect(error) | CallError::Handshake(HandshakeError::Io(error))) => {
+            Self::Connect(ConnectError::Io(error) | ConnectError::Handshake(HandshakeError::Io(error))) => {
                 error.kind() == io::ErrorKind::InvalidData
             }
-            Self::Strange { .. } | Self::Call(CallError::Handshake(HandshakeError::Hello(_))) => true,
+            Self::ForeignCluster { .. }
+            | Self::Connect(ConnectError::Handshake(HandshakeError::Hello(_))) => true,
             _ => false,
         }
     }
@@ -80,86 +81,86 @@ impl DialError {
 /// A dialer's state across attempts: the current backoff, the addresses that failed, and the errors already
 /// logged.
 #[derive(Default)]
-struct Attempts {
-    pause: Duration,
+struct RetryState {
+    backoff: Duration,
     /// The addresses that have failed in the current round of dial attempts.
     tried: Vec<PeerAddress>,
     /// Whether an attempt in this round failed for a reason other than misconfiguration, so that a quick retry
     /// may succeed.
-    may_help: bool,
+    has_transient_failure: bool,
     /// The last error logged for each address. A repetition of the same error is logged only at debug level.
-    said: SortedMap<PeerAddress, String>,
+    logged_errors: SortedMap<PeerAddress, String>,
     /// The addresses that failed with a permanent error, each with the instant until which the dialer skips it.
     /// Other addresses are still retried quickly.
-    refused: SortedMap<PeerAddress, Instant>,
+    suspended_until: SortedMap<PeerAddress, Instant>,
 }
 
-impl Attempts {
+impl RetryState {
     /// Returns the addresses that the next attempt should skip: those that failed in this round, and those that
     /// are suspended.
-    fn passed_over(&mut self) -> Vec<PeerAddress> {
+    fn excluded_addresses(&mut self) -> Vec<PeerAddress> {
         let now = Instant::now();
-        self.refused.retain(|_, until| *until > now);
-        self.tried.iter().chain(self.refused.keys()).cloned().collect()
+        self.suspended_until.retain(|_, until| *until > now);
+        self.tried.iter().chain(self.suspended_until.keys()).cloned().collect()
     }
 }
 
-impl<D: Dial> Shared<D> {
+impl<D: Dial> TransportContext<D> {
     /// Maintains one connection of `class` to a peer, reconnecting with backoff, until `target` is cancelled.
-    pub(super) async fn keep_dialing(self: Arc<Self>, mut dialing: Dialing, class: Class) {
-        let mut attempts = Attempts::default();
+    pub(super) async fn run_dialer(self: Arc<Self>, mut target: DialTarget, class: TrafficClass) {
+        let mut retry = RetryState::default();
         loop {
-            let limits = self.options.queue(class);
-            let passed_over = attempts.passed_over();
-            let attempt = self.roster.lock().begin_dial(&dialing, class, limits, &passed_over);
+            let limits = self.options.queue_limits(class);
+            let excluded = retry.excluded_addresses();
+            let attempt = self.roster.lock().start_dial(&target, class, limits, &excluded);
             let Some(attempt) = attempt else { return };
-            let begun = Instant::now();
-            let dialed = self.dial(&dialing, class, &attempt).await;
-            let is_up = dialed.is_ok();
-            let is_turned_away =
-                matches!(dialed, Err(DialError::Call(CallError::Handshake(HandshakeError::Io(_)))));
-            self.roster.lock().note_attempt(&dialing, class, is_turned_away);
-            let next = match dialed {
+            let started_at = Instant::now();
+            let result = self.dial(&target, class, &attempt).await;
+            let is_up = result.is_ok();
+            let is_handshake_aborted =
+                matches!(result, Err(DialError::Connect(ConnectError::Handshake(HandshakeError::Io(_)))));
+            self.roster.lock().record_attempt(&target, class, is_handshake_aborted);
+            let next_backoff = match result {
                 Ok((stream, accepted)) => {
-                    attempts.tried.clear();
-                    attempts.said.clear();
-                    attempts.refused.clear();
+                    retry.tried.clear();
+                    retry.logged_errors.clear();
+                    retry.suspended_until.clear();
                     self.counters.links_dialed.fetch_add(1, Relaxed);
-                    self.announce(&dialing, &attempt.address, class);
-                    let link = Link::new(&self, stream, accepted, class, attempt.queue.clone());
+                    self.report_connected(&target, &attempt.address, class);
+                    let link = PeerLink::new(&self, stream, accepted, class, attempt.queue.clone());
                     let end = link.run().await;
-                    self.left(&accepted, class, &attempt.queue, &end);
-                    self.after_link(&attempts, begun, &end)
+                    self.handle_link_end(&accepted, class, &attempt.queue, &end);
+                    self.backoff_after_disconnect(&retry, started_at, &end)
                 }
                 Err(error) => {
-                    self.lose(&attempt.queue);
-                    let pause = self.after_failure(&dialing, class, &mut attempts, &attempt, &error);
+                    self.discard_queue(&attempt.queue);
+                    let backoff = self.record_failure(&target, class, &mut retry, &attempt, &error);
                     // A refused connection suggests that the peer is down only if it occurs at the preferred
                     // address.
-                    if error.is_refused_connection() && attempt.is_best {
-                        self.tell_link(dialing.peer, LinkEvent::Refused);
+                    if error.is_connection_refused() && attempt.is_preferred {
+                        self.notify_link_event(target.peer, LinkEvent::Refused);
                     }
-                    pause
+                    backoff
                 }
             };
-            self.roster.lock().end_dial(&dialing, class);
-            if attempt.is_last || is_up {
-                attempts.pause = next;
+            self.roster.lock().end_dial(&target, class);
+            if attempt.is_last_in_round || is_up {
+                retry.backoff = next_backoff;
             }
-            let pause = self.jittered(next);
-            let rest = async {
-                if pause.is_zero() {
+            let backoff = self.jittered(next_backoff);
+            let sleep = async {
+                if backoff.is_zero() {
                     tokio::task::yield_now().await;
                 } else {
-                    tokio::time::sleep(pause).await;
+                    tokio::time::sleep(backoff).await;
                 }
             };
             tokio::select! {
                 biased;
                 // No value is ever sent: the channel closes to cancel this dialer.
-                _ = dialing.valid.changed() => return,
-                () = dialing.poke.notified(), if !is_up => {}
-                () = rest => {}
+                _ = target.cancelled.changed() => return,
+                () = target.retry_now.notified(), if !is_up => {}
+                () = sleep => {}
             }
         }
     }
@@ -168,163 +169,186 @@ impl<D: Dial> Shared<D> {
     /// cancelled.
     async fn dial(
         &self,
-        dialing: &Dialing,
-        class: Class,
-        attempt: &Attempt,
-    ) -> Result<(D::Stream, Accepted), DialError> {
-        let mut valid = dialing.valid.clone();
+        target: &DialTarget,
+        class: TrafficClass,
+        attempt: &DialAttempt,
+    ) -> Result<(D::Stream, AcceptedHandshake), DialError> {
+        let mut cancelled = target.cancelled.clone();
         tokio::select! {
             biased;
-            _ = valid.changed() => Err(DialError::Void),
-            dialed = self.connect(dialing, class, attempt) => dialed,
+            _ = cancelled.changed() => Err(DialError::Cancelled),
+            result = self.connect(target, class, attempt) => result,
         }
     }
 
     async fn connect(
         &self,
-        dialing: &Dialing,
-        class: Class,
-        attempt: &Attempt,
-    ) -> Result<(D::Stream, Accepted), DialError> {
+        target: &DialTarget,
+        class: TrafficClass,
+        attempt: &DialAttempt,
+    ) -> Result<(D::Stream, AcceptedHandshake), DialError> {
         let local = self.local();
-        let hello = local.hello(dialing.peer, class);
-        let Called { mut stream, answer, .. } =
-            self.call(&attempt.address, &hello).await.map_err(DialError::Call)?;
-        let concluded = self.roster.lock().conclude(&local, dialing, class, &answer, attempt);
-        match concluded {
+        let hello = local.hello(target.peer, class);
+        let HandshakeResult { mut stream, reply, .. } =
+            self.connect_and_handshake(&attempt.address, &hello).await.map_err(DialError::Connect)?;
+        let validated = self.roster.lock().accept_reply(&local, target, class, &reply, attempt);
+        match validated {
             Ok(accepted) => Ok((stream, accepted)),
-            Err((refusal, by_peer)) => {
+            Err((rejection, by_peer)) => {
                 self.counters.hellos_refused.fetch_add(1, Relaxed);
                 if !by_peer {
-                    self.decline(&mut stream, &refusal).await;
+                    self.send_rejection(&mut stream, &rejection).await;
                 }
-                let HandshakeRefusal::ForeignCluster { ours } = &refusal else {
-                    return Err(DialError::Refused { refusal, by_peer });
+                let HandshakeRejection::ForeignCluster { cluster_id: ours } = &rejection else {
+                    return Err(DialError::Rejected { rejection, by_peer });
                 };
-                let theirs = match answer {
-                    HelloAnswer::Accepted { cluster_id, .. } => cluster_id.unwrap_or_default(),
-                    HelloAnswer::Refused(_) => ours.clone(),
+                let remote_cluster_id = match reply {
+                    HelloReply::Accepted { cluster_id, .. } => cluster_id.unwrap_or_default(),
+                    HelloReply::Rejected(_) => ours.clone(),
                 };
                 if let Some(handler) = self.handler.upgrade() {
-                    handler.strange(dialing.peer, &theirs);
+                    handler.on_foreign_cluster(target.peer, &remote_cluster_id);
                 }
-                Err(DialError::Strange { theirs, own: local.cluster_id.unwrap_or_default() })
+                Err(DialError::ForeignCluster {
+                    remote_cluster_id,
+                    local_cluster_id: local.cluster_id.unwrap_or_default(),
+                })
             }
         }
     }
 
     /// Notifies a peer that accepted our hello that this node rejects its reply, and shuts the stream down.
-    async fn decline(&self, stream: &mut D::Stream, refusal: &HandshakeRefusal) {
+    async fn send_rejection(&self, stream: &mut D::Stream, rejection: &HandshakeRejection) {
         use tokio::io::AsyncWriteExt;
-        let notice = Notice::Refused(refusal.clone()).frame();
+        let message = LinkMessage::Rejected(rejection.clone()).to_frame();
         // Use the oldest frame format. A peer that does not support it just sees the connection close.
-        let bytes = highwater_core::transport::Format::V1.encode(&notice);
-        let said = async {
+        let bytes = highwater_core::transport::FrameFormat::V1.encode(&message);
+        let send = async {
             stream.write_all(&bytes).await?;
             stream.flush().await?;
             stream.shutdown().await
         };
-        let _ = timeout(self.options.linger_max, said).await;
+        let _ = timeout(self.options.linger_timeout, send).await;
     }
 
-    fn announce(&self, dialing: &Dialing, address: &PeerAddress, class: Class) {
-        let peer = dialing.peer;
+    fn report_connected(&self, target: &DialTarget, address: &PeerAddress, class: TrafficClass) {
+        let peer = target.peer;
         match class {
-            Class::Control => tracing::info!("connected to node {peer} at {address}"),
-            Class::Bulk => tracing::debug!("connected to node {peer} at {address} for bulk traffic"),
+            TrafficClass::Control => tracing::info!("connected to node {peer} at {address}"),
+            TrafficClass::Bulk => tracing::debug!("connected to node {peer} at {address} for bulk traffic"),
         }
-        self.tell_link(peer, LinkEvent::Up);
+        self.notify_link_event(peer, LinkEvent::Up);
     }
 
     /// Returns the backoff to apply after an established connection has ended. A short-lived connection counts
     /// as a failed attempt, so the backoff keeps growing.
-    fn after_link(&self, attempts: &Attempts, begun: Instant, end: &LinkEnd) -> Duration {
-        if matches!(end, LinkEnd::RefusedByPeer(refusal) if *refusal != HandshakeRefusal::Malformed) {
-            self.options.refused_backoff
-        } else if begun.elapsed() >= self.options.stable_after {
+    fn backoff_after_disconnect(
+        &self,
+        retry: &RetryState,
+        started_at: Instant,
+        end: &LinkCloseReason,
+    ) -> Duration {
+        if matches!(end, LinkCloseReason::RejectedByPeer(rejection) if *rejection != HandshakeRejection::Malformed)
+        {
+            self.options.rejection_backoff
+        } else if started_at.elapsed() >= self.options.stable_after {
             Duration::ZERO
         } else {
-            self.longer(attempts.pause)
+            self.next_backoff(retry.backoff)
         }
     }
 
     /// Records and logs a failed dial attempt, and returns the backoff before the next one. The backoff is zero
     /// while untried addresses remain.
-    fn after_failure(
+    fn record_failure(
         &self,
-        dialing: &Dialing,
-        class: Class,
-        attempts: &mut Attempts,
-        attempt: &Attempt,
+        target: &DialTarget,
+        class: TrafficClass,
+        retry: &mut RetryState,
+        attempt: &DialAttempt,
         error: &DialError,
     ) -> Duration {
-        if matches!(error, DialError::Void) {
+        if matches!(error, DialError::Cancelled) {
             return Duration::ZERO;
         }
         self.counters.dials_failed.fetch_add(1, Relaxed);
-        attempts.may_help |= !error.is_lasting();
-        attempts.tried.push(attempt.address.clone());
-        if error.is_lasting() {
-            attempts.refused.insert(attempt.address.clone(), Instant::now() + self.options.refused_backoff);
+        retry.has_transient_failure |= !error.is_permanent();
+        retry.tried.push(attempt.address.clone());
+        if error.is_permanent() {
+            retry
+                .suspended_until
+                .insert(attempt.address.clone(), Instant::now() + self.options.rejection_backoff);
         }
-        let pause = match (attempt.is_last, attempts.may_help) {
+        let backoff = match (attempt.is_last_in_round, retry.has_transient_failure) {
             (false, _) => Duration::ZERO,
-            (true, true) => self.longer(attempts.pause),
-            (true, false) => self.options.refused_backoff,
+            (true, true) => self.next_backoff(retry.backoff),
+            (true, false) => self.options.rejection_backoff,
         };
-        let (peer, address) = (dialing.peer, &attempt.address);
-        let said = error.to_string();
+        let (peer, address) = (target.peer, &attempt.address);
+        let message = error.to_string();
         // The control and bulk connections fail alike, so only the control connection logs above debug level.
-        if attempts.said.get(address) == Some(&said) || class == Class::Bulk {
-            tracing::debug!("node {peer} at {address} cannot be used for {class}: {said}");
-        } else if error.is_lasting() {
-            let pace = self.options.refused_backoff;
-            tracing::warn!("node {peer} at {address} cannot be used: {said}; trying again every {pace:?}");
-        } else if !attempt.is_last {
-            tracing::info!("node {peer} was not found at {address}: {said}; trying its other addresses");
+        if retry.logged_errors.get(address) == Some(&message) || class == TrafficClass::Bulk {
+            tracing::debug!("node {peer} at {address} cannot be used for {class}: {message}");
+        } else if error.is_permanent() {
+            let interval = self.options.rejection_backoff;
+            tracing::warn!(
+                "node {peer} at {address} cannot be used: {message}; trying again every {interval:?}"
+            );
+        } else if !attempt.is_last_in_round {
+            tracing::info!("node {peer} was not found at {address}: {message}; trying its other addresses");
         } else {
-            tracing::info!("node {peer} at {address} cannot be reached: {said}; trying again");
+            tracing::info!("node {peer} at {address} cannot be reached: {message}; trying again");
         }
-        attempts.said.insert(address.clone(), said);
-        if attempt.is_last {
-            attempts.tried.clear();
-            attempts.may_help = false;
+        retry.logged_errors.insert(address.clone(), message);
+        if attempt.is_last_in_round {
+            retry.tried.clear();
+            retry.has_transient_failure = false;
         }
-        pause
+        backoff
     }
 
-    fn longer(&self, pause: Duration) -> Duration {
-        (pause * 2).clamp(self.options.backoff_min, self.options.backoff_max)
+    fn next_backoff(&self, backoff: Duration) -> Duration {
+        (backoff * 2).clamp(self.options.backoff_min, self.options.backoff_max)
     }
 
     /// Closes the send queue of a failed dial attempt, and counts its frames as lost.
-    fn lose(&self, queue: &SendQueue) {
-        queue.close(LinkEnd::PeerClosed);
+    fn discard_queue(&self, queue: &SendQueue) {
+        queue.close(LinkCloseReason::PeerClosed);
         self.counters.frames_lost.fetch_add(queue.clear() as u64, Relaxed);
     }
 
     /// Handles the end of an established connection: removes it from the peer table, logs the reason, and
     /// notifies the handler if it was a reset.
-    pub(super) fn left(&self, accepted: &Accepted, class: Class, queue: &Arc<SendQueue>, end: &LinkEnd) {
+    pub(super) fn handle_link_end(
+        &self,
+        accepted: &AcceptedHandshake,
+        class: TrafficClass,
+        queue: &Arc<SendQueue>,
+        end: &LinkCloseReason,
+    ) {
         let id = accepted.peer.id;
         let is_last = {
             let mut roster = self.roster.lock();
-            roster.leave(id, queue);
+            roster.remove_link(id, queue);
             !roster.is_connected(id)
         };
         self.counters.links_ended.fetch_add(1, Relaxed);
         match end {
-            LinkEnd::Frame(_) | LinkEnd::FrameLength(_) | LinkEnd::RefusedByPeer(_) => {
-                self.warn(format_args!("the {class} connection with node {id} is closed: {end}"));
+            LinkCloseReason::Frame(_)
+            | LinkCloseReason::FrameLength(_)
+            | LinkCloseReason::RejectedByPeer(_) => {
+                self.warn_rate_limited(format_args!(
+                    "the {class} connection with node {id} is closed: {end}"
+                ));
             }
-            LinkEnd::Stopped | LinkEnd::Superseded | LinkEnd::AddressChanged => {
+            LinkCloseReason::Stopped | LinkCloseReason::Superseded | LinkCloseReason::AddressChanged => {
                 tracing::debug!("the {class} connection with node {id} is closed: {end}");
             }
             _ if is_last => tracing::info!("the last connection with node {id} ended: {end}"),
             _ => tracing::debug!("a {class} connection with node {id} ended: {end}"),
         }
         if end.is_reset() {
-            self.tell_link(id, LinkEvent::Reset);
+            self.notify_link_event(id, LinkEvent::Reset);
         }
     }
 }

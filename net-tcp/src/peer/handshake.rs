@@ -3,7 +3,7 @@
 
 use crate::listener::Stream;
 use highwater_core::ids::BrokerId;
-use highwater_core::transport::{HELLO_BYTES_MAX, Hello, HelloAnswer, HelloError, PeerAddress, hello_bytes};
+use highwater_core::transport::{HELLO_BYTES_MAX, Hello, HelloError, HelloReply, PeerAddress, hello_bytes};
 use std::fmt;
 use std::io;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -42,52 +42,52 @@ impl From<HelloError> for HandshakeError {
 }
 
 /// Sends `hello`, and returns the reply together with any peer addresses that the reply lists.
-pub(super) async fn call<S: Stream>(
+pub(super) async fn send_hello<S: Stream>(
     stream: &mut S,
     hello: &Hello,
-) -> Result<(HelloAnswer, Vec<(BrokerId, PeerAddress)>), HandshakeError> {
+) -> Result<(HelloReply, Vec<(BrokerId, PeerAddress)>), HandshakeError> {
     stream.write_all(&hello.encode()).await?;
     stream.flush().await?;
-    let bytes = read_whole(stream).await?;
-    let (answer, others, _) = HelloAnswer::decode(&bytes)?.ok_or(HelloError::Malformed)?;
-    Ok((answer, others))
+    let bytes = read_message(stream).await?;
+    let (reply, peer_addresses, _) = HelloReply::decode(&bytes)?.ok_or(HelloError::Malformed)?;
+    Ok((reply, peer_addresses))
 }
 
 /// Reads and decodes the hello that a dialing peer sends.
-pub(super) async fn hear<S: Stream>(stream: &mut S) -> Result<Hello, HandshakeError> {
-    let bytes = read_whole(stream).await?;
+pub(super) async fn read_hello<S: Stream>(stream: &mut S) -> Result<Hello, HandshakeError> {
+    let bytes = read_message(stream).await?;
     let (hello, _) = Hello::decode(&bytes)?.ok_or(HelloError::Malformed)?;
     Ok(hello)
 }
 
 /// Sends the reply to a hello, including the given addresses of other peers.
-pub(super) async fn answer<S: Stream>(
+pub(super) async fn send_reply<S: Stream>(
     stream: &mut S,
-    answer: &HelloAnswer,
-    others: &[(BrokerId, PeerAddress)],
+    reply: &HelloReply,
+    peer_addresses: &[(BrokerId, PeerAddress)],
 ) -> Result<(), HandshakeError> {
-    let others = others.iter().map(|(id, address)| (*id, address));
-    stream.write_all(&answer.encode(others)).await?;
+    let peer_addresses = peer_addresses.iter().map(|(id, address)| (*id, address));
+    stream.write_all(&reply.encode(peer_addresses)).await?;
     stream.flush().await?;
     Ok(())
 }
 
 /// Reads exactly one handshake message, without consuming any later byte. Fails as soon as the bytes cannot be
 /// the start of a valid message.
-async fn read_whole<S: Stream>(stream: &mut S) -> Result<Vec<u8>, HandshakeError> {
+async fn read_message<S: Stream>(stream: &mut S) -> Result<Vec<u8>, HandshakeError> {
     /// The size of the magic and length fields that start every handshake message.
     const PREFIX_BYTES: usize = 6;
     let mut bytes = [0; HELLO_BYTES_MAX];
-    let mut have = 0;
+    let mut filled = 0;
     loop {
-        let whole = hello_bytes(&bytes[..have])?;
-        if whole == Some(have) {
-            return Ok(bytes[..have].to_vec());
+        let message_len = hello_bytes(&bytes[..filled])?;
+        if message_len == Some(filled) {
+            return Ok(bytes[..filled].to_vec());
         }
-        let read = stream.read(&mut bytes[have..whole.unwrap_or(PREFIX_BYTES)]).await?;
+        let read = stream.read(&mut bytes[filled..message_len.unwrap_or(PREFIX_BYTES)]).await?;
         if read == 0 {
             return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
         }
-        have += read;
+        filled += read;
     }
 }

@@ -12,19 +12,19 @@
 //! - Ended: entered from closing when the peer closes the stream, the stream fails or the linger deadline
 //!   passes.
 
-use super::queue::Outgoing;
-use super::{PeerCounters, PeerOptions, SendQueue, Shared};
+use super::queue::OutgoingFrame;
+use super::{PeerCounters, PeerOptions, SendQueue, TransportContext};
 use crate::close::CloseReason;
-use crate::connection::Timer;
+use crate::connection::DeadlineTimer;
 use crate::frame::FrameReader;
 use crate::listener::Stream;
-use crate::output::Output;
+use crate::output::ResponseWriter;
 use crate::reply::ReplyPart;
 use highwater_client::Dial;
 use highwater_core::ids::BrokerId;
 use highwater_core::transport::{
-    Accepted, Class, Format, FrameError, FrameKind, HandshakeRefusal, Notice, PeerAddress, PeerHandler,
-    PeerIdentity,
+    AcceptedHandshake, FrameError, FrameFormat, FrameKind, HandshakeRejection, LinkMessage, PeerAddress,
+    PeerHandler, PeerIdentity, TrafficClass,
 };
 use std::fmt;
 use std::future::poll_fn;
@@ -37,17 +37,17 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The maximum number of steps that a link runs in one poll before it yields to other tasks.
-const STEPS_PER_TURN_MAX: usize = 64;
+const STEPS_PER_POLL_MAX: usize = 64;
 
 /// The reason why a peer connection has ended or must end.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum LinkEnd {
+pub(super) enum LinkCloseReason {
     /// The peer closed the connection.
     PeerClosed,
     /// The peer announced that it is shutting down gracefully.
     PeerStopping,
     /// The peer sent a rejection after the handshake, for example because it received a malformed frame.
-    RefusedByPeer(HandshakeRefusal),
+    RejectedByPeer(HandshakeRejection),
     /// The socket failed.
     Io(io::ErrorKind),
     /// The peer announced a frame length that is negative or above the limit of the connection's class.
@@ -66,7 +66,7 @@ pub(super) enum LinkEnd {
     Stopped,
 }
 
-impl LinkEnd {
+impl LinkCloseReason {
     /// Whether the peer or the network ended the connection, as happens when the peer's process dies.
     pub(super) const fn is_reset(&self) -> bool {
         matches!(self, Self::PeerClosed | Self::PeerStopping | Self::Io(_))
@@ -78,24 +78,26 @@ impl LinkEnd {
     }
 
     /// Returns the message to send to the peer before the connection closes, if this reason has one.
-    fn farewell(&self) -> Option<Notice> {
+    fn close_message(&self) -> Option<LinkMessage> {
         match self {
-            Self::Stopped => Some(Notice::Stopping),
-            Self::FrameLength(_) | Self::Frame(_) => Some(Notice::Refused(HandshakeRefusal::Malformed)),
+            Self::Stopped => Some(LinkMessage::Stopping),
+            Self::FrameLength(_) | Self::Frame(_) => {
+                Some(LinkMessage::Rejected(HandshakeRejection::Malformed))
+            }
             _ => None,
         }
     }
 }
 
-impl fmt::Display for LinkEnd {
+impl fmt::Display for LinkCloseReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::PeerClosed => f.write_str("the other side closed it"),
             Self::PeerStopping => f.write_str("the other side is stopping"),
-            Self::RefusedByPeer(HandshakeRefusal::Malformed) => {
+            Self::RejectedByPeer(HandshakeRejection::Malformed) => {
                 f.write_str("the other side received something that is no frame")
             }
-            Self::RefusedByPeer(refusal) => write!(f, "the other side refuses it: {refusal}"),
+            Self::RejectedByPeer(rejection) => write!(f, "the other side refuses it: {rejection}"),
             Self::Io(kind) => write!(f, "socket error: {kind}"),
             Self::FrameLength(length) => {
                 write!(f, "a frame of {length} bytes was promised, which its class does not allow")
@@ -112,7 +114,7 @@ impl fmt::Display for LinkEnd {
 
 /// The kinds of deadline that a link waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Alarm {
+enum LinkTimeout {
     Close,
     KeepAlive,
     Idle,
@@ -121,54 +123,54 @@ enum Alarm {
 
 /// The state of a link that is closing: it sends its close message, and waits until `deadline` for the peer to
 /// close.
-struct Closing {
-    end: LinkEnd,
+struct ClosingState {
+    end: LinkCloseReason,
     deadline: Instant,
     has_shut_down: bool,
 }
 
 /// Receives the address changes that one peer reports about another peer.
-pub(super) trait Hearsay: Send + Sync {
+pub(super) trait PeerAddressSink: Send + Sync {
     /// Records that `peer` has reportedly moved to `address`.
-    fn hear_of(&self, peer: BrokerId, at: PeerAddress);
+    fn report_address(&self, peer: BrokerId, address: PeerAddress);
 }
 
 /// An established connection to a peer, with its send queue, buffers and timers.
-pub(super) struct Link<T> {
+pub(super) struct PeerLink<T> {
     stream: T,
     peer: PeerIdentity,
-    class: Class,
-    format: Format,
+    class: TrafficClass,
+    format: FrameFormat,
     queue: Arc<SendQueue>,
     handler: Weak<dyn PeerHandler>,
-    hearsay: Weak<dyn Hearsay>,
+    address_sink: Weak<dyn PeerAddressSink>,
     options: PeerOptions,
     counters: Arc<PeerCounters>,
     frames: FrameReader,
-    output: Output,
+    output: ResponseWriter,
     /// The number of bytes in `output` that have not been written to the stream yet.
     unwritten_bytes: u64,
     /// A scratch buffer for frames removed from the send queue, reused across steps.
-    taken: Vec<Outgoing>,
-    closing: Option<Closing>,
-    read_at: Instant,
-    wrote_at: Instant,
-    timer: Timer,
+    batch: Vec<OutgoingFrame>,
+    closing: Option<ClosingState>,
+    last_read_at: Instant,
+    last_write_at: Instant,
+    timer: DeadlineTimer,
 }
 
-impl<T: Stream> Link<T> {
+impl<T: Stream> PeerLink<T> {
     /// Creates a link over a stream that has completed the handshake.
     pub(super) fn new<D: Dial>(
-        shared: &Arc<Shared<D>>,
+        shared: &Arc<TransportContext<D>>,
         stream: T,
-        accepted: Accepted,
-        class: Class,
+        accepted: AcceptedHandshake,
+        class: TrafficClass,
         queue: Arc<SendQueue>,
     ) -> Self {
         let now = Instant::now();
-        let hearsay: Arc<dyn Hearsay> = shared.clone();
+        let address_sink: Arc<dyn PeerAddressSink> = shared.clone();
         Self {
-            hearsay: Arc::downgrade(&hearsay),
+            address_sink: Arc::downgrade(&address_sink),
             stream,
             peer: accepted.peer,
             class,
@@ -178,18 +180,18 @@ impl<T: Stream> Link<T> {
             options: shared.options.clone(),
             counters: shared.counters.clone(),
             frames: FrameReader::new(class.frame_bytes_max(), shared.options.read_bytes_max),
-            output: Output::new(shared.pool.clone()),
+            output: ResponseWriter::new(shared.pool.clone()),
             unwritten_bytes: 0,
-            taken: Vec::new(),
+            batch: Vec::new(),
             closing: None,
-            read_at: now,
-            wrote_at: now,
-            timer: Timer::default(),
+            last_read_at: now,
+            last_write_at: now,
+            timer: DeadlineTimer::default(),
         }
     }
 
     /// Sends and receives frames until the connection ends, and returns the reason.
-    pub(super) async fn run(mut self) -> LinkEnd {
+    pub(super) async fn run(mut self) -> LinkCloseReason {
         let end = poll_fn(|cx| self.poll(cx)).await;
         // Close the queue, so that senders can no longer enqueue frames for this connection.
         self.queue.close(end.clone());
@@ -201,11 +203,11 @@ impl<T: Stream> Link<T> {
         end
     }
 
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<LinkEnd> {
-        for _ in 0..STEPS_PER_TURN_MAX {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<LinkCloseReason> {
+        for _ in 0..STEPS_PER_POLL_MAX {
             match self.step(cx) {
                 Ok(Poll::Ready(())) => {}
-                Ok(Poll::Pending) if self.rests(cx) => return Poll::Pending,
+                Ok(Poll::Pending) if self.try_park(cx) => return Poll::Pending,
                 Ok(Poll::Pending) => {}
                 Err(end) => return Poll::Ready(end),
             }
@@ -216,49 +218,49 @@ impl<T: Stream> Link<T> {
 
     /// Runs one dequeue, write, read and timeout cycle. Returns `Pending` if nothing was read and no deadline
     /// has passed.
-    fn step(&mut self, cx: &mut Context<'_>) -> Result<Poll<()>, LinkEnd> {
+    fn step(&mut self, cx: &mut Context<'_>) -> Result<Poll<()>, LinkCloseReason> {
         let now = Instant::now();
-        self.take_queued(now);
+        self.dequeue_frames(now);
         self.write(cx, now)?;
-        let moved = match self.poll_read(cx, now)? {
-            Poll::Pending => self.poll_clock(cx, now)?,
+        let progress = match self.poll_read(cx, now)? {
+            Poll::Pending => self.poll_timeouts(cx, now)?,
             read => read,
         };
-        Ok(moved)
+        Ok(progress)
     }
 
     /// Registers the waker with the send queue, and returns whether the task can sleep. A closing link ignores
     /// its queue, which would report forever that it is closed.
-    fn rests(&self, cx: &Context<'_>) -> bool {
-        self.closing.is_some() || self.queue.park(cx.waker(), self.takes_frames())
+    fn try_park(&self, cx: &Context<'_>) -> bool {
+        self.closing.is_some() || self.queue.park(cx.waker(), self.has_write_capacity())
     }
 
     /// Whether the write buffer can accept more frames. If not, frames stay in the send queue.
-    fn takes_frames(&self) -> bool {
+    fn has_write_capacity(&self) -> bool {
         self.unwritten_bytes < self.options.write_bytes_max
     }
 
-    fn take_queued(&mut self, now: Instant) {
+    fn dequeue_frames(&mut self, now: Instant) {
         if self.closing.is_some() {
             return;
         }
-        let room = self.options.write_bytes_max.saturating_sub(self.unwritten_bytes);
-        let mut taken = std::mem::take(&mut self.taken);
-        let end = self.queue.take(room, &mut taken);
-        self.counters.frames_out.fetch_add(taken.len() as u64, Relaxed);
-        for frame in taken.drain(..) {
+        let capacity = self.options.write_bytes_max.saturating_sub(self.unwritten_bytes);
+        let mut batch = std::mem::take(&mut self.batch);
+        let end = self.queue.take(capacity, &mut batch);
+        self.counters.frames_out.fetch_add(batch.len() as u64, Relaxed);
+        for frame in batch.drain(..) {
             self.push(frame, now);
         }
-        self.taken = taken;
+        self.batch = batch;
         if let Some(end) = end {
             self.close(end, now);
         }
     }
 
     /// Encodes a frame and appends it to the write buffer.
-    fn push(&mut self, Outgoing { frame, parts }: Outgoing, now: Instant) {
+    fn push(&mut self, OutgoingFrame { frame, parts }: OutgoingFrame, now: Instant) {
         if self.output.is_empty() {
-            self.wrote_at = now;
+            self.last_write_at = now;
         }
         let head = self.format.encode_head_with(&frame, &parts);
         let parts: Vec<_> = frame.payload.into_iter().map(ReplyPart::Bytes).chain(parts).collect();
@@ -267,31 +269,31 @@ impl<T: Stream> Link<T> {
         assert!(self.output.push_frame(head, parts, length), "a checked frame is far below 2 GiB");
     }
 
-    fn write(&mut self, cx: &mut Context<'_>, now: Instant) -> Result<(), LinkEnd> {
+    fn write(&mut self, cx: &mut Context<'_>, now: Instant) -> Result<(), LinkCloseReason> {
         if self.output.is_empty() {
             return self.shut_down(cx);
         }
-        let mut wrote = 0;
-        let polled = self.output.poll_write(cx, &mut self.stream, &mut wrote);
-        if wrote > 0 {
-            self.wrote_at = now;
-            self.unwritten_bytes -= wrote;
-            self.counters.bytes_out.fetch_add(wrote, Relaxed);
+        let mut written = 0;
+        let polled = self.output.poll_write(cx, &mut self.stream, &mut written);
+        if written > 0 {
+            self.last_write_at = now;
+            self.unwritten_bytes -= written;
+            self.counters.bytes_out.fetch_add(written, Relaxed);
         }
         match polled {
             Poll::Ready(Ok(())) => {
                 self.counters.flushes.fetch_add(1, Relaxed);
-                self.wrote_at = now;
+                self.last_write_at = now;
                 self.shut_down(cx)
             }
-            Poll::Ready(Err(reason)) => Err(self.broken(&reason)),
+            Poll::Ready(Err(reason)) => Err(self.close_reason_for(&reason)),
             Poll::Pending => Ok(()),
         }
     }
 
     /// Shuts down the write side of a closing link. Called once the write buffer, including the close message,
     /// is flushed.
-    fn shut_down(&mut self, cx: &mut Context<'_>) -> Result<(), LinkEnd> {
+    fn shut_down(&mut self, cx: &mut Context<'_>) -> Result<(), LinkCloseReason> {
         let Some(closing) = self.closing.as_mut().filter(|closing| !closing.has_shut_down) else {
             return Ok(());
         };
@@ -305,26 +307,26 @@ impl<T: Stream> Link<T> {
 
     /// Converts a stream failure into the link's close reason. A link that is already closing keeps its
     /// original reason.
-    fn broken(&self, reason: &CloseReason) -> LinkEnd {
+    fn close_reason_for(&self, reason: &CloseReason) -> LinkCloseReason {
         match (&self.closing, reason) {
             (Some(closing), _) => closing.end.clone(),
-            (None, CloseReason::Io(kind)) => LinkEnd::Io(*kind),
-            (None, CloseReason::FrameLength(length)) => LinkEnd::FrameLength(*length),
-            (None, _) => LinkEnd::Io(io::ErrorKind::Other),
+            (None, CloseReason::Io(kind)) => LinkCloseReason::Io(*kind),
+            (None, CloseReason::FrameLength(length)) => LinkCloseReason::FrameLength(*length),
+            (None, _) => LinkCloseReason::Io(io::ErrorKind::Other),
         }
     }
 
-    fn poll_read(&mut self, cx: &mut Context<'_>, now: Instant) -> Result<Poll<()>, LinkEnd> {
+    fn poll_read(&mut self, cx: &mut Context<'_>, now: Instant) -> Result<Poll<()>, LinkCloseReason> {
         let read = match self.frames.poll_read(cx, &mut self.stream) {
             Poll::Pending => return Ok(Poll::Pending),
             Poll::Ready(Ok(read)) => read,
-            Poll::Ready(Err(error)) => return Err(self.broken(&CloseReason::Io(error.kind()))),
+            Poll::Ready(Err(error)) => return Err(self.close_reason_for(&CloseReason::Io(error.kind()))),
         };
         if read == 0 {
             let closing = self.closing.take();
-            return Err(closing.map_or(LinkEnd::PeerClosed, |closing| closing.end));
+            return Err(closing.map_or(LinkCloseReason::PeerClosed, |closing| closing.end));
         }
-        self.read_at = now;
+        self.last_read_at = now;
         self.counters.bytes_in.fetch_add(read as u64, Relaxed);
         if self.closing.is_some() {
             // Read and discard the input. Closing a socket with unread data resets it, which could lose the
@@ -338,60 +340,62 @@ impl<T: Stream> Link<T> {
 
     /// Decodes all complete frames in the read buffer. Handles link messages here, and passes other frames to
     /// the handler.
-    fn deliver(&mut self) -> Result<(), LinkEnd> {
+    fn deliver(&mut self) -> Result<(), LinkCloseReason> {
         loop {
             let bytes = match self.frames.next_frame() {
                 Ok(Some(bytes)) => bytes,
                 Ok(None) => return Ok(()),
-                Err(reason) => return Err(self.broken(&reason)),
+                Err(reason) => return Err(self.close_reason_for(&reason)),
             };
-            let frame = self.format.decode(bytes).map_err(LinkEnd::Frame)?;
+            let frame = self.format.decode(bytes).map_err(LinkCloseReason::Frame)?;
             self.counters.frames_in.fetch_add(1, Relaxed);
             if frame.kind == FrameKind::Link {
-                match Notice::decode(&frame).map_err(LinkEnd::Frame)? {
-                    Some(Notice::Stopping) => return Err(LinkEnd::PeerStopping),
-                    Some(Notice::Refused(refusal)) => return Err(LinkEnd::RefusedByPeer(refusal)),
-                    Some(Notice::Moved { peer, to }) => {
-                        if let Some(hearsay) = self.hearsay.upgrade() {
-                            hearsay.hear_of(peer, to);
+                match LinkMessage::decode(&frame).map_err(LinkCloseReason::Frame)? {
+                    Some(LinkMessage::Stopping) => return Err(LinkCloseReason::PeerStopping),
+                    Some(LinkMessage::Rejected(rejection)) => {
+                        return Err(LinkCloseReason::RejectedByPeer(rejection));
+                    }
+                    Some(LinkMessage::Moved { peer, to }) => {
+                        if let Some(address_sink) = self.address_sink.upgrade() {
+                            address_sink.report_address(peer, to);
                         }
                     }
-                    Some(Notice::KeepAlive) | None => {}
+                    Some(LinkMessage::KeepAlive) | None => {}
                 }
                 continue;
             }
-            let Some(handler) = self.handler.upgrade() else { return Err(LinkEnd::Stopped) };
-            handler.received(&self.peer, self.class, frame);
+            let Some(handler) = self.handler.upgrade() else { return Err(LinkCloseReason::Stopped) };
+            handler.on_frame(&self.peer, self.class, frame);
         }
     }
 
     /// Starts to close the link: stops accepting frames in both directions, and buffers the close message if
     /// `end` has one.
-    fn close(&mut self, end: LinkEnd, now: Instant) {
+    fn close(&mut self, end: LinkCloseReason, now: Instant) {
         self.queue.close(end.clone());
-        let farewell = end.farewell();
-        let linger = if farewell.is_some() { self.options.linger_max } else { Duration::ZERO };
-        if let Some(notice) = farewell {
-            self.push(notice.frame().into(), now);
+        let close_message = end.close_message();
+        let linger = if close_message.is_some() { self.options.linger_timeout } else { Duration::ZERO };
+        if let Some(message) = close_message {
+            self.push(message.to_frame().into(), now);
         }
-        self.closing = Some(Closing { end, deadline: now + linger, has_shut_down: false });
+        self.closing = Some(ClosingState { end, deadline: now + linger, has_shut_down: false });
     }
 
     /// Handles the earliest deadline if it has passed, and otherwise sets the timer for it.
-    fn poll_clock(&mut self, cx: &mut Context<'_>, now: Instant) -> Result<Poll<()>, LinkEnd> {
-        let (deadline, alarm) = self.next_alarm();
+    fn poll_timeouts(&mut self, cx: &mut Context<'_>, now: Instant) -> Result<Poll<()>, LinkCloseReason> {
+        let (deadline, timeout) = self.next_timeout();
         if deadline > now {
             return Ok(self.timer.poll_until(cx, deadline));
         }
-        match alarm {
-            Alarm::Close => {
+        match timeout {
+            LinkTimeout::Close => {
                 let closing = self.closing.take().expect("only a closing link has a close deadline");
                 return Err(closing.end);
             }
-            Alarm::Idle => return Err(LinkEnd::Idle),
-            Alarm::WriteStalled => return Err(LinkEnd::WriteStalled),
-            Alarm::KeepAlive => {
-                self.push(Notice::KeepAlive.frame().into(), now);
+            LinkTimeout::Idle => return Err(LinkCloseReason::Idle),
+            LinkTimeout::WriteStalled => return Err(LinkCloseReason::WriteStalled),
+            LinkTimeout::KeepAlive => {
+                self.push(LinkMessage::KeepAlive.to_frame().into(), now);
                 self.stream.release();
                 self.frames.release();
                 self.output.release();
@@ -400,15 +404,15 @@ impl<T: Stream> Link<T> {
         Ok(Poll::Ready(()))
     }
 
-    fn next_alarm(&self) -> (Instant, Alarm) {
+    fn next_timeout(&self) -> (Instant, LinkTimeout) {
         if let Some(closing) = &self.closing {
-            return (closing.deadline, Alarm::Close);
+            return (closing.deadline, LinkTimeout::Close);
         }
-        let idle = (self.read_at + self.options.idle_max, Alarm::Idle);
+        let idle = (self.last_read_at + self.options.idle_timeout, LinkTimeout::Idle);
         let write = if self.output.is_empty() {
-            (self.wrote_at + self.options.keep_alive, Alarm::KeepAlive)
+            (self.last_write_at + self.options.keep_alive_interval, LinkTimeout::KeepAlive)
         } else {
-            (self.wrote_at + self.options.idle_max, Alarm::WriteStalled)
+            (self.last_write_at + self.options.idle_timeout, LinkTimeout::WriteStalled)
         };
         if write.0 < idle.0 { write } else { idle }
     }

@@ -1,37 +1,40 @@
 //! The peer listener: accepts connections, validates their hellos, and either starts a link or rejects the
 //! connection.
 
-use super::link::Link;
+use super::link::PeerLink;
 use super::queue::SendQueue;
-use super::{Shared, Who, handshake};
-use crate::accepting::AcceptTrouble;
+use super::{PeerLabel, TransportContext, handshake};
+use crate::accepting::AcceptLogLimiter;
 use crate::listener::{Listen, Stream};
-use crate::lobby::{Lobby, Seat};
+use crate::pending_connections::{PendingConnectionPermit, PendingConnections};
 use highwater_client::Dial;
-use highwater_core::transport::{Accepted, Class, HandshakeRefusal, Hello, HelloAnswer, LinkEvent, WHOEVER};
+use highwater_core::transport::{
+    ANY_PEER, AcceptedHandshake, HandshakeRejection, Hello, HelloReply, LinkEvent, TrafficClass,
+};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
 
-impl<D: Dial> Shared<D> {
+impl<D: Dial> TransportContext<D> {
     /// Accepts peer connections, and spawns a task for each, until the transport stops.
     pub(super) async fn listen<L: Listen>(self: Arc<Self>, mut listener: L) {
-        let hellos = Lobby::new("the listener for nodes", self.options.hellos_waiting_max);
-        let mut failures = AcceptTrouble::default();
+        let pending_connections =
+            PendingConnections::new("the listener for nodes", self.options.pending_connections_max);
+        let mut failures = AcceptLogLimiter::default();
         loop {
-            let (stream, address, seat) = tokio::select! {
+            let (stream, address, permit) = tokio::select! {
                 biased;
                 () = self.stopped() => return,
-                accepted = hellos.accept(&mut listener, &mut failures) => accepted,
+                accepted = pending_connections.accept(&mut listener, &mut failures) => accepted,
             };
             let shared = self.clone();
             tokio::spawn(async move {
-                let met = shared.meet(stream, address, &seat).await;
-                drop(seat);
-                if let Some((stream, accepted, class, queue)) = met {
-                    shared.carry(stream, accepted, class, queue, address).await;
+                let admitted = shared.accept_handshake(stream, address, &permit).await;
+                drop(permit);
+                if let Some((stream, accepted, class, queue)) = admitted {
+                    shared.start_accepted_link(stream, accepted, class, queue, address).await;
                 }
             });
         }
@@ -39,29 +42,29 @@ impl<D: Dial> Shared<D> {
 
     /// Reads the hello on an accepted connection, validates it and replies. Returns `None` if the handshake
     /// fails or is rejected, or if the connection is evicted.
-    async fn meet<T: Stream>(
+    async fn accept_handshake<T: Stream>(
         self: &Arc<Self>,
         mut stream: T,
         address: SocketAddr,
-        seat: &Seat,
-    ) -> Option<(T, Accepted, Class, Arc<SendQueue>)> {
-        let heard = tokio::select! {
+        permit: &PendingConnectionPermit,
+    ) -> Option<(T, AcceptedHandshake, TrafficClass, Arc<SendQueue>)> {
+        let received = tokio::select! {
             biased;
             () = self.stopped() => return None,
-            heard = seat.attend(timeout(self.options.hello_max, handshake::hear(&mut stream))) => heard?,
+            received = permit.run_until_evicted(timeout(self.options.hello_timeout, handshake::read_hello(&mut stream))) => received?,
         };
-        let hello = match heard {
+        let hello = match received {
             Ok(Ok(hello)) => hello,
             Ok(Err(error)) => {
                 self.counters.hellos_refused.fetch_add(1, Relaxed);
-                self.warn(format_args!(
+                self.warn_rate_limited(format_args!(
                     "a connection from {address} to the peer listener is closed: {error}"
                 ));
                 return None;
             }
             Err(_) => {
                 self.counters.hellos_refused.fetch_add(1, Relaxed);
-                self.warn(format_args!(
+                self.warn_rate_limited(format_args!(
                     "a connection from {address} to the peer listener is closed: it said no hello"
                 ));
                 return None;
@@ -69,31 +72,31 @@ impl<D: Dial> Shared<D> {
         };
         // The connection is about to enter the peer table, so it must not be evicted halfway. Sending the reply
         // is quick.
-        seat.settle();
-        let queue = Arc::new(SendQueue::new(self.options.queue(hello.class)));
+        permit.mark_authenticated();
+        let queue = Arc::new(SendQueue::new(self.options.queue_limits(hello.class)));
         let local = self.local();
-        let (judged, others) = {
+        let (decision, peer_addresses) = {
             let mut roster = self.roster.lock();
-            let others = if hello.to == WHOEVER { roster.addresses() } else { Vec::new() };
-            (roster.accept(&local, &hello, &queue, self.options.accepted_max), others)
+            let peer_addresses = if hello.to == ANY_PEER { roster.addresses() } else { Vec::new() };
+            (roster.accept(&local, &hello, &queue, self.options.accepted_max), peer_addresses)
         };
-        let answer = match &judged {
-            Ok(accepted) => local.answer(*accepted),
-            Err(refusal) => HelloAnswer::Refused(refusal.clone()),
+        let reply = match &decision {
+            Ok(accepted) => local.reply(*accepted),
+            Err(rejection) => HelloReply::Rejected(rejection.clone()),
         };
-        let answered = handshake::answer(&mut stream, &answer, &others);
-        let answered = timeout(self.options.hello_max, answered).await;
-        match judged {
-            Ok(accepted) if matches!(answered, Ok(Ok(()))) => {
-                self.follow(&hello);
+        let reply_result = handshake::send_reply(&mut stream, &reply, &peer_addresses);
+        let reply_result = timeout(self.options.hello_timeout, reply_result).await;
+        match decision {
+            Ok(accepted) if matches!(reply_result, Ok(Ok(()))) => {
+                self.update_peer_address(&hello);
                 Some((stream, accepted, hello.class, queue))
             }
             Ok(_) => {
-                self.roster.lock().leave(hello.from.id, &queue);
+                self.roster.lock().remove_link(hello.from.id, &queue);
                 None
             }
-            Err(refusal) => {
-                self.turn_away(stream, &hello, address, &refusal).await;
+            Err(rejection) => {
+                self.close_rejected(stream, &hello, address, &rejection).await;
                 None
             }
         }
@@ -101,66 +104,67 @@ impl<D: Dial> Shared<D> {
 
     /// Processes the listener address in a peer's hello. If this node was dialing the peer at other addresses,
     /// it restarts the dialers with the new one.
-    fn follow(self: &Arc<Self>, hello: &Hello) {
+    fn update_peer_address(self: &Arc<Self>, hello: &Hello) {
         let Some(address) = &hello.address else { return };
         if let Some(handler) = self.handler.upgrade()
-            && hello.class == Class::Control
+            && hello.class == TrafficClass::Control
         {
-            handler.called(hello.from.id, address);
+            handler.on_peer_address(hello.from.id, address);
         }
-        let dialing = self.roster.lock().follow(&hello.from, address);
-        if let Some(dialing) = dialing {
+        let target = self.roster.lock().apply_advertised_address(&hello.from, address);
+        if let Some(target) = target {
             tracing::info!("node {} has moved to {address}", hello.from.id);
-            self.dial_both(&dialing);
+            self.spawn_dialers(&target);
         }
     }
 
     /// Logs and counts a rejected hello, and shuts the stream down gracefully so that the peer receives the
     /// rejection.
-    async fn turn_away<T: Stream>(
+    async fn close_rejected<T: Stream>(
         &self,
         mut stream: T,
         hello: &Hello,
         address: SocketAddr,
-        refusal: &HandshakeRefusal,
+        rejection: &HandshakeRejection,
     ) {
         self.counters.hellos_refused.fetch_add(1, Relaxed);
-        let who = Who(&hello.from);
-        if *refusal == HandshakeRefusal::Stopping || hello.to == WHOEVER {
-            tracing::debug!("{who} at {address} is turned away: {refusal}");
-        } else if let HandshakeRefusal::ForeignCluster { ours } = refusal {
-            let theirs = hello.cluster_id.as_deref().unwrap_or_default();
-            let why = format!("it belongs to cluster {theirs}, and this node to cluster {ours}");
-            self.warn_of_visitor(&who, address, &why);
+        let peer = PeerLabel(&hello.from);
+        if *rejection == HandshakeRejection::Stopping || hello.to == ANY_PEER {
+            tracing::debug!("{peer} at {address} is turned away: {rejection}");
+        } else if let HandshakeRejection::ForeignCluster { cluster_id } = rejection {
+            let remote_cluster_id = hello.cluster_id.as_deref().unwrap_or_default();
+            let reason =
+                format!("it belongs to cluster {remote_cluster_id}, and this node to cluster {cluster_id}");
+            self.warn_rejected_peer(&peer, address, &reason);
         } else {
-            self.warn_of_visitor(&who, address, &refusal.to_string());
+            self.warn_rejected_peer(&peer, address, &rejection.to_string());
         }
-        let _ = timeout(self.options.linger_max, stream.shutdown()).await;
+        let _ = timeout(self.options.linger_timeout, stream.shutdown()).await;
     }
 
     /// Runs the link of an accepted connection on the runtime of its class.
-    async fn carry<T: Stream>(
+    async fn start_accepted_link<T: Stream>(
         self: Arc<Self>,
         stream: T,
-        accepted: Accepted,
-        class: Class,
+        accepted: AcceptedHandshake,
+        class: TrafficClass,
         queue: Arc<SendQueue>,
         address: SocketAddr,
     ) {
         let id = accepted.peer.id;
         self.counters.links_accepted.fetch_add(1, Relaxed);
         tracing::debug!("node {id} connected from {address} for {class}");
-        self.tell_link(id, LinkEvent::Up);
+        self.notify_link_event(id, LinkEvent::Up);
         match class {
-            Class::Control => self.run_accepted(stream, accepted, class, queue).await,
-            Class::Bulk => {
+            TrafficClass::Control => self.run_accepted(stream, accepted, class, queue).await,
+            TrafficClass::Bulk => {
                 let bulk = self.bulk.clone();
                 bulk.spawn(async move {
                     match stream.adopted() {
                         Ok(stream) => self.run_accepted(stream, accepted, class, queue).await,
                         Err(error) => {
-                            let end = super::LinkEnd::Io(error.kind());
-                            self.left(&accepted, class, &queue, &end);
+                            let end = super::LinkCloseReason::Io(error.kind());
+                            self.handle_link_end(&accepted, class, &queue, &end);
                         }
                     }
                 });
@@ -171,11 +175,11 @@ impl<D: Dial> Shared<D> {
     async fn run_accepted<T: Stream>(
         self: &Arc<Self>,
         stream: T,
-        accepted: Accepted,
-        class: Class,
+        accepted: AcceptedHandshake,
+        class: TrafficClass,
         queue: Arc<SendQueue>,
     ) {
-        let end = Link::new(self, stream, accepted, class, queue.clone()).run().await;
-        self.left(&accepted, class, &queue, &end);
+        let end = PeerLink::new(self, stream, accepted, class, queue.clone()).run().await;
+        self.handle_link_end(&accepted, class, &queue, &end);
     }
 }

@@ -7,7 +7,7 @@
 //!   by queue  └ listener ────────┘ reply        └───────────┘
 //! ```
 //!
-//! For each peer there are two connections that this node dialed (one per [`Class`]) and two that the peer
+//! For each peer there are two connections that this node dialed (one per [`TrafficClass`]) and two that the peer
 //! dialed. A node sends on the connections that it dialed if it knows the peer's address, and otherwise on the
 //! accepted ones. It receives on all four. A [`link`] is a connection that has completed the hello handshake.
 //! One task serves each link: it passes received frames to the handler, and writes queued frames with one flush
@@ -20,18 +20,18 @@
 //! Frames that are still queued when a connection ends are lost, as the contract of
 //! [`highwater_core::transport`] allows.
 //!
-//! [`Class`]: highwater_core::transport::Class
+//! [`TrafficClass`]: highwater_core::transport::TrafficClass
 
-mod call;
+mod connect;
 mod counters;
 mod dialer;
-mod finder;
+mod discovery;
 mod handshake;
 mod link;
 mod listener;
 mod options;
+mod peer_table;
 mod queue;
-mod roster;
 
 pub use counters::{PeerCounters, PeerCountersSnapshot};
 pub use options::{PeerOptions, QueueLimits};
@@ -41,17 +41,17 @@ use crate::output::BufferPool;
 use crate::server::LogBudget;
 use highwater_client::Dial;
 use highwater_core::ids::BrokerId;
-use highwater_core::notices::Notices;
+use highwater_core::log_limiter::LogRateLimiter;
 use highwater_core::random::SplitMix64;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant as CoreInstant;
 use highwater_core::transport::{
-    CLUSTER_ID_BYTES_MAX, Class, Frame, FrameKind, LinkEvent, LocalPeer, Part, PeerAddress, PeerHandler,
-    PeerIdentity, PeerTransport, SendError,
+    CLUSTER_ID_BYTES_MAX, Frame, FrameKind, LinkEvent, LocalPeer, PayloadPart, PeerAddress, PeerHandler,
+    PeerIdentity, PeerTransport, SendError, TrafficClass,
 };
-use link::{Hearsay, LinkEnd};
-use queue::{Outgoing, SendQueue};
-use roster::Roster;
+use link::{LinkCloseReason, PeerAddressSink};
+use peer_table::PeerTable;
+use queue::{OutgoingFrame, SendQueue};
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
@@ -66,7 +66,7 @@ const POOLED_BUFFERS_MAX: usize = 8;
 
 /// Everything that [`TcpPeers::start`] needs, apart from the dialer and the listener.
 #[derive(Clone)]
-pub struct PeerParts {
+pub struct TcpPeersConfig {
     /// This node's identity, cluster id and address, which it presents in handshakes.
     pub local: LocalPeer,
     /// The receiver of incoming frames and link events. After the handler is dropped, each connection closes
@@ -84,19 +84,19 @@ pub struct PeerParts {
     pub counters: Arc<PeerCounters>,
 }
 
-impl fmt::Debug for PeerParts {
+impl fmt::Debug for TcpPeersConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PeerParts").field("local", &self.local).finish_non_exhaustive()
+        f.debug_struct("TcpPeersConfig").field("local", &self.local).finish_non_exhaustive()
     }
 }
 
 /// A node's transport to all other nodes. Dropping it calls [`PeerTransport::stop`].
 pub struct TcpPeers<D: Dial> {
-    shared: Arc<Shared<D>>,
+    shared: Arc<TransportContext<D>>,
 }
 
 /// The state shared by all tasks of a peer transport: its dialers, listener and links.
-struct Shared<D> {
+struct TransportContext<D> {
     dial: D,
     id: BrokerId,
     local: Mutex<LocalPeer>,
@@ -106,18 +106,18 @@ struct Shared<D> {
     options: PeerOptions,
     counters: Arc<PeerCounters>,
     pool: Arc<BufferPool>,
-    roster: Mutex<Roster>,
-    /// The queues for frames that the node sends to itself, indexed by [`Class`].
-    own: [Arc<SendQueue>; 2],
+    roster: Mutex<PeerTable>,
+    /// The queues for frames that the node sends to itself, indexed by [`TrafficClass`].
+    loopback_queues: [Arc<SendQueue>; 2],
     /// Becomes true when the transport stops. The transport's tasks watch this flag.
     stopping: watch::Sender<bool>,
     /// The seeded random generator for backoff jitter.
     random: Mutex<SplitMix64>,
-    refusal_log: Mutex<LogBudget>,
+    warning_budget: Mutex<LogBudget>,
     /// Rate-limits the warnings about rejected peers, keyed by peer and reason. A rejected peer retries every
     /// few seconds.
-    turned_away: Mutex<Notices<String>>,
-    started: Instant,
+    rejection_log_limiter: Mutex<LogRateLimiter<String>>,
+    started_at: Instant,
 }
 
 impl<D: Dial> fmt::Debug for TcpPeers<D> {
@@ -129,9 +129,9 @@ impl<D: Dial> fmt::Debug for TcpPeers<D> {
 impl<D: Dial> TcpPeers<D> {
     /// Starts the transport. It accepts connections on `listener`, if given, and dials each peer whose address
     /// is passed to [`PeerTransport::set_address`].
-    pub fn start<L: Listen>(parts: PeerParts, dial: D, listener: Option<L>) -> Arc<Self> {
-        let PeerParts { local, handler, control, bulk, seed, options, counters } = parts;
-        let shared = Arc::new(Shared {
+    pub fn start<L: Listen>(parts: TcpPeersConfig, dial: D, listener: Option<L>) -> Arc<Self> {
+        let TcpPeersConfig { local, handler, control, bulk, seed, options, counters } = parts;
+        let shared = Arc::new(TransportContext {
             dial,
             id: local.identity.id,
             local: Mutex::new(local),
@@ -141,17 +141,18 @@ impl<D: Dial> TcpPeers<D> {
             counters,
             pool: Arc::new(BufferPool::new(POOLED_BUFFERS_MAX)),
             roster: Mutex::default(),
-            own: Class::ALL.map(|class| Arc::new(SendQueue::new(options.queue(class)))),
+            loopback_queues: TrafficClass::ALL
+                .map(|class| Arc::new(SendQueue::new(options.queue_limits(class)))),
             options,
             stopping: watch::Sender::new(false),
             random: Mutex::new(SplitMix64::new(seed)),
-            refusal_log: Mutex::default(),
-            turned_away: Mutex::default(),
-            started: Instant::now(),
+            warning_budget: Mutex::default(),
+            rejection_log_limiter: Mutex::default(),
+            started_at: Instant::now(),
         });
-        for class in Class::ALL {
-            let looping = shared.clone();
-            shared.runtime(class).spawn(async move { looping.deliver_own(class).await });
+        for class in TrafficClass::ALL {
+            let loopback = shared.clone();
+            shared.runtime(class).spawn(async move { loopback.run_loopback(class).await });
         }
         if let Some(listener) = listener {
             let listening = shared.clone();
@@ -167,22 +168,22 @@ impl<D: Dial> TcpPeers<D> {
 }
 
 impl<D: Dial> PeerTransport for TcpPeers<D> {
-    fn try_send(&self, to: BrokerId, class: Class, frame: Frame) -> Result<(), SendError> {
+    fn try_send(&self, to: BrokerId, class: TrafficClass, frame: Frame) -> Result<(), SendError> {
         self.try_send_parts(to, class, frame, Vec::new())
     }
 
     fn try_send_parts(
         &self,
         to: BrokerId,
-        class: Class,
+        class: TrafficClass,
         frame: Frame,
-        parts: Vec<Part>,
+        parts: Vec<PayloadPart>,
     ) -> Result<(), SendError> {
         assert_ne!(frame.kind, FrameKind::Link, "link frames are reserved for the transport");
         let shared = &*self.shared;
         let sent = match frame.check_with(&parts, class) {
             Err(_) => Err(SendError::TooLarge),
-            Ok(()) => shared.queue_to(to, class).and_then(|queue| queue.push(Outgoing { frame, parts })),
+            Ok(()) => shared.queue_to(to, class).and_then(|queue| queue.push(OutgoingFrame { frame, parts })),
         };
         if sent.is_err() {
             shared.counters.frames_not_sent.fetch_add(1, Relaxed);
@@ -194,15 +195,15 @@ impl<D: Dial> PeerTransport for TcpPeers<D> {
         if peer == self.shared.id {
             return;
         }
-        let dialing = self.shared.roster.lock().set_address(peer, address);
-        if let Some(dialing) = dialing {
-            self.shared.dial_both(&dialing);
+        let target = self.shared.roster.lock().set_address(peer, address);
+        if let Some(target) = target {
+            self.shared.spawn_dialers(&target);
         }
     }
 
-    fn find(&self, at: PeerAddress) {
-        let finding = self.shared.clone();
-        self.shared.control.spawn(async move { finding.find(at).await });
+    fn find(&self, address: PeerAddress) {
+        let shared = self.shared.clone();
+        self.shared.control.spawn(async move { shared.discover(address).await });
     }
 
     fn set_cluster_id(&self, cluster_id: &str) {
@@ -213,8 +214,8 @@ impl<D: Dial> PeerTransport for TcpPeers<D> {
     fn stop(&self) {
         if !self.shared.stopping.send_replace(true) {
             self.shared.roster.lock().stop();
-            for queue in &self.shared.own {
-                queue.close(LinkEnd::Stopped);
+            for queue in &self.shared.loopback_queues {
+                queue.close(LinkCloseReason::Stopped);
             }
         }
     }
@@ -226,30 +227,30 @@ impl<D: Dial> Drop for TcpPeers<D> {
     }
 }
 
-impl<D: Dial> Shared<D> {
-    const fn runtime(&self, class: Class) -> &Handle {
+impl<D: Dial> TransportContext<D> {
+    const fn runtime(&self, class: TrafficClass) -> &Handle {
         match class {
-            Class::Control => &self.control,
-            Class::Bulk => &self.bulk,
+            TrafficClass::Control => &self.control,
+            TrafficClass::Bulk => &self.bulk,
         }
     }
 
     /// Spawns the tasks that maintain the control connection and the bulk connection to a peer.
-    fn dial_both(self: &Arc<Self>, dialing: &Dialing) {
-        for class in Class::ALL {
-            let (shared, dialing) = (self.clone(), dialing.clone());
-            self.runtime(class).spawn(async move { shared.keep_dialing(dialing, class).await });
+    fn spawn_dialers(self: &Arc<Self>, target: &DialTarget) {
+        for class in TrafficClass::ALL {
+            let (shared, target) = (self.clone(), target.clone());
+            self.runtime(class).spawn(async move { shared.run_dialer(target, class).await });
         }
     }
 
     /// Returns the send queue for frames of `class` to node `to`, which is a loopback queue if `to` is this
     /// node.
-    fn queue_to(&self, to: BrokerId, class: Class) -> Result<Arc<SendQueue>, SendError> {
+    fn queue_to(&self, to: BrokerId, class: TrafficClass) -> Result<Arc<SendQueue>, SendError> {
         if self.is_stopping() {
             return Err(SendError::Stopped);
         }
         if to == self.id {
-            return Ok(self.own[class as usize].clone());
+            return Ok(self.loopback_queues[class as usize].clone());
         }
         self.roster.lock().queue_to(to, class)
     }
@@ -269,28 +270,30 @@ impl<D: Dial> Shared<D> {
         self.local.lock().clone()
     }
 
-    fn tell_link(&self, peer: BrokerId, event: LinkEvent) {
+    fn notify_link_event(&self, peer: BrokerId, event: LinkEvent) {
         if let Some(handler) = self.handler.upgrade()
             && !self.is_stopping()
         {
-            handler.link(peer, event);
+            handler.on_link_event(peer, event);
         }
     }
 
     /// Delivers the frames that the node sends to itself to its own handler, until the transport stops.
-    async fn deliver_own(&self, class: Class) {
-        let queue = &self.own[class as usize];
-        let me = self.local().identity;
+    async fn run_loopback(&self, class: TrafficClass) {
+        let queue = &self.loopback_queues[class as usize];
+        let identity = self.local().identity;
         let mut frames = Vec::new();
         while queue.wait(&mut frames).await {
-            for Outgoing { mut frame, parts } in frames.drain(..) {
-                let Ok(more) = parts.into_iter().map(Part::into_bytes).collect::<Result<Vec<_>, _>>() else {
+            for OutgoingFrame { mut frame, parts } in frames.drain(..) {
+                let Ok(part_bytes) =
+                    parts.into_iter().map(PayloadPart::into_bytes).collect::<Result<Vec<_>, _>>()
+                else {
                     self.counters.frames_lost.fetch_add(1, Relaxed);
                     continue;
                 };
-                frame.payload.extend(more);
+                frame.payload.extend(part_bytes);
                 let Some(handler) = self.handler.upgrade() else { return };
-                handler.received(&me, class, frame);
+                handler.on_frame(&identity, class, frame);
             }
             // Yield, so that a continuous stream of loopback frames cannot starve other tasks.
             tokio::task::yield_now().await;
@@ -298,34 +301,35 @@ impl<D: Dial> Shared<D> {
     }
 
     /// Returns a random delay between `delay_max / 2` and `delay_max`.
-    fn jittered(&self, at_most: Duration) -> Duration {
-        let half = at_most / 2;
+    fn jittered(&self, delay_max: Duration) -> Duration {
+        let half = delay_max / 2;
         let spread = u64::try_from(half.as_nanos()).unwrap_or(u64::MAX).saturating_add(1);
         half + Duration::from_nanos(self.random.lock().next_u64() % spread)
     }
 
     /// Logs a warning that a peer's hello was rejected, at most once a minute for each peer and reason.
-    fn warn_of_visitor(&self, who: &Who<'_>, address: SocketAddr, why: &str) {
+    fn warn_rejected_peer(&self, peer: &PeerLabel<'_>, address: SocketAddr, reason: &str) {
         let now =
-            CoreInstant::from_nanos(u64::try_from(self.started.elapsed().as_nanos()).unwrap_or(u64::MAX));
-        if let Some(suppressed) = self.turned_away.lock().are_due(now, format!("{who}: {why}")) {
-            tracing::warn!(suppressed, "{who} at {address} is turned away: {why}");
+            CoreInstant::from_nanos(u64::try_from(self.started_at.elapsed().as_nanos()).unwrap_or(u64::MAX));
+        if let Some(suppressed) = self.rejection_log_limiter.lock().try_log(now, format!("{peer}: {reason}"))
+        {
+            tracing::warn!(suppressed, "{peer} at {address} is turned away: {reason}");
         }
     }
 
     /// Logs a warning about a peer's behaviour, unless the transport has used up its log budget.
-    fn warn(&self, what: fmt::Arguments<'_>) {
-        if let Some(suppressed) = self.refusal_log.lock().spend(Instant::now()) {
-            tracing::warn!(suppressed, "{what}");
+    fn warn_rate_limited(&self, message: fmt::Arguments<'_>) {
+        if let Some(suppressed) = self.warning_budget.lock().try_acquire(Instant::now()) {
+            tracing::warn!(suppressed, "{message}");
         }
     }
 }
 
-impl<D: Dial> Hearsay for Shared<D> {
-    fn hear_of(&self, peer: BrokerId, at: PeerAddress) {
+impl<D: Dial> PeerAddressSink for TransportContext<D> {
+    fn report_address(&self, peer: BrokerId, address: PeerAddress) {
         if peer != self.id {
-            tracing::debug!("node {peer} has reportedly moved to {at}");
-            self.roster.lock().hear_of(peer, at);
+            tracing::debug!("node {peer} has reportedly moved to {address}");
+            self.roster.lock().apply_reported_address(peer, address);
         }
     }
 }
@@ -333,20 +337,20 @@ impl<D: Dial> Hearsay for Shared<D> {
 /// A dialer task's handle to the peer that it connects to. The task ends when the peer table drops the matching
 /// `DialState`.
 #[derive(Clone)]
-struct Dialing {
+struct DialTarget {
     peer: BrokerId,
     /// A channel that closes to cancel the dialer when the peer gets a new address, is removed, or the
     /// transport stops.
-    valid: watch::Receiver<()>,
+    cancelled: watch::Receiver<()>,
     /// Interrupts the backoff between dial attempts when the peer connects to this node or an address for it is
     /// reported.
-    poke: Arc<Notify>,
+    retry_now: Arc<Notify>,
 }
 
 /// Formats a peer's identity as `node <id>` for log messages.
-struct Who<'a>(&'a PeerIdentity);
+struct PeerLabel<'a>(&'a PeerIdentity);
 
-impl fmt::Display for Who<'_> {
+impl fmt::Display for PeerLabel<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "node {}", self.0.id)
     }

@@ -1,6 +1,6 @@
 //! The limits and timeouts of connections between nodes.
 
-use highwater_core::transport::Class;
+use highwater_core::transport::TrafficClass;
 use std::time::Duration;
 
 /// The capacity of one connection's send queue.
@@ -17,28 +17,28 @@ pub struct QueueLimits {
 pub struct PeerOptions {
     /// The timeout for establishing a connection. A partitioned network drops packets silently, and a new
     /// attempt then succeeds sooner than the kernel's increasingly rare retransmissions.
-    pub connect_max: Duration,
+    pub connect_timeout: Duration,
     /// The timeout for receiving a hello or the reply to a hello.
-    pub hello_max: Duration,
+    pub hello_timeout: Duration,
     /// A connection sends a keep-alive message after it has written nothing for this duration.
-    pub keep_alive: Duration,
+    pub keep_alive_interval: Duration,
     /// A connection is closed after it has received nothing, or its writes have stalled, for this duration.
-    pub idle_max: Duration,
+    pub idle_timeout: Duration,
     /// The maximum time that a closing connection may spend on delivering its close reason to the peer.
-    pub linger_max: Duration,
+    pub linger_timeout: Duration,
     /// The initial backoff between dial attempts. The backoff doubles up to `backoff_max`, and jitter is
     /// applied to each delay.
     pub backoff_min: Duration,
     /// The maximum backoff between dial attempts.
     pub backoff_max: Duration,
     /// The backoff after either node rejected the handshake for a reason that an operator has to fix.
-    pub refused_backoff: Duration,
+    pub rejection_backoff: Duration,
     /// The age at which a connection counts as stable. When a stable connection ends, the dialer reconnects
     /// without backoff.
     pub stable_after: Duration,
     /// The maximum number of accepted connections that have not sent their hello yet. At the limit, a new
     /// connection evicts one of them.
-    pub hellos_waiting_max: usize,
+    pub pending_connections_max: usize,
     /// The maximum number of accepted connections, summed over all peers.
     pub accepted_max: usize,
     /// The send queue limits of each control connection.
@@ -54,16 +54,16 @@ pub struct PeerOptions {
 impl Default for PeerOptions {
     fn default() -> Self {
         Self {
-            connect_max: Duration::from_secs(2),
-            hello_max: Duration::from_secs(2),
-            keep_alive: Duration::from_secs(1),
-            idle_max: Duration::from_secs(5),
-            linger_max: Duration::from_millis(500),
+            connect_timeout: Duration::from_secs(2),
+            hello_timeout: Duration::from_secs(2),
+            keep_alive_interval: Duration::from_secs(1),
+            idle_timeout: Duration::from_secs(5),
+            linger_timeout: Duration::from_millis(500),
             backoff_min: Duration::from_millis(20),
             backoff_max: Duration::from_millis(500),
-            refused_backoff: Duration::from_secs(3),
+            rejection_backoff: Duration::from_secs(3),
             stable_after: Duration::from_secs(1),
-            hellos_waiting_max: 64,
+            pending_connections_max: 64,
             accepted_max: 2048,
             control_queue: QueueLimits { frames_max: 4096, bytes_max: 32 << 20 },
             bulk_queue: QueueLimits { frames_max: 4096, bytes_max: 64 << 20 },
@@ -75,10 +75,10 @@ impl Default for PeerOptions {
 
 impl PeerOptions {
     /// Returns the send queue limits for a connection of `class`.
-    pub const fn queue(&self, class: Class) -> QueueLimits {
+    pub const fn queue_limits(&self, class: TrafficClass) -> QueueLimits {
         match class {
-            Class::Control => self.control_queue,
-            Class::Bulk => self.bulk_queue,
+            TrafficClass::Control => self.control_queue,
+            TrafficClass::Bulk => self.bulk_queue,
         }
     }
 }

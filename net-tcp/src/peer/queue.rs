@@ -2,27 +2,27 @@
 //! the connection's task dequeues them.
 
 use super::QueueLimits;
-use super::link::LinkEnd;
+use super::link::LinkCloseReason;
 use highwater_core::sync::Mutex;
-use highwater_core::transport::{Frame, Part, SendError};
+use highwater_core::transport::{Frame, PayloadPart, SendError};
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::task::{Poll, Waker};
 
 /// A frame queued for sending, with the additional parts that follow its payload on the wire.
 #[derive(Debug)]
-pub(super) struct Outgoing {
+pub(super) struct OutgoingFrame {
     pub(super) frame: Frame,
-    pub(super) parts: Vec<Part>,
+    pub(super) parts: Vec<PayloadPart>,
 }
 
-impl Outgoing {
+impl OutgoingFrame {
     pub(super) fn wire_bytes(&self) -> u64 {
         self.frame.wire_bytes_with(&self.parts)
     }
 }
 
-impl From<Frame> for Outgoing {
+impl From<Frame> for OutgoingFrame {
     fn from(frame: Frame) -> Self {
         Self { frame, parts: Vec::new() }
     }
@@ -31,14 +31,14 @@ impl From<Frame> for Outgoing {
 #[derive(Debug)]
 pub(super) struct SendQueue {
     limits: QueueLimits,
-    state: Mutex<State>,
+    state: Mutex<SendQueueState>,
 }
 
 #[derive(Debug, Default)]
-struct State {
-    frames: VecDeque<Outgoing>,
+struct SendQueueState {
+    frames: VecDeque<OutgoingFrame>,
     bytes: u64,
-    end: Option<LinkEnd>,
+    end: Option<LinkCloseReason>,
     waker: Option<Waker>,
 }
 
@@ -48,16 +48,16 @@ impl SendQueue {
     }
 
     /// Enqueues a frame. Fails if the queue is closed or full. An empty queue accepts a frame of any size.
-    pub(super) fn push(&self, frame: Outgoing) -> Result<(), SendError> {
+    pub(super) fn push(&self, frame: OutgoingFrame) -> Result<(), SendError> {
         let waker = {
             let mut state = self.state.lock();
             if state.end.is_some() {
                 return Err(SendError::NotConnected);
             }
             let bytes = frame.wire_bytes();
-            let is_over = state.frames.len() >= self.limits.frames_max
+            let is_full = state.frames.len() >= self.limits.frames_max
                 || state.bytes.saturating_add(bytes) > self.limits.bytes_max;
-            if is_over && !state.frames.is_empty() {
+            if is_full && !state.frames.is_empty() {
                 return Err(SendError::QueueFull);
             }
             state.bytes += bytes;
@@ -72,7 +72,7 @@ impl SendQueue {
 
     /// Moves frames to `into` until their total size reaches `bytes_max`, which the last frame may exceed.
     /// Returns the close reason if the queue is closed.
-    pub(super) fn take(&self, bytes_max: u64, into: &mut Vec<Outgoing>) -> Option<LinkEnd> {
+    pub(super) fn take(&self, bytes_max: u64, into: &mut Vec<OutgoingFrame>) -> Option<LinkCloseReason> {
         let mut state = self.state.lock();
         let mut taken = 0;
         while taken < bytes_max
@@ -94,7 +94,7 @@ impl SendQueue {
             return false;
         }
         match &mut state.waker {
-            Some(known) if known.will_wake(waker) => {}
+            Some(registered) if registered.will_wake(waker) => {}
             slot => *slot = Some(waker.clone()),
         }
         true
@@ -102,7 +102,7 @@ impl SendQueue {
 
     /// Closes the queue, so that it rejects new frames and its connection ends with reason `end`. If the queue
     /// is already closed, the first reason is kept.
-    pub(super) fn close(&self, end: LinkEnd) {
+    pub(super) fn close(&self, end: LinkCloseReason) {
         let waker = {
             let mut state = self.state.lock();
             state.end.get_or_insert(end);
@@ -124,7 +124,7 @@ impl SendQueue {
     }
 
     /// Waits for frames and moves all of them to `into`. Returns false once the queue is closed.
-    pub(super) async fn wait(&self, into: &mut Vec<Outgoing>) -> bool {
+    pub(super) async fn wait(&self, into: &mut Vec<OutgoingFrame>) -> bool {
         poll_fn(|cx| {
             loop {
                 if self.take(u64::MAX, into).is_some() {
@@ -147,12 +147,12 @@ mod tests {
     use super::*;
     use highwater_core::transport::FrameKind;
 
-    fn frame(bytes: usize) -> Outgoing {
+    fn frame(bytes: usize) -> OutgoingFrame {
         Frame::new(FrameKind::Quorum, 0, vec![0; bytes]).into()
     }
 
     #[test]
-    fn a_queue_is_full_by_frames_or_by_bytes_and_never_for_the_first() {
+    fn queue_enforces_frame_and_byte_limits_except_when_empty() {
         let queue = SendQueue::new(QueueLimits { frames_max: 3, bytes_max: 1000 });
         assert_eq!(queue.push(frame(5000)), Ok(()), "an empty queue accepts an oversized frame");
         assert_eq!(queue.push(frame(1)), Err(SendError::QueueFull));
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_leave_in_order_and_by_size() {
+    fn frames_are_dequeued_in_order_up_to_a_byte_limit() {
         let queue = SendQueue::new(QueueLimits { frames_max: 10, bytes_max: 1 << 20 });
         for bytes in [100, 200, 300] {
             queue.push(frame(bytes)).expect("the queue has capacity");
@@ -181,11 +181,11 @@ mod tests {
     }
 
     #[test]
-    fn the_first_reason_to_close_stays() {
+    fn first_close_reason_wins() {
         let queue = SendQueue::new(QueueLimits { frames_max: 10, bytes_max: 100 });
-        queue.close(LinkEnd::Superseded);
-        queue.close(LinkEnd::Stopped);
-        assert_eq!(queue.take(1, &mut Vec::new()), Some(LinkEnd::Superseded));
+        queue.close(LinkCloseReason::Superseded);
+        queue.close(LinkCloseReason::Stopped);
+        assert_eq!(queue.take(1, &mut Vec::new()), Some(LinkCloseReason::Superseded));
         assert_eq!(queue.push(frame(1)), Err(SendError::NotConnected));
         assert!(!queue.park(Waker::noop(), false), "a closed queue does not let the task park");
     }

@@ -1,6 +1,6 @@
 //! Tests of the producer and the consumer against mock brokers that store logs and inject faults.
 
-use crate::broker::*;
+use crate::mock_broker::*;
 use bytes::Bytes;
 use highwater_client::*;
 use highwater_core::batch::BatchHeader;
@@ -19,23 +19,23 @@ const TOPIC: Uuid = Uuid([7; 16]);
 /// The state of a mock cluster with two brokers, which share one topic `t` with two partitions and one consumer
 /// group.
 #[derive(Default)]
-struct World {
-    logs: [Log; 2],
+struct ClusterModel {
+    logs: [PartitionLog; 2],
     leaders: [i32; 2],
     producer_ids: i64,
     /// The faults to inject into the next produce requests, one per request.
-    faults: Vec<Fault>,
+    faults: Vec<ProduceFault>,
     committed: BTreeMap<i32, i64>,
     generation: i32,
     must_rebalance: bool,
     /// The number of upcoming OffsetCommit and LeaveGroup requests that fail with `NOT_COORDINATOR`, as during
     /// a coordinator change.
-    lost_farewells: usize,
-    left: bool,
+    not_coordinator_errors: usize,
+    has_left_group: bool,
 }
 
 #[derive(Default)]
-struct Log {
+struct PartitionLog {
     start: i64,
     end: i64,
     batches: Vec<(i64, Bytes)>,
@@ -44,16 +44,16 @@ struct Log {
 }
 
 #[derive(Clone, Copy)]
-enum Fault {
+enum ProduceFault {
     None,
     /// The broker appends the records, but the connection fails before the response.
-    LostAnswer,
+    LostResponse,
     /// Leadership of each partition moves to the other broker before the request is processed.
-    Moved,
-    Refused(ErrorCode),
+    LeaderMoved,
+    Rejected(ErrorCode),
 }
 
-impl Log {
+impl PartitionLog {
     fn append(&mut self, bytes: &Bytes) -> Result<i64, ErrorCode> {
         let header = BatchHeader::parse(bytes).unwrap();
         if header.producer_id.0 >= 0 {
@@ -79,7 +79,7 @@ impl Log {
     }
 }
 
-impl World {
+impl ClusterModel {
     fn serve(&mut self, node_id: i32, body: RequestBody) -> Option<ResponseBody> {
         match body {
             RequestBody::Metadata(_) => Some(metadata(2, &self.leaders).into()),
@@ -99,15 +99,15 @@ impl World {
         node_id: i32,
         request: &highwater_protocol::produce::ProduceView,
     ) -> Option<ResponseBody> {
-        let fault = if self.faults.is_empty() { Fault::None } else { self.faults.remove(0) };
-        if let Fault::Moved = fault {
+        let fault = if self.faults.is_empty() { ProduceFault::None } else { self.faults.remove(0) };
+        if let ProduceFault::LeaderMoved = fault {
             self.leaders = self.leaders.map(|leader| 3 - leader);
         }
         let mut partition_responses = Vec::new();
         for item in request.partitions() {
             let index = item.partition.index;
             let appended = match fault {
-                Fault::Refused(code) => Err(code),
+                ProduceFault::Rejected(code) => Err(code),
                 _ if self.leaders[index as usize] != node_id => Err(ErrorCode::NotLeaderOrFollower),
                 _ => self.logs[index as usize].append(&item.partition.records.unwrap()),
             };
@@ -119,7 +119,7 @@ impl World {
                 ..Default::default()
             });
         }
-        assert!(!matches!(fault, Fault::LostAnswer), "injected connection failure");
+        assert!(!matches!(fault, ProduceFault::LostResponse), "injected connection failure");
         if request.acks == 0 {
             return None;
         }
@@ -128,13 +128,13 @@ impl World {
     }
 
     fn list_offsets(&self, request: &ListOffsetsRequest) -> ListOffsetsResponse {
-        let answer = |asked: &ListOffsetsPartition| {
-            let log = &self.logs[asked.partition_index as usize];
-            let offset = if asked.timestamp == -2 { log.start } else { log.end };
-            let partition_index = asked.partition_index;
+        let respond = |requested: &ListOffsetsPartition| {
+            let log = &self.logs[requested.partition_index as usize];
+            let offset = if requested.timestamp == -2 { log.start } else { log.end };
+            let partition_index = requested.partition_index;
             ListOffsetsPartitionResponse { partition_index, offset, ..Default::default() }
         };
-        let partitions = request.topics[0].partitions.iter().map(answer).collect();
+        let partitions = request.topics[0].partitions.iter().map(respond).collect();
         let topics = vec![ListOffsetsTopicResponse { name: "t".into(), partitions }];
         ListOffsetsResponse { topics, ..Default::default() }
     }
@@ -153,8 +153,8 @@ impl World {
             } else {
                 let first = log.batches.partition_point(|(base, _)| *base <= offset).saturating_sub(1);
                 // Two batches at a time, so that reading takes several fetches.
-                let some = log.batches[first..].iter().take(2);
-                data.records = Some(some.flat_map(|(_, bytes)| bytes.to_vec()).collect());
+                let batches = log.batches[first..].iter().take(2);
+                data.records = Some(batches.flat_map(|(_, bytes)| bytes.to_vec()).collect());
             }
             partitions.push(data);
         }
@@ -165,8 +165,9 @@ impl World {
     fn serve_group(&mut self, body: RequestBody) -> Option<ResponseBody> {
         match body {
             RequestBody::FindCoordinator(_) => {
-                let found = Coordinator { node_id: 2, host: "b2".into(), port: 9092, ..Default::default() };
-                Some(FindCoordinatorResponse { coordinators: vec![found], ..Default::default() }.into())
+                let coordinator =
+                    Coordinator { node_id: 2, host: "b2".into(), port: 9092, ..Default::default() };
+                Some(FindCoordinatorResponse { coordinators: vec![coordinator], ..Default::default() }.into())
             }
             RequestBody::JoinGroup(request) if request.member_id.is_empty() => {
                 let error_code = ErrorCode::MemberIdRequired;
@@ -202,11 +203,11 @@ impl World {
             RequestBody::OffsetCommit(request) => {
                 let topic = &request.topics[0];
                 let mut partitions = Vec::new();
-                let error_code = match self.lost_farewells {
+                let error_code = match self.not_coordinator_errors {
                     0 => ErrorCode::None,
                     _ => ErrorCode::NotCoordinator,
                 };
-                self.lost_farewells = self.lost_farewells.saturating_sub(1);
+                self.not_coordinator_errors = self.not_coordinator_errors.saturating_sub(1);
                 for partition in &topic.partitions {
                     if !error_code.is_error() {
                         self.committed.insert(partition.partition_index, partition.committed_offset);
@@ -219,25 +220,25 @@ impl World {
                 Some(OffsetCommitResponse { topics, ..Default::default() }.into())
             }
             RequestBody::OffsetFetch(request) => {
-                let asked = &request.groups[0].topics.as_ref().unwrap()[0];
+                let requested = &request.groups[0].topics.as_ref().unwrap()[0];
                 let partition = |index: &i32| OffsetFetchResponsePartitions {
                     partition_index: *index,
                     committed_offset: self.committed.get(index).copied().unwrap_or(-1),
                     ..Default::default()
                 };
-                let partitions = asked.partition_indexes.iter().map(partition).collect();
+                let partitions = requested.partition_indexes.iter().map(partition).collect();
                 let topics =
                     vec![OffsetFetchResponseTopics { name: "t".into(), topic_id: TOPIC, partitions }];
                 let group = OffsetFetchResponseGroup { group_id: "g".into(), topics, ..Default::default() };
                 Some(OffsetFetchResponse { groups: vec![group], ..Default::default() }.into())
             }
-            RequestBody::LeaveGroup(_) if self.lost_farewells > 0 => {
-                self.lost_farewells -= 1;
+            RequestBody::LeaveGroup(_) if self.not_coordinator_errors > 0 => {
+                self.not_coordinator_errors -= 1;
                 let error_code = ErrorCode::NotCoordinator;
                 Some(LeaveGroupResponse { error_code, ..Default::default() }.into())
             }
             RequestBody::LeaveGroup(_) => {
-                self.left = true;
+                self.has_left_group = true;
                 let members = vec![MemberResponse { member_id: "m".into(), ..Default::default() }];
                 Some(LeaveGroupResponse { members, ..Default::default() }.into())
             }
@@ -246,21 +247,21 @@ impl World {
     }
 }
 
-fn world() -> (Arc<Mutex<World>>, Cluster<Town>) {
-    let world = Arc::new(Mutex::new(World { leaders: [1, 2], ..World::default() }));
-    let town = Town::build(2, ApiTable::served(), {
-        let world = world.clone();
+fn start_cluster() -> (Arc<Mutex<ClusterModel>>, Cluster<MockCluster>) {
+    let model = Arc::new(Mutex::new(ClusterModel { leaders: [1, 2], ..ClusterModel::default() }));
+    let mock = MockCluster::build(2, ApiTable::served(), {
+        let model = model.clone();
         // An injected fault panics while it holds the lock, so ignore poisoning.
-        move |node_id, body| world.lock().unwrap_or_else(|e| e.into_inner()).serve(node_id, body)
+        move |node_id, body| model.lock().unwrap_or_else(|e| e.into_inner()).serve(node_id, body)
     });
-    (world, town.cluster("b1:9092"))
+    (model, mock.client("b1:9092"))
 }
 
-fn look<T>(world: &Mutex<World>, at: impl FnOnce(&mut World) -> T) -> T {
-    at(&mut world.lock().unwrap_or_else(|e| e.into_inner()))
+fn with_model<T>(model: &Mutex<ClusterModel>, access: impl FnOnce(&mut ClusterModel) -> T) -> T {
+    access(&mut model.lock().unwrap_or_else(|e| e.into_inner()))
 }
 
-fn value(number: usize) -> NewRecord {
+fn numbered_record(number: usize) -> NewRecord {
     let value = Some(Bytes::from(number.to_string()));
     NewRecord { timestamp: Timestamp(1), value, ..NewRecord::default() }
 }
@@ -275,15 +276,15 @@ fn producer_options() -> ProducerOptions {
     ProducerOptions { settings, ..ProducerOptions::default() }
 }
 
-async fn read_all(cluster: &Cluster<Town>, count: usize) -> Vec<Vec<String>> {
+async fn read_all(cluster: &Cluster<MockCluster>, count: usize) -> Vec<Vec<String>> {
     let options = ConsumerOptions {
         reset: Reset::Earliest,
         fetch_wait_max: Duration::from_millis(1),
         ..ConsumerOptions::default()
     };
-    let lanes =
+    let partitions =
         [0, 1].map(|partition| (Lane { topic: "t".into(), partition: PartitionIndex(partition) }, None));
-    let mut consumer = Consumer::assign(cluster.clone(), options, lanes);
+    let mut consumer = Consumer::assign(cluster.clone(), options, partitions);
     let mut read = vec![Vec::new(), Vec::new()];
     while read.iter().map(Vec::len).sum::<usize>() < count {
         for record in consumer.poll().await.unwrap() {
@@ -296,15 +297,20 @@ async fn read_all(cluster: &Cluster<Town>, count: usize) -> Vec<Vec<String>> {
 }
 
 #[tokio::test]
-async fn what_is_sent_is_read_back_in_order_through_every_fault() {
-    let (world, cluster) = world();
-    let faults = [Fault::None, Fault::LostAnswer, Fault::Moved, Fault::Refused(ErrorCode::NotEnoughReplicas)];
-    look(&world, |world| world.faults = faults.iter().cycle().take(24).copied().collect());
+async fn records_are_consumed_once_and_in_order_despite_faults() {
+    let (model, cluster) = start_cluster();
+    let faults = [
+        ProduceFault::None,
+        ProduceFault::LostResponse,
+        ProduceFault::LeaderMoved,
+        ProduceFault::Rejected(ErrorCode::NotEnoughReplicas),
+    ];
+    with_model(&model, |model| model.faults = faults.iter().cycle().take(24).copied().collect());
     let producer = Producer::new(cluster.clone(), producer_options()).await.unwrap();
     let mut sent = Vec::new();
     for number in 0..200 {
         let partition = Some(PartitionIndex(number as i32 % 2));
-        sent.push(producer.send("t", partition, value(number)).await.unwrap());
+        sent.push(producer.send("t", partition, numbered_record(number)).await.unwrap());
         if number % 10 == 0 {
             // Flush periodically, so that the records are spread over several requests.
             producer.flush().await;
@@ -322,13 +328,13 @@ async fn what_is_sent_is_read_back_in_order_through_every_fault() {
 }
 
 #[tokio::test]
-async fn keys_keep_their_partition_and_others_spread() {
-    let (_, cluster) = world();
+async fn keyed_records_share_a_partition_and_unkeyed_records_spread() {
+    let (_, cluster) = start_cluster();
     let producer = Producer::new(cluster.clone(), producer_options()).await.unwrap();
     let mut sent = Vec::new();
     for number in 0..100 {
         let key = (number < 50).then(|| Bytes::from_static(b"k"));
-        sent.push(producer.send("t", None, NewRecord { key, ..value(number) }).await.unwrap());
+        sent.push(producer.send("t", None, NewRecord { key, ..numbered_record(number) }).await.unwrap());
     }
     producer.flush().await;
     let mut partitions = Vec::new();
@@ -337,74 +343,80 @@ async fn keys_keep_their_partition_and_others_spread() {
     }
     assert!(partitions[..50].iter().all(|partition| *partition == partitions[0]));
     assert!(partitions[50..].contains(&0) && partitions[50..].contains(&1));
-    let asked = producer.send("t", Some(PartitionIndex(2)), value(0)).await;
+    let result = producer.send("t", Some(PartitionIndex(2)), numbered_record(0)).await;
     assert!(matches!(
-        asked,
+        result,
         Err(SendError::Client(ClientError::Kafka(ErrorCode::UnknownTopicOrPartition, _)))
     ));
 }
 
 #[tokio::test]
-async fn a_batch_refused_for_good_is_told_and_the_next_goes_on() {
-    let (world, cluster) = world();
-    look(&world, |world| world.faults = vec![Fault::Refused(ErrorCode::MessageTooLarge)]);
+async fn permanently_rejected_batch_fails_and_the_next_succeeds() {
+    let (model, cluster) = start_cluster();
+    with_model(&model, |model| model.faults = vec![ProduceFault::Rejected(ErrorCode::MessageTooLarge)]);
     let producer = Producer::new(cluster.clone(), producer_options()).await.unwrap();
-    let first = producer.send("t", Some(PartitionIndex(0)), value(0)).await.unwrap();
-    let SendError::Delivery(error) = first.delivered().await.unwrap_err() else { panic!("expected a delivery error") };
+    let first = producer.send("t", Some(PartitionIndex(0)), numbered_record(0)).await.unwrap();
+    let SendError::Delivery(error) = first.delivered().await.unwrap_err() else {
+        panic!("expected a delivery error")
+    };
     assert_eq!(
         (error.cause, error.may_be_appended),
         (FailureCause::Refused(ErrorCode::MessageTooLarge), false)
     );
-    let second = producer.send("t", Some(PartitionIndex(0)), value(1)).await.unwrap();
+    let second = producer.send("t", Some(PartitionIndex(0)), numbered_record(1)).await.unwrap();
     assert_eq!(second.delivered().await.unwrap().offset, Offset(0));
-    assert_eq!(look(&world, |world| world.producer_ids), 2, "a sequence gap requires a new producer id");
+    assert_eq!(
+        with_model(&model, |model| model.producer_ids),
+        2,
+        "a sequence gap requires a new producer id"
+    );
 }
 
 #[tokio::test]
-async fn without_acks_sent_is_delivered() {
-    let (world, cluster) = world();
+async fn non_idempotent_producer_delivers_with_leader_acks_or_none() {
+    let (model, cluster) = start_cluster();
     for (acks, offset) in [(Acks::Leader, 0), (Acks::None, -1)] {
         let options = ProducerOptions { acks, idempotent: false, ..producer_options() };
         let producer = Producer::new(cluster.clone(), options).await.unwrap();
-        let sent = producer.send("t", Some(PartitionIndex(1)), value(0)).await.unwrap();
+        let sent = producer.send("t", Some(PartitionIndex(1)), numbered_record(0)).await.unwrap();
         assert_eq!(sent.delivered().await.unwrap().offset, Offset(offset));
     }
-    while look(&world, |world| world.logs[1].end) < 2 {
+    while with_model(&model, |model| model.logs[1].end) < 2 {
         tokio::task::yield_now().await;
     }
-    assert_eq!(look(&world, |world| world.producer_ids), 0);
+    assert_eq!(with_model(&model, |model| model.producer_ids), 0);
 }
 
 #[tokio::test]
-async fn what_a_dropped_producer_took_is_still_sent() {
-    let (world, cluster) = world();
+async fn dropped_producer_still_sends_accepted_records() {
+    let (model, cluster) = start_cluster();
     let options = ProducerOptions {
         settings: Settings { linger: Duration::from_secs(600), ..producer_options().settings },
         ..producer_options()
     };
     let producer = Producer::new(cluster.clone(), options).await.unwrap();
-    let sent = producer.send("t", Some(PartitionIndex(0)), value(0)).await.unwrap();
+    let sent = producer.send("t", Some(PartitionIndex(0)), numbered_record(0)).await.unwrap();
     drop(producer);
     assert_eq!(sent.delivered().await.unwrap().offset, Offset(0));
-    assert_eq!(look(&world, |world| world.logs[0].end), 1);
+    assert_eq!(with_model(&model, |model| model.logs[0].end), 1);
 }
 
 #[tokio::test]
-async fn an_offset_that_is_gone_is_reset_or_refused() {
-    let (world, cluster) = world();
+async fn out_of_range_offset_is_reset_or_returns_an_error() {
+    let (model, cluster) = start_cluster();
     let producer = Producer::new(cluster.clone(), producer_options()).await.unwrap();
     for number in 0..40 {
-        producer.send("t", Some(PartitionIndex(0)), value(number)).await.unwrap();
+        producer.send("t", Some(PartitionIndex(0)), numbered_record(number)).await.unwrap();
     }
     producer.flush().await;
-    look(&world, |world| {
-        let log = &mut world.logs[0];
+    with_model(&model, |model| {
+        let log = &mut model.logs[0];
         log.batches.remove(0);
         log.start = log.batches[0].0;
     });
     let lane = Lane { topic: "t".into(), partition: PartitionIndex(0) };
     let options = |reset| ConsumerOptions { reset, ..ConsumerOptions::default() };
-    let start = look(&world, |world| world.logs[0].start);
+    let start = with_model(&model, |model| model.logs[0].start);
     let mut consumer =
         Consumer::assign(cluster.clone(), options(Reset::Earliest), [(lane.clone(), Some(Offset(0)))]);
     let first = loop {
@@ -419,13 +431,13 @@ async fn an_offset_that_is_gone_is_reset_or_refused() {
 
 #[tokio::test]
 async fn a_group_member_joins_commits_and_rejoins() {
-    let (world, cluster) = world();
+    let (model, cluster) = start_cluster();
     let producer = Producer::new(cluster.clone(), producer_options()).await.unwrap();
     for number in 0..20 {
-        producer.send("t", Some(PartitionIndex(number as i32 % 2)), value(number)).await.unwrap();
+        producer.send("t", Some(PartitionIndex(number as i32 % 2)), numbered_record(number)).await.unwrap();
     }
     producer.flush().await;
-    look(&world, |world| world.committed.insert(0, 3));
+    with_model(&model, |model| model.committed.insert(0, 3));
     let options = ConsumerOptions {
         reset: Reset::Earliest,
         fetch_wait_max: Duration::from_millis(1),
@@ -440,58 +452,62 @@ async fn a_group_member_joins_commits_and_rejoins() {
     while read.len() < 17 {
         read.extend(consumer.poll().await.unwrap());
     }
-    let of = |partition| read.iter().filter(|record| record.lane.partition.0 == partition).count();
-    assert_eq!((of(0), of(1)), (7, 10), "from the committed offset, and from the start where there is none");
-    look(&world, |world| world.must_rebalance = true);
-    while look(&world, |world| world.generation) < 2 {
+    let count_in = |partition| read.iter().filter(|record| record.lane.partition.0 == partition).count();
+    assert_eq!(
+        (count_in(0), count_in(1)),
+        (7, 10),
+        "from the committed offset, and from the start where there is none"
+    );
+    with_model(&model, |model| model.must_rebalance = true);
+    while with_model(&model, |model| model.generation) < 2 {
         assert_eq!(consumer.poll().await.unwrap(), []);
     }
-    assert_eq!(look(&world, |world| world.committed.clone()), BTreeMap::from([(0, 10), (1, 10)]));
-    producer.send("t", Some(PartitionIndex(1)), value(99)).await.unwrap();
+    assert_eq!(with_model(&model, |model| model.committed.clone()), BTreeMap::from([(0, 10), (1, 10)]));
+    producer.send("t", Some(PartitionIndex(1)), numbered_record(99)).await.unwrap();
     producer.flush().await;
-    let mut again = Vec::new();
-    while again.is_empty() {
-        again = consumer.poll().await.unwrap();
+    let mut polled = Vec::new();
+    while polled.is_empty() {
+        polled = consumer.poll().await.unwrap();
     }
-    assert_eq!(again[0].value, value(99).value, "nothing is read twice after a rebalance");
-    look(&world, |world| world.lost_farewells = 2);
+    assert_eq!(polled[0].value, numbered_record(99).value, "nothing is read twice after a rebalance");
+    with_model(&model, |model| model.not_coordinator_errors = 2);
     consumer.close().await.unwrap();
     assert!(
-        look(&world, |world| world.left && world.committed[&1] == 11),
+        with_model(&model, |model| model.has_left_group && model.committed[&1] == 11),
         "close commits and leaves despite the coordinator change"
     );
 }
 
 #[tokio::test]
-async fn a_partition_without_a_leader_holds_up_no_other() {
-    let (world, cluster) = world();
+async fn leaderless_partition_does_not_block_other_partitions() {
+    let (model, cluster) = start_cluster();
     let producer = Producer::new(cluster.clone(), producer_options()).await.unwrap();
-    let first = producer.send("t", Some(PartitionIndex(1)), value(0)).await.unwrap();
+    let first = producer.send("t", Some(PartitionIndex(1)), numbered_record(0)).await.unwrap();
     first.delivered().await.unwrap();
-    look(&world, |world| world.leaders[1] = -1);
+    with_model(&model, |model| model.leaders[1] = -1);
     cluster.forget("t");
     let mut sent = Vec::new();
     // The second record has no key, so the producer picks a partition that has a leader.
     for (number, partition) in [(1, Some(PartitionIndex(1))), (2, None)] {
-        sent.push(producer.send("t", partition, value(number)).await.unwrap());
+        sent.push(producer.send("t", partition, numbered_record(number)).await.unwrap());
     }
-    let (waiting, led) = (sent.remove(0), sent.remove(0));
-    assert_eq!(led.delivered().await.unwrap().partition, PartitionIndex(0));
+    let (waiting, routed) = (sent.remove(0), sent.remove(0));
+    assert_eq!(routed.delivered().await.unwrap().partition, PartitionIndex(0));
 
     let options = ConsumerOptions {
         reset: Reset::Earliest,
         fetch_wait_max: Duration::from_millis(1),
         ..ConsumerOptions::default()
     };
-    let lanes =
+    let partitions =
         [0, 1].map(|partition| (Lane { topic: "t".into(), partition: PartitionIndex(partition) }, None));
-    let mut consumer = Consumer::assign(cluster, options, lanes);
+    let mut consumer = Consumer::assign(cluster, options, partitions);
     let mut read = Vec::new();
     while read.is_empty() {
         read.extend(consumer.poll().await.unwrap());
     }
-    assert_eq!(read[0].value, value(2).value);
-    look(&world, |world| world.leaders[1] = 2);
+    assert_eq!(read[0].value, numbered_record(2).value);
+    with_model(&model, |model| model.leaders[1] = 2);
     waiting.delivered().await.unwrap();
     while read.len() < 3 {
         read.extend(consumer.poll().await.unwrap());
@@ -502,50 +518,51 @@ async fn a_partition_without_a_leader_holds_up_no_other() {
 /// To scale linearly with the partition count, the consumer sends each leader one request for all of its
 /// partitions.
 #[tokio::test]
-async fn offsets_of_many_partitions_are_asked_for_together() {
-    let town = Town::build(2, ApiTable::served(), |_, body| match body {
+async fn offset_lookups_are_batched_per_leader() {
+    let mock = MockCluster::build(2, ApiTable::served(), |_, body| match body {
         RequestBody::Metadata(_) => {
             Some(metadata(2, &(0..1000).map(|index| 1 + index % 2).collect::<Vec<_>>()).into())
         }
         RequestBody::ListOffsets(request) => {
-            let answer = |asked: &ListOffsetsPartition| ListOffsetsPartitionResponse {
-                partition_index: asked.partition_index,
+            let respond = |requested: &ListOffsetsPartition| ListOffsetsPartitionResponse {
+                partition_index: requested.partition_index,
                 offset: 0,
                 ..Default::default()
             };
-            let partitions = request.topics[0].partitions.iter().map(answer).collect();
+            let partitions = request.topics[0].partitions.iter().map(respond).collect();
             let topics = vec![ListOffsetsTopicResponse { name: "t".into(), partitions }];
             Some(ListOffsetsResponse { topics, ..Default::default() }.into())
         }
         RequestBody::Fetch(_) => Some(FetchResponse::default().into()),
         _ => None,
     });
-    let lanes = (0..1000).map(|index| (Lane { topic: "t".into(), partition: PartitionIndex(index) }, None));
-    let mut consumer = Consumer::assign(town.cluster("b1:9092"), ConsumerOptions::default(), lanes);
+    let assignment =
+        (0..1000).map(|index| (Lane { topic: "t".into(), partition: PartitionIndex(index) }, None));
+    let mut consumer = Consumer::assign(mock.client("b1:9092"), ConsumerOptions::default(), assignment);
     consumer.poll().await.unwrap();
-    assert_eq!(consumer.positions().filter(|(_, at)| *at == Some(Offset(0))).count(), 1000);
+    assert_eq!(consumer.positions().filter(|(_, position)| *position == Some(Offset(0))).count(), 1000);
     for broker in [1, 2] {
-        assert_eq!(town.count(broker, ApiKey::ListOffsets), 1);
-        assert_eq!(town.count(broker, ApiKey::Fetch), 1);
+        assert_eq!(mock.request_count(broker, ApiKey::ListOffsets), 1);
+        assert_eq!(mock.request_count(broker, ApiKey::Fetch), 1);
     }
 }
 
 /// While a topic has no leaders, the producer requests its metadata once per retry, not once per waiting batch.
 #[tokio::test]
-async fn leaders_of_many_partitions_are_asked_for_together() {
-    let asked = Arc::new(Mutex::new(0));
-    let town = Town::build(1, ApiTable::served(), {
-        let asked = asked.clone();
+async fn leader_lookups_are_batched_per_topic() {
+    let metadata_requests = Arc::new(Mutex::new(0));
+    let mock = MockCluster::build(1, ApiTable::served(), {
+        let metadata_requests = metadata_requests.clone();
         move |_, body| match body {
             RequestBody::Metadata(_) => {
-                let mut asked = asked.lock().unwrap();
-                *asked += 1;
-                Some(metadata(1, &[if *asked < 3 { -1 } else { 1 }; 500]).into())
+                let mut metadata_requests = metadata_requests.lock().unwrap();
+                *metadata_requests += 1;
+                Some(metadata(1, &[if *metadata_requests < 3 { -1 } else { 1 }; 500]).into())
             }
             RequestBody::InitProducerId(_) => Some(InitProducerIdResponse::default().into()),
             RequestBody::Produce(request) => {
-                let answer = |index| PartitionProduceResponse { index, ..Default::default() };
-                let partitions = request.partitions().map(|item| answer(item.partition.index)).collect();
+                let respond = |index| PartitionProduceResponse { index, ..Default::default() };
+                let partitions = request.partitions().map(|item| respond(item.partition.index)).collect();
                 let name = "t".into();
                 let topic = TopicProduceResponse { topic_id: TOPIC, name, partition_responses: partitions };
                 Some(ProduceResponse { responses: vec![topic], ..Default::default() }.into())
@@ -555,16 +572,16 @@ async fn leaders_of_many_partitions_are_asked_for_together() {
     });
     let settings = Settings { linger: Duration::from_secs(60), ..producer_options().settings };
     let options = ProducerOptions { settings, ..ProducerOptions::default() };
-    let producer = Producer::new(town.cluster("b1:9092"), options).await.unwrap();
+    let producer = Producer::new(mock.client("b1:9092"), options).await.unwrap();
     let mut sent = Vec::new();
     for index in 0..500 {
-        sent.push(producer.send("t", Some(PartitionIndex(index)), value(0)).await.unwrap());
+        sent.push(producer.send("t", Some(PartitionIndex(index)), numbered_record(0)).await.unwrap());
     }
     producer.flush().await;
     for record in sent {
         assert_eq!(record.delivered().await.unwrap().offset, Offset(0));
     }
-    let asked = *asked.lock().unwrap();
-    assert!(asked < 10, "{asked} metadata requests");
-    assert_eq!(town.count(1, ApiKey::Produce), 1, "all batches are sent in one request");
+    let metadata_requests = *metadata_requests.lock().unwrap();
+    assert!(metadata_requests < 10, "{metadata_requests} metadata requests");
+    assert_eq!(mock.request_count(1, ApiKey::Produce), 1, "all batches are sent in one request");
 }

@@ -5,7 +5,7 @@ use crate::{Running, Stage};
 use highwater_broker::node::Node;
 use highwater_broker::storage::disk::{Space, SpareBytes};
 use highwater_core::metadata::BrokerState;
-use highwater_core::registration::Standing;
+use highwater_core::registration::RegistrationState;
 use highwater_protocol::messages::DescribeLogDirsRequest;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -22,7 +22,7 @@ pub(crate) fn readiness(stage: &Stage) -> Result<(), String> {
     match stage {
         Stage::Starting => Err("starting: logs are being opened".to_owned()),
         Stage::Joining(Running { node, .. }) => {
-            let why = no_controller(node).filter(|_| node.controller().stale().is_some());
+            let why = no_controller(node).filter(|_| node.controller().staleness().is_some());
             let why = why.map_or_else(String::new, |why| format!("; {why}"));
             Err(format!("starting: the cluster has not let this node in yet{why}"))
         }
@@ -40,7 +40,7 @@ pub(crate) fn readiness(stage: &Stage) -> Result<(), String> {
 pub(crate) async fn service(stage: &Stage) -> Result<(), String> {
     readiness(stage)?;
     let Stage::Ready(Running { node, viewer, .. }) = stage else { return Ok(()) };
-    let takes_records = !node.roles().broker || node.data_dir().spare_room().has_room();
+    let takes_records = !node.roles().broker || node.data_dir().spare_space().has_free_space();
     if takes_records || !has_room_elsewhere(node, viewer).await {
         return Ok(());
     }
@@ -56,13 +56,13 @@ pub(crate) fn http_obstacle(stage: &Stage) -> Option<String> {
     if node.counters().http().is_none() {
         return Some("this node has no HTTP port: start it with --http".to_owned());
     }
-    let broker = node.security().stricter_broker()?;
+    let broker = node.security().acl_enforcing_broker()?;
     Some(format!("broker {broker} checks ACLs: set authorizer.class.name here, too"))
 }
 
 async fn has_room_elsewhere(node: &Node, viewer: &Viewer) -> bool {
     let Ok(client) = viewer.client() else { return false };
-    let spare_bytes = SpareBytes::of(&node.broker_config());
+    let spare_bytes = SpareBytes::from_config(&node.broker_config());
     let mut asked = JoinSet::new();
     let image = node.image();
     let others =
@@ -75,8 +75,10 @@ async fn has_room_elsewhere(node: &Node, viewer: &Viewer) -> bool {
             let dir = answer.results.into_iter().next()?;
             let bytes = |bytes| u64::try_from(bytes).ok();
             Some(
-                spare_bytes
-                    .fit_into(Space { total: bytes(dir.total_bytes)?, available: bytes(dir.usable_bytes)? }),
+                spare_bytes.can_fit_into(Space {
+                    total: bytes(dir.total_bytes)?,
+                    available: bytes(dir.usable_bytes)?,
+                }),
             )
         });
     }
@@ -90,14 +92,14 @@ async fn has_room_elsewhere(node: &Node, viewer: &Viewer) -> bool {
 
 /// Why this node has no controller, if it has none.
 fn no_controller(node: &Node) -> Option<String> {
-    let stale = node.controller().stale();
+    let stale = node.controller().staleness();
     if stale.is_none() && node.controller().active_controller().is_some() {
         return None;
     }
     let heard = stale.map_or_else(String::new, |silence| {
         format!(", and nothing was heard of one for {} s", silence.as_secs())
     });
-    let why = match node.peers().other_cluster() {
+    let why = match node.peers().foreign_cluster_id() {
         Some(other) => {
             let own = node.data_dir().cluster_id().unwrap_or_default();
             format!(
@@ -114,14 +116,19 @@ fn membership(node: &Node) -> Result<(), String> {
     if let Some(why) = no_controller(node) {
         return Err(why);
     }
-    match node.membership().standing() {
+    match node.membership().registration_state() {
         _ if !node.roles().broker => Ok(()),
-        Standing::Active => Ok(()),
-        Standing::Refused(why) => Err(format!("the controller refuses to register this broker: {why}")),
-        Standing::Unregistered => Err("an operator has taken this broker out of the cluster".to_owned()),
-        Standing::Starting | Standing::Fenced | Standing::Stopping | Standing::Stopped => {
-            Err("this broker is fenced: clients are sent to others".to_owned())
+        RegistrationState::Active => Ok(()),
+        RegistrationState::Rejected(why) => {
+            Err(format!("the controller refuses to register this broker: {why}"))
         }
+        RegistrationState::Unregistered => {
+            Err("an operator has taken this broker out of the cluster".to_owned())
+        }
+        RegistrationState::Starting
+        | RegistrationState::Fenced
+        | RegistrationState::Stopping
+        | RegistrationState::Stopped => Err("this broker is fenced: clients are sent to others".to_owned()),
     }
 }
 
@@ -137,7 +144,7 @@ pub(crate) fn sync(stage: &Stage) -> Result<(), String> {
         if partition.replicas.contains(&id) {
             all += 1;
             leaderless += usize::from(partition.leader.is_none());
-            incomplete += usize::from(partition.lacks_replica());
+            incomplete += usize::from(partition.has_out_of_sync_replica());
         }
     }
     match (leaderless, incomplete, node.partition_table().counts().1) {

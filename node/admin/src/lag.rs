@@ -2,12 +2,12 @@
 //! left.
 
 use highwater_broker::node::Node;
-use highwater_broker::requests::left::ask_left;
+use highwater_broker::requests::backlog::query_backlogs;
 use highwater_broker::runtime::clock::Clock;
 use highwater_core::coordinator::internal_topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use highwater_core::coordinator::share_state::{ShareStateCoordinator, progress};
 use highwater_core::ids::{Offset, TopicPartition};
-use highwater_core::share::{Left, REDRIVES_GROUP, Undone};
+use highwater_core::share::{BacklogOffsets, PartitionBacklog, REDRIVES_GROUP};
 use highwater_core::sorted::SortedMap;
 use highwater_report::groups::lag::Lag;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 pub(crate) type GroupLags = SortedMap<Arc<str>, Lag>;
 
 /// What groups are not done with.
-type Positions = SortedMap<String, Vec<(TopicPartition, Undone)>>;
+type Positions = SortedMap<String, Vec<(TopicPartition, BacklogOffsets)>>;
 
 /// The lag of each group that this broker coordinates. One of which a part cannot be known in time is left out: the rest would be
 /// a wrong figure.
@@ -33,7 +33,9 @@ pub(crate) async fn of_coordinator(node: &Node) -> GroupLags {
         .unzip();
     let (tell, told) = oneshot::channel();
     // Whoever asked may have gone.
-    ask_left(node.shares().states(), (node.view(), node.shell()), asked, move |left| drop(tell.send(left)));
+    query_backlogs(node.shares().states(), (node.view(), node.shell()), asked, move |left| {
+        drop(tell.send(left))
+    });
     match told.await {
         Ok(left) => of(groups.into_iter().zip(left)),
         // The node stops.
@@ -41,10 +43,11 @@ pub(crate) async fn of_coordinator(node: &Node) -> GroupLags {
     }
 }
 
-fn of(answers: impl Iterator<Item = (Arc<str>, Option<Left>)>) -> GroupLags {
+fn of(answers: impl Iterator<Item = (Arc<str>, Option<PartitionBacklog>)>) -> GroupLags {
     let (mut lags, now) = (GroupLags::new(), Clock::wall());
     for (group, left) in answers {
-        let age_ms = |left: &Left| left.written.map(|written| (now.0 - written.0).max(0));
+        let age_ms =
+            |left: &PartitionBacklog| left.oldest_timestamp.map(|written| (now.0 - written.0).max(0));
         let lag = left.map_or(Lag::UNKNOWN, |left| Lag::new(left.records, age_ms(&left)));
         lags.entry(group).and_modify(|sum| *sum = sum.and(lag)).or_insert(lag);
     }
@@ -55,7 +58,7 @@ fn of(answers: impl Iterator<Item = (Arc<str>, Option<Left>)>) -> GroupLags {
 /// Offsets of all groups that are coordinated here.
 fn committed(node: &Node) -> Positions {
     let image = node.image();
-    let topic = image.topic(OFFSETS_TOPIC).map(|topic| node.partition_table().of_topic(topic.id));
+    let topic = image.topic(OFFSETS_TOPIC).map(|topic| node.partition_table().topic_partitions(topic.id));
     let mut committed = Positions::new();
     for partition in topic.unwrap_or_default() {
         partition.inspect_coordinator(|shard, _| {
@@ -67,7 +70,7 @@ fn committed(node: &Node) -> Positions {
                 let undone = there.flat_map(|(topic_id, offsets)| {
                     offsets.iter().map(move |(partition, value)| {
                         let at = TopicPartition { topic_id, partition: *partition };
-                        (at, Undone::from(Offset(value.offset)))
+                        (at, BacklogOffsets::starting_at(Offset(value.offset)))
                     })
                 });
                 committed.entry(group.clone()).or_default().extend(undone);
@@ -80,7 +83,7 @@ fn committed(node: &Node) -> Positions {
 /// The same of share groups, whose states are kept by another coordinator.
 fn shared(node: &Node) -> Positions {
     let image = node.image();
-    let topic = image.topic(SHARE_STATE_TOPIC).map(|topic| node.partition_table().of_topic(topic.id));
+    let topic = image.topic(SHARE_STATE_TOPIC).map(|topic| node.partition_table().topic_partitions(topic.id));
     let mut shared = Positions::new();
     for partition in topic.unwrap_or_default() {
         // Without its log there is nothing to tell.
@@ -90,7 +93,7 @@ fn shared(node: &Node) -> Positions {
                 if let Some(state) = kept.state()
                     && image.topic_by_id(key.partition.topic_id).is_some()
                 {
-                    shared.entry(key.group_id).or_default().push((key.partition, state.undone()));
+                    shared.entry(key.group_id).or_default().push((key.partition, state.backlog()));
                 }
             }
         });

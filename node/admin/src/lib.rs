@@ -26,11 +26,11 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use highwater_broker::api::NodeService;
-use highwater_broker::config::Doors;
+use highwater_broker::config::ListenerAccessTable;
 use highwater_broker::node::Node;
 use highwater_core::sync::Mutex;
-use highwater_net_tcp::{Listen, Server, TcpListen, contained};
-use highwater_platform::{Keys, TlsListen};
+use highwater_net_tcp::{Listen, Server, TcpListen, contain_task};
+use highwater_platform::{NodeCredentials, TlsListen};
 use highwater_registry_client::Remote;
 use page::{Entrance, Viewer};
 use process::Process;
@@ -46,7 +46,7 @@ use tokio::task::JoinSet;
 #[derive(Clone, Debug)]
 pub struct Admin {
     inner: Arc<Inner>,
-    keys: Arc<Keys>,
+    keys: Arc<NodeCredentials>,
     other_registry: Option<Remote>,
     /// `None` if the port is served on the node's runtime.
     node_runtime: Option<Handle>,
@@ -56,7 +56,7 @@ pub struct Admin {
 struct Inner {
     process: Process,
     stage: Mutex<Stage>,
-    doors: Mutex<Doors>,
+    doors: Mutex<ListenerAccessTable>,
     scrapes: Scrapes,
 }
 
@@ -109,7 +109,7 @@ impl Admin {
     }
 
     /// The same for a node with TLS, logins or ACLs.
-    pub fn secured(self, keys: Arc<Keys>, doors: Doors) -> Self {
+    pub fn secured(self, keys: Arc<NodeCredentials>, doors: ListenerAccessTable) -> Self {
         self.show_doors(doors);
         Self { keys, ..self }
     }
@@ -125,11 +125,11 @@ impl Admin {
     }
 
     /// Takes the table of doors again, once it has the addresses that were really bound.
-    pub fn show_doors(&self, doors: Doors) {
+    pub fn show_doors(&self, doors: ListenerAccessTable) {
         *self.inner.doors.lock() = doors;
     }
 
-    fn doors(&self) -> Doors {
+    fn doors(&self) -> ListenerAccessTable {
         self.inner.doors.lock().clone()
     }
 
@@ -193,8 +193,7 @@ impl Admin {
         connections_max: usize,
     ) -> io::Result<()> {
         let doors = self.doors();
-        let admits_nobody =
-            doors.page_needs_password && page.password.is_none() && doors.page_users.is_none();
+        let admits_nobody = doors.ui_needs_password && page.password.is_none() && doors.ui_users.is_none();
         let page = match admits_nobody {
             true => Router::new().fallback(async || (StatusCode::FORBIDDEN, NEEDS_PASSWORD)),
             false => page::routes(self.clone(), page, listener.local_addr()?),
@@ -240,7 +239,7 @@ const PAGE: &str = "a page of the admin port";
 
 async fn metrics_page(State(admin): State<Admin>) -> Response {
     // Nobody but its reader misses a page that panics.
-    contained(PAGE, async {
+    contain_task(PAGE, async {
         match admin.metrics().await {
             Ok(page) => ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], page).into_response(),
             Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")).into_response(),
@@ -254,15 +253,15 @@ async fn live_page() -> &'static str {
 }
 
 async fn ready_page(State(admin): State<Admin>) -> Response {
-    contained(PAGE, async { told(health::service(&admin.stage()).await) }).await
+    contain_task(PAGE, async { told(health::service(&admin.stage()).await) }).await
 }
 
 async fn http_ready_page(State(admin): State<Admin>) -> Response {
-    contained(PAGE, async { told(health::http_obstacle(&admin.stage()).map_or(Ok(()), Err)) }).await
+    contain_task(PAGE, async { told(health::http_obstacle(&admin.stage()).map_or(Ok(()), Err)) }).await
 }
 
 async fn sync_page(State(admin): State<Admin>) -> Response {
-    contained(PAGE, async { told(health::sync(&admin.stage())) }).await
+    contain_task(PAGE, async { told(health::sync(&admin.stage())) }).await
 }
 
 fn told(health: Result<(), String>) -> Response {

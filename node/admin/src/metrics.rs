@@ -14,11 +14,11 @@ use crate::process::Process;
 use crate::{Running, Stage};
 use highwater_broker::api::NodeService;
 use highwater_broker::node::Node;
-use highwater_broker::storage::integrity::Integrity;
+use highwater_broker::storage::integrity::IntegrityStats;
 use highwater_core::coordinator::internal_topics::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use highwater_core::coordinator::transaction::TransactionCoordinator;
 use highwater_core::metadata::{BrokerState, leader_imbalance};
-use highwater_core::share::ShareFigures;
+use highwater_core::share::ShareStats;
 use highwater_core::sorted::SortedMap;
 use highwater_net_tcp::{CloseReason, Server};
 use prometheus_client::collector::Collector;
@@ -175,7 +175,7 @@ impl Page<'_> {
         self.counter(
             "highwater_logins_failed",
             "SASL authentications that failed",
-            counters.logins_failed.load(Relaxed),
+            counters.failed_authentications.load(Relaxed),
         )?;
         self.counter(
             "highwater_access_denials",
@@ -263,15 +263,15 @@ impl Page<'_> {
     }
 
     /// What was found of the records on the disks.
-    fn integrity(&mut self, integrity: &Integrity) -> fmt::Result {
+    fn integrity(&mut self, integrity: &IntegrityStats) -> fmt::Result {
         let help = "Damaged places found in logs when they were read";
-        self.counter("highwater_log_damages", help, integrity.damages.load(Relaxed))?;
+        self.counter("highwater_log_damages", help, integrity.damaged_ranges.load(Relaxed))?;
         let help = "Partitions with records that cannot be read here and that no other replica in sync has";
-        self.gauge("highwater_lost_records_partitions", help, as_gauge(integrity.lost().len()))?;
+        self.gauge("highwater_lost_records_partitions", help, as_gauge(integrity.lost_ranges().len()))?;
         let help = "Bytes of finished segments that were read again to find damage";
         self.counter("highwater_scrubbed_bytes", help, integrity.scrubbed_bytes.load(Relaxed))?;
         // Nothing is said of a pass that has not ended yet.
-        let Some(at) = integrity.last_pass() else { return Ok(()) };
+        let Some(at) = integrity.last_scrub_pass() else { return Ok(()) };
         let help = "When all finished segments had last been read again, in seconds since 1970";
         self.gauge("highwater_scrub_last_pass_timestamp_seconds", help, at.0 / 1000)
     }
@@ -279,7 +279,8 @@ impl Page<'_> {
     /// What leaders here see of their followers, and what goes between brokers.
     fn replication(&mut self, node: &Node) -> fmt::Result {
         let (mut leads, mut under_replicated, mut under_min_isr, mut lag_records) = (0, 0, 0, 0);
-        for view in node.partition_table().all().iter().filter_map(|partition| partition.leader_view()) {
+        for view in node.partition_table().all().iter().filter_map(|partition| partition.replication_stats())
+        {
             leads += 1;
             under_replicated += usize::from(view.isr < view.replicas);
             under_min_isr += usize::from(view.isr < view.min_isr);
@@ -292,7 +293,7 @@ impl Page<'_> {
         self.gauge("highwater_under_min_isr_partitions", help, as_gauge(under_min_isr))?;
         let help = "Records that the slowest follower still has to copy from this broker";
         self.gauge("highwater_replication_lag_records_max", help, lag_records)?;
-        let (followed, following) = node.replication().partitions();
+        let (followed, following) = node.replication().partition_counts();
         let help = "Replicas of this broker that copy from a leader elsewhere";
         self.gauge("highwater_follower_partitions", help, as_gauge(followed))?;
         let help = "Replicas elsewhere that copy from this broker";
@@ -328,7 +329,7 @@ impl Page<'_> {
         for (name, help, total) in totals {
             self.counter(name, help, total.load(Relaxed))?;
         }
-        let [leader, follower] = node.replication().throttled();
+        let [leader, follower] = node.replication().throttle_totals();
         let help = "Bytes of record batches that counted against a replication throttle (KIP-73)";
         let bytes = [("leader", leader.0), ("follower", follower.0)];
         self.counters("highwater_replication_throttled_bytes", help, "side", bytes)?;
@@ -339,7 +340,7 @@ impl Page<'_> {
 
     fn groups(&mut self, node: &Node) -> fmt::Result {
         let image = node.image();
-        let topic = image.topic(OFFSETS_TOPIC).map(|topic| node.partition_table().of_topic(topic.id));
+        let topic = image.topic(OFFSETS_TOPIC).map(|topic| node.partition_table().topic_partitions(topic.id));
         let mut rebalances: SortedMap<Arc<str>, u64> = SortedMap::new();
         for partition in topic.unwrap_or_default() {
             partition.inspect_coordinator(|shard, _| {
@@ -358,7 +359,7 @@ impl Page<'_> {
     /// Only the leader of the schema registry tells how much it holds.
     fn schemas(&mut self, node: &Node) -> fmt::Result {
         let responses =
-            node.schemas().responses().into_iter().map(|(status, count)| (status.to_string(), count));
+            node.schemas().response_counts().into_iter().map(|(status, count)| (status.to_string(), count));
         let help = "Requests that the schema registry has answered on this node";
         self.counters("highwater_schema_requests", help, "status", responses)?;
         let Some(counts) = node.schemas().counts() else { return Ok(()) };
@@ -375,13 +376,16 @@ impl Page<'_> {
 
     /// The open transactions that this broker coordinates. While a coordinator loads they are unknown, and left out.
     fn transactions(&mut self, node: &Node) -> fmt::Result {
-        let topic =
-            node.image().topic(TRANSACTIONS_TOPIC).map(|topic| node.partition_table().of_topic(topic.id));
+        let topic = node
+            .image()
+            .topic(TRANSACTIONS_TOPIC)
+            .map(|topic| node.partition_table().topic_partitions(topic.id));
         let mut started = Vec::new();
         for partition in topic.unwrap_or_default() {
             let is_known = partition.inspect_coordinators(|coordinators, _| {
-                let shard =
-                    coordinators.get::<TransactionCoordinator>().filter(|shard| shard.leads_in().is_some());
+                let shard = coordinators
+                    .get::<TransactionCoordinator>()
+                    .filter(|shard| shard.leader_epoch().is_some());
                 let durable = shard.and_then(|shard| shard.durable());
                 started.extend(
                     durable.into_iter().flat_map(|durable| durable.open()).map(|(_, open)| open.started),
@@ -424,23 +428,23 @@ impl Page<'_> {
 
     /// What share groups do with the partitions that this broker leads, so that a sum over all nodes is the group's figure.
     fn share_groups(&mut self, node: &Node) -> fmt::Result {
-        let figures = node.shares().figures();
-        type Of<T> = fn(&ShareFigures) -> T;
+        let figures = node.shares().stats();
+        type Of<T> = fn(&ShareStats) -> T;
         let counts: [(&str, &str, Of<usize>); 3] = [
             (
                 "highwater_share_group_in_flight_records",
                 "Records of this broker's partitions that members of a share group have",
-                |figures| figures.held,
+                |figures| figures.acquired,
             ),
             (
                 "highwater_share_group_retrying_records",
                 "Records of this broker's partitions that wait for another attempt",
-                |figures| figures.pausing,
+                |figures| figures.backing_off,
             ),
             (
                 "highwater_share_group_letters_due",
                 "Records of this broker's partitions that are given up, and whose dead-letter records are not stored yet",
-                |figures| figures.dying,
+                |figures| figures.dead_lettering,
             ),
         ];
         for (name, help, of) in counts {
@@ -451,12 +455,12 @@ impl Page<'_> {
             (
                 "highwater_share_group_in_flight_seconds_max",
                 "How long a member of a share group has had one of these records, 0 if there is none",
-                |figures| figures.held_longest,
+                |figures| figures.oldest_lock_age,
             ),
             (
                 "highwater_share_group_paused_seconds",
                 "How long a share group still pauses because it gave up too many records, 0 if it does not",
-                |figures| figures.paused,
+                |figures| figures.pause_remaining,
             ),
         ];
         for (name, help, of) in times {
@@ -491,7 +495,7 @@ impl Page<'_> {
         let (mut leaderless, mut reassigned) = (0, 0);
         for state in image.topics().flat_map(|topic| topic.partitions.values()) {
             leaderless += usize::from(state.leader.is_none());
-            reassigned += usize::from(state.is_reassigned());
+            reassigned += usize::from(state.is_reassigning());
         }
         let help = "Partitions without a leader";
         self.gauge("highwater_leaderless_partitions", help, as_gauge(leaderless))?;
@@ -503,7 +507,7 @@ impl Page<'_> {
     }
 
     fn disk_faults(&mut self, node: &Node) -> fmt::Result {
-        let is_full = !node.data_dir().spare_room().has_room();
+        let is_full = !node.data_dir().spare_space().has_free_space();
         let help = "Whether the disk is full, so that this node refuses the records of producers";
         self.gauge("highwater_disk_full", help, i64::from(is_full))?;
         let is_stalled = node.counters().is_disk_stalled.load(Relaxed);

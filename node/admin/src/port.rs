@@ -1,12 +1,12 @@
 //! The connections of the admin port: how many there may be, and for how long.
 //!
 //! A probe has no password and must always get in. So no connection keeps its place for good: at the limit a new one
-//! [replaces another](Lobby). A browser whose stream of events ends that way connects again.
+//! [replaces another](PendingConnections). A browser whose stream of events ends that way connects again.
 
 use crate::page::Caller;
 use axum::Router;
 use axum::extract::ConnectInfo;
-use highwater_net_tcp::{AcceptTrouble, Listen, Lobby, Stream};
+use highwater_net_tcp::{AcceptLogLimiter, Listen, PendingConnections, Stream};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -26,12 +26,12 @@ const HEAD_BYTES_MAX: usize = 64 << 10;
 
 /// Serves `router` until the task is aborted.
 pub(crate) async fn serve(mut listener: impl Listen, router: Router, connections_max: usize) -> ! {
-    let lobby = Lobby::new("the admin port", connections_max);
-    let mut failures = AcceptTrouble::default();
+    let lobby = PendingConnections::new("the admin port", connections_max);
+    let mut failures = AcceptLogLimiter::default();
     loop {
         let (stream, from, seat) = lobby.accept(&mut listener, &mut failures).await;
         let router = router.clone();
-        tokio::spawn(async move { seat.attend(converse(stream, from, router)).await });
+        tokio::spawn(async move { seat.run_until_evicted(converse(stream, from, router)).await });
     }
 }
 

@@ -8,7 +8,7 @@ use crate::metrics::{Metrics, Part};
 use crate::process::Process;
 use crate::{PAGE, Stage};
 use highwater_core::sync::Mutex;
-use highwater_net_tcp::contained;
+use highwater_net_tcp::contain_task;
 use prometheus_client::encoding::text;
 use prometheus_client::registry::Registry;
 use std::fmt;
@@ -85,7 +85,7 @@ impl Scrapes {
             Ok(())
         };
         // A collection that panics fails this scrape, and nothing else.
-        node_runtime.spawn(contained(PAGE, collection)).await.unwrap_or(Err(fmt::Error))
+        node_runtime.spawn(contain_task(PAGE, collection)).await.unwrap_or(Err(fmt::Error))
     }
 }
 

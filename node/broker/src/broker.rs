@@ -5,11 +5,13 @@
 
 use crate::api::NodeService;
 use crate::lingering::linger;
-use crate::node::{DRAIN_TIME_MAX, HAND_OVER_TIME_MAX, Node, NodeSetup, Outside, Platform, StartError};
+use crate::node::{
+    DRAIN_TIME_MAX, ExternalConnectors, HAND_OVER_TIME_MAX, Node, NodeSetup, Platform, StartError,
+};
 use crate::runtime::Runtime;
 use crate::storage::log::LogError;
 use highwater_core::config::BrokerConfig;
-use highwater_net_tcp::{Limits, Listen, ListenerLimits, Server};
+use highwater_net_tcp::{Listen, ListenerLimits, Server, ServerLimits};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -19,13 +21,13 @@ use tokio::sync::watch;
 pub struct Broker {
     node: Arc<Node>,
     server: Server<NodeService>,
-    accepting: Vec<tokio::task::JoinHandle<()>>,
-    following_settings: tokio::task::JoinHandle<()>,
+    accept_tasks: Vec<tokio::task::JoinHandle<()>>,
+    limits_update_task: tokio::task::JoinHandle<()>,
 }
 
 /// Limits that the host machine imposes on connections, regardless of the broker's settings.
 #[derive(Clone, Copy)]
-struct Room {
+struct HostCapacity {
     connections_max: usize,
     spare_cores: usize,
 }
@@ -47,7 +49,7 @@ impl Broker {
         platform: Platform,
         listeners: Vec<(String, L)>,
     ) -> Result<Self, StartError> {
-        Self::start_with(runtime, config, platform, Outside::default(), listeners)
+        Self::start_with(runtime, config, platform, ExternalConnectors::default(), listeners)
     }
 
     /// Like [`Broker::start_on`], but also takes the connectors for an object store and for other clusters.
@@ -56,30 +58,33 @@ impl Broker {
         runtime: Runtime,
         config: NodeSetup,
         platform: Platform,
-        outside: Outside,
+        connectors: ExternalConnectors,
         listeners: Vec<(String, L)>,
     ) -> Result<Self, StartError> {
-        let room =
-            Room { connections_max: config.connections_max, spare_cores: runtime.workers.spare_cores() };
-        let node = Node::start_with(runtime, config, platform, outside)?;
+        let capacity = HostCapacity {
+            connections_max: config.connections_max,
+            spare_cores: runtime.workers.spare_cores(),
+        };
+        let node = Node::start_with(runtime, config, platform, connectors)?;
         let service = Arc::new(NodeService::new(node.clone()));
-        let server = Server::new(service, limits(&node.broker_config(), room), node.clock().started());
-        let accepting = listeners
+        let server =
+            Server::new(service, connection_limits(&node.broker_config(), capacity), node.clock().started());
+        let accept_tasks = listeners
             .into_iter()
             .map(|(name, listener)| {
                 let server = server.clone();
                 tokio::spawn(async move { server.serve(&name, listener).await })
             })
             .collect();
-        let following_settings =
-            tokio::spawn(follow_settings(node.view().broker_config_changes(), room, server.clone()));
-        Ok(Self { node, server, accepting, following_settings })
+        let limits_update_task =
+            tokio::spawn(apply_limit_changes(node.view().broker_config_changes(), capacity, server.clone()));
+        Ok(Self { node, server, accept_tasks, limits_update_task })
     }
 
     /// Starts accepting clients on an additional listener.
     pub fn also_serve<L: Listen>(&mut self, name: &str, listener: L) {
         let (server, name) = (self.server.clone(), name.to_owned());
-        self.accepting.push(tokio::spawn(async move { server.serve(&name, listener).await }));
+        self.accept_tasks.push(tokio::spawn(async move { server.serve(&name, listener).await }));
     }
 
     /// Returns the broker's node.
@@ -100,76 +105,76 @@ impl Broker {
         let deadline = self.node.clock().mono() + HAND_OVER_TIME_MAX;
         // A leader must upload before it transfers leadership. A single node remains the leader, so it can back
         // up after its last client has disconnected.
-        let hands_over = self.node.membership().hands_over();
-        if hands_over {
+        let transfers_leadership = self.node.membership().can_hand_over();
+        if transfers_leadership {
             self.node.backups().back_up_before_stop().await;
         }
         if self.node.broker_config().controlled_shutdown {
             self.node.membership().leave(HAND_OVER_TIME_MAX).await;
             linger(self.node.view(), self.node.presence(), self.node.clock(), deadline).await;
         }
-        self.following_settings.abort();
+        self.limits_update_task.abort();
         self.server.shutdown(DRAIN_TIME_MAX).await;
-        for accepting in self.accepting {
+        for accept_task in self.accept_tasks {
             // An error means that the task panicked, and the panic has already been reported.
-            let _ = accepting.await;
+            let _ = accept_task.await;
         }
-        if !hands_over {
+        if !transfers_leadership {
             self.node.backups().back_up_before_stop().await;
         }
-        self.node.end_store_tasks().await;
+        self.node.stop_store_tasks().await;
         wait_for_disk(&self.node).await;
         self.node.shutdown()
     }
 }
 
 /// Applies the connection limits to `server` whenever the broker's settings change at runtime (KIP-226).
-async fn follow_settings(
+async fn apply_limit_changes(
     mut settings: watch::Receiver<Arc<BrokerConfig>>,
-    room: Room,
+    capacity: HostCapacity,
     server: Server<NodeService>,
 ) {
     while settings.changed().await.is_ok() {
         let config = settings.borrow_and_update().clone();
-        server.update_limits(limits(&config, room));
+        server.update_limits(connection_limits(&config, capacity));
     }
 }
 
 /// Waits up to `DRAIN_TIME_MAX` for outstanding flushes of a slow disk. A log that still has a flush
 /// outstanding afterwards is not closed cleanly.
 async fn wait_for_disk(node: &Node) {
-    let until = node.clock().mono() + DRAIN_TIME_MAX;
-    while !node.shell().flusher.is_settled() && node.clock().mono() < until {
+    let deadline = node.clock().mono() + DRAIN_TIME_MAX;
+    while !node.shell().flusher.has_no_pending_ops() && node.clock().mono() < deadline {
         node.clock().sleep(Duration::from_millis(5)).await;
     }
 }
 
 /// Computes the server's connection limits from the broker's settings, capped by the host's `capacity`.
-fn limits(config: &BrokerConfig, room: Room) -> Limits {
+fn connection_limits(config: &BrokerConfig, capacity: HostCapacity) -> ServerLimits {
     let size = |value: i32| usize::try_from(value).unwrap_or(0);
-    let listeners = config.listener_limits.iter().map(|(name, own)| {
-        let none = ListenerLimits::default();
-        let own = ListenerLimits {
-            connections_max: own.connections_max.map_or(none.connections_max, size),
-            connections_per_second_max: own
+    let listeners = config.listener_limits.iter().map(|(name, listener_limits)| {
+        let unlimited = ListenerLimits::default();
+        let listener_limits = ListenerLimits {
+            connections_max: listener_limits.connections_max.map_or(unlimited.connections_max, size),
+            connections_per_second_max: listener_limits
                 .connection_creation_rate_max
-                .map_or(none.connections_per_second_max, size),
+                .map_or(unlimited.connections_per_second_max, size),
         };
-        (name.clone(), own)
+        (name.clone(), listener_limits)
     });
-    let defaults = Limits::default();
+    let defaults = ServerLimits::default();
     let idle_max = match config.connections_idle_ms_max {
         Some(ms) => Duration::from_millis(u64::try_from(ms).unwrap_or(0)),
         None => Duration::from_secs(u64::from(u32::MAX)),
     };
-    Limits {
+    ServerLimits {
         request_bytes_max: size(config.request_bytes_max),
         request_memory_max: config.request_memory_max.unwrap_or(u64::MAX),
         idle_max,
         write_stall_max: idle_max.min(defaults.write_stall_max),
         lockstep_wait_max: Duration::from_micros(config.busy_poll_micros),
-        lockstep_connections_max: room.spare_cores,
-        connections_max: size(config.connections_max).min(room.connections_max),
+        lockstep_connections_max: capacity.spare_cores,
+        connections_max: size(config.connections_max).min(capacity.connections_max),
         connections_per_second_max: size(config.connection_creation_rate_max),
         connection_rate_window: config.quota_window,
         listeners: listeners.collect(),

@@ -18,6 +18,8 @@ pub mod controller;
 pub mod forward;
 mod lingering;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+pub mod maintenance;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod mirrors;
 pub mod node;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
@@ -48,7 +50,5 @@ pub mod start;
 pub mod storage;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod tiering;
-#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
-pub mod upkeep;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod view;

@@ -5,56 +5,61 @@
 //! marker), the metadata log, this broker's registration, the partitions, and the workers. Clients are accepted
 //! only after that.
 
-pub use crate::start::setup::{NodeSetup, OpenMetaStore, Outside, Platform, StartError};
+pub use crate::start::setup::{ExternalConnectors, NodeSetup, OpenMetaStore, Platform, StartError};
 
 use crate::config::Roles;
-use crate::controller::{ControllerCell, Host};
+use crate::controller::{ControllerCell, ControllerHost};
 use crate::forward::Forwarder;
-use crate::mirrors::{self, Mirrors, NodeMirrors};
-use crate::partition::{Grown, Rolled, Shell, TransactionPost};
+use crate::maintenance::checkpoints::Checkpoints;
+use crate::maintenance::disk_monitor::DiskMonitor;
+use crate::maintenance::scrubbing::Scrubber;
+use crate::maintenance::worker::{MaintenanceContext, MaintenanceWorker};
+use crate::mirrors::{self, MirrorService, NodeMirrors};
+use crate::partition::{GrownPartitions, PartitionShell, RolledPartitions, TransactionRouter};
 use crate::partition_table::PartitionTable;
 use crate::peers::Peers;
-use crate::peers::calls::Calls;
-use crate::registration::{BrokerRegistrar, Membership, peer_address};
+use crate::peers::calls::PeerCalls;
+use crate::registration::{BrokerMembership, BrokerRegistrar, peer_address};
 use crate::replicas::LocalReplicas;
 use crate::replication::Replication;
-use crate::requests::creation::Creations;
-use crate::requests::fetches::FetchHub;
-use crate::requests::presence::Presence;
-use crate::requests::scratches::Scratches;
-use crate::requests::throttle::Throttles;
+use crate::requests::creation::AutoTopicCreator;
+use crate::requests::fetches::FetchSessionRegistry;
+use crate::requests::presence::BrokerPresence;
+use crate::requests::scratch_pool::ScratchPool;
+use crate::requests::throttle::ClientThrottles;
 use crate::runtime::Runtime;
-use crate::runtime::background::{Bell, Running, Worker, Workers};
+use crate::runtime::background::{Worker, WorkerHandle, WorkerNotifier, Workers};
 use crate::runtime::clock::Clock;
-use crate::runtime::counters::{Counters, RequestLatencies};
-use crate::runtime::jobs::Jobs;
+use crate::runtime::counters::{NodeCounters, RequestLatencies};
+use crate::runtime::jobs::JobQueue;
+use crate::runtime::time_slicing::{TimeSliceLimits, TimeSlicedPool};
 use crate::runtime::timers::Timers;
 use crate::runtime::traffic::TrafficByTopic;
-use crate::runtime::turns::{Bounds, Turns};
-use crate::schemas::Schemas;
+use crate::schemas::SchemaRegistryService;
 use crate::security::NodeSecurity;
-use crate::share::Shares;
-use crate::start::founding::{Foundation, new_cluster_id};
+use crate::share::ShareService;
+use crate::start::bootstrap::{StartupResources, new_cluster_id};
 use crate::storage::disk::Disk;
 use crate::storage::flusher::Flusher;
-use crate::storage::integrity::Integrity;
+use crate::storage::integrity::IntegrityStats;
 use crate::storage::log::{DataDir, LogError};
 use crate::storage::metered::DiskMeter;
-use crate::tiering::{Bucket, ColdReader, Duties, Orders, StoreTasks, UploadTurns, Uploads, run_cold_reads};
-use crate::upkeep::checkpoints::Checkpoints;
-use crate::upkeep::disk_watch::DiskWatch;
-use crate::upkeep::housekeeping::{House, Housekeeper};
-use crate::upkeep::scrubbing::Scrubber;
-use crate::view::View;
+use crate::tiering::{
+    BackupRequests, Bucket, ColdReader, StoreMaintenance, StoreTasks, UploadDriver, UploadTurns,
+    run_cold_reads,
+};
+use crate::view::NodeView;
 use highwater_core::config::{BrokerConfig, ConfigMap};
-use highwater_core::fetch::SessionsLimits;
+use highwater_core::fetch::FetchSessionLimits;
 use highwater_core::ids::{BrokerId, Offset};
-use highwater_core::metadata::{Asker, Changes, Committed, MetadataImage, PlanContext, Record};
+use highwater_core::metadata::{
+    CommittedMetadata, DescribeContext, MetadataChanges, MetadataImage, PlanContext, Record,
+};
 use highwater_core::planted;
 use highwater_core::random;
 use highwater_core::sync::Mutex;
 use highwater_core::transport::PeerAddress;
-use highwater_protocol::Features;
+use highwater_protocol::BrokerFeatures;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -64,45 +69,45 @@ use tokio::sync::watch;
 /// The state and components of one broker process: data directory, metadata, replicas, controller and
 /// background workers.
 pub struct Node {
-    me: Weak<Node>,
+    weak_self: Weak<Node>,
     config: NodeSetup,
-    shell: Arc<Shell>,
+    shell: Arc<PartitionShell>,
     data_dir: Arc<DataDir>,
     checkpoints: Checkpoints,
-    view: Arc<View>,
+    view: Arc<NodeView>,
     replicas: Arc<LocalReplicas>,
-    disk_watch: Arc<DiskWatch>,
+    disk_watch: Arc<DiskMonitor>,
     replication: Arc<Replication>,
     /// The offset below which the metadata has been fully applied: local replicas exist and have their roles.
     /// The published image can be ahead of this offset.
-    applied: watch::Sender<Offset>,
+    applied_offset: watch::Sender<Offset>,
     controller: Arc<ControllerCell>,
-    membership: Arc<Membership>,
+    membership: Arc<BrokerMembership>,
     registrar: Arc<BrokerRegistrar>,
-    fetches: Arc<FetchHub>,
-    presence: Arc<Presence>,
-    scratches: Scratches,
+    fetches: Arc<FetchSessionRegistry>,
+    presence: Arc<BrokerPresence>,
+    scratches: ScratchPool,
     forwarder: Arc<Forwarder>,
-    shares: Arc<Shares>,
-    creations: Arc<Creations>,
-    throttles: Arc<Throttles>,
+    shares: Arc<ShareService>,
+    creations: Arc<AutoTopicCreator>,
+    throttles: Arc<ClientThrottles>,
     security: Arc<NodeSecurity>,
-    schemas: Arc<Schemas>,
-    calls: Arc<Calls>,
+    schemas: Arc<SchemaRegistryService>,
+    calls: Arc<PeerCalls>,
     mirrors: Arc<NodeMirrors>,
-    counters: Arc<Counters>,
+    counters: Arc<NodeCounters>,
     request_latencies: RequestLatencies,
     disk_meter: Arc<DiskMeter>,
     /// The runtime on which request handlers spawn tasks. A forwarded request may be served on a thread that
     /// has no runtime of its own.
     runtime: tokio::runtime::Handle,
-    random: AtomicU64,
-    workers: Mutex<Vec<Running>>,
+    random_state: AtomicU64,
+    workers: Mutex<Vec<WorkerHandle>>,
     /// The reason why the node must stop, or `None` if no fatal error has occurred.
-    halted: watch::Sender<Option<String>>,
-    timers_tasks: Mutex<Vec<tokio::task::JoinHandle<()>>>,
+    halt_reason: watch::Sender<Option<String>>,
+    background_tasks: Mutex<Vec<tokio::task::JoinHandle<()>>>,
     store_tasks: Arc<StoreTasks>,
-    backups: Arc<Orders>,
+    backups: Arc<BackupRequests>,
 }
 
 impl fmt::Debug for Node {
@@ -124,7 +129,7 @@ impl Node {
         config: NodeSetup,
         platform: Platform,
     ) -> Result<Arc<Self>, StartError> {
-        Self::start_with(runtime, config, platform, Outside::default())
+        Self::start_with(runtime, config, platform, ExternalConnectors::default())
     }
 
     /// Like [`Node::start_on`], but also takes the connectors for an object store and for other clusters.
@@ -132,80 +137,93 @@ impl Node {
         runtime: Runtime,
         config: NodeSetup,
         mut platform: Platform,
-        outside: Outside,
+        connectors: ExternalConnectors,
     ) -> Result<Arc<Self>, StartError> {
         // Use the steady clock, so that time skipped by a test does not count as disk latency.
         let disk_meter = DiskMeter::new(&runtime.clock.steady());
-        platform.disk = disk_meter.around(platform.disk);
+        platform.disk = disk_meter.wrap(platform.disk);
         let (disk, control) = (platform.disk.clone(), platform.control.clone());
-        let foundation = Foundation::lay(config, platform, runtime.clock)?;
-        let knows_nobody = foundation.knows_nobody;
-        let node = Self::build(foundation, disk, disk_meter, runtime.workers, outside);
+        let foundation = StartupResources::open(config, platform, runtime.clock)?;
+        let has_no_known_voter = foundation.has_no_known_controller;
+        let node = Self::build(foundation, disk, disk_meter, runtime.workers, connectors);
         node.replication.configure(&node.broker_config());
-        node.membership.carry_isr_changes();
-        node.note_presence(&node.image());
+        node.membership.register_as_isr_channel();
+        node.update_presence(&node.image());
         node.replicas.start()?;
         node.start_workers(&control);
         node.backups.start();
         node.start_uploads();
-        node.mirrors().look_again();
-        node.ask_bootstrap_servers(&control, knows_nobody);
+        node.mirrors().refresh();
+        node.query_bootstrap_servers(&control, has_no_known_voter);
         let image = node.image();
-        node.registrar.started(&image);
-        node.membership.applied(&image);
+        node.registrar.initialize(&image);
+        node.membership.metadata_applied(&image);
         node.membership.refill_producer_ids();
         if node.controller.is_active() {
-            node.place_voters();
+            node.record_voter_addresses();
         }
         Ok(node)
     }
 
     /// Constructs the node's components and connects them to each other. Starts no worker or task.
     fn build(
-        foundation: Foundation,
+        foundation: StartupResources,
         disk: Arc<dyn Disk>,
         disk_meter: Arc<DiskMeter>,
         workers: Workers,
-        Outside { open_store, open_source, open_registry }: Outside,
+        ExternalConnectors { open_store, open_source, open_registry }: ExternalConnectors,
     ) -> Arc<Self> {
-        let Foundation { config, clock, data_dir, checkpoints, starting, beginning, peers, seed, .. } =
-            foundation;
-        let image = starting.image().clone();
-        let view = Arc::new(View::new(config.node_id, config.fixed.clone(), clock.clone(), image.clone()));
+        let StartupResources {
+            config,
+            clock,
+            data_dir,
+            checkpoints,
+            starting_controller,
+            initial_registration,
+            peers,
+            seed,
+            ..
+        } = foundation;
+        let image = starting_controller.image().clone();
+        let view =
+            Arc::new(NodeView::new(config.node_id, config.fixed.clone(), clock.clone(), image.clone()));
         let replication = Replication::new(Arc::downgrade(&view), clock.clone(), peers.clone());
-        let rolled = Rolled::new();
-        let shell = Arc::new(Shell {
+        let rolled = RolledPartitions::new();
+        let shell = Arc::new(PartitionShell {
             replication: replication.clone(),
-            transactions: TransactionPost::new(Arc::downgrade(&view), peers.clone()),
+            transactions: TransactionRouter::new(Arc::downgrade(&view), peers.clone()),
             clock: clock.clone(),
             workers,
             timers: Arc::new(Timers::new(clock.clone())),
             control_timers: Arc::new(Timers::new(clock.steady())),
             peers,
             flusher: Arc::new(Flusher::new(disk, data_dir.recovery_points().clone())),
-            jobs: Arc::new(Jobs::new()),
-            patterns: Turns::new(&clock.steady(), 1, Bounds::PATTERNS),
-            reads: Turns::new(&clock.steady(), READERS, Bounds::READS),
-            grown: Grown::new(view.broker_config().upkeep.grown_bytes, rolled.bell().clone()),
+            jobs: Arc::new(JobQueue::new()),
+            pattern_pool: TimeSlicedPool::new(&clock.steady(), 1, TimeSliceLimits::PATTERNS),
+            read_pool: TimeSlicedPool::new(&clock.steady(), CLIENT_READ_WORKERS, TimeSliceLimits::READS),
+            grown: GrownPartitions::new(
+                view.broker_config().maintenance.checkpoint_growth_bytes,
+                rolled.notifier().clone(),
+            ),
             rolled,
             cold: ColdReader::new(clock.clone(), &view.broker_config().tiering),
             bucket: Bucket::new(open_store, &clock, &view.broker_config().tiering),
-            upload_turns: UploadTurns::default(),
+            upload_queue: UploadTurns::default(),
             traffic: TrafficByTopic::default(),
-            integrity: Integrity::default(),
-            notices: Mutex::default(),
+            integrity: IntegrityStats::default(),
+            log_limiter: Mutex::default(),
         });
         let broker_config = view.broker_config();
-        let sessions = SessionsLimits {
+        let sessions = FetchSessionLimits {
             sessions_max: usize::try_from(broker_config.fetch_sessions_max).unwrap_or(0),
-            ..SessionsLimits::default()
+            ..FetchSessionLimits::default()
         };
-        let counters = Arc::new(Counters::default());
-        let applied = watch::Sender::new(image.offset());
-        Arc::new_cyclic(|me: &Weak<Self>| {
-            let controller = starting.run(shell.clone(), data_dir.clone(), me.clone());
-            let membership = Membership::new(
-                beginning,
+        let counters = Arc::new(NodeCounters::default());
+        let applied_offset = watch::Sender::new(image.offset());
+        Arc::new_cyclic(|weak_self: &Weak<Self>| {
+            let controller = starting_controller.run(shell.clone(), data_dir.clone(), weak_self.clone());
+            let membership = BrokerMembership::new(
+                initial_registration,
                 shell.clone(),
                 view.clone(),
                 controller.clone(),
@@ -216,14 +234,16 @@ impl Node {
                 shell.clone(),
                 view.clone(),
                 controller.clone(),
-                applied.subscribe(),
-                me.clone(),
+                applied_offset.subscribe(),
+                weak_self.clone(),
                 seed,
             );
-            let creations = Creations::new(shell.clone(), controller.clone(), forwarder.clone());
+            let creations = AutoTopicCreator::new(shell.clone(), controller.clone(), forwarder.clone());
             let security = NodeSecurity::new(view.clone(), counters.clone());
-            let schemas = Schemas::new(&shell, &view, &controller, &membership, &security, seed);
-            let shares = Shares::new(shell.clone(), view.clone(), creations.clone(), counters.clone(), seed);
+            let schemas =
+                SchemaRegistryService::new(&shell, &view, &controller, &membership, &security, seed);
+            let shares =
+                ShareService::new(shell.clone(), view.clone(), creations.clone(), counters.clone(), seed);
             let replicas = Arc::new(LocalReplicas::new(
                 shell.clone(),
                 view.clone(),
@@ -232,7 +252,7 @@ impl Node {
                 membership.clone(),
                 replication.clone(),
             ));
-            let disk_watch = Arc::new(DiskWatch {
+            let disk_watch = Arc::new(DiskMonitor {
                 counters: counters.clone(),
                 shell: shell.clone(),
                 view: view.clone(),
@@ -241,15 +261,23 @@ impl Node {
                 membership: membership.clone(),
                 replicas: replicas.clone(),
             });
-            let duties = Duties::new(&shell, &view, &controller, &data_dir);
+            let store_maintenance = StoreMaintenance::new(&shell, &view, &controller, &data_dir);
             let store_tasks = Arc::<StoreTasks>::default();
             let registry = (&schemas, open_registry);
-            let parts = mirrors::Parts::new(&view, &controller, &shell, &data_dir, &shares, registry, seed);
+            let parts = mirrors::BrokerMirrorHost::new(
+                &view,
+                &controller,
+                &shell,
+                &data_dir,
+                &shares,
+                registry,
+                seed,
+            );
             Self {
-                me: me.clone(),
+                weak_self: weak_self.clone(),
                 mirrors: NodeMirrors::new(parts, &shell.peers, open_source, seed),
                 schemas,
-                calls: Calls::new(view.id(), &shell.peers, &shell.clock, seed),
+                calls: PeerCalls::new(view.id(), &shell.peers, &shell.clock, seed),
                 registrar: BrokerRegistrar::new(
                     shell.clone(),
                     view.clone(),
@@ -259,18 +287,23 @@ impl Node {
                 shares,
                 replicas,
                 disk_watch,
-                fetches: FetchHub::new(sessions, seed),
+                fetches: FetchSessionRegistry::new(sessions, seed),
                 presence: Arc::default(),
                 runtime: tokio::runtime::Handle::current(),
-                scratches: Scratches::default(),
+                scratches: ScratchPool::default(),
                 request_latencies: RequestLatencies::new(&clock),
-                throttles: Arc::new(Throttles::new(clock, &broker_config, &image)),
+                throttles: Arc::new(ClientThrottles::new(clock, &broker_config, &image)),
                 security,
-                random: AtomicU64::new(seed),
+                random_state: AtomicU64::new(seed),
                 workers: Mutex::default(),
-                halted: watch::Sender::new(None),
-                timers_tasks: Mutex::default(),
-                backups: Orders::new(duties, shell.peers.clone(), store_tasks.clone(), random::mix(seed ^ 1)),
+                halt_reason: watch::Sender::new(None),
+                background_tasks: Mutex::default(),
+                backups: BackupRequests::new(
+                    store_maintenance,
+                    shell.peers.clone(),
+                    store_tasks.clone(),
+                    random::mix(seed ^ 1),
+                ),
                 store_tasks,
                 config,
                 shell,
@@ -279,7 +312,7 @@ impl Node {
                 data_dir,
                 checkpoints,
                 replication,
-                applied,
+                applied_offset,
                 membership,
                 forwarder,
                 creations,
@@ -294,43 +327,48 @@ impl Node {
     /// With `is_urgent` (the node knows no voter), the query starts immediately. Otherwise it starts after
     /// [`QUORUM_DISCOVERY_TIMEOUT`], because all voters may have moved from the addresses in the metadata and
     /// the configuration.
-    fn ask_bootstrap_servers(&self, control: &tokio::runtime::Handle, is_urgent: bool) {
+    fn query_bootstrap_servers(&self, control: &tokio::runtime::Handle, is_urgent: bool) {
         let servers = self.config.bootstrap_servers.clone();
         if servers.is_empty() || (!is_urgent && self.controller.is_active()) {
             return;
         }
-        let (node, patience) = (self.me.clone(), if is_urgent { Duration::ZERO } else { QUORUM_FOUND_MAX });
+        let (node, delay) =
+            (self.weak_self.clone(), if is_urgent { Duration::ZERO } else { QUORUM_DISCOVERY_TIMEOUT });
         let clock = self.clock().clone();
-        let asking = control.spawn(async move {
-            clock.sleep(patience).await;
+        let query_task = control.spawn(async move {
+            clock.sleep(delay).await;
             let Some(node) = node.upgrade() else { return };
             if node.controller.active_controller().is_some() {
                 return;
             }
             for server in servers {
                 tracing::info!("no active controller found: asking at {server}");
-                node.shell.peers.find(server);
+                node.shell.peers.discover(server);
             }
         });
-        self.timers_tasks.lock().push(asking);
+        self.background_tasks.lock().push(query_task);
     }
 
     /// Starts the uploader for tiered storage. It runs even if no object store is configured, because a tiered
     /// topic needs the uploader to delete records.
     fn start_uploads(&self) {
         let shell = &self.shell;
-        let uploads =
-            Uploads::new(shell.clone(), self.view.clone(), self.membership.clone(), self.data_dir.clone());
-        let (worker, bell) = uploads.worker();
-        let running = shell.workers.start(&shell.clock, "hw-uploads", worker, bell);
+        let uploads = UploadDriver::new(
+            shell.clone(),
+            self.view.clone(),
+            self.membership.clone(),
+            self.data_dir.clone(),
+        );
+        let (worker, notifier) = uploads.worker();
+        let running = shell.workers.start(&shell.clock, "hw-uploads", worker, notifier);
         self.workers.lock().push(running);
-        let seed = random::mix(!self.random.load(Ordering::Relaxed));
+        let seed = random::mix(!self.random_state.load(Ordering::Relaxed));
         self.store_tasks.add([tokio::spawn(uploads.run(seed, self.store_tasks.clone()))]);
     }
 
     fn start_workers(&self, control: &tokio::runtime::Handle) {
         let shell = &self.shell;
-        let housekeeper = Arc::new(Housekeeper::new(House {
+        let housekeeper = Arc::new(MaintenanceWorker::new(MaintenanceContext {
             shell: shell.clone(),
             view: self.view.clone(),
             membership: self.membership.clone(),
@@ -340,28 +378,30 @@ impl Node {
         let cold = self.replication().cold_reads();
         let scrubber = Arc::new(Scrubber::new(shell.clone(), self.view.clone()));
         let writeback = self.data_dir.context().writeback.clone();
-        let start = |name, worker: Arc<dyn Worker>, bell: &Bell| {
-            shell.workers.start(&shell.clock, name, worker, bell)
+        let start = |name, worker: Arc<dyn Worker>, notifier: &WorkerNotifier| {
+            shell.workers.start(&shell.clock, name, worker, notifier)
         };
         let running = [
-            start("hw-writeback", writeback.clone(), writeback.bell()),
-            start("hw-flusher", shell.flusher.clone(), shell.flusher.bell()),
-            start("hw-jobs", shell.jobs.clone(), shell.jobs.bell()),
-            start("hw-housekeeper", housekeeper, shell.rolled.bell()),
-            start("hw-cold-reads", cold.clone(), cold.bell()),
-            start("hw-store-checks", shell.cold.checks().clone(), shell.cold.checks().bell()),
-            start("hw-scrubber", scrubber.clone(), scrubber.bell()),
+            start("hw-writeback", writeback.clone(), writeback.notifier()),
+            start("hw-flusher", shell.flusher.clone(), shell.flusher.notifier()),
+            start("hw-jobs", shell.jobs.clone(), shell.jobs.notifier()),
+            start("hw-housekeeper", housekeeper, shell.rolled.notifier()),
+            start("hw-cold-reads", cold.clone(), cold.notifier()),
+            start("hw-store-checks", shell.cold.verify_jobs().clone(), shell.cold.verify_jobs().notifier()),
+            start("hw-scrubber", scrubber.clone(), scrubber.notifier()),
         ];
         let quorum = self.controller.start(&self.config.initial_controllers);
-        let quorum_bell = quorum.bell().clone();
-        let quorum = start("hw-quorum", quorum, &quorum_bell);
-        let patterns = shell.patterns.workers().map(|jobs| start("hw-patterns", jobs.clone(), jobs.bell()));
-        let reads = shell.reads.workers().map(|jobs| start("hw-client-reads", jobs.clone(), jobs.bell()));
-        let for_clients: Vec<Running> = patterns.chain(reads).collect();
+        let quorum_notifier = quorum.notifier().clone();
+        let quorum = start("hw-quorum", quorum, &quorum_notifier);
+        let patterns =
+            shell.pattern_pool.job_queues().map(|jobs| start("hw-patterns", jobs.clone(), jobs.notifier()));
+        let reads =
+            shell.read_pool.job_queues().map(|jobs| start("hw-client-reads", jobs.clone(), jobs.notifier()));
+        let client_workers: Vec<WorkerHandle> = patterns.chain(reads).collect();
         let mut workers = self.workers.lock();
         workers.extend(running);
         workers.push(quorum);
-        workers.extend(for_clients);
+        workers.extend(client_workers);
         drop(workers);
         let (timers, control_timers) = (shell.timers.clone(), shell.control_timers.clone());
         let tasks = [
@@ -370,17 +410,17 @@ impl Node {
             tokio::spawn(run_cold_reads(shell.clone(), self.view.clone())),
             control.spawn(self.disk_watch.task()),
         ];
-        self.timers_tasks.lock().extend(tasks);
+        self.background_tasks.lock().extend(tasks);
     }
 
     /// Returns the component that serves on-demand backup requests.
-    pub(crate) const fn backups(&self) -> &Arc<Orders> {
+    pub(crate) const fn backups(&self) -> &Arc<BackupRequests> {
         &self.backups
     }
 
     /// Returns the node's current metadata, settings and partitions, for components that do not need the entire
     /// node.
-    pub const fn view(&self) -> &Arc<View> {
+    pub const fn view(&self) -> &Arc<NodeView> {
         &self.view
     }
 
@@ -395,13 +435,13 @@ impl Node {
     }
 
     /// Returns this process's registration with the active controller.
-    pub const fn membership(&self) -> &Arc<Membership> {
+    pub const fn membership(&self) -> &Arc<BrokerMembership> {
         &self.membership
     }
 
     /// Returns the static settings, which come from the configuration file, the environment and the command
     /// line.
-    pub const fn fixed(&self) -> &ConfigMap {
+    pub const fn static_config(&self) -> &ConfigMap {
         &self.config.fixed
     }
 
@@ -431,7 +471,7 @@ impl Node {
     }
 
     /// Returns the queue for background jobs that may block.
-    pub fn jobs(&self) -> &Jobs {
+    pub fn jobs(&self) -> &JobQueue {
         &self.shell.jobs
     }
 
@@ -441,7 +481,7 @@ impl Node {
     }
 
     /// Returns the clock, timers, workers and other I/O services that the node's cells share.
-    pub const fn shell(&self) -> &Arc<Shell> {
+    pub const fn shell(&self) -> &Arc<PartitionShell> {
         &self.shell
     }
 
@@ -451,25 +491,29 @@ impl Node {
     }
 
     /// Returns the fetch sessions of this node's clients.
-    pub const fn fetches(&self) -> &Arc<FetchHub> {
+    pub const fn fetches(&self) -> &Arc<FetchSessionRegistry> {
         &self.fetches
     }
 
     /// Returns the tracker that records whether this broker serves clients yet, and since when other brokers
     /// have been inactive.
-    pub(crate) const fn presence(&self) -> &Arc<Presence> {
+    pub(crate) const fn presence(&self) -> &Arc<BrokerPresence> {
         &self.presence
     }
 
     /// Updates the record of active brokers from `image`. Must run before the image is published, so that the
     /// broker already serves clients when the metadata shows it as active.
-    fn note_presence(&self, image: &MetadataImage) {
+    fn update_presence(&self, image: &MetadataImage) {
         let is_active = image.broker(self.id()).is_some_and(|own| own.is_active());
-        self.presence.note(self.clock().mono(), image, is_active && self.membership.is_known(image));
+        self.presence.observe(
+            self.clock().mono(),
+            image,
+            is_active && self.membership.is_registered_in(image),
+        );
     }
 
     /// Returns the pool of scratch buffers for validating compressed batches.
-    pub(crate) const fn scratches(&self) -> &Scratches {
+    pub(crate) const fn scratches(&self) -> &ScratchPool {
         &self.scratches
     }
 
@@ -480,25 +524,25 @@ impl Node {
     }
 
     /// Returns the share group sessions and share partitions for the partitions that this node leads.
-    pub const fn shares(&self) -> &Arc<Shares> {
+    pub const fn shares(&self) -> &Arc<ShareService> {
         &self.shares
     }
 
     /// Whether share groups may be served: the cluster has enabled their feature, or the metadata is too stale
     /// to rule that out.
-    pub(crate) fn serves_share_groups(&self) -> bool {
-        self.may_have(crate::start::features::SHARE_VERSION)
+    pub(crate) fn can_serve_share_groups(&self) -> bool {
+        self.is_feature_possibly_enabled(crate::start::features::SHARE_VERSION)
     }
 
     /// Whether `feature` is enabled, or the metadata is too stale to show that it is disabled. Uncertainty
     /// counts as enabled because clients treat the rejection as fatal.
-    pub(crate) fn may_have(&self, feature: &str) -> bool {
-        let is_informed = self.security.is_informed();
-        self.image().level(feature) > 0 || !(is_informed || self.controller.is_active())
+    pub(crate) fn is_feature_possibly_enabled(&self, feature: &str) -> bool {
+        let is_metadata_current = self.security.has_current_metadata();
+        self.image().level(feature) > 0 || !(is_metadata_current || self.controller.is_active())
     }
 
     /// Returns the component that automatically creates topics on behalf of clients.
-    pub const fn creations(&self) -> &Arc<Creations> {
+    pub const fn creations(&self) -> &Arc<AutoTopicCreator> {
         &self.creations
     }
 
@@ -519,27 +563,27 @@ impl Node {
 
     /// Returns the component that relays calls between the HTTP ports of different nodes.
     #[doc(hidden)]
-    pub const fn calls(&self) -> &Arc<Calls> {
+    pub const fn calls(&self) -> &Arc<PeerCalls> {
         &self.calls
     }
 
     /// Returns the schema registry.
-    pub const fn schemas(&self) -> &Arc<Schemas> {
+    pub const fn schemas(&self) -> &Arc<SchemaRegistryService> {
         &self.schemas
     }
 
     /// Returns the mirrors that copy from other clusters.
-    pub fn mirrors(&self) -> &Arc<Mirrors> {
+    pub fn mirrors(&self) -> &Arc<MirrorService> {
         &self.mirrors.0
     }
 
     /// Returns the state of the client quotas.
-    pub const fn throttles(&self) -> &Arc<Throttles> {
+    pub const fn throttles(&self) -> &Arc<ClientThrottles> {
         &self.throttles
     }
 
     /// Returns the node's metric counters.
-    pub fn counters(&self) -> &Counters {
+    pub fn counters(&self) -> &NodeCounters {
         &self.counters
     }
 
@@ -559,8 +603,8 @@ impl Node {
     }
 
     /// Waits until this node has fully applied the metadata up to `offset`.
-    pub async fn until_applied(&self, offset: Offset) {
-        let mut applied = self.applied.subscribe();
+    pub async fn wait_until_applied(&self, offset: Offset) {
+        let mut applied = self.applied_offset.subscribe();
         // Cannot fail: `self` owns the sender and outlives the wait.
         let _ = applied.wait_for(|applied| *applied >= offset).await;
     }
@@ -582,29 +626,29 @@ impl Node {
     }
 
     /// Returns the context for building responses from the metadata image for a client of `listener`.
-    pub fn asker<'a>(&'a self, listener: &'a str) -> Asker<'a> {
+    pub fn describe_context<'a>(&'a self, listener: &'a str) -> DescribeContext<'a> {
         let node = self.config.node_id;
         // Clients know only brokers. If the active controller is not a broker, name this node, since any broker
         // forwards controller requests.
         let is_broker = |id: BrokerId| self.image().broker(id).is_some();
         let controller = self.controller.active_controller().map(|id| if is_broker(id) { id } else { node });
-        Asker { listener, node, fixed: &self.config.fixed, controller }
+        DescribeContext { listener, node, static_config: &self.config.fixed, controller }
     }
 
     /// Reports each voter's address to the controller, so that the quorum's voter record can be updated.
     ///
     /// This is the only way to record the address of a voter that does not register as a broker, or that moved
     /// while the quorum had no leader.
-    fn place_voters(&self) {
+    fn record_voter_addresses(&self) {
         let image = self.image();
         for (id, _) in self.controller.voters().iter() {
             let registered = || image.broker(id).and_then(|registration| peer_address(registration));
-            let at = match id == self.id() {
+            let address = match id == self.id() {
                 true => self.config.peer_address.clone(),
-                false => self.peers().caller(id).or_else(registered),
+                false => self.peers().announced_address(id).or_else(registered),
             };
-            if let Some(at) = at {
-                self.controller.voter_is_at(id, &at);
+            if let Some(address) = address {
+                self.controller.update_voter_address(id, &address);
             }
         }
     }
@@ -619,8 +663,8 @@ impl Node {
     }
 
     /// Returns the supported and finalized features for an ApiVersions response (KIP-584).
-    pub fn features(&self) -> Features {
-        crate::start::features::of(&self.image())
+    pub fn features(&self) -> BrokerFeatures {
+        crate::start::features::api_versions_features(&self.image())
     }
 
     /// Generates a random UUID, for example for a topic id or a member id.
@@ -630,21 +674,21 @@ impl Node {
 
     /// Returns the next value of the pseudo-random sequence that the node's seed determines.
     fn random_u64(&self) -> u64 {
-        let before = self.random.fetch_add(random::STEP, Ordering::Relaxed);
-        random::mix(before.wrapping_add(random::STEP))
+        let previous = self.random_state.fetch_add(random::STATE_INCREMENT, Ordering::Relaxed);
+        random::mix(previous.wrapping_add(random::STATE_INCREMENT))
     }
 
     /// Returns the reason why the node must stop, or `None` if no fatal error has occurred.
     pub fn halt_reason(&self) -> Option<String> {
-        self.halted.borrow().clone()
+        self.halt_reason.borrow().clone()
     }
 
     /// Waits until a fatal error requires the node to stop, and returns the reason.
     pub async fn halted(&self) -> String {
-        let mut halted = self.halted.subscribe();
+        let mut halted = self.halt_reason.subscribe();
         loop {
-            if let Some(why) = halted.borrow_and_update().clone() {
-                return why;
+            if let Some(reason) = halted.borrow_and_update().clone() {
+                return reason;
             }
             if halted.changed().await.is_err() {
                 return "the node is gone".to_owned();
@@ -654,8 +698,8 @@ impl Node {
 
     /// Stops uploads, backups and garbage collection, waits until these tasks no longer use the data directory,
     /// and releases the object store lease.
-    pub(crate) async fn end_store_tasks(&self) {
-        self.store_tasks.end().await;
+    pub(crate) async fn stop_store_tasks(&self) {
+        self.store_tasks.shut_down().await;
         self.backups.release_lease().await;
     }
 
@@ -676,13 +720,13 @@ impl Node {
             worker.stop();
         }
         drop(self.store_tasks.abort());
-        for task in self.timers_tasks.lock().drain(..) {
+        for task in self.background_tasks.lock().drain(..) {
             task.abort();
         }
         self.replicas.close()?;
         self.controller.close()?;
         self.checkpoints.flush();
-        if !self.replicas.are_open() {
+        if !self.replicas.is_open() {
             // The logs were never opened and checked, so the directory must not be marked clean.
             return Ok(());
         }
@@ -698,12 +742,12 @@ impl Node {
     }
 }
 
-impl Host for Node {
+impl ControllerHost for Node {
     /// Applies committed metadata records to the node's components. Publishes the image first, so that no
     /// component looks up a partition that the image does not contain yet.
-    fn apply(&self, committed: &Committed) {
-        let (before, image) = (self.image(), &committed.image);
-        self.note_presence(image);
+    fn apply(&self, committed: &CommittedMetadata) {
+        let (previous, image) = (self.image(), &committed.image);
+        self.update_presence(image);
         self.view.publish(image.clone());
         for record in &committed.records {
             match record {
@@ -711,32 +755,32 @@ impl Host for Node {
                 Record::RegisterBroker { id, registration } => {
                     // If the broker is a voter, update its address in the voter record.
                     if let Some(address) = peer_address(registration) {
-                        self.controller.voter_is_at(*id, &address);
+                        self.controller.update_voter_address(*id, &address);
                     }
-                    self.shell.bucket.look_again();
+                    self.shell.bucket.recheck_ownership();
                 }
                 Record::Feature { .. } | Record::StoreMark { .. } | Record::Restored { .. } => {
-                    self.shell.bucket.look_again();
+                    self.shell.bucket.recheck_ownership();
                 }
                 _ => {}
             }
         }
-        self.shell.bucket.follow_lease(image, &self.controller);
-        let mut changes = Changes::of(&committed.records, self.id());
-        changes.are_settings |= image.has_other_agreement(&before);
-        self.security.applied(&committed.records, &changes);
-        if image.is_recovered_since(&before)
-            && let Err(error) = self.replicas.meet_recovery(image)
+        self.shell.bucket.update_lease_from_metadata(image, &self.controller);
+        let mut changes = MetadataChanges::from_records(&committed.records, self.id());
+        changes.has_settings_change |= image.has_agreed_settings_changed(&previous);
+        self.security.apply_records(&committed.records, &changes);
+        if image.is_recovered_since(&previous)
+            && let Err(error) = self.replicas.reconcile_after_quorum_recovery(image)
         {
             return self.halt(format!("the logs cannot be compared with the recovered metadata: {error}"));
         }
-        if let Err(error) = self.replicas.follow(&before, image, &changes) {
+        if let Err(error) = self.replicas.apply_metadata(&previous, image, &changes) {
             self.halt(format!("the log directories cannot be listed: {error}"));
         }
-        if changes.is_registration {
-            self.replication.registered();
+        if changes.has_registration_change {
+            self.replication.handle_registration();
         }
-        if changes.are_settings {
+        if changes.has_settings_change {
             let topic_ids = image.topics().map(|topic| topic.id);
             planted!(ReplicasFollowDefaults, (), changes.configured.extend(topic_ids));
             self.replication.configure(&self.broker_config());
@@ -745,57 +789,60 @@ impl Host for Node {
         for id in changes.configured {
             self.replicas.configure_topic(image, id);
         }
-        if changes.are_settings {
-            self.shell.upload_turns.ask_for_round();
+        if changes.has_settings_change {
+            self.shell.upload_queue.request_round();
         }
         self.shares.configure(&changes.groups);
-        if changes.are_quotas || changes.are_settings {
+        if changes.has_quota_change || changes.has_settings_change {
             self.throttles.configure(image);
         }
-        self.registrar.applied(&before, committed);
-        self.membership.applied(image);
-        self.mirrors.applied(&before, committed);
-        self.applied.send_replace(image.offset());
-        self.forwarder.applied();
+        self.registrar.metadata_applied(&previous, committed);
+        self.membership.metadata_applied(image);
+        self.mirrors.metadata_applied(&previous, committed);
+        self.applied_offset.send_replace(image.offset());
+        self.forwarder.send_ready_responses();
     }
 
     /// Called when this node becomes the active controller. The first controller to be elected bootstraps the
     /// cluster.
-    fn elected(&self) {
+    fn on_elected(&self) {
         let cluster_id = self.data_dir.cluster_id().unwrap_or_else(|| new_cluster_id(&self.config.seed));
         let features = crate::start::features::FINALIZED;
         self.controller.submit(move |controller| controller.plan_cluster(&cluster_id, features), |_| {});
-        if self.fixed().contains_key(highwater_core::security::first_users::SETTING) {
-            self.controller
-                .submit(|controller| crate::start::first_users::plan(controller, self.fixed()), |_| {});
+        if self.static_config().contains_key(highwater_core::security::first_users::SETTING) {
+            self.controller.submit(
+                |controller| crate::start::first_users::plan(controller, self.static_config()),
+                |_| {},
+            );
         }
-        self.place_voters();
-        self.shell.bucket.look_again();
-        self.mirrors().look_again();
+        self.record_voter_addresses();
+        self.shell.bucket.recheck_ownership();
+        self.mirrors().refresh();
     }
 
-    fn controller_changed(&self) {
+    fn on_controller_changed(&self) {
         self.registrar.controller_changed();
         self.membership.controller_changed();
         self.forwarder.controller_changed();
-        self.mirrors().look_again();
-        self.shell.bucket.follow_lease(&self.image(), &self.controller);
-        self.shell.bucket.look_again();
+        self.mirrors().refresh();
+        self.shell.bucket.update_lease_from_metadata(&self.image(), &self.controller);
+        self.shell.bucket.recheck_ownership();
     }
 
     /// Records the first fatal error. The owner of the node waits in [`Node::halted`], then stops the node and
     /// reports the reason.
-    fn halt(&self, why: String) {
-        self.halted.send_if_modified(|halted| halted.is_none().then(|| *halted = Some(why)).is_some());
+    fn halt(&self, reason: String) {
+        self.halt_reason
+            .send_if_modified(|halted| halted.is_none().then(|| *halted = Some(reason)).is_some());
     }
 }
 
 /// The number of workers for client reads that may block on the disk.
-const READERS: usize = 4;
+const CLIENT_READ_WORKERS: usize = 4;
 
 /// How long a node searches for the quorum at its known addresses before it falls back to the bootstrap
 /// servers.
-const QUORUM_FOUND_MAX: Duration = Duration::from_secs(5);
+const QUORUM_DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a clean shutdown waits for pending client responses, and then again for outstanding flushes.
 pub const DRAIN_TIME_MAX: Duration = Duration::from_secs(5);

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 /// The state of one partition replica in the [`PartitionTable`].
 #[derive(Clone, Debug)]
-pub enum Entry {
+pub enum PartitionEntry {
     /// The log is open and the partition serves requests.
     Online(Arc<Partition>),
     /// The log failed to open. Holds the error message.
@@ -26,17 +26,17 @@ pub enum Entry {
 /// All partition replicas of this node, online or not.
 #[derive(Debug, Default)]
 pub struct PartitionTable {
-    inner: RwLock<Inner>,
+    maps: RwLock<PartitionMaps>,
 }
 
 #[derive(Debug, Default)]
-struct Inner {
+struct PartitionMaps {
     names: SortedMap<Arc<str>, TopicId>,
-    partitions: SortedMap<TopicPartition, Entry>,
+    partitions: SortedMap<TopicPartition, PartitionEntry>,
     /// The partitions whose entry is [`PartitionEntry::Corrupt`].
     corrupt: SortedSet<TopicPartition>,
     /// The partitions whose logs failed, or could not be opened, because the disk was full.
-    starved: SortedSet<TopicPartition>,
+    disk_full: SortedSet<TopicPartition>,
 }
 
 impl PartitionTable {
@@ -45,33 +45,35 @@ impl PartitionTable {
         Self::default()
     }
 
-    fn read(&self) -> RwLockReadGuard<'_, Inner> {
-        self.inner.read()
+    fn read(&self) -> RwLockReadGuard<'_, PartitionMaps> {
+        self.maps.read()
     }
 
-    fn write(&self) -> RwLockWriteGuard<'_, Inner> {
-        self.inner.write()
+    fn write(&self) -> RwLockWriteGuard<'_, PartitionMaps> {
+        self.maps.write()
     }
 
     /// Looks up the partition that a request names. If the partition is unknown or not online, returns the
     /// error code that Kafka would send.
     pub fn find(&self, topic: TopicRef<'_>, partition: i32) -> Result<Arc<Partition>, ErrorCode> {
-        let inner = self.read();
+        let maps = self.read();
         let topic_id = match topic {
-            TopicRef::Name(name) => *inner.names.get(name).ok_or(ErrorCode::UnknownTopicOrPartition)?,
+            TopicRef::Name(name) => *maps.names.get(name).ok_or(ErrorCode::UnknownTopicOrPartition)?,
             TopicRef::Id(id) => {
                 let first = TopicPartition { topic_id: TopicId(id.0), partition: PartitionIndex(0) };
-                let known = inner.partitions.range(first..).next();
-                if known.is_none_or(|(of, _)| of.topic_id != first.topic_id) {
+                let first_entry = maps.partitions.range(first..).next();
+                if first_entry.is_none_or(|(entry_id, _)| entry_id.topic_id != first.topic_id) {
                     return Err(ErrorCode::UnknownTopicId);
                 }
                 first.topic_id
             }
         };
         let id = TopicPartition { topic_id, partition: PartitionIndex(partition) };
-        match inner.partitions.get(&id) {
-            Some(Entry::Online(partition)) => Ok(partition.clone()),
-            Some(Entry::Offline(_) | Entry::Corrupt(..)) => Err(ErrorCode::KafkaStorageError),
+        match maps.partitions.get(&id) {
+            Some(PartitionEntry::Online(partition)) => Ok(partition.clone()),
+            Some(PartitionEntry::Offline(_) | PartitionEntry::Corrupt(..)) => {
+                Err(ErrorCode::KafkaStorageError)
+            }
             None => Err(ErrorCode::UnknownTopicOrPartition),
         }
     }
@@ -79,84 +81,88 @@ impl PartitionTable {
     /// Returns the partition with this id if it is online.
     pub fn get(&self, id: TopicPartition) -> Option<Arc<Partition>> {
         match self.read().partitions.get(&id) {
-            Some(Entry::Online(partition)) => Some(partition.clone()),
-            Some(Entry::Offline(_) | Entry::Corrupt(..)) | None => None,
+            Some(PartitionEntry::Online(partition)) => Some(partition.clone()),
+            Some(PartitionEntry::Offline(_) | PartitionEntry::Corrupt(..)) | None => None,
         }
     }
 
     /// Returns the partition's entry, even if the partition is offline or corrupt.
-    pub fn entry(&self, id: TopicPartition) -> Option<Entry> {
+    pub fn entry(&self, id: TopicPartition) -> Option<PartitionEntry> {
         self.read().partitions.get(&id).cloned()
     }
 
     /// Inserts or replaces the entry for partition `id` of `topic`, and clears the partition's disk-full mark.
-    pub fn insert(&self, topic: &Arc<str>, id: TopicPartition, entry: Entry) {
-        let mut inner = self.write();
-        inner.names.insert(topic.clone(), id.topic_id);
-        if matches!(entry, Entry::Corrupt(..)) {
-            inner.corrupt.insert(id);
+    pub fn insert(&self, topic: &Arc<str>, id: TopicPartition, entry: PartitionEntry) {
+        let mut maps = self.write();
+        maps.names.insert(topic.clone(), id.topic_id);
+        if matches!(entry, PartitionEntry::Corrupt(..)) {
+            maps.corrupt.insert(id);
         } else {
-            inner.corrupt.remove(&id);
+            maps.corrupt.remove(&id);
         }
-        inner.starved.remove(&id);
-        inner.partitions.insert(id, entry);
+        maps.disk_full.remove(&id);
+        maps.partitions.insert(id, entry);
     }
 
     /// Marks an online partition as corrupt, so that another replica can replace it. Does nothing if the
     /// partition has been removed or reopened in the meantime.
-    pub(crate) fn damaged(&self, partition: &Arc<Partition>, why: &str) {
-        let mut inner = self.write();
-        if let Some(entry) = inner.partitions.get_mut(&partition.id())
-            && matches!(entry, Entry::Online(served) if Arc::ptr_eq(served, partition))
+    pub(crate) fn mark_corrupt(&self, partition: &Arc<Partition>, reason: &str) {
+        let mut maps = self.write();
+        if let Some(entry) = maps.partitions.get_mut(&partition.id())
+            && matches!(entry, PartitionEntry::Online(online) if Arc::ptr_eq(online, partition))
         {
-            *entry = Entry::Corrupt(why.into(), Some(partition.clone()));
-            inner.corrupt.insert(partition.id());
+            *entry = PartitionEntry::Corrupt(reason.into(), Some(partition.clone()));
+            maps.corrupt.insert(partition.id());
         }
     }
 
     /// Removes and returns all partitions of a topic. Later requests no longer find them.
-    pub(crate) fn remove_topic(&self, topic: &str, topic_id: TopicId) -> Vec<(TopicPartition, Entry)> {
-        let mut inner = self.write();
-        if inner.names.get(topic) == Some(&topic_id) {
-            inner.names.remove(topic);
+    pub(crate) fn remove_topic(
+        &self,
+        topic: &str,
+        topic_id: TopicId,
+    ) -> Vec<(TopicPartition, PartitionEntry)> {
+        let mut maps = self.write();
+        if maps.names.get(topic) == Some(&topic_id) {
+            maps.names.remove(topic);
         }
         let first = TopicPartition { topic_id, partition: PartitionIndex(0) };
         let last = TopicPartition { topic_id, partition: PartitionIndex(i32::MAX) };
-        let ids: Vec<_> = inner.partitions.range(first..=last).map(|(id, _)| *id).collect();
-        inner.corrupt.retain(|id| id.topic_id != topic_id);
-        inner.starved.retain(|id| id.topic_id != topic_id);
-        ids.into_iter().filter_map(|id| inner.partitions.remove_entry(&id)).collect()
+        let ids: Vec<_> = maps.partitions.range(first..=last).map(|(id, _)| *id).collect();
+        maps.corrupt.retain(|id| id.topic_id != topic_id);
+        maps.disk_full.retain(|id| id.topic_id != topic_id);
+        ids.into_iter().filter_map(|id| maps.partitions.remove_entry(&id)).collect()
     }
 
     /// Removes one partition and returns its entry.
-    pub fn remove(&self, id: TopicPartition) -> Option<Entry> {
-        let mut inner = self.write();
-        inner.corrupt.remove(&id);
-        inner.starved.remove(&id);
-        inner.partitions.remove(&id)
+    pub fn remove(&self, id: TopicPartition) -> Option<PartitionEntry> {
+        let mut maps = self.write();
+        maps.corrupt.remove(&id);
+        maps.disk_full.remove(&id);
+        maps.partitions.remove(&id)
     }
 
     /// Returns the partitions whose logs are corrupt. The list is usually empty.
-    pub(crate) fn corrupt(&self) -> Vec<TopicPartition> {
+    pub(crate) fn corrupt_partitions(&self) -> Vec<TopicPartition> {
         self.read().corrupt.iter().copied().collect()
     }
 
     /// Marks a partition whose log must be reopened once the disk has free space again.
-    pub(crate) fn starve(&self, id: TopicPartition) {
-        let mut inner = self.write();
-        if inner.partitions.contains_key(&id) {
-            inner.starved.insert(id);
+    pub(crate) fn mark_disk_full(&self, id: TopicPartition) {
+        let mut maps = self.write();
+        if maps.partitions.contains_key(&id) {
+            maps.disk_full.insert(id);
         }
     }
 
     /// Returns the partitions whose logs are waiting for free disk space in order to be reopened. The list is
     /// usually empty.
-    pub(crate) fn starved(&self) -> Vec<TopicPartition> {
-        self.read().starved.iter().copied().collect()
+    pub(crate) fn disk_full_partitions(&self) -> Vec<TopicPartition> {
+        self.read().disk_full.iter().copied().collect()
     }
 
     /// Returns the online partitions of a topic, ordered by partition index.
-    pub fn of_topic(&self, topic_id: TopicId) -> Vec<Arc<Partition>> {
+    pub fn topic_partitions(&self, topic_id: TopicId) -> Vec<Arc<Partition>> {
         let first = TopicPartition { topic_id, partition: PartitionIndex(0) };
         let last = TopicPartition { topic_id, partition: PartitionIndex(i32::MAX) };
         self.read().partitions.range(first..=last).filter_map(|(_, entry)| entry.online()).collect()
@@ -165,18 +171,18 @@ impl PartitionTable {
     /// Returns all online partitions, for tasks such as maintenance and shutdown. Too expensive for the produce
     /// and fetch paths.
     pub fn all(&self) -> Vec<Arc<Partition>> {
-        self.read().partitions.values().filter_map(Entry::online).collect()
+        self.read().partitions.values().filter_map(PartitionEntry::online).collect()
     }
 
     /// Returns the number of online partitions and the number of offline or corrupt partitions.
     pub fn counts(&self) -> (usize, usize) {
-        let inner = self.read();
-        let offline = inner.partitions.values().filter(|e| !matches!(e, Entry::Online(_))).count();
-        (inner.partitions.len() - offline, offline)
+        let maps = self.read();
+        let offline = maps.partitions.values().filter(|e| !matches!(e, PartitionEntry::Online(_))).count();
+        (maps.partitions.len() - offline, offline)
     }
 }
 
-impl Entry {
+impl PartitionEntry {
     fn online(&self) -> Option<Arc<Partition>> {
         match self {
             Self::Online(partition) => Some(partition.clone()),

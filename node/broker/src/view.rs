@@ -19,9 +19,9 @@ pub(crate) const UNREGISTERED: BrokerEpoch = BrokerEpoch(-1);
 /// A node's id and broker epoch, the committed metadata, the effective settings and the local partitions.
 /// Shared by components that do not need the entire node.
 #[derive(Debug)]
-pub struct View {
+pub struct NodeView {
     id: BrokerId,
-    fixed: ConfigMap,
+    static_config: ConfigMap,
     clock: Clock,
     image: RwLock<Arc<MetadataImage>>,
     broker_config: watch::Sender<Arc<BrokerConfig>>,
@@ -29,14 +29,14 @@ pub struct View {
     epoch: AtomicI64,
 }
 
-impl View {
+impl NodeView {
     /// Creates a view with the initial metadata `image`. `static_config` holds the settings from the
     /// configuration file, the environment and the command line.
-    pub fn new(id: BrokerId, fixed: ConfigMap, clock: Clock, image: Arc<MetadataImage>) -> Self {
-        let broker_config = Arc::new(image.broker_config(id, &fixed));
+    pub fn new(id: BrokerId, static_config: ConfigMap, clock: Clock, image: Arc<MetadataImage>) -> Self {
+        let broker_config = Arc::new(image.broker_config(id, &static_config));
         Self {
             id,
-            fixed,
+            static_config,
             clock,
             image: RwLock::new(image),
             broker_config: watch::Sender::new(broker_config),
@@ -52,24 +52,24 @@ impl View {
 
     /// Returns the static settings, which come from the configuration file, the environment and the command
     /// line.
-    pub const fn fixed(&self) -> &ConfigMap {
-        &self.fixed
+    pub const fn static_config(&self) -> &ConfigMap {
+        &self.static_config
     }
 
     /// Returns this node's id and static settings, which supply the defaults when the controller plans a
     /// change.
     pub(crate) const fn plan_context(&self) -> PlanContext<'_> {
-        PlanContext { node: self.id, fixed: &self.fixed }
+        PlanContext { node: self.id, static_config: &self.static_config }
     }
 
     /// Returns a topic's effective settings according to `image`.
     pub(crate) fn topic_config(&self, image: &MetadataImage, topic: TopicId) -> Arc<TopicConfig> {
-        Arc::new(image.topic_config(self.id, &self.fixed, topic))
+        Arc::new(image.topic_config(self.id, &self.static_config, topic))
     }
 
     /// Returns a share group's effective settings.
     pub(crate) fn share_group_config(&self, group_id: &str) -> ShareGroupConfig {
-        self.image().share_group_config(self.id, &self.fixed, group_id)
+        self.image().share_group_config(self.id, &self.static_config, group_id)
     }
 
     /// Returns the node's monotonic and wall clock.
@@ -90,15 +90,18 @@ impl View {
     /// Makes `image` the current metadata, and notifies subscribers if the broker's effective settings have
     /// changed. Panics if `image` is older than the current image.
     pub(crate) fn publish(&self, image: Arc<MetadataImage>) {
-        let (before, next) = (self.image().offset(), image.offset());
-        assert!(before <= next, "the metadata image at offset {next} is published after the image at offset {before}");
-        let broker_config = image.broker_config(self.id, &self.fixed);
-        self.broker_config.send_if_modified(|now| {
-            let is_other = **now != broker_config;
-            if is_other {
-                *now = Arc::new(broker_config);
+        let (previous, next) = (self.image().offset(), image.offset());
+        assert!(
+            previous <= next,
+            "the metadata image at offset {next} is published after the image at offset {previous}"
+        );
+        let broker_config = image.broker_config(self.id, &self.static_config);
+        self.broker_config.send_if_modified(|current| {
+            let has_changed = **current != broker_config;
+            if has_changed {
+                *current = Arc::new(broker_config);
             }
-            is_other
+            has_changed
         });
         *self.image.write() = image;
     }
@@ -120,7 +123,7 @@ impl View {
     }
 
     /// Stores the broker epoch that the controller assigned when this process registered.
-    pub(crate) fn registered(&self, epoch: BrokerEpoch) {
+    pub(crate) fn set_broker_epoch(&self, epoch: BrokerEpoch) {
         self.epoch.store(epoch.0, Ordering::Release);
     }
 }

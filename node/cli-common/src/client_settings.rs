@@ -3,7 +3,7 @@
 use crate::output::note;
 use clap::Args;
 use highwater_core::config::{ConfigMap, properties};
-use highwater_host::text::{self, Legacy};
+use highwater_host::text::{self, EncodingFallback};
 use highwater_registry_client::REGISTRY_SETTINGS;
 use highwater_report::CliError;
 use highwater_security::CLIENT_SETTINGS;
@@ -70,7 +70,7 @@ pub fn read(path: &Path) -> Result<ConfigMap, String> {
 
 /// The same for a caller that also uses these settings.
 pub fn read_with(path: &Path, more: &[&str]) -> Result<ConfigMap, String> {
-    let text = text::read_file(path, FILE_BYTES_MAX, Legacy::Latin1)?;
+    let text = text::read_file(path, FILE_BYTES_MAX, EncodingFallback::Latin1)?;
     let entries =
         properties::parse(&text).map_err(|error| format!("line {}: {}", error.line, error.message))?;
     let (read, others): (ConfigMap, ConfigMap) = entries

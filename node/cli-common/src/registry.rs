@@ -8,7 +8,7 @@ use highwater_client::ConsumedRecord;
 use highwater_core::config::ConfigMap;
 use highwater_core::sorted::SortedSet;
 use highwater_registry_client::{
-    Decoded, DecodedRecord, Decoder, Part, Registry, RegistryError, Remote, URL_SETTING,
+    Decoded, DecodedRecord, Decoder, RecordPart, Registry, RegistryError, Remote, URL_SETTING,
 };
 use highwater_report::CliError;
 use highwater_report::client::Client;
@@ -149,9 +149,9 @@ pub struct Decoding {
     advice: Option<String>,
     told: Vec<Arc<str>>,
     /// The topics and parts for which a guess was told.
-    guessed: SortedSet<(Arc<str>, Part)>,
+    guessed: SortedSet<(Arc<str>, RecordPart)>,
     /// Those for which several contexts were told.
-    ambiguous: SortedSet<(Arc<str>, Part)>,
+    ambiguous: SortedSet<(Arc<str>, RecordPart)>,
     /// Whether a Protobuf message was told that is not its file's first.
     has_told_message: bool,
 }
@@ -199,7 +199,7 @@ impl Decoding {
     }
 
     /// Says once what the JSON does not show.
-    fn tell_doubts(&mut self, record: &ConsumedRecord, topic: &Arc<str>, part: Part, it: &Decoded) {
+    fn tell_doubts(&mut self, record: &ConsumedRecord, topic: &Arc<str>, part: RecordPart, it: &Decoded) {
         let ConsumedRecord { lane, offset, .. } = record;
         let place = || format!("the {} of {}-{} at {offset}", part.name(), lane.topic, lane.partition);
         if !it.candidates.is_empty() {

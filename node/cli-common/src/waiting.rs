@@ -7,7 +7,7 @@ use crate::output::note;
 use highwater_client::{Awaited, BrokerAddress, ClientOptions, Connection, Dial, Wait};
 use highwater_core::ids::BrokerId;
 use highwater_core::sorted::{SortedMap, SortedSet};
-pub use highwater_core::text::listed;
+pub use highwater_core::text::format_name_list;
 use highwater_protocol::ApiKey;
 use highwater_protocol::messages::{DescribeClusterRequest, MetadataRequest, MetadataResponse};
 use highwater_report::client::Client;
@@ -233,7 +233,7 @@ fn awaited(waits: &[Wait], outlook: &Outlook) -> Option<String> {
     match leaderless.len() {
         0 => {}
         1 => return Some(format!("partition {} has no leader", leaderless[0])),
-        many => return Some(format!("{many} partitions have no leader: {}", listed(&leaderless))),
+        many => return Some(format!("{many} partitions have no leader: {}", format_name_list(&leaderless))),
     }
     let coordinator = waits.iter().find_map(|wait| match &wait.what {
         Awaited::TransactionCoordinator(id) => Some(format!("transaction {id} has no coordinator")),

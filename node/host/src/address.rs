@@ -6,7 +6,7 @@ use std::net::Ipv6Addr;
 pub const CLIENT_PORT: u16 = 9092;
 
 /// The schemes that request TLS or SASL. `HostPort::parse` rejects an address with one of these prefixes.
-const PROTECTED: [&str; 4] = ["SSL", "SASL_SSL", "SASL_PLAINTEXT", "https"];
+const UNSUPPORTED_SCHEMES: [&str; 4] = ["SSL", "SASL_SSL", "SASL_PLAINTEXT", "https"];
 
 /// A host and a port, as `HOST:PORT` or `[IPv6]:PORT`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,73 +21,76 @@ impl HostPort {
     /// Parses an address, which may have a protocol or listener name as its prefix (`PLAINTEXT://HOST:PORT`).
     ///
     /// `default_port` applies if the text has no port. If `default_port` is `None`, a missing port is an error.
-    pub fn parse(text: &str, port: Option<u16>) -> Result<Self, String> {
+    pub fn parse(text: &str, default_port: Option<u16>) -> Result<Self, String> {
         let text = text.trim();
-        let at = match text.split_once("://") {
-            Some((name, _)) if PROTECTED.iter().any(|protocol| protocol.eq_ignore_ascii_case(name)) => {
+        let authority = match text.split_once("://") {
+            Some((name, _))
+                if UNSUPPORTED_SCHEMES.iter().any(|protocol| protocol.eq_ignore_ascii_case(name)) =>
+            {
                 return Err(format!("'{text}' asks for {name}, but only PLAINTEXT is spoken yet"));
             }
-            Some((_, at)) => at.strip_suffix('/').unwrap_or(at),
+            Some((_, authority)) => authority.strip_suffix('/').unwrap_or(authority),
             None => text,
         };
-        let (host, written) = match at.strip_prefix('[') {
+        let (host, port_text) = match authority.strip_prefix('[') {
             Some(rest) => {
-                let (host, rest) = rest.split_once(']').ok_or_else(|| wrong(text))?;
+                let (host, rest) = rest.split_once(']').ok_or_else(|| invalid_address_error(text))?;
                 // The resolver interprets the zone id (`fe80::1%eth0`), so only the part before it is
                 // validated.
                 let address = host.split('%').next().unwrap_or_default();
                 address.parse::<Ipv6Addr>().map_err(|_| format!("'{host}' is no IPv6 address"))?;
                 match rest.strip_prefix(':') {
-                    None if !rest.is_empty() => return Err(wrong(text)),
-                    written => (host, written),
+                    None if !rest.is_empty() => return Err(invalid_address_error(text)),
+                    port_text => (host, port_text),
                 }
             }
-            None => match at.rsplit_once(':') {
+            None => match authority.rsplit_once(':') {
                 Some((host, _)) if host.contains(':') => {
-                    return Err(brackets(text, at).unwrap_or_else(|| wrong(text)));
+                    return Err(missing_brackets_error(text, authority)
+                        .unwrap_or_else(|| invalid_address_error(text)));
                 }
-                Some((host, written)) => (host, Some(written)),
-                None => (at, None),
+                Some((host, port_text)) => (host, Some(port_text)),
+                None => (authority, None),
             },
         };
-        let is_port_alone = written.is_none() && host.bytes().all(|byte| byte.is_ascii_digit());
-        if is_port_alone || host.contains(|c: char| c.is_whitespace() || matches!(c, '/' | ',' | '@')) {
-            return Err(wrong(text));
+        let is_bare_port = port_text.is_none() && host.bytes().all(|byte| byte.is_ascii_digit());
+        if is_bare_port || host.contains(|c: char| c.is_whitespace() || matches!(c, '/' | ',' | '@')) {
+            return Err(invalid_address_error(text));
         }
-        let port = match written {
-            Some(written) => number(written)?,
-            None => port.ok_or_else(|| wrong(text))?,
+        let default_port = match port_text {
+            Some(port_text) => parse_port(port_text)?,
+            None => default_port.ok_or_else(|| invalid_address_error(text))?,
         };
-        Ok(Self { host: host.to_owned(), port })
+        Ok(Self { host: host.to_owned(), port: default_port })
     }
 
     /// Whether the host is a wildcard (all interfaces). A listener can bind to a wildcard address, but clients
     /// cannot connect to it.
-    pub fn is_every_address(&self) -> bool {
+    pub fn is_wildcard(&self) -> bool {
         matches!(self.host.as_str(), "" | "0.0.0.0" | "::")
     }
 }
 
-fn number(port: &str) -> Result<u16, String> {
+fn parse_port(port: &str) -> Result<u16, String> {
     let is_number = port.bytes().all(|byte| byte.is_ascii_digit());
     let number = port.parse().ok().filter(|_| is_number);
     number.ok_or_else(|| format!("'{port}' is no port between 0 and 65535"))
 }
 
-fn wrong(text: &str) -> String {
+fn invalid_address_error(text: &str) -> String {
     format!("'{text}' is not HOST:PORT")
 }
 
 /// Returns an error message that shows the bracketed form if `authority` is an IPv6 address without brackets.
 /// Without brackets, the port cannot be distinguished from the address.
-fn brackets(text: &str, at: &str) -> Option<String> {
+fn missing_brackets_error(text: &str, authority: &str) -> Option<String> {
     let is_address = |text: &str| text.parse::<Ipv6Addr>().is_ok();
-    let right = match at.rsplit_once(':') {
+    let suggestion = match authority.rsplit_once(':') {
         Some((host, port)) if is_address(host) => format!("[{host}]:{port}"),
-        _ if is_address(at) => format!("[{at}]"),
+        _ if is_address(authority) => format!("[{authority}]"),
         _ => return None,
     };
-    Some(format!("an IPv6 address in '{text}' needs brackets: {right}"))
+    Some(format!("an IPv6 address in '{text}' needs brackets: {suggestion}"))
 }
 
 impl std::fmt::Display for HostPort {
@@ -112,8 +115,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_as_people_write_them() {
-        for (text, read) in [
+    fn parses_common_address_forms() {
+        for (text, expected) in [
             ("a.example:9092", "a.example:9092"),
             (" 10.0.0.1:1 ", "10.0.0.1:1"),
             (":9092", ":9092"),
@@ -125,14 +128,14 @@ mod tests {
             ("EXTERNAL://a", "a:7"),
             ("http://a:9644/", "a:9644"),
         ] {
-            let at = HostPort::parse(text, Some(7)).map(|at| at.to_string());
-            assert_eq!(at.as_deref(), Ok(read), "{text}");
+            let parsed = HostPort::parse(text, Some(7)).map(|parsed| parsed.to_string());
+            assert_eq!(parsed.as_deref(), Ok(expected), "{text}");
         }
     }
 
     #[test]
-    fn what_is_no_address_is_refused() {
-        for (text, why) in [
+    fn rejects_invalid_addresses() {
+        for (text, expected_error) in [
             ("", "is not HOST:PORT"),
             ("9092", "'9092' is not HOST:PORT"),
             ("a b:1", "is not HOST:PORT"),
@@ -147,7 +150,7 @@ mod tests {
             ("SSL://a:9093", "asks for SSL, but only PLAINTEXT"),
         ] {
             let error = HostPort::parse(text, Some(7)).expect_err(text);
-            assert!(error.contains(why), "{text}: {error}");
+            assert!(error.contains(expected_error), "{text}: {error}");
         }
         assert!("a".parse::<HostPort>().is_err(), "FromStr has no default port");
     }

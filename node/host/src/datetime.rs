@@ -16,42 +16,42 @@ pub fn parse(text: &str) -> Result<Timestamp, String> {
 /// Parses a duration such as `1h`, `2 days` or ISO 8601's `P1DT2H`, and returns the current time minus that
 /// duration.
 pub fn parse_ago(text: &str) -> Result<Timestamp, String> {
-    let ago = ago(text.trim(), Instant::now());
-    ago.map(of_instant).ok_or_else(|| format!("{text:?} is no duration; write 1h, 2d or PT30M"))
+    let ago = parse_relative(text.trim(), Instant::now());
+    ago.map(to_timestamp).ok_or_else(|| format!("{text:?} is no duration; write 1h, 2d or PT30M"))
 }
 
 fn parse_at(text: &str, now: Instant) -> Result<Timestamp, String> {
     let trimmed = text.trim();
-    let (count, is_marked) = match trimmed.strip_prefix('@') {
-        Some(count) => (count, true),
+    let (digits, has_at_prefix) = match trimmed.strip_prefix('@') {
+        Some(digits) => (digits, true),
         None => (trimmed, false),
     };
-    let is_count = count.len() >= 10 && count.bytes().all(|byte| byte.is_ascii_digit());
-    let found = if is_marked || is_count { since_1970(count) } else { None };
-    let found = found.or_else(|| match trimmed {
-        "now" => Some(of_instant(now)),
-        _ if is_marked => ago(count, now).map(of_instant),
-        _ => calendar(trimmed).or_else(|| ago(trimmed, now)).map(of_instant),
+    let is_unix_timestamp = digits.len() >= 10 && digits.bytes().all(|byte| byte.is_ascii_digit());
+    let parsed = if has_at_prefix || is_unix_timestamp { parse_unix_timestamp(digits) } else { None };
+    let parsed = parsed.or_else(|| match trimmed {
+        "now" => Some(to_timestamp(now)),
+        _ if has_at_prefix => parse_relative(digits, now).map(to_timestamp),
+        _ => parse_date_time(trimmed).or_else(|| parse_relative(trimmed, now)).map(to_timestamp),
     });
-    found.ok_or_else(|| {
+    parsed.ok_or_else(|| {
         format!(
             "{text:?} is no time; write 2026-11-22T19:30:00Z, \"1h ago\", or @ and seconds or milliseconds since 1970"
         )
     })
 }
 
-fn of_instant(instant: Instant) -> Timestamp {
+fn to_timestamp(instant: Instant) -> Timestamp {
     Timestamp(instant.as_millisecond())
 }
 
 /// Parses a Unix timestamp and infers its unit from the number of digits: 10 or 11 digits are seconds (2001 or
 /// later) and may have a fraction, 15 to 17 are microseconds, and 18 or more are nanoseconds. All other lengths
 /// are milliseconds.
-fn since_1970(count: &str) -> Option<Timestamp> {
+fn parse_unix_timestamp(text: &str) -> Option<Timestamp> {
     // Accepts the output of `date +%s.%N`.
-    let (whole, fraction) = count.split_once('.').unwrap_or((count, ""));
+    let (integer, fraction) = text.split_once('.').unwrap_or((text, ""));
     let is_number = |digits: &str| digits.bytes().all(|byte| byte.is_ascii_digit());
-    let n: i64 = whole.parse().ok().filter(|_| is_number(whole) && is_number(fraction))?;
+    let n: i64 = integer.parse().ok().filter(|_| is_number(integer) && is_number(fraction))?;
     let fraction = fraction.get(..3).unwrap_or(fraction);
     let ms = match n.to_string().len() {
         10 | 11 => format!("{n}{fraction:0<3}").parse().ok()?,
@@ -63,22 +63,22 @@ fn since_1970(count: &str) -> Option<Timestamp> {
     Some(Timestamp(ms))
 }
 
-fn calendar(text: &str) -> Option<Instant> {
-    let pieces = Pieces::parse(text).ok()?;
+fn parse_date_time(text: &str) -> Option<Instant> {
+    let components = Pieces::parse(text).ok()?;
     // A named time zone would require a time zone database.
-    if pieces.time_zone_annotation().is_some() {
+    if components.time_zone_annotation().is_some() {
         return None;
     }
-    let at = pieces.date().to_datetime(pieces.time().unwrap_or(Time::midnight()));
-    pieces.to_numeric_offset().unwrap_or(Offset::UTC).to_timestamp(at).ok()
+    let date_time = components.date().to_datetime(components.time().unwrap_or(Time::midnight()));
+    components.to_numeric_offset().unwrap_or(Offset::UTC).to_timestamp(date_time).ok()
 }
 
 /// Parses a duration and subtracts it from `now`. The sign is ignored, because there are no records to read in
 /// the future.
-fn ago(text: &str, now: Instant) -> Option<Instant> {
+fn parse_relative(text: &str, now: Instant) -> Option<Instant> {
     let span: Span = text.parse().ok()?;
-    let then = now.to_zoned_datetime(TimeZone::UTC).checked_sub(span.abs()).ok()?;
-    Some(then.timestamp())
+    let past = now.to_zoned_datetime(TimeZone::UTC).checked_sub(span.abs()).ok()?;
+    Some(past.timestamp())
 }
 
 /// Formats a timestamp as RFC 3339 in UTC. Returns `none` for −1, and `@` with the milliseconds for other
@@ -101,13 +101,13 @@ mod tests {
     /// The current time in these tests: 2025-11-22T19:33:20.123Z.
     const NOW: i64 = 1_763_840_000_123;
 
-    fn read(text: &str) -> Option<i64> {
+    fn parse_millis(text: &str) -> Option<i64> {
         let now = Instant::from_millisecond(NOW).expect("a time");
         parse_at(text, now).ok().map(|timestamp| timestamp.0)
     }
 
     #[test]
-    fn dates_are_read() {
+    fn parses_dates() {
         for (text, ms) in [
             ("1970-01-01", 0),
             ("2000-02-29T12:00Z", 951_825_600_000),
@@ -118,12 +118,12 @@ mod tests {
             ("2025-11-22T21:33:20.123+02", NOW),
             (" 2025-11-22T19:33:20.123 ", NOW),
         ] {
-            assert_eq!(read(text), Some(ms), "{text}");
+            assert_eq!(parse_millis(text), Some(ms), "{text}");
         }
     }
 
     #[test]
-    fn counts_are_seconds_or_less_by_their_size() {
+    fn infers_unit_of_unix_timestamp_from_its_length() {
         for (text, ms) in [
             ("@1763840000123", NOW),
             ("@1763840000", NOW - 123),
@@ -134,12 +134,12 @@ mod tests {
             ("@17", 17),
             ("@0", 0),
         ] {
-            assert_eq!(read(text), Some(ms), "{text}");
+            assert_eq!(parse_millis(text), Some(ms), "{text}");
         }
     }
 
     #[test]
-    fn times_ago_are_read() {
+    fn parses_relative_times() {
         for (text, ms) in [
             ("now", NOW),
             ("1h ago", NOW - 3_600_000),
@@ -149,14 +149,14 @@ mod tests {
             ("1d", NOW - 86_400_000),
             ("P1DT1H", NOW - 90_000_000),
         ] {
-            assert_eq!(read(text), Some(ms), "{text}");
+            assert_eq!(parse_millis(text), Some(ms), "{text}");
         }
         assert!(parse_ago("PT1H").is_ok());
         assert!(parse_ago("2025-11-22").is_err());
     }
 
     #[test]
-    fn what_is_no_time_is_refused() {
+    fn rejects_invalid_times() {
         for text in [
             "",
             "yesterday",
@@ -172,12 +172,12 @@ mod tests {
             "2025-11-2\u{e9}",
             "2025-11-22T10:00[Europe/Berlin]",
         ] {
-            assert_eq!(read(text), None, "{text}");
+            assert_eq!(parse_millis(text), None, "{text}");
         }
     }
 
     #[test]
-    fn times_are_written_as_they_are_read() {
+    fn formatted_times_round_trip() {
         for ms in [0, 951_825_600_000, 951_782_399_999, NOW, 1_735_689_599_999, 4_102_444_800_000] {
             assert_eq!(parse(&format(Timestamp(ms))), Ok(Timestamp(ms)), "{}", format(Timestamp(ms)));
         }

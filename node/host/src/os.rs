@@ -25,7 +25,7 @@ pub fn write_vectored_at(fd: BorrowedFd<'_>, parts: &[IoSlice<'_>], position: u6
 
 /// Whether `error` means that the kernel or the file system does not support the operation, as opposed to a
 /// supported operation that failed.
-pub fn is_refusal(error: &io::Error) -> bool {
+pub fn is_unsupported(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EINVAL | libc::ENOSYS | libc::EOPNOTSUPP))
         || error.kind() == io::ErrorKind::Unsupported
 }
@@ -45,7 +45,7 @@ pub fn read_cached_at(fd: BorrowedFd<'_>, buf: &mut [u8], position: u64) -> io::
         Ok(0) if !buf.is_empty() => Ok(None),
         Ok(n) => Ok(Some(n)),
         Err(e) if e.kind() == io::ErrorKind::WouldBlock => Ok(None),
-        Err(e) if is_refusal(&e) => Err(io::ErrorKind::Unsupported.into()),
+        Err(e) if is_unsupported(&e) => Err(io::ErrorKind::Unsupported.into()),
         Err(e) => Err(e),
     }
 }
@@ -58,23 +58,23 @@ pub fn read_cached_at(_fd: BorrowedFd<'_>, _buf: &mut [u8], _position: u64) -> i
 
 /// Disables the kernel's readahead for this file descriptor (`POSIX_FADV_RANDOM`).
 #[cfg(target_os = "linux")]
-pub fn read_no_further(fd: BorrowedFd<'_>) -> io::Result<()> {
+pub fn disable_readahead(fd: BorrowedFd<'_>) -> io::Result<()> {
     // SAFETY: takes integers only.
-    advise(|| unsafe { libc::posix_fadvise(fd.as_raw_fd(), 0, 0, libc::POSIX_FADV_RANDOM) })
+    check_fadvise(|| unsafe { libc::posix_fadvise(fd.as_raw_fd(), 0, 0, libc::POSIX_FADV_RANDOM) })
 }
 
 /// Evicts a range of a file from the page cache (`POSIX_FADV_DONTNEED`). Dirty pages stay cached.
 #[cfg(target_os = "linux")]
-pub fn forget_cached(fd: BorrowedFd<'_>, from: u64, len: u64) -> io::Result<()> {
+pub fn evict_from_page_cache(fd: BorrowedFd<'_>, from: u64, len: u64) -> io::Result<()> {
     let (from, len) = (offset(from)?, offset(len)?);
     // SAFETY: takes integers only.
-    advise(|| unsafe { libc::posix_fadvise(fd.as_raw_fd(), from, len, libc::POSIX_FADV_DONTNEED) })
+    check_fadvise(|| unsafe { libc::posix_fadvise(fd.as_raw_fd(), from, len, libc::POSIX_FADV_DONTNEED) })
 }
 
 /// Runs a `posix_fadvise` call and converts its result. That function returns the error number instead of
 /// setting `errno`.
 #[cfg(target_os = "linux")]
-fn advise(call: impl FnOnce() -> libc::c_int) -> io::Result<()> {
+fn check_fadvise(call: impl FnOnce() -> libc::c_int) -> io::Result<()> {
     match call() {
         0 => Ok(()),
         error => Err(io::Error::from_raw_os_error(error)),
@@ -83,13 +83,13 @@ fn advise(call: impl FnOnce() -> libc::c_int) -> io::Result<()> {
 
 /// Fails with `Unsupported`, because disabling readahead is implemented only on Linux.
 #[cfg(not(target_os = "linux"))]
-pub fn read_no_further(_fd: BorrowedFd<'_>) -> io::Result<()> {
+pub fn disable_readahead(_fd: BorrowedFd<'_>) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
 /// Fails with `Unsupported`, because eviction from the page cache is implemented only on Linux.
 #[cfg(not(target_os = "linux"))]
-pub fn forget_cached(_fd: BorrowedFd<'_>, _from: u64, _len: u64) -> io::Result<()> {
+pub fn evict_from_page_cache(_fd: BorrowedFd<'_>, _from: u64, _len: u64) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
@@ -134,9 +134,9 @@ pub fn start_writeback(_fd: BorrowedFd<'_>, _from: u64, _len: u64) -> io::Result
 pub fn exchange_names(one: &Path, other: &Path) -> io::Result<()> {
     let (one, other) =
         (CString::new(one.as_os_str().as_bytes())?, CString::new(other.as_os_str().as_bytes())?);
-    let here = libc::AT_FDCWD;
+    let cwd = libc::AT_FDCWD;
     // SAFETY: both names are NUL-terminated and live.
-    check(|| unsafe { libc::renameat2(here, one.as_ptr(), here, other.as_ptr(), libc::RENAME_EXCHANGE) })
+    check(|| unsafe { libc::renameat2(cwd, one.as_ptr(), cwd, other.as_ptr(), libc::RENAME_EXCHANGE) })
 }
 
 /// Fails with `Unsupported`, because the atomic swap is implemented only on Linux. The caller then renames one
@@ -185,13 +185,13 @@ pub const fn device_numbers(_device: u64) -> (u32, u32) {
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 pub fn unique_mount_id(path: &Path) -> Option<u64> {
     let path = CString::new(path.as_os_str().as_bytes()).ok()?;
-    let wanted = libc::STATX_MNT_ID_UNIQUE;
+    let soft_limit = libc::STATX_MNT_ID_UNIQUE;
     // SAFETY: `statx` consists of integers, so all zeros is a valid value.
     let mut status: libc::statx = unsafe { std::mem::zeroed() };
     // SAFETY: `path` is NUL-terminated and `status` is valid for writes.
-    check(|| unsafe { libc::statx(libc::AT_FDCWD, path.as_ptr(), 0, wanted, &raw mut status) }).ok()?;
+    check(|| unsafe { libc::statx(libc::AT_FDCWD, path.as_ptr(), 0, soft_limit, &raw mut status) }).ok()?;
     // An older kernel returns a reusable mount id in the same field.
-    (status.stx_mask & wanted != 0).then_some(status.stx_mnt_id)
+    (status.stx_mask & soft_limit != 0).then_some(status.stx_mnt_id)
 }
 
 /// Returns `None`, because unique mount ids are available only on Linux with glibc.
@@ -202,13 +202,13 @@ pub fn unique_mount_id(_path: &Path) -> Option<u64> {
 
 /// The maximum number of open files on macOS when the hard limit is unlimited: `OPEN_MAX`, see its
 /// setrlimit(2).
-const OPEN_FILES_OF_ANY_NUMBER: libc::rlim_t = 10_240;
+const MACOS_OPEN_MAX: libc::rlim_t = 10_240;
 
 /// Raises this process's soft limit on open files as far as the system allows, and returns the resulting limit.
 pub fn raise_open_files_limit() -> io::Result<u64> {
     let limit = open_files_limit()?;
-    raise(&limit, |wanted| {
-        let raised = libc::rlimit { rlim_cur: wanted, rlim_max: limit.rlim_max };
+    raise_soft_limit(&limit, |soft_limit| {
+        let raised = libc::rlimit { rlim_cur: soft_limit, rlim_max: limit.rlim_max };
         // SAFETY: `raised` is a valid `rlimit`.
         check(|| unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raised) }).is_ok()
     });
@@ -219,9 +219,9 @@ pub fn raise_open_files_limit() -> io::Result<u64> {
 /// Calls `set` to raise the soft limit to the hard limit, and falls back to `MACOS_OPEN_MAX` if `set` returns
 /// false. macOS rejects an unlimited hard limit, and Linux rejects a hard limit above `fs.nr_open` if that was
 /// lowered later.
-fn raise(limit: &libc::rlimit, mut set: impl FnMut(libc::rlim_t) -> bool) {
-    for wanted in [limit.rlim_max, OPEN_FILES_OF_ANY_NUMBER.min(limit.rlim_max)] {
-        if limit.rlim_cur >= wanted || set(wanted) {
+fn raise_soft_limit(limit: &libc::rlimit, mut set: impl FnMut(libc::rlim_t) -> bool) {
+    for soft_limit in [limit.rlim_max, MACOS_OPEN_MAX.min(limit.rlim_max)] {
+        if limit.rlim_cur >= soft_limit || set(soft_limit) {
             return;
         }
     }
@@ -239,14 +239,14 @@ fn open_files_limit() -> io::Result<libc::rlimit> {
 pub fn is_signal_ignored(signal: libc::c_int) -> bool {
     let mut action = std::mem::MaybeUninit::<libc::sigaction>::uninit();
     // SAFETY: the null pointer leaves the disposition unchanged, and `action` is valid for writes.
-    let asked = check(|| unsafe { libc::sigaction(signal, std::ptr::null(), action.as_mut_ptr()) });
+    let result = check(|| unsafe { libc::sigaction(signal, std::ptr::null(), action.as_mut_ptr()) });
     // SAFETY: the call succeeded, so it filled `action`.
-    asked.is_ok() && unsafe { action.assume_init() }.sa_sigaction == libc::SIG_IGN
+    result.is_ok() && unsafe { action.assume_init() }.sa_sigaction == libc::SIG_IGN
 }
 
 /// Whether this process is the leader of its process group, as it is when an interactive shell, `setsid` or a
 /// service manager starts it.
-pub fn leads_process_group() -> bool {
+pub fn is_process_group_leader() -> bool {
     // SAFETY: takes no arguments and cannot fail.
     let group = unsafe { libc::getpgrp() };
     u32::try_from(group).is_ok_and(|group| group == std::process::id())
@@ -254,7 +254,7 @@ pub fn leads_process_group() -> bool {
 
 /// Reaps one exited child process without blocking, and returns whether there was one. A process that waits for
 /// its own children elsewhere must not call this function.
-pub fn bury_child() -> bool {
+pub fn reap_child() -> bool {
     // SAFETY: `waitpid` accepts a null pointer for the exit status.
     check_size(|| unsafe { libc::waitpid(-1, std::ptr::null_mut(), libc::WNOHANG) as isize })
         .is_ok_and(|pid| pid > 0)
@@ -264,10 +264,10 @@ pub fn bury_child() -> bool {
 pub fn has_lost_reader(fd: BorrowedFd<'_>) -> bool {
     // macOS reports nothing unless an event is requested. It then reports POLLHUP, as Linux does for a socket;
     // for a pipe, Linux reports POLLERR.
-    let mut asked = libc::pollfd { fd: fd.as_raw_fd(), events: libc::POLLOUT, revents: 0 };
+    let mut poll_fd = libc::pollfd { fd: fd.as_raw_fd(), events: libc::POLLOUT, revents: 0 };
     // SAFETY: `poll_fd` is one live `pollfd`.
-    check_size(|| unsafe { libc::poll(&mut asked, 1, 0) as isize }).is_ok()
-        && asked.revents & (libc::POLLERR | libc::POLLHUP) != 0
+    check_size(|| unsafe { libc::poll(&mut poll_fd, 1, 0) as isize }).is_ok()
+        && poll_fd.revents & (libc::POLLERR | libc::POLLHUP) != 0
 }
 
 /// Whether a pipe contains bytes that its reader has not read yet. Returns false on systems that do not report
@@ -310,21 +310,21 @@ impl ProcessSignal {
 
 /// Sends a signal to a single process. Rejects a `pid` that would address a process group or all processes.
 pub fn signal(pid: u32, signal: ProcessSignal) -> io::Result<()> {
-    let pid = one_process(pid)?;
+    let pid = checked_pid(pid)?;
     // SAFETY: takes integers only.
     check(|| unsafe { libc::kill(pid, signal.number()) })
 }
 
 /// Sends a signal to the process group whose leader has the pid `leader`.
 pub fn signal_group(leader: u32, signal: ProcessSignal) -> io::Result<()> {
-    let group = one_process(leader)?;
+    let group = checked_pid(leader)?;
     // SAFETY: takes integers only.
     check(|| unsafe { libc::killpg(group, signal.number()) })
 }
 
 /// Converts `pid` to a `pid_t` above 1. To `kill` and `killpg`, the values 0, 1 and negative numbers can mean
 /// the caller's own group, another group or all processes.
-fn one_process(pid: u32) -> io::Result<libc::pid_t> {
+fn checked_pid(pid: u32) -> io::Result<libc::pid_t> {
     let pid = libc::pid_t::try_from(pid).ok().filter(|pid| *pid > 1);
     pid.ok_or_else(|| io::ErrorKind::InvalidInput.into())
 }
@@ -356,19 +356,19 @@ pub fn cpu_time() -> io::Result<Duration> {
     check(|| unsafe { libc::getrusage(libc::RUSAGE_SELF, usage.as_mut_ptr()) })?;
     // SAFETY: the call succeeded, so it filled `usage`.
     let usage = unsafe { usage.assume_init() };
-    let part = |time: libc::timeval| {
+    let to_duration = |time: libc::timeval| {
         let seconds = Duration::from_secs(u64::try_from(time.tv_sec).unwrap_or(0));
         seconds + Duration::from_micros(u64::try_from(time.tv_usec).unwrap_or(0))
     };
-    Ok(part(usage.ru_utime) + part(usage.ru_stime))
+    Ok(to_duration(usage.ru_utime) + to_duration(usage.ru_stime))
 }
 
 /// Requests scheduler time slices of the given length for the calling thread. Since Linux 6.12, a thread with
 /// shorter slices runs sooner after it wakes, without receiving more CPU time overall
 /// (Documentation/scheduler/sched-eevdf.rst). Older kernels accept the call and ignore it.
 #[cfg(target_os = "linux")]
-pub fn ask_for_time_slice(slice: Duration) -> io::Result<()> {
-    let mut attributes = scheduling()?;
+pub fn request_time_slice(slice: Duration) -> io::Result<()> {
+    let mut attributes = scheduling_attributes()?;
     // Respect a different scheduling policy that the operator chose for the process.
     if attributes.sched_policy != libc::SCHED_OTHER as u32 {
         return Ok(());
@@ -383,7 +383,7 @@ pub fn ask_for_time_slice(slice: Duration) -> io::Result<()> {
 /// `SystemCallFilter=~@resources` does. A filter cannot be queried, so if one is installed, a forked child
 /// tries the call.
 #[cfg(target_os = "linux")]
-pub fn time_slice_is_fatal() -> bool {
+pub fn is_time_slice_request_fatal() -> bool {
     let status = std::fs::read_to_string("/proc/thread-self/status").unwrap_or_default();
     if status.lines().any(|line| line.split_whitespace().eq(["Seccomp:", "0"])) {
         return false;
@@ -393,7 +393,7 @@ pub fn time_slice_is_fatal() -> bool {
     if child == 0 {
         // SAFETY: takes integers only. The call prevents a core dump if the filter kills the child.
         unsafe { libc::prctl(libc::PR_SET_DUMPABLE, 0, 0, 0, 0) };
-        let _ = ask_for_time_slice(Duration::from_millis(1));
+        let _ = request_time_slice(Duration::from_millis(1));
         // SAFETY: ends the child immediately.
         unsafe { libc::_exit(0) };
     }
@@ -405,14 +405,14 @@ pub fn time_slice_is_fatal() -> bool {
 
 /// Returns false, because time slices are requested only on Linux.
 #[cfg(not(target_os = "linux"))]
-pub fn time_slice_is_fatal() -> bool {
+pub fn is_time_slice_request_fatal() -> bool {
     false
 }
 
 /// Restricts the host lookups of a statically linked program to `/etc/hosts` and DNS, which are built into
 /// glibc. Every other module in `nsswitch.conf` is a shared library, and one with thread-local data crashes a
 /// static program. Call this function before any lookup.
-pub fn avoid_name_modules_if_static() {
+pub fn disable_nss_modules_if_static() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     {
         unsafe extern "C" {
@@ -434,7 +434,7 @@ pub fn avoid_name_modules_if_static() {
 
 /// Returns the scheduling attributes of the calling thread.
 #[cfg(target_os = "linux")]
-fn scheduling() -> io::Result<libc::sched_attr> {
+fn scheduling_attributes() -> io::Result<libc::sched_attr> {
     // SAFETY: `sched_attr` consists of integers, so all zeros is a valid value.
     let mut attributes: libc::sched_attr = unsafe { std::mem::zeroed() };
     let size = size_of::<libc::sched_attr>();
@@ -447,7 +447,7 @@ fn scheduling() -> io::Result<libc::sched_attr> {
 
 /// Does nothing, because a thread can choose the length of its time slices only on Linux.
 #[cfg(not(target_os = "linux"))]
-pub fn ask_for_time_slice(_slice: Duration) -> io::Result<()> {
+pub fn request_time_slice(_slice: Duration) -> io::Result<()> {
     Ok(())
 }
 
@@ -517,12 +517,12 @@ mod tests {
 
     #[test]
     #[cfg(target_os = "linux")]
-    fn a_time_slice_leaves_the_priority_as_it_was() {
+    fn requesting_a_time_slice_preserves_the_priority() {
         // SAFETY: takes an integer only. On Linux it affects only the calling thread.
         let nice = unsafe { libc::nice(1) };
-        let before = scheduling().unwrap();
-        ask_for_time_slice(Duration::from_micros(200)).unwrap();
-        let after = scheduling().unwrap();
+        let before = scheduling_attributes().unwrap();
+        request_time_slice(Duration::from_micros(200)).unwrap();
+        let after = scheduling_attributes().unwrap();
         assert_eq!((after.sched_nice, after.sched_policy), (nice, before.sched_policy));
         // A kernel without custom time slices reports 0.
         let has_slices = before.sched_runtime > 0 && before.sched_policy == libc::SCHED_OTHER as u32;
@@ -531,7 +531,7 @@ mod tests {
 
     #[test]
     #[cfg(target_os = "linux")]
-    fn a_filter_that_kills_at_a_time_slice_is_found_without_harm() {
+    fn detects_a_fatal_seccomp_filter_without_being_killed() {
         // A filter applies to the thread that installs it, and to that thread's children.
         let is_fatal_with = |forbidden: libc::c_long| {
             let filtered = move || {
@@ -552,7 +552,7 @@ mod tests {
                     },
                     0
                 );
-                time_slice_is_fatal()
+                is_time_slice_request_fatal()
             };
             std::thread::spawn(filtered).join().unwrap()
         };
@@ -561,22 +561,22 @@ mod tests {
     }
 
     #[test]
-    fn the_limit_of_open_files_rises_where_the_upper_limit_is_refused() {
-        let asked = |rlim_cur, rlim_max, accepted: libc::rlim_t| {
-            let mut asked = Vec::new();
-            raise(&libc::rlimit { rlim_cur, rlim_max }, |wanted| {
-                asked.push(wanted);
-                wanted <= accepted
+    fn open_files_limit_falls_back_if_the_hard_limit_is_rejected() {
+        let attempts = |rlim_cur, rlim_max, accepted: libc::rlim_t| {
+            let mut attempts = Vec::new();
+            raise_soft_limit(&libc::rlimit { rlim_cur, rlim_max }, |soft_limit| {
+                attempts.push(soft_limit);
+                soft_limit <= accepted
             });
-            asked
+            attempts
         };
-        assert_eq!(asked(1024, 524_288, 1 << 20), [524_288]);
-        assert_eq!(asked(256, libc::RLIM_INFINITY, 1 << 20), [libc::RLIM_INFINITY, 10_240]);
+        assert_eq!(attempts(1024, 524_288, 1 << 20), [524_288]);
+        assert_eq!(attempts(256, libc::RLIM_INFINITY, 1 << 20), [libc::RLIM_INFINITY, 10_240]);
         assert_eq!(
-            asked(65_536, libc::RLIM_INFINITY, 1 << 20),
+            attempts(65_536, libc::RLIM_INFINITY, 1 << 20),
             [libc::RLIM_INFINITY],
             "the soft limit is already above the fallback"
         );
-        assert!(asked(4096, 4096, 0).is_empty());
+        assert!(attempts(4096, 4096, 0).is_empty());
     }
 }

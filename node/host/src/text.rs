@@ -11,28 +11,28 @@ use std::path::Path;
 
 /// How to decode input that is not valid UTF-8 or UTF-16.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Legacy {
+pub enum EncodingFallback {
     /// Reject the input, because the file format allows only Unicode.
-    Refused,
+    Reject,
     /// Decode the input as Latin-1, in which each byte is the code point of one character.
     Latin1,
 }
 
 /// The reason why bytes cannot be decoded as text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NoText {
+pub enum TextDecodeError {
     /// The input starts with a UTF-32 byte-order mark.
     #[error("the text is UTF-32; save it as UTF-8")]
     Utf32,
     /// The input starts as UTF-16, but contains an incomplete character.
     #[error("the text is damaged UTF-16: half a character is missing")]
-    BrokenUtf16,
+    InvalidUtf16,
     /// The input is not valid UTF-8. Holds the first invalid byte and its line number, counted from 1.
     #[error(
         "the text is not UTF-8: line {1} has the byte 0x{0:02x}, as Latin-1 and Windows code pages \
          do; save it as UTF-8"
     )]
-    NoUtf8(u8, usize),
+    InvalidUtf8(u8, usize),
     /// The input contains a zero byte, as binary files do. Holds the line number, counted from 1.
     #[error("the text cannot be read: line {0} has a zero byte, as binary files have")]
     Binary(usize),
@@ -44,7 +44,7 @@ pub fn open(path: &Path) -> io::Result<Box<dyn Read + Send>> {
 }
 
 /// Reads a file of at most `bytes_max` bytes as text. The error does not name the file.
-pub fn read_file(path: &Path, bytes_max: usize, legacy: Legacy) -> Result<String, String> {
+pub fn read_file(path: &Path, bytes_max: usize, fallback: EncodingFallback) -> Result<String, String> {
     let file = open(path).map_err(|error| error.to_string())?;
     let mut bytes = Vec::new();
     // The file's reported size cannot enforce the limit, because devices and pipes report none.
@@ -52,41 +52,43 @@ pub fn read_file(path: &Path, bytes_max: usize, legacy: Legacy) -> Result<String
     if bytes.len() > bytes_max {
         return Err(format!("the file is larger than {bytes_max} bytes"));
     }
-    decode(&bytes, legacy).map_err(|error| error.to_string())
+    decode(&bytes, fallback).map_err(|error| error.to_string())
 }
 
 /// Decodes UTF-8 or UTF-16 bytes into a string, without the byte-order mark. `fallback` decides how to treat
 /// invalid UTF-8.
-pub fn decode(bytes: &[u8], legacy: Legacy) -> Result<String, NoText> {
+pub fn decode(bytes: &[u8], fallback: EncodingFallback) -> Result<String, TextDecodeError> {
     if is_utf32(bytes) {
-        return Err(NoText::Utf32);
+        return Err(TextDecodeError::Utf32);
     }
-    let (encoding, mark_bytes) = match Encoding::for_bom(bytes) {
-        Some((encoding, mark_bytes)) => (encoding, mark_bytes),
-        None => (unmarked_utf16(bytes).unwrap_or(UTF_8), 0),
+    let (encoding, bom_bytes) = match Encoding::for_bom(bytes) {
+        Some((encoding, bom_bytes)) => (encoding, bom_bytes),
+        None => (detect_utf16_without_bom(bytes).unwrap_or(UTF_8), 0),
     };
-    let text = &bytes[mark_bytes..];
+    let text = &bytes[bom_bytes..];
     let text = if encoding == UTF_8 {
-        match (std::str::from_utf8(text), legacy) {
+        match (std::str::from_utf8(text), fallback) {
             (Ok(text), _) => text.to_owned(),
-            (Err(_), Legacy::Latin1) if mark_bytes == 0 => encoding_rs::mem::decode_latin1(text).into_owned(),
+            (Err(_), EncodingFallback::Latin1) if bom_bytes == 0 => {
+                encoding_rs::mem::decode_latin1(text).into_owned()
+            }
             (Err(error), _) => {
-                let at = error.valid_up_to();
-                return Err(NoText::NoUtf8(text[at], line_of(text, at)));
+                let position = error.valid_up_to();
+                return Err(TextDecodeError::InvalidUtf8(text[position], line_number_at(text, position)));
             }
         }
     } else {
         let decoded = encoding.decode_without_bom_handling_and_without_replacement(text);
-        decoded.ok_or(NoText::BrokenUtf16)?.into_owned()
+        decoded.ok_or(TextDecodeError::InvalidUtf16)?.into_owned()
     };
     match text.bytes().position(|byte| byte == 0) {
-        Some(at) => Err(NoText::Binary(line_of(text.as_bytes(), at))),
+        Some(position) => Err(TextDecodeError::Binary(line_number_at(text.as_bytes(), position))),
         None => Ok(text),
     }
 }
 
-fn line_of(text: &[u8], at: usize) -> usize {
-    1 + text[..at].iter().filter(|byte| **byte == b'\n').count()
+fn line_number_at(text: &[u8], position: usize) -> usize {
+    1 + text[..position].iter().filter(|byte| **byte == b'\n').count()
 }
 
 /// Whether `bytes` start with a UTF-32 byte-order mark. This check must come first, because the little-endian
@@ -97,14 +99,15 @@ fn is_utf32(bytes: &[u8]) -> bool {
 
 /// Detects UTF-16 without a byte-order mark, and returns its byte order. In UTF-16 every second byte of ASCII
 /// text is zero, whereas text in other encodings has no zero bytes.
-pub fn unmarked_utf16(bytes: &[u8]) -> Option<&'static Encoding> {
-    const LOOKED_AT: usize = 32;
-    let bytes = &bytes[..bytes.len().min(LOOKED_AT) & !1];
+pub fn detect_utf16_without_bom(bytes: &[u8]) -> Option<&'static Encoding> {
+    const SAMPLE_BYTES: usize = 32;
+    let bytes = &bytes[..bytes.len().min(SAMPLE_BYTES) & !1];
     let is_ascii = |byte: u8| matches!(byte, b'\t' | b'\n' | b'\r' | b' '..=b'~');
-    let all = |is: &dyn Fn(&[u8]) -> bool| !bytes.is_empty() && bytes.chunks_exact(2).all(is);
-    if all(&|pair| is_ascii(pair[0]) && pair[1] == 0) {
+    let all_pairs =
+        |predicate: &dyn Fn(&[u8]) -> bool| !bytes.is_empty() && bytes.chunks_exact(2).all(predicate);
+    if all_pairs(&|pair| is_ascii(pair[0]) && pair[1] == 0) {
         Some(UTF_16LE)
-    } else if all(&|pair| pair[0] == 0 && is_ascii(pair[1])) {
+    } else if all_pairs(&|pair| pair[0] == 0 && is_ascii(pair[1])) {
         Some(UTF_16BE)
     } else {
         None
@@ -113,99 +116,103 @@ pub fn unmarked_utf16(bytes: &[u8]) -> Option<&'static Encoding> {
 
 /// A reader that strips a leading byte-order mark, and transcodes the stream to UTF-8 if the mark indicates
 /// UTF-16. All other input passes through unchanged.
-pub struct Unmarked<R> {
+pub struct BomStrippingReader<R> {
     source: R,
-    has_begun: bool,
+    has_checked_bom: bool,
     /// The bytes that were read to detect the byte-order mark and have not been consumed yet.
-    head: Piece,
+    head: ReadBuffer,
     /// The UTF-16 decoder, or `None` if the stream is not UTF-16.
     decoder: Option<Decoder>,
-    decoded: Piece,
+    decoded: ReadBuffer,
     is_at_end: bool,
 }
 
 /// A byte buffer that successive reads consume.
 #[derive(Default)]
-struct Piece {
+struct ReadBuffer {
     bytes: Vec<u8>,
-    from: usize,
+    position: usize,
 }
 
-impl Piece {
+impl ReadBuffer {
     fn new(bytes: Vec<u8>) -> Self {
-        Self { bytes, from: 0 }
+        Self { bytes, position: 0 }
     }
 
     fn is_empty(&self) -> bool {
-        self.from == self.bytes.len()
+        self.position == self.bytes.len()
     }
 
-    fn take(&mut self, out: &mut [u8]) -> usize {
-        let rest = &self.bytes[self.from..];
+    fn read_into(&mut self, out: &mut [u8]) -> usize {
+        let rest = &self.bytes[self.position..];
         let n = rest.len().min(out.len());
         out[..n].copy_from_slice(&rest[..n]);
-        self.from += n;
+        self.position += n;
         n
     }
 }
 
-impl<R: Read> Unmarked<R> {
+impl<R: Read> BomStrippingReader<R> {
     /// Wraps `source`, which must be at the start of its stream.
     pub fn new(source: R) -> Self {
-        let (head, decoded) = (Piece::default(), Piece::default());
-        Self { source, has_begun: false, head, decoder: None, decoded, is_at_end: false }
+        let (head, decoded) = (ReadBuffer::default(), ReadBuffer::default());
+        Self { source, has_checked_bom: false, head, decoder: None, decoded, is_at_end: false }
     }
 
     /// Reads the start of the stream and strips a byte-order mark. Reads again only while the bytes so far
     /// could be an incomplete mark, so that interactive input does not block.
-    fn begin(&mut self) -> io::Result<()> {
-        const MARKS: [&[u8]; 3] = [&[0xef, 0xbb, 0xbf], &[0xff, 0xfe], &[0xfe, 0xff]];
-        self.has_begun = true;
+    fn detect_bom(&mut self) -> io::Result<()> {
+        const BOMS: [&[u8]; 3] = [&[0xef, 0xbb, 0xbf], &[0xff, 0xfe], &[0xfe, 0xff]];
+        self.has_checked_bom = true;
         let mut head = Vec::new();
-        while MARKS.iter().any(|mark| mark.len() > head.len() && mark.starts_with(&head)) {
-            let mut more = vec![0; PIECE_BYTES];
-            let read = read_some(&mut self.source, &mut more)?;
+        while BOMS.iter().any(|mark| mark.len() > head.len() && mark.starts_with(&head)) {
+            let mut more = vec![0; READ_CHUNK_BYTES];
+            let read = read_retrying_interrupts(&mut self.source, &mut more)?;
             if read == 0 {
                 break;
             }
             head.extend_from_slice(&more[..read]);
         }
-        if let Some((encoding, mark_bytes)) = Encoding::for_bom(&head) {
-            head.drain(..mark_bytes);
+        if let Some((encoding, bom_bytes)) = Encoding::for_bom(&head) {
+            head.drain(..bom_bytes);
             self.decoder = (encoding != UTF_8).then(|| encoding.new_decoder_without_bom_handling());
         }
-        self.head = Piece::new(head);
+        self.head = ReadBuffer::new(head);
         Ok(())
     }
 
-    fn read_as_it_is(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        if self.head.is_empty() { read_some(&mut self.source, out) } else { Ok(self.head.take(out)) }
+    fn read_raw(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        if self.head.is_empty() {
+            read_retrying_interrupts(&mut self.source, out)
+        } else {
+            Ok(self.head.read_into(out))
+        }
     }
 
     fn decode_more(&mut self) -> io::Result<()> {
         while self.decoded.is_empty() && !self.is_at_end {
-            let mut piece = vec![0; PIECE_BYTES];
-            let read = self.read_as_it_is(&mut piece)?;
+            let mut chunk = vec![0; READ_CHUNK_BYTES];
+            let read = self.read_raw(&mut chunk)?;
             self.is_at_end = read == 0;
             let Some(decoder) = &mut self.decoder else { return Ok(()) };
-            let room = decoder.max_utf8_buffer_length_without_replacement(read);
-            let mut text = vec![0; room.expect("a chunk is too small to overflow the length")];
+            let capacity = decoder.max_utf8_buffer_length_without_replacement(read);
+            let mut text = vec![0; capacity.expect("a chunk is too small to overflow the length")];
             let (result, _, written) =
-                decoder.decode_to_utf8_without_replacement(&piece[..read], &mut text, self.is_at_end);
+                decoder.decode_to_utf8_without_replacement(&chunk[..read], &mut text, self.is_at_end);
             if result != DecoderResult::InputEmpty {
-                return Err(io::Error::new(io::ErrorKind::InvalidData, NoText::BrokenUtf16));
+                return Err(io::Error::new(io::ErrorKind::InvalidData, TextDecodeError::InvalidUtf16));
             }
             text.truncate(written);
-            self.decoded = Piece::new(text);
+            self.decoded = ReadBuffer::new(text);
         }
         Ok(())
     }
 }
 
 /// The number of bytes to request in one read from the underlying stream.
-const PIECE_BYTES: usize = 64 << 10;
+const READ_CHUNK_BYTES: usize = 64 << 10;
 
-fn read_some(source: &mut impl Read, out: &mut [u8]) -> io::Result<usize> {
+fn read_retrying_interrupts(source: &mut impl Read, out: &mut [u8]) -> io::Result<usize> {
     loop {
         match source.read(out) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -214,22 +221,24 @@ fn read_some(source: &mut impl Read, out: &mut [u8]) -> io::Result<usize> {
     }
 }
 
-impl<R: Read> Read for Unmarked<R> {
+impl<R: Read> Read for BomStrippingReader<R> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        if !self.has_begun {
-            self.begin()?;
+        if !self.has_checked_bom {
+            self.detect_bom()?;
         }
         if self.decoder.is_none() {
-            return self.read_as_it_is(out);
+            return self.read_raw(out);
         }
         self.decode_more()?;
-        Ok(self.decoded.take(out))
+        Ok(self.decoded.read_into(out))
     }
 }
 
-impl<R> fmt::Debug for Unmarked<R> {
+impl<R> fmt::Debug for BomStrippingReader<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Unmarked").field("encoding", &self.decoder.as_ref().map(Decoder::encoding)).finish()
+        f.debug_struct("BomStrippingReader")
+            .field("encoding", &self.decoder.as_ref().map(Decoder::encoding))
+            .finish()
     }
 }
 
@@ -237,67 +246,71 @@ impl<R> fmt::Debug for Unmarked<R> {
 mod tests {
     use super::*;
 
-    fn utf16(text: &str, bytes_of: fn(u16) -> [u8; 2]) -> Vec<u8> {
-        text.encode_utf16().flat_map(bytes_of).collect()
+    fn utf16(text: &str, to_bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
+        text.encode_utf16().flat_map(to_bytes).collect()
     }
 
     #[test]
-    fn text_is_the_same_in_every_encoding() {
+    fn every_encoding_decodes_to_the_same_text() {
         let text = "log.dirs=/données\r\n# 😀\n";
-        let marked = |text: &str| format!("\u{feff}{text}");
+        let with_bom = |text: &str| format!("\u{feff}{text}");
         for bytes in [
             text.as_bytes().to_vec(),
-            marked(text).into_bytes(),
-            utf16(&marked(text), u16::to_le_bytes),
-            utf16(&marked(text), u16::to_be_bytes),
+            with_bom(text).into_bytes(),
+            utf16(&with_bom(text), u16::to_le_bytes),
+            utf16(&with_bom(text), u16::to_be_bytes),
         ] {
-            assert_eq!(decode(&bytes, Legacy::Refused).as_deref(), Ok(text), "{bytes:x?}");
+            assert_eq!(decode(&bytes, EncodingFallback::Reject).as_deref(), Ok(text), "{bytes:x?}");
             let mut read = String::new();
-            Unmarked::new(bytes.as_slice()).read_to_string(&mut read).expect("it is text");
+            BomStrippingReader::new(bytes.as_slice()).read_to_string(&mut read).expect("it is text");
             assert_eq!(read, text, "{bytes:x?}");
         }
-        for bytes_of in [u16::to_le_bytes, u16::to_be_bytes] {
-            let bytes = utf16("{\"bike\":1,\"at\":\"Łódź\"}", bytes_of);
-            assert_eq!(decode(&bytes, Legacy::Refused).as_deref(), Ok("{\"bike\":1,\"at\":\"Łódź\"}"));
+        for to_bytes in [u16::to_le_bytes, u16::to_be_bytes] {
+            let bytes = utf16("{\"bike\":1,\"at\":\"Łódź\"}", to_bytes);
+            assert_eq!(
+                decode(&bytes, EncodingFallback::Reject).as_deref(),
+                Ok("{\"bike\":1,\"at\":\"Łódź\"}")
+            );
         }
-        assert_eq!(decode(b"", Legacy::Refused).as_deref(), Ok(""));
+        assert_eq!(decode(b"", EncodingFallback::Reject).as_deref(), Ok(""));
     }
 
     #[test]
-    fn latin_1_is_read_where_the_format_has_it() {
+    fn latin_1_is_decoded_only_if_the_fallback_allows_it() {
         let bytes = b"# caf\xe9\na=1\n";
-        assert_eq!(decode(bytes, Legacy::Latin1).as_deref(), Ok("# café\na=1\n"));
-        let refused = decode(b"{}\n\xe9", Legacy::Refused).expect_err("the input is not UTF-8");
-        assert_eq!(refused, NoText::NoUtf8(0xe9, 2));
-        assert!(decode(b"\xef\xbb\xbf\xe9", Legacy::Latin1).is_err(), "the BOM declares UTF-8");
+        assert_eq!(decode(bytes, EncodingFallback::Latin1).as_deref(), Ok("# café\na=1\n"));
+        let error = decode(b"{}\n\xe9", EncodingFallback::Reject).expect_err("the input is not UTF-8");
+        assert_eq!(error, TextDecodeError::InvalidUtf8(0xe9, 2));
+        assert!(decode(b"\xef\xbb\xbf\xe9", EncodingFallback::Latin1).is_err(), "the BOM declares UTF-8");
     }
 
     #[test]
-    fn what_is_no_text_is_refused_with_what_it_is() {
-        for (bytes, refused) in [
-            (&b"\xff\xfe\0\0a\0\0\0"[..], NoText::Utf32),
-            (b"\xff\xfea\0b", NoText::BrokenUtf16),
-            (b"\xff\xfe\x3d\xd8a\0", NoText::BrokenUtf16),
-            (b"\x7fELF\n\x02\0\x01", NoText::Binary(2)),
+    fn invalid_text_is_rejected_with_a_specific_error() {
+        for (bytes, error) in [
+            (&b"\xff\xfe\0\0a\0\0\0"[..], TextDecodeError::Utf32),
+            (b"\xff\xfea\0b", TextDecodeError::InvalidUtf16),
+            (b"\xff\xfe\x3d\xd8a\0", TextDecodeError::InvalidUtf16),
+            (b"\x7fELF\n\x02\0\x01", TextDecodeError::Binary(2)),
         ] {
-            assert_eq!(decode(bytes, Legacy::Latin1), Err(refused), "{bytes:x?}");
+            assert_eq!(decode(bytes, EncodingFallback::Latin1), Err(error), "{bytes:x?}");
         }
-        let broken = Unmarked::new(&b"\xff\xfea\0b"[..]).read_to_end(&mut Vec::new());
+        let broken = BomStrippingReader::new(&b"\xff\xfea\0b"[..]).read_to_end(&mut Vec::new());
         assert!(broken.expect_err("half a character").to_string().contains("UTF-16"));
     }
 
     #[test]
-    fn bytes_without_a_mark_pass_a_stream_as_they_are() {
+    fn stream_without_bom_passes_through_unchanged() {
         for bytes in [&b"\xef\xbbx\0\xff"[..], b"\xff", b"", b"a\r\n\xfe\xff"] {
             let mut read = Vec::new();
-            Unmarked::new(bytes).read_to_end(&mut read).expect("all of it is read");
+            BomStrippingReader::new(bytes).read_to_end(&mut read).expect("all of it is read");
             assert_eq!(read, bytes);
         }
     }
 
     #[test]
-    fn an_endless_file_is_refused() {
-        let error = read_file(Path::new("/dev/zero"), 1000, Legacy::Latin1).expect_err("it has no end");
+    fn endless_file_is_rejected() {
+        let error =
+            read_file(Path::new("/dev/zero"), 1000, EncodingFallback::Latin1).expect_err("it has no end");
         assert!(error.contains("larger than 1000 bytes"), "{error}");
     }
 }

@@ -1,17 +1,19 @@
 //! Executes the commands of `highwater mirror` on the active controller.
 
-use crate::groups::{self, Held, Unheld};
-use crate::jobs::Place;
-use crate::syncing::{self, Round};
-use crate::{Mirrors, Running, not_controller, schemas};
+use crate::groups::{self, TargetGroups, TargetGroupsError};
+use crate::jobs::JobPriority;
+use crate::syncing::{self, SyncRoundKind};
+use crate::{MirrorRun, MirrorService, not_controller, schemas};
 use bytes::Bytes;
 use highwater_core::sorted::SortedSet;
 use highwater_mirror::copy::check_cluster;
 use highwater_mirror::error::SourceError;
-use highwater_mirror::message::{Answer, Command, Refusal, Scope, decode, encode};
-use highwater_mirror::offsets::Here;
-use highwater_mirror::plan::{self, Truncation};
-use highwater_mirror::status::{Failure, MirrorStatus};
+use highwater_mirror::message::{
+    MirrorControlReply, MirrorControlRequest, MirrorRejection, MirrorScope, decode, encode,
+};
+use highwater_mirror::offsets::TargetOffsets;
+use highwater_mirror::plan::{self, TruncationContext};
+use highwater_mirror::status::{MirrorStatus, OngoingFailure};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::MirrorResponse;
 use std::sync::Arc;
@@ -21,194 +23,231 @@ use tokio::time::Instant;
 /// topic names.
 const COMMAND_BYTES_MAX: usize = 4 << 20;
 /// The maximum size of an encoded read-only command, which contains at most one mirror name.
-const ASKING_BYTES_MAX: usize = 64 << 10;
+const QUERY_BYTES_MAX: usize = 64 << 10;
 /// The maximum number of mirror commands that a node executes concurrently. Each command may send requests to
 /// all brokers and to the source.
 pub(crate) const COMMANDS_MAX: usize = 16;
 /// The maximum number of notes in the reply to one command. Further notes are only counted.
 const SENTENCES_MAX: usize = 100;
 
-impl Mirrors {
+impl MirrorService {
     /// Whether the encoded command is read-only. Returns false for a command that changes something or cannot
     /// be decoded.
-    pub fn only_asks(command: &[u8]) -> bool {
-        command.len() <= ASKING_BYTES_MAX
+    pub fn is_read_only(command: &[u8]) -> bool {
+        command.len() <= QUERY_BYTES_MAX
             && matches!(
                 decode(command),
-                Some(Command::Status { .. } | Command::Describe { .. } | Command::Compare { .. })
+                Some(
+                    MirrorControlRequest::Status { .. }
+                        | MirrorControlRequest::Describe { .. }
+                        | MirrorControlRequest::Compare { .. }
+                )
             )
     }
 
     /// Executes an encoded command in the background, and passes the response to `on_response`. The caller must
     /// have authorized the command.
-    pub fn serve(self: &Arc<Self>, command: Bytes, then: Box<dyn FnOnce(MirrorResponse) + Send>) {
-        let Ok(permit) = self.commands.clone().try_acquire_owned() else {
-            let why = "The controller is busy with other commands about mirrors.".to_owned();
-            return then(MirrorResponse::refused(ErrorCode::RequestTimedOut, why));
+    pub fn serve(self: &Arc<Self>, command: Bytes, on_response: Box<dyn FnOnce(MirrorResponse) + Send>) {
+        let Ok(permit) = self.command_permits.clone().try_acquire_owned() else {
+            let reason = "The controller is busy with other commands about mirrors.".to_owned();
+            return on_response(MirrorResponse::refused(ErrorCode::RequestTimedOut, reason));
         };
-        let me = self.clone();
+        let this = self.clone();
         self.runtime.spawn(async move {
-            let answer =
+            let reply =
                 match Some(&command).filter(|it| it.len() <= COMMAND_BYTES_MAX).and_then(|it| decode(it)) {
-                    Some(decoded) => me.carry_out(decoded, command).await,
-                    None => Err(Refusal::invalid(
+                    Some(decoded) => this.execute(decoded, command).await,
+                    None => Err(MirrorRejection::invalid(
                         "The request cannot be read: run the command of the same release as the nodes.",
                     )),
                 };
             drop(permit);
-            then(match answer {
-                Ok(answer) => {
-                    MirrorResponse { error_code: ErrorCode::None, answer: encode(&shortened(answer)) }
+            on_response(match reply {
+                Ok(reply) => {
+                    MirrorResponse { error_code: ErrorCode::None, answer: encode(&truncate_reply(reply)) }
                 }
-                Err(Refusal { code, message }) => MirrorResponse::refused(code, message),
+                Err(MirrorRejection { code, message }) => MirrorResponse::refused(code, message),
             });
         });
     }
 
     /// Executes a decoded command. A command that reads the source runs as a job, and its encoded `bytes` are
     /// the key by which a retry finds that job.
-    async fn carry_out(self: &Arc<Self>, command: Command, bytes: Bytes) -> Result<Answer, Refusal> {
-        let (me, jobs) = (self.clone(), &self.jobs);
+    async fn execute(
+        self: &Arc<Self>,
+        command: MirrorControlRequest,
+        bytes: Bytes,
+    ) -> Result<MirrorControlReply, MirrorRejection> {
+        let (this, jobs) = (self.clone(), &self.jobs);
         match command {
-            Command::Status { name } => self.statuses(name).await.map(Answer::Status),
-            Command::Describe { name } => self.statuses(name).await.map(described),
-            Command::Pause(scope) => self.commit(|image| plan::pause(image, &scope)).await.map(Answer::Done),
-            Command::Promote { scope, fences } => {
-                self.promote(&self.started(&scope.mirror)?, &scope, fences).await
+            MirrorControlRequest::Status { name } => {
+                self.statuses(name).await.map(MirrorControlReply::Status)
             }
-            Command::Failover(scope) => self.fail_over(&*self.started(&scope.mirror)?, &scope).await,
-            Command::Delete { name, deletes_topics } => {
-                self.commit(|image| plan::delete(image, &name, deletes_topics)).await.map(Answer::Done)
+            MirrorControlRequest::Describe { name } => self.statuses(name).await.map(describe_reply),
+            MirrorControlRequest::Pause(scope) => {
+                self.commit(|image| plan::pause(image, &scope)).await.map(MirrorControlReply::Done)
             }
-            Command::AcceptMissed(scope) => {
-                let reports = self.reports(&scope.mirror).await;
-                self.commit(|image| plan::accept_missed(image, &scope, &reports)).await.map(Answer::Done)
+            MirrorControlRequest::Promote { scope, fence_source } => {
+                self.promote(&self.current_run(&scope.mirror)?, &scope, fence_source).await
             }
-            Command::Create { name, mirror } => {
-                jobs.join(bytes, Place::Any, me.create(name, *mirror, None)).await
+            MirrorControlRequest::Failover(scope) => {
+                self.fail_over(&*self.current_run(&scope.mirror)?, &scope).await
             }
-            Command::Define { name, mirror, options } => {
-                jobs.join(bytes, Place::Any, me.create(name, *mirror, Some(*options))).await
+            MirrorControlRequest::Delete { name, delete_topics } => self
+                .commit(|image| plan::delete(image, &name, delete_topics))
+                .await
+                .map(MirrorControlReply::Done),
+            MirrorControlRequest::AcceptMissed(scope) => {
+                let reports = self.collect_reports(&scope.mirror).await;
+                self.commit(|image| plan::accept_missed(image, &scope, &reports))
+                    .await
+                    .map(MirrorControlReply::Done)
             }
-            Command::Preview { mirror, options, catalog } => {
-                jobs.join(bytes, Place::Any, me.preview(*mirror, *options, *catalog)).await
+            MirrorControlRequest::Create { name, mirror } => {
+                jobs.join(bytes, JobPriority::Normal, this.create(name, *mirror, None)).await
             }
-            Command::Resume { scope, truncates } => {
-                jobs.join(bytes, Place::Any, me.resume(scope, truncates)).await
+            MirrorControlRequest::Define { name, mirror, options } => {
+                jobs.join(bytes, JobPriority::Normal, this.create(name, *mirror, Some(*options))).await
             }
-            Command::Compare { name, .. } => jobs.join(bytes, Place::Spare, me.compare(name)).await,
-            Command::Attach { mirror, groups, executes } => {
-                let run = self.started(&mirror)?;
-                jobs.join(bytes, Place::Any, async move { me.attach(&run, &groups, executes).await }).await
+            MirrorControlRequest::Preview { mirror, options, catalog } => {
+                jobs.join(bytes, JobPriority::Normal, this.preview(*mirror, *options, *catalog)).await
+            }
+            MirrorControlRequest::Resume { scope, truncate: should_truncate } => {
+                jobs.join(bytes, JobPriority::Normal, this.resume(scope, should_truncate)).await
+            }
+            MirrorControlRequest::Compare { name, .. } => {
+                jobs.join(bytes, JobPriority::Low, this.compare(name)).await
+            }
+            MirrorControlRequest::Attach { mirror, groups, execute } => {
+                let run = self.current_run(&mirror)?;
+                jobs.join(
+                    bytes,
+                    JobPriority::Normal,
+                    async move { this.attach(&run, &groups, execute).await },
+                )
+                .await
             }
         }
     }
 
     /// Returns the run of the named mirror. Fails if the mirror does not exist, and fails retriably if its
     /// tasks do not use its current definition yet.
-    fn started(&self, name: &str) -> Result<Arc<Running>, Refusal> {
+    fn current_run(&self, name: &str) -> Result<Arc<MirrorRun>, MirrorRejection> {
         let image = self.host.image();
-        plan::mirror_of(&image, name)?;
-        self.run_of(name)
+        plan::find_mirror(&image, name)?;
+        self.find_run(name)
             .filter(|run| run.is_current(&image))
-            .ok_or_else(|| Refusal::for_now("The mirror is starting."))
+            .ok_or_else(|| MirrorRejection::retriable("The mirror is starting."))
     }
 
-    async fn compare(self: Arc<Self>, name: String) -> Result<Answer, Refusal> {
-        let (run, begun) = (self.started(&name)?, Instant::now());
-        let failure = syncing::round(&self, &run, Round::Complete).await.err();
+    async fn compare(self: Arc<Self>, name: String) -> Result<MirrorControlReply, MirrorRejection> {
+        let (run, started_at) = (self.current_run(&name)?, Instant::now());
+        let failure = syncing::round(&self, &run, SyncRoundKind::Complete).await.err();
         if failure.is_none()
             && let Some(copier) = self.schema_copier(&run)
         {
-            schemas::compare_since(&self, &copier, begun).await;
+            schemas::wait_for_copy_after(&self, &copier, started_at).await;
         }
         if !self.host.is_active_controller() {
             return Err(not_controller());
         }
-        if !self.started(&name).is_ok_and(|now| Arc::ptr_eq(&now, &run)) {
-            return Err(Refusal::for_now("The mirror has changed meanwhile."));
+        if !self.current_run(&name).is_ok_and(|latest| Arc::ptr_eq(&latest, &run)) {
+            return Err(MirrorRejection::retriable("The mirror has changed meanwhile."));
         }
         let mut statuses = self.statuses(Some(name)).await?;
-        for (status, why) in statuses.iter_mut().zip(failure) {
+        for (status, error) in statuses.iter_mut().zip(failure) {
             // A regular round of a paused mirror may have cleared the failure since, without reading the
             // source.
-            status.trouble.get_or_insert(Failure { since: status.now, why: why.to_string() });
+            status
+                .sync_failure
+                .get_or_insert(OngoingFailure { since: status.now, reason: error.to_string() });
         }
-        Ok(described(statuses))
+        Ok(describe_reply(statuses))
     }
 
-    async fn statuses(self: &Arc<Self>, name: Option<String>) -> Result<Vec<MirrorStatus>, Refusal> {
+    async fn statuses(self: &Arc<Self>, name: Option<String>) -> Result<Vec<MirrorStatus>, MirrorRejection> {
         // Committing an empty plan waits until all earlier plans are committed.
         let names = self.commit(|image| match name {
-            Some(name) => plan::mirror_of(image, &name).map(|_| (Vec::new(), vec![name.clone()])),
+            Some(name) => plan::find_mirror(image, &name).map(|_| (Vec::new(), vec![name.clone()])),
             None => Ok((Vec::new(), image.mirrors().iter().map(|(name, _)| name.to_owned()).collect())),
         });
-        let mut asking = Vec::new();
+        let mut tasks = Vec::new();
         for name in names.await? {
-            let me = self.clone();
-            asking.push(tokio::spawn(async move {
-                let reports = me.reports(&name).await;
-                me.status(&me.host.image(), &name, &reports)
+            let this = self.clone();
+            tasks.push(tokio::spawn(async move {
+                let reports = this.collect_reports(&name).await;
+                this.status(&this.host.image(), &name, &reports)
             }));
         }
         let mut statuses = Vec::new();
-        for task in asking {
+        for task in tasks {
             statuses.extend(task.await.ok().flatten());
         }
         Ok(statuses)
     }
 
-    async fn resume(self: Arc<Self>, scope: Scope, truncates: bool) -> Result<Answer, Refusal> {
-        let (run, scope) = (self.started(&scope.mirror)?, &scope);
+    async fn resume(
+        self: Arc<Self>,
+        scope: MirrorScope,
+        should_truncate: bool,
+    ) -> Result<MirrorControlReply, MirrorRejection> {
+        let (run, scope) = (self.current_run(&scope.mirror)?, &scope);
         let mut catalog = None;
-        if truncates {
+        if should_truncate {
             // Truncate only if the source is available to copy the records again.
             let read = async {
                 let (source, selection) = run.source()?;
                 let image = self.host.image();
                 let copies = SortedSet::from_iter(
-                    plan::members(&image, &run.name).iter().map(|(it, _)| it.name.to_string()),
+                    plan::mirrored_topics(&image, &run.name).iter().map(|(it, _)| it.name.to_string()),
                 );
                 let catalog = source.topics(selection, &copies).await?;
                 check_cluster(&run.mirror.cluster_id, &catalog.cluster_id)?;
                 Ok::<_, SourceError>(catalog)
             };
-            catalog = Some(
-                read.await.map_err(|why| Refusal::invalid(format!("The source cannot be read: {why}")))?,
-            );
+            catalog =
+                Some(read.await.map_err(|error| {
+                    MirrorRejection::invalid(format!("The source cannot be read: {error}"))
+                })?);
         }
         // Lock out sync rounds, because a round in progress would overwrite the new offset conflicts.
-        let _turn = if truncates { Some(run.syncing.turn.lock().await) } else { None };
-        let held = if truncates { groups::held(&self, &run.name).await } else { Ok(Held::new()) };
-        if matches!(held, Err(Unheld::Coordinator(_))) {
-            return Err(Refusal::for_now("A coordinator of groups does not answer."));
+        let _round_guard = if should_truncate { Some(run.syncing.round_state.lock().await) } else { None };
+        let target_groups = if should_truncate {
+            groups::read_target_groups(&self, &run.name).await
+        } else {
+            Ok(TargetGroups::new())
+        };
+        if matches!(target_groups, Err(TargetGroupsError::Coordinator(_))) {
+            return Err(MirrorRejection::retriable("A coordinator of groups does not answer."));
         }
-        let held = held.unwrap_or_default();
-        let reports = self.reports(&scope.mirror).await;
-        let cut = catalog.as_ref().map(|catalog| Truncation { catalog, now: self.host.now().wall });
+        let target_groups = target_groups.unwrap_or_default();
+        let reports = self.collect_reports(&scope.mirror).await;
+        let truncation =
+            catalog.as_ref().map(|catalog| TruncationContext { catalog, now: self.host.now().wall });
         let notes = self.commit(|image| {
-            let (mut records, mut notes) = plan::resume(image, scope, &reports, cut)?;
-            let here = Here { image, mirror: &run.name, reports: &reports, held: &held };
-            notes.extend(plan::doubt_truncated_groups(here, &mut records));
+            let (mut records, mut notes) = plan::resume(image, scope, &reports, truncation)?;
+            let target =
+                TargetOffsets { image, mirror: &run.name, reports: &reports, groups: &target_groups };
+            notes.extend(plan::record_truncation_conflicts(target, &mut records));
             Ok((records, notes))
         });
         let notes = notes.await?;
         for note in notes.iter().take(SENTENCES_MAX) {
             tracing::info!(mirror = scope.mirror, "resumed: {note}");
         }
-        Ok(Answer::Done(notes))
+        Ok(MirrorControlReply::Done(notes))
     }
 }
 
-fn described(statuses: Vec<MirrorStatus>) -> Answer {
-    let apart = |mut status: MirrorStatus| {
+fn describe_reply(statuses: Vec<MirrorStatus>) -> MirrorControlReply {
+    let split_details = |mut status: MirrorStatus| {
         let details = std::mem::take(&mut status.details);
         (status, details)
     };
-    Answer::Described(statuses.into_iter().map(apart).collect())
+    MirrorControlReply::Described(statuses.into_iter().map(split_details).collect())
 }
 
-pub(crate) fn first_sentences(mut sentences: Vec<String>) -> Vec<String> {
+pub(crate) fn truncate_sentences(mut sentences: Vec<String>) -> Vec<String> {
     if sentences.len() > SENTENCES_MAX {
         let more = sentences.split_off(SENTENCES_MAX).len();
         sentences.push(format!("There are {more} more."));
@@ -216,10 +255,10 @@ pub(crate) fn first_sentences(mut sentences: Vec<String>) -> Vec<String> {
     sentences
 }
 
-fn shortened(answer: Answer) -> Answer {
-    match answer {
-        Answer::Done(notes) => Answer::Done(first_sentences(notes)),
-        Answer::Waiting(waits) => Answer::Waiting(first_sentences(waits)),
+fn truncate_reply(reply: MirrorControlReply) -> MirrorControlReply {
+    match reply {
+        MirrorControlReply::Done(notes) => MirrorControlReply::Done(truncate_sentences(notes)),
+        MirrorControlReply::Waiting(waits) => MirrorControlReply::Waiting(truncate_sentences(waits)),
         other => other,
     }
 }

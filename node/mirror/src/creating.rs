@@ -1,23 +1,23 @@
 //! Handles `highwater mirror create`, and the preview that `highwater mirror check` requests, on the active
 //! controller.
 
-use crate::commands::first_sentences;
-use crate::source::Source;
-use crate::{Mirrors, not_controller, syncing};
+use crate::commands::truncate_sentences;
+use crate::source::SourceClient;
+use crate::{MirrorService, not_controller, syncing};
 use highwater_core::metadata::{MetadataImage, Mirror, MirrorOptions};
-use highwater_mirror::catalog::Catalog;
+use highwater_mirror::catalog::SourceCatalog;
 use highwater_mirror::error::SourceError;
-use highwater_mirror::finding::{Verdict, sentences};
-use highwater_mirror::message::{Answer, Refusal, open_client};
+use highwater_mirror::finding::{FindingVerdict, format_findings};
+use highwater_mirror::message::{MirrorControlReply, MirrorRejection, decode_client_settings};
 use highwater_mirror::plan;
-use highwater_mirror::selection::{Choice, Selection};
+use highwater_mirror::selection::{MirrorSelection, TopicDecision};
 use std::sync::Arc;
 
 /// The placeholder name of the mirror in a preview. It appears in the commands that the preview's findings
 /// suggest.
 const PREVIEW_NAME: &str = "NAME";
 
-impl Mirrors {
+impl MirrorService {
     /// Creates a mirror, or updates an existing one. If `options` is `None`, the mirror retains its current
     /// options.
     pub(crate) async fn create(
@@ -25,16 +25,16 @@ impl Mirrors {
         name: String,
         mut mirror: Mirror,
         options: Option<MirrorOptions>,
-    ) -> Result<Answer, Refusal> {
+    ) -> Result<MirrorControlReply, MirrorRejection> {
         let (image, name) = (self.host.image(), &name);
         let options = options.unwrap_or_else(|| (*image.mirrors().options(name)).clone());
         (mirror.cluster_id, mirror.is_paused) = (String::new(), false);
-        if let Some(known) = image.mirrors().get(name) {
-            keep_credentials(known, &mut mirror);
+        if let Some(existing) = image.mirrors().get(name) {
+            inherit_credentials(existing, &mut mirror);
         }
         plan::check_definition(&image, name, &mirror)?;
         plan::set_options(&image, self.context(), name, &options)?;
-        let selection = Selection::of(&mirror, &options)?;
+        let selection = MirrorSelection::compile(&mirror, &options)?;
         let catalog = self.read_new_source(&image, name, &mirror, &selection).await?;
         mirror.cluster_id.clone_from(&catalog.cluster_id);
 
@@ -57,9 +57,9 @@ impl Mirrors {
         }
         // The sync task would also apply the catalog, but applying it here ensures that the topics exist when
         // the command returns.
-        let findings = syncing::follow(&self, name, &catalog).await.map_err(|_| not_controller())?;
-        notes.extend(sentences(&findings, |verdict| verdict > Verdict::Excluded));
-        Ok(Answer::Done(notes))
+        let findings = syncing::apply_catalog(&self, name, &catalog).await.map_err(|_| not_controller())?;
+        notes.extend(format_findings(&findings, |verdict| verdict > FindingVerdict::Excluded));
+        Ok(MirrorControlReply::Done(notes))
     }
 
     /// Reads the source's catalog for a new or changed mirror. Rejects a source that is unreadable, is this
@@ -69,56 +69,68 @@ impl Mirrors {
         image: &MetadataImage,
         name: &str,
         mirror: &Mirror,
-        selection: &Selection,
-    ) -> Result<Catalog, Refusal> {
+        selection: &MirrorSelection,
+    ) -> Result<SourceCatalog, MirrorRejection> {
         let node = self.host.id();
-        let unreadable =
-            |why: SourceError| Refusal::invalid(format!("Node {node} cannot read the source: {why}"));
-        let source = self.open(mirror).map_err(|why| Refusal::invalid(why.to_string()))?;
-        let catalog = source.catalog(selection, &syncing::copies(image, name)).await.map_err(unreadable)?;
+        let unreadable = |error: SourceError| {
+            MirrorRejection::invalid(format!("Node {node} cannot read the source: {error}"))
+        };
+        let source =
+            self.create_source_client(mirror).map_err(|error| MirrorRejection::invalid(error.to_string()))?;
+        let catalog =
+            source.catalog(selection, &syncing::copied_topics(image, name)).await.map_err(unreadable)?;
         if self.is_this_cluster(&source, &catalog.cluster_id) {
-            return Err(Refusal::invalid(format!(
+            return Err(MirrorRejection::invalid(format!(
                 "{} is this cluster itself. --from names the source, and --bootstrap the cluster that gets the copy.",
                 mirror.bootstrap
             )));
         }
-        if !catalog.missing_rights.is_empty() {
-            return Err(Refusal::invalid(
-                first_sentences(sentences(&catalog.missing_rights, |_| true)).join("\n"),
+        if !catalog.missing_permissions.is_empty() {
+            return Err(MirrorRejection::invalid(
+                truncate_sentences(format_findings(&catalog.missing_permissions, |_| true)).join("\n"),
             ));
         }
         let checked = self.check_registry(mirror).await;
-        checked.map_err(|why| {
-            Refusal::invalid(format!("Node {node} cannot read the source's schema registry: {why}"))
+        checked.map_err(|error| {
+            MirrorRejection::invalid(format!("Node {node} cannot read the source's schema registry: {error}"))
         })?;
         Ok(catalog)
     }
 
     /// Whether the source is this cluster itself. Compares broker addresses as well as the cluster id, because
     /// two clusters started from the same compose file have the same id.
-    fn is_this_cluster(&self, source: &Source, cluster_id: &str) -> bool {
-        let (image, theirs) = (self.host.image(), source.cluster().brokers());
-        let mut ours = image.brokers().flat_map(|(_, registration)| &registration.endpoints);
+    fn is_this_cluster(&self, source: &SourceClient, cluster_id: &str) -> bool {
+        let (image, source_brokers) = (self.host.image(), source.cluster().brokers());
+        let mut target_endpoints = image.brokers().flat_map(|(_, registration)| &registration.endpoints);
         image.cluster_id() == Some(cluster_id)
-            && ours.any(|our| theirs.values().any(|their| their.host == our.host && their.port == our.port))
+            && target_endpoints.any(|endpoint| {
+                source_brokers
+                    .values()
+                    .any(|broker| broker.host == endpoint.host && broker.port == endpoint.port)
+            })
     }
 
     /// Returns notes that tell the operator what happens to the topics and groups that the mirror already
     /// copies, but that the new selection excludes.
-    fn narrowing_notes(&self, image: &MetadataImage, name: &str, selection: &Selection) -> Vec<String> {
-        let topics = syncing::copies(image, name).into_iter();
-        let topics =
-            Vec::from_iter(topics.filter(|topic| selection.choice(topic, false) == Choice::Excluded));
-        let mut groups =
-            self.run_of(name).map(|run| run.syncing.seen.lock().copied_groups.clone()).unwrap_or_default();
-        groups.retain(|group| !selection.has_group(group));
-        let of_topics = format!(
-            "These topics go on being copied until they are promoted or deleted here: {}.",
-            plan::listed(&topics)
+    fn narrowing_notes(&self, image: &MetadataImage, name: &str, selection: &MirrorSelection) -> Vec<String> {
+        let topics = syncing::copied_topics(image, name).into_iter();
+        let topics = Vec::from_iter(
+            topics.filter(|topic| selection.decide_topic(topic, false) == TopicDecision::Excluded),
         );
-        let of_groups =
-            format!("The offsets of these groups no longer follow the source: {}.", plan::listed(&groups));
-        [(!topics.is_empty()).then_some(of_topics), (!groups.is_empty()).then_some(of_groups)]
+        let mut groups = self
+            .find_run(name)
+            .map(|run| run.syncing.last_round.lock().copied_groups.clone())
+            .unwrap_or_default();
+        groups.retain(|group| !selection.is_group_selected(group));
+        let topics_note = format!(
+            "These topics go on being copied until they are promoted or deleted here: {}.",
+            plan::format_name_list(&topics)
+        );
+        let groups_note = format!(
+            "The offsets of these groups no longer follow the source: {}.",
+            plan::format_name_list(&groups)
+        );
+        [(!topics.is_empty()).then_some(topics_note), (!groups.is_empty()).then_some(groups_note)]
             .into_iter()
             .flatten()
             .collect()
@@ -130,8 +142,8 @@ impl Mirrors {
         self: Arc<Self>,
         mirror: Mirror,
         options: MirrorOptions,
-        catalog: Catalog,
-    ) -> Result<Answer, Refusal> {
+        catalog: SourceCatalog,
+    ) -> Result<MirrorControlReply, MirrorRejection> {
         let mut image = (*self.host.image()).clone();
         let mirror = Mirror { cluster_id: catalog.cluster_id.clone(), is_paused: false, ..mirror };
         let (mut records, _) = plan::create(&image, PREVIEW_NAME, &mirror)?;
@@ -139,9 +151,9 @@ impl Mirrors {
         loop {
             image = image.replayed(&records);
             let findings;
-            (records, findings) = self.plan_following(&image, PREVIEW_NAME, &catalog);
+            (records, findings) = self.plan_catalog_changes(&image, PREVIEW_NAME, &catalog);
             if records.is_empty() {
-                return Ok(Answer::Found(findings));
+                return Ok(MirrorControlReply::Findings(findings));
             }
             tokio::task::yield_now().await;
         }
@@ -150,10 +162,11 @@ impl Mirrors {
 
 /// Copies the existing client settings into `requested` if the command has no `--source-config`. Does so only
 /// if the broker and registry addresses are unchanged, so that the secrets are never sent to another address.
-fn keep_credentials(known: &Mirror, wanted: &mut Mirror) {
-    let has_no_settings = open_client(&wanted.client).is_some_and(|settings| settings.is_empty());
-    let has_same_registry = wanted.schemas_url.is_none() || wanted.schemas_url == known.schemas_url;
-    if has_no_settings && wanted.bootstrap == known.bootstrap && has_same_registry {
-        wanted.client = known.client.clone();
+fn inherit_credentials(existing: &Mirror, requested: &mut Mirror) {
+    let has_no_settings =
+        decode_client_settings(&requested.client).is_some_and(|settings| settings.is_empty());
+    let has_same_registry = requested.schemas_url.is_none() || requested.schemas_url == existing.schemas_url;
+    if has_no_settings && requested.bootstrap == existing.bootstrap && has_same_registry {
+        requested.client = existing.client.clone();
     }
 }

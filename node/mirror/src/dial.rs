@@ -18,16 +18,16 @@ trait AnyStream: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<S: Stream> AnyStream for S {}
 
-type Dialing<'a> = Pin<Box<dyn Future<Output = io::Result<SourceStream>> + Send + 'a>>;
+type DialFuture<'a> = Pin<Box<dyn Future<Output = io::Result<SourceStream>> + Send + 'a>>;
 
 trait AnyDial: Send + Sync {
-    fn dial_any<'a>(&'a self, host: &'a str, port: u16) -> Dialing<'a>;
+    fn dial_any<'a>(&'a self, host: &'a str, port: u16) -> DialFuture<'a>;
 
     fn login_any(&self) -> Option<&Login>;
 }
 
 impl<D: Dial> AnyDial for D {
-    fn dial_any<'a>(&'a self, host: &'a str, port: u16) -> Dialing<'a> {
+    fn dial_any<'a>(&'a self, host: &'a str, port: u16) -> DialFuture<'a> {
         Box::pin(async move { Ok(SourceStream(Box::new(self.dial(host, port).await?))) })
     }
 

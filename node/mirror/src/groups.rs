@@ -1,55 +1,61 @@
 //! Copies the committed offsets of the source's groups to the target's group coordinators. Runs on the active
 //! controller.
 
-use crate::syncing::Memory;
-use crate::{Mirrors, Running, interrupted};
-use highwater_core::coordinator::group::{HeldGroup, REMOVED_OFFSET};
-use highwater_core::coordinator::internal_topics::{CoordinatorTopic, OFFSETS, SHARE_STATE, TopicSettings};
+use crate::syncing::SyncRoundState;
+use crate::{MirrorRun, MirrorService, commit_error};
+use highwater_core::coordinator::group::{MirroredGroupStatus, REMOVED_OFFSET};
+use highwater_core::coordinator::internal_topics::{
+    CoordinatorTopic, InternalTopicSettings, OFFSETS, SHARE_STATE,
+};
 use highwater_core::ids::{BrokerId, TopicId, TopicPartition};
 use highwater_core::metadata::{Controller, MirrorRecord, Record};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_mirror::error::SourceError;
-use highwater_mirror::finding::{Finding, Verdict};
+use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
 use highwater_mirror::message::{
-    Answer, AttachedOffset, GroupOffsets, GroupOutcome, Question, Refusal, Reply,
+    AttachedOffset, GroupCommitOutcome, GroupOffsets, MirrorBrokerReply, MirrorBrokerRequest,
+    MirrorControlReply, MirrorRejection,
 };
-use highwater_mirror::offsets::{Compared, Here, Movements, SourceGroup};
+use highwater_mirror::offsets::{GroupOffsetTracker, OffsetComparison, SourceGroup, TargetOffsets};
 use highwater_mirror::plan;
-use highwater_mirror::selection::Selection;
-use highwater_mirror::status::Reports;
+use highwater_mirror::selection::MirrorSelection;
+use highwater_mirror::status::PartitionReports;
 use highwater_protocol::ErrorCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-const COMMIT_TIME_MAX: Duration = Duration::from_secs(3);
+const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The approximate maximum size of the offsets in one commit. A coordinator writes a commit as one batch, so
 /// the offsets of a large group are split into parts.
 const PART_BYTES_MAX: usize = 256 << 10;
 /// The estimated size of an offset record without its group id and metadata string. The topic name accounts for
 /// most of it.
-const RECORD_BYTES: usize = 350;
+const RECORD_OVERHEAD_BYTES: usize = 350;
 
 /// The offsets and activity of the target cluster's groups in a mirror's topics, by group id.
-pub(crate) type Held = SortedMap<String, HeldGroup>;
+pub(crate) type TargetGroups = SortedMap<String, MirroredGroupStatus>;
 
 /// The reason why the target cluster's group offsets could not be read. The mirror then sends all source
 /// offsets, and the coordinators' replies show which groups are active on the target.
-pub(crate) enum Unheld {
+pub(crate) enum TargetGroupsError {
     /// The cluster's feature level is too low: brokers of an earlier release would not reply to the query.
-    Level,
+    FeatureLevelTooLow,
     /// A group coordinator was unavailable, timed out or replied with this error.
     Coordinator(ErrorCode),
 }
 
 /// Queries all of the target's group coordinators for their groups' offsets in the mirror's topics. The query
 /// also prevents the copied offsets from expiring.
-pub(crate) async fn held(mirrors: &Arc<Mirrors>, name: &str) -> Result<Held, Unheld> {
+pub(crate) async fn read_target_groups(
+    mirrors: &Arc<MirrorService>,
+    name: &str,
+) -> Result<TargetGroups, TargetGroupsError> {
     let image = mirrors.host.image();
-    if !image.takes_mirror_options() {
-        return Err(Unheld::Level);
+    if !image.supports_mirror_options() {
+        return Err(TargetGroupsError::FeatureLevelTooLow);
     }
-    let Some(topic) = image.topic(OFFSETS.name) else { return Ok(Held::new()) };
+    let Some(topic) = image.topic(OFFSETS.name) else { return Ok(TargetGroups::new()) };
     let mut by_broker: SortedMap<BrokerId, Vec<TopicPartition>> = SortedMap::new();
     let mut failure = None;
     for (&partition, state) in topic.partitions.iter() {
@@ -60,33 +66,41 @@ pub(crate) async fn held(mirrors: &Arc<Mirrors>, name: &str) -> Result<Held, Unh
             None => failure = Some(ErrorCode::CoordinatorNotAvailable),
         }
     }
-    let questions = by_broker.into_iter().map(|(broker, ids)| (broker, Question::Held(name.to_owned(), ids)));
-    let mut held = Held::new();
-    for reply in mirrors.ask_all(questions.collect(), COMMIT_TIME_MAX).await {
+    let requests = by_broker
+        .into_iter()
+        .map(|(broker, ids)| (broker, MirrorBrokerRequest::GroupStatuses(name.to_owned(), ids)));
+    let mut target_groups = TargetGroups::new();
+    for reply in mirrors.send_requests(requests.collect(), COORDINATOR_TIMEOUT).await {
         match reply {
-            Some(Reply::Held(Ok(groups))) => {
-                held.extend(groups.into_iter().map(|group| (group.id.clone(), group)));
+            Some(MirrorBrokerReply::GroupStatuses(Ok(groups))) => {
+                target_groups.extend(groups.into_iter().map(|group| (group.id.clone(), group)));
             }
-            Some(Reply::Held(Err(code))) => failure = Some(error_code(code)),
+            Some(MirrorBrokerReply::GroupStatuses(Err(code))) => failure = Some(error_code(code)),
             _ => failure = Some(ErrorCode::RequestTimedOut),
         }
     }
-    failure.map_or(Ok(held), |code| Err(Unheld::Coordinator(code)))
+    failure.map_or(Ok(target_groups), |code| Err(TargetGroupsError::Coordinator(code)))
 }
 
 /// Returns the selected groups that have not yet started to consume some mirrored topic on the target, and so
 /// still follow the source.
-pub(crate) fn following<'a>(held: &'a Held, selection: &'a Selection) -> impl Iterator<Item = &'a HeldGroup> {
-    held.values().filter(|group| {
-        selection.has_group(&group.id) && group.topics.values().any(|topic| !topic.works_here)
+pub(crate) fn following_groups<'a>(
+    target_groups: &'a TargetGroups,
+    selection: &'a MirrorSelection,
+) -> impl Iterator<Item = &'a MirroredGroupStatus> {
+    target_groups.values().filter(|group| {
+        selection.is_group_selected(&group.id) && group.topics.values().any(|topic| !topic.is_active_locally)
     })
 }
 
 /// Returns the groups of an earlier migration wave that have not yet started on the target, and that a later
 /// `--groups` no longer matches. Their copied offsets are going stale.
-fn left_behind<'a>(held: &'a Held, selection: &'a Selection) -> impl Iterator<Item = &'a HeldGroup> {
-    held.values().filter(|group| {
-        selection.overlooks_group(&group.id) && group.topics.values().any(|topic| !topic.works_here)
+fn deselected_groups<'a>(
+    target_groups: &'a TargetGroups,
+    selection: &'a MirrorSelection,
+) -> impl Iterator<Item = &'a MirroredGroupStatus> {
+    target_groups.values().filter(|group| {
+        selection.is_group_unmatched(&group.id) && group.topics.values().any(|topic| !topic.is_active_locally)
     })
 }
 
@@ -99,115 +113,128 @@ fn error_code(code: i16) -> ErrorCode {
 /// `promoting` lists the topics for which this is the last copy before a promotion. Their offsets must be
 /// stable: no open transaction may contain them.
 pub(crate) async fn copy(
-    mirrors: &Arc<Mirrors>,
-    run: &Running,
-    memory: &mut Memory,
-    reports: &Reports,
+    mirrors: &Arc<MirrorService>,
+    run: &MirrorRun,
+    state: &mut SyncRoundState,
+    reports: &PartitionReports,
     promoting: &[String],
-) -> Result<Compared, SourceError> {
+) -> Result<OffsetComparison, SourceError> {
     let (source, selection) = run.source()?;
-    let (held, nothing) = (held(mirrors, &run.name).await, Held::new());
-    let ours = held.as_ref().unwrap_or(&nothing);
-    let known = Vec::from_iter(following(ours, selection).map(|group| (group.id.clone(), group.is_share)));
+    let (target_groups, empty) = (read_target_groups(mirrors, &run.name).await, TargetGroups::new());
+    let readable_groups = target_groups.as_ref().unwrap_or(&empty);
+    let known = Vec::from_iter(
+        following_groups(readable_groups, selection).map(|group| (group.id.clone(), group.is_share)),
+    );
     let mut read = source.groups(selection, &known, !promoting.is_empty()).await?;
-    let told = SortedSet::from_iter(read.groups.iter().map(|group| group.id.clone()));
-    let is_all_read = read.findings.iter().all(|finding| !finding.verdict.holds_up());
-    if is_all_read && held.is_ok() {
+    let source_ids = SortedSet::from_iter(read.groups.iter().map(|group| group.id.clone()));
+    let is_all_read = read.findings.iter().all(|finding| !finding.verdict.blocks_promotion());
+    if is_all_read && target_groups.is_ok() {
         // A group that exists only on the target may still commit at the source later.
-        let only_here =
-            ours.values().filter(|group| selection.has_group(&group.id) && !told.contains(&group.id));
-        read.groups.extend(only_here.map(|group| SourceGroup {
+        let target_only = readable_groups
+            .values()
+            .filter(|group| selection.is_group_selected(&group.id) && !source_ids.contains(&group.id));
+        read.groups.extend(target_only.map(|group| SourceGroup {
             id: group.id.clone(),
             is_share: group.is_share,
             ..SourceGroup::default()
         }));
-        memory.movements.retain(|id| told.contains(id) || ours.contains_key(id));
+        state.offset_tracker.retain(|id| source_ids.contains(id) || readable_groups.contains_key(id));
     }
 
     let image = mirrors.host.image();
-    let here = Here { image: &image, mirror: &run.name, reports, held: ours };
-    let movements = if held.is_ok() { &mut memory.movements } else { &mut Movements::default() };
-    let mut compared = here.compare(&read.groups, movements);
-    compared.findings.extend(unstable(&read.groups, promoting));
-    if let Err(why) = &held {
+    let target = TargetOffsets { image: &image, mirror: &run.name, reports, groups: readable_groups };
+    let movements =
+        if target_groups.is_ok() { &mut state.offset_tracker } else { &mut GroupOffsetTracker::default() };
+    let mut compared = target.compare(&read.groups, movements);
+    compared.findings.extend(unstable_offset_findings(&read.groups, promoting));
+    if let Err(error) = &target_groups {
         // Without the target's offsets, only the coordinators' replies show what differs.
         compared
             .findings
             .iter_mut()
-            .filter(|it| it.verdict == Verdict::Differs)
-            .for_each(|it| it.verdict = Verdict::Unknown);
-        compared.findings.extend((!compared.copied.is_empty()).then(|| why.finding()));
-    } else if compared.doubts != *image.mirrors().doubts(&run.name) {
-        let record = Record::Mirror(MirrorRecord::Doubts(run.name.clone(), compared.doubts.clone()));
-        let noted =
+            .filter(|it| it.verdict == FindingVerdict::Differs)
+            .for_each(|it| it.verdict = FindingVerdict::Unknown);
+        compared.findings.extend((!compared.copied.is_empty()).then(|| error.finding()));
+    } else if compared.conflicts != *image.mirrors().offset_conflicts(&run.name) {
+        let record =
+            Record::Mirror(MirrorRecord::OffsetConflicts(run.name.clone(), compared.conflicts.clone()));
+        let committed =
             mirrors.commit(|image| Ok((Vec::from_iter(image.mirrors().get(&run.name).map(|_| record)), ())));
-        noted.await.map_err(interrupted)?;
+        committed.await.map_err(commit_error)?;
     }
     compared.findings.extend(read.findings);
-    compared
-        .unsettled
-        .extend(following(ours, selection).map(|group| group.id.clone()).filter(|id| !told.contains(id)));
-    compared.unsettled.extend(left_behind(ours, selection).map(|group| group.id.clone()));
+    compared.unsettled.extend(
+        following_groups(readable_groups, selection)
+            .map(|group| group.id.clone())
+            .filter(|id| !source_ids.contains(id)),
+    );
+    compared.unsettled.extend(deselected_groups(readable_groups, selection).map(|group| group.id.clone()));
 
-    commit_changes(mirrors, run, &mut compared, held.is_ok()).await?;
+    commit_changes(mirrors, run, &mut compared, target_groups.is_ok()).await?;
     Ok(compared)
 }
 
 /// Sends the changed offsets to the target's coordinators, and records a finding for each group whose offsets
 /// were rejected.
 async fn commit_changes(
-    mirrors: &Arc<Mirrors>,
-    run: &Running,
-    compared: &mut Compared,
-    knows_our_side: bool,
+    mirrors: &Arc<MirrorService>,
+    run: &MirrorRun,
+    compared: &mut OffsetComparison,
+    has_target_offsets: bool,
 ) -> Result<(), SourceError> {
     let image = mirrors.host.image();
     let mut changes = std::mem::take(&mut compared.changes);
-    compared.findings.extend(keep_offsets_of_lost_topics(mirrors, run, &mut changes).await?);
-    for (offsets, outcome) in changes.iter().zip(send(mirrors, &changes, Question::Offsets).await?) {
+    compared.findings.extend(preserve_offsets_of_lost_topics(mirrors, run, &mut changes).await?);
+    for (offsets, outcome) in
+        changes.iter().zip(send_to_coordinators(mirrors, &changes, MirrorBrokerRequest::Offsets).await?)
+    {
         let group = &offsets.group;
-        let why = match outcome {
-            GroupOutcome::Taken => continue,
-            GroupOutcome::WorksHere if !knows_our_side => {
+        let reason = match outcome {
+            GroupCommitOutcome::Committed => continue,
+            GroupCommitOutcome::ActiveInTarget if !has_target_offsets => {
                 compared.copied.remove(group);
                 compared.active.remove(group);
                 compared.moved.insert(group.clone());
                 continue;
             }
-            GroupOutcome::WorksHere => "it is in use here".to_owned(),
-            GroupOutcome::Failed(code) => error_code(code).to_string(),
+            GroupCommitOutcome::ActiveInTarget => "it is in use here".to_owned(),
+            GroupCommitOutcome::Failed(code) => error_code(code).to_string(),
         };
         compared.unsettled.insert(group.clone());
-        let sentence = format!("The offsets of the group {group} are not copied yet: {why}.");
-        let topics =
-            offsets.offsets.iter().filter_map(|(at, ..)| Some(&*image.topic_by_id(at.topic_id)?.name));
-        compared.findings.push(Finding::new(Verdict::Pending, sentence).about(SortedSet::from_iter(topics)));
+        let sentence = format!("The offsets of the group {group} are not copied yet: {reason}.");
+        let topics = offsets
+            .offsets
+            .iter()
+            .filter_map(|(partition, ..)| Some(&*image.topic_by_id(partition.topic_id)?.name));
+        compared.findings.push(
+            MirrorFinding::new(FindingVerdict::Pending, sentence).with_topics(SortedSet::from_iter(topics)),
+        );
     }
     Ok(())
 }
 
-impl Unheld {
-    fn finding(&self) -> Finding {
+impl TargetGroupsError {
+    fn finding(&self) -> MirrorFinding {
         match self {
-            Self::Level => Finding::new(
-                Verdict::Note,
+            Self::FeatureLevelTooLow => MirrorFinding::new(
+                FindingVerdict::Note,
                 "Groups that have worked here are not compared, and no offset is removed. That needs `highwater cluster \
                  features upgrade`.",
             ),
-            Self::Coordinator(code) => Finding::new(
-                Verdict::Pending,
+            Self::Coordinator(code) => MirrorFinding::new(
+                FindingVerdict::Pending,
                 format!("The offsets of some groups here cannot be read: {code}."),
             ),
         }
     }
 }
 
-fn unstable(groups: &[SourceGroup], promoting: &[String]) -> Vec<Finding> {
+fn unstable_offset_findings(groups: &[SourceGroup], promoting: &[String]) -> Vec<MirrorFinding> {
     let mut findings = Vec::new();
     for group in groups {
         for topic in group.unstable_topics.iter().filter(|topic| promoting.contains(topic)) {
             let text = format!("a transaction is open at the source with offsets of the group {}.", group.id);
-            findings.push(Finding::of_topic(Verdict::Pending, topic, text));
+            findings.push(MirrorFinding::for_topic(FindingVerdict::Pending, topic, text));
         }
     }
     findings
@@ -220,28 +247,28 @@ fn unstable(groups: &[SourceGroup], promoting: &[String]) -> Vec<Finding> {
 /// describe. The target's leaders may not have noticed yet, and a failover needs those offsets. So the source's
 /// metadata is checked again before an offset is removed. No leader monitors the source of a promoted topic, so
 /// every change to such a topic is checked.
-async fn keep_offsets_of_lost_topics(
-    mirrors: &Mirrors,
-    run: &Running,
+async fn preserve_offsets_of_lost_topics(
+    mirrors: &MirrorService,
+    run: &MirrorRun,
     changes: &mut Vec<GroupOffsets>,
-) -> Result<Vec<Finding>, SourceError> {
+) -> Result<Vec<MirrorFinding>, SourceError> {
     let image = mirrors.host.image();
-    let is_promoted = |id| image.mirrors().topic(id).is_some_and(|copy| copy.phase.is_own());
-    let doubtful = changes
+    let is_promoted = |id| image.mirrors().topic(id).is_some_and(|copy| copy.phase.is_writable());
+    let to_verify = changes
         .iter()
         .flat_map(|it| &it.offsets)
-        .filter(|(at, offset, _)| *offset == REMOVED_OFFSET || is_promoted(at.topic_id));
-    let mut lost = SortedSet::from_iter(doubtful.map(|(at, ..)| at.topic_id));
+        .filter(|(partition, offset, _)| *offset == REMOVED_OFFSET || is_promoted(partition.topic_id));
+    let mut lost = SortedSet::from_iter(to_verify.map(|(partition, ..)| partition.topic_id));
     let mut findings = Vec::new();
     if lost.is_empty() {
         return Ok(findings);
     }
     let names = Vec::from_iter(lost.iter().filter_map(|id| Some(image.topic_by_id(*id)?.name.to_string())));
-    for found in run.source()?.0.metadata(Some(&names), false).await?.topics {
-        let Some(topic) = found.name.as_deref().and_then(|name| image.topic(name)) else { continue };
+    for source_topic in run.source()?.0.metadata(Some(&names), false).await?.topics {
+        let Some(topic) = source_topic.name.as_deref().and_then(|name| image.topic(name)) else { continue };
         let Some(copy) = image.mirrors().topic(topic.id) else { continue };
-        let is_same = copy.source_id == TopicId(found.topic_id.0) || copy.source_id == TopicId::ZERO;
-        let why = if found.error_code.is_error() {
+        let is_same = copy.source_id == TopicId(source_topic.topic_id.0) || copy.source_id == TopicId::ZERO;
+        let reason = if source_topic.error_code.is_error() {
             "the source no longer shows it"
         } else if is_same {
             lost.remove(&topic.id);
@@ -249,70 +276,84 @@ async fn keep_offsets_of_lost_topics(
         } else {
             "the source has another topic of this name now"
         };
-        let text = format!("{why}, so groups keep the offsets that they have here.");
-        findings.push(Finding::of_topic(Verdict::Note, &topic.name, text));
+        let text = format!("{reason}, so groups keep the offsets that they have here.");
+        findings.push(MirrorFinding::for_topic(FindingVerdict::Note, &topic.name, text));
     }
-    changes.iter_mut().for_each(|group| group.offsets.retain(|(at, ..)| !lost.contains(&at.topic_id)));
+    changes
+        .iter_mut()
+        .for_each(|group| group.offsets.retain(|(partition, ..)| !lost.contains(&partition.topic_id)));
     changes.retain(|group| !group.offsets.is_empty());
     Ok(findings)
 }
 
-impl Mirrors {
+impl MirrorService {
     /// Makes groups that have already been active on the target follow the source's offsets again. If
     /// `should_execute` is false, only reports what would change.
     pub(crate) async fn attach(
         self: &Arc<Self>,
-        run: &Running,
+        run: &MirrorRun,
         ids: &[String],
-        executes: bool,
-    ) -> Result<Answer, Refusal> {
-        let unreadable = |why: SourceError| Refusal::invalid(format!("The source cannot be read: {why}"));
-        plan::check_takes_options(&self.host.image(), "`attach`")?;
+        should_execute: bool,
+    ) -> Result<MirrorControlReply, MirrorRejection> {
+        let unreadable =
+            |error: SourceError| MirrorRejection::invalid(format!("The source cannot be read: {error}"));
+        plan::check_options_supported(&self.host.image(), "`attach`")?;
         let (source, selection) = run.source().map_err(unreadable)?;
-        let mut memory = run.syncing.turn.lock().await;
-        let reports = self.reports(&run.name).await;
-        let held = held(self, &run.name)
+        let mut state = run.syncing.round_state.lock().await;
+        let reports = self.collect_reports(&run.name).await;
+        let target_groups = read_target_groups(self, &run.name)
             .await
-            .map_err(|_| Refusal::for_now("A coordinator of groups does not answer."))?;
+            .map_err(|_| MirrorRejection::retriable("A coordinator of groups does not answer."))?;
         let named = Vec::from_iter(ids.iter().map(|id| (id.clone(), false)));
         let read = source.groups(selection, &named, false).await.map_err(unreadable)?;
         let image = self.host.image();
-        let here = Here { image: &image, mirror: &run.name, reports: &reports, held: &held };
+        let target =
+            TargetOffsets { image: &image, mirror: &run.name, reports: &reports, groups: &target_groups };
         let mut changes = Vec::new();
         for id in SortedSet::from_iter(ids) {
-            let is_doubted = image.mirrors().doubts(&run.name).keys().any(|(group, _)| group == id);
-            let group =
-                read.groups.iter().find(|group| group.id == *id && (is_doubted || !group.offsets.is_empty()));
+            let has_conflict =
+                image.mirrors().offset_conflicts(&run.name).keys().any(|(group, _)| group == id);
+            let group = read
+                .groups
+                .iter()
+                .find(|group| group.id == *id && (has_conflict || !group.offsets.is_empty()));
             let Some(group) = group else {
-                return Err(no_such_group(id, selection.has_group(id), &read.findings));
+                return Err(no_such_group(id, selection.is_group_selected(id), &read.findings));
             };
-            changes.push(here.attachment(group)?);
+            changes.push(target.offsets_to_attach(group)?);
         }
         changes.retain(|change| !change.offsets.is_empty());
         if let Some(lost) =
-            keep_offsets_of_lost_topics(self, run, &mut changes).await.map_err(unreadable)?.first()
+            preserve_offsets_of_lost_topics(self, run, &mut changes).await.map_err(unreadable)?.first()
         {
-            return Err(Refusal::invalid(format!("{lost} `highwater group reset-offsets` changes them.")));
+            return Err(MirrorRejection::invalid(format!(
+                "{lost} `highwater group reset-offsets` changes them."
+            )));
         }
         let attached = changes.iter().flat_map(|change| {
-            change.offsets.iter().filter_map(|(at, to, _)| {
-                let ours = held.get(&change.group).and_then(|group| group.topics.get(&at.topic_id));
+            change.offsets.iter().filter_map(|(partition, to, _)| {
+                let target_topic =
+                    target_groups.get(&change.group).and_then(|group| group.topics.get(&partition.topic_id));
                 Some(AttachedOffset {
                     group: change.group.clone(),
-                    topic: image.topic_by_id(at.topic_id)?.name.to_string(),
-                    partition: at.partition.0,
-                    from: ours.and_then(|topic| topic.offsets.get(&at.partition)).map(|(offset, _)| offset.0),
+                    topic: image.topic_by_id(partition.topic_id)?.name.to_string(),
+                    partition: partition.partition.0,
+                    from: target_topic
+                        .and_then(|topic| topic.offsets.get(&partition.partition))
+                        .map(|(offset, _)| offset.0),
                     to: (*to != REMOVED_OFFSET).then_some(to.0),
                 })
             })
         });
         let attached = attached.collect();
-        if executes {
-            let outcomes = send(self, &changes, Question::Attach).await.map_err(unreadable)?;
+        if should_execute {
+            let outcomes = send_to_coordinators(self, &changes, MirrorBrokerRequest::Attach)
+                .await
+                .map_err(unreadable)?;
             if let Some((change, _)) =
-                changes.iter().zip(outcomes).find(|(_, outcome)| *outcome != GroupOutcome::Taken)
+                changes.iter().zip(outcomes).find(|(_, outcome)| *outcome != GroupCommitOutcome::Committed)
             {
-                return Err(Refusal::for_now(format!(
+                return Err(MirrorRejection::retriable(format!(
                     "The group {} is in use here, or its coordinator does not answer.",
                     change.group
                 )));
@@ -320,21 +361,21 @@ impl Mirrors {
             // Reset the groups' tracked offsets and conflicts now, because the groups may start on the target
             // before the next round sees them follow the source.
             let is_attached = |group: &str| ids.iter().any(|id| id == group);
-            memory.movements.retain(|group| !is_attached(group));
+            state.offset_tracker.retain(|group| !is_attached(group));
             self.commit(|image| {
-                plan::mirror_of(image, &run.name)?;
-                let mut doubts = (*image.mirrors().doubts(&run.name)).clone();
-                doubts.retain(|(group, _), _| !is_attached(group));
-                Ok((vec![Record::Mirror(MirrorRecord::Doubts(run.name.clone(), doubts))], ()))
+                plan::find_mirror(image, &run.name)?;
+                let mut conflicts = (*image.mirrors().offset_conflicts(&run.name)).clone();
+                conflicts.retain(|(group, _), _| !is_attached(group));
+                Ok((vec![Record::Mirror(MirrorRecord::OffsetConflicts(run.name.clone(), conflicts))], ()))
             })
             .await?;
         }
-        Ok(Answer::Attached(attached))
+        Ok(MirrorControlReply::Attached(attached))
     }
 }
 
-fn no_such_group(id: &str, is_selected: bool, findings: &[Finding]) -> Refusal {
-    Refusal::invalid(match findings.iter().find(|finding| finding.verdict.holds_up()) {
+fn no_such_group(id: &str, is_selected: bool, findings: &[MirrorFinding]) -> MirrorRejection {
+    MirrorRejection::invalid(match findings.iter().find(|finding| finding.verdict.blocks_promotion()) {
         _ if !is_selected => format!(
             "The mirror leaves the group {id} out. `create` with --groups or --no-exclusions changes that."
         ),
@@ -347,31 +388,31 @@ fn no_such_group(id: &str, is_selected: bool, findings: &[Finding]) -> Refusal {
 
 /// Creates a coordinator's internal topic if it does not exist, which is the case until a client first looks up
 /// a coordinator.
-async fn create_internal_topic(mirrors: &Mirrors, topic: &CoordinatorTopic) -> Result<(), SourceError> {
+async fn create_internal_topic(mirrors: &MirrorService, topic: &CoordinatorTopic) -> Result<(), SourceError> {
     if mirrors.host.image().topic(topic.name).is_some() {
         return Ok(());
     }
     let created = mirrors.commit(|image| {
         let context = mirrors.context();
-        let TopicSettings { partitions, replication_factor, configs } =
-            topic.settings(&image.broker_config(context.node, context.fixed));
+        let InternalTopicSettings { partitions, replication_factor, configs } =
+            topic.settings(&image.broker_config(context.node, context.static_config));
         let configs = Vec::from_iter(configs.iter().map(|(name, value)| (*name, value.as_str())));
         let (controller, id) = (Controller::new(image.clone()), mirrors.host.new_topic_id());
         let plan =
             controller.plan_internal_topic(context, topic.name, partitions, replication_factor, &configs, id);
         Ok((plan.records, plan.response))
     });
-    let created = created.await.map_err(interrupted)?;
+    let created = created.await.map_err(commit_error)?;
     created.map_err(|code| SourceError::Unavailable(format!("{} cannot be created: {code}", topic.name)))
 }
 
 /// Sends each group's offsets to its coordinator on the target. Returns one outcome for each group, in the same
 /// order.
-async fn send(
-    mirrors: &Arc<Mirrors>,
+async fn send_to_coordinators(
+    mirrors: &Arc<MirrorService>,
     groups: &[GroupOffsets],
-    question: fn(Vec<GroupOffsets>) -> Question,
-) -> Result<Vec<GroupOutcome>, SourceError> {
+    make_request: fn(Vec<GroupOffsets>) -> MirrorBrokerRequest,
+) -> Result<Vec<GroupCommitOutcome>, SourceError> {
     if !groups.is_empty() {
         create_internal_topic(mirrors, &OFFSETS).await?;
     }
@@ -379,42 +420,47 @@ async fn send(
         create_internal_topic(mirrors, &SHARE_STATE).await?;
     }
     let image = mirrors.host.image();
-    let unanswered = GroupOutcome::Failed(ErrorCode::CoordinatorNotAvailable.code());
-    let mut outcomes = vec![GroupOutcome::Taken; groups.len()];
+    let no_reply = GroupCommitOutcome::Failed(ErrorCode::CoordinatorNotAvailable.code());
+    let mut outcomes = vec![GroupCommitOutcome::Committed; groups.len()];
     // For each broker: the parts to send, and for each part the index of its group in `groups`.
     let mut by_broker: SortedMap<BrokerId, (Vec<GroupOffsets>, Vec<usize>)> = SortedMap::new();
-    for (place, group) in groups.iter().enumerate() {
-        let Some((_, broker)) = OFFSETS.leader_of(&image, &group.group) else {
-            outcomes[place] = unanswered;
+    for (index, group) in groups.iter().enumerate() {
+        let Some((_, broker)) = OFFSETS.leader_for_key(&image, &group.group) else {
+            outcomes[index] = no_reply;
             continue;
         };
         let longest = group.offsets.iter().map(|(_, _, metadata)| metadata.len()).max().unwrap_or_default();
-        let (parts, places) = by_broker.entry(broker).or_default();
+        let (parts, indices) = by_broker.entry(broker).or_default();
         // Do not split a share group: its offsets are removed topic by topic, and each topic is a separate
         // write.
-        let at_once = if group.is_share {
+        let offsets_per_part = if group.is_share {
             usize::MAX
         } else {
-            PART_BYTES_MAX / (RECORD_BYTES + group.group.len() + longest)
+            PART_BYTES_MAX / (RECORD_OVERHEAD_BYTES + group.group.len() + longest)
         };
-        for part in group.offsets.chunks(at_once.max(1)) {
+        for part in group.offsets.chunks(offsets_per_part.max(1)) {
             parts.push(GroupOffsets {
                 group: group.group.clone(),
                 is_share: group.is_share,
                 offsets: part.to_vec(),
             });
-            places.push(place);
+            indices.push(index);
         }
     }
-    let (questions, places): (Vec<_>, Vec<_>) =
-        by_broker.into_iter().map(|(broker, (parts, places))| ((broker, question(parts)), places)).unzip();
-    for (places, reply) in places.into_iter().zip(mirrors.ask_all(questions, COMMIT_TIME_MAX).await) {
-        let answered = if let Some(Reply::Offsets(answered)) = reply { answered } else { Vec::new() };
-        for (place, outcome) in
-            places.into_iter().zip(answered.into_iter().chain(std::iter::repeat(unanswered)))
+    let (requests, indices): (Vec<_>, Vec<_>) = by_broker
+        .into_iter()
+        .map(|(broker, (parts, indices))| ((broker, make_request(parts)), indices))
+        .unzip();
+    for (indices, reply) in
+        indices.into_iter().zip(mirrors.send_requests(requests, COORDINATOR_TIMEOUT).await)
+    {
+        let replied =
+            if let Some(MirrorBrokerReply::Offsets(replied)) = reply { replied } else { Vec::new() };
+        for (index, outcome) in
+            indices.into_iter().zip(replied.into_iter().chain(std::iter::repeat(no_reply)))
         {
-            if outcome != GroupOutcome::Taken {
-                outcomes[place] = outcome;
+            if outcome != GroupCommitOutcome::Committed {
+                outcomes[index] = outcome;
             }
         }
     }

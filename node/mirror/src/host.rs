@@ -3,19 +3,19 @@
 use crate::schemas::SchemaCopier;
 use bytes::Bytes;
 use highwater_core::config::ConfigMap;
-use highwater_core::coordinator::group::HeldGroup;
+use highwater_core::coordinator::group::MirroredGroupStatus;
 use highwater_core::ids::{BrokerId, TopicId, TopicPartition};
 use highwater_core::metadata::{MetadataImage, Record};
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Now;
-use highwater_mirror::copy::Logs;
-use highwater_mirror::message::{GroupOffsets, GroupOutcome};
+use highwater_mirror::copy::TargetLogs;
+use highwater_mirror::message::{GroupCommitOutcome, GroupOffsets};
 use highwater_protocol::ErrorCode;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
 /// The services that a node provides to its mirrors. No method blocks.
-pub trait Host: Logs + Send + Sync {
+pub trait MirrorHost: TargetLogs + Send + Sync {
     /// Returns this node's id.
     fn id(&self) -> BrokerId;
 
@@ -48,15 +48,20 @@ pub trait Host: Logs + Send + Sync {
 
     /// Passes a group's copied offsets to its coordinator, if the coordinator is on this node. With
     /// `should_attach`, they replace the offsets that the group itself committed on the target.
-    fn copy_offsets(&self, offsets: GroupOffsets, attaches: bool, done: oneshot::Sender<GroupOutcome>);
+    fn copy_offsets(
+        &self,
+        offsets: GroupOffsets,
+        should_attach: bool,
+        done: oneshot::Sender<GroupCommitOutcome>,
+    );
 
     /// Queries one partition of `__consumer_offsets` for its groups' offsets in `topics`. The receiver yields a
     /// reply only if that coordinator is on this node.
-    fn held_offsets(
+    fn query_group_offsets(
         &self,
         coordinator: TopicPartition,
         topics: Arc<SortedMap<String, TopicId>>,
-    ) -> oneshot::Receiver<Result<Vec<HeldGroup>, ErrorCode>>;
+    ) -> oneshot::Receiver<Result<Vec<MirroredGroupStatus>, ErrorCode>>;
 
     /// Creates a copier from the schema registry at `url` into this cluster's registry.
     fn open_registry(&self, url: &str, settings: &ConfigMap) -> Result<Box<dyn SchemaCopier>, String>;

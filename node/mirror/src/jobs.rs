@@ -3,11 +3,11 @@
 //! A command waits only briefly for its job, and is then rejected with [`STILL_READING`]. The client sends the
 //! command again, and the retry joins the same job.
 
-use crate::Task;
+use crate::AbortOnDrop;
 use bytes::Bytes;
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
-use highwater_mirror::message::{Refusal, STILL_READING};
+use highwater_mirror::message::{MirrorRejection, STILL_READING};
 use std::any::Any;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,79 +15,88 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
 /// How long one request waits for its job before it is rejected with `STILL_READING`.
-const WAIT_MAX: Duration = Duration::from_millis(1500);
+const WAIT_TIMEOUT: Duration = Duration::from_millis(1500);
 /// The time after which a job is cancelled if no request has joined it, because its client has given up.
 const ABANDONED_AFTER: Duration = Duration::from_secs(5);
 const JOBS_MAX: usize = 16;
 
 /// How many of the `JOBS_MAX` job slots are available to a command.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Place {
-    Any,
+pub(crate) enum JobPriority {
+    Normal,
     /// The job starts only while fewer than half of the slots are in use, so that users with read-only access
     /// cannot lock the operator out.
-    Spare,
+    Low,
 }
 
-type Outcome = Result<Box<dyn Any + Send>, Refusal>;
+type JobResult = Result<Box<dyn Any + Send>, MirrorRejection>;
 
-struct Job {
-    _task: Task,
+struct CommandJob {
+    _task: AbortOnDrop,
     /// Receives the job's result. Only one request at a time waits on the receiver, and only that request
     /// obtains the result.
-    outcome: Arc<tokio::sync::Mutex<Option<oneshot::Receiver<Outcome>>>>,
-    asked_at: Instant,
+    outcome: Arc<tokio::sync::Mutex<Option<oneshot::Receiver<JobResult>>>>,
+    last_joined_at: Instant,
 }
 
 /// The running background jobs of mirror commands, by the key that identifies a command across its retries.
 #[derive(Default)]
-pub(crate) struct Jobs(Mutex<SortedMap<Bytes, Job>>);
+pub(crate) struct CommandJobs(Mutex<SortedMap<Bytes, CommandJob>>);
 
-impl Jobs {
+impl CommandJobs {
     /// Waits for the result of the job with this key, and first starts `work` as that job if none exists. Fails
     /// with `STILL_READING` if the job does not finish within `WAIT_TIMEOUT`.
     pub(crate) async fn join<T: Send + 'static>(
         &self,
         key: Bytes,
-        place: Place,
-        work: impl Future<Output = Result<T, Refusal>> + Send + 'static,
-    ) -> Result<T, Refusal> {
+        priority: JobPriority,
+        work: impl Future<Output = Result<T, MirrorRejection>> + Send + 'static,
+    ) -> Result<T, MirrorRejection> {
         let work = Box::pin(async move { Ok(Box::new(work.await?) as Box<dyn Any + Send>) });
-        let done = self.join_any(key, place, work).await?;
-        done.downcast().map(|done| *done).map_err(|_| Refusal::for_now("Another command is under way."))
+        let result = self.join_any(key, priority, work).await?;
+        result
+            .downcast()
+            .map(|result| *result)
+            .map_err(|_| MirrorRejection::retriable("Another command is under way."))
     }
 
     async fn join_any(
         &self,
         key: Bytes,
-        place: Place,
-        work: std::pin::Pin<Box<dyn Future<Output = Outcome> + Send>>,
-    ) -> Outcome {
+        priority: JobPriority,
+        work: std::pin::Pin<Box<dyn Future<Output = JobResult> + Send>>,
+    ) -> JobResult {
         let outcome = {
             let mut jobs = self.0.lock();
-            jobs.retain(|_, job| job.asked_at.elapsed() < ABANDONED_AFTER);
-            let places = if place == Place::Spare { JOBS_MAX / 2 } else { JOBS_MAX };
-            if !jobs.contains_key(&key) && jobs.len() >= places {
-                return Err(Refusal::for_now("The controller is busy with other commands about mirrors."));
+            jobs.retain(|_, job| job.last_joined_at.elapsed() < ABANDONED_AFTER);
+            let limit = if priority == JobPriority::Low { JOBS_MAX / 2 } else { JOBS_MAX };
+            if !jobs.contains_key(&key) && jobs.len() >= limit {
+                return Err(MirrorRejection::retriable(
+                    "The controller is busy with other commands about mirrors.",
+                ));
             }
             let job = jobs.entry(key.clone()).or_insert_with(|| {
-                let (tell, told) = oneshot::channel();
-                let task = Task(tokio::spawn(async move { drop(tell.send(work.await)) }));
-                Job { _task: task, outcome: Arc::new(Some(told).into()), asked_at: Instant::now() }
+                let (result_sender, result_receiver) = oneshot::channel();
+                let task = AbortOnDrop(tokio::spawn(async move { drop(result_sender.send(work.await)) }));
+                CommandJob {
+                    _task: task,
+                    outcome: Arc::new(Some(result_receiver).into()),
+                    last_joined_at: Instant::now(),
+                }
             });
-            job.asked_at = Instant::now();
+            job.last_joined_at = Instant::now();
             job.outcome.clone()
         };
         let waiting = async {
             let mut receiver = outcome.lock().await;
-            let done = receiver.as_mut()?.await.ok();
+            let result = receiver.as_mut()?.await.ok();
             *receiver = None;
             self.0.lock().retain(|_, job| !Arc::ptr_eq(&job.outcome, &outcome));
-            done
+            result
         };
         let still_reading =
-            || Err(Refusal { code: STILL_READING, message: "the source is being read".to_owned() });
-        timeout(WAIT_MAX, waiting).await.ok().flatten().unwrap_or_else(still_reading)
+            || Err(MirrorRejection { code: STILL_READING, message: "the source is being read".to_owned() });
+        timeout(WAIT_TIMEOUT, waiting).await.ok().flatten().unwrap_or_else(still_reading)
     }
 
     /// Cancels all jobs.

@@ -17,7 +17,7 @@
 #![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![forbid(unsafe_code)]
 
-mod ask;
+mod client;
 mod commands;
 mod copying;
 mod creating;
@@ -25,27 +25,27 @@ mod dial;
 mod groups;
 mod host;
 mod jobs;
+mod late_writes;
 mod peers;
 mod promoting;
 pub mod schemas;
 pub mod source;
 mod status;
 mod syncing;
-mod writers;
 
-pub use ask::ask;
+pub use client::send_command;
 pub use dial::{OpenSource, SourceDial};
-pub use host::Host;
+pub use host::MirrorHost;
 
 use highwater_core::metadata::{MetadataImage, Mirror, MirrorOptions, PlanContext, Record};
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
-use highwater_core::transport::OpenQuestions;
+use highwater_core::transport::PendingRequests;
 use highwater_mirror::error::SourceError;
-use highwater_mirror::message::{Refusal, Reply, open_client};
-use highwater_mirror::selection::Selection;
+use highwater_mirror::message::{MirrorBrokerReply, MirrorRejection, decode_client_settings};
+use highwater_mirror::selection::MirrorSelection;
 use highwater_protocol::ErrorCode;
-use source::Source;
+use source::SourceClient;
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -54,89 +54,89 @@ use tokio::task::JoinHandle;
 
 /// Runs all mirrors on one node: supervises their tasks, and handles mirror commands and messages from other
 /// nodes.
-pub struct Mirrors {
-    host: Box<dyn Host>,
+pub struct MirrorService {
+    host: Box<dyn MirrorHost>,
     open_source: Option<OpenSource>,
     runtime: tokio::runtime::Handle,
-    running: Mutex<SortedMap<String, Arc<Running>>>,
-    asked: Mutex<OpenQuestions<oneshot::Sender<Reply>>>,
-    commands: Arc<Semaphore>,
-    jobs: jobs::Jobs,
-    supervisor: Mutex<Supervisor>,
-    bell: Notify,
+    running: Mutex<SortedMap<String, Arc<MirrorRun>>>,
+    pending_requests: Mutex<PendingRequests<oneshot::Sender<MirrorBrokerReply>>>,
+    command_permits: Arc<Semaphore>,
+    jobs: jobs::CommandJobs,
+    supervisor: Mutex<SupervisorState>,
+    change_notifier: Notify,
 }
 
 /// The state of the task that starts and stops the tasks of each mirror.
 ///
 /// The state changes from `NotStarted` to `Running` when the metadata first contains a mirror, so a cluster
 /// that never had a mirror runs no task. `MirrorService::stop` moves any state to `Stopped`, which is final.
-enum Supervisor {
-    Unneeded,
+enum SupervisorState {
+    NotStarted,
     Running(JoinHandle<()>),
     Stopped,
 }
 
 /// The state that the tasks of one mirror share. The run and its tasks are replaced when the mirror's
 /// definition or options change, except for its pause flag and rate limit.
-struct Running {
+struct MirrorRun {
     name: String,
     mirror: Mirror,
     options: Arc<MirrorOptions>,
     /// The client of the source cluster and the mirror's selection, or the reason why they are unusable. Record
     /// fetches use a separate client, so that they do not delay the requests of this one.
-    source: Result<(Source, Selection), SourceError>,
-    copying: copying::Handle,
-    syncing: syncing::Shared,
-    schemas: schemas::Shared,
+    source: Result<(SourceClient, MirrorSelection), SourceError>,
+    copying: copying::CopyTaskHandle,
+    syncing: syncing::SharedSyncState,
+    schemas: schemas::SchemaTaskHandle,
 }
 
 /// A task handle that aborts the task when dropped.
-struct Task(JoinHandle<()>);
+struct AbortOnDrop(JoinHandle<()>);
 
-impl Drop for Task {
+impl Drop for AbortOnDrop {
     fn drop(&mut self) {
         self.0.abort();
     }
 }
 
-impl fmt::Debug for Mirrors {
+impl fmt::Debug for MirrorService {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Mirrors")
+        f.write_str("MirrorService")
     }
 }
 
-impl Mirrors {
+impl MirrorService {
     /// Creates the service without starting any task. `seed` determines the first id of the requests to other
     /// nodes.
-    pub fn new(host: Box<dyn Host>, open_source: Option<OpenSource>, seed: u64) -> Arc<Self> {
+    pub fn new(host: Box<dyn MirrorHost>, open_source: Option<OpenSource>, seed: u64) -> Arc<Self> {
         Arc::new(Self {
             host,
             open_source,
             runtime: tokio::runtime::Handle::current(),
             running: Mutex::default(),
-            asked: Mutex::new(OpenQuestions::new(seed)),
-            commands: Arc::new(Semaphore::new(commands::COMMANDS_MAX)),
-            jobs: jobs::Jobs::default(),
-            supervisor: Mutex::new(Supervisor::Unneeded),
-            bell: Notify::new(),
+            pending_requests: Mutex::new(PendingRequests::new(seed)),
+            command_permits: Arc::new(Semaphore::new(commands::COMMANDS_MAX)),
+            jobs: jobs::CommandJobs::default(),
+            supervisor: Mutex::new(SupervisorState::NotStarted),
+            change_notifier: Notify::new(),
         })
     }
 
     /// Makes the supervisor re-read the metadata, and starts it if a mirror exists. The node calls this at
     /// startup, after it applies metadata that may affect a mirror, and when the active controller changes.
-    pub fn look_again(self: &Arc<Self>) {
-        self.bell.notify_one();
+    pub fn refresh(self: &Arc<Self>) {
+        self.change_notifier.notify_one();
         let mut supervisor = self.supervisor.lock();
-        if matches!(*supervisor, Supervisor::Unneeded) && !self.host.image().mirrors().is_empty() {
-            *supervisor = Supervisor::Running(self.runtime.spawn(self.clone().supervise()));
+        if matches!(*supervisor, SupervisorState::NotStarted) && !self.host.image().mirrors().is_empty() {
+            *supervisor = SupervisorState::Running(self.runtime.spawn(self.clone().supervise()));
         }
     }
 
     /// Stops all mirror tasks and jobs permanently.
     pub fn stop(&self) {
         self.jobs.clear();
-        if let Supervisor::Running(task) =
-            std::mem::replace(&mut *self.supervisor.lock(), Supervisor::Stopped)
+        if let SupervisorState::Running(task) =
+            std::mem::replace(&mut *self.supervisor.lock(), SupervisorState::Stopped)
         {
             task.abort();
         }
@@ -145,28 +145,29 @@ impl Mirrors {
     async fn supervise(self: Arc<Self>) {
         let mut tasks = SortedMap::new();
         loop {
-            self.follow_metadata(&mut tasks);
-            self.bell.notified().await;
+            self.reconcile_tasks(&mut tasks);
+            self.change_notifier.notified().await;
         }
     }
 
-    fn follow_metadata(self: &Arc<Self>, tasks: &mut SortedMap<String, [Task; 4]>) {
+    fn reconcile_tasks(self: &Arc<Self>, tasks: &mut SortedMap<String, [AbortOnDrop; 4]>) {
         let image = self.host.image();
         let mut running = self.running.lock().clone();
         running.retain(|_, run| run.is_current(&image));
         tasks.retain(|name, _| running.contains_key(name));
         for (name, mirror) in image.mirrors().iter() {
             if let Some(run) = running.get(name) {
-                run.copying.assign_anew();
-                run.syncing.look_again();
+                run.copying.request_reassignment();
+                run.syncing.notify();
                 continue;
             }
-            let (copying, events) = copying::Handle::new();
+            let (copying, events) = copying::CopyTaskHandle::new();
             let options = image.mirrors().options(name);
-            let selection = Selection::of(mirror, &options).map_err(|why| SourceError::Unusable(why.message));
-            let source = self.open(mirror).and_then(|source| Ok((source, selection?)));
+            let selection = MirrorSelection::compile(mirror, &options)
+                .map_err(|error| SourceError::Unusable(error.message));
+            let source = self.create_source_client(mirror).and_then(|source| Ok((source, selection?)));
             let (name, mirror) = (name.to_owned(), (**mirror).clone());
-            let run = Arc::new(Running {
+            let run = Arc::new(MirrorRun {
                 name: name.clone(),
                 mirror,
                 options,
@@ -179,32 +180,32 @@ impl Mirrors {
                 tokio::spawn(copying::run(self.clone(), run.clone(), events)),
                 tokio::spawn(syncing::run(self.clone(), run.clone())),
                 tokio::spawn(schemas::run(self.clone(), run.clone())),
-                tokio::spawn(promoting::watch_lapses(self.clone(), run.clone())),
+                tokio::spawn(promoting::expire_abandoned_promotions(self.clone(), run.clone())),
             ];
-            tasks.insert(name.clone(), started.map(Task));
+            tasks.insert(name.clone(), started.map(AbortOnDrop));
             running.insert(name, run);
         }
         *self.running.lock() = running;
     }
 
     /// Creates a client of the mirror's source cluster. The client connects on first use.
-    fn open(&self, mirror: &Mirror) -> Result<Source, SourceError> {
-        let unusable = |why: &str| SourceError::Unusable(why.to_owned());
+    fn create_source_client(&self, mirror: &Mirror) -> Result<SourceClient, SourceError> {
+        let unusable = |reason: &str| SourceError::Unusable(reason.to_owned());
         let open = self
             .open_source
             .as_ref()
             .ok_or_else(|| unusable("this node cannot connect to other clusters"))?;
-        let settings = open_client(&mirror.client)
+        let settings = decode_client_settings(&mirror.client)
             .ok_or_else(|| unusable("the settings of the connection cannot be read"))?;
-        Source::new(open(&settings).map_err(SourceError::Unusable)?, &mirror.bootstrap, &settings)
+        SourceClient::new(open(&settings).map_err(SourceError::Unusable)?, &mirror.bootstrap, &settings)
     }
 
-    fn run_of(&self, name: &str) -> Option<Arc<Running>> {
+    fn find_run(&self, name: &str) -> Option<Arc<MirrorRun>> {
         self.running.lock().get(name).cloned()
     }
 
     fn context(&self) -> PlanContext<'_> {
-        PlanContext { node: self.host.id(), fixed: self.host.fixed() }
+        PlanContext { node: self.host.id(), static_config: self.host.fixed() }
     }
 
     /// Calls `plan` immediately on the newest metadata, and submits its records. The future completes when the
@@ -212,16 +213,16 @@ impl Mirrors {
     /// not the active controller.
     fn commit<R: Send + 'static>(
         &self,
-        plan: impl FnOnce(&MetadataImage) -> Result<(Vec<Record>, R), Refusal>,
-    ) -> Pin<Box<dyn Future<Output = Result<R, Refusal>> + Send>> {
+        plan: impl FnOnce(&MetadataImage) -> Result<(Vec<Record>, R), MirrorRejection>,
+    ) -> Pin<Box<dyn Future<Output = Result<R, MirrorRejection>> + Send>> {
         let (mut plan, mut outcome) = (Some(plan), None);
         let (done, committed) = oneshot::channel();
         let mut plan_once = |image: &MetadataImage| {
-            let (records, answer) = match plan.take().expect("a host plans once")(image) {
-                Ok((records, answer)) => (records, Ok(answer)),
-                Err(refusal) => (Vec::new(), Err(refusal)),
+            let (records, result) = match plan.take().expect("a host plans once")(image) {
+                Ok((records, result)) => (records, Ok(result)),
+                Err(rejection) => (Vec::new(), Err(rejection)),
             };
-            outcome = Some(answer);
+            outcome = Some(result);
             records
         };
         self.host.submit(&mut plan_once, done);
@@ -229,29 +230,29 @@ impl Mirrors {
     }
 }
 
-fn not_controller() -> Refusal {
-    Refusal {
+fn not_controller() -> MirrorRejection {
+    MirrorRejection {
         code: ErrorCode::NotController,
         message: "Another node is the active controller now.".to_owned(),
     }
 }
 
-impl Running {
+impl MirrorRun {
     /// Whether this run still matches the mirror's definition in `image`, so that its tasks can continue. The
     /// pause flag and the rate limit are ignored.
     fn is_current(&self, image: &MetadataImage) -> bool {
-        let way = |it: &Mirror| Mirror { is_paused: false, bytes_per_second_max: None, ..it.clone() };
-        image.mirrors().get(&self.name).is_some_and(|now| way(now) == way(&self.mirror))
+        let normalize = |it: &Mirror| Mirror { is_paused: false, bytes_per_second_max: None, ..it.clone() };
+        image.mirrors().get(&self.name).is_some_and(|latest| normalize(latest) == normalize(&self.mirror))
             && image.mirrors().options(&self.name) == self.options
     }
 
-    fn source(&self) -> Result<(&Source, &Selection), SourceError> {
+    fn source(&self) -> Result<(&SourceClient, &MirrorSelection), SourceError> {
         self.source.as_ref().map(|(source, selection)| (source, selection)).map_err(Clone::clone)
     }
 }
 
 /// Converts a failed metadata commit into a transient source error. The sync round ends as if the source were
 /// unavailable, and the next round or the next controller continues.
-fn interrupted(refusal: Refusal) -> SourceError {
-    SourceError::Unavailable(refusal.message)
+fn commit_error(rejection: MirrorRejection) -> SourceError {
+    SourceError::Unavailable(rejection.message)
 }

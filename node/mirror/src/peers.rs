@@ -1,11 +1,14 @@
 //! The mirror requests that the active controller sends to brokers, and the brokers' handling of them.
 
-use crate::Mirrors;
-use highwater_core::coordinator::group::HeldGroup;
+use crate::MirrorService;
+use highwater_core::coordinator::group::MirroredGroupStatus;
 use highwater_core::ids::{BrokerId, TopicPartition};
 use highwater_core::sorted::SortedMap;
-use highwater_mirror::message::{GroupOffsets, GroupOutcome, PeerMessage, Question, Reply, decode, encode};
-use highwater_mirror::plan::members;
+use highwater_mirror::message::{
+    GroupCommitOutcome, GroupOffsets, MirrorBrokerReply, MirrorBrokerRequest, MirrorPeerMessage, decode,
+    encode,
+};
+use highwater_mirror::plan::mirrored_topics;
 use highwater_protocol::ErrorCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,24 +16,25 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 /// The delay before a message is sent again while the connection to its node is still being established.
-const SEND_PAUSE: Duration = Duration::from_millis(20);
-const REPLY_TIME_MAX: Duration = Duration::from_secs(2);
+const SEND_RETRY_INTERVAL: Duration = Duration::from_millis(20);
+const REPLY_SEND_TIMEOUT: Duration = Duration::from_secs(2);
 
-impl Mirrors {
+impl MirrorService {
     /// Handles an encoded mirror request or reply from another node.
-    pub fn received(self: &Arc<Self>, from: BrokerId, message: &[u8]) {
+    pub fn handle_peer_message(self: &Arc<Self>, from: BrokerId, message: &[u8]) {
         match decode(message) {
-            Some(PeerMessage::Question(number, question)) => {
-                let me = self.clone();
+            Some(MirrorPeerMessage::Request(request_id, request)) => {
+                let this = self.clone();
                 self.runtime.spawn(async move {
-                    let reply = PeerMessage::Reply(number, me.answer(from, question).await);
-                    me.send_until(Instant::now() + REPLY_TIME_MAX, from, &reply).await;
+                    let reply =
+                        MirrorPeerMessage::Reply(request_id, this.handle_request(from, request).await);
+                    this.send_until(Instant::now() + REPLY_SEND_TIMEOUT, from, &reply).await;
                 });
             }
-            Some(PeerMessage::Reply(number, reply)) => {
-                let waiting = self.asked.lock().close(number);
+            Some(MirrorPeerMessage::Reply(request_id, reply)) => {
+                let requester = self.pending_requests.lock().remove(request_id);
                 // The requester may have timed out already.
-                drop(waiting.map(|waiting| waiting.send(reply)));
+                drop(requester.map(|requester| requester.send(reply)));
             }
             None => tracing::warn!(from = from.0, "dropping a mirror message that cannot be decoded"),
         }
@@ -38,91 +42,104 @@ impl Mirrors {
 
     /// Sends each request to its broker, all concurrently. Returns the replies in the same order, with `None`
     /// for each broker that did not reply within `reply_timeout`.
-    pub(crate) async fn ask_all(
+    pub(crate) async fn send_requests(
         self: &Arc<Self>,
-        questions: Vec<(BrokerId, Question)>,
-        patience: Duration,
-    ) -> Vec<Option<Reply>> {
-        let deadline = Instant::now() + patience;
-        let mut asking = Vec::new();
-        for (broker, question) in questions {
-            let me = self.clone();
-            asking.push(tokio::spawn(async move { me.ask_broker(broker, question, deadline).await }));
+        requests: Vec<(BrokerId, MirrorBrokerRequest)>,
+        reply_timeout: Duration,
+    ) -> Vec<Option<MirrorBrokerReply>> {
+        let deadline = Instant::now() + reply_timeout;
+        let mut tasks = Vec::new();
+        for (broker, request) in requests {
+            let this = self.clone();
+            tasks.push(tokio::spawn(async move { this.send_request(broker, request, deadline).await }));
         }
         let mut replies = Vec::new();
-        for task in asking {
+        for task in tasks {
             replies.push(task.await.ok().flatten());
         }
         replies
     }
 
-    async fn ask_broker(&self, broker: BrokerId, question: Question, deadline: Instant) -> Option<Reply> {
+    async fn send_request(
+        &self,
+        broker: BrokerId,
+        request: MirrorBrokerRequest,
+        deadline: Instant,
+    ) -> Option<MirrorBrokerReply> {
         if broker == self.host.id() {
-            return timeout(time_until(deadline), self.answer(broker, question)).await.ok();
+            return timeout(time_until(deadline), self.handle_request(broker, request)).await.ok();
         }
-        let (tell, told) = oneshot::channel();
-        let number = self.asked.lock().open(|_| tell);
-        self.send_until(deadline, broker, &PeerMessage::Question(number, question)).await;
-        let reply = timeout(time_until(deadline), told).await;
-        self.asked.lock().close(number);
+        let (reply_sender, reply_receiver) = oneshot::channel();
+        let request_id = self.pending_requests.lock().register(|_| reply_sender);
+        self.send_until(deadline, broker, &MirrorPeerMessage::Request(request_id, request)).await;
+        let reply = timeout(time_until(deadline), reply_receiver).await;
+        self.pending_requests.lock().remove(request_id);
         reply.ok()?.ok()
     }
 
-    async fn send_until(&self, deadline: Instant, to: BrokerId, message: &PeerMessage) {
+    async fn send_until(&self, deadline: Instant, to: BrokerId, message: &MirrorPeerMessage) {
         let message = encode(message);
         while !self.host.send(to, message.clone()) && Instant::now() < deadline {
-            sleep(SEND_PAUSE).await;
+            sleep(SEND_RETRY_INTERVAL).await;
         }
     }
 
-    async fn answer(&self, from: BrokerId, question: Question) -> Reply {
-        match question {
-            Question::Report(name) => match self.run_of(&name) {
-                Some(run) => Reply::Report(run.copying.report().await),
-                None => Reply::Report(Vec::new()),
+    async fn handle_request(&self, from: BrokerId, request: MirrorBrokerRequest) -> MirrorBrokerReply {
+        match request {
+            MirrorBrokerRequest::Report(name) => match self.find_run(&name) {
+                Some(run) => MirrorBrokerReply::Report(run.copying.report().await),
+                None => MirrorBrokerReply::Report(Vec::new()),
             },
             // Reject a deposed controller, whose offsets may be older than those of its successor.
-            Question::Offsets(_) | Question::Attach(_) if self.host.active_controller() != Some(from) => {
-                Reply::NotFromController
+            MirrorBrokerRequest::Offsets(_) | MirrorBrokerRequest::Attach(_)
+                if self.host.active_controller() != Some(from) =>
+            {
+                MirrorBrokerReply::NotFromController
             }
-            Question::Offsets(groups) => self.take_offsets(groups, false).await,
-            Question::Attach(groups) => self.take_offsets(groups, true).await,
-            Question::Held(name, coordinators) => {
-                Reply::Held(self.held_here(&name, coordinators).await.map_err(|code| code.code()))
-            }
+            MirrorBrokerRequest::Offsets(groups) => self.commit_copied_offsets(groups, false).await,
+            MirrorBrokerRequest::Attach(groups) => self.commit_copied_offsets(groups, true).await,
+            MirrorBrokerRequest::GroupStatuses(name, coordinators) => MirrorBrokerReply::GroupStatuses(
+                self.read_local_groups(&name, coordinators).await.map_err(|code| code.code()),
+            ),
         }
     }
 
-    async fn take_offsets(&self, groups: Vec<GroupOffsets>, attaches: bool) -> Reply {
-        let mut waiting = Vec::new();
+    async fn commit_copied_offsets(
+        &self,
+        groups: Vec<GroupOffsets>,
+        should_attach: bool,
+    ) -> MirrorBrokerReply {
+        let mut receivers = Vec::new();
         for group in groups {
             let (done, outcome) = oneshot::channel();
-            self.host.copy_offsets(group, attaches, done);
-            waiting.push(outcome);
+            self.host.copy_offsets(group, should_attach, done);
+            receivers.push(outcome);
         }
         let mut outcomes = Vec::new();
-        for outcome in waiting {
-            outcomes.push(outcome.await.unwrap_or(GroupOutcome::Failed(ErrorCode::NotCoordinator.code())));
+        for outcome in receivers {
+            outcomes
+                .push(outcome.await.unwrap_or(GroupCommitOutcome::Failed(ErrorCode::NotCoordinator.code())));
         }
-        Reply::Offsets(outcomes)
+        MirrorBrokerReply::Offsets(outcomes)
     }
 
-    async fn held_here(
+    async fn read_local_groups(
         &self,
         name: &str,
         coordinators: Vec<TopicPartition>,
-    ) -> Result<Vec<HeldGroup>, ErrorCode> {
+    ) -> Result<Vec<MirroredGroupStatus>, ErrorCode> {
         let image = self.host.image();
-        let topics = members(&image, name).into_iter();
+        let topics = mirrored_topics(&image, name).into_iter();
         let topics =
             Arc::new(SortedMap::from_iter(topics.map(|(topic, _)| (topic.name.to_string(), topic.id))));
-        let waiting =
-            Vec::from_iter(coordinators.into_iter().map(|id| self.host.held_offsets(id, topics.clone())));
-        let mut held = Vec::new();
-        for told in waiting {
-            held.extend(told.await.map_err(|_| ErrorCode::NotCoordinator)??);
+        let receivers = Vec::from_iter(
+            coordinators.into_iter().map(|id| self.host.query_group_offsets(id, topics.clone())),
+        );
+        let mut groups = Vec::new();
+        for reply_receiver in receivers {
+            groups.extend(reply_receiver.await.map_err(|_| ErrorCode::NotCoordinator)??);
         }
-        Ok(held)
+        Ok(groups)
     }
 }
 

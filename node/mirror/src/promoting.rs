@@ -7,19 +7,21 @@
 //! A [job](crate::jobs) reads the source, which may be slow. The job only prepares a promotion, and only a
 //! command that is still waiting commits it.
 
-use crate::jobs::Place;
-use crate::source::NoEnds;
-use crate::syncing::{self, Round};
-use crate::{Mirrors, Running};
+use crate::jobs::JobPriority;
+use crate::source::EndOffsetsError;
+use crate::syncing::{self, SyncRoundKind};
+use crate::{MirrorRun, MirrorService};
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::{MetadataImage, MirrorPhase};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_mirror::error::SourceError;
-use highwater_mirror::finding::{Finding, Verdict, merged, sentences};
-use highwater_mirror::message::{Answer, Refusal, STILL_READING, Scope, encode};
+use highwater_mirror::finding::{FindingVerdict, MirrorFinding, format_findings, merge_findings};
+use highwater_mirror::message::{MirrorControlReply, MirrorRejection, MirrorScope, STILL_READING, encode};
 use highwater_mirror::plan;
-use highwater_mirror::promotion::{LAPSE, STILLNESS, SourceEnds, hindrances, stops};
-use highwater_mirror::status::{CopyState, Reports};
+use highwater_mirror::promotion::{
+    PROMOTION_IDLE_TIMEOUT, SOURCE_QUIET_PERIOD, SourceEnds, promotion_blockers, stop_findings,
+};
+use highwater_mirror::status::{CopyState, PartitionReports};
 use highwater_protocol::ErrorCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,18 +29,18 @@ use tokio::time::{Instant, sleep};
 
 /// How long a successful readiness check stays valid. If the command receives an older result, the source is
 /// read again.
-const READY_TIME_MAX: Duration = Duration::from_secs(1);
+const READINESS_VALIDITY: Duration = Duration::from_secs(1);
 /// How long a failover waits for the partition leaders to report the offsets at which they stopped copying.
-const STOP_TIME_MAX: Duration = Duration::from_secs(3);
-const STOP_PAUSE: Duration = Duration::from_millis(30);
-const LAPSE_TICK: Duration = Duration::from_secs(1);
+const STOP_REPORT_TIMEOUT: Duration = Duration::from_secs(3);
+const STOP_POLL_INTERVAL: Duration = Duration::from_millis(30);
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The state that persists between the attempts of promotions and failovers of one mirror.
 #[derive(Default)]
-pub(crate) struct Attempts {
+pub(crate) struct PromotionAttempts {
     /// When a command last requested the promotion or failover of each topic. The operation expires if no
     /// command renews it.
-    asked_at: SortedMap<TopicId, Instant>,
+    requested_at: SortedMap<TopicId, Instant>,
     /// Each topic's end offsets at the source, and the time since which they have been unchanged.
     ends: SortedMap<TopicId, (SourceEnds, Instant)>,
     fenced: SortedSet<TopicId>,
@@ -46,62 +48,67 @@ pub(crate) struct Attempts {
 
 /// The topics of a promotion or failover command that are not writable yet.
 #[derive(Clone)]
-struct Closed {
+struct PendingTopics {
     ids: Vec<TopicId>,
     names: Vec<String>,
     /// Whether the command named no topics, and so applies to all topics of the source.
-    means_all: bool,
+    is_for_all_topics: bool,
 }
 
 /// The result of one attempt to prepare a promotion: the conditions that it still waits for, or readiness.
-enum Prepared {
+enum PromotionReadiness {
     Waiting(Vec<String>),
     /// The copy was complete at the given time, so the topics can be promoted. Also holds the source's end
     /// offsets and the leaders' reports from that check.
-    Ready(Instant, Vec<(TopicId, SourceEnds)>, Reports),
+    Ready(Instant, Vec<(TopicId, SourceEnds)>, PartitionReports),
 }
 
-impl Mirrors {
+impl MirrorService {
     /// Records that a command is still waiting for the topics in `scope`, which postpones the expiry. Returns
     /// the topics that are not writable yet.
-    fn renew(&self, run: &Running, scope: &Scope) -> Result<Closed, Refusal> {
+    fn renew_request(&self, run: &MirrorRun, scope: &MirrorScope) -> Result<PendingTopics, MirrorRejection> {
         let image = self.host.image();
-        let topics = plan::in_scope(&image, scope)?.into_iter().filter(|(_, copy)| !copy.phase.is_own());
+        let topics =
+            plan::topics_in_scope(&image, scope)?.into_iter().filter(|(_, copy)| !copy.phase.is_writable());
         let (ids, names): (Vec<_>, _) = topics.map(|(topic, _)| (topic.id, topic.name.to_string())).unzip();
-        run.syncing.attempts.lock().asked_at.extend(ids.iter().map(|id| (*id, Instant::now())));
-        Ok(Closed { ids, names, means_all: scope.topics.is_empty() })
+        run.syncing.attempts.lock().requested_at.extend(ids.iter().map(|id| (*id, Instant::now())));
+        Ok(PendingTopics { ids, names, is_for_all_topics: scope.topics.is_empty() })
     }
 
     pub(crate) async fn promote(
         self: &Arc<Self>,
-        run: &Arc<Running>,
-        scope: &Scope,
-        fences: bool,
-    ) -> Result<Answer, Refusal> {
-        let (_, selection) = run.source().map_err(|why| Refusal::invalid(why.to_string()))?;
-        let meant = |image: &MetadataImage| plan::promotion_scope(image, scope, selection);
-        self.renew(run, &meant(&self.host.image())?)?;
-        self.commit(|image| plan::begin_promotion(image, &meant(image)?, fences)).await?;
-        let closed =
-            Closed { means_all: scope.topics.is_empty(), ..self.renew(run, &meant(&self.host.image())?)? };
-        if !closed.ids.is_empty() {
-            let key = encode(&(&run.name, &closed.ids, closed.means_all, fences));
-            let (me, its_run, its_topics) = (self.clone(), run.clone(), closed.clone());
-            let attempt = async move { me.prepare(&its_run, &its_topics, fences).await };
-            let waits = match self.jobs.join(key, Place::Any, attempt).await {
-                Err(refusal) if refusal.code == STILL_READING => vec![refusal.message],
-                Err(refusal) => return Err(refusal),
-                Ok(Prepared::Waiting(waits)) => waits,
-                Ok(Prepared::Ready(at, ..)) if at.elapsed() > READY_TIME_MAX => {
+        run: &Arc<MirrorRun>,
+        scope: &MirrorScope,
+        should_fence: bool,
+    ) -> Result<MirrorControlReply, MirrorRejection> {
+        let (_, selection) = run.source().map_err(|message| MirrorRejection::invalid(message.to_string()))?;
+        let effective_scope = |image: &MetadataImage| plan::promotion_scope(image, scope, selection);
+        self.renew_request(run, &effective_scope(&self.host.image())?)?;
+        self.commit(|image| plan::start_promotion(image, &effective_scope(image)?, should_fence)).await?;
+        let pending = PendingTopics {
+            is_for_all_topics: scope.topics.is_empty(),
+            ..self.renew_request(run, &effective_scope(&self.host.image())?)?
+        };
+        if !pending.ids.is_empty() {
+            let key = encode(&(&run.name, &pending.ids, pending.is_for_all_topics, should_fence));
+            let (this, job_run, job_topics) = (self.clone(), run.clone(), pending.clone());
+            let attempt = async move { this.prepare(&job_run, &job_topics, should_fence).await };
+            let waits = match self.jobs.join(key, JobPriority::Normal, attempt).await {
+                Err(rejection) if rejection.code == STILL_READING => vec![rejection.message],
+                Err(rejection) => return Err(rejection),
+                Ok(PromotionReadiness::Waiting(waits)) => waits,
+                Ok(PromotionReadiness::Ready(checked_at, ..))
+                    if checked_at.elapsed() > READINESS_VALIDITY =>
+                {
                     vec!["the source is read once more".to_owned()]
                 }
-                Ok(Prepared::Ready(_, ends, reports)) => {
+                Ok(PromotionReadiness::Ready(_, ends, reports)) => {
                     let planned = self.commit(|image| {
-                        let scope = meant(image)?;
-                        let open = plan::in_scope(image, &scope)?
+                        let scope = effective_scope(image)?;
+                        let unpromoted = plan::topics_in_scope(image, &scope)?
                             .into_iter()
-                            .filter(|(_, copy)| !copy.phase.is_own());
-                        if open.count() > ends.len() {
+                            .filter(|(_, copy)| !copy.phase.is_writable());
+                        if unpromoted.count() > ends.len() {
                             return Ok((Vec::new(), vec!["the source has just got a new topic".to_owned()]));
                         }
                         plan::promote(image, &ends, &reports)
@@ -110,27 +117,28 @@ impl Mirrors {
                 }
             };
             if !waits.is_empty() {
-                return Ok(Answer::Waiting(waits));
+                return Ok(MirrorControlReply::Waiting(waits));
             }
             tracing::info!(
                 mirror = run.name,
                 "promoted with no missing records: {}",
-                plan::listed(&closed.names)
+                plan::format_name_list(&pending.names)
             );
         }
         let image = self.host.image();
-        let topics = plan::in_scope(&image, scope)?;
-        let is_promoted = |(_, copy): &&plan::Member<'_>| matches!(copy.phase, MirrorPhase::Promoted(_));
+        let topics = plan::topics_in_scope(&image, scope)?;
+        let is_promoted =
+            |(_, copy): &&plan::MirroredTopic<'_>| matches!(copy.phase, MirrorPhase::Promoted(_));
         if let Some((topic, _)) =
             topics.iter().find(|member| !is_promoted(member) && !scope.topics.is_empty())
         {
-            let why = format!(
+            let message = format!(
                 "{} takes writes since a failover, so records of the source may be missing.",
                 topic.name
             );
-            return Err(Refusal::invalid(why));
+            return Err(MirrorRejection::invalid(message));
         }
-        Ok(Answer::Promoted(
+        Ok(MirrorControlReply::Promoted(
             topics.iter().filter(is_promoted).map(|(topic, _)| topic.name.to_string()).collect(),
         ))
     }
@@ -139,101 +147,122 @@ impl Mirrors {
     /// of a reason to wait, because producers are stopped while the command waits.
     async fn prepare(
         self: &Arc<Self>,
-        run: &Running,
-        closed: &Closed,
-        fences: bool,
-    ) -> Result<Prepared, Refusal> {
+        run: &MirrorRun,
+        pending: &PendingTopics,
+        should_fence: bool,
+    ) -> Result<PromotionReadiness, MirrorRejection> {
         let attempt = async {
-            if fences && !closed.ids.iter().all(|id| run.syncing.attempts.lock().fenced.contains(id)) {
+            if should_fence && !pending.ids.iter().all(|id| run.syncing.attempts.lock().fenced.contains(id)) {
                 // Do not fence the source's producers for a promotion that cannot succeed.
-                let findings = self.findings_for(run, closed, Round::Complete).await?;
-                if findings.iter().any(|finding| finding.verdict >= Verdict::Unknown) {
+                let findings = self.blocking_findings(run, pending, SyncRoundKind::Complete).await?;
+                if findings.iter().any(|finding| finding.verdict >= FindingVerdict::Unknown) {
                     return Ok(Err(findings));
                 }
-                fence(run, closed).await?;
+                fence(run, pending).await?;
             }
-            self.try_promotion(run, closed).await
+            self.check_readiness(run, pending).await
         };
-        let refusal = |why: String| Err(Refusal::invalid(format!("Nothing is promoted.\n{why}")));
+        let reject = |error: String| Err(MirrorRejection::invalid(format!("Nothing is promoted.\n{error}")));
         match attempt.await {
             Ok(Ok(prepared)) => Ok(prepared),
-            Ok(Err(findings)) if findings.iter().any(|finding| finding.verdict == Verdict::Differs) => {
-                refusal(sentences(&findings, Verdict::holds_up).join("\n"))
+            Ok(Err(findings))
+                if findings.iter().any(|finding| finding.verdict == FindingVerdict::Differs) =>
+            {
+                reject(format_findings(&findings, FindingVerdict::blocks_promotion).join("\n"))
             }
-            Ok(Err(findings)) => Ok(Prepared::Waiting(sentences(&findings, Verdict::holds_up))),
-            Err(why) if why.is_transient() => Ok(Prepared::Waiting(vec![why.to_string()])),
-            Err(why) => refusal(why.to_string()),
+            Ok(Err(findings)) => {
+                Ok(PromotionReadiness::Waiting(format_findings(&findings, FindingVerdict::blocks_promotion)))
+            }
+            Err(error) if error.is_transient() => Ok(PromotionReadiness::Waiting(vec![error.to_string()])),
+            Err(error) => reject(error.to_string()),
         }
     }
 
     /// Runs a sync round, and returns the findings that block the promotion of the `pending` topics.
-    async fn findings_for(
+    async fn blocking_findings(
         self: &Arc<Self>,
-        run: &Running,
-        closed: &Closed,
-        round: Round<'_>,
-    ) -> Result<Vec<Finding>, SourceError> {
+        run: &MirrorRun,
+        pending: &PendingTopics,
+        round: SyncRoundKind<'_>,
+    ) -> Result<Vec<MirrorFinding>, SourceError> {
         let mut findings = syncing::round(self, run, round).await?;
         findings.extend(self.schema_findings(run));
         let image = self.host.image();
-        let members =
-            SortedSet::from_iter(plan::members(&image, &run.name).into_iter().map(|(topic, _)| &*topic.name));
-        let names = SortedSet::from_iter(closed.names.iter().map(String::as_str));
-        let is_meant = |topic: &str| names.contains(topic) || (closed.means_all && !members.contains(topic));
-        Ok(findings.iter().filter(|it| it.verdict.holds_up()).filter_map(|it| it.within(is_meant)).collect())
+        let members = SortedSet::from_iter(
+            plan::mirrored_topics(&image, &run.name).into_iter().map(|(topic, _)| &*topic.name),
+        );
+        let names = SortedSet::from_iter(pending.names.iter().map(String::as_str));
+        let is_in_scope =
+            |topic: &str| names.contains(topic) || (pending.is_for_all_topics && !members.contains(topic));
+        Ok(findings
+            .iter()
+            .filter(|it| it.verdict.blocks_promotion())
+            .filter_map(|it| it.restricted_to(is_in_scope))
+            .collect())
     }
 
     /// Checks whether the `pending` topics are ready for promotion. The outer error means that the source could
     /// not be read, and the inner error holds the findings that block the promotion.
-    async fn try_promotion(
+    async fn check_readiness(
         self: &Arc<Self>,
-        run: &Running,
-        closed: &Closed,
-    ) -> Result<Result<Prepared, Vec<Finding>>, SourceError> {
-        let ends = source_ends(run, closed).await;
-        let (reports, image) = (self.reports(&run.name).await, self.host.image());
-        let stops = Vec::from_iter(closed.ids.iter().flat_map(|id| stops(&image, *id, &reports)));
+        run: &MirrorRun,
+        pending: &PendingTopics,
+    ) -> Result<Result<PromotionReadiness, Vec<MirrorFinding>>, SourceError> {
+        let ends = source_ends(run, pending).await;
+        let (reports, image) = (self.collect_reports(&run.name).await, self.host.image());
+        let stops = Vec::from_iter(pending.ids.iter().flat_map(|id| stop_findings(&image, *id, &reports)));
         if !stops.is_empty() {
-            return Ok(Err(merged(stops)));
+            return Ok(Err(merge_findings(stops)));
         }
         let ends = ends?;
-        let moving = moving(run, closed, &ends);
-        let mut waits =
-            Vec::from_iter(ends.iter().flat_map(|(id, ends)| hindrances(&image, *id, ends, &reports)));
-        if !moving.is_empty() {
+        let growing = growing_topics(run, pending, &ends);
+        let mut waits = Vec::from_iter(
+            ends.iter().flat_map(|(id, ends)| promotion_blockers(&image, *id, ends, &reports)),
+        );
+        if !growing.is_empty() {
             waits.insert(
                 0,
-                format!("the source must have no new records for a second: {}", plan::listed(&moving)),
+                format!(
+                    "the source must have no new records for a second: {}",
+                    plan::format_name_list(&growing)
+                ),
             );
         }
-        if let Some((copier, since)) = self.schema_copier(run).zip(still_since(run, closed)) {
-            waits.extend(crate::schemas::hindrance(&copier, since));
+        if let Some((copier, since)) = self.schema_copier(run).zip(unchanged_since(run, pending)) {
+            waits.extend(crate::schemas::request_copy_after(&copier, since));
         }
         if !waits.is_empty() {
-            return Ok(Ok(Prepared::Waiting(waits)));
+            return Ok(Ok(PromotionReadiness::Waiting(waits)));
         }
-        let findings = self.findings_for(run, closed, Round::Last(&closed.names)).await?;
+        let findings =
+            self.blocking_findings(run, pending, SyncRoundKind::BeforePromotion(&pending.names)).await?;
         if !findings.is_empty() {
             return Ok(Err(findings));
         }
-        if source_ends(run, closed).await? != ends {
-            return Ok(Ok(Prepared::Waiting(vec!["the source has just got new records".to_owned()])));
+        if source_ends(run, pending).await? != ends {
+            return Ok(Ok(PromotionReadiness::Waiting(vec![
+                "the source has just got new records".to_owned(),
+            ])));
         }
-        Ok(Ok(Prepared::Ready(Instant::now(), ends, reports)))
+        Ok(Ok(PromotionReadiness::Ready(Instant::now(), ends, reports)))
     }
 
-    pub(crate) async fn fail_over(self: &Arc<Self>, run: &Running, scope: &Scope) -> Result<Answer, Refusal> {
-        self.renew(run, scope)?;
-        self.commit(|image| Ok((plan::keep_defaults(image, self.context(), &run.name), ()))).await?;
-        self.commit(|image| plan::begin_failover(image, scope)).await?;
-        let closed = self.renew(run, scope)?;
-        let reports = self.last_reports(run, &closed).await;
+    pub(crate) async fn fail_over(
+        self: &Arc<Self>,
+        run: &MirrorRun,
+        scope: &MirrorScope,
+    ) -> Result<MirrorControlReply, MirrorRejection> {
+        self.renew_request(run, scope)?;
+        self.commit(|image| Ok((plan::preserve_defaults(image, self.context(), &run.name), ()))).await?;
+        self.commit(|image| plan::start_failover(image, scope)).await?;
+        let pending = self.renew_request(run, scope)?;
+        let reports = self.wait_for_final_reports(run, &pending).await;
         // Name the topics explicitly, because a topic that the mirror created in the meantime is not in the
         // `FailingOver` phase.
-        let named = Scope { mirror: scope.mirror.clone(), topics: closed.names };
+        let named = MirrorScope { mirror: scope.mirror.clone(), topics: pending.names };
         if !named.topics.is_empty() {
             self.commit(|image| plan::fail_over(image, &named, &reports)).await?;
-            let topics = plan::listed(&named.topics);
+            let topics = plan::format_name_list(&named.topics);
             tracing::warn!(
                 mirror = run.name,
                 "failed over, so the source's last records may be missing: {topics}"
@@ -241,22 +270,26 @@ impl Mirrors {
         }
         let mut status =
             self.status(&self.host.image(), &run.name, &reports).ok_or_else(crate::not_controller)?;
-        let asked = SortedSet::from_iter(&scope.topics);
-        status
-            .topics
-            .retain(|topic| topic.phase.is_own() && (asked.is_empty() || asked.contains(&topic.name)));
-        Ok(Answer::FailedOver(Box::new(status)))
+        let requested = SortedSet::from_iter(&scope.topics);
+        status.topics.retain(|topic| {
+            topic.phase.is_writable() && (requested.is_empty() || requested.contains(&topic.name))
+        });
+        Ok(MirrorControlReply::FailedOver(Box::new(status)))
     }
 
     /// Polls the leaders until all partitions of the `pending` topics have stopped copying, or
     /// `STOP_REPORT_TIMEOUT` has passed. Returns the reports of the partitions that stopped.
-    async fn last_reports(self: &Arc<Self>, run: &Running, closed: &Closed) -> Reports {
-        let (deadline, image) = (Instant::now() + STOP_TIME_MAX, self.host.image());
-        let ids = SortedSet::from_iter(closed.ids.iter().copied());
-        let topics = closed.ids.iter().filter_map(|id| image.topic_by_id(*id));
+    async fn wait_for_final_reports(
+        self: &Arc<Self>,
+        run: &MirrorRun,
+        pending: &PendingTopics,
+    ) -> PartitionReports {
+        let (deadline, image) = (Instant::now() + STOP_REPORT_TIMEOUT, self.host.image());
+        let ids = SortedSet::from_iter(pending.ids.iter().copied());
+        let topics = pending.ids.iter().filter_map(|id| image.topic_by_id(*id));
         let partitions: usize = topics.map(|topic| topic.partitions.len()).sum();
         loop {
-            let mut reports = self.reports(&run.name).await;
+            let mut reports = self.collect_reports(&run.name).await;
             reports.retain(|partition, report| {
                 ids.contains(&partition.topic_id)
                     && matches!(report.state, CopyState::Paused | CopyState::Stopped(_))
@@ -264,76 +297,88 @@ impl Mirrors {
             if reports.len() >= partitions || Instant::now() >= deadline {
                 return reports;
             }
-            sleep(STOP_PAUSE).await;
+            sleep(STOP_POLL_INTERVAL).await;
         }
     }
 }
 
-async fn fence(run: &Running, closed: &Closed) -> Result<(), SourceError> {
-    run.source()?.0.fence(&closed.names).await?;
-    run.syncing.attempts.lock().fenced.extend(closed.ids.iter().copied());
+async fn fence(run: &MirrorRun, pending: &PendingTopics) -> Result<(), SourceError> {
+    run.source()?.0.fence(&pending.names).await?;
+    run.syncing.attempts.lock().fenced.extend(pending.ids.iter().copied());
     Ok(())
 }
 
-async fn source_ends(run: &Running, closed: &Closed) -> Result<Vec<(TopicId, SourceEnds)>, SourceError> {
-    let mut found = run.source()?.0.ends(&closed.names).await?;
+async fn source_ends(
+    run: &MirrorRun,
+    pending: &PendingTopics,
+) -> Result<Vec<(TopicId, SourceEnds)>, SourceError> {
+    let mut ends_by_name = run.source()?.0.end_offsets(&pending.names).await?;
     let mut ends = Vec::new();
-    for (id, name) in closed.ids.iter().zip(&closed.names) {
-        let of_topic = found.remove(name).unwrap_or(Err(NoEnds::Refused(ErrorCode::UnknownServerError)));
-        ends.push((*id, of_topic.map_err(|why| why.error(name))?));
+    for (id, name) in pending.ids.iter().zip(&pending.names) {
+        let topic_ends = ends_by_name
+            .remove(name)
+            .unwrap_or(Err(EndOffsetsError::Rejected(ErrorCode::UnknownServerError)));
+        ends.push((*id, topic_ends.map_err(|error| error.into_source_error(name))?));
     }
     Ok(ends)
 }
 
 /// Records the latest end offsets at the source, and returns the topics whose end offsets have not been
-/// unchanged for `STILLNESS` yet.
-fn moving<'a>(run: &Running, closed: &'a Closed, ends: &[(TopicId, SourceEnds)]) -> Vec<&'a String> {
+/// unchanged for `SOURCE_QUIET_PERIOD` yet.
+fn growing_topics<'a>(
+    run: &MirrorRun,
+    pending: &'a PendingTopics,
+    ends: &[(TopicId, SourceEnds)],
+) -> Vec<&'a String> {
     let mut attempts = run.syncing.attempts.lock();
-    let mut moving = Vec::new();
-    for (name, (id, now)) in closed.names.iter().zip(ends) {
-        let (known, since) = attempts.ends.entry(*id).or_insert_with(|| (now.clone(), Instant::now()));
-        if known != now {
-            (*known, *since) = (now.clone(), Instant::now());
+    let mut growing = Vec::new();
+    for (name, (id, latest)) in pending.names.iter().zip(ends) {
+        let (known, since) = attempts.ends.entry(*id).or_insert_with(|| (latest.clone(), Instant::now()));
+        if known != latest {
+            (*known, *since) = (latest.clone(), Instant::now());
         }
-        if since.elapsed() < STILLNESS {
-            moving.push(name);
+        if since.elapsed() < SOURCE_QUIET_PERIOD {
+            growing.push(name);
         }
     }
-    moving
+    growing
 }
 
 /// Returns the time since which the source's end offsets of all `pending` topics have been unchanged.
-fn still_since(run: &Running, closed: &Closed) -> Option<Instant> {
+fn unchanged_since(run: &MirrorRun, pending: &PendingTopics) -> Option<Instant> {
     let attempts = run.syncing.attempts.lock();
-    closed.ids.iter().filter_map(|id| Some(attempts.ends.get(id)?.1)).max()
+    pending.ids.iter().filter_map(|id| Some(attempts.ends.get(id)?.1)).max()
 }
 
 /// The task that cancels a promotion or failover whose command has stopped retrying, so that copying resumes.
 /// Sleeps without a timer while none is in progress.
-pub(crate) async fn watch_lapses(mirrors: Arc<Mirrors>, run: Arc<Running>) {
+pub(crate) async fn expire_abandoned_promotions(mirrors: Arc<MirrorService>, run: Arc<MirrorRun>) {
     loop {
         let image = mirrors.host.image();
-        let is_closed =
+        let is_pending =
             |phase: &MirrorPhase| matches!(phase, MirrorPhase::Promoting | MirrorPhase::FailingOver);
         let topics = image.mirrors().topics_of(&run.name);
-        let closed = Vec::from_iter(topics.filter(|(_, copy)| is_closed(&copy.phase)).map(|(id, _)| id));
-        if closed.is_empty() || !mirrors.host.is_active_controller() {
-            *run.syncing.attempts.lock() = Attempts::default();
-            run.syncing.lapse_bell.notified().await;
+        let pending = Vec::from_iter(topics.filter(|(_, copy)| is_pending(&copy.phase)).map(|(id, _)| id));
+        if pending.is_empty() || !mirrors.host.is_active_controller() {
+            *run.syncing.attempts.lock() = PromotionAttempts::default();
+            run.syncing.expiry_notifier.notified().await;
             continue;
         }
-        let has_lapsed = |id: &TopicId| {
-            run.syncing.attempts.lock().asked_at.entry(*id).or_insert_with(Instant::now).elapsed() >= LAPSE
+        let has_expired = |id: &TopicId| {
+            run.syncing.attempts.lock().requested_at.entry(*id).or_insert_with(Instant::now).elapsed()
+                >= PROMOTION_IDLE_TIMEOUT
         };
-        let lapsed = Vec::from_iter(closed.into_iter().filter(has_lapsed));
-        if !lapsed.is_empty() && mirrors.commit(|image| Ok((plan::lapse(image, &lapsed), ()))).await.is_ok() {
-            let topics = lapsed.len();
+        let expired = Vec::from_iter(pending.into_iter().filter(has_expired));
+        if !expired.is_empty()
+            && mirrors.commit(|image| Ok((plan::expire_cutover(image, &expired), ()))).await.is_ok()
+        {
+            let topics = expired.len();
             tracing::warn!(
                 mirror = run.name,
                 topics,
                 "cancelled a promotion because its command is no longer waiting; copying resumes"
             );
         }
-        sleep(LAPSE_TICK).await;
+        sleep(EXPIRY_CHECK_INTERVAL).await;
     }
 }

@@ -1,22 +1,22 @@
 //! Builds a mirror's status on the active controller, from the metadata and the partition leaders' reports.
 
-use crate::Mirrors;
+use crate::MirrorService;
 use highwater_core::ids::TopicPartition;
 use highwater_core::metadata::{MetadataImage, Mirror};
 use highwater_core::security::Secret;
 use highwater_core::sorted::{SortedMap, SortedSet};
-use highwater_mirror::finding::{Verdict, merged, sentences};
-use highwater_mirror::message::{Question, Reply};
-use highwater_mirror::plan::{self, members};
-use highwater_mirror::status::{Details, MirrorStatus, PartitionStatus, Reports, TopicStatus};
+use highwater_mirror::finding::{FindingVerdict, format_findings, merge_findings};
+use highwater_mirror::message::{MirrorBrokerReply, MirrorBrokerRequest};
+use highwater_mirror::plan::{self, mirrored_topics};
+use highwater_mirror::status::{MirrorDetails, MirrorStatus, PartitionReports, PartitionStatus, TopicStatus};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// How long the controller waits for the leaders' reports. The timeout is short because an operator may be
 /// waiting for the status.
-const REPORT_TIME_MAX: Duration = Duration::from_millis(1500);
+const REPORT_TIMEOUT: Duration = Duration::from_millis(1500);
 
-impl Mirrors {
+impl MirrorService {
     /// Returns each mirror's status as of its last sync round, for the metrics. Empty unless this node is the
     /// active controller.
     pub fn last_statuses(&self) -> Vec<MirrorStatus> {
@@ -24,8 +24,8 @@ impl Mirrors {
             return Vec::new();
         }
         let (image, running) = (self.host.image(), self.running.lock().clone());
-        let status = |(name, run): (&String, &Arc<crate::Running>)| {
-            let reports = run.syncing.seen.lock().reports.clone();
+        let status = |(name, run): (&String, &Arc<crate::MirrorRun>)| {
+            let reports = run.syncing.last_round.lock().reports.clone();
             self.status(&image, name, &reports)
         };
         running.iter().filter_map(status).collect()
@@ -33,18 +33,22 @@ impl Mirrors {
 
     /// Collects copy progress reports from the leaders of the mirror's partitions that are not writable yet.
     /// Omits the partitions of a leader that does not reply in time.
-    pub(crate) async fn reports(self: &Arc<Self>, name: &str) -> Reports {
+    pub(crate) async fn collect_reports(self: &Arc<Self>, name: &str) -> PartitionReports {
         let image = self.host.image();
         let mut leaders = SortedSet::new();
-        for (topic, _) in members(&image, name).into_iter().filter(|(_, copy)| !copy.phase.is_own()) {
+        for (topic, _) in
+            mirrored_topics(&image, name).into_iter().filter(|(_, copy)| !copy.phase.is_writable())
+        {
             leaders.extend(topic.partitions.values().filter_map(|state| state.leader));
         }
-        let questions =
-            leaders.into_iter().map(|leader| (leader, Question::Report(name.to_owned()))).collect();
-        let mut reports = Reports::new();
-        for reply in self.ask_all(questions, REPORT_TIME_MAX).await {
-            let Some(Reply::Report(of_leader)) = reply else { continue };
-            for report in of_leader {
+        let requests = leaders
+            .into_iter()
+            .map(|leader| (leader, MirrorBrokerRequest::Report(name.to_owned())))
+            .collect();
+        let mut reports = PartitionReports::new();
+        for reply in self.send_requests(requests, REPORT_TIMEOUT).await {
+            let Some(MirrorBrokerReply::Report(leader_reports)) = reply else { continue };
+            for report in leader_reports {
                 // Prefer the newest leader epoch, because a former leader may not know yet that it was
                 // replaced.
                 if reports.get(&report.partition).is_none_or(|other| other.leader_epoch < report.leader_epoch)
@@ -53,7 +57,7 @@ impl Mirrors {
                 }
             }
         }
-        plan::recall_stops(&self.host.image(), &mut reports);
+        plan::apply_persisted_stops(&self.host.image(), &mut reports);
         reports
     }
 
@@ -61,25 +65,25 @@ impl Mirrors {
         &self,
         image: &MetadataImage,
         name: &str,
-        reports: &Reports,
+        reports: &PartitionReports,
     ) -> Option<MirrorStatus> {
         let mirror = image.mirrors().get(name)?;
-        let run = self.run_of(name);
-        let seen = run.as_ref().map(|run| run.syncing.seen.lock().clone()).unwrap_or_default();
-        let findings = run.zip(seen.findings).map(|(run, found)| {
-            merged(
-                found
+        let run = self.find_run(name);
+        let last_round = run.as_ref().map(|run| run.syncing.last_round.lock().clone()).unwrap_or_default();
+        let findings = run.zip(last_round.findings).map(|(run, round_findings)| {
+            merge_findings(
+                round_findings
                     .iter()
                     .cloned()
                     .chain(self.schema_findings(&run))
-                    .chain(seen.writers.findings(image, name)),
+                    .chain(last_round.late_writes.findings(image, name)),
             )
         });
-        let (mut topics, mut current_at) = (Vec::new(), SortedMap::new());
+        let (mut topics, mut caught_up_at) = (Vec::new(), SortedMap::new());
         let mut topics_with_gaps = Vec::new();
-        for (topic, copy) in members(image, name) {
-            current_at.extend(copy.current_at.map(|at| (topic.name.to_string(), at)));
-            let missed = plan::missed(image, topic, reports);
+        for (topic, copy) in mirrored_topics(image, name) {
+            caught_up_at.extend(copy.caught_up_at.map(|at| (topic.name.to_string(), at)));
+            let missed = plan::missed_offsets(image, topic, reports);
             if missed.iter().any(|missed| missed.last.0 < missed.last.1) {
                 topics_with_gaps.push(topic.name.to_string());
             }
@@ -99,8 +103,8 @@ impl Mirrors {
             topics.push(TopicStatus {
                 name: topic.name.to_string(),
                 phase: copy.phase.clone(),
-                is_paused: !copy.phase.is_own() && (copy.is_paused || mirror.is_paused),
-                grown: seen.writers.grown(topic.id),
+                is_paused: !copy.phase.is_writable() && (copy.is_paused || mirror.is_paused),
+                source_growth: last_round.late_writes.late_offset_count(topic.id),
                 partitions: partitions.collect(),
             });
         }
@@ -108,21 +112,21 @@ impl Mirrors {
             name: name.to_owned(),
             mirror: Mirror { client: Secret::default(), ..(**mirror).clone() },
             now: self.host.now().wall,
-            synced_at: seen.synced_at,
-            trouble: seen.trouble,
-            notes: sentences(findings.as_deref().unwrap_or_default(), |verdict| {
-                !matches!(verdict, Verdict::Excluded | Verdict::Pending)
+            synced_at: last_round.synced_at,
+            sync_failure: last_round.failure,
+            notes: format_findings(findings.as_deref().unwrap_or_default(), |verdict| {
+                !matches!(verdict, FindingVerdict::Excluded | FindingVerdict::Pending)
             }),
-            copied_groups: seen.copied_groups,
-            moved_groups: seen.moved_groups,
+            copied_groups: last_round.copied_groups,
+            moved_groups: last_round.moved_groups,
             topics,
-            details: Details {
+            details: MirrorDetails {
                 options: (*image.mirrors().options(name)).clone(),
                 findings,
-                active_groups: seen.active_groups,
-                unsettled_groups: seen.unsettled_groups,
+                active_groups: last_round.active_groups,
+                unsettled_groups: last_round.unsettled_groups,
                 topics_with_gaps,
-                current_at,
+                caught_up_at,
             },
         })
     }

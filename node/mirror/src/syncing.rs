@@ -4,20 +4,20 @@
 //! One task for each mirror runs rounds periodically, and a command that needs current findings runs an
 //! additional round.
 
-use crate::promoting::Attempts;
-use crate::writers::Writers;
-use crate::{Mirrors, Running, groups, interrupted};
+use crate::late_writes::LateWrites;
+use crate::promoting::PromotionAttempts;
+use crate::{MirrorRun, MirrorService, commit_error, groups};
 use highwater_core::metadata::{MetadataImage, MirrorPhase, Record};
 use highwater_core::sorted::SortedSet;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Timestamp;
-use highwater_mirror::catalog::Catalog;
+use highwater_mirror::catalog::SourceCatalog;
 use highwater_mirror::copy::check_cluster;
 use highwater_mirror::error::SourceError;
-use highwater_mirror::finding::{Finding, Verdict, merged};
-use highwater_mirror::offsets::Movements;
+use highwater_mirror::finding::{FindingVerdict, MirrorFinding, merge_findings};
+use highwater_mirror::offsets::GroupOffsetTracker;
 use highwater_mirror::plan;
-use highwater_mirror::status::{Failure, Reports};
+use highwater_mirror::status::{OngoingFailure, PartitionReports};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -25,128 +25,128 @@ use tokio::time::{Instant, sleep};
 
 /// The shortened delay after a sync round that left work pending or failed transiently. It applies to at most
 /// `FAST_RETRIES_MAX` consecutive rounds.
-const HASTY_PAUSE: Duration = Duration::from_millis(300);
-const HASTY_ROUNDS_MAX: u32 = 10;
+const FAST_RETRY_DELAY: Duration = Duration::from_millis(300);
+const FAST_RETRIES_MAX: u32 = 10;
 
 /// The state that a mirror's sync task shares with commands and with the task that expires promotions.
 #[derive(Default)]
-pub(crate) struct Shared {
-    pub(crate) seen: Mutex<Seen>,
+pub(crate) struct SharedSyncState {
+    pub(crate) last_round: Mutex<SyncRoundResults>,
     /// The state that carries over between sync rounds. The lock is held from reading the source until the
     /// result is written to the target, so that older offsets never overwrite newer ones.
-    pub(crate) turn: tokio::sync::Mutex<Memory>,
-    pub(crate) attempts: Mutex<Attempts>,
-    pub(crate) lapse_bell: Notify,
-    bell: Notify,
+    pub(crate) round_state: tokio::sync::Mutex<SyncRoundState>,
+    pub(crate) attempts: Mutex<PromotionAttempts>,
+    pub(crate) expiry_notifier: Notify,
+    notifier: Notify,
 }
 
 /// The results of a mirror's most recent sync round, from which its status is built.
 #[derive(Clone, Default)]
-pub(crate) struct Seen {
+pub(crate) struct SyncRoundResults {
     pub(crate) synced_at: Option<Timestamp>,
-    pub(crate) trouble: Option<Failure>,
+    pub(crate) failure: Option<OngoingFailure>,
     /// The differences between source and target. `None` until a round has compared everything.
-    pub(crate) findings: Option<Arc<[Finding]>>,
+    pub(crate) findings: Option<Arc<[MirrorFinding]>>,
     pub(crate) copied_groups: Vec<String>,
     pub(crate) active_groups: Vec<String>,
     pub(crate) unsettled_groups: Vec<String>,
     pub(crate) moved_groups: Vec<String>,
-    pub(crate) writers: Writers,
-    pub(crate) reports: Arc<Reports>,
+    pub(crate) late_writes: LateWrites,
+    pub(crate) reports: Arc<PartitionReports>,
 }
 
 /// The state that one sync round passes to the next.
 #[derive(Default)]
-pub(crate) struct Memory {
-    listing: Option<Listing>,
+pub(crate) struct SyncRoundState {
+    cached_catalog: Option<CachedCatalog>,
     /// The index in the catalog of the next topic whose settings a round re-reads from the source.
     next_topic: usize,
     /// When the source's end offsets of the promoted and failed-over topics were last read.
-    writers_at: Option<Instant>,
-    pub(crate) movements: Movements,
+    late_writes_checked_at: Option<Instant>,
+    pub(crate) offset_tracker: GroupOffsetTracker,
 }
 
 /// The source catalog that was read last, with the time of the read and the differences from the target at that
 /// time.
-struct Listing {
-    catalog: Catalog,
-    at: Instant,
-    findings: Vec<Finding>,
+struct CachedCatalog {
+    catalog: SourceCatalog,
+    read_at: Instant,
+    findings: Vec<MirrorFinding>,
 }
 
 /// The kind of a sync round, which determines how much it reads from the source.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Round<'a> {
+pub(crate) enum SyncRoundKind<'a> {
     /// A periodic round. It always reads the group offsets, but reads the rest only when due, to limit the cost
     /// of an idle mirror.
     Regular,
     /// A round that reads everything, even while the mirror is paused.
     Complete,
     /// A round that reads everything, immediately before the given topics are promoted.
-    Last(&'a [String]),
+    BeforePromotion(&'a [String]),
 }
 
-impl Shared {
-    pub(crate) fn look_again(&self) {
-        self.bell.notify_one();
-        self.lapse_bell.notify_one();
+impl SharedSyncState {
+    pub(crate) fn notify(&self) {
+        self.notifier.notify_one();
+        self.expiry_notifier.notify_one();
     }
 }
 
-pub(crate) async fn run(mirrors: Arc<Mirrors>, run: Arc<Running>) {
+pub(crate) async fn run(mirrors: Arc<MirrorService>, run: Arc<MirrorRun>) {
     let interval = Duration::from_millis(run.mirror.interval_ms.into());
-    let mut hasty_rounds = 0;
+    let mut unsettled_rounds = 0;
     loop {
         if !mirrors.host.is_active_controller() {
-            *run.syncing.turn.lock().await = Memory::default();
-            *run.syncing.seen.lock() = Seen::default();
-            hasty_rounds = 0;
-            run.syncing.bell.notified().await;
+            *run.syncing.round_state.lock().await = SyncRoundState::default();
+            *run.syncing.last_round.lock() = SyncRoundResults::default();
+            unsettled_rounds = 0;
+            run.syncing.notifier.notified().await;
             continue;
         }
-        let may_pass_soon = match round(&mirrors, &run, Round::Regular).await {
-            Ok(findings) => {
-                findings.iter().any(|it| matches!(it.verdict, Verdict::Pending | Verdict::Unknown))
-            }
-            Err(why) => why.is_transient(),
+        let may_resolve_soon = match round(&mirrors, &run, SyncRoundKind::Regular).await {
+            Ok(findings) => findings
+                .iter()
+                .any(|it| matches!(it.verdict, FindingVerdict::Pending | FindingVerdict::Unknown)),
+            Err(error) => error.is_transient(),
         };
-        hasty_rounds = if may_pass_soon { hasty_rounds + 1 } else { 0 };
-        let is_hasty = (1..=HASTY_ROUNDS_MAX).contains(&hasty_rounds);
-        sleep(if is_hasty { HASTY_PAUSE.min(interval) } else { interval }).await;
+        unsettled_rounds = if may_resolve_soon { unsettled_rounds + 1 } else { 0 };
+        let should_retry_fast = (1..=FAST_RETRIES_MAX).contains(&unsettled_rounds);
+        sleep(if should_retry_fast { FAST_RETRY_DELAY.min(interval) } else { interval }).await;
     }
 }
 
 /// Runs one sync round, and records and logs its failure or recovery. Returns the differences between source
 /// and target, except for schemas and for records that reached the source after a promotion.
 pub(crate) async fn round(
-    mirrors: &Arc<Mirrors>,
-    run: &Running,
-    round: Round<'_>,
-) -> Result<Vec<Finding>, SourceError> {
-    let mut memory = run.syncing.turn.lock().await;
-    let compared = compare(mirrors, run, &mut memory, round).await;
+    mirrors: &Arc<MirrorService>,
+    run: &MirrorRun,
+    round: SyncRoundKind<'_>,
+) -> Result<Vec<MirrorFinding>, SourceError> {
+    let mut state = run.syncing.round_state.lock().await;
+    let compared = compare(mirrors, run, &mut state, round).await;
     let image = mirrors.host.image();
-    let members = plan::members(&image, &run.name);
+    let members = plan::mirrored_topics(&image, &run.name);
     // After all topics have failed over, the source is not expected to return, so its failure is not logged.
-    let is_left =
+    let is_source_abandoned =
         !members.is_empty() && members.iter().all(|(_, it)| matches!(it.phase, MirrorPhase::FailedOver(_)));
     let (compared, failure) = match compared {
-        Ok((findings, unread)) => (Ok(findings), unread),
-        Err(why) => (Err(why.clone()), Some(why.to_string())),
+        Ok((findings, read_failure)) => (Ok(findings), read_failure),
+        Err(error) => (Err(error.clone()), Some(error.to_string())),
     };
-    let mut seen = run.syncing.seen.lock();
+    let mut last_round = run.syncing.last_round.lock();
     let mirror = &run.name;
     match failure {
-        Some(why) => {
-            let is_first = Failure::note(&mut seen.trouble, mirrors.host.now().wall, why.clone());
-            if is_first && !is_left {
-                tracing::warn!(
-                    mirror,
-                    "failed to copy topics, settings and offsets, will retry: {why}"
-                );
+        Some(error) => {
+            let is_first =
+                OngoingFailure::record(&mut last_round.failure, mirrors.host.now().wall, error.clone());
+            if is_first && !is_source_abandoned {
+                tracing::warn!(mirror, "failed to copy topics, settings and offsets, will retry: {error}");
             }
         }
-        None if seen.trouble.take().is_some() => tracing::info!(mirror, "copying from the source has recovered"),
+        None if last_round.failure.take().is_some() => {
+            tracing::info!(mirror, "copying from the source has recovered")
+        }
         None => {}
     }
     compared
@@ -155,116 +155,143 @@ pub(crate) async fn round(
 /// Compares source and target, and copies what differs. Returns the findings and, if a part of the source could
 /// not be read, the reason.
 async fn compare(
-    mirrors: &Arc<Mirrors>,
-    run: &Running,
-    memory: &mut Memory,
-    round: Round<'_>,
-) -> Result<(Vec<Finding>, Option<String>), SourceError> {
-    let reports = Arc::new(mirrors.reports(&run.name).await);
-    run.syncing.seen.lock().reports = reports.clone();
-    let noted = mirrors.commit(|image| {
-        let mut records = plan::keep_defaults(image, mirrors.context(), &run.name);
-        records.extend(plan::note_progress(image, mirrors.context(), &run.name, &reports));
+    mirrors: &Arc<MirrorService>,
+    run: &MirrorRun,
+    state: &mut SyncRoundState,
+    round: SyncRoundKind<'_>,
+) -> Result<(Vec<MirrorFinding>, Option<String>), SourceError> {
+    let reports = Arc::new(mirrors.collect_reports(&run.name).await);
+    run.syncing.last_round.lock().reports = reports.clone();
+    let committed = mirrors.commit(|image| {
+        let mut records = plan::preserve_defaults(image, mirrors.context(), &run.name);
+        records.extend(plan::record_progress(image, mirrors.context(), &run.name, &reports));
         Ok((records, ()))
     });
-    noted.await.map_err(interrupted)?;
+    committed.await.map_err(commit_error)?;
 
     let is_paused = mirrors.host.image().mirrors().get(&run.name).is_none_or(|mirror| mirror.is_paused);
-    let rests = is_paused && round == Round::Regular;
+    let should_skip_copy = is_paused && round == SyncRoundKind::Regular;
     let read = async {
-        look_for_writers(mirrors, run, memory, round).await?;
-        if rests { Ok(Vec::new()) } else { follow_catalog(mirrors, run, memory, round).await }
+        check_late_writes(mirrors, run, state, round).await?;
+        if should_skip_copy { Ok(Vec::new()) } else { sync_catalog(mirrors, run, state, round).await }
     };
     let mut findings = match read.await {
-        Ok(findings) if !rests => findings,
+        Ok(findings) if !should_skip_copy => findings,
         read => {
             // Query the coordinators anyway, so that the copied offsets do not expire. If a coordinator does
             // not reply, the next round retries.
-            let held = groups::held(mirrors, &run.name).await;
-            let mut seen = run.syncing.seen.lock();
+            let target_groups = groups::read_target_groups(mirrors, &run.name).await;
+            let mut last_round = run.syncing.last_round.lock();
             // A controller that has never read the source does not know which groups are still active there.
-            if let (None, Ok(held), Ok((_, selection))) = (&seen.findings, held, run.source()) {
-                seen.unsettled_groups =
-                    groups::following(&held, selection).map(|group| group.id.clone()).collect();
+            if let (None, Ok(target_groups), Ok((_, selection))) =
+                (&last_round.findings, target_groups, run.source())
+            {
+                last_round.unsettled_groups = groups::following_groups(&target_groups, selection)
+                    .map(|group| group.id.clone())
+                    .collect();
             }
-            return read.map(|nothing| (nothing, None));
+            return read.map(|no_findings| (no_findings, None));
         }
     };
-    let promoting = if let Round::Last(topics) = round { topics } else { &[] };
-    let groups = groups::copy(mirrors, run, memory, &reports, promoting).await?;
+    let promoting = if let SyncRoundKind::BeforePromotion(topics) = round { topics } else { &[] };
+    let groups = groups::copy(mirrors, run, state, &reports, promoting).await?;
     findings.extend(groups.findings);
-    findings.extend(missed(&mirrors.host.image(), &run.name, &reports));
-    let findings = merged(findings);
-    let unread =
-        findings.iter().find(|it| it.verdict == Verdict::Unknown && !is_paused).map(Finding::to_string);
+    findings.extend(missed_record_findings(&mirrors.host.image(), &run.name, &reports));
+    let findings = merge_findings(findings);
+    let read_failure = findings
+        .iter()
+        .find(|it| it.verdict == FindingVerdict::Unknown && !is_paused)
+        .map(MirrorFinding::to_string);
 
-    let mut seen = run.syncing.seen.lock();
-    let before = seen.findings.replace(findings.as_slice().into()).unwrap_or_default();
+    let mut last_round = run.syncing.last_round.lock();
+    let previous = last_round.findings.replace(findings.as_slice().into()).unwrap_or_default();
     // Do not compare the texts, which may contain offsets that change with each round.
-    let is_new = |finding: &&Finding| {
-        !before.iter().any(|it| (it.verdict, &it.topics) == (finding.verdict, &finding.topics))
+    let is_new = |finding: &&MirrorFinding| {
+        !previous.iter().any(|it| (it.verdict, &it.topics) == (finding.verdict, &finding.topics))
     };
-    for finding in
-        findings.iter().filter(|it| matches!(it.verdict, Verdict::Note | Verdict::Differs)).filter(is_new)
+    for finding in findings
+        .iter()
+        .filter(|it| matches!(it.verdict, FindingVerdict::Note | FindingVerdict::Differs))
+        .filter(is_new)
     {
         tracing::warn!(mirror = run.name, "{finding}");
     }
-    [seen.copied_groups, seen.active_groups, seen.moved_groups] =
+    [last_round.copied_groups, last_round.active_groups, last_round.moved_groups] =
         [groups.copied, groups.active, groups.moved].map(Vec::from_iter);
-    seen.unsettled_groups = Vec::from_iter(groups.unsettled);
-    if unread.is_none() && !is_paused {
-        seen.synced_at = Some(mirrors.host.now().wall);
+    last_round.unsettled_groups = Vec::from_iter(groups.unsettled);
+    if read_failure.is_none() && !is_paused {
+        last_round.synced_at = Some(mirrors.host.now().wall);
     }
-    Ok((findings, unread))
+    Ok((findings, read_failure))
 }
 
-fn missed(image: &MetadataImage, name: &str, reports: &Reports) -> Vec<Finding> {
+fn missed_record_findings(
+    image: &MetadataImage,
+    name: &str,
+    reports: &PartitionReports,
+) -> Vec<MirrorFinding> {
     let text = format!(
         "the source deleted records before they were copied. `highwater mirror resume {name} --accept-missed` ends this note."
     );
-    let mut topics = plan::members(image, name);
-    topics.retain(|(topic, _)| plan::missed(image, topic, reports).iter().any(|missed| missed.count > 0));
-    topics.iter().map(|(topic, _)| Finding::of_topic(Verdict::Note, &topic.name, &text)).collect()
+    let mut topics = plan::mirrored_topics(image, name);
+    topics.retain(|(topic, _)| {
+        plan::missed_offsets(image, topic, reports)
+            .iter()
+            .any(|missed_record_findings| missed_record_findings.count > 0)
+    });
+    topics
+        .iter()
+        .map(|(topic, _)| MirrorFinding::for_topic(FindingVerdict::Note, &topic.name, &text))
+        .collect()
 }
 
-async fn look_for_writers(
-    mirrors: &Mirrors,
-    run: &Running,
-    memory: &mut Memory,
-    round: Round<'_>,
+async fn check_late_writes(
+    mirrors: &MirrorService,
+    run: &MirrorRun,
+    state: &mut SyncRoundState,
+    round: SyncRoundKind<'_>,
 ) -> Result<(), SourceError> {
-    let rest = memory.listing.as_ref().map(|listing| listing.catalog.rest()).unwrap_or_default();
-    if round == Round::Regular && memory.writers_at.is_some_and(|at| at.elapsed() < rest) {
+    let interval = state
+        .cached_catalog
+        .as_ref()
+        .map(|cached_catalog| cached_catalog.catalog.refresh_delay())
+        .unwrap_or_default();
+    if round == SyncRoundKind::Regular
+        && state.late_writes_checked_at.is_some_and(|read_at| read_at.elapsed() < interval)
+    {
         return Ok(());
     }
-    let before = run.syncing.seen.lock().writers.clone();
-    let writers = Writers::read(run.source()?, &mirrors.host.image(), &run.name, &before).await?;
-    run.syncing.seen.lock().writers = writers;
-    memory.writers_at = Some(Instant::now());
+    let previous = run.syncing.last_round.lock().late_writes.clone();
+    let late_writes = LateWrites::read(run.source()?, &mirrors.host.image(), &run.name, &previous).await?;
+    run.syncing.last_round.lock().late_writes = late_writes;
+    state.late_writes_checked_at = Some(Instant::now());
     Ok(())
 }
 
 /// Returns the names of the topics that the mirror is already copying. They continue to be copied even if the
 /// mirror's patterns no longer match them.
-pub(crate) fn copies(image: &MetadataImage, name: &str) -> SortedSet<String> {
-    let members = plan::members(image, name).into_iter().filter(|(_, copy)| !copy.phase.is_own());
+pub(crate) fn copied_topics(image: &MetadataImage, name: &str) -> SortedSet<String> {
+    let members =
+        plan::mirrored_topics(image, name).into_iter().filter(|(_, copy)| !copy.phase.is_writable());
     members.map(|(topic, _)| topic.name.to_string()).collect()
 }
 
 /// Reads the source's catalog if a read is due, and applies it to the target. Returns the differences between
 /// the target and the last catalog that was read.
-async fn follow_catalog(
-    mirrors: &Arc<Mirrors>,
-    run: &Running,
-    memory: &mut Memory,
-    round: Round<'_>,
-) -> Result<Vec<Finding>, SourceError> {
+async fn sync_catalog(
+    mirrors: &Arc<MirrorService>,
+    run: &MirrorRun,
+    state: &mut SyncRoundState,
+    round: SyncRoundKind<'_>,
+) -> Result<Vec<MirrorFinding>, SourceError> {
     let (source, selection) = run.source()?;
-    let copies = copies(&mirrors.host.image(), &run.name);
-    let catalog = match memory.listing.as_ref().filter(|_| round == Round::Regular) {
-        Some(last) if last.at.elapsed() < last.catalog.rest() => return Ok(last.findings.clone()),
+    let copies = copied_topics(&mirrors.host.image(), &run.name);
+    let catalog = match state.cached_catalog.as_ref().filter(|_| round == SyncRoundKind::Regular) {
+        Some(last) if last.read_at.elapsed() < last.catalog.refresh_delay() => {
+            return Ok(last.findings.clone());
+        }
         Some(last) => {
-            let mut reread = last.catalog.topics_to_reread(&mut memory.next_topic, last.at.elapsed());
+            let mut reread = last.catalog.topics_to_reread(&mut state.next_topic, last.read_at.elapsed());
             // Re-read the settings of topics that are about to be created on the target, so that they start
             // with current values.
             let image = mirrors.host.image();
@@ -275,58 +302,59 @@ async fn follow_catalog(
                     .filter(|it| image.topic(&it.name).is_none())
                     .map(|it| it.name.clone()),
             );
-            source.catalog_after(selection, &copies, &last.catalog, &reread).await?
+            source.refresh_catalog(selection, &copies, &last.catalog, &reread).await?
         }
         None => source.catalog(selection, &copies).await?,
     };
     check_cluster(&run.mirror.cluster_id, &catalog.cluster_id)?;
-    let findings = follow(mirrors, &run.name, &catalog).await?;
-    memory.listing = Some(Listing { catalog, at: Instant::now(), findings: findings.clone() });
+    let findings = apply_catalog(mirrors, &run.name, &catalog).await?;
+    state.cached_catalog =
+        Some(CachedCatalog { catalog, read_at: Instant::now(), findings: findings.clone() });
     Ok(findings)
 }
 
 /// Commits batches of metadata records until the target matches `catalog` as far as it can. Returns the
 /// remaining differences.
-pub(crate) async fn follow(
-    mirrors: &Arc<Mirrors>,
+pub(crate) async fn apply_catalog(
+    mirrors: &Arc<MirrorService>,
     name: &str,
-    catalog: &Catalog,
-) -> Result<Vec<Finding>, SourceError> {
+    catalog: &SourceCatalog,
+) -> Result<Vec<MirrorFinding>, SourceError> {
     if catalog.acls.is_some()
-        && let Ok(held) = groups::held(mirrors, name).await
+        && let Ok(target_groups) = groups::read_target_groups(mirrors, name).await
     {
         mirrors
-            .commit(|image| Ok((plan::note_consumers(image, name, &held), ())))
+            .commit(|image| Ok((plan::record_consumers(image, name, &target_groups), ())))
             .await
-            .map_err(interrupted)?;
+            .map_err(commit_error)?;
     }
     // Planning inside a commit blocks the controller, so first check outside it whether the catalog requires
     // any change.
-    let (records, findings) = mirrors.plan_following(&mirrors.host.image(), name, catalog);
+    let (records, findings) = mirrors.plan_catalog_changes(&mirrors.host.image(), name, catalog);
     if records.is_empty() {
         return Ok(findings);
     }
     loop {
         let planned = mirrors.commit(|image| {
-            let (records, findings) = mirrors.plan_following(image, name, catalog);
+            let (records, findings) = mirrors.plan_catalog_changes(image, name, catalog);
             let last = records.is_empty().then_some(findings);
             Ok((records, last))
         });
-        if let Some(findings) = planned.await.map_err(interrupted)? {
+        if let Some(findings) = planned.await.map_err(commit_error)? {
             return Ok(findings);
         }
     }
 }
 
-impl Mirrors {
-    pub(crate) fn plan_following(
+impl MirrorService {
+    pub(crate) fn plan_catalog_changes(
         &self,
         image: &MetadataImage,
         name: &str,
-        catalog: &Catalog,
-    ) -> (Vec<Record>, Vec<Finding>) {
+        catalog: &SourceCatalog,
+    ) -> (Vec<Record>, Vec<MirrorFinding>) {
         // Update the defaults first, so that a new topic is not created with an outdated default.
-        let defaults = plan::keep_defaults(image, self.context(), name);
+        let defaults = plan::preserve_defaults(image, self.context(), name);
         if !defaults.is_empty() {
             return (defaults, Vec::new());
         }

@@ -4,11 +4,11 @@
 //! crate's optimisation level. These functions name the stream types here because release builds optimise this
 //! crate for speed, and the crate of `highwater serve` for size.
 
-use crate::keys::{Certified, TlsListen};
-use crate::{SendfileListen, Visitors};
+use crate::credentials::{ListenerTls, TlsListen};
+use crate::{InternalClientListener, SendfileListen};
 use highwater_broker::broker::Broker;
 use highwater_broker::mirrors::OpenRegistry;
-use highwater_broker::node::{NodeSetup, Outside, Platform, StartError};
+use highwater_broker::node::{ExternalConnectors, NodeSetup, Platform, StartError};
 use highwater_broker::runtime::Runtime;
 use highwater_broker::tiering::OpenStore;
 use highwater_core::transport::PEER_LISTENER;
@@ -22,7 +22,7 @@ pub fn start_broker(
     open_store: OpenStore,
     open_registry: OpenRegistry,
 ) -> Result<Broker, StartError> {
-    let outside = Outside {
+    let outside = ExternalConnectors {
         open_store: Some(open_store),
         open_source: Some(Arc::new(crate::open_source)),
         open_registry: Some(open_registry),
@@ -31,20 +31,15 @@ pub fn start_broker(
 }
 
 /// Starts serving clients on a listener: with TLS if `tls` is set, and otherwise as plain TCP with `sendfile`.
-pub fn serve_clients(
-    broker: &mut Broker,
-    name: &str,
-    listener: TcpListen,
-    certified: Option<Arc<Certified>>,
-) {
-    if certified.is_some() {
-        broker.also_serve(name, TlsListen(listener, certified));
+pub fn serve_clients(broker: &mut Broker, name: &str, listener: TcpListen, tls: Option<Arc<ListenerTls>>) {
+    if tls.is_some() {
+        broker.also_serve(name, TlsListen(listener, tls));
     } else {
         broker.also_serve(name, SendfileListen(listener));
     }
 }
 
 /// Starts serving the nodes' internal Kafka clients, which connect through the peer listener.
-pub fn serve_visitors(broker: &mut Broker, visitors: Visitors) {
-    broker.also_serve(PEER_LISTENER, visitors);
+pub fn serve_internal_clients(broker: &mut Broker, listener: InternalClientListener) {
+    broker.also_serve(PEER_LISTENER, listener);
 }

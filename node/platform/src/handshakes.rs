@@ -12,18 +12,18 @@ use tokio::sync::oneshot;
 #[derive(Debug)]
 pub(crate) struct HandshakeThread {
     pub(crate) runtime: Handle,
-    _running: oneshot::Sender<()>,
+    _shutdown: oneshot::Sender<()>,
 }
 
 /// The threads for incoming and outgoing peer handshakes. They are separate so that this node's outgoing
 /// handshakes do not queue after those of unauthenticated connections.
 #[derive(Debug)]
-pub(crate) struct Handshakes {
+pub(crate) struct HandshakeThreads {
     pub(crate) incoming: HandshakeThread,
     pub(crate) outgoing: HandshakeThread,
 }
 
-impl Handshakes {
+impl HandshakeThreads {
     pub(crate) fn start() -> io::Result<Self> {
         Ok(Self {
             incoming: HandshakeThread::start("hw-accept")?,
@@ -38,8 +38,8 @@ impl HandshakeThread {
         // that runtime wakes the task on this thread.
         let runtime = Builder::new_current_thread().enable_time().build()?;
         let handle = runtime.handle().clone();
-        let (running, dropped) = oneshot::channel();
+        let (shutdown, dropped) = oneshot::channel();
         std::thread::Builder::new().name(name.to_owned()).spawn(move || runtime.block_on(dropped))?;
-        Ok(Self { runtime: handle, _running: running })
+        Ok(Self { runtime: handle, _shutdown: shutdown })
     }
 }

@@ -7,19 +7,19 @@
 #![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 
 mod clients;
+mod credentials;
 mod handshakes;
-mod inner;
-mod keys;
+mod internal_clients;
 mod mirrors;
-mod node_login;
+mod peer_auth;
 mod peer_listener;
 pub mod sendfile;
 mod sled_store;
 
-pub use clients::{serve_clients, serve_visitors, start_broker};
-pub use inner::InnerDial;
-pub use inner::Visitors;
-pub use keys::{Certified, Keys, TlsListen};
+pub use clients::{serve_clients, serve_internal_clients, start_broker};
+pub use credentials::{ListenerTls, NodeCredentials, TlsListen};
+pub use internal_clients::InternalClientListener;
+pub use internal_clients::InternalDial;
 pub use mirrors::open_source;
 pub use peer_listener::PeerListener;
 pub use sendfile::SendfileListen;

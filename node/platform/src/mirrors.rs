@@ -45,8 +45,8 @@ mod tests {
             ("listener.name..sasl.jaas.config", jaas),
             ("listener.name..oauthbearer.sasl.jaas.config", jaas),
         ] {
-            let refused = open_source(&ConfigMap::from_iter([(name.to_owned(), value.to_owned())]));
-            assert!(refused.is_err_and(|why| why.contains("names a file")), "{name}");
+            let result = open_source(&ConfigMap::from_iter([(name.to_owned(), value.to_owned())]));
+            assert!(result.is_err_and(|error| error.contains("names a file")), "{name}");
         }
     }
 }

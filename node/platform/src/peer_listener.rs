@@ -4,8 +4,8 @@
 //! known only later, when the node reads its metadata. No connection is accepted until then, so that the
 //! listener can still be rebound to that port.
 
-use crate::Keys;
-use crate::inner::{Junction, NodeDial, Visitors, visitors};
+use crate::NodeCredentials;
+use crate::internal_clients::{InternalClientListener, PeerDemultiplexer, PeerDial, internal_client_channel};
 use highwater_broker::peers::{MoveDoor, OpenPeers, over_with};
 use highwater_core::sync::{Mutex, MutexGuard};
 use highwater_core::transport::PeerAddress;
@@ -21,14 +21,14 @@ use tokio::runtime::Handle;
 /// node opens it.
 #[derive(Clone, Debug)]
 pub struct PeerListener {
-    bound: Arc<Mutex<Bound>>,
+    bound: Arc<Mutex<BoundSocket>>,
     /// The runtime on which connections are accepted.
     control: Handle,
-    keys: Arc<Keys>,
+    keys: Arc<NodeCredentials>,
 }
 
 #[derive(Debug)]
-struct Bound {
+struct BoundSocket {
     /// The listening socket, or `None` after the peer transport has taken it.
     listener: Option<TcpListen>,
     address: SocketAddr,
@@ -39,14 +39,14 @@ impl PeerListener {
     pub fn new(listener: TcpListen, control: Handle) -> io::Result<Self> {
         let address = listener.local_addr()?;
         Ok(Self {
-            bound: Arc::new(Mutex::new(Bound { listener: Some(listener), address })),
+            bound: Arc::new(Mutex::new(BoundSocket { listener: Some(listener), address })),
             control,
             keys: Arc::default(),
         })
     }
 
     /// Sets the credentials that determine whether peer connections use TLS and authentication.
-    pub fn with_keys(self, keys: Arc<Keys>) -> Self {
+    pub fn with_keys(self, keys: Arc<NodeCredentials>) -> Self {
         Self { keys, ..self }
     }
 
@@ -60,50 +60,56 @@ impl PeerListener {
     ///
     /// `pending_max` limits the connections that are not established yet, and `links_max` limits the accepted
     /// peer connections.
-    pub fn open(&self, callers_max: usize, links_max: usize) -> (OpenPeers, Visitors) {
+    pub fn open(&self, pending_max: usize, links_max: usize) -> (OpenPeers, InternalClientListener) {
         // A pending connection waits in one of three stages: for its handshake, for its hello, or as a client
         // to be accepted.
-        let waiting_max = (callers_max / 3).max(1);
+        let stage_pending_max = (pending_max / 3).max(1);
         let options = PeerOptions {
-            hellos_waiting_max: waiting_max,
+            pending_connections_max: stage_pending_max,
             accepted_max: links_max,
             ..PeerOptions::default()
         };
-        let door = self.clone();
-        let (clients, visitors) = visitors(self.clone(), waiting_max);
+        let peer_listener = self.clone();
+        let (client_sender, client_listener) = internal_client_channel(self.clone(), stage_pending_max);
         let open = Box::new(move |setup| {
-            let listener = door.bound().listener.take().expect("the peer listener is opened only once");
-            let junction = Junction::new(listener, clients, door.keys.clone(), waiting_max);
-            over_with(NodeDial(door.keys), junction, options)(setup)
+            let listener =
+                peer_listener.bound().listener.take().expect("the peer listener is opened only once");
+            let junction = PeerDemultiplexer::new(
+                listener,
+                client_sender,
+                peer_listener.keys.clone(),
+                stage_pending_max,
+            );
+            over_with(PeerDial(peer_listener.keys), junction, options)(setup)
         });
-        (open, visitors)
+        (open, client_listener)
     }
 
     /// Returns a function that rebinds the listener to an advertised address, for use before the listener is
     /// opened. If `host` is set, the function binds to that local host instead of the advertised host.
-    pub fn mover(&self, host: Option<String>) -> MoveDoor {
-        let door = self.clone();
-        Box::new(move |listed: &PeerAddress| {
-            let host = host.as_deref().unwrap_or(&listed.host);
-            let listener = bind(&addresses(host, listed.port)?)?;
+    pub fn rebinder(&self, host: Option<String>) -> MoveDoor {
+        let peer_listener = self.clone();
+        Box::new(move |advertised: &PeerAddress| {
+            let host = host.as_deref().unwrap_or(&advertised.host);
+            let listener = bind_with_retry(&bind_addresses(host, advertised.port)?)?;
             listener.set_nonblocking(true)?;
             let address = listener.local_addr()?;
-            let _on_control = door.control.enter();
+            let _on_control = peer_listener.control.enter();
             let listener =
                 TcpListen::new(tokio::net::TcpListener::from_std(listener)?, SocketOptions::default());
-            *door.bound() = Bound { listener: Some(listener), address };
+            *peer_listener.bound() = BoundSocket { listener: Some(listener), address };
             Ok(())
         })
     }
 
-    fn bound(&self) -> MutexGuard<'_, Bound> {
+    fn bound(&self) -> MutexGuard<'_, BoundSocket> {
         self.bound.lock()
     }
 }
 
 /// Resolves the candidate addresses for binding to `host`, in the order in which to try them. An empty host
 /// means all interfaces: IPv6 first, then IPv4 for machines without IPv6.
-fn addresses(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+fn bind_addresses(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     if host.is_empty() {
         return Ok(vec![(Ipv6Addr::UNSPECIFIED, port).into(), (Ipv4Addr::UNSPECIFIED, port).into()]);
     }
@@ -113,14 +119,14 @@ fn addresses(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
 /// Binds to the first of `addresses` that works, and retries briefly while the port is in use. The system also
 /// assigns ephemeral ports to outgoing connections, so the port may be occupied for a moment, for example by
 /// another node that is dialing this one.
-fn bind(at: &[SocketAddr]) -> io::Result<std::net::TcpListener> {
-    const TRIES: usize = 10;
-    const PAUSE: Duration = Duration::from_millis(50);
-    for _ in 1..TRIES {
-        match std::net::TcpListener::bind(at) {
-            Err(error) if error.kind() == io::ErrorKind::AddrInUse => std::thread::sleep(PAUSE),
-            done => return done,
+fn bind_with_retry(addresses: &[SocketAddr]) -> io::Result<std::net::TcpListener> {
+    const ATTEMPTS: usize = 10;
+    const RETRY_DELAY: Duration = Duration::from_millis(50);
+    for _ in 1..ATTEMPTS {
+        match std::net::TcpListener::bind(addresses) {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => std::thread::sleep(RETRY_DELAY),
+            result => return result,
         }
     }
-    std::net::TcpListener::bind(at)
+    std::net::TcpListener::bind(addresses)
 }

@@ -5,9 +5,9 @@
 //! must encrypt the bytes, so those streams read the file and write its bytes instead.
 
 use highwater_broker::runtime::os;
-use highwater_broker::storage::region::sendable;
+use highwater_broker::storage::region::sendfile_region;
 use highwater_net_tcp::{FilePart, Listen, Stream, TcpListen};
-use highwater_security::Socket;
+use highwater_security::MaybeTlsStream;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -51,9 +51,9 @@ impl MaybePlain for TcpStream {
     }
 }
 
-impl MaybePlain for Socket {
+impl MaybePlain for MaybeTlsStream {
     fn plain(&self) -> Option<&TcpStream> {
-        self.without_tls()
+        self.as_plain()
     }
 }
 
@@ -63,7 +63,7 @@ pub struct SendfileStream<S = TcpStream> {
     stream: S,
     /// Whether the kernel has rejected `sendfile` as unsupported on this stream. Not every file system supports
     /// it.
-    is_refused: bool,
+    is_sendfile_unsupported: bool,
 }
 
 /// Calls `send` when the socket is writable, and retries after `WouldBlock` when it becomes writable again.
@@ -84,7 +84,7 @@ fn poll_send(
 
 impl<S: MaybePlain> SendfileStream<S> {
     pub(crate) const fn new(stream: S) -> Self {
-        Self { stream, is_refused: false }
+        Self { stream, is_sendfile_unsupported: false }
     }
 
     /// The fallback for `sendfile`: reads a chunk of `part` into a buffer, and writes as much of it as the
@@ -94,17 +94,17 @@ impl<S: MaybePlain> SendfileStream<S> {
         cx: &mut Context<'_>,
         part: &dyn FilePart,
         pos: u64,
-        wanted: usize,
+        bytes_max: usize,
     ) -> Poll<io::Result<usize>> {
         if let Some(socket) = self.stream.plain() {
             // Wait until the socket is writable, because bytes that are not written now must be read again.
             ready!(socket.poll_write_ready(cx))?;
         }
-        let mut piece = vec![0; wanted.min(READ_BYTES_MAX)];
-        match part.read_at(pos, &mut piece)? {
+        let mut chunk = vec![0; bytes_max.min(READ_BYTES_MAX)];
+        match part.read_at(pos, &mut chunk)? {
             // The response has already announced this region's length, so an early end of the file is an error.
             0 => Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())),
-            read => Pin::new(&mut self.stream).poll_write(cx, &piece[..read]),
+            read => Pin::new(&mut self.stream).poll_write(cx, &chunk[..read]),
         }
     }
 }
@@ -128,9 +128,9 @@ impl<S: MaybePlain> Stream for SendfileStream<S> {
 
     fn sends_files(&self, part: &dyn FilePart) -> bool {
         cfg!(target_os = "linux")
-            && !self.is_refused
+            && !self.is_sendfile_unsupported
             && self.stream.plain().is_some()
-            && sendable(part).is_some()
+            && sendfile_region(part).is_some()
     }
 
     fn poll_send_file(
@@ -140,23 +140,25 @@ impl<S: MaybePlain> Stream for SendfileStream<S> {
         pos: u64,
         len: u64,
     ) -> Poll<io::Result<usize>> {
-        let wanted = usize::try_from(len.min(SEND_BYTES_MAX)).unwrap_or(usize::MAX);
-        if let Some((socket, region)) = self.stream.plain().zip(sendable(part)).filter(|_| !self.is_refused) {
+        let bytes_max = usize::try_from(len.min(SEND_BYTES_MAX)).unwrap_or(usize::MAX);
+        if let Some((socket, region)) =
+            self.stream.plain().zip(sendfile_region(part)).filter(|_| !self.is_sendfile_unsupported)
+        {
             let sent = ready!(poll_send(socket, cx, |socket| {
-                let sent =
-                    region.with_descriptor(|file| os::send_file(socket, file, region.from + pos, wanted))?;
+                let sent = region
+                    .with_descriptor(|file| os::send_file(socket, file, region.from + pos, bytes_max))?;
                 sent.unwrap_or_else(|| Err(io::ErrorKind::Unsupported.into()))
             }));
             match sent {
                 Ok(sent @ 1..) => return Poll::Ready(Ok(sent)),
-                Err(error) if is_peer_gone(&error) => return Poll::Ready(Err(error)),
-                Err(error) => self.is_refused = os::is_refusal(&error),
+                Err(error) if is_disconnect(&error) => return Poll::Ready(Err(error)),
+                Err(error) => self.is_sendfile_unsupported = os::is_unsupported(&error),
                 Ok(0) => {}
             }
         }
         // Fall back to a read, which lets the part handle an unreadable file. If `sendfile` is unsupported,
         // later parts are read as on any other stream.
-        self.poll_read_and_write(cx, part, pos, wanted)
+        self.poll_read_and_write(cx, part, pos, bytes_max)
     }
 
     fn poll_write_before_file(
@@ -171,7 +173,7 @@ impl<S: MaybePlain> Stream for SendfileStream<S> {
     }
 }
 
-fn is_peer_gone(error: &io::Error) -> bool {
+fn is_disconnect(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe)
 }
 
@@ -219,8 +221,8 @@ mod tests {
     use highwater_broker::storage::log::{FileRegion, OpenFiles, SegmentFile};
     use highwater_broker::storage::region::RegionPart;
     use highwater_net_tcp::{
-        ApiTable, CloseReason, ConnCtx, ConnInfo, Limits, Reply, ReplyPart, ReplyQueue, Requests, Server,
-        Service, SocketOptions,
+        ApiTable, CloseReason, ConnCtx, ConnInfo, Reply, ReplyPart, ReplyQueue, RequestBatch, Server,
+        ServerLimits, Service, SocketOptions,
     };
     use std::future::poll_fn;
     use std::path::Path;
@@ -257,7 +259,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stretch_larger_than_the_socket_follows_its_head_whole() {
+    async fn range_larger_than_the_socket_buffer_arrives_intact_after_its_header() {
         let dir = tempfile::tempdir().unwrap();
         let (from, len) = (13, FILE_BYTES - 20);
         let part = RegionPart(FileRegion { file: file(dir.path()), from: from as u64, len });
@@ -267,9 +269,9 @@ mod tests {
         assert_eq!(head, 4);
         let mut pos = 0;
         while pos < part.len() {
-            let left = part.len() - pos;
+            let remaining = part.len() - pos;
             let sent =
-                poll_fn(|cx| Pin::new(&mut stream).poll_send_file(cx, &part, pos, left)).await.unwrap();
+                poll_fn(|cx| Pin::new(&mut stream).poll_send_file(cx, &part, pos, remaining)).await.unwrap();
             assert!((sent as u64) < part.len(), "the socket buffer should fill before the range is sent");
             pos += sent as u64;
         }
@@ -280,7 +282,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_the_kernel_does_not_send_is_read() {
+    async fn falls_back_to_reading_if_sendfile_is_unsupported() {
         // This procfs file is readable, but does not support `sendfile`.
         let path = Path::new("/proc/self/comm");
         let content = std::fs::read(path).unwrap();
@@ -297,7 +299,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_file_shorter_than_promised_is_an_error() {
+    async fn file_shorter_than_its_region_is_an_error() {
         let dir = tempfile::tempdir().unwrap();
         let part = RegionPart(FileRegion { file: file(dir.path()), from: FILE_BYTES as u64, len: 100_000 });
         let (mut stream, _peer) = connect().await;
@@ -306,9 +308,9 @@ mod tests {
     }
 
     /// A test service that responds to every request with the same file regions.
-    struct Regions(Vec<FileRegion>);
+    struct FixedRegionsService(Vec<FileRegion>);
 
-    impl Service for Regions {
+    impl Service for FixedRegionsService {
         type State = ();
 
         fn api_table(&self) -> Arc<ApiTable> {
@@ -317,7 +319,7 @@ mod tests {
 
         fn connected(&self, _: &ConnInfo, _: &ReplyQueue) {}
 
-        fn handle(&self, _: &mut ConnCtx<()>, requests: &mut Requests<'_>, replies: &ReplyQueue) {
+        fn handle(&self, _: &mut ConnCtx<()>, requests: &mut RequestBatch<'_>, replies: &ReplyQueue) {
             for request in requests {
                 let parts = self.0.iter().map(|region| ReplyPart::File(Arc::new(RegionPart(region.clone()))));
                 replies.reply(request.slot, Reply::with_parts("head", parts.collect()));
@@ -328,26 +330,26 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_region_that_lies_elsewhere_is_served_through_the_buffer() {
+    async fn remote_region_is_served_through_the_buffer() {
         const LEN: usize = 300_000;
         let dir = tempfile::tempdir().unwrap();
         let local = FileRegion { file: file(dir.path()), from: 13 + LEN as u64, len: LEN };
-        let file = SegmentFile::elsewhere(Arc::new(RealDisk), OpenFiles::new(4), local.file.path());
-        let elsewhere = FileRegion { file, from: 13, len: LEN };
+        let file = SegmentFile::remote(Arc::new(RealDisk), OpenFiles::new(4), local.file.path());
+        let remote = FileRegion { file, from: 13, len: LEN };
         let (stream, _peer) = connect().await;
-        assert!(!stream.sends_files(&RegionPart(elsewhere.clone())));
+        assert!(!stream.sends_files(&RegionPart(remote.clone())));
         assert!(stream.sends_files(&RegionPart(local.clone())));
-        assert!(!elsewhere.read_cached_into(&mut vec![0; LEN]).unwrap(), "reading it may block");
+        assert!(!remote.read_cached_into(&mut vec![0; LEN]).unwrap(), "reading it may block");
 
         let bound = TcpListen::bind("127.0.0.1:0".parse().unwrap(), SocketOptions::default()).await.unwrap();
         let mut client = TcpStream::connect(bound.local_addr().unwrap()).await.unwrap();
-        let regions = Arc::new(Regions(vec![elsewhere, local]));
-        let server = Server::new(regions, Limits::default(), tokio::time::Instant::now());
+        let regions = Arc::new(FixedRegionsService(vec![remote, local]));
+        let server = Server::new(regions, ServerLimits::default(), tokio::time::Instant::now());
         tokio::spawn(async move { server.serve("PLAINTEXT", SendfileListen(bound)).await });
         // The header of a Fetch of version 4, without a client id.
         client.write_all(&[0, 0, 0, 10, 0, 1, 0, 4, 0, 0, 0, 0, 0xff, 0xff]).await.unwrap();
-        let mut answer = vec![0; client.read_u32().await.unwrap() as usize];
-        client.read_exact(&mut answer).await.unwrap();
-        assert!(answer[4..] == content()[13..13 + 2 * LEN], "the received bytes differ from the file");
+        let mut response = vec![0; client.read_u32().await.unwrap() as usize];
+        client.read_exact(&mut response).await.unwrap();
+        assert!(response[4..] == content()[13..13 + 2 * LEN], "the received bytes differ from the file");
     }
 }

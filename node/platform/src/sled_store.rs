@@ -7,7 +7,7 @@ use bytes::Bytes;
 use highwater_broker::storage::disk::is_full;
 use highwater_broker::storage::meta_store::{MetaStore, MetaStoreError, Put};
 use highwater_core::batch::crc32c;
-use highwater_net_tcp::contain;
+use highwater_net_tcp::contain_call;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -21,11 +21,11 @@ const CRC_BYTES: usize = 4;
 
 /// How long opening waits for the previous owner to release the store's file lock. The lock outlives a dropped
 /// store while one of sled's background jobs runs, or while a forked child has not called `exec` yet.
-const LOCKED_MAX: Duration = Duration::from_secs(10);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 /// The error text by which sled 0.34 reports a locked store. sled has no error variant for this case.
-const LOCKED: &str = "could not acquire lock";
+const LOCKED_ERROR_TEXT: &str = "could not acquire lock";
 /// The interval between attempts to open a locked store.
-const LOCKED_RETRY: Duration = Duration::from_millis(10);
+const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A [`MetaStore`] on sled.
 #[derive(Debug)]
@@ -36,13 +36,13 @@ pub struct SledMeta {
     /// Whether a sled operation has failed. The failure is permanent, because sled accepts no more writes after
     /// an error.
     has_failed: AtomicBool,
-    thrown_away: Option<String>,
+    discard_reason: Option<String>,
 }
 
 /// The reason why the sled database failed to open.
-enum Closed {
+enum OpenDbError {
     Locked(String),
-    NoRoom,
+    DiskFull,
     Unreadable(String),
 }
 
@@ -52,55 +52,60 @@ impl SledMeta {
     ///
     /// Blocks while another process has the store open, and fails if that lasts longer than [`LOCK_TIMEOUT`].
     pub fn open(dir: &Path) -> Result<Self, MetaStoreError> {
-        Self::open_within(dir, LOCKED_MAX)
+        Self::open_with_timeout(dir, LOCK_TIMEOUT)
     }
 
-    fn open_within(dir: &Path, locked_max: Duration) -> Result<Self, MetaStoreError> {
+    fn open_with_timeout(dir: &Path, lock_timeout: Duration) -> Result<Self, MetaStoreError> {
         let started = Instant::now();
         let cause = loop {
             match open_db(dir) {
-                Ok(db) => return Ok(Self::on(Some(db))),
-                Err(Closed::NoRoom) => return Ok(Self::without_room(dir)),
-                Err(Closed::Unreadable(cause)) => break cause,
-                Err(Closed::Locked(cause)) if started.elapsed() >= locked_max => {
+                Ok(db) => return Ok(Self::from_db(Some(db))),
+                Err(OpenDbError::DiskFull) => return Ok(Self::disabled_for_full_disk(dir)),
+                Err(OpenDbError::Unreadable(cause)) => break cause,
+                Err(OpenDbError::Locked(cause)) if started.elapsed() >= lock_timeout => {
                     return Err(MetaStoreError(format!("another process has it open: {cause}")));
                 }
-                Err(Closed::Locked(_)) => std::thread::sleep(LOCKED_RETRY),
+                Err(OpenDbError::Locked(_)) => std::thread::sleep(LOCK_RETRY_INTERVAL),
             }
         };
-        let failed = |e: std::io::Error| MetaStoreError(format!("{}: {e}", dir.display()));
-        let aside = aside(dir);
+        let to_error = |e: std::io::Error| MetaStoreError(format!("{}: {e}", dir.display()));
+        let quarantine = quarantine_path(dir);
         // A store that was moved aside earlier is no longer useful.
-        if aside.exists() {
-            std::fs::remove_dir_all(&aside).or_else(|_| std::fs::remove_file(&aside)).map_err(failed)?;
+        if quarantine.exists() {
+            std::fs::remove_dir_all(&quarantine)
+                .or_else(|_| std::fs::remove_file(&quarantine))
+                .map_err(to_error)?;
         }
-        std::fs::rename(dir, &aside).map_err(failed)?;
+        std::fs::rename(dir, &quarantine).map_err(to_error)?;
         match open_db(dir) {
-            Ok(db) => Ok(Self { thrown_away: Some(cause), ..Self::on(Some(db)) }),
-            Err(Closed::NoRoom) => Ok(Self::without_room(dir)),
-            Err(Closed::Locked(e) | Closed::Unreadable(e)) => {
+            Ok(db) => Ok(Self { discard_reason: Some(cause), ..Self::from_db(Some(db)) }),
+            Err(OpenDbError::DiskFull) => Ok(Self::disabled_for_full_disk(dir)),
+            Err(OpenDbError::Locked(e) | OpenDbError::Unreadable(e)) => {
                 Err(MetaStoreError(format!("{} cannot be made anew: {e}", dir.display())))
             }
         }
     }
 
-    const fn on(db: Option<sled::Db>) -> Self {
-        Self { db, has_failed: AtomicBool::new(false), thrown_away: None }
+    const fn from_db(db: Option<sled::Db>) -> Self {
+        Self { db, has_failed: AtomicBool::new(false), discard_reason: None }
     }
 
-    fn without_room(dir: &Path) -> Self {
+    fn disabled_for_full_disk(dir: &Path) -> Self {
         tracing::warn!(
             dir = %dir.display(),
             "the disk is too full for checkpoints: none are saved until the node restarts, and that restart reads more of the logs"
         );
-        Self::on(None)
+        Self::from_db(None)
     }
 
     /// Runs `operation` on the database. Only the first failure is returned as an error. After that, or without
     /// a database, the result is the default value.
-    fn using<T: Default>(&self, act: impl FnOnce(&sled::Db) -> sled::Result<T>) -> Result<T, MetaStoreError> {
+    fn with_db<T: Default>(
+        &self,
+        operation: impl FnOnce(&sled::Db) -> sled::Result<T>,
+    ) -> Result<T, MetaStoreError> {
         match &self.db {
-            Some(db) if !self.has_failed.load(Relaxed) => act(db).map_err(|error| {
+            Some(db) if !self.has_failed.load(Relaxed) => operation(db).map_err(|error| {
                 self.has_failed.store(true, Relaxed);
                 MetaStoreError(error.to_string())
             }),
@@ -111,79 +116,83 @@ impl SledMeta {
     /// Returns the reason why the previous store was unreadable and was discarded, if it was. Its contents must
     /// then be rebuilt.
     pub fn thrown_away(&self) -> Option<&str> {
-        self.thrown_away.as_deref()
+        self.discard_reason.as_deref()
     }
 }
 
-fn aside(dir: &Path) -> PathBuf {
+fn quarantine_path(dir: &Path) -> PathBuf {
     let mut name = dir.as_os_str().to_owned();
     name.push(".unreadable");
     PathBuf::from(name)
 }
 
 /// Opens the sled database. sled panics on some damaged files, so a panic counts as an unreadable store.
-fn open_db(dir: &Path) -> Result<sled::Db, Closed> {
+fn open_db(dir: &Path) -> Result<sled::Db, OpenDbError> {
     let config = sled::Config::new().path(dir).cache_capacity(CACHE_BYTES).flush_every_ms(None);
-    match catch_unwind(AssertUnwindSafe(|| contain("the store of checkpoints", || config.open()))) {
+    match catch_unwind(AssertUnwindSafe(|| contain_call("the store of checkpoints", || config.open()))) {
         Ok(Ok(db)) => Ok(db),
-        Ok(Err(sled::Error::Io(error))) if is_full(&error) => Err(Closed::NoRoom),
-        Ok(Err(error)) if error.to_string().contains(LOCKED) => Err(Closed::Locked(error.to_string())),
-        Ok(Err(error)) => Err(Closed::Unreadable(error.to_string())),
-        Err(_) => Err(Closed::Unreadable("it panicked".to_owned())),
+        Ok(Err(sled::Error::Io(error))) if is_full(&error) => Err(OpenDbError::DiskFull),
+        Ok(Err(error)) if error.to_string().contains(LOCKED_ERROR_TEXT) => {
+            Err(OpenDbError::Locked(error.to_string()))
+        }
+        Ok(Err(error)) => Err(OpenDbError::Unreadable(error.to_string())),
+        Err(_) => Err(OpenDbError::Unreadable("it panicked".to_owned())),
     }
 }
 
-fn seal(value: &[u8]) -> Vec<u8> {
-    let mut sealed = Vec::with_capacity(CRC_BYTES + value.len());
-    sealed.extend_from_slice(&crc32c(value).to_be_bytes());
-    sealed.extend_from_slice(value);
-    sealed
+fn add_checksum(value: &[u8]) -> Vec<u8> {
+    let mut stored = Vec::with_capacity(CRC_BYTES + value.len());
+    stored.extend_from_slice(&crc32c(value).to_be_bytes());
+    stored.extend_from_slice(value);
+    stored
 }
 
-fn unseal(sealed: &[u8]) -> Option<Bytes> {
-    let (crc, value) = sealed.split_at_checked(CRC_BYTES)?;
+fn verify_checksum(stored: &[u8]) -> Option<Bytes> {
+    let (crc, value) = stored.split_at_checked(CRC_BYTES)?;
     (crc == crc32c(value).to_be_bytes()).then(|| Bytes::copy_from_slice(value))
 }
 
 impl MetaStore for SledMeta {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, MetaStoreError> {
-        Ok(self.using(|db| db.get(key))?.and_then(|sealed| unseal(&sealed)))
+        Ok(self.with_db(|db| db.get(key))?.and_then(|stored| verify_checksum(&stored)))
     }
 
     fn put_batch(&self, puts: &[Put]) -> Result<(), MetaStoreError> {
         // sled syncs a batch to disk before it returns, but does not sync a single insert or removal.
         match puts {
-            [(key, Some(value))] => return self.using(|db| db.insert(key, seal(value)).map(|_| ())),
-            [(key, None)] => return self.using(|db| db.remove(key).map(|_| ())),
+            [(key, Some(value))] => {
+                return self.with_db(|db| db.insert(key, add_checksum(value)).map(|_| ()));
+            }
+            [(key, None)] => return self.with_db(|db| db.remove(key).map(|_| ())),
             _ => {}
         }
         let mut batch = sled::Batch::default();
         for (key, value) in puts {
             match value {
-                Some(value) => batch.insert(key.as_slice(), seal(value)),
+                Some(value) => batch.insert(key.as_slice(), add_checksum(value)),
                 None => batch.remove(key.as_slice()),
             }
         }
-        self.using(|db| db.apply_batch(batch))
+        self.with_db(|db| db.apply_batch(batch))
     }
 
     fn flush(&self) -> Result<(), MetaStoreError> {
-        self.using(|db| db.flush().map(|_| ()))
+        self.with_db(|db| db.flush().map(|_| ()))
     }
 
     fn scan(&self, prefix: &[u8], count_max: usize) -> Result<Vec<(Bytes, Bytes)>, MetaStoreError> {
-        self.using(|db| {
-            let mut found = Vec::new();
+        self.with_db(|db| {
+            let mut entries = Vec::new();
             for entry in db.scan_prefix(prefix) {
-                if found.len() == count_max {
+                if entries.len() == count_max {
                     break;
                 }
-                let (key, sealed) = entry?;
-                if let Some(value) = unseal(&sealed) {
-                    found.push((Bytes::copy_from_slice(&key), value));
+                let (key, stored) = entry?;
+                if let Some(value) = verify_checksum(&stored) {
+                    entries.push((Bytes::copy_from_slice(&key), value));
                 }
             }
-            Ok(found)
+            Ok(entries)
         })
     }
 }
@@ -198,7 +207,7 @@ mod tests {
 
     /// Creates and closes a store that maps the key `k` to `v`. Returns the temporary directory and the store's
     /// path.
-    fn left_behind() -> (tempfile::TempDir, PathBuf) {
+    fn create_closed_store() -> (tempfile::TempDir, PathBuf) {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("meta");
         let store = SledMeta::open(&path).unwrap();
@@ -208,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_put_is_read_and_outlives_the_process() {
+    fn values_persist_across_reopening() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("meta");
         let store = SledMeta::open(&path).unwrap();
@@ -226,8 +235,8 @@ mod tests {
     }
 
     #[test]
-    fn a_store_that_does_not_open_is_begun_anew() {
-        let (_dir, path) = left_behind();
+    fn unreadable_store_is_recreated() {
+        let (_dir, path) = create_closed_store();
         for damage in ["first", "second"] {
             let conf = path.join("conf");
             let mut bytes = std::fs::read(&conf).unwrap();
@@ -247,16 +256,16 @@ mod tests {
     }
 
     #[test]
-    fn a_store_that_is_still_locked_is_waited_for_and_never_thrown_away() {
-        let (_dir, path) = left_behind();
+    fn open_waits_for_a_locked_store_and_never_discards_it() {
+        let (_dir, path) = create_closed_store();
         let holder = std::fs::File::open(path.join("db")).unwrap();
         holder.lock().unwrap();
-        let refused = SledMeta::open_within(&path, LOCKED_RETRY).unwrap_err();
-        assert!(refused.0.contains("another process has it open"), "{refused}");
-        assert!(!aside(&path).exists());
+        let error = SledMeta::open_with_timeout(&path, LOCK_RETRY_INTERVAL).unwrap_err();
+        assert!(error.0.contains("another process has it open"), "{error}");
+        assert!(!quarantine_path(&path).exists());
         let store = std::thread::scope(|scope| {
             let opening = scope.spawn(|| SledMeta::open(&path).unwrap());
-            std::thread::sleep(3 * LOCKED_RETRY);
+            std::thread::sleep(3 * LOCK_RETRY_INTERVAL);
             drop(holder);
             opening.join().unwrap()
         });
@@ -265,9 +274,9 @@ mod tests {
     }
 
     #[test]
-    fn on_a_full_disk_nothing_is_kept_and_nobody_hindered() {
-        let (_dir, path) = left_behind();
-        let store = SledMeta::without_room(&path);
+    fn on_a_full_disk_writes_are_discarded_without_errors() {
+        let (_dir, path) = create_closed_store();
+        let store = SledMeta::disabled_for_full_disk(&path);
         assert_eq!(store.get(b"k").unwrap(), None);
         store.put_batch(&[put("k", "other"), put("l", "new")]).unwrap();
         store.flush().unwrap();

@@ -1,6 +1,6 @@
 //! What a [`Decoder`](crate::Decoder) remembers: parsed schemas, names without a schema, and that the registry is away.
 
-use crate::Part;
+use crate::RecordPart;
 use highwater_schema::Schema;
 use highwater_schema::frame::SchemaId;
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ const PAUSE_MIN: Duration = Duration::from_secs(2);
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Key {
     pub(crate) name: SchemaId,
-    pub(crate) part: Part,
+    pub(crate) part: RecordPart,
     pub(crate) topic: Arc<str>,
 }
 
@@ -45,7 +45,7 @@ pub(crate) struct Cache {
     text_bytes: usize,
     /// Counts the hits.
     uses: u64,
-    misses: BTreeMap<(Part, Arc<str>), Misses>,
+    misses: BTreeMap<(RecordPart, Arc<str>), Misses>,
     /// Until when the registry is not asked, and why.
     away: Option<(Instant, Arc<str>)>,
 }
@@ -115,15 +115,15 @@ impl Cache {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use highwater_schema::Kind;
+    use highwater_schema::SchemaType;
 
-    fn key(id: usize, part: Part) -> Key {
+    fn key(id: usize, part: RecordPart) -> Key {
         Key { name: SchemaId::Id(id as i32), part, topic: "t".into() }
     }
 
     fn schema() -> Known {
         Known {
-            schema: Arc::new(Schema::parse(Kind::Avro, "\"int\"", &[]).unwrap()),
+            schema: Arc::new(Schema::parse(SchemaType::Avro, "\"int\"", &[]).unwrap()),
             belongs: true,
             candidates: Arc::default(),
         }
@@ -133,35 +133,38 @@ mod tests {
     fn the_schema_that_was_used_longest_ago_makes_room() {
         let (mut cache, now) = (Cache::default(), Instant::now());
         for id in 0..SCHEMAS_MAX {
-            cache.keep(key(id, Part::Value), schema(), 1);
+            cache.keep(key(id, RecordPart::Value), schema(), 1);
         }
-        cache.find(&key(0, Part::Value), now);
-        cache.keep(key(SCHEMAS_MAX, Part::Value), schema(), 1);
-        assert!(cache.find(&key(0, Part::Value), now).is_some());
-        assert!(cache.find(&key(1, Part::Value), now).is_none());
+        cache.find(&key(0, RecordPart::Value), now);
+        cache.keep(key(SCHEMAS_MAX, RecordPart::Value), schema(), 1);
+        assert!(cache.find(&key(0, RecordPart::Value), now).is_some());
+        assert!(cache.find(&key(1, RecordPart::Value), now).is_none());
 
-        cache.keep(key(0, Part::Key), schema(), TEXT_BYTES_MAX - 1);
+        cache.keep(key(0, RecordPart::Key), schema(), TEXT_BYTES_MAX - 1);
         assert_eq!((cache.schemas.len(), cache.text_bytes), (2, TEXT_BYTES_MAX));
     }
 
     #[test]
     fn failures_are_forgotten_and_hide_no_known_schema() {
         let (mut cache, now) = (Cache::default(), Instant::now());
-        cache.keep(key(100, Part::Key), schema(), 1);
+        cache.keep(key(100, RecordPart::Key), schema(), 1);
         for id in 0..MISSES_MAX {
-            assert!(cache.find(&key(id, Part::Key), now).is_none());
-            cache.note_miss(key(id, Part::Key), "unknown".into(), now);
+            assert!(cache.find(&key(id, RecordPart::Key), now).is_none());
+            cache.note_miss(key(id, RecordPart::Key), "unknown".into(), now);
         }
-        assert!(matches!(cache.find(&key(99, Part::Key), now), Some(Err(_))));
+        assert!(matches!(cache.find(&key(99, RecordPart::Key), now), Some(Err(_))));
         assert!(
-            cache.find(&key(99, Part::Value), now).is_none(),
+            cache.find(&key(99, RecordPart::Value), now).is_none(),
             "binary keys do not keep values from decoding"
         );
-        assert!(cache.find(&key(0, Part::Key), now + MISS_TIME).is_none());
+        assert!(cache.find(&key(0, RecordPart::Key), now + MISS_TIME).is_none());
 
         cache.note_away("away".into(), Duration::from_secs(5), now);
-        assert!(matches!(cache.find(&key(100, Part::Key), now), Some(Ok(_))));
-        assert!(matches!(cache.find(&key(99, Part::Value), now + Duration::from_secs(49)), Some(Err(_))));
-        assert!(cache.find(&key(99, Part::Value), now + Duration::from_secs(50)).is_none());
+        assert!(matches!(cache.find(&key(100, RecordPart::Key), now), Some(Ok(_))));
+        assert!(matches!(
+            cache.find(&key(99, RecordPart::Value), now + Duration::from_secs(49)),
+            Some(Err(_))
+        ));
+        assert!(cache.find(&key(99, RecordPart::Value), now + Duration::from_secs(50)).is_none());
     }
 }

@@ -3,14 +3,14 @@
 
 use crate::cache::Key;
 use crate::routes::{Found, escaped, optional};
-use crate::{Definition, Part, Registry, RegistryError, Unregistered, subject};
+use crate::{Definition, RecordPart, Registry, RegistryError, Unregistered, subject};
 use highwater_schema::frame::{self, SchemaId};
 use std::collections::BTreeSet;
 
 impl Key {
     /// Whether serializers use this subject for this part of this topic.
     pub(crate) fn has_subject(&self, name: &str) -> bool {
-        frame::is_subject_of(subject::split(name).1, &self.topic, self.part == Part::Key)
+        frame::is_subject_of(subject::split(name).1, &self.topic, self.part == RecordPart::Key)
     }
 }
 

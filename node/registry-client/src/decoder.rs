@@ -4,10 +4,10 @@ use crate::cache::{Answer, Cache, Key, Known};
 use crate::{Registry, RegistryError, Unregistered};
 use highwater_client::ConsumedRecord;
 use highwater_core::sync::Mutex;
-use highwater_report::record::{Part, RecordJson, framed, schema_header};
+use highwater_report::record::{RecordJson, RecordPart, framed, schema_header};
 use highwater_report::sought::Filter;
 use highwater_schema::frame::SchemaId;
-use highwater_schema::{Kind, Schema};
+use highwater_schema::{Schema, SchemaType};
 use serde::ser::{Error, SerializeMap};
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
@@ -30,7 +30,7 @@ pub struct Decoded {
     /// What it calls its schema.
     pub id: SchemaId,
     /// The schema's type, if the registry has given the schema.
-    pub kind: Option<Kind>,
+    pub kind: Option<SchemaType>,
     /// One line of JSON, or why it stays bytes.
     pub json: Result<String, Arc<str>>,
     /// Whether the JSON may mislead: the bytes begin with an id and fit its schema, but that is not one of the topic's,
@@ -70,18 +70,23 @@ impl Decoder {
     /// Whether [`Decoder::decode`] has anything to do. This is all that a record without schemas costs.
     #[inline]
     pub fn is_needed_for(record: &ConsumedRecord) -> bool {
-        framed(record, Part::Value).is_some() || framed(record, Part::Key).is_some()
+        framed(record, RecordPart::Value).is_some() || framed(record, RecordPart::Key).is_some()
     }
 
     /// Decodes key and value. `topic` is where the record was first written, which a dead letter tells.
     pub async fn decode(&self, record: &ConsumedRecord, topic: &Arc<str>) -> DecodedRecord {
         DecodedRecord {
-            key: self.decode_part(record, Part::Key, topic).await,
-            value: self.decode_part(record, Part::Value, topic).await,
+            key: self.decode_part(record, RecordPart::Key, topic).await,
+            value: self.decode_part(record, RecordPart::Value, topic).await,
         }
     }
 
-    async fn decode_part(&self, record: &ConsumedRecord, part: Part, topic: &Arc<str>) -> Option<Decoded> {
+    async fn decode_part(
+        &self,
+        record: &ConsumedRecord,
+        part: RecordPart,
+        topic: &Arc<str>,
+    ) -> Option<Decoded> {
         let (id, payload) = framed(record, part)?;
         Some(match self.schema(Key { name: id, part, topic: topic.clone() }).await {
             Ok(Known { schema, belongs, candidates }) => {
@@ -89,10 +94,10 @@ impl Decoder {
                 let json = schema.decode(&payload).map_err(misfit);
                 let may_be_chance = !belongs && schema_header(record, part).is_none();
                 let is_guess = json.is_ok() && (may_be_chance || !candidates.is_empty());
-                let message = schema.other_message(&payload).map(str::to_owned);
+                let message = schema.non_default_message(&payload).map(str::to_owned);
                 Decoded {
                     id,
-                    kind: Some(schema.kind()),
+                    kind: Some(schema.schema_type()),
                     json,
                     is_guess,
                     candidates,
@@ -116,7 +121,7 @@ impl Decoder {
     pub async fn schema_of(
         &self,
         id: SchemaId,
-        part: Part,
+        part: RecordPart,
         topic: Arc<str>,
     ) -> Result<Arc<Schema>, Arc<str>> {
         self.schema(Key { name: id, part, topic }).await.map(|known| known.schema)
@@ -226,26 +231,35 @@ impl DecodedRecord {
     #[inline]
     pub fn passes(&self, filter: &Filter, record: &ConsumedRecord) -> bool {
         let with_zeros = if filter.reads_fields() { self.protobuf_with_zeros(record) } else { None };
-        filter.matches(record, self.json(Part::Key), with_zeros.as_deref().or(self.json(Part::Value)))
+        filter.matches(
+            record,
+            self.json(RecordPart::Key),
+            with_zeros.as_deref().or(self.json(RecordPart::Value)),
+        )
     }
 
     fn protobuf_with_zeros(&self, record: &ConsumedRecord) -> Option<String> {
-        let schema = self.value.as_ref()?.parsed.as_ref().filter(|schema| schema.kind() == Kind::Protobuf)?;
-        schema.decode_with_zeros(&framed(record, Part::Value)?.1).ok()
+        let schema = self
+            .value
+            .as_ref()?
+            .parsed
+            .as_ref()
+            .filter(|schema| schema.schema_type() == SchemaType::Protobuf)?;
+        schema.decode_with_zeros(&framed(record, RecordPart::Value)?.1).ok()
     }
 
     /// The parts that name a schema.
-    pub fn parts(&self) -> impl Iterator<Item = (Part, &Decoded)> {
-        let parts = [(Part::Key, &self.key), (Part::Value, &self.value)];
+    pub fn parts(&self) -> impl Iterator<Item = (RecordPart, &Decoded)> {
+        let parts = [(RecordPart::Key, &self.key), (RecordPart::Value, &self.value)];
         parts.into_iter().filter_map(|(part, decoded)| Some((part, decoded.as_ref()?)))
     }
 
     /// The JSON of a part that has decoded.
     #[inline]
-    pub fn json(&self, part: Part) -> Option<&str> {
+    pub fn json(&self, part: RecordPart) -> Option<&str> {
         let decoded = match part {
-            Part::Key => &self.key,
-            Part::Value => &self.value,
+            RecordPart::Key => &self.key,
+            RecordPart::Value => &self.value,
         };
         decoded.as_ref()?.json.as_deref().ok()
     }
@@ -256,8 +270,8 @@ impl Serialize for DecodedRecord {
         let mut map = serializer.serialize_map(None)?;
         for (part, decoded) in self.parts() {
             let [schema, json, reason] = match part {
-                Part::Key => ["key_schema", "key_decoded", "key_undecoded"],
-                Part::Value => ["value_schema", "value_decoded", "value_undecoded"],
+                RecordPart::Key => ["key_schema", "key_decoded", "key_undecoded"],
+                RecordPart::Value => ["value_schema", "value_decoded", "value_undecoded"],
             };
             map.serialize_entry(schema, &decoded.schema())?;
             match &decoded.json {

@@ -1,7 +1,7 @@
 //! Schemas as a registry sends them, and the way from there to a parsed [`Schema`].
 
 use crate::{Deleted, Registry, RegistryError, subject};
-use highwater_schema::{Kind, Schema, Source};
+use highwater_schema::{ResolvedReference, Schema, SchemaType};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -85,13 +85,17 @@ impl Definition {
     /// Parses it as a schema of `subject`.
     pub(crate) fn parse<'a>(&'a self, subject: &str, find: Find<'a>) -> Result<Schema, RegistryError> {
         let unknown = |_| RegistryError::Invalid(format!("schemas of type {} are unknown", self.type_name()));
-        let kind: Kind = self.type_name().parse().map_err(unknown)?;
+        let kind: SchemaType = self.type_name().parse().map_err(unknown)?;
         let sources = self.sources(subject, find)?;
         Schema::parse(kind, &self.schema, &sources).map_err(|why| RegistryError::Invalid(why.to_string()))
     }
 
     /// All that it uses, each behind what that one uses.
-    fn sources<'a>(&'a self, subject: &str, find: Find<'a>) -> Result<Vec<Source<'a>>, RegistryError> {
+    fn sources<'a>(
+        &'a self,
+        subject: &str,
+        find: Find<'a>,
+    ) -> Result<Vec<ResolvedReference<'a>>, RegistryError> {
         let mut sources = Vec::new();
         let mut seen = BTreeSet::new();
         let mut path = vec![(subject.to_owned(), self.references.iter(), None)];
@@ -109,7 +113,7 @@ impl Definition {
                 let why = format!("the reference {name} is missing: {subject} has no version {version}");
                 return Err(RegistryError::Invalid(why));
             };
-            let source = Source { name: &reference.name, text: &used.schema };
+            let source = ResolvedReference { name: &reference.name, text: &used.schema };
             path.push((subject, used.references.iter(), Some(source)));
         }
         Ok(sources)

@@ -4,7 +4,7 @@ pub use crate::differences::Line;
 
 use crate::review::{Earlier, Remark, Review};
 use crate::{Deleted, Reference, Registry, RegistryError, differences};
-use highwater_schema::{Level, Schema};
+use highwater_schema::{CompatibilityLevel, Schema};
 use serde::Serialize;
 use std::sync::Arc;
 
@@ -118,6 +118,12 @@ impl Detail {
 fn compare(earlier: i32, old: Arc<Schema>, new: &Schema) -> Comparison {
     let lines = differences::lines(&old.pretty(), &new.pretty());
     let old = [Earlier { name: format!("version {earlier}"), schema: old }];
-    let Review { problems: backward, warnings } = Review::of(Level::Backward, new, &old);
-    Comparison { earlier, lines, backward, forward: Review::of(Level::Forward, new, &old).problems, warnings }
+    let Review { problems: backward, warnings } = Review::of(CompatibilityLevel::Backward, new, &old);
+    Comparison {
+        earlier,
+        lines,
+        backward,
+        forward: Review::of(CompatibilityLevel::Forward, new, &old).problems,
+        warnings,
+    }
 }

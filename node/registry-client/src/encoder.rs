@@ -3,10 +3,10 @@
 use crate::{Deleted, Registry, RegistryError};
 use bytes::Bytes;
 use highwater_core::client::producer::NewRecord;
-use highwater_host::text::{self, Legacy};
+use highwater_host::text::{self, EncodingFallback};
 use highwater_report::CliError;
 use highwater_schema::frame::{self, SchemaId};
-use highwater_schema::{Kind, Schema};
+use highwater_schema::{Schema, SchemaType};
 use std::sync::Arc;
 
 /// The schemas of keys and values.
@@ -63,10 +63,10 @@ impl Encoder {
         let failed = |error: RegistryError| error.of_command(format!("subject {subject}"));
         let version = registry.version(subject, version, Deleted::Hidden).await.map_err(failed)?;
         let schema = registry.parse(subject, &version.definition).await.map_err(failed)?;
-        if message.is_some() && schema.kind() != Kind::Protobuf {
+        if message.is_some() && schema.schema_type() != SchemaType::Protobuf {
             return Err(CliError::usage(format!(
                 "only Protobuf has messages, and {subject} is {}",
-                schema.kind()
+                schema.schema_type()
             )));
         }
         let name = format!("{subject} version {}", version.version);
@@ -75,7 +75,7 @@ impl Encoder {
 
     /// Has the next records stay the Protobuf message that they were; `None` is the file's first.
     pub fn keep_message(&mut self, message: Option<String>) {
-        if self.schema.kind() == Kind::Protobuf {
+        if self.schema.schema_type() == SchemaType::Protobuf {
             self.former_message = message;
         }
     }
@@ -95,16 +95,18 @@ impl Encoder {
 
     fn encode(&self, json: &[u8]) -> Result<Bytes, String> {
         // With --raw, the bytes are a whole file as it was saved.
-        let json = text::decode(json, Legacy::Refused).map_err(|why| why.to_string())?;
+        let json = text::decode(json, EncodingFallback::Reject).map_err(|why| why.to_string())?;
         let message = self.message.as_deref().or(self.former_message.as_deref());
         match self.schema.encode(&json, message) {
             Ok(payload) => Ok(frame::join(self.id, &payload).into()),
             Err(why) if matches!(json.trim(), "{" | "[") => Err(format!(
                 "{why}\n  each line must be one document: `jq -c` makes it so, and --raw takes a whole file"
             )),
-            Err(why) if self.schema.kind() == Kind::Protobuf && message.is_none() => Err(format!(
-                "{why}\n  it was taken for the file's first message; --message and --key-message name another"
-            )),
+            Err(why) if self.schema.schema_type() == SchemaType::Protobuf && message.is_none() => {
+                Err(format!(
+                    "{why}\n  it was taken for the file's first message; --message and --key-message name another"
+                ))
+            }
             Err(why) => Err(why.to_string()),
         }
     }

@@ -1,12 +1,12 @@
 //! The compatibility level of a scope: a subject, a context, or with `""` the whole registry.
 
 use crate::{Config, Registry, RegistryError};
-use highwater_schema::Level;
+use highwater_schema::CompatibilityLevel;
 
 const LEVEL: &str = "compatibilityLevel";
 
 /// Takes `full-transitive` for `FULL_TRANSITIVE`.
-pub fn parse_level(text: &str) -> Result<Level, String> {
+pub fn parse_level(text: &str) -> Result<CompatibilityLevel, String> {
     text.trim().to_ascii_uppercase().replace('-', "_").parse().map_err(|_| {
         "the levels are NONE, BACKWARD, FORWARD and FULL, and the last three with _TRANSITIVE after them"
             .to_owned()
@@ -14,13 +14,17 @@ pub fn parse_level(text: &str) -> Result<Level, String> {
 }
 
 /// The level that holds, and whether it is the scope's own.
-pub async fn level_of(registry: &Registry, scope: &str) -> Result<(Level, bool), RegistryError> {
+pub async fn level_of(registry: &Registry, scope: &str) -> Result<(CompatibilityLevel, bool), RegistryError> {
     let is_own = registry.config(scope).await?.is_some_and(|config| config.contains_key(LEVEL));
     Ok((registry.level(scope).await?, is_own))
 }
 
 /// With `None` the scope inherits its level again.
-pub async fn set_level(registry: &Registry, scope: &str, level: Option<Level>) -> Result<(), RegistryError> {
+pub async fn set_level(
+    registry: &Registry,
+    scope: &str,
+    level: Option<CompatibilityLevel>,
+) -> Result<(), RegistryError> {
     if let Some(level) = level {
         let config = Config::from_iter([(LEVEL.to_owned(), level.to_string().into())]);
         registry.set_config(scope, Some(&config)).await?;

@@ -38,7 +38,7 @@ pub use decoder::{Decoded, DecodedRecord, Decoder};
 pub use definition::{Definition, Reference, Unregistered, Version};
 pub use encoder::{Encoder, Encoders};
 pub use error::RegistryError;
-pub use highwater_report::record::Part;
+pub use highwater_report::record::RecordPart;
 pub use registry::Registry;
 pub use remote::{REGISTRY_SETTINGS, Remote, URL_SETTING};
 pub use routes::{Config, Deleted, SubjectVersion, in_parallel};

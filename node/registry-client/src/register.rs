@@ -74,7 +74,7 @@ pub async fn register(
         subject: subject.clone(),
         version: found.version,
         id,
-        kind: schema.kind().to_string(),
+        kind: schema.schema_type().to_string(),
         is_new: !before.contains(&found.version),
         warnings: verdict.map(|verdict| verdict.review.warnings).unwrap_or_default(),
         imports: Vec::new(),

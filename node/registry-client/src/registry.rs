@@ -2,7 +2,7 @@
 
 use crate::{RegistryError, Remote};
 use highwater_client::ClientError;
-use highwater_mirror_link::schemas::OwnRegistry;
+use highwater_mirror_link::schemas::LocalRegistry;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::SchemaRegistryRequest;
 use highwater_report::client::Client;
@@ -44,7 +44,7 @@ enum Transport {
 
 /// The registry of the node that this runs in.
 #[derive(Clone)]
-struct InProcess(OwnRegistry);
+struct InProcess(LocalRegistry);
 
 impl fmt::Debug for InProcess {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -66,7 +66,7 @@ impl Registry {
     }
 
     /// That of the node that this runs in.
-    pub(crate) fn of_node(own: OwnRegistry) -> Self {
+    pub(crate) fn of_node(own: LocalRegistry) -> Self {
         Self::new(Transport::Node(InProcess(own)))
     }
 

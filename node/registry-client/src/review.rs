@@ -1,7 +1,7 @@
 //! The verdict on a new schema, with the changes that the rules allow and that spoil data.
 
 use crate::{Deleted, Registry, RegistryError};
-use highwater_schema::{Finding, Level, Schema};
+use highwater_schema::{CompatibilityFinding, CompatibilityLevel, Schema};
 use serde::Serialize;
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ pub struct Review {
     pub warnings: Vec<Remark>,
 }
 
-/// One [`Finding`] about one earlier schema.
+/// One [`CompatibilityFinding`] about one earlier schema.
 #[derive(Clone, Debug, Serialize)]
 pub struct Remark {
     /// The name of the earlier schema.
@@ -40,16 +40,16 @@ pub struct Remark {
 }
 
 impl Remark {
-    fn new(earlier: &Earlier, finding: Finding) -> Self {
+    fn new(earlier: &Earlier, finding: CompatibilityFinding) -> Self {
         let text = finding.to_string();
-        let Finding { code, path, problem, cure } = finding;
-        Self { against: earlier.name.clone(), code, path, problem, cure, text }
+        let CompatibilityFinding { code, path, problem, remedy } = finding;
+        Self { against: earlier.name.clone(), code, path, problem, cure: remedy, text }
     }
 }
 
 impl Review {
     /// Judges `new` at a level. `earlier` begins with the oldest.
-    pub fn of(level: Level, new: &Schema, earlier: &[Earlier]) -> Self {
+    pub fn of(level: CompatibilityLevel, new: &Schema, earlier: &[Earlier]) -> Self {
         let schemas: Vec<&Schema> = earlier.iter().map(|it| &*it.schema).collect();
         let problems = highwater_schema::check(level, new, &schemas).into_iter();
         let problems = problems.map(|(index, finding)| Remark::new(&earlier[index], finding)).collect();
@@ -70,7 +70,11 @@ impl Review {
 
 impl Registry {
     /// The versions of a subject that a level compares a new one with, the oldest first.
-    pub async fn earlier(&self, subject: &str, level: Level) -> Result<Vec<Earlier>, RegistryError> {
+    pub async fn earlier(
+        &self,
+        subject: &str,
+        level: CompatibilityLevel,
+    ) -> Result<Vec<Earlier>, RegistryError> {
         let numbers = self.versions(subject, Deleted::Hidden).await?;
         let first = if level.is_transitive() { 0 } else { numbers.len().saturating_sub(1) };
         let mut earlier = Vec::new();

@@ -3,7 +3,7 @@
 use crate::registry::PARALLEL_MAX;
 use crate::{Definition, Registry, RegistryError, Version, subject};
 use futures_util::future::join_all;
-use highwater_schema::Level;
+use highwater_schema::CompatibilityLevel;
 use highwater_schema::frame::SchemaId;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
@@ -368,7 +368,7 @@ impl Registry {
     }
 
     /// The level that holds in the scope, be it its own or inherited.
-    pub async fn level(&self, scope: &str) -> Result<Level, RegistryError> {
+    pub async fn level(&self, scope: &str) -> Result<CompatibilityLevel, RegistryError> {
         let target = scoped("/config", scope) + "?defaultToGlobal=true";
         let config: Option<Config> = optional(self.get(target).await)?;
         let mut name = config.and_then(|mut config| config.remove("compatibilityLevel"));
@@ -381,7 +381,7 @@ impl Registry {
     }
 
     /// The level that a subject's next version must meet. For an alias, it is that of the subject that gets the version.
-    pub async fn level_of_versions(&self, name: &str) -> Result<Level, RegistryError> {
+    pub async fn level_of_versions(&self, name: &str) -> Result<CompatibilityLevel, RegistryError> {
         match alias(self.config(name).await?.as_ref()) {
             Some(alias) => self.level(&subject::referenced(name, alias)).await,
             None => self.level(name).await,

@@ -3,7 +3,7 @@
 use crate::draft::{Draft, Drafts};
 use crate::review::{Earlier, Remark, Review};
 use crate::{Registry, RegistryError};
-use highwater_schema::{Level, Schema};
+use highwater_schema::{CompatibilityLevel, Schema};
 use serde::Serialize;
 
 /// Whether a schema may follow others.
@@ -33,7 +33,7 @@ struct ImportVerdict {
 }
 
 impl Verdict {
-    fn of(level: Level, new: &Schema, earlier: &[Earlier]) -> Self {
+    fn of(level: CompatibilityLevel, new: &Schema, earlier: &[Earlier]) -> Self {
         let review = Review::of(level, new, earlier);
         Self {
             is_compatible: review.problems.is_empty(),
@@ -47,7 +47,7 @@ impl Verdict {
     }
 
     /// The same with the rules for new schemas. If the last one breaks them too, its registry does not apply them.
-    pub fn validated(level: Level, new: &Schema, earlier: &[Earlier]) -> Self {
+    pub fn validated(level: CompatibilityLevel, new: &Schema, earlier: &[Earlier]) -> Self {
         let mut verdict = Self::of(level, new, earlier);
         let is_validated = earlier.last().is_none_or(|last| last.schema.validate().is_ok());
         if is_validated && let Err(invalid) = new.validate() {
@@ -68,7 +68,7 @@ impl Verdict {
     pub async fn of_all(
         registry: &Registry,
         drafts: &Drafts,
-        level: Option<Level>,
+        level: Option<CompatibilityLevel>,
     ) -> Result<Self, RegistryError> {
         let judge = async |draft: &Draft| match level {
             Some(level) => Self::at_level(registry, draft, level).await,
@@ -87,7 +87,11 @@ impl Verdict {
         Ok(whole)
     }
 
-    async fn at_level(registry: &Registry, draft: &Draft, level: Level) -> Result<Self, RegistryError> {
+    async fn at_level(
+        registry: &Registry,
+        draft: &Draft,
+        level: CompatibilityLevel,
+    ) -> Result<Self, RegistryError> {
         Ok(Self::validated(level, &draft.schema, &registry.earlier(&draft.subject, level).await?))
     }
 

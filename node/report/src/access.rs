@@ -45,7 +45,7 @@ pub async fn users(cluster: &Client) -> Result<SortedMap<String, Vec<Hash>>, Cli
 pub async fn rules(cluster: &Client) -> Result<Vec<Acl>, CliError> {
     const WHAT: &str = "rules cannot be listed";
     let answer = cluster
-        .send_to_controller(&AclFilter::everything())
+        .send_to_controller(&AclFilter::describe_all())
         .await
         .map_err(|error| CliError::call(WHAT, &error))?;
     CliError::unless_ok(WHAT, answer.error_code, answer.error_message)?;
@@ -60,7 +60,7 @@ pub async fn rules(cluster: &Client) -> Result<Vec<Acl>, CliError> {
             permission_type: acl.permission_type,
         })
     });
-    described.map(|acl| Acl::of(acl).map_err(|why| CliError::new(why).context(WHAT))).collect()
+    described.map(|acl| Acl::from_creation(acl).map_err(|why| CliError::new(why).context(WHAT))).collect()
 }
 
 /// A rule as JSON.

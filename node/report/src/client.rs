@@ -2,7 +2,7 @@
 
 use highwater_client::{ClientError, Cluster, Dial, Login, Topic};
 use highwater_protocol::ErrorCode;
-use highwater_security::{SecureDial, Socket};
+use highwater_security::{MaybeTlsStream, SecureDial};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -46,16 +46,16 @@ pub trait InnerRoute: fmt::Debug + Send + Sync {
 }
 
 /// A connection that is being made.
-pub type Connecting<'a> = Pin<Box<dyn Future<Output = io::Result<Socket>> + Send + 'a>>;
+pub type Connecting<'a> = Pin<Box<dyn Future<Output = io::Result<MaybeTlsStream>> + Send + 'a>>;
 
-impl<D: Dial<Stream = Socket> + fmt::Debug> InnerRoute for D {
+impl<D: Dial<Stream = MaybeTlsStream> + fmt::Debug> InnerRoute for D {
     fn connect<'a>(&'a self, host: &'a str, port: u16) -> Connecting<'a> {
         Box::pin(self.dial(host, port))
     }
 }
 
 impl Dial for Route {
-    type Stream = Socket;
+    type Stream = MaybeTlsStream;
 
     fn login(&self) -> Option<&Login> {
         match self {
@@ -64,7 +64,7 @@ impl Dial for Route {
         }
     }
 
-    async fn dial(&self, host: &str, port: u16) -> io::Result<Socket> {
+    async fn dial(&self, host: &str, port: u16) -> io::Result<MaybeTlsStream> {
         match self {
             Self::Told(dial) => dial.dial(host, port).await,
             Self::Inner(dial) => dial.connect(host, port).await,

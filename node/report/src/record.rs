@@ -7,20 +7,20 @@ use serde::Serialize;
 use serde::ser::{SerializeMap, Serializer};
 use std::borrow::Cow;
 
-pub use highwater_schema::frame::Part;
+pub use highwater_schema::frame::RecordPart;
 
 /// The header that names the schema of a part.
 #[inline]
-pub fn schema_header(record: &ConsumedRecord, part: Part) -> Option<&[u8]> {
+pub fn schema_header(record: &ConsumedRecord, part: RecordPart) -> Option<&[u8]> {
     record.headers.iter().rev().find(|it| it.key == part.header_name().as_bytes())?.value.as_deref()
 }
 
 /// The schema that a part names, and the bytes for it.
 #[inline]
-pub fn framed(record: &ConsumedRecord, part: Part) -> Option<(SchemaId, Cow<'_, [u8]>)> {
+pub fn framed(record: &ConsumedRecord, part: RecordPart) -> Option<(SchemaId, Cow<'_, [u8]>)> {
     let bytes = match part {
-        Part::Key => record.key.as_deref()?,
-        Part::Value => record.value.as_deref()?,
+        RecordPart::Key => record.key.as_deref()?,
+        RecordPart::Value => record.value.as_deref()?,
     };
     let (id, payload) = frame::split_record(schema_header(record, part), bytes)?;
     // Every small number of eight bytes begins so, and registries count from 1.

@@ -4,10 +4,12 @@ mod running;
 
 use crate::cli::settings::{self, SettingsArgs};
 use clap::{Args, Subcommand, ValueEnum};
-use highwater_broker::config::{DoorRow, Explanation, TopicSetting, explain, group_settings, topic_settings};
+use highwater_broker::config::{
+    PortAccess, SettingExplanation, TopicSetting, explain, group_settings, topic_settings,
+};
 use highwater_cli_common::Output;
 use highwater_cli_common::output::{note, table, text};
-use highwater_platform::Keys;
+use highwater_platform::NodeCredentials;
 use highwater_report::CliError;
 use serde::Serialize;
 use std::path::Path;
@@ -84,7 +86,7 @@ impl ClassFilter {
 #[derive(Serialize)]
 #[serde(untagged)]
 enum Explanations {
-    Broker { settings: Vec<Explanation>, doors: Vec<DoorRow>, warnings: Vec<String> },
+    Broker { settings: Vec<SettingExplanation>, doors: Vec<PortAccess>, warnings: Vec<String> },
     Topic { settings: Vec<TopicSetting> },
 }
 
@@ -109,13 +111,13 @@ fn run_explain(args: &ExplainArgs, output: Output) -> Result<(), CliError> {
         Explanations::Topic { settings }
     } else {
         let mut config = settings::load(&args.settings)?;
-        Keys::load(&config, &[]).map_err(CliError::usage)?;
+        NodeCredentials::load(&config, &[]).map_err(CliError::usage)?;
         config.warnings.extend(settings::refused_by_directory(&config));
         let mut settings = explain(&config);
         settings.retain(|setting| {
             is_wanted(setting.name, setting.class) && (!args.changed || setting.source != "default")
         });
-        Explanations::Broker { settings, doors: config.doors.rows, warnings: config.warnings }
+        Explanations::Broker { settings, doors: config.access.rows, warnings: config.warnings }
     };
     // Who looks for one setting does not want the table of doors below it.
     let shows_doors = args.filter.is_none() && args.class.is_none();
@@ -162,11 +164,17 @@ fn human(explanations: &Explanations, shows_doors: bool) -> String {
     }
 }
 
-fn door_table(doors: &[DoorRow]) -> String {
+fn door_table(doors: &[PortAccess]) -> String {
     let mut table = table(["LISTENER", "ADDRESS", "TLS", "WHO CAN CONNECT", "PERMISSIONS"]);
     for door in doors {
         let tls = if door.has_tls { "yes" } else { "no" };
-        table.add_row([door.port.to_string().as_str(), &door.address, tls, &door.who, door.rights]);
+        table.add_row([
+            door.port.to_string().as_str(),
+            &door.address,
+            tls,
+            &door.allowed_callers,
+            door.permissions,
+        ]);
     }
     text(&table)
 }

@@ -18,7 +18,7 @@ pub(super) fn of_flags(values: &[String]) -> Result<Vec<FirstUser>, CliError> {
 
 /// Keeps their credentials, but not their passwords.
 pub(super) fn save(data_dir: &Path, users: &[FirstUser]) -> Result<(), CliError> {
-    let text = String::from_iter(users.iter().map(|user| user.entry() + "\n"));
+    let text = String::from_iter(users.iter().map(|user| user.to_entry() + "\n"));
     let (path, draft) = (data_dir.join(FILE), data_dir.join(format!("{FILE}.new")));
     let write = || -> io::Result<()> {
         let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&draft)?;

@@ -6,7 +6,7 @@ use crate::cli::settings::{self, SettingsArgs};
 use clap::{ArgGroup, Args};
 use highwater_broker::config::NodeConfig;
 use highwater_broker::controller::InitialController;
-use highwater_broker::start::founding::as_no_flag;
+use highwater_broker::start::bootstrap::avoid_leading_dash;
 use highwater_broker::storage::disk::RealDisk;
 use highwater_broker::storage::log::{DataDir, DataDirConfig, DataDirError, LogContext, read_owner};
 use highwater_cli_common::Output;
@@ -132,7 +132,7 @@ fn new_uuid() -> Result<Uuid, CliError> {
     // Version 4, variant 1.
     bytes[6] = bytes[6] & 0x0f | 0x40;
     bytes[8] = bytes[8] & 0x3f | 0x80;
-    Ok(Uuid(as_no_flag(bytes)))
+    Ok(Uuid(avoid_leading_dash(bytes)))
 }
 
 /// Refuses what could never start.

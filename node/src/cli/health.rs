@@ -6,9 +6,9 @@ use clap::Args;
 use highwater_broker::config::{AdminListener, HostPort, NodeConfig};
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::block_on;
-use highwater_platform::Keys;
+use highwater_platform::NodeCredentials;
 use highwater_report::CliError;
-use highwater_security::{Socket, Tls};
+use highwater_security::{MaybeTlsStream, TlsContext};
 use serde::Serialize;
 use std::io;
 use std::path::PathBuf;
@@ -61,7 +61,9 @@ pub(super) fn run(args: &HealthArgs, output: Output) -> Result<(), CliError> {
     given.config = given.config.or_else(|| args.config_file.clone());
     let config = settings::load(&given)?;
     let at = admin_port(&config)?;
-    let tls = Keys::of_admin(&config).map_err(CliError::usage)?.map(|own| own.tls.current().mirror());
+    let tls = NodeCredentials::load_admin_tls(&config)
+        .map_err(CliError::usage)?
+        .map(|own| own.tls.current().loopback_client());
     let path = match (args.live, args.sync) {
         (true, _) => "/livez",
         (_, true) => "/syncz",
@@ -96,12 +98,12 @@ fn admin_port(config: &NodeConfig) -> Result<HostPort, CliError> {
     };
     match &config.admin {
         AdminListener::At(at) if at.port == 0 => Err(by_chance()),
-        AdminListener::At(at) if at.is_every_address() => Ok(here(at.port)),
+        AdminListener::At(at) if at.is_wildcard() => Ok(here(at.port)),
         AdminListener::At(at) => Ok(at.clone()),
         AdminListener::None => Err(CliError::usage(
             "this node has no admin port: highwater.admin.listener is none. Set it to HOST:PORT",
         )),
-        AdminListener::Usual => {
+        AdminListener::Default => {
             let clients = config.listeners.first().map_or(0, |listener| listener.bind.port);
             usual_port(clients).map(here).ok_or_else(by_chance)
         }
@@ -109,11 +111,11 @@ fn admin_port(config: &NodeConfig) -> Result<HostPort, CliError> {
 }
 
 /// Gets a page: its status and text.
-async fn ask(at: &HostPort, tls: Option<Arc<Tls>>, path: &str) -> io::Result<(u16, String)> {
+async fn ask(at: &HostPort, tls: Option<Arc<TlsContext>>, path: &str) -> io::Result<(u16, String)> {
     let stream = TcpStream::connect((at.host.as_str(), at.port)).await?;
     let mut stream = match tls {
-        Some(tls) => Socket::connect(&tls, None, stream).await?,
-        None => Socket::plain(stream),
+        Some(tls) => MaybeTlsStream::connect(&tls, None, stream).await?,
+        None => MaybeTlsStream::plain(stream),
     };
     // Without a version that keeps connections open the answer ends with the stream.
     stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: {at}\r\n\r\n").as_bytes()).await?;
@@ -132,12 +134,12 @@ fn parsed(answer: &str) -> Option<(u16, String)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use highwater_broker::config::Loader;
+    use highwater_broker::config::ConfigLoader;
 
     #[test]
     fn the_admin_port_follows_from_the_settings() {
         let at = |lines: &[&str]| {
-            let loader = lines.iter().fold(Loader::new(), |loader, line| loader.set_argument(line));
+            let loader = lines.iter().fold(ConfigLoader::new(), |loader, line| loader.set_argument(line));
             admin_port(&loader.finish().unwrap()).map(|at| at.to_string()).map_err(|error| error.to_string())
         };
         assert_eq!(at(&[]).unwrap(), "127.0.0.1:9697");

@@ -1,7 +1,7 @@
 //! The settings of a broker on the command line, for every command that takes them: `serve`, `format`, `config explain`.
 
 use clap::Args;
-use highwater_broker::config::{Loader, NodeConfig, Origin};
+use highwater_broker::config::{ConfigLoader, NodeConfig, SettingOrigin};
 use highwater_broker::storage::disk::RealDisk;
 use highwater_broker::storage::log::read_owner;
 use highwater_cli_common::client_settings::{client_settings, variable};
@@ -77,8 +77,8 @@ pub(crate) fn load(args: &SettingsArgs) -> Result<NodeConfig, CliError> {
     collected.flag(&source, "node.id", &id.to_string()).finish().map_err(CliError::usage)
 }
 
-fn collect(args: &SettingsArgs) -> Result<Loader, CliError> {
-    let mut loader = Loader::new();
+fn collect(args: &SettingsArgs) -> Result<ConfigLoader, CliError> {
+    let mut loader = ConfigLoader::new();
     if let Some(path) = &args.config {
         loader = loader.file(path).map_err(CliError::usage)?;
     }
@@ -117,7 +117,7 @@ fn collect(args: &SettingsArgs) -> Result<Loader, CliError> {
 }
 
 /// Adds the variables of this process.
-pub(crate) fn environment(loader: Loader) -> Result<Loader, CliError> {
+pub(crate) fn environment(loader: ConfigLoader) -> Result<ConfigLoader, CliError> {
     let mut variables = Vec::new();
     for (name, value) in std::env::vars_os() {
         let Ok(name) = name.into_string() else { continue };
@@ -138,8 +138,7 @@ pub(crate) fn environment(loader: Loader) -> Result<Loader, CliError> {
 /// The id that Kafka's images give a new data directory: Apache's by `CLUSTER_ID`, Bitnami's by the other two. As there, a
 /// directory that belongs to a cluster stays in it.
 pub(crate) fn cluster_id_of_image(config: &NodeConfig) -> Result<Option<String>, CliError> {
-    let is_of_image =
-        |origin: &Origin| matches!(origin, Origin::Environment(name) if name.starts_with("KAFKA_"));
+    let is_of_image = |origin: &SettingOrigin| matches!(origin, SettingOrigin::Environment(name) if name.starts_with("KAFKA_"));
     // Without such settings CLUSTER_ID may mean any cluster.
     if !config.origins.values().any(is_of_image) || !is_new(config) {
         return Ok(None);

@@ -2,7 +2,7 @@
 
 use super::secure::files::{self, Folder, Identity};
 use clap::{Args, Subcommand};
-use highwater_broker::config::text::{Legacy, decode};
+use highwater_broker::config::text::{EncodingFallback, decode};
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::{table, text};
@@ -108,7 +108,7 @@ fn read_password() -> Result<String, String> {
         .take(PASSWORD_BYTES_MAX + 1)
         .read_to_end(&mut bytes)
         .map_err(|error| error.to_string())?;
-    let text = decode(&bytes, Legacy::Refused).map_err(|error| error.to_string())?;
+    let text = decode(&bytes, EncodingFallback::Reject).map_err(|error| error.to_string())?;
     match text.trim_end_matches(['\r', '\n']) {
         password
             if !password.is_empty()

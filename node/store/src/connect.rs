@@ -1,7 +1,7 @@
 //! Opens connections to an object store's server, with TLS for `https` URLs.
 
-use crate::proxy::Proxy;
-use crate::refused;
+use crate::permanent_error;
+use crate::proxy::TunnelProxy;
 use highwater_core::config::StoreSettings;
 use highwater_tier::store::StoreError;
 use hyper::Uri;
@@ -23,7 +23,7 @@ use tower_service::Service;
 
 /// The timeout for establishing a TCP connection. It is long because uploads that saturate a slow link delay
 /// every packet by seconds.
-const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The idle time after which the kernel sends TCP keepalive probes. Also the timeout for opening a proxy tunnel
 /// and for the TLS handshake.
 const KEEPALIVE: Duration = Duration::from_secs(30);
@@ -31,11 +31,11 @@ const KEEPALIVE: Duration = Duration::from_secs(30);
 const CA_FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// A connection with or without TLS.
-pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+pub(crate) trait StoreStream: AsyncRead + AsyncWrite + Send + Unpin {}
 
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> StoreStream for T {}
 
-impl Connection for Box<dyn Stream> {
+impl Connection for Box<dyn StoreStream> {
     fn connected(&self) -> Connected {
         Connected::new()
     }
@@ -43,13 +43,13 @@ impl Connection for Box<dyn Stream> {
 
 /// Opens connections for hyper's pool.
 #[derive(Clone, Debug)]
-pub(crate) struct Connector {
+pub(crate) struct StoreConnector {
     tcp: HttpConnector,
     tls: Arc<ClientConfig>,
-    proxy: Option<Proxy>,
+    proxy: Option<TunnelProxy>,
 }
 
-impl Connector {
+impl StoreConnector {
     /// Creates a connector that trusts the certificates in `highwater.tiering.ca.file`, or the operating
     /// system's certificates if that is not set.
     #[allow(
@@ -59,8 +59,8 @@ impl Connector {
     pub(crate) fn new(settings: &StoreSettings) -> Result<Self, StoreError> {
         let mut roots = RootCertStore::empty();
         match settings.ca_file.as_deref() {
-            Some(path) => trust_file(path, &mut roots)
-                .map_err(|error| refused(format!("highwater.tiering.ca.file={path}: {error}")))?,
+            Some(path) => add_ca_file(path, &mut roots)
+                .map_err(|error| permanent_error(format!("highwater.tiering.ca.file={path}: {error}")))?,
             None => {
                 roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
             }
@@ -73,18 +73,20 @@ impl Connector {
         let mut tcp = HttpConnector::new();
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
-        tcp.set_connect_timeout(Some(CONNECT_TIME_MAX));
+        tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
         tcp.set_keepalive(Some(KEEPALIVE));
         // A server that stops reading must not keep a cancelled upload in memory forever.
         #[cfg(target_os = "linux")]
         tcp.set_tcp_user_timeout(Some(KEEPALIVE * 2));
-        let proxy =
-            settings.proxy.as_deref().map(|it| Proxy::new(it, settings.endpoint.as_deref(), tcp.clone()));
+        let proxy = settings
+            .proxy
+            .as_deref()
+            .map(|it| TunnelProxy::new(it, settings.endpoint.as_deref(), tcp.clone()));
         Ok(Self { proxy: proxy.transpose()?, tcp, tls: Arc::new(tls) })
     }
 }
 
-fn trust_file(path: &str, roots: &mut RootCertStore) -> Result<(), Box<dyn Error>> {
+fn add_ca_file(path: &str, roots: &mut RootCertStore) -> Result<(), Box<dyn Error>> {
     let mut pem = Vec::new();
     File::open(path)?.take(CA_FILE_BYTES_MAX).read_to_end(&mut pem)?;
     let pem = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&pem);
@@ -100,8 +102,8 @@ fn trust_file(path: &str, roots: &mut RootCertStore) -> Result<(), Box<dyn Error
     Ok(())
 }
 
-impl Service<Uri> for Connector {
-    type Response = TokioIo<Box<dyn Stream>>;
+impl Service<Uri> for StoreConnector {
+    type Response = TokioIo<Box<dyn StoreStream>>;
     type Error = Box<dyn Error + Send + Sync>;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Self::Error>> + Send>>;
 
@@ -110,14 +112,15 @@ impl Service<Uri> for Connector {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let (mut direct, proxy) = (self.tcp.clone(), self.proxy.clone().filter(|proxy| proxy.carries(&uri)));
+        let (mut direct, proxy) =
+            (self.tcp.clone(), self.proxy.clone().filter(|proxy| proxy.should_tunnel(&uri)));
         let tls = TlsConnector::from(self.tls.clone());
         Box::pin(async move {
             let tcp = match proxy {
                 Some(proxy) => tokio::time::timeout(KEEPALIVE, proxy.connect(&uri)).await??,
                 None => direct.call(uri.clone()).await?.into_inner(),
             };
-            let stream: Box<dyn Stream> = if uri.scheme_str() == Some("https") {
+            let stream: Box<dyn StoreStream> = if uri.scheme_str() == Some("https") {
                 let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
                 let handshake = tls.connect(ServerName::try_from(host.to_owned())?, tcp);
                 Box::new(tokio::time::timeout(KEEPALIVE, handshake).await??)

@@ -3,11 +3,11 @@
 //! A write creates a file in [`STAGING_DIR`], syncs it, and then renames it to the object's name, so readers
 //! never see a partial object. Several nodes may share the directory, even over NFS.
 
-use crate::runner::Runner;
-use crate::{READ_BYTES_MAX, exists, refused, too_large, unavailable};
+use crate::runtime::StoreRuntime;
+use crate::{READ_BYTES_MAX, already_exists_error, permanent_error, too_large_error, transient_error};
 use bytes::Bytes;
 use highwater_core::sync::Mutex;
-use highwater_tier::store::{LISTED_MAX, Listed, Pending, Store, StoreError};
+use highwater_tier::store::{LIST_PAGE_SIZE, ListedObject, Store, StoreError, StoreFuture};
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::fs::{self, DirBuilder, File};
@@ -22,116 +22,118 @@ use tempfile::NamedTempFile;
 
 /// The subdirectory for objects that are still being written. Its presence also shows that the store is
 /// mounted, because an empty mount point lacks it.
-const INCOMING: &str = ".incoming";
+const STAGING_DIR: &str = ".incoming";
 /// The time without modification after which a file in [`STAGING_DIR`] counts as left over from a crash, and is
 /// removed.
 const LEFTOVER_AGE: Duration = Duration::from_secs(3600);
 /// How many times a writer tries to create an object's directory and move the file into it. A concurrent
 /// deletion can remove the empty directory in between.
-const PLACING_ATTEMPTS: usize = 8;
+const PUBLISH_ATTEMPTS_MAX: usize = 8;
 
 /// The `Store` implementation for a directory. It runs the file operations on blocking threads.
 #[derive(Debug)]
-pub(crate) struct Directory {
-    files: Arc<Files>,
-    runner: Runner,
+pub(crate) struct DirectoryStore {
+    files: Arc<ObjectFiles>,
+    runtime: StoreRuntime,
 }
 
 /// The blocking file operations of a directory store, and their shared state.
 #[derive(Debug)]
-struct Files {
+struct ObjectFiles {
     root: PathBuf,
     /// Whether this process has seen the store's staging directory. If the directory vanishes afterwards, the
     /// store counts as unavailable rather than empty.
     was_seen: AtomicBool,
     /// When this process last removed the staging files that crashed writers left.
-    tidied_at: Mutex<Option<Instant>>,
+    last_cleanup: Mutex<Option<Instant>>,
 }
 
 /// The behaviour of a write when an object with the same name already exists.
 #[derive(Clone, Copy, Debug)]
-enum IfTaken {
+enum IfExists {
     Replace,
     Fail,
 }
 
-impl Directory {
+impl DirectoryStore {
     /// Opens the store without creating its directory. The first write creates the directory, so that reading
     /// from a mistyped path creates nothing.
     pub(crate) fn open(root: PathBuf) -> Result<Self, StoreError> {
-        let files = Files { root, was_seen: AtomicBool::new(false), tidied_at: Mutex::new(None) };
-        Ok(Self { files: Arc::new(files), runner: Runner::start()? })
+        let files = ObjectFiles { root, was_seen: AtomicBool::new(false), last_cleanup: Mutex::new(None) };
+        Ok(Self { files: Arc::new(files), runtime: StoreRuntime::start()? })
     }
 
     fn run<T: Send + 'static>(
         &self,
         name: &str,
-        work: impl FnOnce(&Files, &str) -> Result<T, StoreError> + Send + 'static,
-    ) -> Pending<T> {
+        work: impl FnOnce(&ObjectFiles, &str) -> Result<T, StoreError> + Send + 'static,
+    ) -> StoreFuture<T> {
         let files = self.files.clone();
         let name = name.to_owned();
-        self.runner.run_blocking(Box::new(move || work(&files, &name)))
+        self.runtime.run_blocking(Box::new(move || work(&files, &name)))
     }
 }
 
-impl Store for Directory {
-    fn put(&self, name: &str, parts: Vec<Bytes>) -> Pending<()> {
-        self.run(name, move |files, name| files.put(name, &parts, IfTaken::Replace))
+impl Store for DirectoryStore {
+    fn put(&self, name: &str, parts: Vec<Bytes>) -> StoreFuture<()> {
+        self.run(name, move |files, name| files.put(name, &parts, IfExists::Replace))
     }
 
-    fn put_new(&self, name: &str, body: Bytes) -> Pending<()> {
-        self.run(name, move |files, name| files.put(name, &[body], IfTaken::Fail))
+    fn put_new(&self, name: &str, body: Bytes) -> StoreFuture<()> {
+        self.run(name, move |files, name| files.put(name, &[body], IfExists::Fail))
     }
 
-    fn get(&self, name: &str, range: Option<Range<u64>>) -> Pending<Bytes> {
+    fn get(&self, name: &str, range: Option<Range<u64>>) -> StoreFuture<Bytes> {
         self.run(name, move |files, name| files.get(name, range))
     }
 
-    fn delete(&self, name: &str) -> Pending<()> {
-        self.run(name, Files::delete)
+    fn delete(&self, name: &str) -> StoreFuture<()> {
+        self.run(name, ObjectFiles::delete)
     }
 
-    fn list(&self, prefix: &str, after: Option<&str>) -> Pending<Vec<Listed>> {
+    fn list(&self, prefix: &str, after: Option<&str>) -> StoreFuture<Vec<ListedObject>> {
         let after = after.unwrap_or_default().to_owned();
         self.run(prefix, move |files, prefix| files.list(prefix, &after))
     }
 }
 
-impl Files {
-    fn put(&self, name: &str, parts: &[Bytes], if_taken: IfTaken) -> Result<(), StoreError> {
+impl ObjectFiles {
+    fn put(&self, name: &str, parts: &[Bytes], if_exists: IfExists) -> Result<(), StoreError> {
         let path = self.path(name)?;
-        let failed = |error| self.failed("write", name, &error);
-        if !self.is_there()? {
-            make_directories(&self.root.join(INCOMING)).map_err(failed)?;
+        let to_error = |error| self.to_store_error("write", name, &error);
+        if !self.check_exists()? {
+            create_directories_durably(&self.root.join(STAGING_DIR)).map_err(to_error)?;
             self.was_seen.store(true, Ordering::Relaxed);
         }
         self.remove_leftovers();
-        let mut file = NamedTempFile::new_in(self.root.join(INCOMING)).map_err(failed)?;
+        let mut file = NamedTempFile::new_in(self.root.join(STAGING_DIR)).map_err(to_error)?;
         for part in parts {
-            file.as_file_mut().write_all(part).map_err(failed)?;
+            file.as_file_mut().write_all(part).map_err(to_error)?;
         }
-        file.as_file().sync_all().map_err(failed)?;
-        match self.place(file, &path, if_taken) {
-            Err(error) if error.kind() == ErrorKind::AlreadyExists && path.is_file() => Err(exists(name)),
-            placed => placed.map_err(failed),
+        file.as_file().sync_all().map_err(to_error)?;
+        match self.publish(file, &path, if_exists) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists && path.is_file() => {
+                Err(already_exists_error(name))
+            }
+            result => result.map_err(to_error),
         }
     }
 
     /// Renames a synced staging file to the object's path, and syncs the parent directories.
-    fn place(&self, mut file: NamedTempFile, path: &Path, if_taken: IfTaken) -> io::Result<()> {
+    fn publish(&self, mut file: NamedTempFile, path: &Path, if_exists: IfExists) -> io::Result<()> {
         let directory = path.parent().expect("an object's path is inside the root");
-        for _ in 0..PLACING_ATTEMPTS {
-            match private_directories().create(directory) {
+        for _ in 0..PUBLISH_ATTEMPTS_MAX {
+            match private_dir_builder().create(directory) {
                 // A concurrent deletion removed a parent directory, perhaps just after another writer created
                 // it.
                 Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::AlreadyExists) => {
                     continue;
                 }
-                made => made?,
+                created => created?,
             }
-            let moved = match if_taken {
-                IfTaken::Replace => file.persist(path),
-                IfTaken::Fail => file.persist_noclobber(path),
+            let moved = match if_exists {
+                IfExists::Replace => file.persist(path),
+                IfExists::Fail => file.persist_noclobber(path),
             };
             match moved {
                 // Sync all parent directories, because another writer may have created one without syncing it
@@ -140,7 +142,7 @@ impl Files {
                     return directory
                         .ancestors()
                         .take_while(|dir| dir.starts_with(&self.root))
-                        .try_for_each(sync);
+                        .try_for_each(sync_directory);
                 }
                 Err(failure) if failure.error.kind() == ErrorKind::NotFound => file = failure.file,
                 Err(failure) => return Err(failure.error),
@@ -150,22 +152,22 @@ impl Files {
     }
 
     fn get(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes, StoreError> {
-        let failed = |error| self.failed("read", name, &error);
+        let to_error = |error| self.to_store_error("read", name, &error);
         let opened = File::open(self.path(name)?);
-        self.is_there()?;
+        self.check_exists()?;
         let mut file = match opened {
             Err(error) if error.kind() == ErrorKind::NotFound => return Err(StoreError::not_found(name)),
-            opened => opened.map_err(failed)?,
+            opened => opened.map_err(to_error)?,
         };
-        let size = file.metadata().map_err(failed)?.len();
+        let size = file.metadata().map_err(to_error)?.len();
         let range = range.unwrap_or(0..size);
         let bytes = range.end.min(size).saturating_sub(range.start);
         if bytes > READ_BYTES_MAX {
-            return Err(too_large(name, size));
+            return Err(too_large_error(name, size));
         }
         let mut body = vec![0; usize::try_from(bytes).expect("at most READ_BYTES_MAX")];
-        file.seek(SeekFrom::Start(range.start.min(size))).map_err(failed)?;
-        file.read_exact(&mut body).map_err(failed)?;
+        file.seek(SeekFrom::Start(range.start.min(size))).map_err(to_error)?;
+        file.read_exact(&mut body).map_err(to_error)?;
         Ok(body.into())
     }
 
@@ -173,10 +175,10 @@ impl Files {
     /// it, the next garbage collection finds the object again.
     fn delete(&self, name: &str) -> Result<(), StoreError> {
         let path = self.path(name)?;
-        self.is_there()?;
+        self.check_exists()?;
         match fs::remove_file(&path) {
             Err(error) if error.kind() != ErrorKind::NotFound => {
-                return Err(self.failed("delete", name, &error));
+                return Err(self.to_store_error("delete", name, &error));
             }
             _ => {}
         }
@@ -189,44 +191,52 @@ impl Files {
         Ok(())
     }
 
-    fn list(&self, prefix: &str, after: &str) -> Result<Vec<Listed>, StoreError> {
-        let mut found = Vec::new();
-        let walked = self.walk("", prefix, after, &mut found);
-        self.is_there()?;
-        walked.map_err(|error| self.failed("list", prefix, &error))?;
-        Ok(found)
+    fn list(&self, prefix: &str, after: &str) -> Result<Vec<ListedObject>, StoreError> {
+        let mut objects = Vec::new();
+        let walked = self.walk("", prefix, after, &mut objects);
+        self.check_exists()?;
+        walked.map_err(|error| self.to_store_error("list", prefix, &error))?;
+        Ok(objects)
     }
 
     /// Appends the objects under `directory` whose names start with `prefix` and sort after `after` to
     /// `objects`, in name order, until a page is full. `directory` is relative to the root, and is empty or
     /// ends with a slash.
-    fn walk(&self, directory: &str, prefix: &str, after: &str, found: &mut Vec<Listed>) -> io::Result<()> {
-        let Some(entries) = unless_deleted(fs::read_dir(self.root.join(directory)))? else { return Ok(()) };
+    fn walk(
+        &self,
+        directory: &str,
+        prefix: &str,
+        after: &str,
+        objects: &mut Vec<ListedObject>,
+    ) -> io::Result<()> {
+        let Some(entries) = ignore_not_found(fs::read_dir(self.root.join(directory)))? else { return Ok(()) };
         let mut names = Vec::new();
         for entry in entries {
             let entry = entry?;
             // No object has a hidden or non-UTF-8 name. `lost+found` is at the top of a volume, and only the
             // root user may read it.
-            let Ok(own_name) = entry.file_name().into_string() else { continue };
-            if own_name.starts_with('.') || own_name == "lost+found" {
+            let Ok(file_name) = entry.file_name().into_string() else { continue };
+            if file_name.starts_with('.') || file_name == "lost+found" {
                 continue;
             }
-            let Some(kind) = unless_deleted(entry.file_type())? else { continue };
+            let Some(kind) = ignore_not_found(entry.file_type())? else { continue };
             // With a trailing slash, a directory sorts in the same position as the names inside it.
-            let name = format!("{directory}{own_name}{}", if kind.is_dir() { "/" } else { "" });
-            let leads_to = |other: &str| kind.is_dir() && other.starts_with(&name);
-            if (name.starts_with(prefix) || leads_to(prefix)) && (name.as_str() > after || leads_to(after)) {
+            let name = format!("{directory}{file_name}{}", if kind.is_dir() { "/" } else { "" });
+            let is_ancestor_of = |other: &str| kind.is_dir() && other.starts_with(&name);
+            if (name.starts_with(prefix) || is_ancestor_of(prefix))
+                && (name.as_str() > after || is_ancestor_of(after))
+            {
                 names.push(Reverse(name));
             }
         }
         // A heap avoids a full sort, because a page needs only the first of possibly very many names.
         let mut names = BinaryHeap::from(names);
-        while found.len() < LISTED_MAX {
+        while objects.len() < LIST_PAGE_SIZE {
             let Some(Reverse(name)) = names.pop() else { break };
             if name.ends_with('/') {
-                self.walk(&name, prefix, after, found)?;
-            } else if let Some(metadata) = unless_deleted(fs::metadata(self.root.join(&name)))? {
-                found.push(Listed { name, bytes: metadata.len() });
+                self.walk(&name, prefix, after, objects)?;
+            } else if let Some(metadata) = ignore_not_found(fs::metadata(self.root.join(&name)))? {
+                objects.push(ListedObject { name, bytes: metadata.len() });
             }
         }
         Ok(())
@@ -234,25 +244,25 @@ impl Files {
 
     fn path(&self, name: &str) -> Result<PathBuf, StoreError> {
         if name.split('/').any(|part| part.is_empty() || part.starts_with('.')) {
-            return Err(refused(format!("{name:?} is not the name of an object")));
+            return Err(permanent_error(format!("{name:?} is not the name of an object")));
         }
         Ok(self.root.join(name))
     }
 
     /// Returns whether the store exists, which it does after the first write. Fails if the store has vanished
     /// since this process last saw it.
-    fn is_there(&self) -> Result<bool, StoreError> {
+    fn check_exists(&self) -> Result<bool, StoreError> {
         // Load the flag first, because another thread may create the store between the two steps.
         let was_seen = self.was_seen.load(Ordering::Relaxed);
-        let found = unless_deleted(fs::metadata(self.root.join(INCOMING)));
-        if found.map_err(|error| self.failed("open", "the store", &error))?.is_some() {
+        let metadata = ignore_not_found(fs::metadata(self.root.join(STAGING_DIR)));
+        if metadata.map_err(|error| self.to_store_error("open", "the store", &error))?.is_some() {
             self.was_seen.store(true, Ordering::Relaxed);
             return Ok(true);
         }
         if was_seen {
             let root = self.root.display();
-            return Err(unavailable(format!(
-                "{root}/{INCOMING} has vanished: is the store's file system mounted? If the store is lost for good, \
+            return Err(transient_error(format!(
+                "{root}/{STAGING_DIR} has vanished: is the store's file system mounted? If the store is lost for good, \
                  `highwater backup reclaim` begins anew there"
             )));
         }
@@ -263,32 +273,32 @@ impl Files {
     /// be removed is retried in the next cleanup.
     fn remove_leftovers(&self) {
         {
-            let mut tidied_at = self.tidied_at.lock();
-            if tidied_at.is_some_and(|at| at.elapsed() < LEFTOVER_AGE) {
+            let mut last_cleanup = self.last_cleanup.lock();
+            if last_cleanup.is_some_and(|at| at.elapsed() < LEFTOVER_AGE) {
                 return;
             }
-            *tidied_at = Some(Instant::now());
+            *last_cleanup = Some(Instant::now());
         }
-        for entry in fs::read_dir(self.root.join(INCOMING)).into_iter().flatten().flatten() {
-            let written = entry.metadata().and_then(|metadata| metadata.modified());
-            if written.is_ok_and(|at| at.elapsed().is_ok_and(|age| age >= LEFTOVER_AGE)) {
+        for entry in fs::read_dir(self.root.join(STAGING_DIR)).into_iter().flatten().flatten() {
+            let modified = entry.metadata().and_then(|metadata| metadata.modified());
+            if modified.is_ok_and(|at| at.elapsed().is_ok_and(|age| age >= LEFTOVER_AGE)) {
                 let _ = fs::remove_file(entry.path());
             }
         }
     }
 
-    fn failed(&self, verb: &str, name: &str, error: &io::Error) -> StoreError {
+    fn to_store_error(&self, verb: &str, name: &str, error: &io::Error) -> StoreError {
         let message = format!("cannot {verb} {name} in {}: {error}", self.root.display());
         match error.kind() {
             ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem | ErrorKind::NotADirectory => {
-                refused(message)
+                permanent_error(message)
             }
-            _ => unavailable(message),
+            _ => transient_error(message),
         }
     }
 }
 
-fn unless_deleted<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+fn ignore_not_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         result => result.map(Some),
@@ -297,20 +307,20 @@ fn unless_deleted<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 
 /// Returns a builder for directories that only their owner can access, because the store contains the cluster's
 /// secrets.
-fn private_directories() -> DirBuilder {
+fn private_dir_builder() -> DirBuilder {
     let mut builder = DirBuilder::new();
     builder.recursive(true).mode(0o700);
     builder
 }
 
 /// Creates a directory and its missing parents, and syncs the new directory entries to disk.
-fn make_directories(path: &Path) -> io::Result<()> {
+fn create_directories_durably(path: &Path) -> io::Result<()> {
     let missing = path.ancestors().take_while(|directory| !directory.exists()).count();
-    private_directories().create(path)?;
-    path.ancestors().skip(1).take(missing).try_for_each(sync)
+    private_dir_builder().create(path)?;
+    path.ancestors().skip(1).take(missing).try_for_each(sync_directory)
 }
 
 /// Syncs a directory to disk. A directory that no longer exists was empty, so that is not an error.
-fn sync(directory: &Path) -> io::Result<()> {
-    unless_deleted(File::open(directory))?.map_or(Ok(()), |directory| directory.sync_all())
+fn sync_directory(directory: &Path) -> io::Result<()> {
+    ignore_not_found(File::open(directory))?.map_or(Ok(()), |directory| directory.sync_all())
 }

@@ -4,8 +4,8 @@
 //! error status becomes a [`RequestFailure`], because `object_store` would preserve only its text.
 
 use crate::READ_BYTES_MAX;
-use crate::connect::Connector;
-use crate::failure::{Answer, Failure};
+use crate::connect::StoreConnector;
+use crate::failure::{ErrorResponse, RequestFailure};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Body;
 use hyper::header::{CONTENT_LENGTH, HeaderValue, USER_AGENT};
@@ -23,7 +23,7 @@ use std::time::Duration;
 const AGENT: &str = concat!("highwater/", env!("CARGO_PKG_VERSION"));
 /// How long an idle connection stays in the pool. Amazon closes a connection after 20 idle seconds, and closing
 /// it earlier avoids a race with a new request.
-const IDLE_TIME_MAX: Duration = Duration::from_secs(15);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The maximum number of bytes to read from the body of an error response.
 const ERROR_BYTES_MAX: usize = 64 << 10;
 /// The maximum buffer size of each connection. With hyper's default, the pool would use megabytes.
@@ -35,15 +35,15 @@ const BUFFER_BYTES_MAX: usize = 256 << 10;
 pub(crate) struct ContentMd5(pub(crate) HeaderValue);
 
 #[derive(Clone, Debug)]
-pub(crate) struct Http {
-    client: Client<Connector, HttpRequestBody>,
+pub(crate) struct StoreHttpClient {
+    client: Client<StoreConnector, HttpRequestBody>,
 }
 
-impl Http {
-    pub(crate) fn new(connector: Connector) -> Self {
+impl StoreHttpClient {
+    pub(crate) fn new(connector: StoreConnector) -> Self {
         let client = Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(IDLE_TIME_MAX)
+            .pool_idle_timeout(IDLE_TIMEOUT)
             .http1_max_buf_size(BUFFER_BYTES_MAX)
             .build(connector);
         Self { client }
@@ -61,22 +61,26 @@ impl Http {
         }
         let response = self.client.request(request).await.map_err(|error| {
             let kind = if error.is_connect() { HttpErrorKind::Connect } else { HttpErrorKind::Interrupted };
-            HttpError::new(kind, Failure::without_answer(server.clone(), &error))
+            HttpError::new(kind, RequestFailure::from_transport_error(server.clone(), &error))
         })?;
         let (head, body) = response.into_parts();
         if !head.status.is_success() {
             let body = Limited::new(body, ERROR_BYTES_MAX).collect().await;
             let body = body.map(|collected| collected.to_bytes()).unwrap_or_default();
-            let answer = Answer::new(&head, &String::from_utf8_lossy(&body));
+            let error_response = ErrorResponse::new(&head, &String::from_utf8_lossy(&body));
             // `object_store` retries an interrupted request if that is safe.
-            let kind = if answer.may_pass() { HttpErrorKind::Interrupted } else { HttpErrorKind::Unknown };
-            return Err(HttpError::new(kind, Failure::answered(server, answer)));
+            let kind = if error_response.is_transient() {
+                HttpErrorKind::Interrupted
+            } else {
+                HttpErrorKind::Unknown
+            };
+            return Err(HttpError::new(kind, RequestFailure::from_response(server, error_response)));
         }
         // `object_store` allocates the declared length of a listing response in advance.
         if body.size_hint().lower() > READ_BYTES_MAX {
-            let why =
+            let message =
                 format!("the answer has {} bytes, more than Highwater writes", body.size_hint().lower());
-            return Err(HttpError::new_boxed(HttpErrorKind::Decode, why.into()));
+            return Err(HttpError::new_boxed(HttpErrorKind::Decode, message.into()));
         }
         let body = Limited::new(body, usize::try_from(READ_BYTES_MAX).unwrap_or(usize::MAX))
             .map_err(|error| HttpError::new_boxed(HttpErrorKind::Interrupted, error));
@@ -84,7 +88,7 @@ impl Http {
     }
 }
 
-impl HttpService for Http {
+impl HttpService for StoreHttpClient {
     fn call<'own, 'call>(
         &'own self,
         request: HttpRequest,
@@ -97,7 +101,7 @@ impl HttpService for Http {
     }
 }
 
-impl HttpConnector for Http {
+impl HttpConnector for StoreHttpClient {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
         Ok(HttpClient::new(self.clone()))
     }

@@ -20,12 +20,12 @@ mod http;
 mod location;
 mod providers;
 mod proxy;
-mod runner;
+mod runtime;
 
 use highwater_core::config::StoreSettings;
 use highwater_tier::store::{Store, StoreError, StoreErrorKind};
-use location::Location;
-use providers::Environment;
+use location::StoreLocation;
+use providers::EnvironmentVariables;
 use std::sync::Arc;
 
 /// The maximum number of bytes that one read returns. Highwater writes no larger object, and the limit keeps an
@@ -53,27 +53,29 @@ pub fn open_with(
     settings: &StoreSettings,
     variables: impl IntoIterator<Item = (String, String)>,
 ) -> Result<Arc<dyn Store>, StoreError> {
-    let environment = Environment::new(variables);
-    match Location::parse(&settings.url, environment.get("HOME"))? {
-        Location::Directory(root) => Ok(Arc::new(directory::Directory::open(root)?)),
-        Location::Bucket(bucket) => Ok(Arc::new(cloud::Cloud::open(&bucket, settings, &environment)?)),
+    let environment = EnvironmentVariables::new(variables);
+    match StoreLocation::parse(&settings.url, environment.get("HOME"))? {
+        StoreLocation::Directory(root) => Ok(Arc::new(directory::DirectoryStore::open(root)?)),
+        StoreLocation::BucketLocation(bucket) => {
+            Ok(Arc::new(cloud::CloudStore::open(&bucket, settings, &environment)?))
+        }
     }
 }
 
 /// Creates a permanent store error, which persists until an operator changes a setting or the store.
-fn refused(message: impl Into<String>) -> StoreError {
-    StoreError::new(StoreErrorKind::Refused, message)
+fn permanent_error(message: impl Into<String>) -> StoreError {
+    StoreError::new(StoreErrorKind::Rejected, message)
 }
 
 /// Creates a transient store error, after which a retry may succeed.
-fn unavailable(message: impl Into<String>) -> StoreError {
+fn transient_error(message: impl Into<String>) -> StoreError {
     StoreError::new(StoreErrorKind::Unavailable, message)
 }
 
-fn exists(name: &str) -> StoreError {
+fn already_exists_error(name: &str) -> StoreError {
     StoreError::new(StoreErrorKind::Exists, format!("the store already has an object {name}"))
 }
 
-fn too_large(name: &str, bytes: u64) -> StoreError {
-    refused(format!("the object {name} has {bytes} bytes, more than Highwater writes"))
+fn too_large_error(name: &str, bytes: u64) -> StoreError {
+    permanent_error(format!("the object {name} has {bytes} bytes, more than Highwater writes"))
 }

@@ -1,6 +1,6 @@
 //! Parses the URL of an object store into a directory path or a bucket location.
 
-use crate::refused;
+use crate::permanent_error;
 use highwater_tier::store::StoreError;
 use percent_encoding::percent_decode_str;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ const FORMS: &str = "file:///DIRECTORY, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX o
 
 /// The cloud provider whose API an object store implements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Provider {
+pub(crate) enum CloudProvider {
     S3,
     Google,
     Azure,
@@ -17,53 +17,53 @@ pub(crate) enum Provider {
 
 /// The location of a store in a cloud bucket: the provider, the bucket's name and a prefix for object names.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Bucket {
-    pub(crate) provider: Provider,
+pub(crate) struct BucketLocation {
+    pub(crate) provider: CloudProvider,
     pub(crate) name: String,
     /// The prefix of all object names in the bucket. It is empty or ends with a slash.
     pub(crate) prefix: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Location {
+pub(crate) enum StoreLocation {
     /// A directory store at this absolute path.
     Directory(PathBuf),
-    Bucket(Bucket),
+    BucketLocation(BucketLocation),
 }
 
-impl Location {
+impl StoreLocation {
     /// Parses a store's URL or directory path. `home` is the directory to which `~` expands.
     pub(crate) fn parse(url: &str, home: Option<&str>) -> Result<Self, StoreError> {
         let url = url.trim();
         if is_path(url) {
-            return directory(url, home);
+            return parse_directory(url, home);
         }
         let Some((scheme, rest)) = url.split_once(':') else {
-            return Err(refused(format!("'{url}' names no store: write {FORMS}")));
+            return Err(permanent_error(format!("'{url}' names no store: write {FORMS}")));
         };
         let scheme = scheme.to_ascii_lowercase();
         match (scheme.as_str(), rest.strip_prefix("//")) {
-            ("file", behind_slashes) => {
-                let path = behind_slashes.unwrap_or(rest);
+            ("file", after_slashes) => {
+                let path = after_slashes.unwrap_or(rest);
                 let path =
                     path.strip_prefix("localhost").filter(|path| path.starts_with('/')).unwrap_or(path);
                 if !is_path(path) {
-                    return Err(refused(format!(
+                    return Err(permanent_error(format!(
                         "'{url}' names no directory: write file:///{path} for one below the root, or \
                          file://./{path} for one below the working directory"
                     )));
                 }
-                directory(&percent_decode_str(path).decode_utf8_lossy(), home)
+                parse_directory(&percent_decode_str(path).decode_utf8_lossy(), home)
             }
-            ("s3" | "s3a", Some(rest)) => bucket(Provider::S3, rest),
-            ("gs" | "gcs", Some(rest)) => bucket(Provider::Google, rest),
-            ("az" | "azure", Some(rest)) => bucket(Provider::Azure, rest),
+            ("s3" | "s3a", Some(rest)) => parse_bucket(CloudProvider::S3, rest),
+            ("gs" | "gcs", Some(rest)) => parse_bucket(CloudProvider::Google, rest),
+            ("az" | "azure", Some(rest)) => parse_bucket(CloudProvider::Azure, rest),
             // These messages omit the URL, because a link copied from a cloud console may contain a token.
-            ("http" | "https", _) => Err(refused(
+            ("http" | "https", _) => Err(permanent_error(
                 "the store's URL names a server: put that into highwater.tiering.endpoint, and write \
                  s3://BUCKET/PREFIX as the URL",
             )),
-            _ => Err(refused(format!("the store's URL must have one of the forms {FORMS}"))),
+            _ => Err(permanent_error(format!("the store's URL must have one of the forms {FORMS}"))),
         }
     }
 }
@@ -73,35 +73,37 @@ fn is_path(text: &str) -> bool {
     text.starts_with('/') || matches!(first, "." | ".." | "~")
 }
 
-fn directory(path: &str, home: Option<&str>) -> Result<Location, StoreError> {
+fn parse_directory(path: &str, home: Option<&str>) -> Result<StoreLocation, StoreError> {
     let path = match (path.strip_prefix('~'), home) {
         (None, _) => PathBuf::from(path),
         (Some(rest), Some(home)) => Path::new(home).join(rest.trim_start_matches('/')),
-        (Some(_), None) => return Err(refused(format!("HOME is not set, so '{path}' names no directory"))),
+        (Some(_), None) => {
+            return Err(permanent_error(format!("HOME is not set, so '{path}' names no directory")));
+        }
     };
     std::path::absolute(&path)
-        .map(Location::Directory)
-        .map_err(|error| refused(format!("{} names no directory: {error}", path.display())))
+        .map(StoreLocation::Directory)
+        .map_err(|error| permanent_error(format!("{} names no directory: {error}", path.display())))
 }
 
-fn bucket(provider: Provider, rest: &str) -> Result<Location, StoreError> {
+fn parse_bucket(provider: CloudProvider, rest: &str) -> Result<StoreLocation, StoreError> {
     let (name, prefix) = rest.split_once('/').unwrap_or((rest, ""));
     if !is_plain_name(name) {
-        return Err(refused(
+        return Err(permanent_error(
             "the store's URL must begin with the name of a bucket, which has only letters, digits, '.', '-' and \
              '_'. A server and its port go into highwater.tiering.endpoint",
         ));
     }
     let parts: Vec<&str> = prefix.split('/').filter(|part| !part.is_empty()).collect();
-    let is_odd =
+    let is_invalid =
         |part: &&str| matches!(*part, "." | "..") || part.contains(|c: char| c.is_control() || c == '?');
-    if parts.iter().any(is_odd) {
-        return Err(refused(
+    if parts.iter().any(is_invalid) {
+        return Err(permanent_error(
             "the prefix in the store's URL cannot have '.', '..', '?' or control characters",
         ));
     }
     let prefix = parts.iter().map(|part| format!("{part}/")).collect();
-    Ok(Location::Bucket(Bucket { provider, name: name.to_owned(), prefix }))
+    Ok(StoreLocation::BucketLocation(BucketLocation { provider, name: name.to_owned(), prefix }))
 }
 
 /// Whether `text` can be used in a host name or a URL path without escaping.
@@ -114,13 +116,13 @@ pub(crate) fn is_plain_name(text: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn parse(url: &str) -> Result<Location, String> {
-        Location::parse(url, Some("/home/ada")).map_err(|error| error.message)
+    fn parse(url: &str) -> Result<StoreLocation, String> {
+        StoreLocation::parse(url, Some("/home/ada")).map_err(|error| error.message)
     }
 
     #[test]
-    fn directories_are_taken_as_people_type_them() {
-        let here = std::env::current_dir().expect("tests run in a directory");
+    fn parses_common_forms_of_directory_urls() {
+        let working_dir = std::env::current_dir().expect("tests run in a directory");
         for (url, path) in [
             ("file:///mnt/a b", PathBuf::from("/mnt/a b")),
             ("file:///mnt/a%20b/", PathBuf::from("/mnt/a b")),
@@ -129,23 +131,24 @@ mod tests {
             (" /mnt/50%25 ", PathBuf::from("/mnt/50%25")),
             ("~/store", PathBuf::from("/home/ada/store")),
             ("file://~/store", PathBuf::from("/home/ada/store")),
-            ("./store", here.join("store")),
-            ("file://./store", here.join("store")),
+            ("./store", working_dir.join("store")),
+            ("file://./store", working_dir.join("store")),
         ] {
-            assert_eq!(parse(url), Ok(Location::Directory(path)), "{url}");
+            assert_eq!(parse(url), Ok(StoreLocation::Directory(path)), "{url}");
         }
     }
 
     #[test]
-    fn slashes_in_a_prefix_do_not_make_another_store() {
+    fn extra_slashes_in_a_prefix_are_ignored() {
         for url in ["s3://records/a/b", "s3://records/a/b/", "S3://records//a//b"] {
-            let expected = Bucket { provider: Provider::S3, name: "records".into(), prefix: "a/b/".into() };
-            assert_eq!(parse(url), Ok(Location::Bucket(expected)), "{url}");
+            let expected =
+                BucketLocation { provider: CloudProvider::S3, name: "records".into(), prefix: "a/b/".into() };
+            assert_eq!(parse(url), Ok(StoreLocation::BucketLocation(expected)), "{url}");
         }
     }
 
     #[test]
-    fn a_wrong_url_says_what_to_write() {
+    fn error_for_invalid_url_suggests_the_correct_form() {
         for (url, advice) in [
             ("file://mnt/store", "file:///mnt/store"),
             ("records/east", "s3://BUCKET/PREFIX"),

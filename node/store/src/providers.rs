@@ -4,10 +4,10 @@
 //! variables apply. The instance metadata service is the last resort, and is used only for the provider's own
 //! endpoints, so that its credentials never reach another server.
 
-use crate::failure::{Context, Secrets};
-use crate::http::Http;
-use crate::location::{Bucket, Provider, is_plain_name};
-use crate::refused;
+use crate::failure::{ErrorContext, RedactedSecrets};
+use crate::http::StoreHttpClient;
+use crate::location::{BucketLocation, CloudProvider, is_plain_name};
+use crate::permanent_error;
 use highwater_core::config::StoreSettings;
 use highwater_tier::store::StoreError;
 use hyper::Uri;
@@ -27,15 +27,15 @@ const KEY_SETTINGS: &str = "highwater.tiering.access.key.id and highwater.tierin
 const KEY_FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The `object_store` traits that the client of a bucket must implement.
-pub(crate) trait Client: ObjectStore + PaginatedListStore {}
+pub(crate) trait BucketClient: ObjectStore + PaginatedListStore {}
 
-impl<T: ObjectStore + PaginatedListStore> Client for T {}
+impl<T: ObjectStore + PaginatedListStore> BucketClient for T {}
 
 /// The environment variables for configuring a store. Empty values are omitted, and values are trimmed, because
 /// secrets read from files often end with a newline.
-pub(crate) struct Environment(BTreeMap<String, String>);
+pub(crate) struct EnvironmentVariables(BTreeMap<String, String>);
 
-impl Environment {
+impl EnvironmentVariables {
     pub(crate) fn new(variables: impl IntoIterator<Item = (String, String)>) -> Self {
         let trimmed = variables.into_iter().map(|(name, value)| (name, value.trim().to_owned()));
         Self(trimmed.filter(|(_, value)| !value.is_empty()).collect())
@@ -51,58 +51,67 @@ impl Environment {
 
     /// Returns the variables that start with `prefix` and name a configuration key of `object_store`.
     fn options<Key: std::str::FromStr>(&self, prefix: &str) -> Vec<(Key, &str)> {
-        let own = self.0.iter().filter(|(name, _)| name.starts_with(prefix));
-        own.filter_map(|(name, value)| Some((name.to_ascii_lowercase().parse().ok()?, value.as_str())))
+        let matching = self.0.iter().filter(|(name, _)| name.starts_with(prefix));
+        matching
+            .filter_map(|(name, value)| Some((name.to_ascii_lowercase().parse().ok()?, value.as_str())))
             .collect()
     }
 }
 
 /// The inputs from which the client for any of the three cloud providers is built.
-pub(crate) struct Setup<'a> {
-    pub(crate) bucket: &'a Bucket,
+pub(crate) struct BucketClientBuilder<'a> {
+    pub(crate) bucket: &'a BucketLocation,
     pub(crate) settings: &'a StoreSettings,
-    pub(crate) environment: &'a Environment,
-    pub(crate) http: Http,
+    pub(crate) environment: &'a EnvironmentVariables,
+    pub(crate) http: StoreHttpClient,
 }
 
-type Built = Result<(Arc<dyn Client>, Context), StoreError>;
+type BuildClientResult = Result<(Arc<dyn BucketClient>, ErrorContext), StoreError>;
 
-impl Setup<'_> {
-    pub(crate) fn build(&self) -> Built {
+impl BucketClientBuilder<'_> {
+    pub(crate) fn build(&self) -> BuildClientResult {
         match self.bucket.provider {
-            Provider::S3 => self.s3(),
-            Provider::Google => self.google(),
-            Provider::Azure => self.azure(),
+            CloudProvider::S3 => self.build_s3(),
+            CloudProvider::Google => self.build_google(),
+            CloudProvider::Azure => self.build_azure(),
         }
     }
 
-    fn s3(&self) -> Built {
+    fn build_s3(&self) -> BuildClientResult {
         let Self { bucket, settings, environment, .. } = self;
         let region =
             settings.region.as_deref().or_else(|| environment.first(&["AWS_REGION", "AWS_DEFAULT_REGION"]));
         let region = region.unwrap_or("us-east-1");
         if !is_plain_name(region) {
-            return Err(refused(format!(
+            return Err(permanent_error(format!(
                 "{region:?} is no region: highwater.tiering.region takes one like eu-west-1"
             )));
         }
         let variables = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"];
-        let own_endpoint = settings.endpoint.as_deref().or_else(|| environment.first(&variables));
-        let amazons = format!(
+        let custom_endpoint = settings.endpoint.as_deref().or_else(|| environment.first(&variables));
+        let default_endpoint = format!(
             "https://s3.{region}.amazonaws.com{}",
             if region.starts_with("cn-") { ".cn" } else { "" }
         );
-        let mut endpoint = Endpoint::parse(own_endpoint.unwrap_or(&amazons))?;
+        let mut endpoint = StoreEndpoint::parse(custom_endpoint.unwrap_or(&default_endpoint))?;
         let is_amazon =
             [".amazonaws.com", ".amazonaws.com.cn"].iter().any(|end| endpoint.server.ends_with(end));
         // Amazon's certificate does not cover a host name that includes a bucket name with a dot.
         let is_path_style =
-            settings.is_path_style.unwrap_or(own_endpoint.is_some() || bucket.name.contains('.'));
+            settings.is_path_style.unwrap_or(custom_endpoint.is_some() || bucket.name.contains('.'));
         if !is_path_style {
-            endpoint = Endpoint::parse(&endpoint.url.replacen("://", &format!("://{}.", bucket.name), 1))
-                .map_err(|_| refused("the bucket cannot be a part of this host's name: set highwater.tiering.path.style=true"))?;
+            endpoint = StoreEndpoint::parse(&endpoint.url.replacen(
+                "://",
+                &format!("://{}.", bucket.name),
+                1,
+            ))
+            .map_err(|_| {
+                permanent_error(
+                    "the bucket cannot be a part of this host's name: set highwater.tiering.path.style=true",
+                )
+            })?;
         }
-        let (mut builder, keys_from) = self.s3_keys(is_amazon)?;
+        let (mut builder, credentials_source) = self.s3_builder_with_credentials(is_amazon)?;
         if is_amazon {
             // Other stores reject or ignore this header.
             builder = builder.with_checksum_algorithm(Checksum::CRC64NVME);
@@ -123,12 +132,15 @@ impl Setup<'_> {
             .with_retry(one_retry())
             .with_http_connector(self.http.clone())
             .build();
-        let context = self.context(endpoint, keys_from);
-        let client = client.map_err(|error| refused(context.quote(&error.to_string())))?;
+        let context = self.error_context(endpoint, credentials_source);
+        let client = client.map_err(|error| permanent_error(context.sanitize(&error.to_string())))?;
         Ok((Arc::new(client), context))
     }
 
-    fn s3_keys(&self, is_amazon: bool) -> Result<(AmazonS3Builder, &'static str), StoreError> {
+    fn s3_builder_with_credentials(
+        &self,
+        is_amazon: bool,
+    ) -> Result<(AmazonS3Builder, &'static str), StoreError> {
         let Self { settings, environment, .. } = self;
         let mut builder = AmazonS3Builder::new();
         match (&settings.access_key_id, &settings.secret_access_key) {
@@ -137,7 +149,7 @@ impl Setup<'_> {
                 return Ok((builder.with_access_key_id(id).with_secret_access_key(secret), KEY_SETTINGS));
             }
             (None, None) => {}
-            _ => return Err(refused(format!("set both {KEY_SETTINGS}, or neither"))),
+            _ => return Err(permanent_error(format!("set both {KEY_SETTINGS}, or neither"))),
         }
         for (key, value) in environment.options("AWS_") {
             if matches!(key, AmazonS3ConfigKey::AccessKeyId | AmazonS3ConfigKey::Token) {
@@ -157,33 +169,33 @@ impl Setup<'_> {
         if has_role || (is_amazon && !is_metadata_off) {
             return Ok((builder, "the role of this machine or container"));
         }
-        Err(refused(format!(
+        Err(permanent_error(format!(
             "there are no keys for the store: set {KEY_SETTINGS}, or the variables AWS_ACCESS_KEY_ID and \
              AWS_SECRET_ACCESS_KEY"
         )))
     }
 
-    fn google(&self) -> Built {
+    fn build_google(&self) -> BuildClientResult {
         const SETTING: &str = "highwater.tiering.google.credentials";
         let Self { bucket, settings, environment, .. } = self;
         let endpoint =
-            Endpoint::parse(settings.endpoint.as_deref().unwrap_or("https://storage.googleapis.com"))?;
+            StoreEndpoint::parse(settings.endpoint.as_deref().unwrap_or("https://storage.googleapis.com"))?;
         let mut builder = GoogleCloudStorageBuilder::new();
-        let mut keys_from = "GOOGLE_APPLICATION_CREDENTIALS or the service account of this machine";
+        let mut credentials_source = "GOOGLE_APPLICATION_CREDENTIALS or the service account of this machine";
         if let Some(credentials) = &settings.google_credentials {
             let key = google_key(credentials).map_err(|error| {
-                refused(format!("{SETTING} is neither JSON nor a file that can be read: {error}"))
+                permanent_error(format!("{SETTING} is neither JSON nor a file that can be read: {error}"))
             })?;
             builder = builder.with_service_account_key(key);
-            keys_from = SETTING;
+            credentials_source = SETTING;
         } else if settings.access_key_id.is_some() || settings.secret_access_key.is_some() {
-            return Err(refused(format!(
+            return Err(permanent_error(format!(
                 "gs:// takes its key from {SETTING}. With HMAC keys, use s3://{} and \
                  highwater.tiering.endpoint=https://storage.googleapis.com",
                 bucket.name
             )));
         } else if settings.endpoint.is_some() {
-            return Err(refused(format!("there is no key for the store: set {SETTING}")));
+            return Err(permanent_error(format!("there is no key for the store: set {SETTING}")));
         } else {
             for (key, value) in environment.options("GOOGLE_") {
                 builder = builder.with_config(key, value);
@@ -196,29 +208,36 @@ impl Setup<'_> {
             .with_http_connector(self.http.clone())
             .build()
             // The parser's error may quote the key.
-            .map_err(|_| refused(format!("there is no valid key of a service account: check {keys_from}")))?;
-        Ok((Arc::new(client), self.context(endpoint, keys_from)))
+            .map_err(|_| {
+                permanent_error(format!(
+                    "there is no valid key of a service account: check {credentials_source}"
+                ))
+            })?;
+        Ok((Arc::new(client), self.error_context(endpoint, credentials_source)))
     }
 
-    fn azure(&self) -> Built {
+    fn build_azure(&self) -> BuildClientResult {
         let Self { bucket, settings, environment, .. } = self;
         let account =
             settings.access_key_id.as_deref().or_else(|| environment.get("AZURE_STORAGE_ACCOUNT_NAME"));
         let Some(account) = account.filter(|account| is_plain_name(account)) else {
-            return Err(refused(
+            return Err(permanent_error(
                 "az:// needs the name of the storage account in highwater.tiering.access.key.id",
             ));
         };
-        let azures = format!("https://{account}.blob.core.windows.net");
-        let own_endpoint = settings.endpoint.as_deref().or_else(|| environment.get("AZURE_STORAGE_ENDPOINT"));
-        let endpoint = Endpoint::parse(own_endpoint.unwrap_or(&azures))?;
+        let default_endpoint = format!("https://{account}.blob.core.windows.net");
+        let custom_endpoint =
+            settings.endpoint.as_deref().or_else(|| environment.get("AZURE_STORAGE_ENDPOINT"));
+        let endpoint = StoreEndpoint::parse(custom_endpoint.unwrap_or(&default_endpoint))?;
         let mut builder = MicrosoftAzureBuilder::new();
-        let mut keys_from = "the AZURE_ variables or the identity of this machine";
+        let mut credentials_source = "the AZURE_ variables or the identity of this machine";
         if let Some(key) = &settings.secret_access_key {
             builder = builder.with_access_key(key);
-            keys_from = KEY_SETTINGS;
+            credentials_source = KEY_SETTINGS;
         } else if settings.endpoint.is_some() {
-            return Err(refused("there is no key for the store: set highwater.tiering.secret.access.key"));
+            return Err(permanent_error(
+                "there is no key for the store: set highwater.tiering.secret.access.key",
+            ));
         } else {
             for (key, value) in environment.options::<AzureConfigKey>("AZURE_") {
                 builder = builder.with_config(key, value);
@@ -235,22 +254,26 @@ impl Setup<'_> {
             .with_http_connector(self.http.clone())
             .build()
             .map_err(|_| {
-                refused(format!("there is no valid key of a storage account, in Base64: check {keys_from}"))
+                permanent_error(format!(
+                    "there is no valid key of a storage account, in Base64: check {credentials_source}"
+                ))
             })?;
-        Ok((Arc::new(client), self.context(endpoint, keys_from)))
+        Ok((Arc::new(client), self.error_context(endpoint, credentials_source)))
     }
 
-    fn context(&self, endpoint: Endpoint, keys_from: &'static str) -> Context {
+    fn error_context(&self, endpoint: StoreEndpoint, credentials_source: &'static str) -> ErrorContext {
         let variables = ["AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AZURE_STORAGE_ACCOUNT_KEY"];
-        let of_variables = variables.iter().filter_map(|name| self.environment.get(name));
+        let from_variables = variables.iter().filter_map(|name| self.environment.get(name));
         // Redact the key id too, because users sometimes swap the id and the secret.
-        let of_settings = [&self.settings.secret_access_key, &self.settings.access_key_id];
-        let secrets = of_settings.into_iter().filter_map(Option::as_deref).chain(of_variables);
-        Context {
+        let from_settings = [&self.settings.secret_access_key, &self.settings.access_key_id];
+        let secrets = from_settings.into_iter().filter_map(Option::as_deref).chain(from_variables);
+        ErrorContext {
             bucket: self.bucket.name.clone(),
             server: endpoint.server,
-            keys_from,
-            secrets: Secrets(secrets.filter(|secret| !secret.is_empty()).map(str::to_owned).collect()),
+            credentials_source,
+            secrets: RedactedSecrets(
+                secrets.filter(|secret| !secret.is_empty()).map(str::to_owned).collect(),
+            ),
         }
     }
 }
@@ -267,7 +290,7 @@ pub(crate) fn check_header(name: &str, value: &str) -> Result<(), StoreError> {
     if value.chars().all(|c| c.is_ascii_graphic()) {
         return Ok(());
     }
-    Err(refused(format!("{name} has a blank, a line break or a character that is not ASCII")))
+    Err(permanent_error(format!("{name} has a blank, a line break or a character that is not ASCII")))
 }
 
 /// Returns the JSON key of a Google service account. `credentials` is either the JSON itself or the path of a
@@ -282,30 +305,30 @@ fn google_key(credentials: &str) -> std::io::Result<String> {
 }
 
 /// The validated URL of an object store's server.
-struct Endpoint {
+struct StoreEndpoint {
     /// The URL, without a trailing slash.
     url: String,
     /// The host and port, as they appear in request URIs.
     server: String,
 }
 
-impl Endpoint {
+impl StoreEndpoint {
     /// Parses an `http` or `https` URL without user, query or fragment. Both the `url` and the `http` crate
     /// must accept the URL, or `object_store` would panic.
     fn parse(text: &str) -> Result<Self, StoreError> {
         let is_plain = |url: &Url| {
-            let has_more = !url.username().is_empty()
+            let has_extra_parts = !url.username().is_empty()
                 || url.password().is_some()
                 || url.query().is_some()
                 || url.fragment().is_some();
-            matches!(url.scheme(), "http" | "https") && !has_more
+            matches!(url.scheme(), "http" | "https") && !has_extra_parts
         };
         let endpoint = Url::parse(text).ok().filter(is_plain).and_then(|url| {
             let server = url.as_str().parse::<Uri>().ok()?.authority()?.to_string();
             Some(Self { url: url.as_str().trim_end_matches('/').to_owned(), server })
         });
         endpoint.ok_or_else(|| {
-            refused("the store's endpoint is no URL of a server: highwater.tiering.endpoint takes http://HOST:PORT or https://HOST:PORT")
+            permanent_error("the store's endpoint is no URL of a server: highwater.tiering.endpoint takes http://HOST:PORT or https://HOST:PORT")
         })
     }
 }

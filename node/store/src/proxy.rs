@@ -1,7 +1,7 @@
 //! Tunnels connections to the object store through the HTTP CONNECT proxy that `highwater.tiering.proxy` names.
 
 use crate::failure::causes;
-use crate::refused;
+use crate::permanent_error;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use highwater_tier::store::StoreError;
@@ -15,7 +15,7 @@ use tower_service::Service;
 use url::Url;
 
 #[derive(Clone, Debug)]
-pub(crate) struct Proxy {
+pub(crate) struct TunnelProxy {
     tunnel: Tunnel<HttpConnector>,
     /// The proxy's host and port, for error messages.
     server: String,
@@ -28,21 +28,24 @@ pub(crate) struct Proxy {
 #[error("{0}")]
 pub(crate) struct ProxyFailure(String);
 
-impl Proxy {
+impl TunnelProxy {
     /// Parses the value of `highwater.tiering.proxy`. The error does not quote the value, which may contain a
     /// password.
     pub(crate) fn new(setting: &str, endpoint: Option<&str>, tcp: HttpConnector) -> Result<Self, StoreError> {
-        let wrong =
-            || refused("highwater.tiering.proxy takes http://HOST:PORT or http://USER:PASSWORD@HOST:PORT");
+        let invalid_setting = || {
+            permanent_error(
+                "highwater.tiering.proxy takes http://HOST:PORT or http://USER:PASSWORD@HOST:PORT",
+            )
+        };
         let text = if setting.contains("://") { setting.to_owned() } else { format!("http://{setting}") };
-        let url = Url::parse(&text).ok().filter(|url| url.scheme() == "http").ok_or_else(wrong)?;
-        let server = format!("{}:{}", url.host_str().ok_or_else(wrong)?, url.port().unwrap_or(80));
-        let mut tunnel = Tunnel::new(format!("http://{server}").parse().map_err(|_| wrong())?, tcp);
+        let url = Url::parse(&text).ok().filter(|url| url.scheme() == "http").ok_or_else(invalid_setting)?;
+        let server = format!("{}:{}", url.host_str().ok_or_else(invalid_setting)?, url.port().unwrap_or(80));
+        let mut tunnel = Tunnel::new(format!("http://{server}").parse().map_err(|_| invalid_setting())?, tcp);
         if !url.username().is_empty() {
-            let both = format!("{}:{}", url.username(), url.password().unwrap_or_default());
-            let encoded = STANDARD.encode(Vec::from_iter(percent_decode_str(&both)));
-            tunnel =
-                tunnel.with_auth(HeaderValue::try_from(format!("Basic {encoded}")).map_err(|_| wrong())?);
+            let user_and_password = format!("{}:{}", url.username(), url.password().unwrap_or_default());
+            let encoded = STANDARD.encode(Vec::from_iter(percent_decode_str(&user_and_password)));
+            tunnel = tunnel
+                .with_auth(HeaderValue::try_from(format!("Basic {encoded}")).map_err(|_| invalid_setting())?);
         }
         let store_host =
             endpoint.and_then(|endpoint| Some(Url::parse(endpoint).ok()?.host_str()?.to_owned()));
@@ -52,7 +55,7 @@ impl Proxy {
     /// Whether a connection to `uri` goes through the proxy, as those to the store and all HTTPS connections
     /// do. Instance metadata services use plain HTTP and respond only to the machine itself, so they bypass the
     /// proxy.
-    pub(crate) fn carries(&self, uri: &Uri) -> bool {
+    pub(crate) fn should_tunnel(&self, uri: &Uri) -> bool {
         let is_store = self
             .store_host
             .as_ref()

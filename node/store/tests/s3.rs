@@ -26,13 +26,13 @@ fn settings() -> StoreSettings {
 }
 
 #[test]
-fn the_server_keeps_the_contract() {
+fn server_satisfies_the_store_contract() {
     contract::check(&*highwater_store::open(&settings()).expect("the settings are valid"));
 }
 
 #[test]
-fn a_wrong_key_or_bucket_is_named() {
-    for (settings, words) in [
+fn error_identifies_a_wrong_key_or_bucket() {
+    for (settings, expected) in [
         (
             StoreSettings { access_key_id: Some("nobody".into()), ..settings() },
             "does not know the access key",
@@ -45,7 +45,7 @@ fn a_wrong_key_or_bucket_is_named() {
     ] {
         let store = highwater_store::open(&settings).expect("only the server can detect the wrong setting");
         let error = wait(store.list("claims/", None)).expect_err("a setting is wrong");
-        assert_eq!(error.kind, StoreErrorKind::Refused, "{error}");
-        assert!(error.message.contains(words) && !error.message.contains("hunter2"), "{error}");
+        assert_eq!(error.kind, StoreErrorKind::Rejected, "{error}");
+        assert!(error.message.contains(expected) && !error.message.contains("hunter2"), "{error}");
     }
 }

@@ -83,7 +83,7 @@ impl Account {
     }
 
     fn scram_entries(&self) -> String {
-        Hash::ALL.map(|hash| first_users::entry(hash, &self.user, &self.password)).join(";")
+        Hash::ALL.map(|hash| first_users::format_entry(hash, &self.user, &self.password)).join(";")
     }
 }
 

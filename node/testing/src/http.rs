@@ -55,7 +55,7 @@ fn entry(port: &'static str, access: &Access) -> Entry {
         port,
         needs_login: access.login.is_some(),
         listeners: vec![LISTENER.to_owned()],
-        trusts_as: None,
+        trust_store_listener: None,
     };
     Entry { access, is_local: true }
 }
@@ -81,7 +81,7 @@ async fn serve(listener: TcpListener, tls: Option<TlsAcceptor>, attend: Attend) 
                 Some(TlsAcceptor(accept)) => accept(stream).await?,
                 None => Box::new(stream),
             };
-            attend(stream, HttpClient { host: peer.ip(), certified: None });
+            attend(stream, HttpClient { host: peer.ip(), certificate_user: None });
             std::io::Result::Ok(())
         });
     }

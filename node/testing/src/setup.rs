@@ -3,7 +3,7 @@
 use crate::access::Access;
 use crate::trouble::fault::MORE_PARTITIONS;
 use crate::{Error, Fault, FaultEffect, Options, Selector};
-use highwater_broker::config::{Loader, text};
+use highwater_broker::config::{ConfigLoader, text};
 use highwater_core::config::ConfigMap;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -116,7 +116,8 @@ impl Setup {
     pub fn read(path: impl AsRef<Path>) -> Result<Self, Error> {
         let path = path.as_ref();
         let bad = |why: &dyn std::fmt::Display| Error(format!("{}: {why}", path.display()));
-        let text = text::read_file(path, FILE_BYTES_MAX, text::Legacy::Refused).map_err(|why| bad(&why))?;
+        let text =
+            text::read_file(path, FILE_BYTES_MAX, text::EncodingFallback::Reject).map_err(|why| bad(&why))?;
         let setup: Self = toml::from_str(&text).map_err(|why| bad(&why))?;
         if setup.troubles.is_empty() && setup.seed.is_none() {
             return Err(bad(&"it has no [[trouble]] and no seed, so there is nothing to replay"));
@@ -181,8 +182,9 @@ impl Setup {
             settings.insert(DEFAULT_PARTITIONS.to_owned(), MORE_PARTITIONS.to_string());
         }
         settings.extend(self.settings.clone());
-        let loader =
-            settings.iter().fold(Loader::new(), |loader, (name, value)| loader.flag("settings", name, value));
+        let loader = settings
+            .iter()
+            .fold(ConfigLoader::new(), |loader, (name, value)| loader.flag("settings", name, value));
         let mut fixed = loader.finish().map_err(Error::new)?.fixed;
         // The cluster has one port for all its nodes. The setting lets each of them take changes of schemas.
         fixed.insert("highwater.schemas.listener".to_owned(), "127.0.0.1:0".to_owned());

@@ -1,6 +1,6 @@
 //! Runs cargo, and reads the executables and the compiler's errors from its JSON messages.
 
-use crate::error::{At, Error, Result};
+use crate::error::{Error, IoResultExt, Result};
 use serde::Deserialize;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -13,10 +13,10 @@ pub(crate) fn command(root: &Path) -> Command {
     cargo.current_dir(root);
     // `cargo run` sets variables that describe this package. The build script of `ring` watches them, so they
     // would trigger a full rebuild. Exported compiler flags would override those in .cargo/sim.toml.
-    let unwanted =
+    let removed_prefixes =
         ["CARGO_PKG_", "CARGO_MANIFEST_", "CARGO_TARGET_DIR", "CARGO_ENCODED_RUSTFLAGS", "RUSTFLAGS"];
     for (name, _) in std::env::vars_os() {
-        if unwanted.iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
+        if removed_prefixes.iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
             cargo.env_remove(&name);
         }
     }
@@ -30,76 +30,78 @@ pub(crate) struct Executable {
     pub(crate) name: String,
     pub(crate) path: PathBuf,
     /// The directory of the executable's package, which tests expect as their working directory.
-    pub(crate) package: PathBuf,
+    pub(crate) package_dir: PathBuf,
     /// Whether the executable is a test binary.
     pub(crate) is_test: bool,
 }
 
 /// A compiler error or warning, as cargo reports it in JSON.
 #[derive(Clone, Debug, Deserialize)]
-struct Diagnostic {
+struct CompilerDiagnostic {
     level: String,
     rendered: Option<String>,
-    spans: Vec<Place>,
+    spans: Vec<DiagnosticSpan>,
 }
 
 #[derive(Clone, Debug, Deserialize)]
-struct Place {
+struct DiagnosticSpan {
     file_name: String,
     line_start: usize,
 }
 
 #[derive(Deserialize)]
 #[serde(tag = "reason", rename_all = "kebab-case")]
-enum CargoLine {
+enum CargoMessage {
     CompilerArtifact {
         manifest_path: PathBuf,
-        target: Target,
-        profile: Profile,
+        target: CargoTarget,
+        profile: CargoProfile,
         executable: Option<PathBuf>,
     },
     CompilerMessage {
-        message: Diagnostic,
+        message: CompilerDiagnostic,
     },
     #[serde(other)]
     Other,
 }
 
 #[derive(Deserialize)]
-struct Target {
+struct CargoTarget {
     name: String,
 }
 
 #[derive(Deserialize)]
-struct Profile {
+struct CargoProfile {
     test: bool,
 }
 
 /// The result of a cargo build: whether it succeeded, the compiler's errors, and the executables that it
 /// produced.
 #[derive(Debug)]
-pub(crate) struct Build {
+pub(crate) struct BuildOutput {
     has_succeeded: bool,
-    errors: Vec<Diagnostic>,
+    errors: Vec<CompilerDiagnostic>,
     executables: Vec<Executable>,
 }
 
-impl Build {
+impl BuildOutput {
     /// Runs the cargo command and parses its JSON messages. Cargo's progress output goes to the terminal. A
     /// compilation failure still returns `Ok`.
     pub(crate) fn run(cargo: &mut Command) -> Result<Self> {
-        let output = cargo.arg("--message-format=json").stderr(Stdio::inherit()).output().at("cargo")?;
+        let output =
+            cargo.arg("--message-format=json").stderr(Stdio::inherit()).output().with_path("cargo")?;
         let mut build =
             Self { has_succeeded: output.status.success(), errors: Vec::new(), executables: Vec::new() };
         // Macros and build scripts may print lines of their own.
         for line in String::from_utf8_lossy(&output.stdout).lines().filter(|line| line.starts_with('{')) {
             match serde_json::from_str(line).map_err(|cause| Error::malformed("cargo's messages", cause))? {
-                CargoLine::CompilerArtifact { manifest_path, target, profile, executable: Some(path) } => {
-                    let package = manifest_path.parent().expect("a manifest has a parent directory").to_owned();
+                CargoMessage::CompilerArtifact { manifest_path, target, profile, executable: Some(path) } => {
+                    let package_dir =
+                        manifest_path.parent().expect("a manifest has a parent directory").to_owned();
                     let is_test = profile.test;
-                    build.executables.push(Executable { name: target.name, path, package, is_test });
+                    build.executables.push(Executable { name: target.name, path, package_dir, is_test });
                 }
-                CargoLine::CompilerMessage { message } if message.level == "error" => {
+                CargoMessage::CompilerMessage { message } if message.level == "error" => {
                     build.errors.push(message);
                 }
                 _ => {}
@@ -110,8 +112,8 @@ impl Build {
 
     /// Returns whether any compiler error has a span that starts within `lines` of `file`.
     pub(crate) fn has_error_in(&self, file: &str, lines: &RangeInclusive<usize>) -> bool {
-        let mut places = self.errors.iter().flat_map(|error| &error.spans);
-        places.any(|place| place.file_name == file && lines.contains(&place.line_start))
+        let mut spans = self.errors.iter().flat_map(|error| &error.spans);
+        spans.any(|span| span.file_name == file && lines.contains(&span.line_start))
     }
 
     /// Returns the built executables, or an error with the compiler's messages if the build failed.
@@ -125,8 +127,8 @@ impl Build {
 }
 
 /// Runs `command` and returns its standard output. If the command fails, the error contains its standard error.
-pub(crate) fn output_of(command: &mut Command) -> Result<String> {
-    let output = command.output().at(command.get_program())?;
+pub(crate) fn capture_stdout(command: &mut Command) -> Result<String> {
+    let output = command.output().with_path(command.get_program())?;
     if !output.status.success() {
         let program = command.get_program().display().to_string();
         return Err(Error::Failed { program, output: String::from_utf8_lossy(&output.stderr).into_owned() });

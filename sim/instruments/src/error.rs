@@ -10,7 +10,7 @@ pub(crate) enum Error {
     /// A file could not be read or written, or a program could not be started.
     Io { path: PathBuf, cause: io::Error },
     /// A file or a program's output could not be parsed, or lacks expected content.
-    Malformed { what: String, cause: String },
+    Malformed { input: String, cause: String },
     /// A child process exited with a failure status.
     Failed { program: String, output: String },
     /// An LLVM tool is not installed in the LLVM version that rustc uses.
@@ -26,8 +26,8 @@ pub(crate) enum Error {
 pub(crate) type Result<T> = std::result::Result<T, Error>;
 
 impl Error {
-    pub(crate) fn malformed(what: impl fmt::Display, cause: impl fmt::Display) -> Self {
-        Self::Malformed { what: what.to_string(), cause: cause.to_string() }
+    pub(crate) fn malformed(input: impl fmt::Display, cause: impl fmt::Display) -> Self {
+        Self::Malformed { input: input.to_string(), cause: cause.to_string() }
     }
 }
 
@@ -35,7 +35,7 @@ impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Io { path, cause } => write!(f, "{}: {cause}", path.display()),
-            Self::Malformed { what, cause } => write!(f, "cannot read {what}: {cause}"),
+            Self::Malformed { input, cause } => write!(f, "cannot read {input}: {cause}"),
             Self::Failed { program, output } => write!(f, "{program} failed\n{output}"),
             Self::UnknownMutant(name) => {
                 write!(f, "there is no mutant {name}: its code has changed, or it does not compile")
@@ -59,12 +59,12 @@ impl fmt::Display for Error {
 }
 
 /// Extension trait that converts an I/O error into [`Error::Io`] by attaching the affected path.
-pub(crate) trait At<T> {
-    fn at(self, path: impl AsRef<Path>) -> Result<T>;
+pub(crate) trait IoResultExt<T> {
+    fn with_path(self, path: impl AsRef<Path>) -> Result<T>;
 }
 
-impl<T> At<T> for io::Result<T> {
-    fn at(self, path: impl AsRef<Path>) -> Result<T> {
+impl<T> IoResultExt<T> for io::Result<T> {
+    fn with_path(self, path: impl AsRef<Path>) -> Result<T> {
         self.map_err(|cause| Error::Io { path: path.as_ref().to_owned(), cause })
     }
 }

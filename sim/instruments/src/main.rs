@@ -16,7 +16,7 @@ use std::path::Path;
 use std::process::{self, ExitCode};
 
 /// The modules of `core/src/` that contain the decision logic which the simulators are meant to test.
-const DECIDING_MODULES: [&str; 9] =
+const DECISION_MODULES: [&str; 9] =
     ["replica", "quorum", "cell", "coordinator", "share", "security", "metadata", "registration", "tier"];
 
 /// The source directory of the tiered storage crate. The whole crate counts as decision logic, like
@@ -28,24 +28,24 @@ const TIER_SOURCES: &str = "core/tier/src";
 #[command(name = "cargo instruments")]
 struct Cli {
     #[command(subcommand)]
-    command: Command,
+    command: InstrumentCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Command {
+enum InstrumentCommand {
     /// List the lines and branches of the core and the broker that no seed of a sweep executes
-    Coverage(coverage::Options),
+    Coverage(coverage::CoverageOptions),
     /// Inject a random sample of small bugs into a copy of the source tree, and list those that no seed or test
     /// detects
-    Mutants(mutants::Options),
+    Mutants(mutants::MutantsOptions),
 }
 
-fn run(command: &Command) -> error::Result<()> {
-    let root = cargo::output_of(process::Command::new("git").args(["rev-parse", "--show-toplevel"]))?;
+fn run(command: &InstrumentCommand) -> error::Result<()> {
+    let root = cargo::capture_stdout(process::Command::new("git").args(["rev-parse", "--show-toplevel"]))?;
     let root = Path::new(root.trim_end());
     match command {
-        Command::Coverage(options) => coverage::run(root, options),
-        Command::Mutants(options) => mutants::run(root, options),
+        InstrumentCommand::Coverage(options) => coverage::run(root, options),
+        InstrumentCommand::Mutants(options) => mutants::run(root, options),
     }
 }
 

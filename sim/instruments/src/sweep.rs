@@ -2,7 +2,7 @@
 //! A sweep covers seeds of both drivers and the scenario files, each in a separate process.
 
 use crate::cargo::{self, Executable};
-use crate::error::{At, Error, Result};
+use crate::error::{Error, IoResultExt, Result};
 use clap::Args;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -21,7 +21,7 @@ pub(crate) const PACKAGES: [&str; 6] = [
 
 /// The number of seeds that a sweep runs in each simulator, starting at seed 0.
 #[derive(Debug, Args)]
-pub(crate) struct Size {
+pub(crate) struct SweepSize {
     /// Number of seeds for the direct driver
     #[arg(long, default_value_t = 200, value_name = "COUNT")]
     direct: u64,
@@ -38,34 +38,34 @@ pub(crate) struct Size {
 
 /// A process that runs one seed, scenario or test. A non-zero exit code means that the job failed.
 #[derive(Debug)]
-pub(crate) struct Job {
+pub(crate) struct TestJob {
     /// The job's name in reports.
     pub(crate) name: String,
     pub(crate) program: PathBuf,
     pub(crate) directory: PathBuf,
     pub(crate) arguments: Vec<String>,
-    pub(crate) variables: Vec<(String, String)>,
+    pub(crate) env_vars: Vec<(String, String)>,
 }
 
-impl Job {
+impl TestJob {
     pub(crate) fn new(name: String, executable: &Executable, arguments: &[&str]) -> Self {
         Self {
             name,
             program: executable.path.clone(),
-            directory: executable.package.clone(),
+            directory: executable.package_dir.clone(),
             arguments: arguments.iter().map(|argument| (*argument).to_owned()).collect(),
-            variables: Vec::new(),
+            env_vars: Vec::new(),
         }
     }
 
-    fn with(mut self, variable: &str, value: impl ToString) -> Self {
-        self.variables.push((variable.to_owned(), value.to_string()));
+    fn with_env(mut self, variable: &str, value: impl ToString) -> Self {
+        self.env_vars.push((variable.to_owned(), value.to_string()));
         self
     }
 
     pub(crate) fn command(&self) -> Command {
         let mut command = Command::new(&self.program);
-        command.current_dir(&self.directory).args(&self.arguments).envs(self.variables.iter().cloned());
+        command.current_dir(&self.directory).args(&self.arguments).envs(self.env_vars.iter().cloned());
         command
     }
 }
@@ -92,40 +92,40 @@ pub(crate) fn build_command(root: &Path) -> Command {
 
 /// The three simulator executables that [`build_command`] builds.
 #[derive(Debug)]
-pub(crate) struct Simulators {
+pub(crate) struct SimulatorBinaries {
     direct: Executable,
     cluster: Executable,
     single: Executable,
 }
 
-impl Simulators {
+impl SimulatorBinaries {
     /// Returns the locations in `work` at which [`Self::copy_to_work_dir`] stores the simulators of the source
     /// tree at `root`. Does not check that the files exist.
-    pub(crate) fn kept(root: &Path, work: &Path) -> Self {
-        let kept = |name: &str, is_test| Executable {
+    pub(crate) fn in_work_dir(root: &Path, work: &Path) -> Self {
+        let executable = |name: &str, is_test| Executable {
             name: name.to_owned(),
             path: work.join(name),
-            package: root.join("sim"),
+            package_dir: root.join("sim"),
             is_test,
         };
         Self {
-            direct: kept("highwater-sim", false),
-            cluster: kept("cluster", true),
-            single: kept("seeds", true),
+            direct: executable("highwater-sim", false),
+            cluster: executable("cluster", true),
+            single: executable("seeds", true),
         }
     }
 
     /// Copies the simulators among `built` into the directory `work`, so that later builds cannot overwrite
     /// them.
-    pub(crate) fn keep(built: &[Executable], root: &Path, work: &Path) -> Result<Self> {
-        let simulators = Self::kept(root, work);
+    pub(crate) fn copy_to_work_dir(built: &[Executable], root: &Path, work: &Path) -> Result<Self> {
+        let simulators = Self::in_work_dir(root, work);
         for Executable { name, path, is_test, .. } in
             [&simulators.direct, &simulators.cluster, &simulators.single]
         {
             let found = built.iter().find(|found| found.name == *name && found.is_test == *is_test);
             let found =
                 found.ok_or_else(|| Error::malformed("cargo's messages", format!("no {name} was built")))?;
-            fs::copy(&found.path, path).at(path)?;
+            fs::copy(&found.path, path).with_path(path)?;
         }
         Ok(simulators)
     }
@@ -138,29 +138,30 @@ impl Simulators {
     /// driver's name. The cheaper driver comes first.
     pub(crate) fn jobs(
         &self,
-        size: &Size,
+        size: &SweepSize,
         root: &Path,
         work: &Path,
-    ) -> Result<[(&'static str, Vec<Job>); 2]> {
+    ) -> Result<[(&'static str, Vec<TestJob>); 2]> {
         let mut direct = Vec::new();
-        let mut whole = Vec::new();
+        let mut full_node = Vec::new();
         for seed in 0..size.direct {
             let arguments = ["run", "--json", "--seed", &seed.to_string()];
-            direct.push(Job::new(format!("direct seed {seed}"), &self.direct, &arguments));
+            direct.push(TestJob::new(format!("direct seed {seed}"), &self.direct, &arguments));
         }
         for seed in 0..size.single {
-            whole.push(
-                Job::new(format!("single seed {seed}"), &self.single, &[]).with("HIGHWATER_SEED", seed),
+            full_node.push(
+                TestJob::new(format!("single seed {seed}"), &self.single, &[])
+                    .with_env("HIGHWATER_SEED", seed),
             );
         }
         for seed in 0..size.cluster {
-            let job = Job::new(format!("cluster seed {seed}"), &self.cluster, &[]);
-            whole.push(job.with("HIGHWATER_CLUSTER_SEED", seed));
+            let job = TestJob::new(format!("cluster seed {seed}"), &self.cluster, &[]);
+            full_node.push(job.with_env("HIGHWATER_CLUSTER_SEED", seed));
         }
         let files =
             if size.no_scenarios { Vec::new() } else { files_below(&root.join("scenarios"), "toml")? };
         for file in files {
-            let text = fs::read_to_string(&file).at(&file)?;
+            let text = fs::read_to_string(&file).with_path(&file)?;
             let scenario: toml::Table =
                 text.parse().map_err(|cause| Error::malformed(file.display(), cause))?;
             let name = file.file_stem().unwrap_or_default().display().to_string();
@@ -168,33 +169,35 @@ impl Simulators {
             let tiers = scenario.get("tier").and_then(toml::Value::as_array).cloned().unwrap_or_default();
             if tiers.contains(&"cluster".into()) {
                 let seed = scenario.get("seed").and_then(toml::Value::as_integer).unwrap_or(0);
-                let job = Job::new(format!("cluster scenario {name}"), &self.cluster, &[]);
-                whole
-                    .push(job.with("HIGHWATER_CLUSTER_SCENARIO", &name).with("HIGHWATER_CLUSTER_SEED", seed));
+                let job = TestJob::new(format!("cluster scenario {name}"), &self.cluster, &[]);
+                full_node.push(
+                    job.with_env("HIGHWATER_CLUSTER_SCENARIO", &name)
+                        .with_env("HIGHWATER_CLUSTER_SEED", seed),
+                );
             }
             if tiers.contains(&"direct".into()) {
                 direct.push(self.direct_scenario(&name, scenario, work)?);
             }
         }
-        Ok([("the direct driver", direct), ("whole nodes", whole)])
+        Ok([("the direct driver", direct), ("whole nodes", full_node)])
     }
 
     /// Returns a job that runs `scenario` in the direct driver. The job uses a copy in `work` without the
     /// `removed` key, because the driver would otherwise disable the guard that the key names.
-    fn direct_scenario(&self, name: &str, mut scenario: toml::Table, work: &Path) -> Result<Job> {
+    fn direct_scenario(&self, name: &str, mut scenario: toml::Table, work: &Path) -> Result<TestJob> {
         scenario.remove("removed");
         let copy = work.join(format!("{name}.toml"));
-        fs::write(&copy, scenario.to_string()).at(&copy)?;
+        fs::write(&copy, scenario.to_string()).with_path(&copy)?;
         let arguments = ["run", "--json", &copy.display().to_string()];
-        Ok(Job::new(format!("direct scenario {name}"), &self.direct, &arguments))
+        Ok(TestJob::new(format!("direct scenario {name}"), &self.direct, &arguments))
     }
 }
 
 /// Returns the sorted paths of all files with `extension` in `folder` and its subdirectories.
 pub(crate) fn files_below(folder: &Path, extension: &str) -> Result<Vec<PathBuf>> {
     let mut files = Vec::new();
-    for entry in fs::read_dir(folder).at(folder)? {
-        let path = entry.at(folder)?.path();
+    for entry in fs::read_dir(folder).with_path(folder)? {
+        let path = entry.with_path(folder)?.path();
         if path.is_dir() {
             files.extend(files_below(&path, extension)?);
         } else if path.extension().is_some_and(|found| found == extension) {

@@ -1,7 +1,7 @@
 //! Runs one scenario with many seeds on several threads, and reports the results in seed order.
 
 use highwater_core::sorted::SortedMap;
-use highwater_sim::direct::{Options, RunResult, Verdict, run};
+use highwater_sim::direct::{RunOptions, RunResult, RunVerdict, run};
 use highwater_sim::shared::scenario::{Scenario, ScenarioError};
 use std::str::FromStr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,77 +10,81 @@ use std::time::{Duration, Instant};
 
 /// A half-open range of seeds, written `A..B` on the command line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Seeds {
+pub(crate) struct SeedRange {
     /// The first seed (inclusive).
-    pub(crate) from: u64,
+    pub(crate) start: u64,
     /// The end of the range (exclusive).
-    pub(crate) to: u64,
+    pub(crate) end: u64,
 }
 
-impl Seeds {
+impl SeedRange {
     /// Returns the number of seeds in the range.
     pub(crate) const fn count(self) -> u64 {
-        self.to - self.from
+        self.end - self.start
     }
 }
 
-impl FromStr for Seeds {
+impl FromStr for SeedRange {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let (from, to) = text.split_once("..").ok_or("two numbers with .. between them")?;
+        let (start, end) = text.split_once("..").ok_or("two numbers with .. between them")?;
         let number = |text: &str| text.parse::<u64>().map_err(|error| format!("{text}: {error}"));
-        let seeds = Self { from: number(from)?, to: number(to)? };
-        if seeds.from < seeds.to { Ok(seeds) } else { Err("the second number is above the first".to_owned()) }
+        let seeds = Self { start: number(start)?, end: number(end)? };
+        if seeds.start < seeds.end {
+            Ok(seeds)
+        } else {
+            Err("the second number is above the first".to_owned())
+        }
     }
 }
 
 /// A scenario, the range of seeds to run it with, and the options for those runs.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Batch<'a> {
+pub(crate) struct SeedBatch<'a> {
     /// The scenario to run. Its own seed is ignored.
     pub(crate) scenario: &'a Scenario,
     /// The seeds to run the scenario with.
-    pub(crate) seeds: Seeds,
+    pub(crate) seeds: SeedRange,
     /// The number of runs that execute in parallel.
     pub(crate) jobs: u16,
     /// Whether each run uses the oracles and records key events.
-    pub(crate) options: Options,
+    pub(crate) options: RunOptions,
     /// Whether the batch continues after a failed run.
-    pub(crate) keeps_going: bool,
+    pub(crate) keep_going: bool,
 }
 
 /// A worker thread's report: a seed, with the result of its run and the CPU time that the run used.
-type Ran = (u64, Result<(RunResult, Duration), ScenarioError>);
+type SeedResult = (u64, Result<(RunResult, Duration), ScenarioError>);
 
-impl Batch<'_> {
+impl SeedBatch<'_> {
     /// Runs the seeds, and calls `on_result` with each run's result and CPU time, in seed order. Stops at the
     /// first failed run unless `keep_going` is set.
-    pub(crate) fn run(&self, mut note: impl FnMut(&RunResult, Duration)) -> Result<(), ScenarioError> {
-        let next = AtomicU64::new(self.seeds.from);
-        let (sender, receiver) = mpsc::channel::<Ran>();
+    pub(crate) fn run(&self, mut on_result: impl FnMut(&RunResult, Duration)) -> Result<(), ScenarioError> {
+        let next = AtomicU64::new(self.seeds.start);
+        let (sender, receiver) = mpsc::channel::<SeedResult>();
         std::thread::scope(|scope| {
             for _ in 0..self.jobs {
                 let (next, sender) = (&next, sender.clone());
-                scope.spawn(move || self.work(next, &sender));
+                scope.spawn(move || self.run_worker(next, &sender));
             }
             drop(sender);
-            let mut early = SortedMap::new();
-            let mut turn = self.seeds.from;
-            for (seed, ran) in receiver {
-                early.insert(seed, ran);
-                while let Some(ran) = early.remove(&turn) {
-                    turn += 1;
-                    let (outcome, cpu) = match ran {
-                        Ok(ran) => ran,
+            let mut out_of_order = SortedMap::new();
+            let mut next_to_report = self.seeds.start;
+            for (seed, result) in receiver {
+                out_of_order.insert(seed, result);
+                while let Some(result) = out_of_order.remove(&next_to_report) {
+                    next_to_report += 1;
+                    let (outcome, cpu) = match result {
+                        Ok(result) => result,
                         Err(error) => {
-                            next.store(self.seeds.to, Ordering::Relaxed);
+                            next.store(self.seeds.end, Ordering::Relaxed);
                             return Err(error);
                         }
                     };
-                    note(&outcome, cpu);
-                    if outcome.verdict != Verdict::Ok && !self.keeps_going {
-                        next.store(self.seeds.to, Ordering::Relaxed);
+                    on_result(&outcome, cpu);
+                    if outcome.verdict != RunVerdict::Ok && !self.keep_going {
+                        next.store(self.seeds.end, Ordering::Relaxed);
                         return Ok(());
                     }
                 }
@@ -89,19 +93,20 @@ impl Batch<'_> {
         })
     }
 
-    fn work(&self, next: &AtomicU64, sender: &mpsc::Sender<Ran>) {
+    fn run_worker(&self, next: &AtomicU64, sender: &mpsc::Sender<SeedResult>) {
         loop {
             let seed = next.fetch_add(1, Ordering::Relaxed);
-            if seed >= self.seeds.to {
+            if seed >= self.seeds.end {
                 return;
             }
             let scenario = Scenario { seed, ..self.scenario.clone() };
-            let (begun, cpu_begun) = (Instant::now(), cpu_time());
-            let ran = run(&scenario, self.options).map(|outcome| {
-                let cpu = cpu_begun.zip(cpu_time()).map(|(begun, now)| now.saturating_sub(begun));
-                (outcome, cpu.unwrap_or_else(|| begun.elapsed()))
+            let (started_at, cpu_at_start) = (Instant::now(), cpu_time());
+            let result = run(&scenario, self.options).map(|outcome| {
+                let cpu =
+                    cpu_at_start.zip(cpu_time()).map(|(started_at, now)| now.saturating_sub(started_at));
+                (outcome, cpu.unwrap_or_else(|| started_at.elapsed()))
             });
-            if sender.send((seed, ran)).is_err() {
+            if sender.send((seed, result)).is_err() {
                 return;
             }
         }

@@ -3,9 +3,9 @@
 mod batch;
 mod report;
 
-use batch::{Batch, Seeds};
+use batch::{SeedBatch, SeedRange};
 use clap::{Args, Parser, Subcommand};
-use highwater_sim::direct::{Options, RunResult, Verdict, run as run_scenario, shrink};
+use highwater_sim::direct::{RunOptions, RunResult, RunVerdict, run as run_scenario, shrink};
 use highwater_sim::shared::scenario::Scenario;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -25,11 +25,11 @@ Exit codes: 0 nothing is wrong, 1 something else failed, 2 wrong usage, 10 safet
 come right after the faults had ended, 12 a machine's assertion failed. Of several runs the worst counts.")]
 pub(crate) struct Cli {
     #[command(subcommand)]
-    command: Command,
+    command: SimCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Command {
+enum SimCommand {
     /// Run a scenario
     Run(RunArgs),
 }
@@ -43,7 +43,7 @@ struct RunArgs {
     seed: Option<u64>,
     /// Run the seeds from A (inclusive) to B (exclusive)
     #[arg(long, value_name = "A..B")]
-    seeds: Option<Seeds>,
+    seeds: Option<SeedRange>,
     /// The number of runs to execute in parallel
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=512))]
     jobs: u16,
@@ -69,7 +69,7 @@ struct RunArgs {
 
 /// Runs the parsed command and returns the process's exit code.
 pub(crate) fn run(cli: &Cli) -> ExitCode {
-    let Command::Run(args) = &cli.command;
+    let SimCommand::Run(args) = &cli.command;
     match run_all(args) {
         Ok(worst) => ExitCode::from(exit_code(worst)),
         Err(error) => {
@@ -79,56 +79,60 @@ pub(crate) fn run(cli: &Cli) -> ExitCode {
     }
 }
 
-const fn exit_code(worst: Verdict) -> u8 {
+const fn exit_code(worst: RunVerdict) -> u8 {
     match worst {
-        Verdict::Ok => 0,
-        Verdict::Safety => 10,
-        Verdict::Liveness => 11,
-        Verdict::Crash => 12,
+        RunVerdict::Ok => 0,
+        RunVerdict::Safety => 10,
+        RunVerdict::Liveness => 11,
+        RunVerdict::Crash => 12,
     }
 }
 
-fn run_all(args: &RunArgs) -> Result<Verdict, Box<dyn std::error::Error>> {
+fn run_all(args: &RunArgs) -> Result<RunVerdict, Box<dyn std::error::Error>> {
     // Silence the panic hook: a failed assertion in a machine is caught and reported as the run's verdict.
     std::panic::set_hook(Box::new(|_| {}));
-    let mut scenario = find(args.scenario.as_deref())?;
+    let mut scenario = load_scenario(args.scenario.as_deref())?;
     if let Some(removed) = &args.removed {
-        scenario.removed = Some(removed.clone());
-        scenario.removed_guard()?;
+        scenario.disabled_guard = Some(removed.clone());
+        scenario.guard_to_disable()?;
     }
     let seeds = match (args.seed, args.seeds) {
-        (Some(seed), _) => Seeds { from: seed, to: seed + 1 },
+        (Some(seed), _) => SeedRange { start: seed, end: seed + 1 },
         (None, Some(seeds)) => seeds,
-        (None, None) => Seeds { from: scenario.seed, to: scenario.seed + 1 },
+        (None, None) => SeedRange { start: scenario.seed, end: scenario.seed + 1 },
     };
-    let options = Options { is_checking: !args.no_oracles, is_recording: false };
-    let batch = Batch { scenario: &scenario, seeds, jobs: args.jobs, options, keeps_going: args.keep_going };
-    let mut tally = report::Tally::new(seeds, args.json);
+    let options = RunOptions { is_checking: !args.no_oracles, is_recording: false };
+    let batch =
+        SeedBatch { scenario: &scenario, seeds, jobs: args.jobs, options, keep_going: args.keep_going };
+    let mut summary = report::BatchSummary::new(seeds, args.json);
     let mut first_failure: Option<RunResult> = None;
     batch.run(|outcome, cpu| {
-        tally.note(outcome, cpu);
-        if outcome.verdict != Verdict::Ok && first_failure.is_none() {
+        summary.record(outcome, cpu);
+        if outcome.verdict != RunVerdict::Ok && first_failure.is_none() {
             first_failure = Some(outcome.clone());
         }
     })?;
-    tally.finish();
+    summary.finish();
     if let Some(failed) = &first_failure {
-        explain(args, failed)?;
+        report_failure(args, failed)?;
     } else if args.story {
-        let scenario = Scenario { seed: seeds.from, ..scenario };
-        tell(&run_scenario(&scenario, Options { is_recording: true, ..options })?, usize::MAX)?;
+        let scenario = Scenario { seed: seeds.start, ..scenario };
+        print_key_events(
+            &run_scenario(&scenario, RunOptions { is_recording: true, ..options })?,
+            usize::MAX,
+        )?;
     }
-    Ok(tally.worst())
+    Ok(summary.worst())
 }
 
 /// Prints the key events of a failed run. With `--shrink`, first shrinks the scenario, writes it to the given
 /// file, and prints the key events of the shrunk run.
-fn explain(args: &RunArgs, failed: &RunResult) -> Result<(), Box<dyn std::error::Error>> {
-    let recording = Options { is_checking: true, is_recording: true };
+fn report_failure(args: &RunArgs, failed: &RunResult) -> Result<(), Box<dyn std::error::Error>> {
+    let recording = RunOptions { is_checking: true, is_recording: true };
     let Some(file) = &args.shrink else {
         if !args.json {
             let lines = if args.story { usize::MAX } else { 40 };
-            tell(&run_scenario(&failed.scenario, recording)?, lines)?;
+            print_key_events(&run_scenario(&failed.scenario, recording)?, lines)?;
         }
         return Ok(());
     };
@@ -137,35 +141,35 @@ fn explain(args: &RunArgs, failed: &RunResult) -> Result<(), Box<dyn std::error:
         let faults = best.faults.as_ref().map_or(0, Vec::len);
         let _ = writeln!(err, "shrinking: {runs} runs, {faults} faults, {} s", best.seconds);
     })?;
-    let again = run_scenario(&shrunk.scenario, recording)?;
+    let replayed = run_scenario(&shrunk.scenario, recording)?;
     std::fs::write(file, shrunk.scenario.to_text())?;
     if !args.json {
-        tell(&again, usize::MAX)?;
+        print_key_events(&replayed, usize::MAX)?;
         writeln!(std::io::stdout(), "written to {} after {} runs", file.display(), shrunk.runs)?;
     }
     Ok(())
 }
 
-fn tell(outcome: &RunResult, lines_max: usize) -> std::io::Result<()> {
+fn print_key_events(outcome: &RunResult, lines_max: usize) -> std::io::Result<()> {
     let mut out = std::io::stdout().lock();
-    let skipped = outcome.story.len().saturating_sub(lines_max);
+    let skipped = outcome.key_events.len().saturating_sub(lines_max);
     if skipped > 0 {
         writeln!(out, "  ... {skipped} lines before; --story shows them")?;
     }
-    for line in &outcome.story[skipped..] {
+    for line in &outcome.key_events[skipped..] {
         writeln!(out, "  {line}")?;
     }
     if let Some(violation) = &outcome.violation {
-        writeln!(out, "{} {}", violation.oracle, violation.what)?;
+        writeln!(out, "{} {}", violation.oracle, violation.description)?;
     }
     Ok(())
 }
 
-fn find(name: Option<&str>) -> Result<Scenario, Box<dyn std::error::Error>> {
-    let Some(name) = name else { return Ok(Scenario::swept()) };
-    let direct = Path::new(name);
-    if direct.is_file() {
-        return Ok(Scenario::read(direct)?);
+fn load_scenario(name: Option<&str>) -> Result<Scenario, Box<dyn std::error::Error>> {
+    let Some(name) = name else { return Ok(Scenario::for_seed_sweep()) };
+    let path = Path::new(name);
+    if path.is_file() {
+        return Ok(Scenario::read(path)?);
     }
     let named = Path::new("scenarios").join(format!("{name}.toml"));
     if named.is_file() {

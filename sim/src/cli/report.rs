@@ -1,68 +1,71 @@
 //! Prints the results of a batch of runs: a line for each seed, the progress of long batches, and a final
 //! summary.
 
-use super::batch::Seeds;
+use super::batch::SeedRange;
 use highwater_core::sorted::SortedMap;
-use highwater_sim::direct::{FetchTotals, GuardCount, RunResult, TierTotals, Totals, Verdict, silence};
+use highwater_sim::direct::{
+    FetchTotals, GuardCount, RunResult, RunTotals, RunVerdict, TierTotals, exemption_reason,
+};
 use serde::Serialize;
 use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};
 
 /// The result of one run, as `--json` prints it.
 #[derive(Serialize)]
-struct Line<'a> {
+struct JsonRunReport<'a> {
     seed: u64,
     trace_hash: String,
-    verdict: Verdict,
+    verdict: RunVerdict,
     oracle: Option<&'a str>,
-    what: Option<&'a str>,
+    #[serde(rename = "what")]
+    description: Option<&'a str>,
     simulated_seconds: f64,
     cpu_seconds: f64,
-    totals: Totals,
+    totals: RunTotals,
 }
 
 /// Accumulates the results of a batch of runs, and prints them.
 #[derive(Debug)]
-pub(crate) struct Tally {
-    seeds: Seeds,
+pub(crate) struct BatchSummary {
+    seeds: SeedRange,
     is_json: bool,
-    worst: Verdict,
+    worst: RunVerdict,
     runs: u64,
     failed: SortedMap<&'static str, u64>,
-    totals: Totals,
+    totals: RunTotals,
     simulated: Duration,
     cpu: Duration,
     guards: SortedMap<&'static str, (u64, u64)>,
-    told_at: Instant,
+    progress_printed_at: Instant,
 }
 
 /// The largest batch for which a line is printed for every seed. Larger batches print only the failing seeds.
-const LINES_MAX: u64 = 20;
+const LISTED_SEEDS_MAX: u64 = 20;
 
-impl Tally {
+impl BatchSummary {
     /// Creates an empty summary for a batch over `seeds`.
-    pub(crate) fn new(seeds: Seeds, is_json: bool) -> Self {
+    pub(crate) fn new(seeds: SeedRange, is_json: bool) -> Self {
         Self {
             seeds,
             is_json,
-            worst: Verdict::Ok,
+            worst: RunVerdict::Ok,
             runs: 0,
             failed: SortedMap::new(),
-            totals: Totals::default(),
+            totals: RunTotals::default(),
             simulated: Duration::ZERO,
             cpu: Duration::ZERO,
             guards: SortedMap::new(),
-            told_at: Instant::now(),
+            progress_printed_at: Instant::now(),
         }
     }
 
     /// Returns the most severe verdict of the runs recorded so far.
-    pub(crate) const fn worst(&self) -> Verdict {
+    pub(crate) const fn worst(&self) -> RunVerdict {
         self.worst
     }
 
     /// Adds a run to the totals, and prints its line if the output format and batch size call for one.
-    pub(crate) fn note(&mut self, outcome: &RunResult, cpu: Duration) {
+    pub(crate) fn record(&mut self, outcome: &RunResult, cpu: Duration) {
         self.runs += 1;
         self.cpu += cpu;
         self.simulated += Duration::from_nanos(outcome.simulated_ns);
@@ -79,13 +82,13 @@ impl Tally {
         }
         if self.is_json {
             self.print_json(outcome, cpu);
-        } else if self.seeds.count() <= LINES_MAX || outcome.verdict != Verdict::Ok {
+        } else if self.seeds.count() <= LISTED_SEEDS_MAX || outcome.verdict != RunVerdict::Ok {
             print_line(outcome);
         }
-        self.progress();
+        self.print_progress();
     }
 
-    fn add(&mut self, totals: &Totals) {
+    fn add(&mut self, totals: &RunTotals) {
         let sum = &mut self.totals;
         sum.delivered += totals.delivered;
         sum.events += totals.events;
@@ -105,12 +108,12 @@ impl Tally {
     }
 
     fn print_json(&self, outcome: &RunResult, cpu: Duration) {
-        let line = Line {
+        let line = JsonRunReport {
             seed: outcome.seed,
             trace_hash: format!("{:016x}", outcome.trace_hash),
             verdict: outcome.verdict,
             oracle: outcome.violation.as_ref().map(|violation| violation.oracle),
-            what: outcome.violation.as_ref().map(|violation| violation.what.as_str()),
+            description: outcome.violation.as_ref().map(|violation| violation.description.as_str()),
             simulated_seconds: Duration::from_nanos(outcome.simulated_ns).as_secs_f64(),
             cpu_seconds: cpu.as_secs_f64(),
             totals: outcome.totals,
@@ -120,15 +123,15 @@ impl Tally {
         let _ = writeln!(std::io::stdout(), "{text}");
     }
 
-    fn progress(&mut self) {
+    fn print_progress(&mut self) {
         let err = std::io::stderr();
-        if self.seeds.count() <= LINES_MAX
+        if self.seeds.count() <= LISTED_SEEDS_MAX
             || !err.is_terminal()
-            || self.told_at.elapsed() < Duration::from_secs(1)
+            || self.progress_printed_at.elapsed() < Duration::from_secs(1)
         {
             return;
         }
-        self.told_at = Instant::now();
+        self.progress_printed_at = Instant::now();
         let failed: u64 = self.failed.values().sum();
         let _ = write!(&err, "\r{} of {} seeds, {failed} failed ", self.runs, self.seeds.count());
     }
@@ -139,10 +142,10 @@ impl Tally {
             return;
         }
         let mut out = std::io::stdout().lock();
-        let _ = self.print_sum(&mut out);
+        let _ = self.print_summary(&mut out);
     }
 
-    fn print_sum(&self, out: &mut impl Write) -> std::io::Result<()> {
+    fn print_summary(&self, out: &mut impl Write) -> std::io::Result<()> {
         let totals = &self.totals;
         let cpu = self.cpu.as_secs_f64().max(1e-9);
         let per_cpu_second = totals.delivered as f64 / cpu;
@@ -178,7 +181,7 @@ impl Tally {
             "{incremental} incremental fetches, {sessionless} without session, {forgotten} partitions forgotten, \
              {sessions_lost} sessions lost; {filled} waits ended by records, {expired} by time, {short} of those with too few bytes"
         )?;
-        if totals.tier.pieces > 0 {
+        if totals.tier.chunks_uploaded > 0 {
             print_tier(out, totals.tier)?;
         }
         for (oracle, count) in &self.failed {
@@ -200,7 +203,7 @@ impl Tally {
             writeln!(
                 out,
                 "  {name:<32} {}",
-                silence(name).unwrap_or("TOO WEAK A WORKLOAD, OR TOO FEW SEEDS")
+                exemption_reason(name).unwrap_or("TOO WEAK A WORKLOAD, OR TOO FEW SEEDS")
             )?;
         }
         Ok(())
@@ -209,46 +212,48 @@ impl Tally {
 
 fn print_tier(out: &mut impl Write, totals: TierTotals) -> std::io::Result<()> {
     let TierTotals {
-        pieces,
+        chunks_uploaded,
         local_deletions,
         low_disk_deletions,
         cold_reads,
         shared_cold_reads,
         cold_searches,
-        start_overs,
+        restarts_from_store,
         record_deletions,
         backups,
-        swept,
+        objects_collected,
         restores,
     } = totals;
     writeln!(
         out,
-        "{pieces} pieces uploaded, {local_deletions} local deletions ({low_disk_deletions} on low disks), \
+        "{chunks_uploaded} pieces uploaded, {local_deletions} local deletions ({low_disk_deletions} on low disks), \
          {cold_reads} cold reads ({shared_cold_reads} for the share \
-         group), {cold_searches} cold searches, {start_overs} starts at the store's end, {record_deletions} deletions of records, \
-         {backups} backups, {swept} objects swept, {restores} restores planned"
+         group), {cold_searches} cold searches, {restarts_from_store} starts at the store's end, {record_deletions} deletions of records, \
+         {backups} backups, {objects_collected} objects swept, {restores} restores planned"
     )
 }
 
-const fn severity(verdict: Verdict) -> u8 {
+const fn severity(verdict: RunVerdict) -> u8 {
     match verdict {
-        Verdict::Ok => 0,
-        Verdict::Liveness => 1,
-        Verdict::Crash => 2,
-        Verdict::Safety => 3,
+        RunVerdict::Ok => 0,
+        RunVerdict::Liveness => 1,
+        RunVerdict::Crash => 2,
+        RunVerdict::Safety => 3,
     }
 }
 
 fn print_line(outcome: &RunResult) {
     let verdict = match outcome.verdict {
-        Verdict::Ok => "ok",
-        Verdict::Safety => "SAFETY",
-        Verdict::Liveness => "LIVENESS",
-        Verdict::Crash => "CRASH",
+        RunVerdict::Ok => "ok",
+        RunVerdict::Safety => "SAFETY",
+        RunVerdict::Liveness => "LIVENESS",
+        RunVerdict::Crash => "CRASH",
     };
-    let what =
-        outcome.violation.as_ref().map(|violation| format!(" {}: {}", violation.oracle, violation.what));
+    let details = outcome
+        .violation
+        .as_ref()
+        .map(|violation| format!(" {}: {}", violation.oracle, violation.description));
     let (seed, hash) = (outcome.seed, outcome.trace_hash);
-    let line = format!("seed {seed:<8} {hash:016x} {verdict}{}", what.unwrap_or_default());
+    let line = format!("seed {seed:<8} {hash:016x} {verdict}{}", details.unwrap_or_default());
     let _ = writeln!(std::io::stdout(), "{line}");
 }

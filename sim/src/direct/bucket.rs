@@ -2,11 +2,11 @@
 //!
 //! These choices use a separate random stream, so they do not affect the seeds that have no store.
 
-use super::faults::{Fault, PlannedFault, Profile};
-use super::queue::{MILLI, Time};
+use super::faults::{Fault, FaultProfile, PlannedFault};
+use super::queue::{MILLI, SimTime};
 use crate::shared::rng::Rng;
-use crate::shared::scenario::{Reshape, Scenario};
-use crate::shared::tier::{Outage, SharedStore, SimStore, StoreClient, StoreClock, StoreFaults};
+use crate::shared::scenario::{ReconfigurationKind, Scenario};
+use crate::shared::tier::{SharedStore, SimStore, StoreClient, StoreClock, StoreFaults, StoreOutage};
 use highwater_core::sorted::SortedSet;
 use highwater_core::sync::Mutex;
 use std::ops::Range;
@@ -16,15 +16,15 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::Poll;
 use std::time::Duration;
 
-const DRAWS: u64 = 0x4255_434b_4554_0000;
-const LOW_DISK_DRAWS: u64 = 0x4c4f_5744_4953_4b00;
+const STORE_RNG_STREAM: u64 = 0x4255_434b_4554_0000;
+const LOW_DISK_RNG_STREAM: u64 = 0x4c4f_5744_4953_4b00;
 
 /// The name of a tiered topic that has retention limits, and that is deleted and recreated during a run.
-pub(crate) const ARCHIVE: &str = "archive";
+pub(crate) const ARCHIVE_TOPIC: &str = "archive";
 
 /// The tiering settings of the nodes, each with the values from which a run picks one. The sizes are so small
 /// that a few batches fill a block, and a few chunks fill a manifest page.
-const SETTINGS: [(&str, &[&str]); 16] = [
+const SETTING_CHOICES: [(&str, &[&str]); 16] = [
     ("highwater.tiering.url", &["file:///simulated"]),
     ("highwater.tiering.backup", &["false", "false", "true"]),
     ("highwater.tiering.interval.ms", &["400", "1500"]),
@@ -52,11 +52,11 @@ pub(crate) struct StorePlan {
 
 impl StorePlan {
     /// Returns the store plan for a scenario, or `None` if the run has no object store.
-    pub(crate) fn of(scenario: &Scenario) -> Option<Self> {
-        let mut rng = Rng::new(scenario.seed ^ DRAWS);
+    pub(crate) fn for_scenario(scenario: &Scenario) -> Option<Self> {
+        let mut rng = Rng::new(scenario.seed ^ STORE_RNG_STREAM);
         let is_drawn = rng.happens(500) && scenario.has_store;
-        let mut drawn = StoreFaults::draw(&mut rng);
-        if scenario.profile == Profile::None {
+        let mut drawn = StoreFaults::random(&mut rng);
+        if scenario.profile == FaultProfile::None {
             drawn = StoreFaults::default();
         }
         let faults = scenario.store.or(is_drawn.then_some(drawn))?;
@@ -64,17 +64,18 @@ impl StorePlan {
     }
 
     /// Picks a random value for each tiering setting of the nodes, and returns the (name, value) pairs.
-    pub(crate) fn settings(&mut self) -> Vec<(&'static str, &'static str)> {
-        SETTINGS.iter().map(|(name, values)| (*name, *self.rng.pick(values))).collect()
+    pub(crate) fn draw_settings(&mut self) -> Vec<(&'static str, &'static str)> {
+        SETTING_CHOICES.iter().map(|(name, values)| (*name, *self.rng.pick(values))).collect()
     }
 
     /// Returns the kinds of cluster changes that the operator makes: the scenario's, randomly extended with
     /// replica moves and unclean elections. Both of these force replicas to restart their logs from the store.
-    pub(crate) fn reshape(&mut self, scenario: &Scenario) -> Vec<Reshape> {
-        let mut kinds = scenario.reshape.clone();
-        for kind in [Reshape::Replicas, Reshape::Unclean] {
-            let fits = scenario.nodes >= 3 && scenario.replication_factor >= 3 && !kinds.contains(&kind);
-            if self.rng.happens(400) && fits {
+    pub(crate) fn draw_reshapes(&mut self, scenario: &Scenario) -> Vec<ReconfigurationKind> {
+        let mut kinds = scenario.reconfigurations.clone();
+        for kind in [ReconfigurationKind::Replicas, ReconfigurationKind::Unclean] {
+            let is_possible =
+                scenario.nodes >= 3 && scenario.replication_factor >= 3 && !kinds.contains(&kind);
+            if self.rng.happens(400) && is_possible {
                 kinds.push(kind);
             }
         }
@@ -83,46 +84,50 @@ impl StorePlan {
 
     /// Generates the store-related faults of a run: outages, missing objects, low disk space, and pauses that
     /// force the share group's members to read from the store.
-    pub(crate) fn episodes(&mut self, scenario: &Scenario, sharers: Range<usize>) -> Vec<PlannedFault> {
+    pub(crate) fn draw_faults(
+        &mut self,
+        scenario: &Scenario,
+        share_members: Range<usize>,
+    ) -> Vec<PlannedFault> {
         let mut rng = self.rng.fork();
         let mut faults = Vec::new();
         let mut at_ms = 1500 + rng.within(0, 6000);
-        while at_ms < scenario.seconds * 1000 && scenario.profile != Profile::None {
+        while at_ms < scenario.seconds * 1000 && scenario.profile != FaultProfile::None {
             let longest_ms = *rng.pick(&[500, 3000, 8000]);
             let until_ms = at_ms + rng.within(100, longest_ms);
-            let mut plan = |begin, end| {
+            let mut plan = |start, end| {
                 faults.extend([
-                    PlannedFault { at_ms, fault: begin },
+                    PlannedFault { at_ms, fault: start },
                     PlannedFault { at_ms: until_ms, fault: end },
                 ]);
             };
             match rng.below(4) {
                 0 => plan(Fault::TakeObject { object: rng.below(1000) as usize }, Fault::PutBackObjects),
                 1 => {
-                    for client in sharers.clone() {
+                    for client in share_members.clone() {
                         plan(Fault::PauseClient { client }, Fault::ResumeClient { client });
                     }
                 }
                 _ => {
                     let node = rng.happens(500).then(|| 1 + rng.below(scenario.nodes as u64) as usize);
-                    let outage = Some(*rng.pick(&Outage::ALL));
+                    let outage = Some(*rng.pick(&StoreOutage::ALL));
                     plan(Fault::StoreOutage { node, outage }, Fault::StoreOutage { node, outage: None });
                 }
             }
             at_ms += rng.within(500, 8000);
         }
         if scenario.has_low_disks {
-            faults.extend(low_disks(scenario));
+            faults.extend(draw_low_disk_faults(scenario));
         }
         faults
     }
 
     /// Creates the run's object store, initially empty.
-    pub(crate) fn into_bucket(mut self, profile: Profile) -> Bucket {
+    pub(crate) fn into_bucket(mut self, profile: FaultProfile) -> SimBucket {
         let store = Arc::new(Mutex::new(SimStore::new(self.rng.fork(), self.faults)));
         let stall_permille = *self.rng.pick(&[0, 0, 30, 200]);
-        let stall_permille = if profile == Profile::None { 0 } else { stall_permille };
-        Bucket {
+        let stall_permille = if profile == FaultProfile::None { 0 } else { stall_permille };
+        SimBucket {
             store,
             clock: Arc::default(),
             faults: self.faults,
@@ -135,8 +140,8 @@ impl StorePlan {
 
 /// Generates faults that make about a third of the disks run low on space. Half of those disks stay low, and
 /// oracle O73 then expects them to retain one segment.
-fn low_disks(scenario: &Scenario) -> Vec<PlannedFault> {
-    let mut rng = Rng::new(scenario.seed ^ LOW_DISK_DRAWS);
+fn draw_low_disk_faults(scenario: &Scenario) -> Vec<PlannedFault> {
+    let mut rng = Rng::new(scenario.seed ^ LOW_DISK_RNG_STREAM);
     let faults_end_ms = scenario.seconds * 1000;
     let mut faults = Vec::new();
     for node in 1..=scenario.nodes {
@@ -155,7 +160,7 @@ fn low_disks(scenario: &Scenario) -> Vec<PlannedFault> {
 
 /// The simulated object store of a run, with the fault state that concerns tiered storage.
 #[derive(Debug)]
-pub(crate) struct Bucket {
+pub(crate) struct SimBucket {
     pub(crate) store: SharedStore,
     pub(crate) clock: Arc<TaskClock>,
     /// The fault rates of requests to the store, which apply until the run's faults end.
@@ -168,7 +173,7 @@ pub(crate) struct Bucket {
     pub(crate) rng: Rng,
 }
 
-impl Bucket {
+impl SimBucket {
     /// Returns a client through which `node` accesses the store.
     pub(crate) fn client(&self, node: usize) -> StoreClient {
         StoreClient { store: self.store.clone(), node, clock: self.clock.clone() }
@@ -176,7 +181,7 @@ impl Bucket {
 
     /// Randomly decides whether an uploader stalls between a decision and its execution, while its replica
     /// keeps running. Returns the length of the stall, or `None` for no stall.
-    pub(crate) fn stall(&mut self) -> Option<Time> {
+    pub(crate) fn draw_stall(&mut self) -> Option<SimTime> {
         if !self.rng.happens(self.stall_permille) {
             return None;
         }
@@ -193,9 +198,9 @@ impl Bucket {
     }
 
     /// Ends all faults of the store, and stops stalling uploaders.
-    pub(crate) fn calm(&mut self) {
+    pub(crate) fn end_faults(&mut self) {
         self.stall_permille = 0;
-        self.store.lock().calm();
+        self.store.lock().end_faults();
     }
 }
 
@@ -204,17 +209,17 @@ impl Bucket {
 #[derive(Debug, Default)]
 pub(crate) struct TaskClock {
     now: Arc<AtomicU64>,
-    wakes: Mutex<Vec<Time>>,
+    wakeups: Mutex<Vec<SimTime>>,
 }
 
 impl TaskClock {
-    pub(crate) fn set(&self, now: Time) {
+    pub(crate) fn set(&self, now: SimTime) {
         self.now.store(now, Relaxed);
     }
 
     /// Returns the deadlines of all sleeps that have started since the last call.
-    pub(crate) fn take_wakes(&self) -> Vec<Time> {
-        std::mem::take(&mut self.wakes.lock())
+    pub(crate) fn take_wakeups(&self) -> Vec<SimTime> {
+        std::mem::take(&mut self.wakeups.lock())
     }
 }
 
@@ -224,9 +229,9 @@ impl StoreClock for TaskClock {
     }
 
     fn sleep_until(&self, at: Duration) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-        let at = at.as_nanos() as Time;
+        let at = at.as_nanos() as SimTime;
         let now = self.now.clone();
-        self.wakes.lock().push(at);
+        self.wakeups.lock().push(at);
         Box::pin(std::future::poll_fn(
             move |_| if now.load(Relaxed) >= at { Poll::Ready(()) } else { Poll::Pending },
         ))
@@ -237,7 +242,8 @@ impl StoreClock for TaskClock {
 #[derive(Clone, Copy, Debug, Default, serde::Serialize)]
 pub struct TierTotals {
     /// The number of chunks that were uploaded.
-    pub pieces: u64,
+    #[serde(rename = "pieces")]
+    pub chunks_uploaded: u64,
     /// The number of times that a node deleted uploaded segments from its local disk.
     pub local_deletions: u64,
     /// The subset of `local_deletions` that happened on a disk that was low on space.
@@ -250,29 +256,31 @@ pub struct TierTotals {
     pub cold_searches: u64,
     /// The number of times that a replica discarded its log and restarted it at the end offset of the object
     /// store.
-    pub start_overs: u64,
+    #[serde(rename = "start_overs")]
+    pub restarts_from_store: u64,
     /// The number of DeleteRecords requests that succeeded.
     pub record_deletions: u64,
     /// The number of metadata backups written to the object store.
     pub backups: u64,
     /// The number of objects that garbage collection deleted.
-    pub swept: u64,
+    #[serde(rename = "swept")]
+    pub objects_collected: u64,
     /// The number of restores from a backup that the oracles planned as a check.
     pub restores: u64,
 }
 
 impl std::ops::AddAssign for TierTotals {
     fn add_assign(&mut self, other: Self) {
-        self.pieces += other.pieces;
+        self.chunks_uploaded += other.chunks_uploaded;
         self.local_deletions += other.local_deletions;
         self.low_disk_deletions += other.low_disk_deletions;
         self.cold_reads += other.cold_reads;
         self.shared_cold_reads += other.shared_cold_reads;
         self.cold_searches += other.cold_searches;
-        self.start_overs += other.start_overs;
+        self.restarts_from_store += other.restarts_from_store;
         self.record_deletions += other.record_deletions;
         self.backups += other.backups;
-        self.swept += other.swept;
+        self.objects_collected += other.objects_collected;
         self.restores += other.restores;
     }
 }

@@ -7,10 +7,10 @@
 use highwater_core::guard::Guard;
 
 /// A reason why guards never reject under the direct driver, and the guards to which the reason applies.
-type Reason = (&'static str, &'static [Guard]);
+type ExemptionGroup = (&'static str, &'static [Guard]);
 
 /// The guards that need not reject in any run of a seed sweep, grouped by reason.
-const SILENT: &[Reason] = &[
+const EXEMPT_GUARDS: &[ExemptionGroup] = &[
     (
         "a right expression that a wrong one takes the place of: planted, not asked",
         &[
@@ -188,7 +188,7 @@ const SILENT: &[Reason] = &[
 
 /// Returns the reason why the guard called `name` need not reject under the direct driver, or `None` if the
 /// guard must reject in some run of a seed sweep.
-pub fn silence(name: &str) -> Option<&'static str> {
-    let is_meant = |guards: &[Guard]| guards.iter().any(|guard| guard.name() == name);
-    SILENT.iter().find(|(_, guards)| is_meant(guards)).map(|(why, _)| *why)
+pub fn exemption_reason(name: &str) -> Option<&'static str> {
+    let contains_guard = |guards: &[Guard]| guards.iter().any(|guard| guard.name() == name);
+    EXEMPT_GUARDS.iter().find(|(_, guards)| contains_guard(guards)).map(|(reason, _)| *reason)
 }

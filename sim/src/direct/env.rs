@@ -1,58 +1,58 @@
 //! The environment that all steps of a run share: the time, the event queue, the network, the disks' fault
 //! state, the trace and the ground truth.
 
-use super::bucket::{Bucket, TierTotals};
-use super::message::{Caller, Event, Message};
-use super::network::{Network, Place};
-use super::node::fetching::Watcher;
-use super::node::here::Here;
-use super::node::schemas::SchemaWork;
-use super::oracles::truth::Truth;
-use super::queue::{MICRO, MILLI, Queue, Time};
+use super::bucket::{SimBucket, TierTotals};
+use super::message::{ClientRequestId, SimEvent, SimMessage};
+use super::network::{EndpointId, SimNetwork};
+use super::node::fetching::FetchWatcher;
+use super::node::schemas::PendingSchemaRequest;
+use super::node::step_context::CurrentNode;
+use super::oracles::ground_truth::GroundTruth;
+use super::queue::{EventQueue, MICRO, MILLI, SimTime};
 use super::trace::Trace;
 use crate::shared::rng::Rng;
-use highwater_core::ageing::ClockWatch;
+use highwater_core::ageing::ClockJumpDetector;
 use highwater_core::cell::{FollowChange, IsrProposal};
 use highwater_core::coordinator::group::GroupRequest;
 use highwater_core::coordinator::share_state::ShareStateReply;
 use highwater_core::coordinator::transaction::TxnMessage;
 use highwater_core::error_code::ErrorCode;
-use highwater_core::fetch::{Slot, WatchNumber};
+use highwater_core::fetch::{FetchSlot, WatchNumber};
 use highwater_core::ids::{BrokerId, Offset, PartitionIndex, Sequence, TopicPartition};
 use highwater_core::time::{Instant, Now, Timestamp};
 use std::collections::VecDeque;
 use std::time::Duration;
 
 /// The wall-clock time at the start of every run, in milliseconds since the Unix epoch. The date is arbitrary.
-pub(crate) const WALL_MS_BEGIN: i64 = 1_700_000_000_000;
+pub(crate) const START_WALL_MS: i64 = 1_700_000_000_000;
 
 /// The share of runs, in permille, in which threads are occasionally preempted.
 const PREEMPTED_RUNS_PERMILLE: u32 = 250;
 /// The longest time for which a simulated thread is preempted.
-const PREEMPTION_MAX: Time = 10 * MILLI;
+const PREEMPTION_MAX: SimTime = 10 * MILLI;
 
 /// The faults that are currently active or armed on one node's simulated disk.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct DiskMood {
+pub(crate) struct DiskFaultState {
     /// The probability, in permille, that an append completes late.
     pub(crate) slow_append_permille: u32,
     /// The maximum extra delay of a slow append or flush.
-    pub(crate) slow_max: Time,
+    pub(crate) slow_max: SimTime,
     /// Whether the next flush fails.
-    pub(crate) flush_fails: bool,
+    pub(crate) fail_next_flush: bool,
     /// Whether the next write or sync of a partition's log fails. The node then continues without that replica.
-    pub(crate) log_fails: bool,
+    pub(crate) fail_next_log_write: bool,
     /// A countdown of disk operations, at whose end the process crashes. At `Some(0)` the process has crashed
     /// and no operation executes. `None` means that no crash is armed.
-    pub(crate) fuse: Option<u32>,
+    pub(crate) operations_until_crash: Option<u32>,
 }
 
 /// An event that a step records for the oracles. They check it after the step has ended, when all nodes can be
 /// inspected.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Hook {
+pub(crate) enum OracleHook {
     /// The replica of `partition` on `node` became the leader.
-    Led { node: usize, partition: TopicPartition },
+    BecameLeader { node: usize, partition: TopicPartition },
     /// The high watermark of the leader on `node` advanced.
     Committed { node: usize, partition: TopicPartition },
     /// An acks=all produce request was acknowledged for all offsets before `end`.
@@ -62,11 +62,11 @@ pub(crate) enum Hook {
     /// A follower truncated its log.
     Truncated { node: usize, partition: TopicPartition },
     /// A node deleted the records before offset `to` from its local disk.
-    LeftDisk { node: usize, partition: TopicPartition, to: Offset },
+    LocalRecordsDeleted { node: usize, partition: TopicPartition, to: Offset },
     /// A request to delete the records before offset `before` succeeded.
-    Deleted { partition: TopicPartition, before: Offset },
+    RecordsDeleted { partition: TopicPartition, before: Offset },
     /// A coordinator finished loading its state from the log of `partition`.
-    Loaded { node: usize, partition: TopicPartition },
+    CoordinatorLoaded { node: usize, partition: TopicPartition },
     /// A replica of the metadata log advanced its commit offset to `through`. `is_first` is true if the replica
     /// is the leader that committed the records, and false if it learned of the commit.
     MetadataCommitted { node: usize, through: Offset, is_first: bool },
@@ -75,40 +75,40 @@ pub(crate) enum Hook {
     /// The node's process completed a clean shutdown.
     Stopped { node: usize },
     /// The node's process crashed during this step.
-    Died { node: usize },
+    Crashed { node: usize },
 }
 
 /// Follow-up work that a cell's step queues for its own node to carry out after the step.
 #[derive(Debug)]
-pub(crate) enum Local {
+pub(crate) enum LocalTask {
     /// The leader of `partition` proposes a new ISR, which the node forwards to the controller.
-    Propose { partition: TopicPartition, proposal: IsrProposal },
+    ProposeIsr { partition: TopicPartition, proposal: IsrProposal },
     /// The log of the local replica of `partition` has failed.
     LogFailed { partition: TopicPartition },
     /// A partition has an update for the replication session of the follower `broker`.
-    Woken { broker: BrokerId, place: (Slot, WatchNumber) },
+    FollowerUpdate { broker: BrokerId, watch: (FetchSlot, WatchNumber) },
     /// A partition has an update for a client's waiting fetch or fetch session.
-    FetchNews { watcher: Watcher, place: (Slot, WatchNumber) },
+    FetchUpdate { watcher: FetchWatcher, watch: (FetchSlot, WatchNumber) },
     /// A partition that the share group watches has an update.
-    ShareNews { partition: TopicPartition, watch: u64 },
+    ShareUpdate { partition: TopicPartition, watch: u64 },
     /// A read from the object store on behalf of the share group has completed.
-    ShareStoreNews { partition: TopicPartition },
+    ShareStoreReadDone { partition: TopicPartition },
     /// The share coordinator has replied to a request. An error means that it could not be reached.
-    ShareAnswered { correlation: u64, answer: Result<ShareStateReply, ErrorCode> },
+    ShareStateReplied { correlation: u64, reply: Result<ShareStateReply, ErrorCode> },
     /// A transaction message must be routed to another cell.
     Transaction(Box<TxnMessage>),
     /// A consumer heartbeat must be resubmitted to its group coordinator, now with the topics that match its
     /// subscription pattern.
-    Matched { caller: Caller, at: PartitionIndex, request: Box<GroupRequest> },
+    PatternMatched { caller: ClientRequestId, coordinator: PartitionIndex, request: Box<GroupRequest> },
     /// A schema registry request is ready for its next step.
-    Schemas(Box<SchemaWork>),
+    Schemas(Box<PendingSchemaRequest>),
     /// A follower's fetch position or leader has changed.
-    Moved { partition: TopicPartition, change: FollowChange },
+    FollowChanged { partition: TopicPartition, change: FollowChange },
 }
 
 /// Counters of the activity in a run, or the sums over several runs.
 #[derive(Clone, Copy, Debug, Default, serde::Serialize)]
-pub struct Totals {
+pub struct RunTotals {
     /// The number of network messages that were delivered.
     pub delivered: u64,
     /// The number of events of any kind that the event loop processed.
@@ -178,127 +178,127 @@ impl std::ops::AddAssign for FetchTotals {
 
 /// The simulated environment that is passed to every step of a node or client.
 #[derive(Debug)]
-pub(crate) struct Env {
-    pub(crate) now: Time,
+pub(crate) struct SimEnv {
+    pub(crate) now: SimTime,
     /// The node that executes the current step. Meaningless during a client's step.
-    pub(crate) here: Here,
-    pub(crate) queue: Queue<Event>,
-    pub(crate) network: Network,
+    pub(crate) current_node: CurrentNode,
+    pub(crate) queue: EventQueue<SimEvent>,
+    pub(crate) network: SimNetwork,
     pub(crate) trace: Trace,
-    pub(crate) truth: Truth,
-    pub(crate) disks: Vec<DiskMood>,
+    pub(crate) ground_truth: GroundTruth,
+    pub(crate) disks: Vec<DiskFaultState>,
     /// For each node, how far its wall clock is ahead of the true time, in milliseconds. Negative if it is
     /// behind.
-    pub(crate) clock_errors_ms: Vec<i64>,
-    pub(crate) hooks: Vec<Hook>,
-    pub(crate) local: VecDeque<Local>,
-    pub(crate) totals: Totals,
+    pub(crate) clock_skews_ms: Vec<i64>,
+    pub(crate) hooks: Vec<OracleHook>,
+    pub(crate) local_tasks: VecDeque<LocalTask>,
+    pub(crate) totals: RunTotals,
     /// The object store, or `None` if the run has no tiered storage.
-    pub(crate) bucket: Option<Bucket>,
+    pub(crate) bucket: Option<SimBucket>,
     disk_rng: Rng,
     /// The random stream for thread preemptions, or `None` in a run without preemptions.
     preemption_rng: Option<Rng>,
-    tokens: u64,
+    last_id: u64,
 }
 
-impl Env {
+impl SimEnv {
     pub(crate) fn new(
-        network: Network,
+        network: SimNetwork,
         trace: Trace,
-        truth: Truth,
+        ground_truth: GroundTruth,
         nodes: usize,
         disk_rng: Rng,
         mut preemption_rng: Rng,
     ) -> Self {
-        let preempts = preemption_rng.happens(PREEMPTED_RUNS_PERMILLE);
+        let has_preemption = preemption_rng.happens(PREEMPTED_RUNS_PERMILLE);
         Self {
             now: 0,
-            here: Here::default(),
-            queue: Queue::new(),
+            current_node: CurrentNode::default(),
+            queue: EventQueue::new(),
             network,
             trace,
-            truth,
-            disks: vec![DiskMood::default(); nodes],
-            clock_errors_ms: vec![0; nodes],
+            ground_truth,
+            disks: vec![DiskFaultState::default(); nodes],
+            clock_skews_ms: vec![0; nodes],
             hooks: Vec::new(),
-            local: VecDeque::new(),
-            totals: Totals::default(),
+            local_tasks: VecDeque::new(),
+            totals: RunTotals::default(),
             bucket: None,
             disk_rng,
-            preemption_rng: preempts.then_some(preemption_rng),
-            tokens: 0,
+            preemption_rng: has_preemption.then_some(preemption_rng),
+            last_id: 0,
         }
     }
 
     /// Returns the monotonic and wall-clock time as the current node sees it, including the node's clock skew.
     pub(crate) fn clock(&self) -> Now {
-        let right = self.right_clock();
-        Now { wall: Timestamp(right.wall.0 + self.clock_errors_ms[self.here.node]), ..right }
+        let true_time = self.true_clock();
+        Now { wall: Timestamp(true_time.wall.0 + self.clock_skews_ms[self.current_node.node]), ..true_time }
     }
 
     /// Returns the wall-clock time that the current node uses to compute ages for expiry. The node is assumed
     /// to have started with a correct clock, and no run lasts long enough for it to accept a clock jump.
     pub(crate) fn ageing_time(&self) -> Timestamp {
-        ClockWatch::new(self.right_clock()).ageing_time(self.clock())
+        ClockJumpDetector::new(self.true_clock()).ageing_time(self.clock())
     }
 
     /// Returns the monotonic and wall-clock time without any skew. Clients use this time.
-    pub(crate) fn right_clock(&self) -> Now {
+    pub(crate) fn true_clock(&self) -> Now {
         Now {
             mono: Instant::from_nanos(self.now),
-            wall: Timestamp(WALL_MS_BEGIN + (self.now / MILLI) as i64),
+            wall: Timestamp(START_WALL_MS + (self.now / MILLI) as i64),
         }
     }
 
     /// Returns the run's object store. Panics if the run has none.
-    pub(crate) const fn bucket(&mut self) -> &mut Bucket {
+    pub(crate) const fn bucket(&mut self) -> &mut SimBucket {
         self.bucket.as_mut().expect("the run has a store")
     }
 
     /// Returns a number that is unique within this run.
-    pub(crate) const fn fresh(&mut self) -> u64 {
-        self.tokens += 1;
-        self.tokens
+    pub(crate) const fn next_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
     }
 
     /// Sends a message over the simulated network, which may delay, duplicate or drop it. A node that has
     /// crashed in this step sends nothing.
-    pub(crate) fn send(&mut self, from: Place, to: Place, message: Message) {
-        if self.is_dead(from) {
+    pub(crate) fn send(&mut self, from: EndpointId, to: EndpointId, message: SimMessage) {
+        if self.has_crashed(from) {
             return;
         }
-        let fate = self.network.fate(self.now, from, to);
-        if let Some(again) = fate.again
+        let outcome = self.network.draw_outcome(self.now, from, to);
+        if let Some(duplicate_at) = outcome.duplicate_at
             && let Some(message) = message.duplicate()
         {
-            self.queue.push(again, Event::Deliver { from, to, message });
+            self.queue.push(duplicate_at, SimEvent::Deliver { from, to, message });
         }
-        if let Some(at) = fate.at {
-            self.queue.push(at, Event::Deliver { from, to, message });
-        } else if matches!(message, Message::Response { .. }) {
+        if let Some(at) = outcome.arrives_at {
+            self.queue.push(at, SimEvent::Deliver { from, to, message });
+        } else if matches!(message, SimMessage::SimResponse { .. }) {
             // A response is lost only together with its connection, so the client sees a connection reset.
-            let reset = Message::Link { is_up: false };
-            self.queue.push(self.now + 5 * MILLI, Event::Deliver { from, to, message: reset });
+            let reset = SimMessage::Link { is_up: false };
+            self.queue.push(self.now + 5 * MILLI, SimEvent::Deliver { from, to, message: reset });
         }
     }
 
     /// Whether `endpoint` is a node whose process has crashed during the current step. All later output of its
     /// machines is discarded.
-    pub(crate) fn is_dead(&self, place: Place) -> bool {
-        self.disks.get(place as usize).is_some_and(|disk| disk.fuse == Some(0))
+    pub(crate) fn has_crashed(&self, endpoint: EndpointId) -> bool {
+        self.disks.get(endpoint as usize).is_some_and(|disk| disk.operations_until_crash == Some(0))
     }
 
     /// Counts one operation on the current node's disk towards an armed crash. Returns `false` if the process
     /// crashed before the operation, which then must not execute.
-    pub(crate) fn disk_operation(&mut self) -> bool {
-        let node = self.here.node;
-        match &mut self.disks[node].fuse {
+    pub(crate) fn try_disk_operation(&mut self) -> bool {
+        let node = self.current_node.node;
+        match &mut self.disks[node].operations_until_crash {
             None => true,
             Some(0) => false,
-            Some(left) => {
-                *left -= 1;
-                if *left == 0 {
-                    self.hooks.push(Hook::Died { node });
+            Some(remaining) => {
+                *remaining -= 1;
+                if *remaining == 0 {
+                    self.hooks.push(OracleHook::Crashed { node });
                     return false;
                 }
                 true
@@ -308,28 +308,28 @@ impl Env {
 
     /// Returns a random delay for an append on the current node's disk, or `None` if the append completes at
     /// once, as most do.
-    pub(crate) fn append_delay(&mut self) -> Option<Time> {
-        let mood = self.disks[self.here.node];
-        let is_slow = mood.slow_append_permille > 0 && self.disk_rng.happens(mood.slow_append_permille);
-        is_slow.then(|| 1 + self.disk_rng.below(mood.slow_max.max(1)))
+    pub(crate) fn append_delay(&mut self) -> Option<SimTime> {
+        let disk = self.disks[self.current_node.node];
+        let is_slow = disk.slow_append_permille > 0 && self.disk_rng.happens(disk.slow_append_permille);
+        is_slow.then(|| 1 + self.disk_rng.below(disk.slow_max.max(1)))
     }
 
     /// Returns a random duration for a flush on the current node's disk.
-    pub(crate) fn flush_delay(&mut self) -> Time {
-        let slow = self.disks[self.here.node].slow_max;
+    pub(crate) fn flush_delay(&mut self) -> SimTime {
+        let slow = self.disks[self.current_node.node].slow_max;
         let usual = 200 * MICRO + self.disk_rng.below(2 * MILLI);
         if slow > 0 && self.disk_rng.happens(200) { usual + self.disk_rng.below(slow) } else { usual }
     }
 
     /// Returns a random duration for reading a log from disk.
-    pub(crate) fn load_delay(&mut self) -> Time {
+    pub(crate) fn load_delay(&mut self) -> SimTime {
         let scale = *self.disk_rng.pick(&[MILLI, MILLI, 20 * MILLI, 500 * MILLI]);
         100 * MICRO + self.disk_rng.below(scale)
     }
 
     /// Randomly decides whether a thread is preempted between two steps that share no lock, and returns for how
     /// long. The node's other threads keep running during the preemption.
-    pub(crate) fn preemption(&mut self) -> Option<Duration> {
+    pub(crate) fn draw_preemption(&mut self) -> Option<Duration> {
         let rng = self.preemption_rng.as_mut()?;
         rng.happens(500).then(|| Duration::from_nanos(1 + rng.below(PREEMPTION_MAX)))
     }

@@ -3,10 +3,10 @@
 //! The complete plan exists before the run starts, so that a failing plan can be shrunk one fault at a time.
 
 use super::network::NetworkFaults;
-use crate::shared::ageing::{self, Ageing, Episode};
+use crate::shared::ageing::{self, AgeingEpisode, AgeingFault};
 use crate::shared::rng::Rng;
 use crate::shared::scenario::Scenario;
-use crate::shared::tier::Outage;
+use crate::shared::tier::StoreOutage;
 use serde::{Deserialize, Serialize};
 
 /// An event that starts or ends a fault. Nodes are identified by their ids, which start at 1, and clients by
@@ -59,7 +59,7 @@ pub enum Fault {
     PauseClient { client: usize },
     /// Resumes a paused client.
     ResumeClient { client: usize },
-    /// Permanently kills a group member. If the scenario sets `varies`, it can also kill a producer or
+    /// Permanently kills a group member. If the scenario sets `has_random_settings`, it can also kill a producer or
     /// consumer. Direct driver only.
     KillClient { client: usize },
     /// Disconnects or restores one direction of the link between two nodes.
@@ -103,7 +103,7 @@ pub enum Fault {
         /// The id of the node that the outage affects. `None` affects all nodes.
         node: Option<usize>,
         /// The way in which requests to the store fail. `None` ends the outage.
-        outage: Option<Outage>,
+        outage: Option<StoreOutage>,
     },
     /// Removes one of the partitions' objects from the store, as an accidental deletion would. Direct driver
     /// only.
@@ -173,7 +173,7 @@ pub struct PlannedFault {
 /// Selects which kinds of faults are generated for a run, and how often they occur.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Profile {
+pub enum FaultProfile {
     /// All kinds of faults. Each run randomly disables about half of the kinds.
     #[default]
     Mixed,
@@ -202,7 +202,7 @@ pub(crate) struct FaultPlan {
     /// many replicas may be lost at a time.
     pub(crate) min_isr: usize,
     /// Whether [`Fault::KillClient`] can also kill producers and consumers, and not only group members.
-    pub(crate) kills_any_client: bool,
+    pub(crate) can_kill_any_client: bool,
 }
 
 /// A kind of fault episode. An episode is a fault together with the later event that ends it.
@@ -210,7 +210,7 @@ pub(crate) struct FaultPlan {
 enum FaultKind {
     Kill,
     PowerCut,
-    Die,
+    DieAfter,
     FlushError,
     LogError,
     CorruptLog,
@@ -224,17 +224,17 @@ enum FaultKind {
     Stop,
 }
 
-impl Profile {
+impl FaultProfile {
     const fn fault_kinds(self) -> &'static [FaultKind] {
         use FaultKind::{
-            Bounce, CorruptLog, Die, FlushError, Isolate, Kill, LogError, OneWay, PauseClient, PauseNode,
-            PowerCut, SlowDisk, SlowLinks, Stop,
+            Bounce, CorruptLog, DieAfter, FlushError, Isolate, Kill, LogError, OneWay, PauseClient,
+            PauseNode, PowerCut, SlowDisk, SlowLinks, Stop,
         };
         match self {
             Self::Mixed => &[
                 Kill,
                 PowerCut,
-                Die,
+                DieAfter,
                 FlushError,
                 LogError,
                 CorruptLog,
@@ -249,7 +249,7 @@ impl Profile {
             ],
             Self::FastElections => &[Kill, Isolate, Isolate, OneWay, Bounce, Stop],
             Self::LostAnswers => &[SlowLinks, OneWay],
-            Self::PowerLoss => &[PowerCut, PowerCut, Die, FlushError, SlowDisk],
+            Self::PowerLoss => &[PowerCut, PowerCut, DieAfter, FlushError, SlowDisk],
             Self::Zombie => &[PauseNode, PauseNode, PauseClient, PauseClient],
             Self::OneWay => &[OneWay],
             Self::FailingLogs => &[LogError, LogError, CorruptLog, CorruptLog, Kill, Isolate],
@@ -258,33 +258,33 @@ impl Profile {
     }
 
     /// Whether this profile occasionally damages batches on disk.
-    const fn damages_logs(self) -> bool {
+    const fn should_damage_logs(self) -> bool {
         matches!(self, Self::Mixed | Self::FailingLogs)
     }
 
     /// Returns the minimum and maximum time between the starts of two fault episodes, in milliseconds.
-    const fn quiet(self) -> (u64, u64) {
+    const fn episode_gap_ms(self) -> (u64, u64) {
         match self {
             Self::FastElections => (50, 900),
             _ => (100, 2500),
         }
     }
 
-    fn network(self, rng: &mut Rng) -> NetworkFaults {
-        let mut pick = |of: &[u32]| *rng.pick(of);
+    fn draw_network_faults(self, rng: &mut Rng) -> NetworkFaults {
+        let mut pick = |choices: &[u32]| *rng.pick(choices);
         match self {
             Self::None => NetworkFaults::default(),
             Self::LostAnswers => NetworkFaults {
                 drop_permille: pick(&[20, 100]),
                 duplicate_permille: pick(&[20, 200]),
                 tail_permille: pick(&[20, 100]),
-                lost_answer_permille: pick(&[20, 100]),
+                lost_response_permille: pick(&[20, 100]),
             },
             _ => NetworkFaults {
                 drop_permille: pick(&[0, 0, 5, 30]),
                 duplicate_permille: pick(&[0, 0, 10, 100]),
                 tail_permille: pick(&[0, 5, 30]),
-                lost_answer_permille: pick(&[0, 0, 5, 30]),
+                lost_response_permille: pick(&[0, 0, 5, 30]),
             },
         }
     }
@@ -293,24 +293,29 @@ impl Profile {
 impl FaultPlan {
     /// Returns the fault plan of a scenario: the faults that the scenario lists, or else randomly generated
     /// faults merged with `store_faults`, the generated faults of the object store.
-    pub(crate) fn of(scenario: &Scenario, clients: usize, of_store: Vec<PlannedFault>, mut rng: Rng) -> Self {
-        let drawn_network = scenario.profile.network(&mut rng);
-        let mut drawn = draw(scenario, clients, &mut rng);
-        if scenario.ages {
+    pub(crate) fn for_scenario(
+        scenario: &Scenario,
+        clients: usize,
+        store_faults: Vec<PlannedFault>,
+        mut rng: Rng,
+    ) -> Self {
+        let drawn_network = scenario.profile.draw_network_faults(&mut rng);
+        let mut drawn = draw_faults(scenario, clients, &mut rng);
+        if scenario.has_ageing_faults {
             add_ageing(&mut drawn, scenario);
         }
-        drawn.extend(of_store);
+        drawn.extend(store_faults);
         drawn.sort_by_key(|planned| planned.at_ms);
         Self {
             faults: scenario.faults.clone().unwrap_or(drawn),
             network: scenario.network.unwrap_or(drawn_network),
             min_isr: scenario.min_isr,
-            kills_any_client: scenario.varies,
+            can_kill_any_client: scenario.has_random_settings,
         }
     }
 }
 
-fn draw(scenario: &Scenario, clients: usize, rng: &mut Rng) -> Vec<PlannedFault> {
+fn draw_faults(scenario: &Scenario, clients: usize, rng: &mut Rng) -> Vec<PlannedFault> {
     let all = scenario.profile.fault_kinds();
     let mut kinds: Vec<_> = all.iter().copied().filter(|_| rng.happens(550)).collect();
     if kinds.is_empty() && !all.is_empty() && rng.happens(800) {
@@ -320,19 +325,19 @@ fn draw(scenario: &Scenario, clients: usize, rng: &mut Rng) -> Vec<PlannedFault>
     if kinds.is_empty() {
         return faults;
     }
-    let (quiet_min, quiet_max) = scenario.profile.quiet();
+    let (gap_min_ms, gap_max_ms) = scenario.profile.episode_gap_ms();
     let end = scenario.seconds * 1000;
     // Give the cluster time to start before the first fault.
-    let mut at = 1500 + rng.within(quiet_min, quiet_max);
-    while at < end {
+    let mut at_ms = 1500 + rng.within(gap_min_ms, gap_max_ms);
+    while at_ms < end {
         let node = 1 + rng.below(scenario.nodes as u64) as usize;
-        let trouble = *rng.pick(&kinds);
-        let lasts = rng.within(50, *rng.clone().pick(&[300, 1500, 6000]));
-        episode(&mut faults, trouble, at, lasts, node, (scenario.nodes, clients), rng);
-        at += rng.within(quiet_min, quiet_max);
+        let kind = *rng.pick(&kinds);
+        let duration_ms = rng.within(50, *rng.clone().pick(&[300, 1500, 6000]));
+        add_episode(&mut faults, kind, at_ms, duration_ms, node, (scenario.nodes, clients), rng);
+        at_ms += rng.within(gap_min_ms, gap_max_ms);
     }
-    if scenario.profile.damages_logs() {
-        damage(&mut faults, scenario.nodes, end, rng);
+    if scenario.profile.should_damage_logs() {
+        add_log_damage(&mut faults, scenario.nodes, end, rng);
     }
     // Kill clients late in the run: no member joins or leaves after the faults end, so only a session timeout
     // can remove the dead members.
@@ -347,26 +352,26 @@ fn draw(scenario: &Scenario, clients: usize, rng: &mut Rng) -> Vec<PlannedFault>
 /// Adds wall-clock jumps and long node outages. Removes any `Start` of another episode that would end such an
 /// outage early.
 fn add_ageing(faults: &mut Vec<PlannedFault>, scenario: &Scenario) {
-    let episodes = ageing::draw(scenario.seed, scenario.nodes, (1500, scenario.seconds * 1000));
-    for Episode { node, from_ms, until_ms, kind } in episodes {
-        let (begin, end) = match kind {
-            Ageing::WrongClock { ahead_ms } => {
+    let episodes = ageing::generate_episodes(scenario.seed, scenario.nodes, (1500, scenario.seconds * 1000));
+    for AgeingEpisode { node, from_ms, until_ms, kind } in episodes {
+        let (start, end) = match kind {
+            AgeingFault::ClockSkew { ahead_ms } => {
                 (Fault::SetClock { node, ahead_ms }, Fault::SetClock { node, ahead_ms: 0 })
             }
-            Ageing::Absence => {
+            AgeingFault::LongOutage => {
                 let is_within = |planned: &PlannedFault| (from_ms..until_ms).contains(&planned.at_ms);
                 faults.retain(|planned| !(is_within(planned) && planned.fault == Fault::Start { node }));
                 (Fault::Kill { node }, Fault::Start { node })
             }
         };
-        faults.push(PlannedFault { at_ms: from_ms, fault: begin });
+        faults.push(PlannedFault { at_ms: from_ms, fault: start });
         faults.push(PlannedFault { at_ms: until_ms, fault: end });
     }
     faults.sort_by_key(|planned| planned.at_ms);
 }
 
 /// Adds `DamageLog` faults to some runs, independently of the fault kinds that are enabled in the run.
-fn damage(faults: &mut Vec<PlannedFault>, nodes: usize, end_ms: u64, rng: &mut Rng) {
+fn add_log_damage(faults: &mut Vec<PlannedFault>, nodes: usize, end_ms: u64, rng: &mut Rng) {
     let mut at_ms = 2000 + rng.within(0, 4000);
     while at_ms < end_ms && rng.happens(600) {
         let node = 1 + rng.below(nodes as u64) as usize;
@@ -376,83 +381,83 @@ fn damage(faults: &mut Vec<PlannedFault>, nodes: usize, end_ms: u64, rng: &mut R
 }
 
 /// Adds one fault episode: the fault at `start_ms`, and the event that ends it.
-fn episode(
+fn add_episode(
     faults: &mut Vec<PlannedFault>,
-    trouble: FaultKind,
-    at: u64,
-    lasts: u64,
+    kind: FaultKind,
+    start_ms: u64,
+    duration_ms: u64,
     node: usize,
     (nodes, clients): (usize, usize),
     rng: &mut Rng,
 ) {
     let mut plan = |at_ms, fault| faults.push(PlannedFault { at_ms, fault });
-    let until = at + lasts;
-    match trouble {
+    let end_ms = start_ms + duration_ms;
+    match kind {
         FaultKind::Kill => {
-            plan(at, Fault::Kill { node });
-            plan(until, Fault::Start { node });
+            plan(start_ms, Fault::Kill { node });
+            plan(end_ms, Fault::Start { node });
         }
         FaultKind::PowerCut => {
-            plan(at, Fault::PowerCut { node });
-            plan(until, Fault::Start { node });
+            plan(start_ms, Fault::PowerCut { node });
+            plan(end_ms, Fault::Start { node });
         }
         FaultKind::Bounce => {
-            plan(at, Fault::Kill { node });
-            plan(at + 1 + lasts % 50, Fault::Start { node });
+            plan(start_ms, Fault::Kill { node });
+            plan(start_ms + 1 + duration_ms % 50, Fault::Start { node });
         }
         FaultKind::Stop => {
-            plan(at, Fault::Stop { node });
+            plan(start_ms, Fault::Stop { node });
             // An operator kills a node that has not finished its controlled shutdown in time.
-            plan(until + 3000, Fault::Kill { node });
-            plan(until + 3010, Fault::Start { node });
+            plan(end_ms + 3000, Fault::Kill { node });
+            plan(end_ms + 3010, Fault::Start { node });
         }
-        FaultKind::Die => {
+        FaultKind::DieAfter => {
             let operations = 1 + rng.below(*rng.clone().pick(&[3, 30, 300])) as u32;
-            plan(at, Fault::DieAfter { node, operations, loses_power: rng.happens(500) });
-            plan(until, Fault::Start { node });
+            plan(start_ms, Fault::DieAfter { node, operations, loses_power: rng.happens(500) });
+            plan(end_ms, Fault::Start { node });
         }
         FaultKind::FlushError => {
-            plan(at, Fault::FlushError { node });
-            plan(until, Fault::Start { node });
+            plan(start_ms, Fault::FlushError { node });
+            plan(end_ms, Fault::Start { node });
         }
         FaultKind::LogError => {
-            plan(at, Fault::LogError { node });
+            plan(start_ms, Fault::LogError { node });
             // The operator restarts the node, sometimes before the log has actually failed.
-            plan(until, Fault::Kill { node });
-            plan(until + 10, Fault::Start { node });
+            plan(end_ms, Fault::Kill { node });
+            plan(end_ms + 10, Fault::Start { node });
         }
         FaultKind::CorruptLog => {
-            plan(at, Fault::CorruptLog { node, log: rng.below(16) as usize });
-            plan(at + 1 + lasts % 500, Fault::Start { node });
+            plan(start_ms, Fault::CorruptLog { node, log: rng.below(16) as usize });
+            plan(start_ms + 1 + duration_ms % 500, Fault::Start { node });
         }
         FaultKind::PauseNode => {
-            plan(at, Fault::Pause { node });
-            plan(until, Fault::Resume { node });
+            plan(start_ms, Fault::Pause { node });
+            plan(end_ms, Fault::Resume { node });
         }
         FaultKind::PauseClient => {
             if clients > 0 {
                 let client = rng.below(clients as u64) as usize;
-                plan(at, Fault::PauseClient { client });
-                plan(until, Fault::ResumeClient { client });
+                plan(start_ms, Fault::PauseClient { client });
+                plan(end_ms, Fault::ResumeClient { client });
             }
         }
         FaultKind::OneWay => {
             let to = 1 + rng.below(nodes as u64) as usize;
-            plan(at, Fault::Cut { from: node, to, is_cut: true });
-            plan(until, Fault::Cut { from: node, to, is_cut: false });
+            plan(start_ms, Fault::Cut { from: node, to, is_cut: true });
+            plan(end_ms, Fault::Cut { from: node, to, is_cut: false });
         }
         FaultKind::Isolate => {
-            plan(at, Fault::Isolate { node, is_cut: true });
-            plan(until, Fault::Isolate { node, is_cut: false });
+            plan(start_ms, Fault::Isolate { node, is_cut: true });
+            plan(end_ms, Fault::Isolate { node, is_cut: false });
         }
         FaultKind::SlowLinks => {
-            plan(at, Fault::SlowLinks { node, factor: *rng.pick(&[5, 50, 500]) });
-            plan(until, Fault::SlowLinks { node, factor: 1 });
+            plan(start_ms, Fault::SlowLinks { node, factor: *rng.pick(&[5, 50, 500]) });
+            plan(end_ms, Fault::SlowLinks { node, factor: 1 });
         }
         FaultKind::SlowDisk => {
             let max_ms = *rng.pick(&[5, 50, 500]);
-            plan(at, Fault::SlowDisk { node, permille: *rng.pick(&[20, 300]), max_ms });
-            plan(until, Fault::SlowDisk { node, permille: 0, max_ms: 0 });
+            plan(start_ms, Fault::SlowDisk { node, permille: *rng.pick(&[20, 300]), max_ms });
+            plan(end_ms, Fault::SlowDisk { node, permille: 0, max_ms: 0 });
         }
     }
 }

@@ -1,24 +1,24 @@
 //! The messages that simulated clients and nodes exchange, and the events of the event queue. Messages are
 //! passed as values: nothing is encoded, and record batches are shared handles.
 
-use super::network::Place;
+use super::network::EndpointId;
 use super::node::store::StoredBatch;
-use super::node::tiering::TierDue;
-use crate::shared::schemas::Answer;
-use crate::shared::transactions::{Ask, Told};
+use super::node::tiering::TieringTimer;
+use crate::shared::schemas::RegistryResponse;
+use crate::shared::transactions::{TransactionRequest, TransactionResponse};
 use bytes::Bytes;
 use highwater_core::batch::{StampedBatch, ValidBatch};
-use highwater_core::cell::{FetchReply, PartitionRead, ShareAnswers};
-use highwater_core::coordinator::Reading;
+use highwater_core::cell::{ClientFetchReply, PartitionRead, ShareFetchResults};
+use highwater_core::coordinator::LogLoadId;
 use highwater_core::coordinator::group::{GroupReply, GroupRequest};
 use highwater_core::coordinator::share_state::{ShareStateReply, ShareStateRequest};
-use highwater_core::coordinator::transaction::Route;
+use highwater_core::coordinator::transaction::RoutedTxnMessage;
 use highwater_core::fetch::{FetchPartition, SessionRequest, TopicKey};
 use highwater_core::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicPartition};
 use highwater_core::metadata::MetadataImage;
 use highwater_core::metadata::peer::{BrokerReply, BrokerRequest};
 use highwater_core::quorum::{self, ReplicaKey, VoteRecord};
-use highwater_core::replica::{Acks, ProduceError, Produced, ReplicaFetch, ReplicaFetchReply};
+use highwater_core::replica::{Acks, ProduceError, ProduceResult, ReplicaFetch, ReplicaFetchReply};
 use highwater_core::share::Acknowledgement;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages as wire;
@@ -27,13 +27,13 @@ use std::time::Duration;
 
 /// A message on the simulated network.
 #[derive(Debug)]
-pub(crate) enum Message {
+pub(crate) enum SimMessage {
     /// A client's request to a node. The response carries the same `id`.
-    Request { id: u64, order: Order, body: Request },
+    SimRequest { id: u64, sequence: RequestSequence, body: SimRequest },
     /// A node's response to the client request with this `id`.
-    Response { id: u64, body: Response },
+    SimResponse { id: u64, body: SimResponse },
     /// A message between two replicas of the metadata log.
-    Quorum { from: ReplicaKey, message: quorum::Message, payload: Bytes },
+    Quorum { from: ReplicaKey, message: quorum::QuorumMessage, payload: Bytes },
     /// A broker's request to the node that it believes to be the active controller.
     BrokerRequest(BrokerRequest),
     /// A controller's reply to a broker's request.
@@ -45,22 +45,22 @@ pub(crate) enum Message {
     ReplicaFetchReply { reply: ReplicaFetchReply, parts: Vec<Vec<StampedBatch>> },
     /// A request from a partition leader to the share coordinator, which leads `partition` of the share state
     /// topic.
-    ShareState { correlation: u64, at: TopicPartition, request: ShareStateRequest },
+    ShareState { correlation: u64, partition: TopicPartition, request: ShareStateRequest },
     /// The share coordinator's reply to the `ShareState` request with the same `correlation`.
     ShareStateReply { correlation: u64, reply: ShareStateReply },
     /// A message between a transaction coordinator and a partition leader.
-    Transaction(Box<Route>),
+    Transaction(Box<RoutedTxnMessage>),
     /// A notification from the network that the connection to the sender is established (`is_up`) or has
     /// broken.
     Link { is_up: bool },
 }
 
-impl Message {
+impl SimMessage {
     /// Returns a copy of the message if the network may duplicate it. That applies to most messages between
     /// nodes, but never to a client's connection.
     pub(crate) fn duplicate(&self) -> Option<Self> {
         Some(match self {
-            Self::Request { .. } | Self::Response { .. } => return None,
+            Self::SimRequest { .. } | Self::SimResponse { .. } => return None,
             Self::Quorum { from, message, payload } => {
                 Self::Quorum { from: *from, message: message.clone(), payload: payload.clone() }
             }
@@ -81,17 +81,17 @@ impl Message {
 /// The position of a request in a client's traffic to one node: the number of the connection, and the request's
 /// number on that connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Order {
+pub(crate) struct RequestSequence {
     pub(crate) connection: u32,
     pub(crate) number: u32,
 }
 
 /// Identifies a client's request by the client's endpoint and the request's id.
-pub(crate) type Caller = (Place, u64);
+pub(crate) type ClientRequestId = (EndpointId, u64);
 
 /// A request from a simulated client to a node.
 #[derive(Debug)]
-pub(crate) enum Request {
+pub(crate) enum SimRequest {
     Metadata,
     Produce {
         partition: TopicPartition,
@@ -99,7 +99,7 @@ pub(crate) enum Request {
         acks: Acks,
     },
     Fetch(Box<FetchRequest>),
-    Latest {
+    LatestOffset {
         partition: TopicPartition,
         leader_epoch: Option<LeaderEpoch>,
     },
@@ -113,7 +113,7 @@ pub(crate) enum Request {
         request: Box<GroupRequest>,
     },
     Share(Box<ShareRequest>),
-    Transactional(Box<Ask>),
+    Transactional(Box<TransactionRequest>),
     Schemas(Box<wire::SchemaRegistryRequest>),
     Admin(Box<AdminRequest>),
 }
@@ -124,22 +124,22 @@ pub(crate) struct FetchRequest {
     pub(crate) session: SessionRequest,
     pub(crate) partitions: Vec<FetchPartition>,
     pub(crate) forgotten: Vec<(TopicKey, PartitionIndex)>,
-    pub(crate) appetite: Appetite,
+    pub(crate) limits: FetchLimits,
 }
 
 /// The limits of a fetch: the minimum bytes to wait for, the maximum bytes to return, and the maximum wait
 /// time.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Appetite {
+pub(crate) struct FetchLimits {
     pub(crate) bytes_min: i32,
     pub(crate) bytes_max: i32,
     pub(crate) wait_max: Duration,
 }
 
 /// Returns the topic partition that an entry of a consumer's fetch refers to.
-pub(crate) fn partition_of(wanted: &FetchPartition) -> TopicPartition {
-    let TopicKey::Id(topic_id) = wanted.topic else { unreachable!("simulated clients name topics by id") };
-    TopicPartition { topic_id, partition: wanted.partition }
+pub(crate) fn partition_of(requested: &FetchPartition) -> TopicPartition {
+    let TopicKey::Id(topic_id) = requested.topic else { unreachable!("simulated clients name topics by id") };
+    TopicPartition { topic_id, partition: requested.partition }
 }
 
 /// A share group member's request to a broker, which acknowledges records and fetches new ones.
@@ -152,7 +152,7 @@ pub(crate) struct ShareRequest {
     /// The member's acknowledgements of records that it acquired earlier, by partition.
     pub(crate) acknowledgements: Vec<(TopicPartition, Vec<Acknowledgement>)>,
     pub(crate) records_max: usize,
-    pub(crate) appetite: Appetite,
+    pub(crate) limits: FetchLimits,
 }
 
 /// Identifies the share partition instance that delivered records to a member, for the oracles.
@@ -160,16 +160,16 @@ pub(crate) struct ShareRequest {
 /// A cell that loses ownership of the group's state is replaced by a cell that may have older state. That
 /// happens if an ownership request arrives long after a newer one.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Giver {
+pub(crate) struct SharePartitionOwner {
     pub(crate) leader_epoch: LeaderEpoch,
     /// The process's incarnation in the upper 32 bits, and the number of the share cell within that process in
     /// the lower bits.
-    pub(crate) number: u64,
+    pub(crate) instance: u64,
 }
 
 /// A broker's response to a share group member, by partition. In place of record data, it identifies the share
 /// partition instance that delivered the records.
-pub(crate) type Shared = ShareAnswers<Option<Giver>>;
+pub(crate) type ShareResponse = ShareFetchResults<Option<SharePartitionOwner>>;
 
 /// A request from a simulated operator to the active controller.
 #[derive(Clone, Debug)]
@@ -188,58 +188,58 @@ pub(crate) enum AdminRequest {
 
 /// A node's response to a simulated client.
 #[derive(Debug)]
-pub(crate) enum Response {
+pub(crate) enum SimResponse {
     Metadata(Arc<MetadataImage>),
-    Produce(Result<Produced, ProduceError>),
-    Fetch(Result<FetchReply<Vec<StoredBatch>>, ErrorCode>),
-    Latest(Result<(Offset, LeaderEpoch), ErrorCode>),
+    Produce(Result<ProduceResult, ProduceError>),
+    Fetch(Result<ClientFetchReply<Vec<StoredBatch>>, ErrorCode>),
+    LatestOffset(Result<(Offset, LeaderEpoch), ErrorCode>),
     /// The response to `DeleteRecords`. It is sent whether or not the deletion succeeded.
     RecordsDeleted,
     Group(Box<GroupReply>),
-    Share(Result<Shared, ErrorCode>),
-    Transactional(Box<Result<Told, ErrorCode>>),
-    Schemas(Answer),
+    Share(Result<ShareResponse, ErrorCode>),
+    Transactional(Box<Result<TransactionResponse, ErrorCode>>),
+    Schemas(RegistryResponse),
     /// The response to an administrative request: the error code of the request's first item.
     Admin(ErrorCode),
 }
 
 /// The result of a consumer's fetch for one partition.
-pub(crate) type Fetched = PartitionRead<Vec<StoredBatch>>;
+pub(crate) type FetchedPartition = PartitionRead<Vec<StoredBatch>>;
 
 /// An event that is scheduled in the simulation's event queue.
 #[derive(Debug)]
-pub(crate) enum Event {
+pub(crate) enum SimEvent {
     /// A message arrives at the endpoint `to`.
-    Deliver { from: Place, to: Place, message: Message },
+    Deliver { from: EndpointId, to: EndpointId, message: SimMessage },
     /// A timer of a node fires. It is ignored unless the node still runs the given process incarnation.
-    Node { node: u16, life: u32, due: Due },
+    Node { node: u16, incarnation: u32, timer: NodeTimer },
     /// A client's timer fires.
     Client { client: u16, alarm: u64 },
     /// The fault with this index in the run's fault plan is injected. Numbers near `u32::MAX` instead restart a
     /// node that went down on its own.
     Fault(u32),
     /// The oracles check the backups in the object store.
-    LookAtBackups,
+    CheckBackups,
     /// The mirror, its source cluster and its clients each execute one step.
     Mirror,
 }
 
 /// A timer inside a simulated node: a deadline, or the completion of a delayed operation.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Due {
+pub(crate) enum NodeTimer {
     /// A timer of the cell of one partition.
-    Cell(TopicPartition, CellDue),
+    Cell(TopicPartition, CellTimer),
     /// A deadline of the quorum state machine has expired.
     Quorum,
     /// A flush of the metadata log has completed. `through` and `truncations` are the log's end offset and
     /// truncation count when the flush started.
-    QuorumFlushed { through: Offset, cuts: u32 },
+    QuorumFlushed { through: Offset, truncations: u32 },
     /// A quorum vote has been synced to disk.
     VoteStored(VoteRecord),
     /// A deadline of the broker's lifecycle, or of the controller's broker sessions, has expired.
     Broker,
     /// The broker epoch of a registration has been synced to disk.
-    Remembered(BrokerEpoch),
+    RegistrationPersisted(BrokerEpoch),
     /// A deadline of the fetcher that replicates from this leader has expired.
     Fetcher(BrokerId),
     /// A deadline of this follower's replication session has expired.
@@ -251,17 +251,17 @@ pub(crate) enum Due {
     /// The maximum wait time of the share fetch with this id has expired.
     ShareFetch(u64),
     /// The request to the share coordinator with this correlation id has timed out.
-    ShareAnswer(u64),
+    ShareStateTimeout(u64),
     /// The background task that prepares this schema registry change has finished, so the change can be
     /// proposed.
     SchemaProposal(u64),
     /// A timer of the node's tiered storage.
-    Tier(TierDue),
+    Tier(TieringTimer),
 }
 
 /// A timer of a partition's cell: a deadline, or the completion of a delayed disk operation.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum CellDue {
+pub(crate) enum CellTimer {
     /// A deadline of the cell's state machines has expired.
     Deadline,
     /// A flush of the partition's log has completed. `through` and `truncations` are the log's end offset and
@@ -270,7 +270,7 @@ pub(crate) enum CellDue {
     /// A delayed append has completed.
     Appended { cell_number: u64 },
     /// A coordinator has finished reading its log.
-    Loaded(Reading),
+    Loaded(LogLoadId),
     /// The background scrubber has reread the log, and detects any damage in it.
     Scrubbed,
 }

@@ -26,10 +26,10 @@
 //! The other driver runs full nodes on madsim, with their shell and wire protocol: see [`crate`].
 
 mod bucket;
-mod budget;
 mod clients;
 mod coverage;
 mod env;
+mod fault_budget;
 mod faults;
 mod message;
 mod mirror;
@@ -43,10 +43,10 @@ mod trace;
 mod world;
 
 pub use bucket::TierTotals;
-pub use coverage::silence;
-pub use env::{FetchTotals, Totals};
-pub use faults::{Fault, PlannedFault, Profile};
+pub use coverage::exemption_reason;
+pub use env::{FetchTotals, RunTotals};
+pub use faults::{Fault, FaultProfile, PlannedFault};
 pub use network::NetworkFaults;
-pub use oracles::truth::Violation;
-pub use run::{GuardCount, HAS_SWITCHES, Options, RunResult, Verdict, run};
-pub use shrink::{Shrunk, shrink};
+pub use oracles::ground_truth::Violation;
+pub use run::{GuardCount, HAS_SWITCHES, RunOptions, RunResult, RunVerdict, run};
+pub use shrink::{ShrinkResult, shrink};

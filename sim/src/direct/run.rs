@@ -1,37 +1,37 @@
 //! The entry point of the direct driver: builds the simulated cluster for a scenario, runs it, and returns the
 //! result.
 
-use super::bucket::{ARCHIVE, StorePlan};
-use super::clients::Client;
-use super::clients::archivist::{Archivist, tiering_on};
-use super::clients::consumer::Consumer;
-use super::clients::contact::Contact;
-use super::clients::member::{Member, OFFSETS_TOPIC};
-use super::clients::migrant::Carrier;
-use super::clients::operator::{Operator, create};
-use super::clients::producer::{Kind, Producer};
-use super::clients::registrant::Registrant;
-use super::clients::reshape::Reshaper;
-use super::clients::sharer::Sharer;
-use super::clients::transactor::Transactor;
-use super::env::{Env, Totals};
+use super::bucket::{ARCHIVE_TOPIC, StorePlan};
+use super::clients::SimClient;
+use super::clients::consumer::SimConsumer;
+use super::clients::context::ClientContext;
+use super::clients::group_workload::GroupWorkloadClient;
+use super::clients::member::{ClassicGroupMember, OFFSETS_TOPIC};
+use super::clients::operator::{ClusterOperator, create_topic};
+use super::clients::producer::{ProducerMode, SimProducer};
+use super::clients::registry::RegistryWorkloadClient;
+use super::clients::reshape::ReshapePlanner;
+use super::clients::share_member::ShareGroupMember;
+use super::clients::tiering_operator::{TieringOperator, draw_tiering_settings};
+use super::clients::transactional::TransactionClient;
+use super::env::{RunTotals, SimEnv};
 use super::faults::FaultPlan;
-use super::mirror::Mirroring;
-use super::network::{Network, Place};
+use super::mirror::MirrorSimulation;
+use super::network::{EndpointId, SimNetwork};
 use super::node::Node;
 use super::node::config::NodeConfig;
 use super::node::sharing::SHARE_STATE_TOPIC;
+use super::oracles::ground_truth::{GroundTruth, Violation};
 use super::oracles::liveness;
-use super::oracles::truth::{Truth, Violation};
 use super::queue::{MICRO, SECOND};
 use super::trace::Trace;
-use super::world::World;
-use crate::shared::migrants;
+use super::world::SimWorld;
+use crate::shared::group_members;
 use crate::shared::rng::Rng;
-use crate::shared::scenario::{Reshape, Scenario, ScenarioError};
+use crate::shared::scenario::{ReconfigurationKind, Scenario, ScenarioError};
 use crate::shared::schemas;
-use crate::shared::transactions::{ACTORS, Actor, PARTITIONS, PAYMENTS, RECEIPTS};
-use highwater_core::config::ShareBegin;
+use crate::shared::transactions::{ACTOR_COUNT, PARTITIONS, PAYMENTS, RECEIPTS, TransactionActor};
+use highwater_core::config::ShareOffsetReset;
 use highwater_core::coordinator::internal_topics::TRANSACTIONS_TOPIC;
 use highwater_core::replica::Acks;
 use serde::Serialize;
@@ -39,33 +39,33 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 /// The name of the topic that the workload's producers write to and its consumers read.
-pub(crate) const TOPIC: &str = "orders";
+pub(crate) const MAIN_TOPIC: &str = "orders";
 
 /// The name of a topic whose records may be lost: it has `min.insync.replicas=1`, and the operator triggers
 /// unclean elections for it.
-pub(crate) const EXPENDABLE: &str = "expendable";
+pub(crate) const EXPENDABLE_TOPIC: &str = "expendable";
 
 /// Mixed into the seed to give thread preemptions a separate random stream, so that they do not change the
 /// other random choices of a seed.
-const PREEMPTION: u64 = 0x5052_4545_4d50_0000;
+const PREEMPTION_RNG_STREAM: u64 = 0x5052_4545_4d50_0000;
 /// Mixed into the seed to give the slow transactional clients (payers) a separate random stream.
-const DAWDLERS: u64 = 0x4441_5744_4c45_5253;
+const SLOW_PAYERS_RNG_STREAM: u64 = 0x4441_5744_4c45_5253;
 /// Mixed into the seed to give the choice of the share group's offset reset policy a separate random stream.
-const SHARE_BEGINS: u64 = 0x5348_4152_4500_0000;
+const SHARE_RESET_RNG_STREAM: u64 = 0x5348_4152_4500_0000;
 
 /// The number of additional clients in a run with an object store.
 const STORE_CLIENTS: usize = 2;
 
 /// Options that control how a run is checked and recorded.
 #[derive(Clone, Copy, Debug)]
-pub struct Options {
+pub struct RunOptions {
     /// Whether the oracles check the run.
     pub is_checking: bool,
     /// Whether the run's key events are recorded as text.
     pub is_recording: bool,
 }
 
-impl Default for Options {
+impl Default for RunOptions {
     fn default() -> Self {
         Self { is_checking: true, is_recording: false }
     }
@@ -74,7 +74,7 @@ impl Default for Options {
 /// The classification of a run's result: success, or the kind of failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Verdict {
+pub enum RunVerdict {
     /// No oracle reported a violation, and no assertion failed.
     Ok,
     /// An oracle reported a safety violation.
@@ -93,15 +93,15 @@ pub struct RunResult {
     /// The hash of all events of the run, with which oracle O42 checks determinism.
     pub trace_hash: u64,
     /// Whether the run succeeded, or how it failed.
-    pub verdict: Verdict,
+    pub verdict: RunVerdict,
     /// The violation or failed assertion that ended the run, or `None` if the run succeeded.
     pub violation: Option<Violation>,
     /// The counters of the run's activity.
-    pub totals: Totals,
+    pub totals: RunTotals,
     /// The simulated duration of the run, in nanoseconds.
     pub simulated_ns: u64,
     /// The run's key events, one line each. Empty unless the run was recorded.
-    pub story: Vec<String>,
+    pub key_events: Vec<String>,
     /// The run's scenario with all generated faults written out, so that it can be saved or shrunk.
     pub scenario: Scenario,
     /// How often each guard accepted and rejected. Empty unless the build has guard switches.
@@ -125,12 +125,12 @@ pub const HAS_SWITCHES: bool = cfg!(sim);
 ///
 /// # Errors
 /// Fails if the scenario removes a guard that does not exist, or that this build cannot disable.
-pub fn run(scenario: &Scenario, options: Options) -> Result<RunResult, ScenarioError> {
+pub fn run(scenario: &Scenario, options: RunOptions) -> Result<RunResult, ScenarioError> {
     begin_guards(scenario)?;
     let mut rng = Rng::new(scenario.seed);
-    let mut world = build(scenario, options, &mut rng);
-    let ended = catch_unwind(AssertUnwindSafe(|| {
-        world.begin();
+    let mut world = build_world(scenario, options, &mut rng);
+    let result = catch_unwind(AssertUnwindSafe(|| {
+        world.start();
         let faults_end = scenario.seconds * SECOND;
         // Only the oracles can detect that the cluster has recovered. Without them the run would idle until its
         // time limit, which would inflate the measured simulation speed.
@@ -139,23 +139,23 @@ pub fn run(scenario: &Scenario, options: Options) -> Result<RunResult, ScenarioE
             liveness::run(&mut world, faults_end);
         }
     }));
-    let crashed = ended.err().map(|payload| {
+    let panic_message = result.err().map(|payload| {
         let text = payload.downcast_ref::<String>().cloned();
         text.or_else(|| payload.downcast_ref::<&str>().map(|text| (*text).to_owned())).unwrap_or_default()
     });
-    Ok(outcome(scenario, world, crashed))
+    Ok(build_result(scenario, world, panic_message))
 }
 
-fn outcome(scenario: &Scenario, world: World, crashed: Option<String>) -> RunResult {
-    let violation = match crashed {
-        Some(what) => Some(Violation { oracle: "assertion", what }),
-        None => world.env.truth.violation().cloned(),
+fn build_result(scenario: &Scenario, world: SimWorld, panic_message: Option<String>) -> RunResult {
+    let violation = match panic_message {
+        Some(message) => Some(Violation { oracle: "assertion", description: message }),
+        None => world.env.ground_truth.violation().cloned(),
     };
     let verdict = match &violation {
-        None => Verdict::Ok,
-        Some(violation) if violation.oracle == "assertion" => Verdict::Crash,
-        Some(violation) if violation.oracle.starts_with('L') => Verdict::Liveness,
-        Some(_) => Verdict::Safety,
+        None => RunVerdict::Ok,
+        Some(violation) if violation.oracle == "assertion" => RunVerdict::Crash,
+        Some(violation) if violation.oracle.starts_with('L') => RunVerdict::Liveness,
+        Some(_) => RunVerdict::Safety,
     };
     let planned = Scenario {
         faults: Some(world.plan.faults.clone()),
@@ -169,13 +169,13 @@ fn outcome(scenario: &Scenario, world: World, crashed: Option<String>) -> RunRes
         trace_hash: world.env.trace.hash(),
         verdict,
         violation,
-        totals: Totals {
-            transactions: world.env.truth.transactions.committed(),
-            schemas: world.env.truth.schemas.registrations,
+        totals: RunTotals {
+            transactions: world.env.ground_truth.transactions.committed_count(),
+            schemas: world.env.ground_truth.schemas.registrations,
             ..world.env.totals
         },
         simulated_ns: world.env.now,
-        story: world.env.trace.into_lines(),
+        key_events: world.env.trace.into_lines(),
         scenario: planned,
         guards: count_guards(),
     }
@@ -183,15 +183,15 @@ fn outcome(scenario: &Scenario, world: World, crashed: Option<String>) -> RunRes
 
 #[cfg(sim)]
 fn begin_guards(scenario: &Scenario) -> Result<(), ScenarioError> {
-    highwater_core::guard::run::begin(scenario.removed_guard()?);
+    highwater_core::guard::run::start(scenario.guard_to_disable()?);
     Ok(())
 }
 
 #[cfg(not(sim))]
 fn begin_guards(scenario: &Scenario) -> Result<(), ScenarioError> {
-    match scenario.removed_guard()? {
+    match scenario.guard_to_disable()? {
         None => Ok(()),
-        Some(guard) => Err(ScenarioError::no_switches(guard.name())),
+        Some(guard) => Err(ScenarioError::guards_not_switchable(guard.name())),
     }
 }
 
@@ -212,156 +212,177 @@ const fn count_guards() -> Vec<GuardCount> {
 
 /// Makes all random choices that the scenario leaves open, and assembles the nodes, clients and fault plan of
 /// the run.
-fn build(scenario: &Scenario, options: Options, rng: &mut Rng) -> World {
+fn build_world(scenario: &Scenario, options: RunOptions, rng: &mut Rng) -> SimWorld {
     let workload = scenario.clients();
-    let mut store = StorePlan::of(scenario);
-    let mut truth = Truth::new(options.is_checking);
-    let mut migrants = Vec::new();
-    if scenario.migrates {
-        migrants = migrants::Actor::all(&mut Rng::new(scenario.seed ^ migrants::DRAWS), &mut truth.migrants);
+    let mut store = StorePlan::for_scenario(scenario);
+    let mut ground_truth = GroundTruth::new(options.is_checking);
+    let mut group_members = Vec::new();
+    if scenario.has_group_members {
+        group_members = group_members::GroupActor::create_all(
+            &mut Rng::new(scenario.seed ^ group_members::RNG_SALT),
+            &mut ground_truth.memberships,
+        );
     }
-    let mut dawdlers = Vec::new();
-    if scenario.transacts && scenario.varies {
-        dawdlers = Actor::dawdlers(&mut Rng::new(scenario.seed ^ DAWDLERS), &mut truth.transactions);
+    let mut slow_payers = Vec::new();
+    if scenario.has_transactions && scenario.has_random_settings {
+        slow_payers = TransactionActor::slow_payers(
+            &mut Rng::new(scenario.seed ^ SLOW_PAYERS_RNG_STREAM),
+            &mut ground_truth.transactions,
+        );
     }
-    let mut schemas_rng = Rng::new(scenario.seed ^ schemas::DRAWS);
-    let mut registrants = Vec::new();
+    let mut schemas_rng = Rng::new(scenario.seed ^ schemas::RNG_SALT);
+    let mut registry_clients = Vec::new();
     if scenario.has_schemas {
-        registrants = schemas::Actor::all(&mut schemas_rng, &mut truth.schemas);
+        registry_clients = schemas::RegistryActor::create_all(&mut schemas_rng, &mut ground_truth.schemas);
     }
-    let first_sharer = 1
+    let first_share_member = 1
         + workload.idempotent_producers
         + workload.plain_producers
         + workload.consumers
         + workload.groups * workload.members;
-    let client_count = first_sharer
-        + workload.sharers
-        + migrants.len()
-        + dawdlers.len()
-        + registrants.len()
-        + if scenario.transacts { ACTORS } else { 0 }
+    let client_count = first_share_member
+        + workload.share_members
+        + group_members.len()
+        + slow_payers.len()
+        + registry_clients.len()
+        + if scenario.has_transactions { ACTOR_COUNT } else { 0 }
         + if store.is_some() { STORE_CLIENTS } else { 0 };
     let is_durable_drawn = rng.happens(300);
     let is_durable = scenario.durable.unwrap_or(is_durable_drawn);
-    let sharers = first_sharer..first_sharer + workload.sharers;
-    let of_store = store.as_mut().map(|store| store.episodes(scenario, sharers)).unwrap_or_default();
-    let plan = FaultPlan::of(scenario, client_count, of_store, rng.fork());
-    let places = scenario.nodes + client_count;
-    let network = Network::new(rng.fork(), scenario.nodes, places, plan.network);
+    let share_members = first_share_member..first_share_member + workload.share_members;
+    let from_store =
+        store.as_mut().map(|store| store.draw_faults(scenario, share_members)).unwrap_or_default();
+    let plan = FaultPlan::for_scenario(scenario, client_count, from_store, rng.fork());
+    let endpoints = scenario.nodes + client_count;
+    let network = SimNetwork::new(rng.fork(), scenario.nodes, endpoints, plan.network);
     let trace = Trace::new(options.is_recording);
-    if Rng::new(scenario.seed ^ SHARE_BEGINS).happens(500) {
-        truth.begins.with = ShareBegin::Latest;
+    if Rng::new(scenario.seed ^ SHARE_RESET_RNG_STREAM).happens(500) {
+        ground_truth.share_starts.offset_reset = ShareOffsetReset::Latest;
     }
-    let preemption_rng = Rng::new(scenario.seed ^ PREEMPTION);
-    let mut env = Env::new(network, trace, truth, scenario.nodes, rng.fork(), preemption_rng);
-    let of_store = store.as_mut().map(StorePlan::settings).unwrap_or_default();
-    let config = Arc::new(NodeConfig::of(scenario, is_durable, &of_store, rng));
-    env.truth.migrants.restricts_migration = config.restricts_migration();
+    let preemption_rng = Rng::new(scenario.seed ^ PREEMPTION_RNG_STREAM);
+    let mut env = SimEnv::new(network, trace, ground_truth, scenario.nodes, rng.fork(), preemption_rng);
+    let from_store = store.as_mut().map(StorePlan::draw_settings).unwrap_or_default();
+    let config = Arc::new(NodeConfig::generate(scenario, is_durable, &from_store, rng));
+    env.ground_truth.memberships.is_migration_restricted = config.restricts_migration();
     let nodes = (0..scenario.nodes).map(|index| Node::new(index, config.clone())).collect();
-    let mut clients = clients(scenario, store.as_mut(), migrants, dawdlers, rng);
-    for actor in registrants {
-        let place = Place::try_from(scenario.nodes + clients.len()).expect("a run has few clients");
-        let contact = Contact::new(place, scenario.nodes, schemas_rng.fork());
-        clients.push(Client::Registrant(Registrant::new(contact, actor)));
+    let mut clients = build_clients(scenario, store.as_mut(), group_members, slow_payers, rng);
+    for actor in registry_clients {
+        let endpoint = EndpointId::try_from(scenario.nodes + clients.len()).expect("a run has few clients");
+        let context = ClientContext::new(endpoint, scenario.nodes, schemas_rng.fork());
+        clients.push(SimClient::Registry(RegistryWorkloadClient::new(context, actor)));
     }
     if let Some(mut store) = store {
-        add_clients_of_store(&mut clients, scenario, &mut store.rng);
+        add_tiering_clients(&mut clients, scenario, &mut store.rng);
         env.bucket = Some(store.into_bucket(scenario.profile));
     }
     assert_eq!(clients.len(), client_count, "every client has an endpoint");
-    let mut world = World::new(env, nodes, clients, plan);
+    let mut world = SimWorld::new(env, nodes, clients, plan);
     if scenario.has_mirror {
-        world.mirror = Some(Mirroring::new(scenario.seed, scenario.nodes, scenario.seconds * SECOND));
+        world.mirror = Some(MirrorSimulation::new(scenario.seed, scenario.nodes, scenario.seconds * SECOND));
     }
     world
 }
 
 /// Adds the clients of a run with an object store: an operator for the tiered topics, and a producer for the
 /// archive topic.
-fn add_clients_of_store(clients: &mut Vec<Client>, scenario: &Scenario, rng: &mut Rng) {
+fn add_tiering_clients(clients: &mut Vec<SimClient>, scenario: &Scenario, rng: &mut Rng) {
     let nodes = scenario.nodes;
-    let place = Place::try_from(nodes + clients.len()).expect("a run has few clients");
-    let kind = Kind { is_idempotent: true, acks: Acks::All };
-    let pace = scenario.clients().pace_us * MICRO;
-    let producer =
-        Producer::new(Contact::new(place, nodes, rng.fork()), kind, vec![ARCHIVE.to_owned()], pace);
-    let archivist = Archivist::new(Contact::new(place + 1, nodes, rng.fork()), nodes);
-    let added: [Client; STORE_CLIENTS] = [Client::Producer(producer), Client::Archivist(archivist)];
+    let endpoint = EndpointId::try_from(nodes + clients.len()).expect("a run has few clients");
+    let kind = ProducerMode { is_idempotent: true, acks: Acks::All };
+    let pace = scenario.clients().batch_interval_us * MICRO;
+    let producer = SimProducer::new(
+        ClientContext::new(endpoint, nodes, rng.fork()),
+        kind,
+        vec![ARCHIVE_TOPIC.to_owned()],
+        pace,
+    );
+    let tiering_operator = TieringOperator::new(ClientContext::new(endpoint + 1, nodes, rng.fork()), nodes);
+    let added: [SimClient; STORE_CLIENTS] =
+        [SimClient::Producer(producer), SimClient::TieringOperator(tiering_operator)];
     clients.extend(added);
 }
 
-fn clients(
+fn build_clients(
     scenario: &Scenario,
     mut store: Option<&mut StorePlan>,
-    migrants: Vec<migrants::Actor>,
-    dawdlers: Vec<Actor>,
+    group_members: Vec<group_members::GroupActor>,
+    slow_payers: Vec<TransactionActor>,
     rng: &mut Rng,
-) -> Vec<Client> {
+) -> Vec<SimClient> {
     let workload = scenario.clients();
     let nodes = scenario.nodes;
-    let mut clients: Vec<Client> = Vec::new();
-    let mut contact = |clients: &Vec<Client>| {
-        let place = Place::try_from(nodes + clients.len()).expect("a run has few clients");
-        Contact::new(place, nodes, rng.fork())
+    let mut clients: Vec<SimClient> = Vec::new();
+    let mut context = |clients: &Vec<SimClient>| {
+        let endpoint = EndpointId::try_from(nodes + clients.len()).expect("a run has few clients");
+        ClientContext::new(endpoint, nodes, rng.fork())
     };
-    let factor = scenario.replication_factor;
+    let replication_factor = scenario.replication_factor;
     let has_store = store.is_some();
-    let reshape = store.as_mut().map_or_else(|| scenario.reshape.clone(), |store| store.reshape(scenario));
+    let reshape = store
+        .as_mut()
+        .map_or_else(|| scenario.reconfigurations.clone(), |store| store.draw_reshapes(scenario));
     // In a run with a store, most topics are tiered from the start. The tiering operator may enable tiering for
     // the others later.
     let mut tiering = || {
         let Some(store) = &mut store else { return Vec::new() };
-        if store.rng.happens(800) { tiering_on(&mut store.rng) } else { Vec::new() }
+        if store.rng.happens(800) { draw_tiering_settings(&mut store.rng) } else { Vec::new() }
     };
     let mut setup = vec![
-        create(TOPIC, scenario.partitions, factor, &tiering()),
-        create(OFFSETS_TOPIC, 1 + i32::from(workload.groups > 1), factor, &[]),
+        create_topic(MAIN_TOPIC, scenario.partitions, replication_factor, &tiering()),
+        create_topic(OFFSETS_TOPIC, 1 + i32::from(workload.groups > 1), replication_factor, &[]),
     ];
-    setup.extend((workload.sharers > 0).then(|| create(SHARE_STATE_TOPIC, 2, factor, &[])));
-    if scenario.transacts {
-        setup.push(create(TRANSACTIONS_TOPIC, PARTITIONS, factor, &[]));
-        setup.extend([PAYMENTS, RECEIPTS].map(|topic| create(topic, PARTITIONS, factor, &tiering())));
+    setup.extend(
+        (workload.share_members > 0).then(|| create_topic(SHARE_STATE_TOPIC, 2, replication_factor, &[])),
+    );
+    if scenario.has_transactions {
+        setup.push(create_topic(TRANSACTIONS_TOPIC, PARTITIONS, replication_factor, &[]));
+        setup.extend(
+            [PAYMENTS, RECEIPTS].map(|topic| create_topic(topic, PARTITIONS, replication_factor, &tiering())),
+        );
     }
-    let is_unclean = reshape.contains(&Reshape::Unclean);
+    let is_unclean = reshape.contains(&ReconfigurationKind::Unclean);
     if is_unclean {
         let mut settings = tiering();
         settings.push(("min.insync.replicas", "1"));
-        setup.push(create(EXPENDABLE, 1, 2, &settings));
+        setup.push(create_topic(EXPENDABLE_TOPIC, 1, 2, &settings));
     }
-    let reshaper = Reshaper::new(reshape, workload.partitions_permille, nodes);
+    let reshaper = ReshapePlanner::new(reshape, workload.partitions_permille, nodes);
     let (churn, moves) = (workload.churn_permille, workload.leader_moves_permille);
-    let operator = Operator::new(contact(&clients), setup, churn, moves, reshaper);
-    clients.push(Client::Operator(operator));
-    let topics = vec![TOPIC.to_owned()];
-    let mut written = topics.clone();
-    written.extend(is_unclean.then(|| EXPENDABLE.to_owned()));
-    let pace = workload.pace_us * MICRO;
+    let operator = ClusterOperator::new(context(&clients), setup, churn, moves, reshaper);
+    clients.push(SimClient::Operator(operator));
+    let topics = vec![MAIN_TOPIC.to_owned()];
+    let mut producer_topics = topics.clone();
+    producer_topics.extend(is_unclean.then(|| EXPENDABLE_TOPIC.to_owned()));
+    let pace = workload.batch_interval_us * MICRO;
     for number in 0..workload.idempotent_producers + workload.plain_producers {
-        let kind = Kind { is_idempotent: number < workload.idempotent_producers, acks: Acks::All };
-        let producer = Producer::new(contact(&clients), kind, written.clone(), pace);
-        clients.push(Client::Producer(producer));
+        let kind = ProducerMode { is_idempotent: number < workload.idempotent_producers, acks: Acks::All };
+        let producer = SimProducer::new(context(&clients), kind, producer_topics.clone(), pace);
+        clients.push(SimClient::Producer(producer));
     }
     for _ in 0..workload.consumers {
-        let consumer = Consumer::new(contact(&clients), topics.clone(), has_store);
-        clients.push(Client::Consumer(consumer));
+        let consumer = SimConsumer::new(context(&clients), topics.clone(), has_store);
+        clients.push(SimClient::Consumer(consumer));
     }
     for group in 0..workload.groups {
         for _ in 0..workload.members {
-            let member = Member::new(contact(&clients), format!("group-{group}"), TOPIC.to_owned());
-            clients.push(Client::Member(member));
+            let member =
+                ClassicGroupMember::new(context(&clients), format!("group-{group}"), MAIN_TOPIC.to_owned());
+            clients.push(SimClient::Member(member));
         }
     }
-    for _ in 0..workload.sharers {
-        clients.push(Client::Sharer(Sharer::new(contact(&clients))));
+    for _ in 0..workload.share_members {
+        clients.push(SimClient::ShareMember(ShareGroupMember::new(context(&clients))));
     }
-    for actor in Actor::all(&mut Rng::new(!scenario.seed)).into_iter().filter(|_| scenario.transacts) {
-        clients.push(Client::Transactor(Transactor::new(contact(&clients), actor)));
+    for actor in
+        TransactionActor::all(&mut Rng::new(!scenario.seed)).into_iter().filter(|_| scenario.has_transactions)
+    {
+        clients.push(SimClient::Transactional(TransactionClient::new(context(&clients), actor)));
     }
-    for actor in dawdlers {
-        clients.push(Client::Transactor(Transactor::new(contact(&clients), actor)));
+    for actor in slow_payers {
+        clients.push(SimClient::Transactional(TransactionClient::new(context(&clients), actor)));
     }
-    for actor in migrants {
-        clients.push(Client::Migrant(Carrier::new(contact(&clients), actor)));
+    for actor in group_members {
+        clients.push(SimClient::GroupWorkload(GroupWorkloadClient::new(context(&clients), actor)));
     }
     clients
 }

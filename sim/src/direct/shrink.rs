@@ -2,13 +2,13 @@
 //! still reports a violation.
 
 use super::network::NetworkFaults;
-use super::run::{Options, RunResult, run};
+use super::run::{RunOptions, RunResult, run};
 use crate::shared::scenario::{Scenario, ScenarioError, Workload};
 use crate::shared::tier::StoreFaults;
 
 /// The result of shrinking a failing scenario.
 #[derive(Clone, Debug)]
-pub struct Shrunk {
+pub struct ShrinkResult {
     /// The smallest scenario found that still fails.
     pub scenario: Scenario,
     /// The number of runs that shrinking used.
@@ -24,31 +24,36 @@ pub fn shrink(
     failed: &RunResult,
     runs_max: usize,
     mut progress: impl FnMut(&Scenario, usize),
-) -> Result<Shrunk, ScenarioError> {
+) -> Result<ShrinkResult, ScenarioError> {
     let Some(violation) = &failed.violation else {
-        return Ok(Shrunk { scenario: failed.scenario.clone(), runs: 0 });
+        return Ok(ShrinkResult { scenario: failed.scenario.clone(), runs: 0 });
     };
-    let mut shrinker =
-        Shrinker { oracle: violation.oracle, best: failed.scenario.clone(), runs: 0, runs_max, error: None };
+    let mut shrinker = ScenarioShrinker {
+        oracle: violation.oracle,
+        best: failed.scenario.clone(),
+        runs: 0,
+        runs_max,
+        error: None,
+    };
     loop {
         let before = shrinker.best.clone();
         shrinker.shorten();
         shrinker.drop_faults();
-        shrinker.calm_network();
-        shrinker.calm_store();
-        shrinker.send_clients_home();
+        shrinker.remove_network_faults();
+        shrinker.remove_store_faults();
+        shrinker.remove_clients();
         progress(&shrinker.best, shrinker.runs);
-        if shrinker.best == before || shrinker.is_spent() {
+        if shrinker.best == before || shrinker.should_stop() {
             break;
         }
     }
     match shrinker.error {
         Some(error) => Err(error),
-        None => Ok(Shrunk { scenario: shrinker.best, runs: shrinker.runs }),
+        None => Ok(ShrinkResult { scenario: shrinker.best, runs: shrinker.runs }),
     }
 }
 
-struct Shrinker {
+struct ScenarioShrinker {
     oracle: &'static str,
     best: Scenario,
     runs: usize,
@@ -56,19 +61,19 @@ struct Shrinker {
     error: Option<ScenarioError>,
 }
 
-impl Shrinker {
-    const fn is_spent(&self) -> bool {
+impl ScenarioShrinker {
+    const fn should_stop(&self) -> bool {
         self.runs >= self.runs_max || self.error.is_some()
     }
 
     /// Runs `candidate`, and adopts it as the smallest scenario if the same oracle reports a violation. Returns
     /// whether it was adopted.
-    fn try_out(&mut self, candidate: Scenario) -> bool {
-        if self.is_spent() || candidate == self.best {
+    fn try_candidate(&mut self, candidate: Scenario) -> bool {
+        if self.should_stop() || candidate == self.best {
             return false;
         }
         self.runs += 1;
-        match run(&candidate, Options::default()) {
+        match run(&candidate, RunOptions::default()) {
             Ok(outcome) => {
                 let fails = outcome.violation.is_some_and(|violation| violation.oracle == self.oracle);
                 if fails {
@@ -92,7 +97,7 @@ impl Shrinker {
             if let Some(faults) = &mut candidate.faults {
                 faults.retain(|planned| planned.at_ms < seconds * 1000);
             }
-            if !self.try_out(candidate) {
+            if !self.try_candidate(candidate) {
                 step /= 2;
             }
         }
@@ -102,13 +107,13 @@ impl Shrinker {
     /// single faults.
     fn drop_faults(&mut self) {
         let mut size = self.best.faults.as_ref().map_or(0, Vec::len).div_ceil(2);
-        while size > 0 && !self.is_spent() {
+        while size > 0 && !self.should_stop() {
             let mut from = 0;
             while let Some(faults) = self.best.faults.clone().filter(|faults| from < faults.len()) {
                 let mut fewer = faults;
                 fewer.drain(from..(from + size).min(fewer.len()));
                 let candidate = Scenario { faults: Some(fewer), ..self.best.clone() };
-                if !self.try_out(candidate) {
+                if !self.try_candidate(candidate) {
                     from += size;
                 }
             }
@@ -117,53 +122,53 @@ impl Shrinker {
     }
 
     /// Tries to set each of the network's background fault rates to zero, one at a time.
-    fn calm_network(&mut self) {
-        type Field = fn(&mut NetworkFaults) -> &mut u32;
-        let fields: [Field; 4] = [
+    fn remove_network_faults(&mut self) {
+        type RateAccessor = fn(&mut NetworkFaults) -> &mut u32;
+        let fields: [RateAccessor; 4] = [
             |network| &mut network.drop_permille,
             |network| &mut network.duplicate_permille,
             |network| &mut network.tail_permille,
-            |network| &mut network.lost_answer_permille,
+            |network| &mut network.lost_response_permille,
         ];
         for field in fields {
             let mut network = self.best.network.unwrap_or_default();
             *field(&mut network) = 0;
-            self.try_out(Scenario { network: Some(network), ..self.best.clone() });
+            self.try_candidate(Scenario { network: Some(network), ..self.best.clone() });
         }
     }
 
     /// Tries to disable the random faults of individual object store requests.
-    fn calm_store(&mut self) {
+    fn remove_store_faults(&mut self) {
         let store = self.best.store.map(|_| StoreFaults::default());
-        self.try_out(Scenario { store, ..self.best.clone() });
+        self.try_candidate(Scenario { store, ..self.best.clone() });
     }
 
     /// Tries to reduce the workload, one kind at a time: topic churn, groups, consumers, producers and
     /// partitions.
-    fn send_clients_home(&mut self) {
-        type Change = fn(&mut Scenario);
-        let changes: [Change; 6] = [
-            |scenario| clients(scenario).churn_permille = 0,
-            |scenario| one_less(&mut clients(scenario).groups),
-            |scenario| one_less(&mut clients(scenario).consumers),
-            |scenario| one_less(&mut clients(scenario).plain_producers),
-            |scenario| one_less(&mut clients(scenario).idempotent_producers),
+    fn remove_clients(&mut self) {
+        type Reduction = fn(&mut Scenario);
+        let reductions: [Reduction; 6] = [
+            |scenario| workload_mut(scenario).churn_permille = 0,
+            |scenario| decrement(&mut workload_mut(scenario).groups),
+            |scenario| decrement(&mut workload_mut(scenario).consumers),
+            |scenario| decrement(&mut workload_mut(scenario).plain_producers),
+            |scenario| decrement(&mut workload_mut(scenario).idempotent_producers),
             |scenario| scenario.partitions = (scenario.partitions - 1).max(1),
         ];
-        for change in changes {
+        for reduce in reductions {
             let mut candidate = self.best.clone();
-            change(&mut candidate);
-            while self.try_out(candidate.clone()) {
-                change(&mut candidate);
+            reduce(&mut candidate);
+            while self.try_candidate(candidate.clone()) {
+                reduce(&mut candidate);
             }
         }
     }
 }
 
-fn clients(scenario: &mut Scenario) -> &mut Workload {
+fn workload_mut(scenario: &mut Scenario) -> &mut Workload {
     scenario.workload.get_or_insert_default()
 }
 
-const fn one_less(count: &mut usize) {
+const fn decrement(count: &mut usize) {
     *count = count.saturating_sub(1);
 }

@@ -1,7 +1,7 @@
 //! The trace of a run: a hash of all events (O42), and the key events as text when the run is replayed for a
 //! report.
 
-use super::queue::{SECOND, Time};
+use super::queue::{SECOND, SimTime};
 use std::fmt::{Display, Write};
 
 /// The hash of a run's events and, if recording is enabled, its key events as lines of text.
@@ -22,16 +22,16 @@ impl Trace {
     }
 
     /// Mixes an event, encoded as two integers, into the trace hash.
-    pub(crate) fn mix(&mut self, words: [u64; 2]) {
-        for word in words {
-            let mixed = (self.hash ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    pub(crate) fn mix(&mut self, values: [u64; 2]) {
+        for value in values {
+            let mixed = (self.hash ^ value).wrapping_mul(0x9e37_79b9_7f4a_7c15);
             self.hash = mixed ^ (mixed >> 29);
         }
     }
 
     /// Records a line of text about an event that may help to explain a violation. Does nothing unless
     /// recording is enabled.
-    pub(crate) fn tell(&mut self, now: Time, who: impl Display, what: impl Display) {
+    pub(crate) fn record_key_event(&mut self, now: SimTime, actor: impl Display, event: impl Display) {
         if !self.is_recording {
             return;
         }
@@ -39,8 +39,9 @@ impl Trace {
             self.lines.drain(..LINES_MAX);
         }
         let mut line = String::new();
-        let (seconds, rest) = (now / SECOND, now % SECOND / 1000);
-        write!(line, "{seconds:>4}.{rest:06}  {who:<9} {what}").expect("writing to a string cannot fail");
+        let (seconds, micros) = (now / SECOND, now % SECOND / 1000);
+        write!(line, "{seconds:>4}.{micros:06}  {actor:<9} {event}")
+            .expect("writing to a string cannot fail");
         self.lines.push(line);
     }
 

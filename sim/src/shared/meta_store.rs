@@ -1,20 +1,20 @@
 //! An in-memory [`MetaStore`] for simulated nodes, which loses unflushed writes in a crash.
 
 use bytes::Bytes;
+use highwater_broker::maintenance::checkpoints::TIME_KEY;
 use highwater_broker::storage::meta_store::{MetaStore, MetaStoreError, Put};
-use highwater_broker::upkeep::checkpoints::TIME_KEY;
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::{Mutex, MutexGuard};
 
 /// A simulated node's `MetaStore`. Like a disk, the store survives restarts of the node.
 #[derive(Debug, Default)]
 pub struct SimMetaStore {
-    state: Mutex<State>,
+    state: Mutex<MetaStoreContents>,
 }
 
 /// The store's key-value pairs: as reads see them, and as of the last flush.
 #[derive(Debug, Default)]
-struct State {
+struct MetaStoreContents {
     current: SortedMap<Vec<u8>, Vec<u8>>,
     flushed: SortedMap<Vec<u8>, Vec<u8>>,
 }
@@ -28,15 +28,15 @@ impl SimMetaStore {
 
     /// Discards the entire contents, as happens when the real sled database fails to open.
     pub fn wipe(&self) {
-        *self.state() = State::default();
+        *self.state() = MetaStoreContents::default();
     }
 
     /// Whether the store contains the time at which its node last ran.
-    pub fn knows_time(&self) -> bool {
+    pub fn has_last_run_time(&self) -> bool {
         self.state().current.contains_key(TIME_KEY)
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, MetaStoreContents> {
         self.state.lock()
     }
 }
@@ -65,9 +65,9 @@ impl MetaStore for SimMetaStore {
 
     fn scan(&self, prefix: &[u8], count_max: usize) -> Result<Vec<(Bytes, Bytes)>, MetaStoreError> {
         let state = self.state();
-        let from = state.current.range(prefix.to_vec()..);
-        let found = from.take_while(|(key, _)| key.starts_with(prefix)).take(count_max);
-        Ok(found.map(|(k, v)| (Bytes::copy_from_slice(k), Bytes::copy_from_slice(v))).collect())
+        let tail = state.current.range(prefix.to_vec()..);
+        let matching = tail.take_while(|(key, _)| key.starts_with(prefix)).take(count_max);
+        Ok(matching.map(|(k, v)| (Bytes::copy_from_slice(k), Bytes::copy_from_slice(v))).collect())
     }
 }
 
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_crash_forgets_what_was_not_flushed() {
+    fn crash_discards_unflushed_writes() {
         let store = SimMetaStore::default();
         store.put_batch(&[(b"a/1".to_vec(), Some(b"kept".to_vec()))]).unwrap();
         store.flush().unwrap();

@@ -2,11 +2,11 @@
 //! clients, and the oracles in `check`.
 
 pub(crate) mod ageing;
-pub mod census;
 pub mod check;
 pub mod disk;
+pub(crate) mod group_members;
 pub mod meta_store;
-pub(crate) mod migrants;
+pub mod request_coverage;
 pub mod rng;
 pub mod scenario;
 pub(crate) mod schemas;

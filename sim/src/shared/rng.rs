@@ -40,8 +40,8 @@ impl Rng {
     }
 
     /// Returns a random element of `items`, which must not be empty.
-    pub fn pick<'a, T>(&mut self, of: &'a [T]) -> &'a T {
-        &of[self.below(of.len() as u64) as usize]
+    pub fn pick<'a, T>(&mut self, items: &'a [T]) -> &'a T {
+        &items[self.below(items.len() as u64) as usize]
     }
 
     /// Returns 32 random bytes.

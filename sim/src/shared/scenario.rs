@@ -3,7 +3,7 @@
 //! Both drivers read these files: the full-node driver, which runs on madsim, and the direct driver, which runs
 //! only the state machines. A file's `tier` key selects the driver.
 
-use crate::direct::{NetworkFaults, PlannedFault, Profile};
+use crate::direct::{FaultProfile, NetworkFaults, PlannedFault};
 use crate::shared::tier::StoreFaults;
 use highwater_core::guard::Guard;
 use serde::{Deserialize, Serialize};
@@ -27,7 +27,7 @@ pub enum Simulator {
 /// A kind of change that the simulated operator makes to a running cluster's replicas, leaders or voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Reshape {
+pub enum ReconfigurationKind {
     /// Reassigns partitions to other nodes.
     Replicas,
     /// Triggers preferred leader elections.
@@ -47,39 +47,50 @@ pub struct Scenario {
     /// A human-readable description of what the scenario demonstrates.
     pub about: String,
     /// The simulators that run this scenario.
-    pub tier: Vec<Simulator>,
+    #[serde(rename = "tier")]
+    pub simulators: Vec<Simulator>,
     /// The seed for all random choices of the run.
     pub seed: u64,
     /// Whether the cluster of full nodes is generated from the seed, as in a seed sweep. The run then ignores
     /// the scenario's cluster size, duration, workload and faults.
-    pub drawn: bool,
+    #[serde(rename = "drawn")]
+    pub is_generated: bool,
     /// Whether nodes sometimes restart at new addresses, and idle topics are created. Full nodes only.
-    pub roams: bool,
+    #[serde(rename = "roams")]
+    pub has_address_changes: bool,
     /// Whether a share group consumes the first topic. Only valid together with `is_generated`.
-    pub shares: bool,
+    #[serde(rename = "shares")]
+    pub has_share_group: bool,
     /// Whether clients write to a compacted topic. Only valid together with `is_generated`.
-    pub keeps: bool,
+    #[serde(rename = "keeps")]
+    pub has_compacted_topic: bool,
     /// Whether logs are occasionally corrupted on disk. Only valid together with `is_generated`.
-    pub damages: bool,
+    #[serde(rename = "damages")]
+    pub has_log_damage: bool,
     /// Whether clients use transactions. Clusters only.
-    pub transacts: bool,
+    #[serde(rename = "transacts")]
+    pub has_transactions: bool,
     /// Whether full nodes authenticate users and enforce ACLs.
     pub has_acls: bool,
     /// Whether members join and leave consumer, streams and share groups, and groups change their type.
-    pub migrates: bool,
+    #[serde(rename = "migrates")]
+    pub has_group_members: bool,
     /// Whether most seeds include schema registry clients. Clusters only.
     pub has_schemas: bool,
     /// Whether node settings are randomised, some transactions are slow, and producers and consumers may die
     /// permanently. Direct driver only.
-    pub varies: bool,
+    #[serde(rename = "varies")]
+    pub has_random_settings: bool,
     /// Whether wall clocks jump and nodes stay offline for long periods, in addition to the profile's faults.
     /// Clusters only.
-    pub ages: bool,
+    #[serde(rename = "ages")]
+    pub has_ageing_faults: bool,
     /// Whether a client sends the requests that admin tools send. Full nodes only.
     pub has_tools: bool,
     /// Whether several features use one topic together, while an operator alters all topics and restarts their
     /// leaders. Full nodes only.
-    pub mixes: bool,
+    #[serde(rename = "mixes")]
+    pub has_mixed_topic: bool,
     /// Whether producers and consumers die or stall, and the run audits the brokers' deadlines at its end. Full
     /// nodes only.
     pub has_stragglers: bool,
@@ -100,7 +111,8 @@ pub struct Scenario {
     /// driver only.
     pub has_mirror: bool,
     /// The name of the guard to disable, if any. One of the oracles in `expect` must then report a violation.
-    pub removed: Option<String>,
+    #[serde(rename = "removed")]
+    pub disabled_guard: Option<String>,
     /// The codes of the oracles, one of which must report a violation when the scenario's guard is disabled.
     pub expect: Vec<String>,
     /// Whether acks=all waits for a sync to disk. If `None`, the seed decides.
@@ -120,13 +132,14 @@ pub struct Scenario {
     /// drivers.
     pub workload: Option<Workload>,
     /// The kinds of reconfiguration that the simulated operator performs during the run. Clusters only.
-    pub reshape: Vec<Reshape>,
+    #[serde(rename = "reshape")]
+    pub reconfigurations: Vec<ReconfigurationKind>,
     /// The network's fault rates, which apply throughout the run. If `None`, the seed decides.
     pub network: Option<NetworkFaults>,
     /// The fault rates of requests to the object store. If set, every seed uses a store. Direct driver only.
     pub store: Option<StoreFaults>,
     /// Selects the kinds of faults that the run generates.
-    pub profile: Profile,
+    pub profile: FaultProfile,
     /// An explicit schedule of faults. If `None`, the faults are generated from `profile`.
     pub faults: Option<Vec<PlannedFault>>,
 }
@@ -140,7 +153,8 @@ pub struct Workload {
     /// The number of non-idempotent producers, which use acks=all.
     pub plain_producers: usize,
     /// The interval at which each producer starts a new batch, in microseconds.
-    pub pace_us: u64,
+    #[serde(rename = "pace_us")]
+    pub batch_interval_us: u64,
     /// The number of standalone consumers that read all records.
     pub consumers: usize,
     /// The number of consumer groups.
@@ -149,7 +163,8 @@ pub struct Workload {
     pub members: usize,
     /// The number of share group members. Direct driver only: full nodes have a share group unless the scenario
     /// specifies a workload.
-    pub sharers: usize,
+    #[serde(rename = "sharers")]
+    pub share_members: usize,
     /// The probability, in permille, that the simulated operator sends an admin request on each timer tick.
     pub churn_permille: u32,
     /// The probability, in permille per timer tick, that the operator moves a partition's leadership away and
@@ -165,11 +180,11 @@ impl Default for Workload {
         Self {
             idempotent_producers: 2,
             plain_producers: 1,
-            pace_us: 20_000,
+            batch_interval_us: 20_000,
             consumers: 1,
             groups: 1,
             members: 2,
-            sharers: 0,
+            share_members: 0,
             churn_permille: 50,
             leader_moves_permille: 0,
             partitions_permille: 0,
@@ -182,21 +197,21 @@ impl Default for Scenario {
     fn default() -> Self {
         Self {
             about: String::new(),
-            tier: vec![Simulator::Madsim],
+            simulators: vec![Simulator::Madsim],
             seed: 0,
-            drawn: false,
-            roams: false,
-            shares: false,
-            keeps: false,
-            damages: false,
-            transacts: false,
+            is_generated: false,
+            has_address_changes: false,
+            has_share_group: false,
+            has_compacted_topic: false,
+            has_log_damage: false,
+            has_transactions: false,
             has_acls: false,
-            migrates: false,
+            has_group_members: false,
             has_schemas: false,
-            varies: false,
-            ages: false,
+            has_random_settings: false,
+            has_ageing_faults: false,
             has_tools: false,
-            mixes: false,
+            has_mixed_topic: false,
             has_stragglers: false,
             has_disasters: false,
             has_store: false,
@@ -204,7 +219,7 @@ impl Default for Scenario {
             has_small_steps: false,
             has_edge_cases: false,
             has_mirror: false,
-            removed: None,
+            disabled_guard: None,
             expect: Vec::new(),
             durable: None,
             nodes: 3,
@@ -213,10 +228,10 @@ impl Default for Scenario {
             min_isr: 2,
             seconds: 15,
             workload: None,
-            reshape: Vec::new(),
+            reconfigurations: Vec::new(),
             network: None,
             store: None,
-            profile: Profile::Mixed,
+            profile: FaultProfile::Mixed,
             faults: None,
         }
     }
@@ -230,7 +245,7 @@ pub struct ScenarioError(String);
 impl ScenarioError {
     /// Creates the error for a scenario that disables `guard` in a build in which guards cannot be disabled.
     #[cfg(not(sim))]
-    pub(crate) fn no_switches(guard: &str) -> Self {
+    pub(crate) fn guards_not_switchable(guard: &str) -> Self {
         Self(format!(
             "this build of highwater-sim cannot remove the guard {guard}; build it with \
              `cargo --config .cargo/sim.toml build -p highwater-sim --profile sim`"
@@ -243,15 +258,15 @@ impl Scenario {
     /// changes, leader moves and new partitions to the default.
     pub fn mixed() -> Self {
         let workload = Workload {
-            sharers: 2,
+            share_members: 2,
             leader_moves_permille: 10,
             partitions_permille: 10,
             ..Workload::default()
         };
         Self {
-            tier: vec![Simulator::Direct],
-            transacts: true,
-            migrates: true,
+            simulators: vec![Simulator::Direct],
+            has_transactions: true,
+            has_group_members: true,
             workload: Some(workload),
             ..Self::default()
         }
@@ -259,10 +274,10 @@ impl Scenario {
 
     /// Returns the scenario for a seed sweep of the direct driver: the mixed scenario plus schemas, an object
     /// store, low disks, random settings, clock jumps and long node outages.
-    pub fn swept() -> Self {
+    pub fn for_seed_sweep() -> Self {
         Self {
-            ages: true,
-            varies: true,
+            has_ageing_faults: true,
+            has_random_settings: true,
             has_schemas: true,
             has_store: true,
             has_low_disks: true,
@@ -273,15 +288,16 @@ impl Scenario {
     /// Parses and validates a scenario in TOML.
     pub fn parse(text: &str) -> Result<Self, ScenarioError> {
         let scenario: Self = toml::from_str(text).map_err(|error| ScenarioError(error.to_string()))?;
-        scenario.check()?;
+        scenario.validate()?;
         Ok(scenario)
     }
 
     /// Reads, parses and validates a scenario file.
     pub fn read(path: &Path) -> Result<Self, ScenarioError> {
-        let about = |why: &dyn std::fmt::Display| ScenarioError(format!("{}: {why}", path.display()));
-        let text = std::fs::read_to_string(path).map_err(|error| about(&error))?;
-        Self::parse(&text).map_err(|error| about(&error))
+        let with_path =
+            |reason: &dyn std::fmt::Display| ScenarioError(format!("{}: {reason}", path.display()));
+        let text = std::fs::read_to_string(path).map_err(|error| with_path(&error))?;
+        Self::parse(&text).map_err(|error| with_path(&error))
     }
 
     /// Serialises the scenario as TOML.
@@ -295,8 +311,8 @@ impl Scenario {
     }
 
     /// Returns the guard that the scenario disables, if any. Fails if no guard has the configured name.
-    pub fn removed_guard(&self) -> Result<Option<Guard>, ScenarioError> {
-        let Some(name) = &self.removed else { return Ok(None) };
+    pub fn guard_to_disable(&self) -> Result<Option<Guard>, ScenarioError> {
+        let Some(name) = &self.disabled_guard else { return Ok(None) };
         let found = Guard::ALL.iter().find(|guard| guard.name() == name);
         found
             .copied()
@@ -304,52 +320,56 @@ impl Scenario {
             .ok_or_else(|| ScenarioError(format!("{name} is no guard of core/src/guard.rs")))
     }
 
-    fn check(&self) -> Result<(), ScenarioError> {
-        let wrong = |what: &str| Err(ScenarioError(what.to_owned()));
-        self.removed_guard()?;
+    fn validate(&self) -> Result<(), ScenarioError> {
+        let invalid = |message: &str| Err(ScenarioError(message.to_owned()));
+        self.guard_to_disable()?;
         if !(1..=9).contains(&self.nodes) {
-            return wrong("nodes: 1 to 9");
+            return invalid("nodes: 1 to 9");
         }
         if !(1..=self.nodes).contains(&usize::try_from(self.replication_factor).unwrap_or(0)) {
-            return wrong("replication_factor: 1 to the number of nodes");
+            return invalid("replication_factor: 1 to the number of nodes");
         }
         if !(1..=200).contains(&self.partitions) {
-            return wrong("partitions: 1 to 200");
+            return invalid("partitions: 1 to 200");
         }
-        if self.min_isr == 0 || self.seconds == 0 || self.clients().pace_us == 0 {
-            return wrong("min_isr, seconds and pace_us: above 0");
+        if self.min_isr == 0 || self.seconds == 0 || self.clients().batch_interval_us == 0 {
+            return invalid("min_isr, seconds and pace_us: above 0");
         }
         let faults = self.faults.iter().flatten();
-        let names_a_stranger =
+        let names_unknown_node =
             |planned: &PlannedFault| planned.fault.nodes().any(|node| !(1..=self.nodes).contains(&node));
-        let is_whole = self.tier.iter().any(|tier| *tier != Simulator::Direct);
-        if is_whole && faults.clone().any(|planned| planned.fault.needs_direct_driver()) {
-            return wrong(
+        let uses_full_nodes = self.simulators.iter().any(|simulator| *simulator != Simulator::Direct);
+        if uses_full_nodes && faults.clone().any(|planned| planned.fault.needs_direct_driver()) {
+            return invalid(
                 "tier: logs that fail alone, and planned faults of the store, take the direct driver",
             );
         }
-        let told = self.clients();
-        if is_whole && (told.leader_moves_permille > 0 || told.partitions_permille > 0 || told.sharers > 0) {
-            return wrong(
+        let workload = self.clients();
+        if uses_full_nodes
+            && (workload.leader_moves_permille > 0
+                || workload.partitions_permille > 0
+                || workload.share_members > 0)
+        {
+            return invalid(
                 "tier: sharers, and operators who move leaders or add partitions, take the direct driver",
             );
         }
-        if self.tier.contains(&Simulator::Madsim) && self.workload.is_some() {
-            return wrong("workload: that of a node that is alone is drawn");
+        if self.simulators.contains(&Simulator::Madsim) && self.workload.is_some() {
+            return invalid("workload: that of a node that is alone is drawn");
         }
-        if (self.varies || self.store.is_some() || self.has_mirror) && is_whole {
-            return wrong("varies, store, has_mirror: the direct driver only");
+        if (self.has_random_settings || self.store.is_some() || self.has_mirror) && uses_full_nodes {
+            return invalid("varies, store, has_mirror: the direct driver only");
         }
-        if (self.drawn || self.roams) && self.tier != [Simulator::Cluster] {
-            return wrong("drawn, roams: whole nodes only");
+        if (self.is_generated || self.has_address_changes) && self.simulators != [Simulator::Cluster] {
+            return invalid("drawn, roams: whole nodes only");
         }
-        if (self.shares || self.keeps || self.damages) && !self.drawn {
-            return wrong("shares, keeps, damages: drawn runs only");
+        if (self.has_share_group || self.has_compacted_topic || self.has_log_damage) && !self.is_generated {
+            return invalid("shares, keeps, damages: drawn runs only");
         }
-        if !self.reshape.is_empty() && self.nodes < 3 {
-            return wrong("reshape: three nodes or more");
+        if !self.reconfigurations.is_empty() && self.nodes < 3 {
+            return invalid("reshape: three nodes or more");
         }
-        match faults.clone().find(|planned| names_a_stranger(planned)) {
+        match faults.clone().find(|planned| names_unknown_node(planned)) {
             Some(PlannedFault { fault, .. }) => Err(ScenarioError(format!("no such node: {fault:?}"))),
             None => Ok(()),
         }
@@ -362,18 +382,21 @@ mod tests {
     use crate::direct::Fault;
 
     #[test]
-    fn a_scenario_is_written_as_it_is_read() {
+    fn scenario_round_trips_through_toml() {
         let faults = vec![
             PlannedFault { at_ms: 100, fault: Fault::Kill { node: 2 } },
             PlannedFault { at_ms: 150, fault: Fault::Cut { from: 1, to: 3, is_cut: true } },
         ];
-        let scenario =
-            Scenario { faults: Some(faults), removed: Some("FetchLeaderEpoch".into()), ..Scenario::mixed() };
+        let scenario = Scenario {
+            faults: Some(faults),
+            disabled_guard: Some("FetchLeaderEpoch".into()),
+            ..Scenario::mixed()
+        };
         assert_eq!(Scenario::parse(&scenario.to_text()), Ok(scenario));
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused() {
+    fn invalid_scenarios_are_rejected() {
         for text in [
             "nodes = 0",
             "nodes = 3\nreplication_factor = 4",

@@ -2,10 +2,10 @@
 //! clients of a run share.
 
 use crate::shared::rng::Rng;
-use crate::whole::history::{History, PartitionKey};
+use crate::whole::history::{PartitionKey, RunHistory};
 use crate::whole::network::{NetFaults, SimDial};
 use crate::whole::store::RunStore;
-use crate::whole::trace::Trace;
+use crate::whole::trace::RunTrace;
 use highwater_broker::runtime::clock::FastForward;
 use highwater_client::{ClientError, ClientOptions, Connection, Login};
 use highwater_core::coordinator::internal_topics::key_type;
@@ -34,9 +34,9 @@ pub fn node_host(id: i32) -> String {
 
 /// The state that a run's clients, oracles and fault injection share for one simulated cluster.
 #[derive(Debug)]
-pub struct World {
-    history: Mutex<History>,
-    trace: Arc<Mutex<Trace>>,
+pub struct SimWorld {
+    history: Mutex<RunHistory>,
+    trace: Arc<Mutex<RunTrace>>,
     /// The prefix of this cluster's events in the trace. Empty except for a mirror's source cluster.
     label: &'static str,
     /// The IP addresses of all nodes, in order of node id.
@@ -46,27 +46,32 @@ pub struct World {
     /// Whether records acknowledged with acks=all survive a power loss.
     pub is_durable: bool,
     /// The handle that advances the clocks of all nodes at once.
-    pub forward: FastForward,
+    pub fast_forward: FastForward,
     store: OnceLock<RunStore>,
-    is_calm: AtomicBool,
+    have_faults_ended: AtomicBool,
     is_stopping: AtomicBool,
 }
 
-impl World {
+impl SimWorld {
     /// Creates the shared state for a new run with `nodes` nodes, an empty history and an empty trace.
     pub fn new(nodes: usize, net: Arc<NetFaults>, is_durable: bool, is_printing: bool) -> Arc<Self> {
-        let trace = Arc::new(Mutex::new(Trace::new(is_printing)));
-        Arc::new(Self::of((1..).take(nodes).map(node_host).collect(), net, is_durable, trace))
+        let trace = Arc::new(Mutex::new(RunTrace::new(is_printing)));
+        Arc::new(Self::with_hosts((1..).take(nodes).map(node_host).collect(), net, is_durable, trace))
     }
 
     /// Creates the shared state of a mirror's source cluster. It uses the same network and trace as `self`.
-    pub(crate) fn of_source(&self, nodes: usize) -> Arc<Self> {
+    pub(crate) fn for_source_cluster(&self, nodes: usize) -> Arc<Self> {
         let hosts = (1..=nodes).map(|id| format!("10.0.2.{id}")).collect();
-        let world = Self::of(hosts, self.net.clone(), self.is_durable, self.trace.clone());
+        let world = Self::with_hosts(hosts, self.net.clone(), self.is_durable, self.trace.clone());
         Arc::new(Self { label: "source: ", ..world })
     }
 
-    fn of(hosts: Vec<String>, net: Arc<NetFaults>, is_durable: bool, trace: Arc<Mutex<Trace>>) -> Self {
+    fn with_hosts(
+        hosts: Vec<String>,
+        net: Arc<NetFaults>,
+        is_durable: bool,
+        trace: Arc<Mutex<RunTrace>>,
+    ) -> Self {
         Self {
             hosts,
             history: Mutex::default(),
@@ -74,9 +79,9 @@ impl World {
             label: "",
             net,
             is_durable,
-            forward: FastForward::default(),
+            fast_forward: FastForward::default(),
             store: OnceLock::new(),
-            is_calm: AtomicBool::new(false),
+            have_faults_ended: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
         }
     }
@@ -97,16 +102,16 @@ impl World {
     }
 
     /// Locks and returns the history of client operations.
-    pub fn history(&self) -> MutexGuard<'_, History> {
+    pub fn history(&self) -> MutexGuard<'_, RunHistory> {
         self.history.lock()
     }
 
     /// Records a key event, such as a node fault, in the trace.
-    pub fn note(&self, event: impl Display) {
-        self.trace().tell(format_args!("{}{event}", self.label));
+    pub fn record_key_event(&self, event: impl Display) {
+        self.trace().record_key_event(format_args!("{}{event}", self.label));
     }
 
-    pub fn trace(&self) -> MutexGuard<'_, Trace> {
+    pub fn trace(&self) -> MutexGuard<'_, RunTrace> {
         self.trace.lock()
     }
 
@@ -116,28 +121,28 @@ impl World {
     }
 
     /// Marks the end of fault injection.
-    pub fn calm(&self) {
-        self.is_calm.store(true, Ordering::Relaxed);
+    pub fn end_faults(&self) {
+        self.have_faults_ended.store(true, Ordering::Relaxed);
     }
 
     /// Whether fault injection has ended.
-    pub fn is_calm(&self) -> bool {
-        self.is_calm.load(Ordering::Relaxed)
+    pub fn have_faults_ended(&self) -> bool {
+        self.have_faults_ended.load(Ordering::Relaxed)
     }
 
     /// Signals the clients to finish their current work and stop.
-    pub fn stop(&self) {
+    pub fn request_stop(&self) {
         self.is_stopping.store(true, Ordering::Relaxed);
     }
 
     /// Clears the stop signal, so that clients started from now on keep running.
-    pub fn go_on(&self) {
+    pub fn cancel_stop(&self) {
         self.is_stopping.store(false, Ordering::Relaxed);
     }
 
     /// Whether the clients should stop, because a stop was requested or an oracle found a violation.
     pub fn is_stopping(&self) -> bool {
-        self.is_stopping.load(Ordering::Relaxed) || self.history().complaint.is_some()
+        self.is_stopping.load(Ordering::Relaxed) || self.history().violation.is_some()
     }
 }
 
@@ -159,7 +164,7 @@ impl TopicInfo {
 
 /// The broker to which a simulated client sends a request.
 #[derive(Clone, Copy, Debug)]
-pub enum To<'a> {
+pub enum RequestTarget<'a> {
     /// A randomly chosen broker.
     Any,
     Broker(i32),
@@ -175,7 +180,7 @@ pub enum To<'a> {
 }
 
 /// Returns the oldest version of an API that has the features on which the workloads and oracles rely.
-/// `workload::survey` exercises the older versions.
+/// `workload::request_variants` exercises the older versions.
 const fn oldest_version(key: ApiKey) -> i16 {
     match key {
         // Topic ids distinguish a topic from an earlier topic with the same name.
@@ -194,7 +199,7 @@ const fn oldest_version(key: ApiKey) -> i16 {
 
 /// A client's cached cluster metadata: broker addresses, partition leaders and the controller.
 #[derive(Debug, Default)]
-struct Routes {
+struct ClientRoutes {
     hosts: SortedMap<i32, String>,
     /// The leader's id and the leader epoch of each partition.
     leaders: SortedMap<PartitionKey, (i32, i32)>,
@@ -203,35 +208,35 @@ struct Routes {
 
 /// A simulated Kafka client with its own connections, metadata cache and random generator.
 #[derive(Debug)]
-pub struct Client {
+pub struct SimClient {
     /// The state shared with the run's other clients and oracles.
-    pub world: Arc<World>,
+    pub world: Arc<SimWorld>,
     /// The client's own random generator.
     pub rng: Rng,
     /// The client's name in the trace, also used as its client id.
     pub name: String,
     /// The open connections, keyed by host.
     connections: SortedMap<String, Connection>,
-    routes: Option<Routes>,
+    routes: Option<ClientRoutes>,
     /// The leader and epoch of each partition, from the newest leader epoch that any broker has reported. A
     /// partitioned broker still responds, but with stale metadata (KIP-320).
-    newest: SortedMap<PartitionKey, (i32, i32)>,
+    newest_leaders: SortedMap<PartitionKey, (i32, i32)>,
     coordinators: SortedMap<String, i32>,
     /// The version ranges that override the client's defaults, keyed by API key.
     versions: SortedMap<i16, VersionRange>,
     login: Option<Login>,
 }
 
-impl Client {
+impl SimClient {
     /// Creates a client. It connects when it sends its first request.
-    pub fn new(world: &Arc<World>, rng: Rng, name: impl Into<String>) -> Self {
+    pub fn new(world: &Arc<SimWorld>, rng: Rng, name: impl Into<String>) -> Self {
         Self {
             world: world.clone(),
             rng,
             name: name.into(),
             connections: SortedMap::new(),
             routes: None,
-            newest: SortedMap::new(),
+            newest_leaders: SortedMap::new(),
             coordinators: SortedMap::new(),
             versions: SortedMap::new(),
             login: None,
@@ -240,31 +245,31 @@ impl Client {
 
     /// Makes the client connect to the SASL listener and authenticate with `login`.
     #[must_use]
-    pub fn logging_in(self, login: Login) -> Self {
+    pub fn with_login(self, login: Login) -> Self {
         Self { login: Some(login), ..self }
     }
 
     /// Records an event in the trace under this client's name.
-    pub fn note(&self, event: impl Display) {
-        self.world.trace().note(format_args!("{}{}: {event}", self.world.label, self.name));
+    pub fn record(&self, event: impl Display) {
+        self.world.trace().record(format_args!("{}{}: {event}", self.world.label, self.name));
     }
 
     /// Restricts the client to versions `min..=max` of an API, clamped to the versions that exist.
-    pub fn speak(&mut self, key: ApiKey, min: i16, max: i16) {
+    pub fn set_version_range(&mut self, key: ApiKey, min: i16, max: i16) {
         self.versions.insert(key.code(), VersionRange::new(min, max));
     }
 
     /// Picks a random API version for the next request of type `R`.
-    pub fn version<R: Request>(&mut self) -> i16 {
-        let usual = VersionRange::new(oldest_version(R::KEY), i16::MAX);
-        let VersionRange { min, max } = self.versions.get(&R::KEY.code()).copied().unwrap_or(usual);
+    pub fn pick_version<R: Request>(&mut self) -> i16 {
+        let default_range = VersionRange::new(oldest_version(R::KEY), i16::MAX);
+        let VersionRange { min, max } = self.versions.get(&R::KEY.code()).copied().unwrap_or(default_range);
         let [min, max] = [min, max].map(|version| version.clamp(R::VERSIONS.min, R::VERSIONS.max) as u64);
         self.rng.within(min, max) as i16
     }
 
     /// Returns an open connection to `target`. On failure, backs off and returns `None`.
-    pub async fn connection(&mut self, to: To<'_>) -> Option<Connection> {
-        let host = self.host(to).await?;
+    pub async fn connection(&mut self, target: RequestTarget<'_>) -> Option<Connection> {
+        let host = self.resolve_host(target).await?;
         self.connection_to(&host).await
     }
 
@@ -273,7 +278,7 @@ impl Client {
             return Some(connection.clone());
         }
         let port =
-            if self.login.is_some() { crate::whole::workload::guarded::LISTENER.1 } else { BROKER_PORT };
+            if self.login.is_some() { crate::whole::workload::acl_clients::LISTENER.1 } else { BROKER_PORT };
         let mut connected = self.connect(host, port).await;
         if let (Ok(connection), Some(login)) = (&connected, &self.login) {
             connected = connection.log_in(login).await.map(|()| connection.clone());
@@ -282,15 +287,15 @@ impl Client {
             self.connections.insert(host.to_owned(), connection.clone());
             return Some(connection);
         }
-        self.reroute();
-        self.pause().await;
+        self.invalidate_routes();
+        self.back_off().await;
         None
     }
 
     /// Opens a new connection, which the client does not cache.
     pub async fn connect(&self, host: &str, port: u16) -> Result<Connection, ClientError> {
-        let here = CLIENTS_HOST.parse().expect("an address");
-        let dial = SimDial { faults: self.world.net.clone(), here, disk: None };
+        let local_ip = CLIENTS_HOST.parse().expect("an address");
+        let dial = SimDial { faults: self.world.net.clone(), local_ip, disk: None };
         let options = ClientOptions {
             client_id: self.name.clone(),
             connect_max: Duration::from_secs(1),
@@ -303,28 +308,29 @@ impl Client {
     /// Authenticates on a new connection. Returns the connection, or the reason why the broker rejected the
     /// credentials. Returns `None` if the connection fails or no response arrives.
     pub async fn try_login(&self, host: &str, login: &Login) -> Option<Result<Connection, String>> {
-        let connection = boxed(self.connect(host, crate::whole::workload::guarded::LISTENER.1)).await.ok()?;
+        let connection =
+            boxed(self.connect(host, crate::whole::workload::acl_clients::LISTENER.1)).await.ok()?;
         match connection.log_in(login).await {
             Ok(()) => Some(Ok(connection)),
-            Err(ClientError::Security(why)) => Some(Err(why)),
+            Err(ClientError::Security(reason)) => Some(Err(reason)),
             Err(_) => None,
         }
     }
 
-    async fn host(&mut self, to: To<'_>) -> Option<String> {
-        let broker = match to {
-            To::Any => return Some(self.any_host()),
-            To::Controller if self.rng.happens(500) => return Some(self.any_host()),
-            To::Controller => self.routes().await?.controller,
-            To::Broker(broker) => broker,
-            To::Leader(key) => self.leader(key).await?.0,
-            To::Coordinator(group) => self.coordinator(group).await?,
-            To::Transaction(id) => self.find_coordinator(key_type::TRANSACTION, id).await?,
+    async fn resolve_host(&mut self, target: RequestTarget<'_>) -> Option<String> {
+        let broker = match target {
+            RequestTarget::Any => return Some(self.any_host()),
+            RequestTarget::Controller if self.rng.happens(500) => return Some(self.any_host()),
+            RequestTarget::Controller => self.routes().await?.controller,
+            RequestTarget::Broker(broker) => broker,
+            RequestTarget::Leader(key) => self.leader(key).await?.0,
+            RequestTarget::Coordinator(group) => self.coordinator(group).await?,
+            RequestTarget::Transaction(id) => self.find_coordinator(key_type::TRANSACTION, id).await?,
         };
         let host = self.routes().await?.hosts.get(&broker).cloned();
         if host.is_none() {
-            self.reroute();
-            self.pause().await;
+            self.invalidate_routes();
+            self.back_off().await;
         }
         host
     }
@@ -337,20 +343,20 @@ impl Client {
     pub async fn leader(&mut self, key: PartitionKey) -> Option<(i32, i32)> {
         let leader = self.routes().await?.leaders.get(&key).copied().filter(|(leader, _)| *leader >= 0);
         if leader.is_none() {
-            self.reroute();
-            self.pause().await;
+            self.invalidate_routes();
+            self.back_off().await;
         }
         leader
     }
 
-    async fn routes(&mut self) -> Option<&Routes> {
+    async fn routes(&mut self) -> Option<&ClientRoutes> {
         if self.routes.is_none() {
             let request =
                 MetadataRequest { topics: None, allow_auto_topic_creation: false, ..Default::default() };
             let host = self.any_host();
-            let version = self.version::<MetadataRequest>();
-            let answer = self.ask_host(&host, &request, version).await?;
-            self.routes = Some(Routes::of(&answer, &mut self.newest));
+            let version = self.pick_version::<MetadataRequest>();
+            let response = self.send_to_host(&host, &request, version).await?;
+            self.routes = Some(ClientRoutes::from_metadata(&response, &mut self.newest_leaders));
         }
         self.routes.as_ref()
     }
@@ -361,21 +367,21 @@ impl Client {
     }
 
     async fn find_coordinator(&mut self, key_type: i8, key: &str) -> Option<i32> {
-        if let Some(known) = self.coordinators.get(key) {
-            return Some(*known);
+        if let Some(cached) = self.coordinators.get(key) {
+            return Some(*cached);
         }
         let request =
             FindCoordinatorRequest { key: key.to_owned(), key_type, coordinator_keys: vec![key.to_owned()] };
         let host = self.any_host();
         // Version 0 supports only group coordinators.
-        let version = self.version::<FindCoordinatorRequest>().max(key_type.into());
-        let answer = self.ask_host(&host, &request, version).await?;
-        let (code, node_id) = answer
+        let version = self.pick_version::<FindCoordinatorRequest>().max(key_type.into());
+        let response = self.send_to_host(&host, &request, version).await?;
+        let (code, node_id) = response
             .coordinators
             .first()
-            .map_or((answer.error_code, answer.node_id), |found| (found.error_code, found.node_id));
+            .map_or((response.error_code, response.node_id), |entry| (entry.error_code, entry.node_id));
         if code.is_error() {
-            self.pause().await;
+            self.back_off().await;
             return None;
         }
         self.coordinators.insert(key.to_owned(), node_id);
@@ -383,21 +389,21 @@ impl Client {
     }
 
     /// Discards the cached metadata and coordinators, so that the next request looks them up again.
-    pub fn reroute(&mut self) {
+    pub fn invalidate_routes(&mut self) {
         self.routes = None;
         self.coordinators.clear();
     }
 
     /// Calls [`SimClient::invalidate_routes`] if `code` is an error.
-    pub fn heed(&mut self, code: ErrorCode) {
+    pub fn invalidate_routes_on_error(&mut self, code: ErrorCode) {
         if code.is_error() {
-            self.reroute();
+            self.invalidate_routes();
         }
     }
 
     /// Returns `Some(())` if `code` is a success. Otherwise discards the cached routes and returns `None`.
-    pub fn succeeded(&mut self, code: ErrorCode) -> Option<()> {
-        self.heed(code);
+    pub fn check_success(&mut self, code: ErrorCode) -> Option<()> {
+        self.invalidate_routes_on_error(code);
         (!code.is_error()).then_some(())
     }
 
@@ -407,56 +413,56 @@ impl Client {
     }
 
     /// Sends a request once, in a randomly picked version. Returns `None` if no response arrives.
-    pub async fn ask<R: Request<Response: Send> + Sync>(
+    pub async fn send<R: Request<Response: Send> + Sync>(
         &mut self,
-        to: To<'_>,
+        target: RequestTarget<'_>,
         request: &R,
     ) -> Option<R::Response> {
-        let version = self.version::<R>();
-        self.ask_in(to, request, version).await
+        let version = self.pick_version::<R>();
+        self.send_with_version(target, request, version).await
     }
 
     /// Like [`SimClient::send`], but uses the given API version.
-    pub async fn ask_in<R: Request<Response: Send> + Sync>(
+    pub async fn send_with_version<R: Request<Response: Send> + Sync>(
         &mut self,
-        to: To<'_>,
+        target: RequestTarget<'_>,
         request: &R,
         version: i16,
     ) -> Option<R::Response> {
-        let host = boxed(self.host(to)).await?;
-        self.ask_host(&host, request, version).await
+        let host = boxed(self.resolve_host(target)).await?;
+        self.send_to_host(&host, request, version).await
     }
 
-    pub(crate) async fn ask_host<R: Request<Response: Send> + Sync>(
+    pub(crate) async fn send_to_host<R: Request<Response: Send> + Sync>(
         &mut self,
         host: &str,
         request: &R,
         version: i16,
     ) -> Option<R::Response> {
         let connection = boxed(self.connection_to(host)).await?;
-        let answer = boxed(async { connection.begin_in(request, version).await?.answer().await });
-        match answer.await {
-            Ok(answer) => Some(answer),
+        let response = boxed(async { connection.begin_in(request, version).await?.answer().await });
+        match response.await {
+            Ok(response) => Some(response),
             Err(error) => {
-                self.note(format_args!("{} received no response: {error}", R::KEY));
+                self.record(format_args!("{} received no response: {error}", R::KEY));
                 self.connections.remove(host);
-                self.reroute();
-                self.pause().await;
+                self.invalidate_routes();
+                self.back_off().await;
                 None
             }
         }
     }
 
     /// Sleeps for a short random backoff before a retry.
-    pub async fn pause(&mut self) {
-        let pause = self.rng.within(5, 60);
-        tokio::time::sleep(Duration::from_millis(pause)).await;
+    pub async fn back_off(&mut self) {
+        let backoff_ms = self.rng.within(5, 60);
+        tokio::time::sleep(Duration::from_millis(backoff_ms)).await;
     }
 
     /// Sleeps for a random time between `min_ms` and `max_ms` milliseconds.
-    pub async fn rest(&mut self, ms_from: u64, ms_to: u64) {
-        let rest = self.rng.within(ms_from, ms_to);
-        tokio::time::sleep(Duration::from_millis(rest)).await;
+    pub async fn sleep_between(&mut self, min_ms: u64, max_ms: u64) {
+        let sleep_ms = self.rng.within(min_ms, max_ms);
+        tokio::time::sleep(Duration::from_millis(sleep_ms)).await;
     }
 }
 
@@ -466,23 +472,26 @@ fn boxed<'a, T>(future: impl Future<Output = T> + Send + 'a) -> Pin<Box<dyn Futu
     Box::pin(future)
 }
 
-impl Routes {
+impl ClientRoutes {
     /// Builds the routes from a Metadata response and updates `newest_leaders`. A partition retains its
     /// previously reported leader if that leader has a newer epoch.
-    fn of(answer: &MetadataResponse, newest: &mut SortedMap<PartitionKey, (i32, i32)>) -> Self {
-        let hosts = answer.brokers.iter().map(|broker| (broker.node_id, broker.host.clone())).collect();
+    fn from_metadata(
+        response: &MetadataResponse,
+        newest_leaders: &mut SortedMap<PartitionKey, (i32, i32)>,
+    ) -> Self {
+        let hosts = response.brokers.iter().map(|broker| (broker.node_id, broker.host.clone())).collect();
         let mut leaders = SortedMap::new();
-        for topic in &answer.topics {
+        for topic in &response.topics {
             for partition in &topic.partitions {
                 let key = (topic.topic_id, partition.partition_index);
-                let told = (partition.leader_id, partition.leader_epoch);
-                let known = newest.entry(key).or_insert(told);
-                if told.1 >= known.1 {
-                    *known = told;
+                let reported = (partition.leader_id, partition.leader_epoch);
+                let cached = newest_leaders.entry(key).or_insert(reported);
+                if reported.1 >= cached.1 {
+                    *cached = reported;
                 }
-                leaders.insert(key, *known);
+                leaders.insert(key, *cached);
             }
         }
-        Self { hosts, leaders, controller: answer.controller_id }
+        Self { hosts, leaders, controller: response.controller_id }
     }
 }

@@ -1,8 +1,8 @@
 //! The history of a full-node run: what clients sent and observed, in the form that the oracles need. It is
 //! recorded outside the nodes, so it survives their crashes.
 
-use crate::shared::check::compaction::KeptRecords;
-use crate::shared::check::sharing::{Ledger, Reign};
+use crate::shared::check::compaction::CompactionHistory;
+use crate::shared::check::sharing::{LeaderTerm, ShareHistory};
 use crate::whole::client::TopicInfo;
 use bytes::Bytes;
 use highwater_broker::node::Node;
@@ -18,11 +18,11 @@ const FRESH_ACKS_MAX: usize = 10_000;
 
 /// A violated invariant, as reported by an oracle.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Complaint {
+pub struct Violation {
     /// The oracle's code, such as `O1`.
     pub oracle: &'static str,
     /// A description of what the oracle observed.
-    pub what: String,
+    pub description: String,
 }
 
 /// A partition's topic id and partition index.
@@ -30,7 +30,7 @@ pub type PartitionKey = (Uuid, i32);
 
 /// Event counters of a run. Tests check them, because a run in which nothing happened proves nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Totals {
+pub struct RunTotals {
     /// The number of records acknowledged to producers.
     pub acked: u64,
     /// The number of records that consumers read.
@@ -40,17 +40,17 @@ pub struct Totals {
     /// The number of process kills and power losses.
     pub crashes: u64,
     /// The number of crashes simulated between two disk operations by freezing the disk.
-    pub frozen: u64,
+    pub frozen_disk_crashes: u64,
     /// The number of acknowledged offset commits.
     pub commits: u64,
     /// The number of group generations that members synced.
     pub generations: u64,
     /// The number of successful administrative requests.
-    pub admin: u64,
+    pub admin_requests: u64,
     /// The number of producer sessions that ended with an error.
     pub sessions_lost: u64,
     /// The number of partition reassignments that the controller accepted.
-    pub moves: u64,
+    pub reassignments: u64,
     /// The number of committed changes to the voter set.
     pub voter_changes: u64,
     /// The number of unclean leader elections that an operator requested.
@@ -58,7 +58,7 @@ pub struct Totals {
     /// The number of offset commits that a coordinator rejected for an outdated generation.
     pub stale_commits: u64,
     /// The number of records that share group members finished processing.
-    pub shared: u64,
+    pub share_records_finished: u64,
     /// The number of acknowledged records that compaction removed in favour of a newer record with the same
     /// key.
     pub compacted: u64,
@@ -93,7 +93,7 @@ pub struct MirrorTotals {
     /// The number of crashes injected at a step of `promote` or `failover`.
     pub crashes_at_steps: u64,
     /// The number of promotions that were abandoned because their `promote` command was interrupted.
-    pub lapses: u64,
+    pub abandoned_promotions: u64,
     pub promotions: u64,
     pub failovers: u64,
     /// The number of copied transactions that a failover aborted.
@@ -103,18 +103,18 @@ pub struct MirrorTotals {
 }
 
 impl MirrorTotals {
-    const fn add(&mut self, more: &Self) {
-        self.diverged += more.diverged;
-        self.recreated += more.recreated;
-        self.outdated += more.outdated;
-        self.overtaken += more.overtaken;
-        self.missed += more.missed;
-        self.crashes_at_steps += more.crashes_at_steps;
-        self.lapses += more.lapses;
-        self.promotions += more.promotions;
-        self.failovers += more.failovers;
-        self.aborted += more.aborted;
-        self.collisions += more.collisions;
+    const fn add(&mut self, other: &Self) {
+        self.diverged += other.diverged;
+        self.recreated += other.recreated;
+        self.outdated += other.outdated;
+        self.overtaken += other.overtaken;
+        self.missed += other.missed;
+        self.crashes_at_steps += other.crashes_at_steps;
+        self.abandoned_promotions += other.abandoned_promotions;
+        self.promotions += other.promotions;
+        self.failovers += other.failovers;
+        self.aborted += other.aborted;
+        self.collisions += other.collisions;
     }
 }
 
@@ -130,9 +130,9 @@ pub struct TierTotals {
     /// The number of timestamp lookups that found a record in the object store.
     pub cold_searches: u64,
     /// The number of times that a replica restarted its log at the end offset of the tiered data.
-    pub started_over: u64,
+    pub restarts_at_tier_end: u64,
     /// The number of objects that garbage collection deleted.
-    pub swept: u64,
+    pub garbage_collected: u64,
     /// The number of clusters restored from a backup.
     pub restored_clusters: u64,
     /// The number of deleted topics that were restored.
@@ -140,53 +140,53 @@ pub struct TierTotals {
 }
 
 impl TierTotals {
-    const fn add(&mut self, more: &Self) {
-        self.pointers += more.pointers;
-        self.deleted_locally += more.deleted_locally;
-        self.cold_reads += more.cold_reads;
-        self.cold_searches += more.cold_searches;
-        self.started_over += more.started_over;
-        self.swept += more.swept;
-        self.restored_clusters += more.restored_clusters;
-        self.restored_topics += more.restored_topics;
+    const fn add(&mut self, other: &Self) {
+        self.pointers += other.pointers;
+        self.deleted_locally += other.deleted_locally;
+        self.cold_reads += other.cold_reads;
+        self.cold_searches += other.cold_searches;
+        self.restarts_at_tier_end += other.restarts_at_tier_end;
+        self.garbage_collected += other.garbage_collected;
+        self.restored_clusters += other.restored_clusters;
+        self.restored_topics += other.restored_topics;
     }
 }
 
-impl Totals {
+impl RunTotals {
     /// Adds the counters of another run.
-    pub fn add(&mut self, more: &Self) {
-        let Self { acked, seen, retries, crashes, frozen, commits, generations, .. } = more;
+    pub fn add(&mut self, other: &Self) {
+        let Self { acked, seen, retries, crashes, frozen_disk_crashes, commits, generations, .. } = other;
         let Self {
-            admin,
+            admin_requests,
             sessions_lost,
-            moves,
+            reassignments,
             voter_changes,
             unclean_elections,
             stale_commits,
-            shared,
+            share_records_finished,
             compacted,
             ..
-        } = more;
+        } = other;
         self.acked += acked;
         self.seen += seen;
         self.retries += retries;
         self.crashes += crashes;
-        self.frozen += frozen;
+        self.frozen_disk_crashes += frozen_disk_crashes;
         self.commits += commits;
         self.generations += generations;
-        self.admin += admin;
+        self.admin_requests += admin_requests;
         self.sessions_lost += sessions_lost;
-        self.moves += moves;
+        self.reassignments += reassignments;
         self.voter_changes += voter_changes;
         self.unclean_elections += unclean_elections;
         self.stale_commits += stale_commits;
-        self.shared += shared;
+        self.share_records_finished += share_records_finished;
         self.compacted += compacted;
-        self.disasters += more.disasters;
-        self.schemas += more.schemas;
-        self.schemas_compacted += more.schemas_compacted;
-        self.store.add(&more.store);
-        self.mirror.add(&more.mirror);
+        self.disasters += other.disasters;
+        self.schemas += other.schemas;
+        self.schemas_compacted += other.schemas_compacted;
+        self.store.add(&other.store);
+        self.mirror.add(&other.mirror);
     }
 }
 
@@ -202,9 +202,9 @@ pub struct PartitionHistory {
     /// The values of the records that a consumer read, keyed by offset.
     pub seen: SortedMap<i64, Bytes>,
     /// The largest high watermark or latest offset that a client received.
-    pub latest: i64,
+    pub latest_offset: i64,
     /// The largest high watermark or latest offset that a client received in each leader epoch.
-    pub latest_in: SortedMap<i32, i64>,
+    pub latest_offset_by_epoch: SortedMap<i32, i64>,
     /// The newest leader epoch in which a client received a high watermark, and the largest value received in
     /// that epoch. As in Kafka, a new leader's high watermark may lag; only the latest offset is withheld until
     /// it is exact (KIP-207).
@@ -215,9 +215,9 @@ pub struct PartitionHistory {
     pub removed_before: i64,
     /// The offset of an acknowledged DeleteRecords request, keyed by a leader epoch in which the log was then
     /// observed to start there.
-    pub removed_in: SortedMap<i32, i64>,
+    pub removed_before_by_epoch: SortedMap<i32, i64>,
     /// Whether retention may delete records from this partition.
-    pub is_retained: bool,
+    pub has_retention: bool,
     /// Whether an operator triggers unclean elections in this partition, so that none of its records are
     /// guaranteed to survive.
     pub is_expendable: bool,
@@ -226,22 +226,22 @@ pub struct PartitionHistory {
 impl PartitionHistory {
     /// Records that, after an acknowledged DeleteRecords request, the leader of `leader_epoch` reported
     /// `before` as the log start offset.
-    pub fn told_removed(&mut self, leader_epoch: i32, before: i64) {
-        let of_epoch = self.removed_in.entry(leader_epoch).or_default();
-        *of_epoch = before.max(*of_epoch);
+    pub fn record_log_start(&mut self, leader_epoch: i32, before: i64) {
+        let for_epoch = self.removed_before_by_epoch.entry(leader_epoch).or_default();
+        *for_epoch = before.max(*for_epoch);
     }
 
     /// Records that the leader of `leader_epoch` reported the records below `offset` as committed.
-    pub fn told_latest(&mut self, leader_epoch: i32, told: i64) {
-        self.latest = self.latest.max(told);
-        let of_epoch = self.latest_in.entry(leader_epoch).or_default();
-        *of_epoch = told.max(*of_epoch);
+    pub fn record_latest_offset(&mut self, leader_epoch: i32, offset: i64) {
+        self.latest_offset = self.latest_offset.max(offset);
+        let for_epoch = self.latest_offset_by_epoch.entry(leader_epoch).or_default();
+        *for_epoch = offset.max(*for_epoch);
     }
 }
 
 /// The committed offset of one group and partition, modelled as a register whose reads the oracles check.
 #[derive(Debug, Default)]
-pub struct Register {
+pub struct OffsetRegister {
     /// The offset of the last acknowledged commit.
     pub acked: Option<i64>,
     /// The offsets of commits that received no response. Each may take effect at any time, or never.
@@ -252,7 +252,7 @@ pub struct Register {
 
 /// The possible values of a topic setting that a single simulated operator changes.
 #[derive(Clone, Debug, Default)]
-pub struct Setting {
+pub struct SettingRegister {
     /// The last acknowledged value.
     pub acked: Option<String>,
     /// The values of changes that received no response. Each may take effect at any time, or never.
@@ -276,127 +276,127 @@ pub struct FreshCommit {
     /// The id of the broker that acknowledged the commit.
     pub broker: i32,
     /// The newest leader epoch observed for the coordinator's partition when the request was sent.
-    pub epoch_then: i32,
+    pub epoch_at_send: i32,
 }
 
 /// Tracks which nodes have a skewed wall clock, and how often that set has changed.
 #[derive(Debug, Default)]
-pub struct Clocks {
-    wrong: SortedSet<i32>,
+pub struct ClockFaults {
+    skewed: SortedSet<i32>,
     changes: u64,
 }
 
-impl Clocks {
+impl ClockFaults {
     /// Records whether a node's wall clock is now skewed.
-    pub fn set(&mut self, node: i32, is_wrong: bool) {
-        let has_changed = if is_wrong { self.wrong.insert(node) } else { self.wrong.remove(&node) };
+    pub fn set(&mut self, node: i32, is_skewed: bool) {
+        let has_changed = if is_skewed { self.skewed.insert(node) } else { self.skewed.remove(&node) };
         self.changes += u64::from(has_changed);
     }
 
     /// Returns how often any clock has become skewed or been corrected, or `None` while a clock is skewed.
-    pub fn changes_if_right(&self) -> Option<u64> {
-        self.wrong.is_empty().then_some(self.changes)
+    pub fn changes_if_all_correct(&self) -> Option<u64> {
+        self.skewed.is_empty().then_some(self.changes)
     }
 }
 
 /// Everything that the clients of a run sent and observed, together with the first violation and the event
 /// counters.
 #[derive(Debug, Default)]
-pub struct History {
+pub struct RunHistory {
     /// A counter that increases whenever a power loss may have discarded data, as the durability policy allows.
     /// Observations made before an increase are no longer guaranteed after it.
     pub losses: u64,
     /// The history of the transactional clients.
-    pub(crate) transactions: crate::shared::transactions::Ledger,
+    pub(crate) transactions: crate::shared::transactions::TransactionHistory,
     /// The history of the group members that switch between rebalance protocols.
-    pub(crate) migrants: crate::shared::migrants::Ledger,
+    pub(crate) memberships: crate::shared::group_members::MembershipHistory,
     /// The history of the schema registry's clients.
-    pub(crate) schemas: crate::shared::schemas::Ledger,
+    pub(crate) schemas: crate::shared::schemas::SchemaHistory,
     /// The history of each partition, keyed by topic id and partition index.
     pub partitions: SortedMap<PartitionKey, PartitionHistory>,
     /// The record history of each partition of a compacted topic.
-    pub kept: SortedMap<PartitionKey, KeptRecords>,
+    pub compacted: SortedMap<PartitionKey, CompactionHistory>,
     /// The last sequence number that each producer has used in each partition of a compacted topic.
     pub(crate) sequences: SortedMap<(PartitionKey, ProducerId), Sequence>,
     /// The possible committed offsets, keyed by group and partition.
-    pub registers: SortedMap<(String, i32), Register>,
+    pub offset_registers: SortedMap<(String, i32), OffsetRegister>,
     /// The progress of the consumer groups that read records, keyed by group and partition.
-    pub positions: SortedMap<(String, i32), GroupPosition>,
+    pub group_positions: SortedMap<(String, i32), GroupPosition>,
     /// The number of partitions of `__consumer_offsets`, or 0 until it has been observed.
     pub coordinator_count: i32,
     /// The newest epoch in which a leader was observed, for each partition of `__consumer_offsets`. Empty until
     /// a leader has been observed.
-    pub coordinators: SortedMap<i32, i32>,
+    pub coordinator_epochs: SortedMap<i32, i32>,
     /// The offset commits acknowledged since the oracles last polled (O25).
     pub fresh_commits: Vec<FreshCommit>,
     /// The member to which each partition was assigned, keyed by group and generation.
     pub owners: SortedMap<(String, i32), SortedMap<i32, String>>,
     /// The topic settings that an operator has changed, keyed by topic id and setting name.
-    pub settings: SortedMap<(Uuid, String), Setting>,
+    pub settings: SortedMap<(Uuid, String), SettingRegister>,
     /// The ids of the topics whose deletion was acknowledged.
-    pub deleted: SortedSet<Uuid>,
+    pub deleted_topics: SortedSet<Uuid>,
     /// The partitions that are deleted and then restored under the same id from the object store.
     pub restored: SortedSet<PartitionKey>,
     /// The partitions whose committed end offset the mirror's oracles check instead. It can decrease after a
     /// truncation, and jump where a copy restarts.
     pub mirrored: SortedSet<PartitionKey>,
     /// The leadership of each partition that clients write to, as of the oracles' last poll.
-    pub reigns: SortedMap<PartitionKey, Reign>,
+    pub reigns: SortedMap<PartitionKey, LeaderTerm>,
     /// The nodes that have started, keyed by node id.
     pub nodes: SortedMap<i32, Weak<Node>>,
     /// The logs that are corrupted on disk, as pairs of node id and partition. The oracles do not treat their
     /// contents as the replica's state.
-    pub damaged: SortedSet<(i32, PartitionKey)>,
+    pub damaged_logs: SortedSet<(i32, PartitionKey)>,
     /// The history of the share group: which records its members acquired, and with what outcome.
-    pub shares: Ledger,
+    pub shares: ShareHistory,
     /// The partition and last offset of each batch acknowledged with acks=all since the oracles last polled
     /// (O14).
     pub fresh_acks: Vec<(PartitionKey, i64)>,
     /// The history of the mixed topic, which several features use at once.
-    pub commons: crate::whole::workload::commons::Ledger,
+    pub mixed_topic: crate::whole::workload::mixed_topic::MixedTopicHistory,
     /// The id of a node that the simulated topic operator wants restarted.
-    pub restart_wanted: Option<i32>,
+    pub requested_restart: Option<i32>,
     /// The nodes whose wall clocks are skewed.
-    pub clocks: Clocks,
+    pub clocks: ClockFaults,
     /// The number of nodes whose process is currently suspended.
-    pub still_nodes: usize,
+    pub suspended_nodes: usize,
     /// Whether a disaster exceeded the fault budget, so that any partition may have lost acknowledged records.
     pub is_over_budget: bool,
     /// Whether the oracles that inspect nodes are disabled and their verdicts ignored, so that their cost can
     /// be measured.
-    pub is_deaf: bool,
+    pub are_oracles_disabled: bool,
     /// The first violation that an oracle reported.
-    pub complaint: Option<Complaint>,
+    pub violation: Option<Violation>,
     /// The run's event counters.
-    pub totals: Totals,
+    pub totals: RunTotals,
 }
 
-impl History {
+impl RunHistory {
     /// Reports a violation of `oracle`. Only the first violation of a run is retained.
-    pub fn complain(&mut self, oracle: &'static str, what: impl Display) {
-        self.complaint.get_or_insert_with(|| Complaint { oracle, what: what.to_string() });
+    pub fn report_violation(&mut self, oracle: &'static str, description: impl Display) {
+        self.violation.get_or_insert_with(|| Violation { oracle, description: description.to_string() });
     }
 
     /// Reports a violation of `oracle` if `result` is an error, unless the oracles are disabled.
-    pub fn judge(&mut self, oracle: &'static str, verdict: Result<(), String>) {
-        if let Err(what) = verdict
-            && !self.is_deaf
+    pub fn record_verdict(&mut self, oracle: &'static str, result: Result<(), String>) {
+        if let Err(description) = result
+            && !self.are_oracles_disabled
         {
-            self.complain(oracle, what);
+            self.report_violation(oracle, description);
         }
     }
 
     /// Records the partition and last offset of a batch that was just acknowledged with acks=all.
-    pub fn acknowledged(&mut self, at: (PartitionKey, i64)) {
+    pub fn record_ack(&mut self, batch_end: (PartitionKey, i64)) {
         if self.fresh_acks.len() < FRESH_ACKS_MAX {
-            self.fresh_acks.push(at);
+            self.fresh_acks.push(batch_end);
         }
     }
 
     /// Returns the newest generation of a group that a member is known to have synced.
     pub fn newest_generation(&self, group: &str) -> Option<i32> {
-        let of_group = self.owners.keys().filter(|(name, _)| name == group);
-        of_group.map(|(_, generation)| *generation).max()
+        let group_keys = self.owners.keys().filter(|(name, _)| name == group);
+        group_keys.map(|(_, generation)| *generation).max()
     }
 
     /// Returns the `__consumer_offsets` partition that coordinates a group and its newest observed leader
@@ -406,19 +406,20 @@ impl History {
         // group to the wrong partition while one has no leader.
         let count = Some(self.coordinator_count).filter(|count| *count > 0)?;
         let partition = highwater_core::coordinator::partition_for(group, count).0;
-        Some((partition, *self.coordinators.get(&partition)?))
+        Some((partition, *self.coordinator_epochs.get(&partition)?))
     }
 
     /// Records a value that a producer is about to send to partition 0 of `topic`.
-    pub fn sends(&mut self, topic: &TopicInfo, value: &str) {
-        let known = self.partition(topic.key(0));
-        known.topic.clone_from(&topic.name);
-        known.sent.insert(value.to_owned().into());
+    pub fn record_send(&mut self, topic: &TopicInfo, value: &str) {
+        let partition_history = self.partition(topic.key(0));
+        partition_history.topic.clone_from(&topic.name);
+        partition_history.sent.insert(value.to_owned().into());
     }
 
     /// Whether a partition is allowed to lose committed records.
     pub fn may_lose_records(&self, key: PartitionKey) -> bool {
-        let is_expendable = self.partitions.get(&key).is_some_and(|known| known.is_expendable);
+        let is_expendable =
+            self.partitions.get(&key).is_some_and(|partition_history| partition_history.is_expendable);
         self.is_over_budget || is_expendable || self.restored.contains(&key) || self.mirrored.contains(&key)
     }
 
@@ -430,26 +431,26 @@ impl History {
     /// Forgets a partition's records from offset `end` onwards, after a power loss discarded them as the
     /// durability policy allows.
     pub fn lose_from(&mut self, key: PartitionKey, end: i64) {
-        if let Some(kept) = self.kept.get_mut(&key) {
-            kept.lose_from(end);
+        if let Some(compacted) = self.compacted.get_mut(&key) {
+            compacted.discard_acks_from(end);
         }
         let Some(partition) = self.partitions.get_mut(&key) else { return };
         partition.acked.split_off(&end);
         partition.seen.split_off(&end);
-        partition.latest = partition.latest.min(end);
-        partition.latest_in.values_mut().for_each(|latest| *latest = (*latest).min(end));
+        partition.latest_offset = partition.latest_offset.min(end);
+        partition.latest_offset_by_epoch.values_mut().for_each(|latest| *latest = (*latest).min(end));
         partition.removed_before = partition.removed_before.min(end);
-        partition.removed_in.values_mut().for_each(|removed| *removed = (*removed).min(end));
+        partition.removed_before_by_epoch.values_mut().for_each(|removed| *removed = (*removed).min(end));
     }
 
     /// Forgets the acknowledged offset commits, generations and share group state, after a power loss that the
     /// durability policy allows to discard them.
     pub fn lose_groups(&mut self) {
-        for register in self.registers.values_mut() {
+        for register in self.offset_registers.values_mut() {
             register.acked = None;
             register.unknown.clone_from(&register.sent);
         }
-        self.positions.values_mut().for_each(|position| position.acked = None);
+        self.group_positions.values_mut().for_each(|position| position.acked = None);
         self.owners.clear();
         self.shares.clear();
     }

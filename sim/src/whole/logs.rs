@@ -1,6 +1,6 @@
 //! Copies the nodes' log messages, such as elections, truncations and storage failures, into the run's trace.
 
-use crate::whole::run::Shared;
+use crate::whole::run::WorldSlot;
 use std::fmt::{Debug, Write};
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
@@ -8,31 +8,31 @@ use tracing::{Event, Level, Metadata, Subscriber, subscriber};
 
 /// Copies the nodes' log messages into the trace of the run in `world_slot` until the returned guard is
 /// dropped. Captures only messages logged on the current thread.
-pub(crate) fn listen(shared: &Shared) -> subscriber::DefaultGuard {
-    subscriber::set_default(Logs { shared: shared.clone() })
+pub(crate) fn capture_node_logs(world_slot: &WorldSlot) -> subscriber::DefaultGuard {
+    subscriber::set_default(NodeLogSubscriber { world_slot: world_slot.clone() })
 }
 
-struct Logs {
-    shared: Shared,
+struct NodeLogSubscriber {
+    world_slot: WorldSlot,
 }
 
-impl Subscriber for Logs {
+impl Subscriber for NodeLogSubscriber {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         metadata.is_event() && *metadata.level() <= Level::INFO && metadata.target().starts_with("highwater")
     }
 
     fn event(&self, event: &Event<'_>) {
-        let mut line = Line::default();
+        let mut line = LogLine::default();
         event.record(&mut line);
-        let world = self.shared.lock().clone();
+        let world = self.world_slot.lock().clone();
         let Some(world) = world else { return };
         // The brokers' madsim nodes are created first, in order of id. Higher numbers belong to clients.
         let node: u64 = madsim::plugin::node().to_string().parse().unwrap_or_default();
         if node <= world.hosts.len() as u64 {
             let level = *event.metadata().level();
-            let is_grave = level <= Level::WARN || line.message.contains("elected");
+            let is_key_event = level <= Level::WARN || line.message.contains("elected");
             let text = format_args!("node {node} {level}: {}{}", line.message, line.fields);
-            world.trace().hear(text, is_grave);
+            world.trace().record_node_log(text, is_key_event);
         }
     }
 
@@ -48,12 +48,12 @@ impl Subscriber for Logs {
 
 /// The message text and the formatted fields of one `tracing` event.
 #[derive(Default)]
-struct Line {
+struct LogLine {
     message: String,
     fields: String,
 }
 
-impl Visit for Line {
+impl Visit for LogLine {
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
         // Writing to a string does not fail.
         let _ = match field.name() {

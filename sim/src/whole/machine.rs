@@ -5,19 +5,19 @@
 //! compares the recovered logs with the logs from before the crash.
 
 use crate::shared::check::dump::{LogDump, LogReader};
-use crate::shared::check::log::{self, Cut};
+use crate::shared::check::log::{self, CrashLoss};
 use crate::shared::check::{coordinator, records};
 use crate::shared::disk::{DiskFaults, SimDisk};
 use crate::shared::meta_store::SimMetaStore;
 use crate::shared::rng::Rng;
 use crate::shared::small_scale::SMALL_SCALE;
-use crate::whole::client::{BROKER_PORT, World};
+use crate::whole::client::{BROKER_PORT, SimWorld};
 use crate::whole::history::PartitionKey;
 use crate::whole::network::{SimDial, SimListen};
 use crate::whole::workload::PLACES;
 use highwater_broker::broker::Broker;
 use highwater_broker::controller::InitialController;
-use highwater_broker::node::{Node, NodeSetup, Outside, Platform};
+use highwater_broker::node::{ExternalConnectors, Node, NodeSetup, Platform};
 use highwater_broker::partition::Partition;
 use highwater_broker::runtime::Runtime;
 use highwater_broker::runtime::background::Workers;
@@ -26,7 +26,7 @@ use highwater_broker::storage::log::{Log, LogError};
 use highwater_core::config::ConfigMap;
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::Endpoint;
-use highwater_core::replica::{Offline, Role};
+use highwater_core::replica::{OfflineReason, ReplicaRole};
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
 use highwater_core::transport::PeerAddress;
@@ -41,7 +41,7 @@ use std::time::Duration;
 
 /// The compacted topics. Compaction rewrites their stored batches, so the oracles cannot expect those to stay
 /// unchanged.
-pub(crate) const COMPACTED: [&str; 6] = [
+pub(crate) const COMPACTED_TOPICS: [&str; 6] = [
     "__transaction_state",
     "__schemas",
     crate::shared::transactions::RECEIPTS,
@@ -61,34 +61,34 @@ const START_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// The kind of crash that ends an incarnation of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum End {
+pub enum CrashKind {
     /// The process is killed. The page cache survives.
     Kill,
     /// The machine loses power. Data that was not synced may be lost.
-    PowerCut,
+    PowerLoss,
 }
 
 /// The result of starting a broker on a simulated machine.
 #[derive(Debug)]
-enum Started {
-    Up(Broker),
+enum StartOutcome {
+    Running(Broker),
     Failed(String),
 }
 
 /// A simulated machine with its disk, clock and configuration, which runs one node across crashes and restarts.
-pub struct Machine {
+pub struct SimMachine {
     id: i32,
     ip: IpAddr,
-    world: Arc<World>,
+    world: Arc<SimWorld>,
     rng: Rng,
     config: ConfigMap,
     disk: SimDisk,
     meta: Arc<SimMetaStore>,
-    machine: NodeHandle,
-    slot: Arc<Mutex<Option<Started>>>,
+    madsim_node: NodeHandle,
+    start_outcome: Arc<Mutex<Option<StartOutcome>>>,
     node: Option<Arc<Node>>,
-    left: Left,
-    is_still: bool,
+    previous: PreviousIncarnation,
+    is_suspended: bool,
     incarnation: [u8; 8],
     /// The node ids of the cluster's initial controllers. Empty for a standalone node.
     controllers: Vec<i32>,
@@ -96,24 +96,24 @@ pub struct Machine {
     /// `PEER_PORT`.
     peer_port: u16,
     wall_error: WallError,
-    logs: Arc<Logs>,
+    logs: Arc<NodeLogReaders>,
 }
 
 /// The readers through which the oracles dump the logs of one incarnation of a node.
 #[derive(Debug)]
-pub struct Logs {
+pub struct NodeLogReaders {
     disk: SimDisk,
     partitions: Mutex<SortedMap<PartitionKey, LogReader>>,
     metadata: Mutex<LogReader>,
 }
 
-impl Logs {
-    fn on(disk: &SimDisk) -> Arc<Self> {
+impl NodeLogReaders {
+    fn new(disk: &SimDisk) -> Arc<Self> {
         Arc::new(Self { disk: disk.clone(), partitions: Mutex::default(), metadata: Mutex::default() })
     }
 
     fn dump(&self, partition: &Partition) -> Result<LogDump, String> {
-        self.partitions.lock().entry(key(partition)).or_default().dump(partition, &self.disk)
+        self.partitions.lock().entry(partition_key(partition)).or_default().dump(partition, &self.disk)
     }
 
     /// Reads the contents of the metadata log.
@@ -124,27 +124,27 @@ impl Logs {
 
 /// The last observed state of a node's logs before a crash, with which the recovered logs are compared.
 #[derive(Clone, Debug, Default)]
-struct Left {
+struct PreviousIncarnation {
     logs: SortedMap<PartitionKey, (String, LogDump)>,
     flushed: SortedMap<PartitionKey, i64>,
-    cut: Option<Cut>,
+    allowed_loss: Option<CrashLoss>,
     /// Whether a power loss may have discarded acknowledged data, as the durability policy allows.
-    is_loss: bool,
+    may_have_lost_data: bool,
 }
 
-impl std::fmt::Debug for Machine {
+impl std::fmt::Debug for SimMachine {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Machine").field("id", &self.id).field("disk", &self.disk).finish_non_exhaustive()
+        f.debug_struct("SimMachine").field("id", &self.id).field("disk", &self.disk).finish_non_exhaustive()
     }
 }
 
-fn key(partition: &Partition) -> PartitionKey {
+fn partition_key(partition: &Partition) -> PartitionKey {
     (Uuid(partition.id().topic_id.0), partition.id().partition.0)
 }
 
-impl Machine {
+impl SimMachine {
     /// Creates a machine with an empty disk, without starting its node.
-    pub fn new(world: &Arc<World>, mut rng: Rng, id: i32, mut config: ConfigMap) -> Self {
+    pub fn new(world: &Arc<SimWorld>, mut rng: Rng, id: i32, mut config: ConfigMap) -> Self {
         // A small interval makes even a run of a few minutes create and delete metadata snapshots.
         let snapshots = "metadata.log.max.record.bytes.between.snapshots".to_owned();
         config.entry(snapshots).or_insert_with(|| SNAPSHOT_BYTES.to_string());
@@ -152,7 +152,7 @@ impl Machine {
             config.entry(name.to_owned()).or_insert_with(|| value.to_string());
         }
         let ip = world.host(id).parse().expect("a node's host is an address");
-        let machine = Handle::current().create_node().name(format!("node-{id}")).ip(ip).build();
+        let madsim_node = Handle::current().create_node().name(format!("node-{id}")).ip(ip).build();
         let disk = SimDisk::new(rng.next_u64());
         Self {
             id,
@@ -160,14 +160,14 @@ impl Machine {
             world: world.clone(),
             rng,
             config,
-            logs: Logs::on(&disk),
+            logs: NodeLogReaders::new(&disk),
             disk,
             meta: Arc::default(),
-            machine,
-            slot: Arc::default(),
+            madsim_node,
+            start_outcome: Arc::default(),
             node: None,
-            left: Left::default(),
-            is_still: false,
+            previous: PreviousIncarnation::default(),
+            is_suspended: false,
             incarnation: [0; 8],
             controllers: Vec::new(),
             peer_port: PEER_PORT,
@@ -205,18 +205,18 @@ impl Machine {
     }
 
     /// Whether the node listens for peers on the port that their configurations name.
-    pub const fn is_at_first_place(&self) -> bool {
+    pub const fn is_at_configured_port(&self) -> bool {
         self.peer_port == PEER_PORT
     }
 
     /// Makes the node's next incarnation listen for peers on a different port.
-    pub fn move_away(&mut self) {
+    pub fn change_peer_port(&mut self) {
         self.peer_port += 1;
-        self.note(format_args!("moves to port {}", self.peer_port));
+        self.record_key_event(format_args!("moves to port {}", self.peer_port));
     }
 
     /// Makes the node's next incarnation listen for peers on the originally configured port.
-    pub const fn move_back(&mut self) {
+    pub const fn reset_peer_port(&mut self) {
         self.peer_port = PEER_PORT;
     }
 
@@ -226,15 +226,15 @@ impl Machine {
     }
 
     /// Records a key event in the trace, prefixed with this node's id.
-    fn note(&self, event: impl std::fmt::Display) {
-        self.world.note(format_args!("node {}: {event}", self.id));
+    fn record_key_event(&self, event: impl std::fmt::Display) {
+        self.world.record_key_event(format_args!("node {}: {event}", self.id));
     }
 
     /// Whether the node is running and a storage error has taken one of its partitions offline.
     pub fn has_failed_log(&self) -> bool {
         let has_failed = |partition: &Arc<Partition>| {
             partition
-                .inspect(|replica, _| matches!(replica.role(), Role::Offline(Offline::Storage)))
+                .inspect(|replica, _| matches!(replica.role(), ReplicaRole::Offline(OfflineReason::Storage)))
                 .unwrap_or(true)
         };
         self.node.as_ref().is_some_and(|node| node.partition_table().all().iter().any(has_failed))
@@ -246,16 +246,16 @@ impl Machine {
     }
 
     /// Returns the log readers of the current incarnation.
-    pub fn logs(&self) -> &Logs {
+    pub fn logs(&self) -> &NodeLogReaders {
         &self.logs
     }
 
     /// Replaces the disk's fault settings. The default value clears all faults.
-    pub fn inject(&self, faults: DiskFaults) {
+    pub fn inject_disk_faults(&self, faults: DiskFaults) {
         if faults == DiskFaults::default() {
-            self.note("disk faults cleared");
+            self.record_key_event("disk faults cleared");
         } else {
-            self.note(format_args!("disk: {faults:?}"));
+            self.record_key_event(format_args!("disk: {faults:?}"));
         }
         self.disk.inject(faults);
     }
@@ -268,31 +268,33 @@ impl Machine {
 
     /// Starts the node and checks the logs that it recovers. Returns whether the start succeeded.
     pub async fn start(&mut self) -> bool {
-        self.note("start");
+        self.record_key_event("start");
         let disk = self.disk.clone();
         let config = self.node_config();
-        self.logs = Logs::on(&disk);
+        self.logs = NodeLogReaders::new(&disk);
         let logs = self.logs.clone();
         let (meta, wall_error) = (self.meta.clone(), self.wall_error.clone());
-        let (is_alone, peer_port) = (self.controllers.is_empty(), self.peer_port);
-        let (ip, world, slot, left) = (self.ip, self.world.clone(), self.slot.clone(), self.left.clone());
-        self.machine.spawn(async move {
+        let (is_single_node, peer_port) = (self.controllers.is_empty(), self.peer_port);
+        let (ip, world, start_outcome, previous) =
+            (self.ip, self.world.clone(), self.start_outcome.clone(), self.previous.clone());
+        self.madsim_node.spawn(async move {
             let mut clients = Vec::new();
             for endpoint in &config.endpoints {
                 clients.push((endpoint.listener.clone(), listen(ip, endpoint.port, &world, &disk).await));
             }
-            let open_peers = match is_alone {
+            let open_peers = match is_single_node {
                 true => highwater_broker::peers::alone(),
                 false => {
                     let listener = listen(ip, peer_port, &world, &disk).await;
-                    let dial = SimDial { faults: world.net.clone(), here: ip, disk: Some(disk.clone()) };
+                    let dial = SimDial { faults: world.net.clone(), local_ip: ip, disk: Some(disk.clone()) };
                     highwater_broker::peers::over(dial, listener)
                 }
             };
             let open_store = crate::whole::store::open_store(&world, config.node_id.0, &disk);
-            let dial = SimDial { faults: world.net.clone(), here: ip, disk: Some(disk.clone()) };
+            let dial = SimDial { faults: world.net.clone(), local_ip: ip, disk: Some(disk.clone()) };
             let open_source: OpenSource = Arc::new(move |_| Ok(SourceDial::new(dial.clone())));
-            let outside = Outside { open_store, open_source: Some(open_source), open_registry: None };
+            let connectors =
+                ExternalConnectors { open_store, open_source: Some(open_source), open_registry: None };
             let platform = Platform {
                 disk: Arc::new(disk),
                 open_meta_store: Box::new(move |_| Ok(meta)),
@@ -300,15 +302,16 @@ impl Machine {
                 move_door: None,
                 control: tokio::runtime::Handle::current(),
             };
-            let runtime = Runtime { workers: Workers::Tasks, clock: wall_error.on(world.forward.clock()) };
-            let started = match Broker::start_with(runtime, config, platform, outside, clients) {
+            let runtime =
+                Runtime { workers: Workers::Tasks, clock: wall_error.apply_to(world.fast_forward.clock()) };
+            let started = match Broker::start_with(runtime, config, platform, connectors, clients) {
                 Ok(broker) => {
-                    after_start(&world, broker.node(), &logs, &left);
-                    Started::Up(broker)
+                    check_after_start(&world, broker.node(), &logs, &previous);
+                    StartOutcome::Running(broker)
                 }
-                Err(error) => Started::Failed(error.to_string()),
+                Err(error) => StartOutcome::Failed(error.to_string()),
             };
-            *slot.lock() = Some(started);
+            *start_outcome.lock() = Some(started);
             std::future::pending::<()>().await;
         });
         self.wait_for_start().await
@@ -317,17 +320,21 @@ impl Machine {
     fn node_config(&mut self) -> NodeSetup {
         let seed = self.rng.bytes32();
         self.incarnation.copy_from_slice(&seed[24..]);
-        let guests = self
+        let sasl_listener = self
             .config
             .contains_key("sasl.enabled.mechanisms")
-            .then_some(crate::whole::workload::guarded::LISTENER);
-        let listeners = [("PLAINTEXT", BROKER_PORT)].into_iter().chain(guests);
+            .then_some(crate::whole::workload::acl_clients::LISTENER);
+        let listeners = [("PLAINTEXT", BROKER_PORT)].into_iter().chain(sasl_listener);
         NodeSetup {
             node_id: BrokerId(self.id),
             roles: highwater_broker::config::Roles::default(),
             data_dir: PathBuf::from("/data"),
             cluster_id: None,
-            initial_controllers: self.controllers.iter().map(|id| controller(&self.world, *id)).collect(),
+            initial_controllers: self
+                .controllers
+                .iter()
+                .map(|id| initial_controller(&self.world, *id))
+                .collect(),
             bootstrap_servers: Vec::new(),
             fixed: self.config.clone(),
             endpoints: listeners
@@ -346,148 +353,163 @@ impl Machine {
         while waited < START_TIME_MAX {
             tokio::time::sleep(Duration::from_millis(1)).await;
             waited += Duration::from_millis(1);
-            match &*self.slot.lock() {
+            match &*self.start_outcome.lock() {
                 None => {}
-                Some(Started::Up(broker)) => {
+                Some(StartOutcome::Running(broker)) => {
                     let node = broker.node().clone();
                     self.world.history().nodes.insert(self.id, Arc::downgrade(&node));
                     self.node = Some(node);
                     return true;
                 }
-                Some(Started::Failed(error)) => {
-                    self.note(format_args!("the node does not start: {error}"));
+                Some(StartOutcome::Failed(error)) => {
+                    self.record_key_event(format_args!("the node does not start: {error}"));
                     return false;
                 }
             }
         }
-        self.note("the node does not start in time");
+        self.record_key_event("the node does not start in time");
         false
     }
 
     /// Returns the error message if the node's last start failed with an error.
-    pub fn failure(&self) -> Option<String> {
-        match &*self.slot.lock() {
-            Some(Started::Failed(error)) => Some(error.clone()),
-            Some(Started::Up(_)) | None => None,
+    pub fn start_error(&self) -> Option<String> {
+        match &*self.start_outcome.lock() {
+            Some(StartOutcome::Failed(error)) => Some(error.clone()),
+            Some(StartOutcome::Running(_)) | None => None,
         }
     }
 
     /// Records each log's flushed offset, which must survive a crash. Does nothing once the disk is frozen,
     /// because later flushes are not persisted.
-    pub fn observe(&mut self) {
+    pub fn record_flushed_offsets(&mut self) {
         let Some(node) = &self.node else { return };
         if self.disk.is_frozen() {
             return;
         }
         for partition in node.partition_table().all() {
             if let Ok(flushed) = partition.inspect(|_, log| log.flushed_through().0) {
-                self.left.flushed.insert(key(&partition), flushed);
+                self.previous.flushed.insert(partition_key(&partition), flushed);
             }
         }
     }
 
     /// Shuts the node down cleanly, as SIGTERM does. Afterwards all its data must be on disk.
     pub async fn stop(&mut self) {
-        if let Some(stopping) = self.begin_stop() {
+        if let Some(stopping) = self.start_shutdown() {
             let outcome = stopping.await;
-            self.has_stopped(outcome);
+            self.record_shutdown(outcome);
         }
     }
 
     /// Starts a clean shutdown and returns its task, or `None` if the node is not running.
-    pub fn begin_stop(&mut self) -> Option<JoinHandle<Result<(), LogError>>> {
-        self.note("clean stop");
-        let Some(Started::Up(broker)) = self.slot.lock().take() else { return None };
-        Some(self.machine.spawn(async move { broker.shutdown().await }))
+    pub fn start_shutdown(&mut self) -> Option<JoinHandle<Result<(), LogError>>> {
+        self.record_key_event("clean stop");
+        let Some(StartOutcome::Running(broker)) = self.start_outcome.lock().take() else { return None };
+        Some(self.madsim_node.spawn(async move { broker.shutdown().await }))
     }
 
     /// Records the outcome of a shutdown. After a clean shutdown, the oracles expect every log to be completely
     /// flushed.
-    pub fn has_stopped(&mut self, outcome: Result<Result<(), LogError>, JoinError>) {
+    pub fn record_shutdown(&mut self, outcome: Result<Result<(), LogError>, JoinError>) {
         match outcome {
             // Writes to a frozen disk are lost with this incarnation, so a shutdown that relied on them does
             // not count as clean.
-            Ok(Ok(())) if self.disk.is_frozen() => self.note("the disk was frozen before the stop was done"),
-            Ok(Ok(())) => {
-                self.look_at_logs();
-                let ends = self.left.logs.iter().map(|(key, (_, dump))| (*key, dump.end));
-                self.left.flushed = ends.collect();
+            Ok(Ok(())) if self.disk.is_frozen() => {
+                self.record_key_event("the disk was frozen before the stop was done")
             }
-            Ok(Err(error)) => self.note(format_args!("the stop was not clean: {error}")),
-            Err(error) => self.note(format_args!("the shutdown did not complete: {error}")),
+            Ok(Ok(())) => {
+                self.snapshot_logs();
+                let ends = self.previous.logs.iter().map(|(key, (_, dump))| (*key, dump.end));
+                self.previous.flushed = ends.collect();
+            }
+            Ok(Err(error)) => self.record_key_event(format_args!("the stop was not clean: {error}")),
+            Err(error) => self.record_key_event(format_args!("the shutdown did not complete: {error}")),
         }
     }
 
     /// Crashes the current incarnation of the node, after recording its logs for the checks at the next start.
-    pub fn end(&mut self, how: End) {
+    pub fn crash(&mut self, kind: CrashKind) {
         let is_frozen = self.disk.is_frozen();
-        self.go_on();
-        self.note(format_args!("{how:?} after {} disk operations, frozen {is_frozen}", self.disk.ops()));
-        self.observe();
-        self.look_at_logs();
-        Handle::current().kill(self.machine.id());
-        *self.slot.lock() = None;
+        self.resume();
+        self.record_key_event(format_args!(
+            "{kind:?} after {} disk operations, frozen {is_frozen}",
+            self.disk.op_count()
+        ));
+        self.record_flushed_offsets();
+        self.snapshot_logs();
+        Handle::current().kill(self.madsim_node.id());
+        *self.start_outcome.lock() = None;
         self.node = None;
-        let is_clean =
-            self.left.logs.iter().all(|(key, (_, dump))| self.left.flushed.get(key) == Some(&dump.end));
-        self.disk = match how {
-            End::Kill => self.disk.kill(),
-            End::PowerCut => self.disk.power_cut(),
+        let is_clean = self
+            .previous
+            .logs
+            .iter()
+            .all(|(key, (_, dump))| self.previous.flushed.get(key) == Some(&dump.end));
+        self.disk = match kind {
+            CrashKind::Kill => self.disk.kill(),
+            CrashKind::PowerLoss => self.disk.power_cut(),
         };
-        if how == End::PowerCut || self.rng.happens(500) {
+        if kind == CrashKind::PowerLoss || self.rng.happens(500) {
             self.meta.crash();
         }
         if self.rng.happens(50) {
             self.meta.wipe();
         }
-        if !self.meta.knows_time() {
+        if !self.meta.has_last_run_time() {
             // A node that has lost the timestamp of its last run must trust its wall clock, so correct the
             // clock.
             self.set_clock(0);
         }
-        let is_whole = how == End::Kill && !is_frozen;
+        let is_lossless = kind == CrashKind::Kill && !is_frozen;
         // In a cluster, the other replicas hold whatever one node loses, so within the fault budget no
         // acknowledged data may be lost.
-        let is_alone = self.world.hosts.len() == 1;
-        let may_lose = is_alone && how == End::PowerCut && !self.world.is_durable && (is_frozen || !is_clean);
-        self.left.cut = Some(if is_whole { Cut::Nothing } else { Cut::Unflushed });
-        self.left.is_loss |= may_lose;
+        let is_single_node = self.world.hosts.len() == 1;
+        let may_lose = is_single_node
+            && kind == CrashKind::PowerLoss
+            && !self.world.is_durable
+            && (is_frozen || !is_clean);
+        self.previous.allowed_loss =
+            Some(if is_lossless { CrashLoss::Nothing } else { CrashLoss::Unflushed });
+        self.previous.may_have_lost_data |= may_lose;
         let mut history = self.world.history();
         history.totals.crashes += 1;
-        history.totals.frozen += u64::from(is_frozen);
+        history.totals.frozen_disk_crashes += u64::from(is_frozen);
         history.losses += u64::from(may_lose);
         drop(history);
-        Handle::current().restart(self.machine.id());
-        self.machine = Handle::current().get_node(self.machine.id()).expect("the machine still exists");
+        Handle::current().restart(self.madsim_node.id());
+        self.madsim_node =
+            Handle::current().get_node(self.madsim_node.id()).expect("the machine still exists");
     }
 
     /// Discards the observations of earlier incarnations, so that the next incarnation is compared only with
     /// the current one.
-    pub fn settle(&mut self) {
-        self.left = Left::default();
-        self.observe();
+    pub fn reset_baseline(&mut self) {
+        self.previous = PreviousIncarnation::default();
+        self.record_flushed_offsets();
     }
 
-    fn look_at_logs(&mut self) {
+    fn snapshot_logs(&mut self) {
         let Some(node) = &self.node else { return };
-        self.left.logs.clear();
+        self.previous.logs.clear();
         for partition in node.partition_table().all() {
             match self.logs.dump(&partition) {
                 Ok(dump) => {
-                    self.left.logs.insert(key(&partition), (partition.topic().to_string(), dump));
+                    self.previous
+                        .logs
+                        .insert(partition_key(&partition), (partition.topic().to_string(), dump));
                 }
-                Err(what) => self.note(format_args!("cannot dump a log: {what}")),
+                Err(error) => self.record_key_event(format_args!("cannot dump a log: {error}")),
             }
         }
-        self.left.flushed.retain(|key, _| self.left.logs.contains_key(key));
+        self.previous.flushed.retain(|key, _| self.previous.logs.contains_key(key));
     }
 
     /// Pauses the node for `ms` milliseconds, like a process that the operating system does not schedule.
     pub async fn pause(&mut self, ms: u64) {
-        self.note(format_args!("pause for {ms} ms"));
-        Handle::current().pause(self.machine.id());
+        self.record_key_event(format_args!("pause for {ms} ms"));
+        Handle::current().pause(self.madsim_node.id());
         tokio::time::sleep(Duration::from_millis(ms)).await;
-        Handle::current().resume(self.machine.id());
+        Handle::current().resume(self.madsim_node.id());
     }
 
     /// Checks the running node against the run's history (O1, O2, O3, O4, O13, O15, O17, O24).
@@ -498,26 +520,26 @@ impl Machine {
     }
 
     /// Suspends the node's process until `resume` is called.
-    pub fn stand_still(&mut self) {
-        self.note("suspended");
-        if !std::mem::replace(&mut self.is_still, true) {
-            self.world.history().still_nodes += 1;
+    pub fn suspend(&mut self) {
+        self.record_key_event("suspended");
+        if !std::mem::replace(&mut self.is_suspended, true) {
+            self.world.history().suspended_nodes += 1;
         }
-        Handle::current().pause(self.machine.id());
+        Handle::current().pause(self.madsim_node.id());
     }
 
     /// Resumes a suspended node. Its timers keep their old deadlines.
-    pub fn go_on(&mut self) {
-        if std::mem::take(&mut self.is_still) {
-            self.note("resumed");
-            self.world.history().still_nodes -= 1;
-            Handle::current().resume(self.machine.id());
+    pub fn resume(&mut self) {
+        if std::mem::take(&mut self.is_suspended) {
+            self.record_key_event("resumed");
+            self.world.history().suspended_nodes -= 1;
+            Handle::current().resume(self.madsim_node.id());
         }
     }
 
     /// Whether the node's process is suspended.
-    pub const fn is_still(&self) -> bool {
-        self.is_still
+    pub const fn is_suspended(&self) -> bool {
+        self.is_suspended
     }
 
     /// Returns the random last eight bytes of the incarnation id of the current or most recent incarnation.
@@ -528,11 +550,11 @@ impl Machine {
     /// Replaces the disk with a new, empty one. The node must not be running.
     pub fn wipe(&mut self) {
         assert!(self.node.is_none(), "the node must be stopped before its disk is replaced");
-        self.note("disk replaced with an empty one");
+        self.record_key_event("disk replaced with an empty one");
         self.disk = SimDisk::new(self.rng.next_u64());
         self.meta = Arc::default();
         self.set_clock(0);
-        self.left = Left::default();
+        self.previous = PreviousIncarnation::default();
     }
 }
 
@@ -542,7 +564,7 @@ pub(crate) fn rack(id: i32) -> String {
 }
 
 /// Returns the entry for node `id` in the cluster's list of initial controllers.
-fn controller(world: &World, id: i32) -> InitialController {
+fn initial_controller(world: &SimWorld, id: i32) -> InitialController {
     InitialController {
         id: BrokerId(id),
         host: world.host(id).to_owned(),
@@ -551,23 +573,23 @@ fn controller(world: &World, id: i32) -> InitialController {
     }
 }
 
-async fn listen(ip: IpAddr, port: u16, world: &World, disk: &SimDisk) -> SimListen {
+async fn listen(ip: IpAddr, port: u16, world: &SimWorld, disk: &SimDisk) -> SimListen {
     let listener = SimListen::bind(SocketAddr::new(ip, port), world.net.clone(), disk.clone()).await;
     listener.expect("the port is free: the last incarnation was killed")
 }
 
 /// Compares the recovered logs with those from before the crash (O40). Runs in the node's first task, before
 /// any client is served.
-fn after_start(world: &World, node: &Node, logs: &Logs, left: &Left) {
-    for (key, (topic, before)) in &left.logs {
+fn check_after_start(world: &SimWorld, node: &Node, logs: &NodeLogReaders, previous: &PreviousIncarnation) {
+    for (key, (topic, before)) in &previous.logs {
         let id = highwater_core::ids::TopicPartition {
             topic_id: highwater_core::ids::TopicId(key.0.0),
             partition: highwater_core::ids::PartitionIndex(key.1),
         };
-        let is_damaged = world.history().damaged.contains(&(node.id().0, *key));
+        let is_damaged = world.history().damaged_logs.contains(&(node.id().0, *key));
         // The partition was created after the disk had frozen, so no other node or client knows of it.
-        let is_unborn = node.image().partition(id).is_none() && !left.flushed.contains_key(key);
-        if is_damaged || is_unborn || node.image().topic_by_id(id.topic_id).is_none() {
+        let was_never_persisted = node.image().partition(id).is_none() && !previous.flushed.contains_key(key);
+        if is_damaged || was_never_persisted || node.image().topic_by_id(id.topic_id).is_none() {
             continue;
         }
         let Some(partition) = node.partition_table().get(id) else {
@@ -575,31 +597,38 @@ fn after_start(world: &World, node: &Node, logs: &Logs, left: &Left) {
             if entry.is_none() && world.hosts.len() > 1 {
                 continue; // a cluster node opens its partitions only after it learns its assignment
             }
-            world.history().complain("O40", format_args!("{topic} {} does not open: {entry:?}", key.1));
+            world
+                .history()
+                .report_violation("O40", format_args!("{topic} {} does not open: {entry:?}", key.1));
             continue;
         };
         let after = match logs.dump(&partition) {
             Ok(after) => after,
-            Err(what) => {
-                world.history().complain("O40", what);
+            Err(error) => {
+                world.history().report_violation("O40", error);
                 continue;
             }
         };
         let (start, end) = (after.start, after.end);
-        world.note(format_args!(
+        world.record_key_event(format_args!(
             "{topic} {}: {start} to {end}, was {} to {}",
             key.1, before.start, before.end
         ));
-        let flushed = left.flushed.get(key).copied().unwrap_or(0);
+        let flushed = previous.flushed.get(key).copied().unwrap_or(0);
         let mut history = world.history();
-        if let Some(cut) = left.cut.filter(|_| !COMPACTED.contains(&topic.as_str())) {
-            history.judge("O40", log::log_is_a_prefix(topic, before, &after, cut, flushed));
+        if let Some(allowed_loss) =
+            previous.allowed_loss.filter(|_| !COMPACTED_TOPICS.contains(&topic.as_str()))
+        {
+            history.record_verdict(
+                "O40",
+                log::check_log_is_prefix(topic, before, &after, allowed_loss, flushed),
+            );
         }
-        if left.is_loss {
+        if previous.may_have_lost_data {
             history.lose_from(*key, after.end);
         }
     }
-    if left.is_loss {
+    if previous.may_have_lost_data {
         let mut history = world.history();
         history.lose_groups();
         // Requests sent while the node was down still expect the data that has now been lost.
@@ -610,32 +639,38 @@ fn after_start(world: &World, node: &Node, logs: &Logs, left: &Left) {
 
 /// Runs the oracles that need only one node, and returns the log dumps that they read. Skips deliberately
 /// corrupted logs.
-pub fn check_node(world: &World, node: &Node, logs: &Logs) -> Vec<(Arc<Partition>, Result<LogDump, String>)> {
+pub fn check_node(
+    world: &SimWorld,
+    node: &Node,
+    logs: &NodeLogReaders,
+) -> Vec<(Arc<Partition>, Result<LogDump, String>)> {
     let mut dumps = Vec::new();
     for partition in node.partition_table().all() {
-        if world.history().damaged.contains(&(node.id().0, key(&partition))) {
+        if world.history().damaged_logs.contains(&(node.id().0, partition_key(&partition))) {
             continue;
         }
         let topic = partition.topic();
         let dump = logs.dump(&partition);
-        let is_compacted = COMPACTED.contains(&&**topic);
-        let last_sent = |id| world.history().sequences.get(&(key(&partition), id)).copied();
+        let is_compacted = COMPACTED_TOPICS.contains(&&**topic);
+        let last_sent = |id| world.history().sequences.get(&(partition_key(&partition), id)).copied();
         let producers = partition.inspect(|replica, log| match is_compacted {
-            true => log::last_batches_are_in_scan(topic, replica, log, last_sent),
-            false => log::producers_match_scan(topic, replica, log, &node.image()),
+            true => log::check_retryable_batches_in_scan(topic, replica, log, last_sent),
+            false => log::check_producers_match_scan(topic, replica, log, &node.image()),
         });
-        let groups = coordinator::state_is_the_logs_replay(&partition);
-        world.history().judge("O24", groups);
+        let groups = coordinator::check_state_matches_replay(&partition);
+        world.history().record_verdict("O24", groups);
         match producers {
-            Ok(verdict) => world.history().judge("O15", verdict),
-            Err(broken) => world.history().complain("panic", format_args!("{topic}: {broken}")),
+            Ok(verdict) => world.history().record_verdict("O15", verdict),
+            Err(cell_error) => {
+                world.history().report_violation("panic", format_args!("{topic}: {cell_error}"))
+            }
         }
         match &dump {
             _ if is_compacted => {}
             // The payments topic has its own oracles.
             Ok(_) if &**topic == crate::shared::transactions::PAYMENTS => {}
             Ok(dump) => check_records(world, &partition, logs, dump),
-            Err(what) => world.history().complain("O41", what),
+            Err(error) => world.history().report_violation("O41", error),
         }
         dumps.push((partition, dump));
     }
@@ -644,20 +679,24 @@ pub fn check_node(world: &World, node: &Node, logs: &Logs) -> Vec<(Arc<Partition
 
 /// Compares a log with the records that clients wrote. Only a standalone node must contain every acknowledged
 /// record.
-fn check_records(world: &World, partition: &Partition, logs: &Logs, dump: &LogDump) {
-    let whole = world.store().map(|store| store.whole_log(world, partition, dump));
+fn check_records(world: &SimWorld, partition: &Partition, logs: &NodeLogReaders, dump: &LogDump) {
+    let full_log = world.store().map(|store| store.complete_log(world, partition, dump));
     let mut history = world.history();
-    let Some(known) = history.partitions.remove(&key(partition)) else { return };
+    let Some(partition_history) = history.partitions.remove(&partition_key(partition)) else { return };
     if world.hosts.len() == 1 {
-        let whole = whole.as_ref().unwrap_or(dump);
-        history.judge("O1", records::acked_records_stay(&known, whole));
-        history.judge("O2", records::seen_records_stay(&known, whole));
-        history.judge("O13", records::deleted_records_stay_away(&known, whole));
+        let full_log = full_log.as_ref().unwrap_or(dump);
+        history.record_verdict("O1", records::check_acked_records_retained(&partition_history, full_log));
+        history.record_verdict("O2", records::check_seen_records_retained(&partition_history, full_log));
+        history
+            .record_verdict("O13", records::check_deleted_records_stay_deleted(&partition_history, full_log));
     }
     let mut readers = logs.partitions.lock();
-    let (batches, order) = readers.get_mut(&key(partition)).expect("the reader that produced the dump exists").unjudged(dump);
-    history.judge("O17", records::only_sent_records(&known, batches));
-    history.judge("O3", order.no_duplicates(partition.topic(), batches));
-    history.judge("O4", order.sends_are_in_order(partition.topic(), batches));
-    history.partitions.insert(key(partition), known);
+    let (batches, order) = readers
+        .get_mut(&partition_key(partition))
+        .expect("the reader that produced the dump exists")
+        .take_unchecked(dump);
+    history.record_verdict("O17", records::check_only_sent_records(&partition_history, batches));
+    history.record_verdict("O3", order.check_no_duplicates(partition.topic(), batches));
+    history.record_verdict("O4", order.check_send_order(partition.topic(), batches));
+    history.partitions.insert(partition_key(partition), partition_history);
 }

@@ -9,8 +9,8 @@
 //! directions. madsim's own partitions would reject new connections immediately and let an end of stream
 //! through, so a node could never mistake a silent peer for a dead one.
 
-use crate::shared::census::Census;
 use crate::shared::disk::SimDisk;
+use crate::shared::request_coverage::RequestCoverage;
 use crate::shared::rng::Rng;
 use crate::whole::client::BROKER_PORT;
 use bytes::Bytes;
@@ -31,57 +31,57 @@ use tokio::net::TcpStream;
 /// The network faults between machines, shared by all connections of a run.
 #[derive(Debug)]
 pub struct NetFaults {
-    state: Mutex<State>,
+    state: Mutex<NetFaultState>,
     /// The number of reads, on any connection, that returned data.
     delivered: AtomicU64,
 }
 
 #[derive(Debug)]
-struct State {
+struct NetFaultState {
     rng: Rng,
     reset_permille: u32,
     /// The blocked links, as pairs of sender and receiver.
-    cuts: SortedSet<(IpAddr, IpAddr)>,
+    blocked_links: SortedSet<(IpAddr, IpAddr)>,
     /// The wakers of the tasks that wait for a link to be unblocked.
-    held: Vec<Waker>,
-    census: Census,
+    blocked_tasks: Vec<Waker>,
+    request_coverage: RequestCoverage,
 }
 
 impl NetFaults {
     /// Creates a network in which each flush resets its connection with probability `reset_permille`, in
     /// thousandths.
     pub fn new(rng: Rng, reset_permille: u32) -> Arc<Self> {
-        let state = State {
+        let state = NetFaultState {
             rng,
             reset_permille,
-            cuts: SortedSet::new(),
-            held: Vec::new(),
-            census: Census::default(),
+            blocked_links: SortedSet::new(),
+            blocked_tasks: Vec::new(),
+            request_coverage: RequestCoverage::default(),
         };
         Arc::new(Self { state: Mutex::new(state), delivered: AtomicU64::new(0) })
     }
 
     /// Blocks all traffic from `from` to `to`.
-    pub fn cut(&self, from: IpAddr, to: IpAddr) {
-        self.state().cuts.insert((from, to));
+    pub fn block_link(&self, from: IpAddr, to: IpAddr) {
+        self.state().blocked_links.insert((from, to));
     }
 
     /// Unblocks traffic from `from` to `to`, so that the delayed data arrives.
-    pub fn mend(&self, from: IpAddr, to: IpAddr) {
-        self.state().cuts.remove(&(from, to));
-        self.release();
+    pub fn unblock_link(&self, from: IpAddr, to: IpAddr) {
+        self.state().blocked_links.remove(&(from, to));
+        self.wake_blocked_tasks();
     }
 
     /// Unblocks all links.
-    pub fn mend_all(&self) {
-        self.state().cuts.clear();
-        self.release();
+    pub fn unblock_all(&self) {
+        self.state().blocked_links.clear();
+        self.wake_blocked_tasks();
     }
 
     /// Ends all network faults: disables resets and unblocks all links.
     pub fn heal(&self) {
         self.state().reset_permille = 0;
-        self.mend_all();
+        self.unblock_all();
     }
 
     /// Returns the number of reads that returned data, which approximates the number of messages. The bytes of
@@ -91,43 +91,45 @@ impl NetFaults {
     }
 
     /// Returns the record of which request variants the clients have sent.
-    pub fn census(&self) -> Census {
-        self.state().census.clone()
+    pub fn request_coverage(&self) -> RequestCoverage {
+        self.state().request_coverage.clone()
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, NetFaultState> {
         self.state.lock()
     }
 
-    fn release(&self) {
-        let held = std::mem::take(&mut self.state().held);
-        held.into_iter().for_each(Waker::wake);
+    fn wake_blocked_tasks(&self) {
+        let blocked_tasks = std::mem::take(&mut self.state().blocked_tasks);
+        blocked_tasks.into_iter().for_each(Waker::wake);
     }
 
-    fn strikes(&self) -> bool {
+    fn should_reset(&self) -> bool {
         let mut state = self.state();
         let permille = state.reset_permille;
         permille > 0 && state.rng.happens(permille)
     }
 
-    fn is_cut(&self, from: IpAddr, to: IpAddr) -> bool {
-        self.state().cuts.contains(&(from, to))
+    fn is_blocked(&self, from: IpAddr, to: IpAddr) -> bool {
+        self.state().blocked_links.contains(&(from, to))
     }
 
     /// Returns whether the link from `from` to `to` is blocked. If so, registers the task to be woken when any
     /// link is unblocked.
-    fn holds(&self, from: IpAddr, to: IpAddr, cx: &Context<'_>) -> bool {
+    fn register_if_blocked(&self, from: IpAddr, to: IpAddr, cx: &Context<'_>) -> bool {
         let mut state = self.state();
-        let is_cut = state.cuts.contains(&(from, to));
-        if is_cut {
-            state.held.push(cx.waker().clone());
+        let is_blocked = state.blocked_links.contains(&(from, to));
+        if is_blocked {
+            state.blocked_tasks.push(cx.waker().clone());
         }
-        is_cut
+        is_blocked
     }
 
     /// Waits until the link between two machines is unblocked in both directions.
-    async fn both_ways(&self, one: IpAddr, other: IpAddr) {
-        let is_open = |cx: &Context<'_>| !self.holds(one, other, cx) && !self.holds(other, one, cx);
+    async fn wait_until_connected(&self, first: IpAddr, second: IpAddr) {
+        let is_open = |cx: &Context<'_>| {
+            !self.register_if_blocked(first, second, cx) && !self.register_if_blocked(second, first, cx)
+        };
         poll_fn(|cx| if is_open(cx) { Poll::Ready(()) } else { Poll::Pending }).await;
     }
 }
@@ -138,8 +140,8 @@ pub struct SimStream {
     inner: TcpStream,
     faults: Arc<NetFaults>,
     /// The IP address of this end of the connection.
-    here: IpAddr,
-    there: IpAddr,
+    local_ip: IpAddr,
+    remote_ip: IpAddr,
     /// The node's disk, if a node owns this end. Once the disk is frozen, the stream discards everything
     /// written to it.
     disk: Option<SimDisk>,
@@ -157,8 +159,9 @@ impl SimStream {
 
     /// Whether the link is blocked in either direction, so that this end cannot learn that the peer has closed
     /// the connection.
-    fn is_severed(&self) -> bool {
-        self.faults.is_cut(self.here, self.there) || self.faults.is_cut(self.there, self.here)
+    fn is_partitioned(&self) -> bool {
+        self.faults.is_blocked(self.local_ip, self.remote_ip)
+            || self.faults.is_blocked(self.remote_ip, self.local_ip)
     }
 }
 
@@ -171,7 +174,7 @@ impl AsyncRead for SimStream {
         if self.is_reset {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }
-        if self.faults.holds(self.there, self.here, cx) {
+        if self.faults.register_if_blocked(self.remote_ip, self.local_ip, cx) {
             return Poll::Pending;
         }
         let before = buf.filled().len();
@@ -204,13 +207,13 @@ impl AsyncWrite for SimStream {
             this.unsent.clear();
             return Poll::Ready(Ok(()));
         }
-        if this.faults.strikes() {
+        if this.faults.should_reset() {
             return Poll::Ready(Err(this.reset()));
         }
         // madsim's stream accepts a write of any size, and sends the data when flushed.
         let unsent = Bytes::from(std::mem::take(&mut this.unsent));
         if this.is_client {
-            this.faults.state().census.count(&unsent).expect("a client flushes complete requests");
+            this.faults.state().request_coverage.count(&unsent).expect("a client flushes complete requests");
         }
         match Pin::new(&mut this.inner).poll_write(cx, &unsent) {
             Poll::Ready(Ok(n)) => assert_eq!(n, unsent.len(), "the simulated stream is never full"),
@@ -218,7 +221,7 @@ impl AsyncWrite for SimStream {
         }
         match Pin::new(&mut this.inner).poll_flush(cx) {
             // madsim reports a closed peer even across a blocked link, so hide the error.
-            Poll::Ready(Err(_)) if this.is_severed() => Poll::Ready(Ok(())),
+            Poll::Ready(Err(_)) if this.is_partitioned() => Poll::Ready(Ok(())),
             flushed => flushed,
         }
     }
@@ -235,7 +238,7 @@ impl Stream for SimStream {}
 pub struct SimListen {
     inner: TcpListen,
     faults: Arc<NetFaults>,
-    here: IpAddr,
+    local_ip: IpAddr,
     disk: SimDisk,
 }
 
@@ -243,7 +246,7 @@ impl SimListen {
     /// Binds a listener for one incarnation of a node. Accepted streams stop sending once `disk` is frozen.
     pub async fn bind(addr: SocketAddr, faults: Arc<NetFaults>, disk: SimDisk) -> io::Result<Self> {
         let inner = TcpListen::bind(addr, SocketOptions::default()).await?;
-        Ok(Self { inner, faults, here: addr.ip(), disk })
+        Ok(Self { inner, faults, local_ip: addr.ip(), disk })
     }
 }
 
@@ -255,8 +258,8 @@ impl Listen for SimListen {
         let stream = SimStream {
             inner,
             faults: self.faults.clone(),
-            here: self.here,
-            there: peer.ip(),
+            local_ip: self.local_ip,
+            remote_ip: peer.ip(),
             disk: Some(self.disk.clone()),
             unsent: Vec::new(),
             is_reset: false,
@@ -276,7 +279,7 @@ pub struct SimDial {
     /// The network faults that apply to the connections.
     pub faults: Arc<NetFaults>,
     /// The IP address of the connecting machine.
-    pub here: IpAddr,
+    pub local_ip: IpAddr,
     /// The disk of the connecting node, or `None` for a client. Connections stop sending once the disk is
     /// frozen.
     pub disk: Option<SimDisk>,
@@ -286,14 +289,14 @@ impl Dial for SimDial {
     type Stream = SimStream;
 
     async fn dial(&self, host: &str, port: u16) -> io::Result<SimStream> {
-        let there = host.parse::<IpAddr>().map_err(|_| io::ErrorKind::InvalidInput)?;
-        self.faults.both_ways(self.here, there).await;
-        let inner = TcpStream::connect(SocketAddr::new(there, port)).await?;
+        let remote_ip = host.parse::<IpAddr>().map_err(|_| io::ErrorKind::InvalidInput)?;
+        self.faults.wait_until_connected(self.local_ip, remote_ip).await;
+        let inner = TcpStream::connect(SocketAddr::new(remote_ip, port)).await?;
         Ok(SimStream {
             inner,
             faults: self.faults.clone(),
-            here: self.here,
-            there,
+            local_ip: self.local_ip,
+            remote_ip,
             disk: self.disk.clone(),
             unsent: Vec::new(),
             is_reset: false,

@@ -13,8 +13,8 @@ use highwater_core::ids::BrokerId;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::sync::Mutex;
 use highwater_core::transport::{
-    Class, FRAME_LENGTH_BYTES, Format, Frame, LinkEvent, PeerAddress, PeerHandler, PeerIdentity,
-    PeerTransport, SendError,
+    FRAME_LENGTH_BYTES, Frame, FrameFormat, LinkEvent, PeerAddress, PeerHandler, PeerIdentity, PeerTransport,
+    SendError, TrafficClass,
 };
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -28,92 +28,98 @@ const INBOX_FRAMES_MAX: usize = 20_000;
 
 /// The delay and faults that one direction of a link applies to frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Wire {
+pub struct LinkFaults {
     /// The minimum and maximum delay of a frame, in microseconds.
     pub delay_us: (u64, u64),
     /// The probability that a frame is lost, in thousandths.
     pub lost_permille: u32,
     /// The probability that a frame arrives twice, in thousandths.
-    pub doubled_permille: u32,
+    pub duplicated_permille: u32,
     /// Whether frames of the same traffic class may be reordered.
-    pub reorders: bool,
+    pub can_reorder: bool,
     /// Whether the link silently drops all frames and link events.
-    pub is_cut: bool,
+    pub is_blocked: bool,
 }
 
-impl Default for Wire {
+impl Default for LinkFaults {
     fn default() -> Self {
-        Self { delay_us: (100, 1_000), lost_permille: 0, doubled_permille: 0, reorders: false, is_cut: false }
+        Self {
+            delay_us: (100, 1_000),
+            lost_permille: 0,
+            duplicated_permille: 0,
+            can_reorder: false,
+            is_blocked: false,
+        }
     }
 }
 
 /// An in-memory peer network that connects the nodes of one run and injects faults into individual frames.
 #[derive(Debug)]
 pub struct PeerNet {
-    state: Mutex<State>,
+    state: Mutex<PeerNetState>,
 }
 
 #[derive(Debug)]
-struct State {
+struct PeerNetState {
     rng: Rng,
     /// The endpoints of the running nodes.
-    nodes: SortedMap<BrokerId, Arc<Endpoint>>,
+    nodes: SortedMap<BrokerId, Arc<PeerEndpoint>>,
     /// The fault settings of the links that differ from the default, keyed by sender and receiver.
-    wires: SortedMap<(BrokerId, BrokerId), Wire>,
-    usual: Wire,
+    link_faults: SortedMap<(BrokerId, BrokerId), LinkFaults>,
+    default_faults: LinkFaults,
 }
 
 /// The network endpoint of one incarnation of a node.
-struct Endpoint {
+struct PeerEndpoint {
     identity: PeerIdentity,
     handler: Weak<dyn PeerHandler>,
-    inbox: Mutex<Inbox>,
+    inbox: Mutex<PeerInbox>,
     changed: Notify,
 }
 
-impl std::fmt::Debug for Endpoint {
+impl std::fmt::Debug for PeerEndpoint {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Endpoint").field("identity", &self.identity).finish_non_exhaustive()
+        f.debug_struct("PeerEndpoint").field("identity", &self.identity).finish_non_exhaustive()
     }
 }
 
 #[derive(Default)]
-struct Inbox {
-    due: BinaryHeap<Reverse<Due>>,
+struct PeerInbox {
+    scheduled: BinaryHeap<Reverse<ScheduledDelivery>>,
     sequence: u64,
     /// The arrival time of the latest frame from each sender in each traffic class.
-    last: SortedMap<(BrokerId, Class), Instant>,
+    last_arrivals: SortedMap<(BrokerId, TrafficClass), Instant>,
     /// The peers whose address the node has set on its transport.
     addresses: SortedSet<BrokerId>,
     is_closed: bool,
 }
 
-struct Due {
+struct ScheduledDelivery {
     at: Instant,
     sequence: u64,
-    what: Delivery,
+    payload: PeerPayload,
 }
 
-enum Delivery {
-    Frame(PeerIdentity, Class, Frame),
+enum PeerPayload {
+    Frame(PeerIdentity, TrafficClass, Frame),
     Link(BrokerId, LinkEvent),
 }
 
-impl PartialEq for Due {
+impl PartialEq for ScheduledDelivery {
     fn eq(&self, other: &Self) -> bool {
         self.cmp(other).is_eq()
     }
 }
 
-impl Eq for Due {}
+impl Eq for ScheduledDelivery {}
 
-impl PartialOrd for Due {
+impl PartialOrd for ScheduledDelivery {
     fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl Ord for Due {
+impl Ord for ScheduledDelivery {
     fn cmp(&self, other: &Self) -> std::cmp::Ordering {
         (self.at, self.sequence).cmp(&(other.at, other.sequence))
     }
@@ -121,26 +127,27 @@ impl Ord for Due {
 
 impl PeerNet {
     /// Creates a network in which every link starts with `default_faults`.
-    pub fn new(rng: Rng, usual: Wire) -> Arc<Self> {
-        let state = State { rng, nodes: SortedMap::new(), wires: SortedMap::new(), usual };
+    pub fn new(rng: Rng, default_faults: LinkFaults) -> Arc<Self> {
+        let state =
+            PeerNetState { rng, nodes: SortedMap::new(), link_faults: SortedMap::new(), default_faults };
         Arc::new(Self { state: Mutex::new(state) })
     }
 
     /// Sets the faults that apply to frames from `from` to `to`.
-    pub fn set_wire(&self, from: BrokerId, to: BrokerId, wire: Wire) {
-        self.state.lock().wires.insert((from, to), wire);
+    pub fn set_link_faults(&self, from: BrokerId, to: BrokerId, faults: LinkFaults) {
+        self.state.lock().link_faults.insert((from, to), faults);
     }
 
     /// Silently drops everything that `from` sends to `to`.
-    pub fn cut(&self, from: BrokerId, to: BrokerId) {
+    pub fn block_link(&self, from: BrokerId, to: BrokerId) {
         let mut state = self.state.lock();
-        let wire = state.wire(from, to);
-        state.wires.insert((from, to), Wire { is_cut: true, ..wire });
+        let faults = state.faults_between(from, to);
+        state.link_faults.insert((from, to), LinkFaults { is_blocked: true, ..faults });
     }
 
     /// Resets all links to the default fault settings.
     pub fn heal(&self) {
-        self.state.lock().wires.clear();
+        self.state.lock().link_faults.clear();
     }
 
     /// Removes a crashed node and drops the frames in flight to it. Its peers see their connections reset and
@@ -150,11 +157,11 @@ impl PeerNet {
         let Some(dead) = state.nodes.remove(&id) else { return };
         dead.close();
         for other in state.nodes.values().cloned().collect::<Vec<_>>() {
-            if other.knows(id) || dead.knows(other.identity.id) {
-                state.tell(id, &other, LinkEvent::Reset);
+            if other.has_address_of(id) || dead.has_address_of(other.identity.id) {
+                state.send_link_event(id, &other, LinkEvent::Reset);
             }
-            if other.knows(id) {
-                state.tell(id, &other, LinkEvent::Refused);
+            if other.has_address_of(id) {
+                state.send_link_event(id, &other, LinkEvent::Refused);
             }
         }
     }
@@ -166,13 +173,13 @@ impl PeerNet {
         Box::new(move |setup: PeersSetup| {
             let identity = setup.local.identity;
             net.crash(identity.id);
-            let endpoint = Arc::new(Endpoint {
+            let endpoint = Arc::new(PeerEndpoint {
                 identity,
                 handler: setup.handler,
                 inbox: Mutex::default(),
                 changed: Notify::new(),
             });
-            net.state.lock().enter(&endpoint);
+            net.state.lock().register(&endpoint);
             let delivering = endpoint.clone();
             setup.control.spawn(async move { delivering.deliver().await });
             Arc::new(NetPeers { net, endpoint })
@@ -180,75 +187,80 @@ impl PeerNet {
     }
 }
 
-impl State {
-    fn wire(&self, from: BrokerId, to: BrokerId) -> Wire {
-        self.wires.get(&(from, to)).copied().unwrap_or(self.usual)
+impl PeerNetState {
+    fn faults_between(&self, from: BrokerId, to: BrokerId) -> LinkFaults {
+        self.link_faults.get(&(from, to)).copied().unwrap_or(self.default_faults)
     }
 
-    fn enter(&mut self, endpoint: &Arc<Endpoint>) {
+    fn register(&mut self, endpoint: &Arc<PeerEndpoint>) {
         let id = endpoint.identity.id;
         self.nodes.insert(id, endpoint.clone());
         for other in self.nodes.values().cloned().collect::<Vec<_>>() {
-            if other.knows(id) {
-                self.tell(id, &other, LinkEvent::Up);
+            if other.has_address_of(id) {
+                self.send_link_event(id, &other, LinkEvent::Up);
             }
         }
     }
 
-    fn delay(&mut self, wire: Wire) -> Duration {
-        let (least, most) = wire.delay_us;
-        Duration::from_micros(self.rng.within(least, most.max(least)))
+    fn delay(&mut self, faults: LinkFaults) -> Duration {
+        let (min_us, max_us) = faults.delay_us;
+        Duration::from_micros(self.rng.within(min_us, max_us.max(min_us)))
     }
 
     /// Delivers to `to` an event about its link with `from`, unless that link is blocked.
-    fn tell(&mut self, from: BrokerId, to: &Endpoint, event: LinkEvent) {
-        let wire = self.wire(from, to.identity.id);
-        if !wire.is_cut {
-            let at = Instant::now() + self.delay(wire);
-            to.put(at, Delivery::Link(from, event));
+    fn send_link_event(&mut self, from: BrokerId, to: &PeerEndpoint, event: LinkEvent) {
+        let faults = self.faults_between(from, to.identity.id);
+        if !faults.is_blocked {
+            let at = Instant::now() + self.delay(faults);
+            to.enqueue(at, PeerPayload::Link(from, event));
         }
     }
 
     /// Schedules the delivery of a frame, applying the link's loss, duplication and delay.
-    fn carry(&mut self, from: &Endpoint, to: &Endpoint, class: Class, frame: &Frame) {
-        let own = from.identity.id == to.identity.id;
-        let wire = if own { Wire::default() } else { self.wire(from.identity.id, to.identity.id) };
-        if wire.is_cut || self.rng.happens(wire.lost_permille) {
+    fn send_frame(&mut self, from: &PeerEndpoint, to: &PeerEndpoint, class: TrafficClass, frame: &Frame) {
+        let is_loopback = from.identity.id == to.identity.id;
+        let faults = if is_loopback {
+            LinkFaults::default()
+        } else {
+            self.faults_between(from.identity.id, to.identity.id)
+        };
+        if faults.is_blocked || self.rng.happens(faults.lost_permille) {
             return;
         }
-        let copies = if self.rng.happens(wire.doubled_permille) { 2 } else { 1 };
+        let copies = if self.rng.happens(faults.duplicated_permille) { 2 } else { 1 };
         for _ in 0..copies {
-            let at = Instant::now() + self.delay(wire);
-            let bytes = Format::V1.encode(frame).slice(FRAME_LENGTH_BYTES..);
-            let frame = Format::V1.decode(bytes).expect("it was just encoded");
-            let at = if wire.reorders { at } else { to.after_last(from.identity.id, class, at) };
-            to.put(at, Delivery::Frame(from.identity, class, frame));
+            let at = Instant::now() + self.delay(faults);
+            let bytes = FrameFormat::V1.encode(frame).slice(FRAME_LENGTH_BYTES..);
+            let frame = FrameFormat::V1.decode(bytes).expect("it was just encoded");
+            let at =
+                if faults.can_reorder { at } else { to.ordered_arrival_time(from.identity.id, class, at) };
+            to.enqueue(at, PeerPayload::Frame(from.identity, class, frame));
         }
     }
 }
 
-impl Endpoint {
-    fn knows(&self, peer: BrokerId) -> bool {
+impl PeerEndpoint {
+    fn has_address_of(&self, peer: BrokerId) -> bool {
         self.inbox.lock().addresses.contains(&peer)
     }
 
     /// Returns the arrival time for a frame: `at`, or the arrival time of the previous frame of the same sender
     /// and class if that is later.
-    fn after_last(&self, from: BrokerId, class: Class, at: Instant) -> Instant {
+    fn ordered_arrival_time(&self, from: BrokerId, class: TrafficClass, at: Instant) -> Instant {
         let mut inbox = self.inbox.lock();
-        let last = inbox.last.entry((from, class)).or_insert(at);
+        let last = inbox.last_arrivals.entry((from, class)).or_insert(at);
         *last = (*last).max(at);
         *last
     }
 
-    fn put(&self, at: Instant, what: Delivery) {
+    fn enqueue(&self, at: Instant, payload: PeerPayload) {
         let mut inbox = self.inbox.lock();
-        if inbox.is_closed || inbox.due.len() >= INBOX_FRAMES_MAX {
+        if inbox.is_closed || inbox.scheduled.len() >= INBOX_FRAMES_MAX {
             return;
         }
         inbox.sequence += 1;
         let sequence = inbox.sequence;
-        inbox.due.push(Reverse(Due { at, sequence, what }));
+        inbox.scheduled.push(Reverse(ScheduledDelivery { at, sequence, payload }));
         drop(inbox);
         self.changed.notify_one();
     }
@@ -256,7 +268,7 @@ impl Endpoint {
     fn close(&self) {
         let mut inbox = self.inbox.lock();
         inbox.is_closed = true;
-        inbox.due.clear();
+        inbox.scheduled.clear();
         drop(inbox);
         self.changed.notify_one();
     }
@@ -270,8 +282,8 @@ impl Endpoint {
                 if inbox.is_closed {
                     return;
                 }
-                match inbox.due.peek() {
-                    Some(Reverse(due)) if due.at <= Instant::now() => Ok(inbox.due.pop()),
+                match inbox.scheduled.peek() {
+                    Some(Reverse(due)) if due.at <= Instant::now() => Ok(inbox.scheduled.pop()),
                     Some(Reverse(due)) => Err(Some(due.at)),
                     None => Err(None),
                 }
@@ -279,9 +291,9 @@ impl Endpoint {
             match next {
                 Ok(due) => {
                     let (Some(Reverse(due)), Some(handler)) = (due, self.handler.upgrade()) else { return };
-                    match due.what {
-                        Delivery::Frame(from, class, frame) => handler.received(&from, class, frame),
-                        Delivery::Link(peer, event) => handler.link(peer, event),
+                    match due.payload {
+                        PeerPayload::Frame(from, class, frame) => handler.on_frame(&from, class, frame),
+                        PeerPayload::Link(peer, event) => handler.on_link_event(peer, event),
                     }
                 }
                 Err(Some(at)) => {
@@ -300,34 +312,34 @@ impl Endpoint {
 /// One node's `PeerTransport` on the in-memory network.
 struct NetPeers {
     net: Arc<PeerNet>,
-    endpoint: Arc<Endpoint>,
+    endpoint: Arc<PeerEndpoint>,
 }
 
 impl PeerTransport for NetPeers {
-    fn try_send(&self, to: BrokerId, class: Class, frame: Frame) -> Result<(), SendError> {
+    fn try_send(&self, to: BrokerId, class: TrafficClass, frame: Frame) -> Result<(), SendError> {
         frame.check(class).map_err(|_| SendError::TooLarge)?;
         if self.endpoint.inbox.lock().is_closed {
             return Err(SendError::Stopped);
         }
         let mut state = self.net.state.lock();
-        let me = self.endpoint.identity.id;
+        let local_id = self.endpoint.identity.id;
         let Some(other) = state.nodes.get(&to).cloned() else {
-            let is_known = self.endpoint.knows(to);
+            let is_known = self.endpoint.has_address_of(to);
             return Err(if is_known { SendError::NotConnected } else { SendError::UnknownPeer });
         };
-        if to != me && !self.endpoint.knows(to) && !other.knows(me) {
+        if to != local_id && !self.endpoint.has_address_of(to) && !other.has_address_of(local_id) {
             return Err(SendError::UnknownPeer);
         }
-        state.carry(&self.endpoint, &other, class, &frame);
+        state.send_frame(&self.endpoint, &other, class, &frame);
         Ok(())
     }
 
     fn set_address(&self, peer: BrokerId, address: Option<PeerAddress>) {
-        let me = self.endpoint.identity.id;
-        if peer == me {
+        let local_id = self.endpoint.identity.id;
+        if peer == local_id {
             return;
         }
-        let is_news = {
+        let is_new = {
             let mut inbox = self.endpoint.inbox.lock();
             match address {
                 Some(_) => inbox.addresses.insert(peer),
@@ -337,15 +349,15 @@ impl PeerTransport for NetPeers {
                 }
             }
         };
-        if !is_news {
+        if !is_new {
             return;
         }
         let mut state = self.net.state.lock();
         let other = state.nodes.get(&peer).cloned();
         let event = if other.is_some() { LinkEvent::Up } else { LinkEvent::Refused };
-        state.tell(peer, &self.endpoint, event);
+        state.send_link_event(peer, &self.endpoint, event);
         if let Some(other) = other {
-            state.tell(me, &other, LinkEvent::Up);
+            state.send_link_event(local_id, &other, LinkEvent::Up);
         }
     }
 
@@ -355,12 +367,12 @@ impl PeerTransport for NetPeers {
         let mut state = self.net.state.lock();
         let id = self.endpoint.identity.id;
         // A later incarnation may already have replaced this endpoint.
-        if state.nodes.get(&id).is_some_and(|known| Arc::ptr_eq(known, &self.endpoint)) {
+        if state.nodes.get(&id).is_some_and(|registered| Arc::ptr_eq(registered, &self.endpoint)) {
             state.nodes.remove(&id);
             for other in state.nodes.values().cloned().collect::<Vec<_>>() {
-                if other.knows(id) {
-                    state.tell(id, &other, LinkEvent::Reset);
-                    state.tell(id, &other, LinkEvent::Refused);
+                if other.has_address_of(id) {
+                    state.send_link_event(id, &other, LinkEvent::Reset);
+                    state.send_link_event(id, &other, LinkEvent::Refused);
                 }
             }
         }

@@ -2,13 +2,13 @@
 //! the configuration, the faults and the workload. The result contains the trace's hash and the first
 //! violation, if any.
 
-use crate::shared::census::Census;
 use crate::shared::disk::DiskFaults;
+use crate::shared::request_coverage::RequestCoverage;
 use crate::shared::rng::Rng;
-use crate::whole::client::{CLIENTS_HOST, World};
-use crate::whole::history::{Complaint, Totals};
+use crate::whole::client::{CLIENTS_HOST, SimWorld};
+use crate::whole::history::{RunTotals, Violation};
 use crate::whole::logs;
-use crate::whole::machine::{End, Machine};
+use crate::whole::machine::{CrashKind, SimMachine};
 use crate::whole::network::NetFaults;
 use crate::whole::workload;
 use highwater_core::config::ConfigMap;
@@ -25,20 +25,20 @@ const RUN_TIME_MAX: Duration = Duration::from_secs(900);
 
 /// The inputs of a single-node run. Together with the build, they completely determine the run.
 #[derive(Clone, Debug, Default)]
-pub struct Plan {
+pub struct SingleNodePlan {
     /// The seed for all random choices in the run.
     pub seed: u64,
     /// The guards (safety checks in the broker) that are disabled for this run.
-    pub off: Vec<Guard>,
+    pub disabled_guards: Vec<Guard>,
     /// Whether acks=all waits for a disk sync. `None` lets the seed decide.
     pub durable: Option<bool>,
     /// Whether to print each trace event as it happens.
     pub is_printing: bool,
 }
 
-impl Plan {
+impl SingleNodePlan {
     /// Returns the default plan for `seed`, with all guards enabled.
-    pub fn of(seed: u64) -> Self {
+    pub fn for_seed(seed: u64) -> Self {
         Self { seed, ..Self::default() }
     }
 }
@@ -53,158 +53,171 @@ pub struct RunResult {
     /// The hash of the complete text of the run's trace (O42).
     pub text_hash: u64,
     /// The first violation that an oracle reported, or `None` if the run passed.
-    pub complaint: Option<Complaint>,
+    pub violation: Option<Violation>,
     /// The run's event counters.
-    pub totals: Totals,
+    pub totals: RunTotals,
     /// How often each guard accepted and rejected.
-    pub guards: SortedMap<Guard, guards::Count>,
+    pub guards: SortedMap<Guard, guards::GuardCounts>,
     /// The simulated duration of the run.
     pub simulated: Duration,
     /// The number of reads from simulated connections that returned data.
     pub delivered: u64,
     /// The request variants that the clients sent.
-    pub census: Census,
+    pub request_coverage: RequestCoverage,
     /// The most recent key events of the trace: node faults and the nodes' important log messages.
-    pub story: Vec<String>,
+    pub key_events: Vec<String>,
     /// The last lines of the run's trace.
     pub tail: Vec<String>,
     /// The shell command that reproduces the run.
-    pub again: String,
+    pub repro_command: String,
 }
 
 impl RunResult {
     /// Formats a failure report with the seed, the violation, the preceding events and the command that
     /// reproduces the run.
     pub fn report(&self) -> String {
-        let Some(complaint) = &self.complaint else { return format!("seed {}: no violation", self.seed) };
+        let Some(violation) = &self.violation else { return format!("seed {}: no violation", self.seed) };
         format!(
             "seed {}: {} {}\n  before that:\n    {}\n  last events:\n    {}\n  again: {} -- --nocapture\n  \
              HIGHWATER_TRACE=1 prints every event",
             self.seed,
-            complaint.oracle,
-            complaint.what,
-            self.story.join("\n    "),
+            violation.oracle,
+            violation.description,
+            self.key_events.join("\n    "),
             self.tail.join("\n    "),
-            self.again
+            self.repro_command
         )
     }
 }
 
 /// The slot in which a run stores its `SimWorld`, so that the harness can report the trace and history even
 /// after a panic.
-pub(crate) type Shared = Arc<Mutex<Option<Arc<World>>>>;
+pub(crate) type WorldSlot = Arc<Mutex<Option<Arc<SimWorld>>>>;
 
 /// Runs a single-node simulation on a dedicated thread.
-pub fn run(plan: &Plan) -> RunResult {
-    let own = plan.clone();
-    let again = format!("{} cargo sim --test seeds", variables("HIGHWATER_SEED", plan.seed, &plan.off));
-    RunResult { again, ..on_a_thread(plan.seed, &plan.off, move |shared| whole(own, shared)) }
+pub fn run(plan: &SingleNodePlan) -> RunResult {
+    let owned_plan = plan.clone();
+    let repro_command = format!(
+        "{} cargo sim --test seeds",
+        repro_env_vars("HIGHWATER_SEED", plan.seed, &plan.disabled_guards)
+    );
+    RunResult {
+        repro_command,
+        ..run_on_new_thread(plan.seed, &plan.disabled_guards, move |world_slot| {
+            simulate_single_node(owned_plan, world_slot)
+        })
+    }
 }
 
 /// Returns the environment variable assignments that make a seed sweep run only `seed`, with the given guards
 /// disabled.
-pub(crate) fn variables(of_seed: &str, seed: u64, off: &[Guard]) -> String {
-    if off.is_empty() {
-        return format!("{of_seed}={seed}");
+pub(crate) fn repro_env_vars(seed_variable: &str, seed: u64, disabled_guards: &[Guard]) -> String {
+    if disabled_guards.is_empty() {
+        return format!("{seed_variable}={seed}");
     }
-    let names: Vec<&str> = off.iter().map(|guard| guard.name()).collect();
-    format!("{of_seed}={seed} HIGHWATER_OFF={}", names.join(","))
+    let names: Vec<&str> = disabled_guards.iter().map(|guard| guard.name()).collect();
+    format!("{seed_variable}={seed} HIGHWATER_OFF={}", names.join(","))
 }
 
 /// Runs a simulation on a new thread with the given guards disabled. The new thread prevents the standard
 /// library's thread-local state from leaking between runs.
-pub(crate) fn on_a_thread<F: Future<Output = ()> + 'static>(
+pub(crate) fn run_on_new_thread<F: Future<Output = ()> + 'static>(
     seed: u64,
-    off: &[Guard],
-    whole: impl FnOnce(Shared) -> F + Send + 'static,
+    disabled_guards: &[Guard],
+    simulate: impl FnOnce(WorldSlot) -> F + Send + 'static,
 ) -> RunResult {
-    let off = off.to_vec();
+    let disabled_guards = disabled_guards.to_vec();
     let thread = std::thread::Builder::new().name(format!("seed-{seed}"));
-    let running = thread.spawn(move || run_here(seed, off, whole)).expect("a thread starts");
+    let running = thread
+        .spawn(move || run_on_current_thread(seed, disabled_guards, simulate))
+        .expect("a thread starts");
     running.join().expect("panics of the run are caught inside")
 }
 
-fn run_here<F: Future<Output = ()> + 'static>(
+fn run_on_current_thread<F: Future<Output = ()> + 'static>(
     seed: u64,
-    off: Vec<Guard>,
-    whole: impl FnOnce(Shared) -> F,
+    disabled_guards: Vec<Guard>,
+    simulate: impl FnOnce(WorldSlot) -> F,
 ) -> RunResult {
-    guards::begin(off);
-    let shared = Shared::default();
-    let _listening = logs::listen(&shared);
-    let ended = catch_unwind(AssertUnwindSafe(|| {
+    guards::start(disabled_guards);
+    let world_slot = WorldSlot::default();
+    let _log_guard = logs::capture_node_logs(&world_slot);
+    let result = catch_unwind(AssertUnwindSafe(|| {
         let mut runtime = Runtime::with_seed_and_config(seed, madsim::Config::default());
         runtime.set_time_limit(RUN_TIME_MAX);
-        runtime.block_on(whole(shared.clone()));
+        runtime.block_on(simulate(world_slot.clone()));
     }));
-    let world = shared.lock().take();
+    let world = world_slot.lock().take();
     let world = world.expect("a run creates its world before anything else");
-    if let Err(payload) = ended {
+    if let Err(payload) = result {
         let text = payload.downcast_ref::<String>().cloned();
         let text = text.or_else(|| payload.downcast_ref::<&str>().map(|text| (*text).to_owned()));
-        world.history().complain("panic", text.unwrap_or_else(|| "no message".to_owned()));
+        world.history().report_violation("panic", text.unwrap_or_else(|| "no message".to_owned()));
     }
-    let (hash, text_hash, story, tail, simulated) = {
+    let (hash, text_hash, key_events, tail, simulated) = {
         let trace = world.trace();
-        (trace.hash(), trace.text_hash(), trace.story(), trace.tail(), trace.simulated())
+        (trace.hash(), trace.text_hash(), trace.key_events(), trace.tail(), trace.simulated())
     };
     let history = world.history();
     RunResult {
         seed,
         hash,
         text_hash,
-        complaint: history.complaint.clone(),
+        violation: history.violation.clone(),
         totals: history.totals,
         guards: guards::counts(),
         simulated,
         delivered: world.net.delivered(),
-        census: world.net.census(),
-        story,
+        request_coverage: world.net.request_coverage(),
+        key_events,
         tail,
-        again: String::new(),
+        repro_command: String::new(),
     }
 }
 
-async fn whole(plan: Plan, shared: Shared) {
+async fn simulate_single_node(plan: SingleNodePlan, world_slot: WorldSlot) {
     let mut rng = Rng::new(plan.seed);
-    let is_durable_drawn = rng.happens(500);
-    let is_durable = plan.durable.unwrap_or(is_durable_drawn);
+    let random_durability = rng.happens(500);
+    let is_durable = plan.durable.unwrap_or(random_durability);
     let reset_permille = *rng.pick(&[0, 0, 5, 30]);
     let net = NetFaults::new(rng.fork(), reset_permille);
-    let world = World::new(1, net, is_durable, plan.is_printing);
-    *shared.lock() = Some(world.clone());
-    let config = config(&mut rng, is_durable);
-    world.note(format_args!("seed {}, durable {is_durable}, resets {reset_permille}, {config:?}", plan.seed));
-    let mut machine = Machine::new(&world, rng.fork(), 1, config);
+    let world = SimWorld::new(1, net, is_durable, plan.is_printing);
+    *world_slot.lock() = Some(world.clone());
+    let config = random_config(&mut rng, is_durable);
+    world.record_key_event(format_args!(
+        "seed {}, durable {is_durable}, resets {reset_permille}, {config:?}",
+        plan.seed
+    ));
+    let mut machine = SimMachine::new(&world, rng.fork(), 1, config);
     let ip = CLIENTS_HOST.parse().expect("an address");
     let clients = Handle::current().create_node().name("clients").ip(ip).build();
     if !machine.start().await {
-        world.history().complain("start", "the node does not start on an empty disk");
+        world.history().report_violation("start", "the node does not start on an empty disk");
     }
-    let tasks = workload::begin(&world, &clients, &mut rng).await.tasks;
-    trouble(&world, &mut machine, &mut rng).await;
+    let tasks = workload::start(&world, &clients, &mut rng).await.tasks;
+    inject_faults(&world, &mut machine, &mut rng).await;
     world.net.heal();
-    machine.inject(DiskFaults::default());
+    machine.inject_disk_faults(DiskFaults::default());
     tokio::time::sleep(Duration::from_millis(300)).await;
-    world.stop();
+    world.request_stop();
     for task in tasks {
         if tokio::time::timeout(Duration::from_secs(60), task).await.is_err() {
             world
                 .history()
-                .complain("L8", "a client's call is still waiting a minute after the faults ended");
+                .report_violation("L8", "a client's call is still waiting a minute after the faults ended");
         }
     }
-    crash_and_start(&world, &mut machine, End::Kill).await;
+    crash_and_start(&world, &mut machine, CrashKind::Kill).await;
     machine.check();
     // The live tasks of a dropped runtime leak, so kill them and give madsim time to clean up.
     Handle::current().kill(clients.id());
-    machine.end(End::Kill);
+    machine.crash(CrashKind::Kill);
     tokio::time::sleep(Duration::from_millis(5)).await;
 }
 
 /// Picks a random broker configuration with small segments, small caches and short intervals, so that events
 /// that are rare in production happen constantly.
-pub(crate) fn config(rng: &mut Rng, is_durable: bool) -> ConfigMap {
+pub(crate) fn random_config(rng: &mut Rng, is_durable: bool) -> ConfigMap {
     let mut config = ConfigMap::new();
     let mut set = |name: &str, values: &[&str]| {
         config.insert(name.to_owned(), (*rng.pick(values)).to_owned());
@@ -225,21 +238,26 @@ pub(crate) fn config(rng: &mut Rng, is_durable: bool) -> ConfigMap {
 }
 
 /// Injects faults from a random subset of the fault kinds, in random order and separated by fault-free periods.
-async fn trouble(world: &Arc<World>, machine: &mut Machine, rng: &mut Rng) {
+async fn inject_faults(world: &Arc<SimWorld>, machine: &mut SimMachine, rng: &mut Rng) {
     let rounds = rng.within(2, 5);
     // About half of the fault kinds are disabled in each run.
     let kinds: Vec<u64> = (0..10).filter(|_| rng.happens(550)).collect();
     for _ in 0..rounds {
-        quiet(world, machine, rng, 30, 350).await;
+        run_undisturbed(world, machine, rng, 30, 350).await;
         if world.is_stopping() || kinds.is_empty() {
             continue;
         }
         match *rng.pick(&kinds) {
-            0 => crash_and_start(world, machine, End::Kill).await,
-            1 => crash_and_start(world, machine, End::PowerCut).await,
+            0 => crash_and_start(world, machine, CrashKind::Kill).await,
+            1 => crash_and_start(world, machine, CrashKind::PowerLoss).await,
             kind @ (2 | 3) => {
-                freeze(machine, rng).await;
-                crash_and_start(world, machine, if kind == 2 { End::Kill } else { End::PowerCut }).await;
+                freeze_disk(machine, rng).await;
+                crash_and_start(
+                    world,
+                    machine,
+                    if kind == 2 { CrashKind::Kill } else { CrashKind::PowerLoss },
+                )
+                .await;
             }
             4 => {
                 let ms = rng.within(20, 2500);
@@ -247,64 +265,70 @@ async fn trouble(world: &Arc<World>, machine: &mut Machine, rng: &mut Rng) {
             }
             5 => {
                 machine.stop().await;
-                let end = *rng.pick(&[End::Kill, End::PowerCut]);
-                crash_and_start(world, machine, end).await;
+                let crash_kind = *rng.pick(&[CrashKind::Kill, CrashKind::PowerLoss]);
+                crash_and_start(world, machine, crash_kind).await;
             }
             6 => crash_while_starting(world, machine, rng).await,
             9 => slow_disk(world, machine, rng).await,
             kind => {
-                let faults = disk_faults(machine, rng, kind == 7);
-                machine.inject(faults);
-                quiet(world, machine, rng, 30, 200).await;
-                machine.inject(DiskFaults::default());
-                let end = *rng.pick(&[End::Kill, End::PowerCut]);
-                crash_and_start(world, machine, end).await;
+                let faults = random_disk_faults(machine, rng, kind == 7);
+                machine.inject_disk_faults(faults);
+                run_undisturbed(world, machine, rng, 30, 200).await;
+                machine.inject_disk_faults(DiskFaults::default());
+                let crash_kind = *rng.pick(&[CrashKind::Kill, CrashKind::PowerLoss]);
+                crash_and_start(world, machine, crash_kind).await;
             }
         }
     }
-    quiet(world, machine, rng, 30, 350).await;
+    run_undisturbed(world, machine, rng, 30, 350).await;
 }
 
-async fn quiet(world: &World, machine: &mut Machine, rng: &mut Rng, ms_from: u64, ms_to: u64) {
-    let steps = rng.within(ms_from, ms_to) / 10;
+async fn run_undisturbed(
+    world: &SimWorld,
+    machine: &mut SimMachine,
+    rng: &mut Rng,
+    min_ms: u64,
+    max_ms: u64,
+) {
+    let steps = rng.within(min_ms, max_ms) / 10;
     for _ in 0..steps {
         if world.is_stopping() {
             return;
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
-        machine.observe();
+        machine.record_flushed_offsets();
     }
 }
 
 /// Slows the disk down for a while and then possibly stalls it. Sometimes the node crashes while its disk
 /// operations are still pending.
-async fn slow_disk(world: &Arc<World>, machine: &mut Machine, rng: &mut Rng) {
+async fn slow_disk(world: &Arc<SimWorld>, machine: &mut SimMachine, rng: &mut Rng) {
     let slow = DiskFaults { slow_permille: *rng.pick(&[50, 500, 1000]), ..DiskFaults::default() };
-    machine.inject(slow.clone());
-    quiet(world, machine, rng, 30, 200).await;
+    machine.inject_disk_faults(slow.clone());
+    run_undisturbed(world, machine, rng, 30, 200).await;
     if rng.happens(500) {
-        machine.inject(DiskFaults { is_stalled: true, ..slow });
-        quiet(world, machine, rng, 10, 300).await;
+        machine.inject_disk_faults(DiskFaults { is_stalled: true, ..slow });
+        run_undisturbed(world, machine, rng, 10, 300).await;
     }
-    let ends_in_it = rng.happens(500);
-    if !ends_in_it {
-        machine.inject(DiskFaults::default());
+    let should_crash = rng.happens(500);
+    if !should_crash {
+        machine.inject_disk_faults(DiskFaults::default());
         return;
     }
     match rng.below(3) {
-        0 => crash_and_start(world, machine, End::Kill).await,
-        1 => crash_and_start(world, machine, End::PowerCut).await,
+        0 => crash_and_start(world, machine, CrashKind::Kill).await,
+        1 => crash_and_start(world, machine, CrashKind::PowerLoss).await,
         _ => {
             machine.stop().await;
-            crash_and_start(world, machine, *rng.pick(&[End::Kill, End::PowerCut])).await;
+            crash_and_start(world, machine, *rng.pick(&[CrashKind::Kill, CrashKind::PowerLoss])).await;
         }
     }
-    machine.inject(DiskFaults::default());
+    machine.inject_disk_faults(DiskFaults::default());
 }
 
 /// Freezes the disk after a random number of operations, so that it persists no later writes. Waits briefly for
 /// the freeze to happen.
-async fn freeze(machine: &mut Machine, rng: &mut Rng) {
+async fn freeze_disk(machine: &mut SimMachine, rng: &mut Rng) {
     let range = *rng.pick(&[3, 30, 200]);
     machine.disk().freeze_after(rng.below(range));
     for _ in 0..200 {
@@ -312,40 +336,40 @@ async fn freeze(machine: &mut Machine, rng: &mut Rng) {
             break;
         }
         tokio::time::sleep(Duration::from_millis(1)).await;
-        machine.observe();
+        machine.record_flushed_offsets();
     }
     let linger = rng.below(20);
     tokio::time::sleep(Duration::from_millis(linger)).await;
 }
 
-async fn crash_and_start(world: &World, machine: &mut Machine, end: End) {
+async fn crash_and_start(world: &SimWorld, machine: &mut SimMachine, crash_kind: CrashKind) {
     machine.check();
-    machine.end(end);
+    machine.crash(crash_kind);
     if machine.start().await {
-        machine.settle();
+        machine.reset_baseline();
     } else {
-        let why = machine.failure().unwrap_or_else(|| "the start timed out".to_owned());
-        world.history().complain("start", format_args!("the node does not start: {why}"));
+        let reason = machine.start_error().unwrap_or_else(|| "the start timed out".to_owned());
+        world.history().report_violation("start", format_args!("the node does not start: {reason}"));
     }
 }
 
 /// Crashes a node that is still recovering from a crash.
-async fn crash_while_starting(world: &Arc<World>, machine: &mut Machine, rng: &mut Rng) {
-    machine.end(*rng.pick(&[End::Kill, End::PowerCut]));
+async fn crash_while_starting(world: &Arc<SimWorld>, machine: &mut SimMachine, rng: &mut Rng) {
+    machine.crash(*rng.pick(&[CrashKind::Kill, CrashKind::PowerLoss]));
     for _ in 0..rng.within(1, 3) {
         machine.disk().freeze_after(rng.below(40));
         machine.start().await;
-        machine.end(*rng.pick(&[End::Kill, End::PowerCut]));
+        machine.crash(*rng.pick(&[CrashKind::Kill, CrashKind::PowerLoss]));
     }
     if machine.start().await {
-        machine.settle();
+        machine.reset_baseline();
     } else {
-        let why = machine.failure().unwrap_or_else(|| "the start timed out".to_owned());
-        world.history().complain("start", format_args!("the node does not start: {why}"));
+        let reason = machine.start_error().unwrap_or_else(|| "the start timed out".to_owned());
+        world.history().report_violation("start", format_args!("the node does not start: {reason}"));
     }
 }
 
-fn disk_faults(machine: &Machine, rng: &mut Rng, is_full: bool) -> DiskFaults {
+fn random_disk_faults(machine: &SimMachine, rng: &mut Rng, is_full: bool) -> DiskFaults {
     if is_full {
         let used = machine.disk().used_bytes();
         return DiskFaults { capacity_bytes: Some(used + rng.below(20_000)), ..DiskFaults::default() };

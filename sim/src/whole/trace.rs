@@ -7,87 +7,87 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The number of most recent trace lines retained for the failure report.
-const KEPT_MAX: usize = 20;
+const TAIL_LINES_MAX: usize = 20;
 
 /// The number of most recent key events retained for the failure report.
-const STORY_MAX: usize = 40;
+const KEY_EVENTS_MAX: usize = 40;
 
 const FNV_OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
 
 /// The event trace of a run: hashes of all events, plus the most recent lines and key events.
 #[derive(Debug)]
-pub struct Trace {
-    begun: Instant,
+pub struct RunTrace {
+    started_at: Instant,
     /// The time of the last recorded event, relative to the start of the run.
-    last: Duration,
+    last_event_at: Duration,
     hash: u64,
     text_hash: u64,
-    kept: VecDeque<String>,
+    tail: VecDeque<String>,
     /// The most recent key events: node faults and the nodes' important log messages.
-    story: VecDeque<String>,
+    key_events: VecDeque<String>,
     is_printing: bool,
 }
 
-impl Trace {
+impl RunTrace {
     /// Creates an empty trace that starts now. With `is_printing`, each line is printed as it is recorded.
     pub fn new(is_printing: bool) -> Self {
         Self {
-            begun: Instant::now(),
-            last: Duration::ZERO,
+            started_at: Instant::now(),
+            last_event_at: Duration::ZERO,
             hash: FNV_OFFSET_BASIS,
             text_hash: FNV_OFFSET_BASIS,
-            kept: VecDeque::new(),
-            story: VecDeque::new(),
+            tail: VecDeque::new(),
+            key_events: VecDeque::new(),
             is_printing,
         }
     }
 
     /// Records an event at the current simulated time.
-    pub fn note(&mut self, event: impl Display) {
-        self.last = self.begun.elapsed();
-        let line = timed(self.last, event);
+    pub fn record(&mut self, event: impl Display) {
+        self.last_event_at = self.started_at.elapsed();
+        let line = timestamped_line(self.last_event_at, event);
         self.hash = fnv1a(self.hash, &hash_numbers(&line).to_le_bytes());
         self.text_hash = fnv1a(self.text_hash, line.as_bytes());
-        self.show(line);
+        self.push_line(line);
     }
 
     /// Records a key event, which may explain a later violation.
-    pub fn tell(&mut self, event: impl Display) {
-        self.note(event);
-        self.remember();
+    pub fn record_key_event(&mut self, event: impl Display) {
+        self.record(event);
+        self.mark_last_as_key_event();
     }
 
     /// Records a node's log message, as a key event if `is_key_event` is set. Log messages are not hashed, so
     /// capturing them does not change the run's hash.
-    pub fn hear(&mut self, message: impl Display, is_grave: bool) {
-        let line = timed(self.elapsed(), message);
-        self.show(line);
-        if is_grave {
-            self.remember();
+    pub fn record_node_log(&mut self, message: impl Display, is_key_event: bool) {
+        let line = timestamped_line(self.elapsed(), message);
+        self.push_line(line);
+        if is_key_event {
+            self.mark_last_as_key_event();
         }
     }
 
     /// Adds the most recent trace line to the key events.
-    fn remember(&mut self) {
-        if self.story.len() == STORY_MAX {
-            self.story.pop_front();
+    fn mark_last_as_key_event(&mut self) {
+        if self.key_events.len() == KEY_EVENTS_MAX {
+            self.key_events.pop_front();
         }
-        self.story.extend(self.kept.back().cloned());
+        self.key_events.extend(self.tail.back().cloned());
     }
 
     /// Returns the most recent key events: node faults and the nodes' important log messages.
-    pub fn story(&self) -> Vec<String> {
-        self.story.iter().cloned().collect()
+    pub fn key_events(&self) -> Vec<String> {
+        self.key_events.iter().cloned().collect()
     }
 
-    fn show(&mut self, line: String) {
+    fn push_line(&mut self, line: String) {
         if self.is_printing {
             println!("{line}");
         }
-        if self.kept.len() == KEPT_MAX {
-            self.kept.pop_front();
+        if self.tail.len() == TAIL_LINES_MAX {
+            self.tail.pop_front();
         }
-        self.kept.push_back(line);
+        self.tail.push_back(line);
     }
 
     /// The hash of the order, the times and the numbers of all events so far. It ignores their wording, so it can show that
@@ -103,23 +103,23 @@ impl Trace {
 
     /// Returns the simulated time since the start of the run.
     pub fn elapsed(&self) -> Duration {
-        self.begun.elapsed()
+        self.started_at.elapsed()
     }
 
     /// Returns the simulated time from the start of the run to the last event.
     pub const fn simulated(&self) -> Duration {
-        self.last
+        self.last_event_at
     }
 
     /// Returns the most recent lines of the trace.
     pub fn tail(&self) -> Vec<String> {
-        self.kept.iter().cloned().collect()
+        self.tail.iter().cloned().collect()
     }
 }
 
 /// Formats a trace line with its timestamp. Uses integers, because formatting a float would cost more than the
 /// rest of tracing.
-fn timed(at: Duration, text: impl Display) -> String {
+fn timestamped_line(at: Duration, text: impl Display) -> String {
     format!("{:>5}.{:06} {text}", at.as_secs(), at.subsec_micros())
 }
 

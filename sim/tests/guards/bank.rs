@@ -7,17 +7,18 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Returns the guards that a test of the bug bank or a scenario disables.
-pub(crate) fn switched_off() -> Vec<Guard> {
+pub(crate) fn disabled_guards() -> Vec<Guard> {
     let sim = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut guards = Vec::new();
     for file in files(&sim.join("tests/sim"), "rs") {
-        guards.extend(searched_for(&fs::read_to_string(file).expect("a source file is readable")));
+        guards
+            .extend(guards_in_found_by_calls(&fs::read_to_string(file).expect("a source file is readable")));
     }
     for file in files(&sim.join("../scenarios"), "toml") {
         let scenario = Scenario::read(&file).unwrap_or_else(|error| panic!("{error}"));
         // The multi-node simulator runs scenarios only with all guards enabled.
-        if scenario.tier.iter().any(|tier| *tier != Simulator::Cluster) {
-            guards.extend(scenario.removed_guard().expect("it was checked when the file was read"));
+        if scenario.simulators.iter().any(|tier| *tier != Simulator::Cluster) {
+            guards.extend(scenario.guard_to_disable().expect("it was checked when the file was read"));
         }
     }
     guards
@@ -25,7 +26,7 @@ pub(crate) fn switched_off() -> Vec<Guard> {
 
 /// Returns the guards that `source` passes as the first argument of `found_by`, written as `"Name"` or
 /// `Guard::Name`.
-fn searched_for(source: &str) -> Vec<Guard> {
+fn guards_in_found_by_calls(source: &str) -> Vec<Guard> {
     let code: String = source.lines().filter_map(|line| line.split("//").next()).collect();
     let arguments = code.split("found_by(").skip(1).filter_map(|call| call.split(',').next());
     let names = arguments.map(|argument| argument.trim().trim_matches('"').trim_start_matches("Guard::"));
@@ -33,21 +34,21 @@ fn searched_for(source: &str) -> Vec<Guard> {
 }
 
 fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
-    let mut found = Vec::new();
+    let mut paths = Vec::new();
     for entry in fs::read_dir(folder).expect("the folder exists") {
         let path = entry.expect("the folder is readable").path();
         if path.is_dir() {
-            found.extend(files(&path, extension));
-        } else if path.extension().is_some_and(|has| has == extension) {
-            found.push(path);
+            paths.extend(files(&path, extension));
+        } else if path.extension().is_some_and(|actual| actual == extension) {
+            paths.push(path);
         }
     }
-    found
+    paths
 }
 
 #[test]
-fn only_a_search_counts_and_not_a_mention() {
+fn only_found_by_calls_count_and_other_mentions_do_not() {
     let source = "found_by(\n  \"AckMinIsr\",\n  &plan);\n// found_by(\"IndexSpan\", &plan);\n\
                   counts(Guard::MarkerOnce, 1); found_by(Guard::MemberEpoch, 3);";
-    assert_eq!(searched_for(source), [Guard::AckMinIsr, Guard::MemberEpoch]);
+    assert_eq!(guards_in_found_by_calls(source), [Guard::AckMinIsr, Guard::MemberEpoch]);
 }

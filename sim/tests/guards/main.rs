@@ -16,49 +16,49 @@ use mirror::{copying, source, world};
 use std::panic::catch_unwind;
 
 /// A test function and the guards that it proves necessary: the test fails if any one of them is disabled.
-type Proof = (fn(), &'static [Guard]);
+type GuardProof = (fn(), &'static [Guard]);
 
 /// The guards that need no proof because no input can make them reject, each with the reason.
-const REASONS: &[(Guard, &str)] = &[(
+const EXEMPTIONS: &[(Guard, &str)] = &[(
     Guard::AckMinIsr,
     "An append with acks=all is acknowledged in the step in which the high watermark passes it. Below `min.insync.replicas`, \
      `HighWatermarkMinIsr` holds the high watermark back, and `AppendMinIsr` rejects a duplicate before it is acknowledged.",
 )];
 
-fn proofs() -> impl Iterator<Item = &'static Proof> {
+fn proofs() -> impl Iterator<Item = &'static GuardProof> {
     machines::PROOFS.iter().chain(mirror::PROOFS).chain(storage::PROOFS).chain(tier::PROOFS)
 }
 
 #[test]
 fn each_proof_passes_with_its_guards_and_fails_without_any_one() {
-    let mut unnoticed = Vec::new();
+    let mut undetected = Vec::new();
     for (test, needed) in proofs() {
-        guards::begin([]);
+        guards::start([]);
         test();
         for guard in *needed {
-            guards::begin([*guard]);
+            guards::start([*guard]);
             if catch_unwind(test).is_ok() {
-                unnoticed.push(guard);
+                undetected.push(guard);
             }
         }
     }
-    assert!(unnoticed.is_empty(), "the tests of these guards pass without them: {unnoticed:?}");
+    assert!(undetected.is_empty(), "the tests of these guards pass without them: {undetected:?}");
 }
 
 #[test]
-fn every_guard_has_a_proof_or_a_reason() {
-    let mut switched_off = bank::switched_off();
+fn every_guard_has_a_proof_or_an_exemption() {
+    let mut switched_off = bank::disabled_guards();
     switched_off.extend(proofs().flat_map(|(_, needed)| *needed));
-    switched_off.push(storage::SEARCHED);
-    let has_reason = |guard: &Guard| REASONS.iter().any(|(excused, _)| excused == guard);
+    switched_off.push(storage::PROVED_BY_SEED_SEARCH);
+    let is_exempt = |guard: &Guard| EXEMPTIONS.iter().any(|(exempt, _)| exempt == guard);
     let (proved, unproved): (Vec<Guard>, Vec<Guard>) =
         Guard::ALL.iter().partition(|guard| switched_off.contains(guard));
 
-    let lacking: Vec<_> = unproved.into_iter().filter(|guard| !has_reason(guard)).collect();
+    let missing: Vec<_> = unproved.into_iter().filter(|guard| !is_exempt(guard)).collect();
     assert!(
-        lacking.is_empty(),
-        "nothing fails without {lacking:?}; docs/internals/blind-spots.md says how to add a proof"
+        missing.is_empty(),
+        "nothing fails without {missing:?}; docs/internals/blind-spots.md says how to add a proof"
     );
-    let outdated: Vec<_> = proved.into_iter().filter(has_reason).collect();
+    let outdated: Vec<_> = proved.into_iter().filter(is_exempt).collect();
     assert!(outdated.is_empty(), "{outdated:?} have a proof now: remove their exemptions");
 }

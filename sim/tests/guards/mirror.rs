@@ -11,54 +11,61 @@ pub(crate) mod source;
 #[path = "../../../core/mirror/tests/mirror/world.rs"]
 pub(crate) mod world;
 
-use crate::Proof;
+use crate::GuardProof;
 use highwater_core::guard::Guard::*;
 use highwater_core::ids::{LeaderEpoch, Offset};
-use highwater_core::replica::{Copied, CopyChange, Input};
+use highwater_core::replica::{CopyChange, CopyRequest, ReplicaInput};
 use world::World;
 
-pub(crate) const PROOFS: &[Proof] = &[
-    (a_change_that_was_decided_for_another_epoch_or_end_is_not_made, &[CopyPosition]),
-    (a_leader_cuts_no_batch_of_its_own_epoch, &[CopyCutInNewEpoch]),
-    (copying::lost_records_are_found_at_their_first_offset_and_cut_only_when_asked, &[CopyComparesLastBatch]),
-    (copying::a_topic_that_is_deleted_or_made_anew_keeps_its_records, &[CopySourceTopicId]),
+pub(crate) const PROOFS: &[GuardProof] = &[
+    (change_planned_for_another_epoch_or_log_end_is_ignored, &[CopyPosition]),
+    (leader_does_not_truncate_batches_of_its_own_epoch, &[CopyCutInNewEpoch]),
+    (
+        copying::divergence_is_found_at_its_first_offset_and_truncated_only_on_request,
+        &[CopyComparesLastBatch],
+    ),
+    (copying::a_copy_keeps_its_records_when_the_source_topic_is_deleted_or_recreated, &[CopySourceTopicId]),
     (copying::an_earlier_leader_of_the_source_is_not_followed, &[CopySourceEpoch]),
     (
-        copying::a_compacted_topic_stops_only_if_it_was_behind_for_long_and_the_source_has_cleaned,
+        copying::a_compacted_topic_stops_only_after_a_long_lag_and_compaction_at_the_source,
         &[CopyMissesNoTombstone],
     ),
     (
-        moving::our_producers_are_not_taken_for_those_of_the_source,
+        moving::target_producers_are_not_confused_with_source_producers,
         &[MirrorTakesNoWrites, CopiedProducersForgotten],
     ),
-    (moving::a_failover_aborts_what_is_open, &[FailoverAborts]),
+    (moving::a_failover_aborts_open_transactions, &[FailoverAborts]),
     (moving::a_promotion_waits_until_nothing_is_missing, &[PromotionHasAll, MirrorReportEpoch]),
-    (moving::offsets_are_held_back_to_what_both_clusters_have, &[CopiedOffsetsHeldBack]),
+    (moving::group_offsets_are_clamped_to_the_records_in_both_clusters, &[CopiedOffsetsHeldBack]),
 ];
 
 /// Asks the leader to truncate its mirrored log to offset 3, in a request planned for `leader_epoch` and the
 /// log end `end`. Returns the resulting log end offset.
-fn cut(world: &World, leader_epoch: i32, end: i64) -> i64 {
-    let change = CopyChange::Cut(Offset(3));
-    world.held(0, |held| {
-        held.input(Input::Copy(Copied { leader_epoch: LeaderEpoch(leader_epoch), end: Offset(end), change }));
-        held.replica.log_end().0
+fn truncate(world: &World, leader_epoch: i32, end: i64) -> i64 {
+    let change = CopyChange::Truncate(Offset(3));
+    world.held(0, |cell| {
+        cell.input(ReplicaInput::Copy(CopyRequest {
+            leader_epoch: LeaderEpoch(leader_epoch),
+            end: Offset(end),
+            change,
+        }));
+        cell.replica.log_end().0
     })
 }
 
-fn a_change_that_was_decided_for_another_epoch_or_end_is_not_made() {
+fn change_planned_for_another_epoch_or_log_end_is_ignored() {
     let mut world = copying::copied(copying::source(1, 4));
     world.elect(0);
-    assert_eq!(cut(&world, 0, 12), 12);
-    assert_eq!(cut(&world, 1, 9), 12);
-    assert_eq!(cut(&world, 1, 12), 3);
+    assert_eq!(truncate(&world, 0, 12), 12);
+    assert_eq!(truncate(&world, 1, 9), 12);
+    assert_eq!(truncate(&world, 1, 12), 3);
 }
 
 /// A leader must not truncate batches of its own epoch. Followers would keep them, because their replacements
 /// have the same offsets and epoch.
-fn a_leader_cuts_no_batch_of_its_own_epoch() {
+fn leader_does_not_truncate_batches_of_its_own_epoch() {
     let mut world = copying::copied(copying::source(1, 4));
-    assert_eq!(cut(&world, 0, 12), 12);
+    assert_eq!(truncate(&world, 0, 12), 12);
     world.elect(0);
-    assert_eq!(cut(&world, 1, 12), 3);
+    assert_eq!(truncate(&world, 1, 12), 3);
 }

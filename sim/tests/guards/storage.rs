@@ -1,38 +1,40 @@
 //! Tests on a simulated disk that prove the guards of the broker's storage layer necessary.
 
-use crate::Proof;
+use crate::GuardProof;
 use highwater_broker::storage::disk::{Disk, Submitted};
 use highwater_broker::storage::log::{
     DataDir, DataDirConfig, Log, LogConfig, LogContext, LogError, METADATA_FILE,
 };
-use highwater_broker::storage::region::{FollowerPart, sendable};
-use highwater_core::batch::{self, Builder, Codec, StampedBatch, stamp};
-use highwater_core::cell::replicated;
+use highwater_broker::storage::region::{FollowerPart, sendfile_region};
+use highwater_core::batch::{self, BatchBuilder, Codec, StampedBatch, stamp};
+use highwater_core::cell::to_replicated;
 use highwater_core::guard::Guard;
 use highwater_core::ids::{
     BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionEpoch, PartitionIndex, TopicId, TopicPartition,
 };
 use highwater_core::machine::{Machine, Outbox};
-use highwater_core::replica::{Effect, FetchOutcome, Input, PartitionAnswer, Recovery, Replica, Settings};
+use highwater_core::replica::{
+    FetchOutcome, PartitionFetchReply, Replica, ReplicaEffect, ReplicaInput, ReplicaRecovery, ReplicaSettings,
+};
 use highwater_core::time::{Instant, Now, Timestamp};
-use highwater_core::transport::Part;
-use highwater_sim::direct::{Fault, PlannedFault, Profile};
+use highwater_core::transport::PayloadPart;
+use highwater_sim::direct::{Fault, FaultProfile, PlannedFault};
 use highwater_sim::shared::disk::SimDisk;
 use highwater_sim::whole::cluster::{ClusterPlan, run};
 use std::path::Path;
 use std::sync::Arc;
 
-pub(crate) const PROOFS: &[Proof] = &[
-    (a_segment_of_another_topic_is_refused, &[Guard::IndexSpan]),
-    (records_without_a_topic_id_go_to_no_new_topic, &[Guard::UnnamedRecordsRemoved]),
-    (a_log_that_was_closed_blank_has_its_names_synced_with_its_first_records, &[Guard::LogNamesOnceSynced]),
-    (a_cut_voids_the_batches_that_wait_for_a_follower, &[Guard::ReadPlanNotCut]),
-    (a_follower_that_is_sent_a_file_takes_nothing_that_a_cut_puts_there, &[Guard::FileForFollowerEpoch]),
+pub(crate) const PROOFS: &[GuardProof] = &[
+    (segment_of_another_topic_is_rejected, &[Guard::IndexSpan]),
+    (new_topic_does_not_inherit_records_without_a_topic_id, &[Guard::UnnamedRecordsRemoved]),
+    (log_closed_empty_syncs_its_directory_with_its_first_records, &[Guard::LogNamesOnceSynced]),
+    (truncation_invalidates_batches_queued_for_a_follower, &[Guard::ReadPlanNotCut]),
+    (follower_served_from_a_file_rejects_batches_rewritten_after_truncation, &[Guard::FileForFollowerEpoch]),
 ];
 
 /// The guard that a seed search on the full-node driver proves necessary, because only a full node reports a
 /// clean shutdown to the controller.
-pub(crate) const SEARCHED: Guard = Guard::LostTailEndsLife;
+pub(crate) const PROVED_BY_SEED_SEARCH: Guard = Guard::LostTailEndsLife;
 
 const NOW: Timestamp = Timestamp(1_000_000);
 
@@ -58,13 +60,13 @@ fn open_log(dir: &DataDir, topic: &str, id: u8) -> Result<Log, LogError> {
 
 /// Returns a disk after a clean shutdown that contains the topics "a" and "b". Their batches differ only in the
 /// record values.
-fn two_topics() -> SimDisk {
+fn disk_with_two_topics() -> SimDisk {
     let disk = SimDisk::new(0);
     let dir = open_dir(&disk);
     for (topic, id) in [("a", 1), ("b", 2)] {
         let mut log = open_log(&dir, topic, id).expect("the name is free");
         for offset in 0..20 {
-            let mut builder = Builder::new(Codec::None);
+            let mut builder = BatchBuilder::new(Codec::None);
             builder.push(NOW, None, Some(topic.as_bytes()), &[]);
             let batch = stamp(&builder.build(), Offset(offset), LeaderEpoch(0), None);
             assert!(matches!(
@@ -80,8 +82,8 @@ fn two_topics() -> SimDisk {
 
 /// O41: the batches of another topic's segment have valid checksums and offsets, so only the index can reveal
 /// the swap.
-fn a_segment_of_another_topic_is_refused() {
-    let disk = two_topics();
+fn segment_of_another_topic_is_rejected() {
+    let disk = disk_with_two_topics();
     let segment = |topic: &str| Path::new("/data").join(topic).join("00000000000000000000.log");
     disk.rename(&segment("b-0"), &segment("a-0")).expect("the segment exists");
     assert!(matches!(open_log(&open_dir(&disk), "a", 1), Err(LogError::Corrupt(_))));
@@ -89,8 +91,8 @@ fn a_segment_of_another_topic_is_refused() {
 
 /// ST-07: a power loss has undone half of a topic's deletion, and a new topic reuses the name. The new topic
 /// must start empty.
-fn records_without_a_topic_id_go_to_no_new_topic() {
-    let disk = two_topics();
+fn new_topic_does_not_inherit_records_without_a_topic_id() {
+    let disk = disk_with_two_topics();
     disk.remove(&Path::new("/data/a-0").join(METADATA_FILE)).expect("the file exists");
     let log = open_log(&open_dir(&disk), "a", 3).expect("the name is free");
     assert_eq!(log.end(), Offset(0));
@@ -98,7 +100,7 @@ fn records_without_a_topic_id_go_to_no_new_topic() {
 
 /// O40: a clean shutdown does not sync the files of an empty log, so the next process must sync them when it
 /// writes the first records.
-fn a_log_that_was_closed_blank_has_its_names_synced_with_its_first_records() {
+fn log_closed_empty_syncs_its_directory_with_its_first_records() {
     for seed in 0..50 {
         let disk = SimDisk::new(seed);
         let dir = open_dir(&disk);
@@ -118,50 +120,54 @@ fn a_log_that_was_closed_blank_has_its_names_synced_with_its_first_records() {
 }
 
 fn batch_at(offset: i64, epoch: i32) -> StampedBatch {
-    let mut builder = Builder::new(Codec::None);
+    let mut builder = BatchBuilder::new(Codec::None);
     builder.push(NOW, None, Some(b"a"), &[]);
     stamp(&builder.build(), Offset(offset), LeaderEpoch(epoch), None)
 }
 
 /// A fetch reply waits in a link's queue while the leader becomes a follower, truncates, and writes another
 /// batch at the same file position. The queued batches must not be delivered.
-fn a_cut_voids_the_batches_that_wait_for_a_follower() {
-    let disk = two_topics();
+fn truncation_invalidates_batches_queued_for_a_follower() {
+    let disk = disk_with_two_topics();
     let dir = open_dir(&disk);
     let mut log = open_log(&dir, "a", 1).expect("it was closed");
     let plan = log.read(Offset(19), 1 << 20, log.end(), true).expect("the offset exists");
     let part = Arc::new(FollowerPart::new(plan).expect("the range is in one file"));
-    let received = || batch::replicated(&Part::File(part.clone()).into_bytes().expect("it is always read"));
-    assert!(received().is_ok() && sendable(&*part).is_some());
+    let received = || {
+        batch::parse_replicated_batches(
+            &PayloadPart::File(part.clone()).into_bytes().expect("it is always read"),
+        )
+    };
+    assert!(received().is_ok() && sendfile_region(&*part).is_some());
 
     log.truncate_to(Offset(19), NOW).expect("the disk has no faults");
     assert!(received().is_err(), "the file ends before the part");
     assert!(matches!(log.append_together(&[batch_at(19, 1)], NOW).1, Submitted::Done(Ok(_))));
-    assert!(received().is_err() && sendable(&*part).is_none());
+    assert!(received().is_err() && sendfile_region(&*part).is_none());
 }
 
 /// The leader of epoch 3 hands file pages to the socket, and then overwrites them with batches of another
 /// leader. A reply may be sent from a file only if the follower would reject those batches.
-fn a_follower_that_is_sent_a_file_takes_nothing_that_a_cut_puts_there() {
+fn follower_served_from_a_file_rejects_batches_rewritten_after_truncation() {
     let (leader, leader_epoch) = (BrokerId(2), LeaderEpoch(3));
     let now = Now { mono: Instant::ZERO, wall: NOW };
     let partition = TopicPartition::default();
     let mut files_sent = 0;
     for (last_epoch, foreign_epoch) in [(1, 2), (2, 2), (3, 2), (3, 4)] {
-        let mut recovery = Recovery::from_log_start(Offset(0));
+        let mut recovery = ReplicaRecovery::from_log_start(Offset(0));
         let last = batch_at(0, last_epoch);
         recovery.observe(&last.header, last.content).expect("it is the first batch");
         let recovered = recovery.finish(Offset(1), Offset(0));
-        let mut follower = Replica::new(partition, BrokerId(1), Settings::default(), recovered);
+        let mut follower = Replica::new(partition, BrokerId(1), ReplicaSettings::default(), recovered);
         let mut out = Outbox::new();
         follower.handle(
             now,
-            Input::Follow { leader: Some(leader), leader_epoch, partition_epoch: PartitionEpoch(1) },
+            ReplicaInput::Follow { leader: Some(leader), leader_epoch, partition_epoch: PartitionEpoch(1) },
             &mut out,
         );
 
         let outcome = FetchOutcome::Data { high_watermark: Offset(1), log_start: Offset(0), bytes: 1 };
-        let answer = PartitionAnswer {
+        let reply = PartitionFetchReply {
             partition,
             leader_epoch,
             offset: Offset(1),
@@ -170,12 +176,12 @@ fn a_follower_that_is_sent_a_file_takes_nothing_that_a_cut_puts_there() {
         };
         follower.handle(
             now,
-            Input::Replicate(replicated(leader, &answer, vec![batch_at(1, foreign_epoch)])),
+            ReplicaInput::Replicate(to_replicated(leader, &reply, vec![batch_at(1, foreign_epoch)])),
             &mut out,
         );
-        let is_taken = out.drain().any(|effect| matches!(effect, Effect::Append(_)));
-        assert_ne!(is_taken, answer.may_be_sent_from_file(), "epoch {foreign_epoch} after {last_epoch}");
-        files_sent += usize::from(!is_taken);
+        let is_appended = out.drain().any(|effect| matches!(effect, ReplicaEffect::Append(_)));
+        assert_ne!(is_appended, reply.can_send_from_file(), "epoch {foreign_epoch} after {last_epoch}");
+        files_sent += usize::from(!is_appended);
     }
     assert_eq!(files_sent, 2);
 }
@@ -183,7 +189,7 @@ fn a_follower_that_is_sent_a_file_takes_nothing_that_a_cut_puts_there() {
 /// PR-06 (KIP-966): all nodes go down, and node 1 loses power. Node 1 restarts before node 3 and must not count
 /// as a complete replica.
 #[test]
-fn a_node_that_hides_its_power_cut_is_noticed() {
+fn detects_node_that_hides_its_power_loss() {
     const SEEDS_MAX: u64 = 30;
     let faults = [
         (1500, Fault::Kill { node: 2 }),
@@ -197,16 +203,17 @@ fn a_node_that_hides_its_power_cut_is_noticed() {
         seed,
         nodes: Some(3),
         durable: Some(false),
-        trouble_ms: Some(5000),
-        profile: Profile::None,
+        fault_duration_ms: Some(5000),
+        profile: FaultProfile::None,
         reshape: Some(Vec::new()),
         faults: Some(faults.clone().map(|(at_ms, fault)| PlannedFault { at_ms, fault }).into()),
         ..ClusterPlan::default()
     };
     let loses_records = |seed: &u64| {
-        let complaint = run(&ClusterPlan { off: vec![SEARCHED], ..plan(*seed) }).complaint;
-        complaint.is_some_and(|complaint| ["O1", "O7", "O20"].contains(&complaint.oracle))
+        let violation =
+            run(&ClusterPlan { disabled_guards: vec![PROVED_BY_SEED_SEARCH], ..plan(*seed) }).violation;
+        violation.is_some_and(|violation| ["O1", "O7", "O20"].contains(&violation.oracle))
     };
     let seed = (0..SEEDS_MAX).find(loses_records).expect("some seed loses acknowledged records");
-    assert_eq!(run(&plan(seed)).complaint, None, "seed {seed} must pass with all guards enabled");
+    assert_eq!(run(&plan(seed)).violation, None, "seed {seed} must pass with all guards enabled");
 }

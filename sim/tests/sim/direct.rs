@@ -5,10 +5,10 @@
 #![cfg(madsim)]
 
 use highwater_sim::direct::{
-    Fault, FetchTotals, Options, PlannedFault, Profile, RunResult, TierTotals, Verdict, run,
+    Fault, FaultProfile, FetchTotals, PlannedFault, RunOptions, RunResult, RunVerdict, TierTotals, run,
 };
-use highwater_sim::shared::scenario::{Reshape, Scenario, Simulator, Workload};
-use highwater_sim::shared::tier::{Outage, StoreFaults};
+use highwater_sim::shared::scenario::{ReconfigurationKind, Scenario, Simulator, Workload};
+use highwater_sim::shared::tier::{StoreFaults, StoreOutage};
 use std::path::Path;
 use std::process::{Command, Output};
 
@@ -16,13 +16,13 @@ use std::process::{Command, Output};
 /// cluster changes take place.
 const SEEDS_MAX: u64 = 20;
 
-fn of_seed(scenario: &Scenario, seed: u64) -> RunResult {
+fn run_seed(scenario: &Scenario, seed: u64) -> RunResult {
     let scenario = Scenario { seed, ..scenario.clone() };
-    run(&scenario, Options::default()).expect("the scenario removes no guard")
+    run(&scenario, RunOptions::default()).expect("the scenario removes no guard")
 }
 
-fn is_sound(scenario: &Scenario, seed: u64) -> RunResult {
-    let outcome = of_seed(scenario, seed);
+fn run_without_violation(scenario: &Scenario, seed: u64) -> RunResult {
+    let outcome = run_seed(scenario, seed);
     assert_eq!(outcome.violation, None, "seed {seed}: highwater sim run --seed {seed} --story");
     outcome
 }
@@ -35,7 +35,7 @@ fn simulator(args: &[&str]) -> Output {
 
 #[test]
 fn a_seed_gives_one_trace_in_every_process() {
-    let told = || {
+    let run_process = || {
         let output = simulator(&["run", "--seeds", "3..6", "--jobs", "2", "--keep-going", "--json"]);
         String::from_utf8(output.stdout).expect("JSON is text")
     };
@@ -46,21 +46,25 @@ fn a_seed_gives_one_trace_in_every_process() {
         };
         text.lines().map(hash).collect()
     };
-    let first = hashes(&told());
+    let first = hashes(&run_process());
     assert_eq!(first.len(), 3);
-    assert_eq!(first, hashes(&told()), "in two processes");
-    let here: Vec<_> =
-        (3..6).map(|seed| format!("{:016x}", of_seed(&Scenario::swept(), seed).trace_hash)).collect();
-    assert_eq!(first, here, "and in this one");
-    assert!(first[0] != first[1] && first[1] != first[2], "different seeds must give different runs: {first:?}");
+    assert_eq!(first, hashes(&run_process()), "in two processes");
+    let in_process: Vec<_> = (3..6)
+        .map(|seed| format!("{:016x}", run_seed(&Scenario::for_seed_sweep(), seed).trace_hash))
+        .collect();
+    assert_eq!(first, in_process, "and in this one");
+    assert!(
+        first[0] != first[1] && first[1] != first[2],
+        "different seeds must give different runs: {first:?}"
+    );
 }
 
 #[test]
-fn the_mixed_workload_is_sound_and_does_something() {
+fn mixed_workload_passes_and_makes_progress() {
     let mut sum = (0, 0, 0, 0, 0);
     let mut fetches = FetchTotals::default();
     for seed in 120..132 {
-        let totals = is_sound(&Scenario::mixed(), seed).totals;
+        let totals = run_without_violation(&Scenario::mixed(), seed).totals;
         fetches += totals.fetches;
         sum = (
             sum.0 + totals.acked,
@@ -77,10 +81,10 @@ fn the_mixed_workload_is_sound_and_does_something() {
 }
 
 #[test]
-fn runs_with_a_store_are_sound_and_use_all_of_it() {
+fn runs_with_a_store_pass_and_exercise_every_tiering_operation() {
     let mut sum = TierTotals::default();
     for seed in 0..24 {
-        sum += is_sound(&Scenario::swept(), seed).totals.tier;
+        sum += run_without_violation(&Scenario::for_seed_sweep(), seed).totals.tier;
     }
     let counts = serde_json::to_value(sum).expect("counters are numbers");
     let mut counts = counts.as_object().expect("each has a name").values();
@@ -90,31 +94,40 @@ fn runs_with_a_store_are_sound_and_use_all_of_it() {
 /// O76: a hanging object store must not slow producers or readers of new records. Time is simulated, so a
 /// request that waited for the store would lower the counts.
 #[test]
-fn a_store_that_hangs_holds_up_no_producer_and_no_reader_of_new_records() {
+fn hanging_store_blocks_neither_producers_nor_tail_readers() {
     // Group members read at the end of the log. Consumers without a group seek backwards, so they are disabled.
     let workload = Workload { consumers: 0, churn_permille: 0, ..Workload::default() };
-    let with = |faults| Scenario {
+    let with_faults = |faults| Scenario {
         store: Some(StoreFaults::default()),
         workload: Some(workload.clone()),
-        profile: Profile::None,
+        profile: FaultProfile::None,
         faults: Some(faults),
         ..Scenario::default()
     };
-    let hangs =
-        PlannedFault { at_ms: 4000, fault: Fault::StoreOutage { node: None, outage: Some(Outage::Hangs) } };
+    let hangs = PlannedFault {
+        at_ms: 4000,
+        fault: Fault::StoreOutage { node: None, outage: Some(StoreOutage::Hanging) },
+    };
     for seed in 0..3 {
-        let (well, hung) =
-            (is_sound(&with(Vec::new()), seed).totals, is_sound(&with(vec![hangs.clone()]), seed).totals);
+        let (healthy, hung) = (
+            run_without_violation(&with_faults(Vec::new()), seed).totals,
+            run_without_violation(&with_faults(vec![hangs.clone()]), seed).totals,
+        );
         assert!(
-            hung.tier.local_deletions < well.tier.local_deletions,
+            hung.tier.local_deletions < healthy.tier.local_deletions,
             "seed {seed}: the store does not hang"
         );
-        assert!(hung.acked * 100 >= well.acked * 95, "seed {seed}: {} of {} records", hung.acked, well.acked);
         assert!(
-            hung.commits * 100 >= well.commits * 90,
+            hung.acked * 100 >= healthy.acked * 95,
+            "seed {seed}: {} of {} records",
+            hung.acked,
+            healthy.acked
+        );
+        assert!(
+            hung.commits * 100 >= healthy.commits * 90,
             "seed {seed}: {} of {} commits",
             hung.commits,
-            well.commits
+            healthy.commits
         );
     }
 }
@@ -122,31 +135,41 @@ fn a_store_that_hangs_holds_up_no_producer_and_no_reader_of_new_records() {
 /// Runs fine-grained interleavings of messages, timeouts, crashes and lost flushes over five voters and one
 /// partition with three replicas. Every oracle checks the state after each step.
 #[test]
-fn five_voters_and_three_replicas_hold_for_a_million_steps() {
+fn five_voters_and_three_replicas_pass_a_million_steps() {
     const STEPS: u64 = 1_000_000;
-    let workload =
-        Workload { consumers: 1, groups: 0, pace_us: 4_000, churn_permille: 0, ..Workload::default() };
+    let workload = Workload {
+        consumers: 1,
+        groups: 0,
+        batch_interval_us: 4_000,
+        churn_permille: 0,
+        ..Workload::default()
+    };
     let base =
         Scenario { nodes: 5, partitions: 1, seconds: 20, workload: Some(workload), ..Scenario::mixed() };
-    let profiles = [Profile::FastElections, Profile::PowerLoss, Profile::Mixed, Profile::LostAnswers];
+    let profiles = [
+        FaultProfile::FastElections,
+        FaultProfile::PowerLoss,
+        FaultProfile::Mixed,
+        FaultProfile::LostAnswers,
+    ];
     let (mut steps, mut seed) = (0, 0);
     while steps < STEPS {
         let profile = profiles[seed as usize % profiles.len()];
-        steps += is_sound(&Scenario { profile, ..base.clone() }, seed).totals.events;
+        steps += run_without_violation(&Scenario { profile, ..base.clone() }, seed).totals.events;
         seed += 1;
     }
     println!("{steps} steps in {seed} runs");
 }
 
 #[test]
-fn exit_codes_tell_what_went_wrong() {
+fn exit_codes_distinguish_failures() {
     assert_eq!(simulator(&["run", "--seed", "100"]).status.code(), Some(0));
     assert_eq!(simulator(&["run", "--seeds", "7..7"]).status.code(), Some(2), "no seeds at all");
     assert_eq!(simulator(&["run", "no-such-scenario"]).status.code(), Some(1));
 }
 
 #[test]
-fn every_scenario_of_the_direct_tier_holds() {
+fn every_direct_driver_scenario_passes() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
     let entries = std::fs::read_dir(dir).expect("the folder of scenarios");
     let mut files: Vec<_> = entries.flatten().map(|entry| entry.path()).collect();
@@ -155,15 +178,15 @@ fn every_scenario_of_the_direct_tier_holds() {
     let mut count = 0;
     for file in files {
         let mut scenario = Scenario::read(&file).unwrap_or_else(|error| panic!("{error}"));
-        if !scenario.tier.contains(&Simulator::Direct) {
+        if !scenario.simulators.contains(&Simulator::Direct) {
             continue;
         }
         count += 1;
-        scenario.removed = None; // `bank.rs` runs it with the guard disabled.
-        let is_reshaped = !scenario.reshape.is_empty() || scenario.clients().partitions_permille > 0;
-        let least = match scenario.reshape[..] {
+        scenario.disabled_guard = None; // `bank.rs` runs it with the guard disabled.
+        let is_reshaped = !scenario.reconfigurations.is_empty() || scenario.clients().partitions_permille > 0;
+        let reshapes_min = match scenario.reconfigurations[..] {
             // One lost voter is removed and added again.
-            [Reshape::LostVoters] => 2,
+            [ReconfigurationKind::LostVoters] => 2,
             // A scenario derived from the mixed workload adds a partition only occasionally.
             [] if scenario.clients().partitions_permille
                 <= Scenario::mixed().clients().partitions_permille =>
@@ -175,9 +198,9 @@ fn every_scenario_of_the_direct_tier_holds() {
         // A change to the shell alters what a seed does, so a later seed may exercise what this one no longer
         // does.
         let has_changed = (scenario.seed..scenario.seed + SEEDS_MAX).any(|seed| {
-            let outcome = of_seed(&scenario, seed);
-            assert_eq!(outcome.verdict, Verdict::Ok, "{}: {:?}", file.display(), outcome.violation);
-            !is_reshaped || outcome.totals.reshaped >= least
+            let outcome = run_seed(&scenario, seed);
+            assert_eq!(outcome.verdict, RunVerdict::Ok, "{}: {:?}", file.display(), outcome.violation);
+            !is_reshaped || outcome.totals.reshaped >= reshapes_min
         });
         assert!(has_changed, "{}: nothing changed", file.display());
     }

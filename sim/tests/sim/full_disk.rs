@@ -1,8 +1,8 @@
 //! Tests of a full disk: which writes still succeed, and how space is freed.
 
-use highwater_broker::storage::disk::{Disk, OpenMode, SPARE_ROOM_FILE, Submitted, read_all, replace_file};
+use highwater_broker::storage::disk::{Disk, OpenMode, SPARE_SPACE_FILE, Submitted, read_all, replace_file};
 use highwater_broker::storage::log::{DataDir, DataDirConfig, Log, LogConfig, LogContext};
-use highwater_core::batch::{Builder, Codec, stamp};
+use highwater_core::batch::{BatchBuilder, Codec, stamp};
 use highwater_core::ids::{
     BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition,
 };
@@ -39,7 +39,7 @@ fn open(dir: &DataDir, topic: &str, id: u8, config: &LogConfig) -> Log {
 
 /// Appends one record with a value of `bytes` bytes. Returns whether the append succeeded.
 fn append(log: &mut Log, bytes: usize) -> bool {
-    let mut builder = Builder::new(Codec::None);
+    let mut builder = BatchBuilder::new(Codec::None);
     builder.push(NOW, Some(b"key"), Some(&vec![b'x'; bytes]), &[]);
     let batch = stamp(&builder.build(), log.end(), LeaderEpoch(0), None);
     match log.append(&batch.header, batch.head(), batch.rest(), NOW) {
@@ -54,7 +54,7 @@ fn fill(disk: &SimDisk) {
 }
 
 #[test]
-fn a_small_file_is_replaced_on_a_full_disk_and_whole_whenever_the_power_goes() {
+fn small_file_is_replaced_atomically_on_a_full_disk() {
     let path = Path::new("/small");
     let content = |n: u8| vec![n; 100 + usize::from(n % 7)];
     let (mut old, mut new) = (0, 0);
@@ -71,61 +71,61 @@ fn a_small_file_is_replaced_on_a_full_disk_and_whole_whenever_the_power_goes() {
             replace_file(&disk, path, &content(3 + 7 * (written - 3))).expect("the file has reserved space");
             written += 1;
         }
-        let found = read_all(&disk.power_cut(), path, 1000).expect("the file exists");
+        let actual = read_all(&disk.power_cut(), path, 1000).expect("the file exists");
         let versions: Vec<u8> = (0..written - 3).map(|n| 3 + 7 * n).collect();
         let (last, earlier) = versions.split_last().expect("at least one version was written");
-        old += usize::from(earlier.last().is_some_and(|n| found == content(*n)));
-        new += usize::from(found == content(*last));
+        old += usize::from(earlier.last().is_some_and(|n| actual == content(*n)));
+        new += usize::from(actual == content(*last));
         assert!(
-            versions[versions.len().saturating_sub(2)..].iter().any(|n| found == content(*n)),
-            "seed {seed}: {found:?} after {versions:?}"
+            versions[versions.len().saturating_sub(2)..].iter().any(|n| actual == content(*n)),
+            "seed {seed}: {actual:?} after {versions:?}"
         );
     }
     assert!(old > 200 && new > 200, "{old} {new}");
 }
 
 #[test]
-fn records_on_their_way_get_in_and_the_metadata_go_on() {
+fn in_flight_records_and_metadata_are_appended_on_a_full_disk() {
     let bytes = 10_000;
     let records = 1000;
     let disk = SimDisk::new(1);
     let dir = open_dir(&disk);
     let mut metadata = open(&dir, METADATA_TOPIC, 1, &LogConfig::default());
-    let mut words = open(&dir, "words", 2, &LogConfig::default());
-    assert!(append(&mut metadata, 100) && append(&mut words, 100));
-    assert!(dir.spare_room().has_room());
+    let mut user_log = open(&dir, "words", 2, &LogConfig::default());
+    assert!(append(&mut metadata, 100) && append(&mut user_log, 100));
+    assert!(dir.spare_space().has_free_space());
     fill(&disk);
-    assert!(append(&mut words, bytes), "the append uses the reserved space");
-    assert!(!dir.spare_room().has_room(), "new writes are rejected now");
+    assert!(append(&mut user_log, bytes), "the append uses the reserved space");
+    assert!(!dir.spare_space().has_free_space(), "new writes are rejected now");
     fill(&disk);
-    assert!(!append(&mut words, bytes), "an append that skips the check fails");
+    assert!(!append(&mut user_log, bytes), "an append that skips the check fails");
     for n in 0..records {
         assert!(append(&mut metadata, 100), "record {n}");
     }
     dir.recovery_points().write().expect("the file has reserved space");
 
-    dir.spare_room().restore();
-    assert!(!dir.spare_room().has_room(), "the disk is still full");
+    dir.spare_space().restore();
+    assert!(!dir.spare_space().has_free_space(), "the disk is still full");
     disk.inject(DiskFaults::default());
-    dir.spare_room().restore();
-    assert!(dir.spare_room().has_room());
-    assert!(disk.open(&dir.path().join(SPARE_ROOM_FILE), OpenMode::Read).is_ok());
+    dir.spare_space().restore();
+    assert!(dir.spare_space().has_free_space());
+    assert!(disk.open(&dir.path().join(SPARE_SPACE_FILE), OpenMode::Read).is_ok());
 }
 
 #[test]
-fn a_node_starts_with_no_byte_left_on_what_an_older_release_had_reserved() {
+fn node_starts_on_a_full_disk_by_freeing_preallocated_space() {
     let disk = SimDisk::new(1);
     let dir = open_dir(&disk);
-    let mut words =
+    let mut user_log =
         open(&dir, "words", 2, &LogConfig { preallocate_bytes: 16 << 20, ..LogConfig::default() });
-    while words.size_bytes() < 1 << 20 {
-        assert!(append(&mut words, 100_000));
+    while user_log.size_bytes() < 1 << 20 {
+        assert!(append(&mut user_log, 100_000));
     }
-    let end = words.end();
-    drop((words, dir));
+    let end = user_log.end();
+    drop((user_log, dir));
     // Remove the files with which this release reserves space, as if an older release had written the
     // directory.
-    for file in [SPARE_ROOM_FILE, "recovery-points.new"] {
+    for file in [SPARE_SPACE_FILE, "recovery-points.new"] {
         disk.remove(&Path::new("/data").join(file)).expect("the file exists");
     }
     let disk = disk.kill();
@@ -134,10 +134,10 @@ fn a_node_starts_with_no_byte_left_on_what_an_older_release_had_reserved() {
     assert_eq!(open(&dir, "words", 2, &LogConfig::default()).end(), end);
 
     // Logs that were deleted but not yet removed also free enough space to start.
-    let mut words = open(&dir, "words", 2, &LogConfig::default());
-    dir.delete_log(&mut words).expect("nothing fails");
-    drop((words, dir));
-    for file in [SPARE_ROOM_FILE, "recovery-points.new"] {
+    let mut user_log = open(&dir, "words", 2, &LogConfig::default());
+    dir.delete_log(&mut user_log).expect("nothing fails");
+    drop((user_log, dir));
+    for file in [SPARE_SPACE_FILE, "recovery-points.new"] {
         // The file may not have been recreated.
         let _ = disk.remove(&Path::new("/data").join(file));
     }

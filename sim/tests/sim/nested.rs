@@ -11,7 +11,7 @@ use std::process::{Command, Stdio};
 use std::thread;
 
 #[test]
-fn the_ordinary_build_runs_a_seed_and_has_no_switches() {
+fn ordinary_build_runs_a_seed_but_cannot_disable_guards() {
     let run = |args: [&str; 2]| {
         Command::new(env!("CARGO_BIN_EXE_highwater-sim"))
             .arg("run")
@@ -22,8 +22,11 @@ fn the_ordinary_build_runs_a_seed_and_has_no_switches() {
     assert_eq!(run(["--seed", "100"]).status.code(), Some(0));
     let removed = run(["--removed", "FollowerKeepsTail"]);
     assert_eq!(removed.status.code(), Some(1));
-    let told = String::from_utf8_lossy(&removed.stderr).into_owned();
-    assert!(told.contains(".cargo/sim.toml"), "the error explains how to get a build that can disable guards: {told}");
+    let message = String::from_utf8_lossy(&removed.stderr).into_owned();
+    assert!(
+        message.contains(".cargo/sim.toml"),
+        "the error explains how to get a build that can disable guards: {message}"
+    );
 }
 
 #[test]
@@ -45,12 +48,12 @@ fn the_simulation_passes_and_is_not_empty() {
         .spawn()
         .expect("cargo starts: it is running this test");
     let (results, progress) = (cargo.stdout.take(), cargo.stderr.take());
-    let progress = thread::spawn(|| shown(progress.expect("it is piped")));
-    let results = shown(results.expect("it is piped"));
+    let progress = thread::spawn(|| echo_and_collect(progress.expect("it is piped")));
+    let results = echo_and_collect(results.expect("it is piped"));
     let progress = progress.join().expect("reading does not panic");
     let status = cargo.wait().expect("it can be waited for");
     assert!(status.success(), "cargo sim failed\n{results}\n{progress}");
-    let ran: u64 = results.lines().filter_map(passed).sum();
+    let ran: u64 = results.lines().filter_map(passed_count).sum();
     assert!(ran > 0, "cargo sim ran no test: the simulation was compiled out\n{results}\n{progress}");
 }
 
@@ -69,19 +72,19 @@ fn without_package_variables(mut command: Command) -> Command {
 
 /// Collects a child process's output and echoes each line to stderr immediately. Building and running the
 /// simulation takes minutes, and the test runner would capture `eprintln!` output until the end.
-fn shown(output: impl Read) -> String {
-    let mut all = String::new();
+fn echo_and_collect(output: impl Read) -> String {
+    let mut collected = String::new();
     for line in BufReader::new(output).split(b'\n').map_while(Result::ok) {
         let line = String::from_utf8_lossy(&line) + "\n";
         // Ignore write errors, because stderr may be closed.
         let _ = stderr().write_all(line.as_bytes());
-        all += &line;
+        collected += &line;
     }
-    all
+    collected
 }
 
 /// Parses the number of passed tests from a libtest summary line. Returns `None` for any other line.
-fn passed(line: &str) -> Option<u64> {
+fn passed_count(line: &str) -> Option<u64> {
     let counts = line.strip_prefix("test result: ok. ")?;
     counts.split_once(" passed")?.0.parse().ok()
 }

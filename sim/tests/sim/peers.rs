@@ -6,9 +6,10 @@ use highwater_client::TcpDial;
 use highwater_core::ids::BrokerId;
 use highwater_core::sorted::SortedMap;
 use highwater_core::transport::{
-    Class, Frame, FrameKind, LinkEvent, LocalPeer, PeerAddress, PeerHandler, PeerIdentity, PeerTransport,
+    Frame, FrameKind, LinkEvent, LocalPeer, PeerAddress, PeerHandler, PeerIdentity, PeerTransport,
+    TrafficClass,
 };
-use highwater_net_tcp::peer::{PeerOptions, PeerParts, TcpPeers};
+use highwater_net_tcp::peer::{PeerOptions, TcpPeers, TcpPeersConfig};
 use highwater_net_tcp::{SocketOptions, TcpListen};
 use madsim::net::NetSim;
 use madsim::rand::Rng;
@@ -23,31 +24,31 @@ const PORT: u16 = 9192;
 
 /// The frames and link events that the nodes of a run received, in order.
 #[derive(Default)]
-struct Trace {
+struct PeerTrace {
     lines: Vec<String>,
     /// The last sequence number received, keyed by receiver, sender (including its incarnation) and traffic
     /// class.
-    last: SortedMap<(u8, PeerIdentity, Class), u64>,
-    heard: SortedMap<(u8, BrokerId), u64>,
+    last: SortedMap<(u8, PeerIdentity, TrafficClass), u64>,
+    received_counts: SortedMap<(u8, BrokerId), u64>,
     links: SortedMap<(u8, BrokerId, String), u64>,
 }
 
-struct Ear {
+struct TraceRecorder {
     node: u8,
-    trace: Arc<Mutex<Trace>>,
+    trace: Arc<Mutex<PeerTrace>>,
 }
 
-impl PeerHandler for Ear {
-    fn received(&self, from: &PeerIdentity, class: Class, frame: Frame) {
+impl PeerHandler for TraceRecorder {
+    fn on_frame(&self, from: &PeerIdentity, class: TrafficClass, frame: Frame) {
         let number = u64::from_be_bytes(frame.header[..].try_into().expect("eight bytes were sent"));
         let mut trace = self.trace.lock().unwrap();
         let last = trace.last.insert((self.node, *from, class), number);
         assert!(last < Some(number), "{} received {number} from {from:?} after {last:?}", self.node);
-        *trace.heard.entry((self.node, from.id)).or_default() += 1;
+        *trace.received_counts.entry((self.node, from.id)).or_default() += 1;
         trace.lines.push(format!("{} {} {class} {number}", self.node, from.id));
     }
 
-    fn link(&self, peer: BrokerId, link: LinkEvent) {
+    fn on_link_event(&self, peer: BrokerId, link: LinkEvent) {
         let mut trace = self.trace.lock().unwrap();
         *trace.links.entry((self.node, peer, format!("{link:?}"))).or_default() += 1;
         trace.lines.push(format!("{} {peer} {link:?}", self.node));
@@ -59,16 +60,18 @@ fn ip(node: u8) -> IpAddr {
 }
 
 /// Runs a node that continuously sends numbered frames to all other nodes, until it is killed.
-async fn run(node: u8, incarnation: u8, trace: Arc<Mutex<Trace>>) {
-    let ear = Arc::new(Ear { node, trace });
+async fn run(node: u8, incarnation: u8, trace: Arc<Mutex<PeerTrace>>) {
+    let recorder = Arc::new(TraceRecorder { node, trace });
     let address = SocketAddr::new(ip(node), PORT);
-    let listener = TcpListen::bind(address, SocketOptions::default()).await.expect("the previous incarnation has released the port");
+    let listener = TcpListen::bind(address, SocketOptions::default())
+        .await
+        .expect("the previous incarnation has released the port");
     let identity =
         PeerIdentity { id: BrokerId(node.into()), incarnation: [incarnation; 16], directory_id: [node; 16] };
     let runtime = tokio::runtime::Handle::current();
-    let parts = PeerParts {
+    let parts = TcpPeersConfig {
         local: LocalPeer { identity, cluster_id: Some("c".to_owned()), address: None },
-        handler: Arc::downgrade(&ear) as Weak<dyn PeerHandler>,
+        handler: Arc::downgrade(&recorder) as Weak<dyn PeerHandler>,
         control: runtime.clone(),
         bulk: runtime,
         seed: node.into(),
@@ -78,12 +81,12 @@ async fn run(node: u8, incarnation: u8, trace: Arc<Mutex<Trace>>) {
     let peers = TcpPeers::start(parts, TcpDial::default(), Some(listener));
     let others: Vec<u8> = (1..=NODES).filter(|other| *other != node).collect();
     for other in &others {
-        let at = PeerAddress { host: ip(*other).to_string(), port: PORT };
-        peers.set_address(BrokerId((*other).into()), Some(at));
+        let peer_address = PeerAddress { host: ip(*other).to_string(), port: PORT };
+        peers.set_address(BrokerId((*other).into()), Some(peer_address));
     }
     for number in 0u64.. {
         for other in &others {
-            let class = Class::ALL[number as usize % 2];
+            let class = TrafficClass::ALL[number as usize % 2];
             let frame = Frame::new(FrameKind::Quorum, 0, number.to_be_bytes().to_vec());
             // Sends are expected to fail while a fault is active.
             let _ = peers.try_send(BrokerId((*other).into()), class, frame);
@@ -92,37 +95,37 @@ async fn run(node: u8, incarnation: u8, trace: Arc<Mutex<Trace>>) {
     }
 }
 
-struct Machine {
+struct SimulatedHost {
     handle: NodeHandle,
     incarnation: u8,
 }
 
-async fn trouble(trace: Arc<Mutex<Trace>>) {
+async fn run_with_faults(trace: Arc<Mutex<PeerTrace>>) {
     let mut rng = madsim::rand::thread_rng();
-    let mut machines: Vec<Machine> = (1..=NODES)
-        .map(|node| Machine {
+    let mut machines: Vec<SimulatedHost> = (1..=NODES)
+        .map(|node| SimulatedHost {
             handle: Handle::current().create_node().name(format!("n{node}")).ip(ip(node)).build(),
             incarnation: 0,
         })
         .collect();
-    for (at, machine) in machines.iter().enumerate() {
-        machine.handle.spawn(run(at as u8 + 1, 0, trace.clone()));
+    for (index, machine) in machines.iter().enumerate() {
+        machine.handle.spawn(run(index as u8 + 1, 0, trace.clone()));
     }
     sleep(Duration::from_secs(1)).await;
     for _ in 0..6 {
-        let at = rng.gen_range(0..machines.len());
-        let other = (at + rng.gen_range(1..machines.len())) % machines.len();
-        let (id, other_id) = (machines[at].handle.id(), machines[other].handle.id());
+        let index = rng.gen_range(0..machines.len());
+        let other = (index + rng.gen_range(1..machines.len())) % machines.len();
+        let (id, other_id) = (machines[index].handle.id(), machines[other].handle.id());
         match rng.gen_range(0..3) {
             0 => {
                 Handle::current().kill(id);
                 sleep(Duration::from_millis(rng.gen_range(0..1500))).await;
                 Handle::current().restart(id);
                 // A handle from before the restart cannot spawn tasks.
-                machines[at].handle = Handle::current().get_node(id).expect("it was just restarted");
-                machines[at].incarnation += 1;
-                let machine = &machines[at];
-                machine.handle.spawn(run(at as u8 + 1, machine.incarnation, trace.clone()));
+                machines[index].handle = Handle::current().get_node(id).expect("it was just restarted");
+                machines[index].incarnation += 1;
+                let machine = &machines[index];
+                machine.handle.spawn(run(index as u8 + 1, machine.incarnation, trace.clone()));
             }
             1 => {
                 NetSim::current().clog_link(id, other_id);
@@ -139,14 +142,17 @@ async fn trouble(trace: Arc<Mutex<Trace>>) {
     }
     // madsim delays data sent over a partitioned link by up to ten seconds after the link heals.
     sleep(Duration::from_secs(15)).await;
-    let before = trace.lock().unwrap().heard.clone();
+    let before = trace.lock().unwrap().received_counts.clone();
     sleep(Duration::from_secs(2)).await;
-    let after = trace.lock().unwrap().heard.clone();
+    let after = trace.lock().unwrap().received_counts.clone();
     for to in 1..=NODES {
         for from in (1..=NODES).filter(|from| *from != to) {
             let key = (to, BrokerId(from.into()));
-            let heard = after[&key] - before[&key];
-            assert!(heard > 300, "node {to} received {heard} frames from node {from} in two seconds without faults");
+            let received = after[&key] - before[&key];
+            assert!(
+                received > 300,
+                "node {to} received {received} frames from node {from} in two seconds without faults"
+            );
         }
     }
     for machine in machines {
@@ -155,29 +161,29 @@ async fn trouble(trace: Arc<Mutex<Trace>>) {
     sleep(Duration::from_millis(5)).await;
 }
 
-fn lines_of(seed: u64) -> Vec<String> {
+fn trace_lines(seed: u64) -> Vec<String> {
     let running = std::thread::spawn(move || {
-        let trace = Arc::new(Mutex::new(Trace::default()));
+        let trace = Arc::new(Mutex::new(PeerTrace::default()));
         let mut runtime = Runtime::with_seed_and_config(seed, madsim::Config::default());
         runtime.set_time_limit(Duration::from_secs(300));
-        runtime.block_on(trouble(trace.clone()));
+        runtime.block_on(run_with_faults(trace.clone()));
         std::mem::take(&mut trace.lock().unwrap().lines)
     });
     running.join().unwrap_or_else(|_| panic!("seed {seed}"))
 }
 
 #[test]
-fn nodes_find_each_other_again_after_any_trouble() {
+fn nodes_reconnect_after_any_fault() {
     let mut resets = 0;
     for seed in 0..20 {
-        resets += lines_of(seed).iter().filter(|line| line.ends_with("Reset")).count();
+        resets += trace_lines(seed).iter().filter(|line| line.ends_with("Reset")).count();
     }
     assert!(resets > 20, "the faults must reset some connections");
 }
 
 #[test]
-fn a_seed_is_a_run() {
-    let first = lines_of(7);
+fn same_seed_gives_same_trace() {
+    let first = trace_lines(7);
     assert!(first.len() > 10_000);
-    assert!(first == lines_of(7), "the same seed gave another run");
+    assert!(first == trace_lines(7), "the same seed gave another run");
 }

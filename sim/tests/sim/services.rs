@@ -8,13 +8,13 @@ use highwater_test::{Options, Request, Timeline, World, simulate, simulate_with,
 use proptest::prop_assert;
 use proptest::test_runner::{Config, RngSeed, TestError, TestRunner};
 
-async fn ships_once(world: World, has_mistake: bool) -> (bool, Timeline) {
-    (checkout::test(|id| world.client(id), has_mistake).await.is_ok(), world.timeline())
+async fn run_checkout_test(world: World, has_bug: bool) -> (bool, Timeline) {
+    (checkout::test(|id| world.client(id), has_bug).await.is_ok(), world.timeline())
 }
 
 #[test]
-fn a_seed_finds_the_mistake_and_gives_the_same_timeline_again() {
-    let run = |seed| simulate(seed, |world| ships_once(world, true));
+fn some_seed_finds_the_bug_and_timelines_are_reproducible() {
+    let run = |seed| simulate(seed, |world| run_checkout_test(world, true));
     let runs: Vec<_> = (0..30).map(run).collect();
     assert!(runs.iter().any(|(passes, _)| !passes));
     for (seed, first) in (0..).zip(runs) {
@@ -25,18 +25,18 @@ fn a_seed_finds_the_mistake_and_gives_the_same_timeline_again() {
 #[test]
 fn the_corrected_service_passes() {
     for seed in 0..200 {
-        assert!(simulate(seed, |world| ships_once(world, false)).0, "seed {seed}");
+        assert!(simulate(seed, |world| run_checkout_test(world, false)).0, "seed {seed}");
     }
 }
 
 #[test]
-fn proptest_shrinks_to_one_trouble() {
+fn proptest_shrinks_to_one_fault() {
     let config = Config { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..Config::default() };
     let outcome = TestRunner::new(config).run(
         &strategy::troubles(&[Request::Produce, Request::Fetch], 8),
         |troubles| {
             let options = Options { troubles, ..Options::default() };
-            prop_assert!(simulate_with(1, options, |world| ships_once(world, true)).0);
+            prop_assert!(simulate_with(1, options, |world| run_checkout_test(world, true)).0);
             Ok(())
         },
     );

@@ -10,67 +10,81 @@ use highwater_core::ids::Offset;
 /// One step of a log comparison: a target batch that waits to be compared with the source's batch at the same
 /// offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Probe {
+pub(super) struct BatchProbe {
     /// The header of the target's batch to compare.
-    pub(super) ours: BatchHeader,
+    pub(super) target_batch: BatchHeader,
     /// The lower bound of the search: before this offset, the logs match or cannot be compared.
-    pub(super) agreed: Offset,
+    pub(super) matches_before: Offset,
     /// The upper bound of the search: from this offset on, the logs differ. `None` while the target's last
     /// batch is being compared.
-    pub(super) differs: Option<Offset>,
+    pub(super) differs_from: Option<Offset>,
 }
 
 /// The result of one step in comparing a copied log with the source's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum LogComparison {
     /// The source's log contains all copied batches.
-    Agrees,
+    Matches,
     /// The logs differ, starting at this offset.
     Diverged(Offset),
     /// The comparison needs another batch from the source.
-    Ask(Probe),
+    NeedsBatch(BatchProbe),
 }
 
 /// Continues the binary search for the first diverging offset, which lies between `matches_before` and
 /// `differs_from`.
 pub(super) fn bisect(
-    agreed: Offset,
-    mut differs: Offset,
+    matches_before: Offset,
+    mut differs_from: Offset,
     source_end: Offset,
     batch_from: &dyn Fn(Offset) -> Option<BatchHeader>,
-) -> Verdict {
-    while agreed < differs {
-        let middle = agreed.plus((differs.0 - agreed.0) / 2);
-        match batch_from(middle).filter(|ours| ours.base_offset < differs) {
-            None => differs = middle,
-            Some(ours) if ours.next_offset() > source_end => differs = ours.base_offset,
-            Some(ours) => return Verdict::Ask(Probe { ours, agreed, differs: Some(differs) }),
+) -> LogComparison {
+    while matches_before < differs_from {
+        let middle = matches_before.plus((differs_from.0 - matches_before.0) / 2);
+        match batch_from(middle).filter(|target_batch| target_batch.base_offset < differs_from) {
+            None => differs_from = middle,
+            Some(target_batch) if target_batch.next_offset() > source_end => {
+                differs_from = target_batch.base_offset
+            }
+            Some(target_batch) => {
+                return LogComparison::NeedsBatch(BatchProbe {
+                    target_batch,
+                    matches_before,
+                    differs_from: Some(differs_from),
+                });
+            }
         }
     }
-    Verdict::Diverged(differs)
+    LogComparison::Diverged(differs_from)
 }
 
-impl Probe {
+impl BatchProbe {
     /// Continues the comparison once the source's batch has arrived. `is_same` indicates whether that batch
     /// matches the probed target batch.
-    pub(super) fn answered(
+    pub(super) fn advance(
         self,
         is_same: bool,
         source_end: Offset,
         batch_from: &dyn Fn(Offset) -> Option<BatchHeader>,
-    ) -> Verdict {
-        match (is_same, self.differs) {
-            (true, None) => Verdict::Agrees,
-            (true, Some(differs)) => bisect(self.ours.next_offset(), differs, source_end, batch_from),
-            (false, _) => bisect(self.agreed, self.ours.base_offset, source_end, batch_from),
+    ) -> LogComparison {
+        match (is_same, self.differs_from) {
+            (true, None) => LogComparison::Matches,
+            (true, Some(differs_from)) => {
+                bisect(self.target_batch.next_offset(), differs_from, source_end, batch_from)
+            }
+            (false, _) => bisect(self.matches_before, self.target_batch.base_offset, source_end, batch_from),
         }
     }
 }
 
 /// Whether the source has, or had before compaction, the batch `target_batch`. `source_batch` is the source's
 /// first batch at or after the same offset.
-pub(super) fn is_same(ours: &BatchHeader, theirs: &BatchHeader, is_compacted: bool) -> bool {
-    if is_compacted && theirs.base_offset >= ours.next_offset() {
+pub(super) fn is_same_batch(
+    target_batch: &BatchHeader,
+    source_batch: &BatchHeader,
+    is_compacted: bool,
+) -> bool {
+    if is_compacted && source_batch.base_offset >= target_batch.next_offset() {
         // The source's cleaner has removed the batch, so nothing is left to compare.
         return true;
     }
@@ -85,16 +99,16 @@ pub(super) fn is_same(ours: &BatchHeader, theirs: &BatchHeader, is_compacted: bo
             it.attributes.is_control(),
         )
     };
-    let was_cleaned = is_compacted && (is_cleaned(ours) || is_cleaned(theirs));
-    identity(ours) == identity(theirs) && (ours.crc == theirs.crc || was_cleaned)
+    let was_cleaned = is_compacted && (is_cleaned(target_batch) || is_cleaned(source_batch));
+    identity(target_batch) == identity(source_batch) && (target_batch.crc == source_batch.crc || was_cleaned)
 }
 
 /// Whether a log cleaner has rewritten the batch.
 fn is_cleaned(batch: &BatchHeader) -> bool {
-    lacks_records(batch) || batch.attributes.has_delete_horizon()
+    has_removed_records(batch) || batch.attributes.has_delete_horizon()
 }
 
 /// Whether a log cleaner has removed records from the batch.
-pub(super) const fn lacks_records(batch: &BatchHeader) -> bool {
+pub(super) const fn has_removed_records(batch: &BatchHeader) -> bool {
     batch.record_count <= batch.last_offset_delta
 }

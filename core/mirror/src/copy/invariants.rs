@@ -1,37 +1,53 @@
 //! Consistency checks for the internal maps of a [`MirrorCopier`].
 
-use super::Copier;
+use super::MirrorCopier;
 
-impl Copier {
+impl MirrorCopier {
     /// Panics if the copier's maps are inconsistent, or if an active partition has no timer, request or poll
     /// that will advance it.
     pub(super) fn assert_invariants(&self) {
-        assert_eq!(self.timers.len(), self.due.len(), "each timer has its partition");
-        assert!(self.timers.iter().all(|(at, id)| self.due.get(id) == Some(at)), "a partition has one timer");
+        assert_eq!(self.timers.len(), self.timer_by_partition.len(), "each timer has its partition");
         assert!(
-            self.told.keys().all(|id| self.parts.contains_key(id)),
+            self.timers.iter().all(|(at, id)| self.timer_by_partition.get(id) == Some(at)),
+            "a partition has one timer"
+        );
+        assert!(
+            self.reported_stops.keys().all(|id| self.partitions.contains_key(id)),
             "only assigned partitions have a reported stop"
         );
         for (broker, link) in &self.links {
-            for id in link.wanted_partitions() {
-                let its_link = self.parts.get(&id).and_then(|part| part.link);
-                assert_eq!(its_link, Some(*broker), "a link requests only partitions that refer to it: {id:?}");
+            for id in link.active_partitions() {
+                let linked_broker = self.partitions.get(&id).and_then(|copier| copier.link);
+                assert_eq!(
+                    linked_broker,
+                    Some(*broker),
+                    "a link requests only partitions that refer to it: {id:?}"
+                );
             }
         }
-        for (id, part) in &self.parts {
-            let wanted = &part.wanted;
-            assert_eq!(wanted.id, *id, "a partition is stored under its own id");
+        for (id, copier) in &self.partitions {
+            let desired = &copier.desired;
+            assert_eq!(desired.id, *id, "a partition is stored under its own id");
             assert_eq!(
-                self.by_name.get(&wanted.topic),
+                self.by_name.get(&desired.topic),
                 Some(&id.topic_id),
                 "each topic is indexed by its name"
             );
-            assert!(self.by_source_id.contains_key(&wanted.source_id), "each topic is indexed by its source id");
-            let is_located =
-                self.unlocated.contains(id) || self.locating.as_ref().is_some_and(|it| it.contains(id));
-            let has_link = part.link.is_some_and(|broker| self.links.contains_key(&broker));
-            let goes_on = self.touched.contains(id) || self.due.contains_key(id) || is_located || has_link;
-            assert!(goes_on || !wanted.is_active, "an active partition always has pending work: {id:?}");
+            assert!(
+                self.by_source_id.contains_key(&desired.source_id),
+                "each topic is indexed by its source id"
+            );
+            let awaits_metadata = self.awaiting_metadata.contains(id)
+                || self.metadata_in_flight.as_ref().is_some_and(|it| it.contains(id));
+            let has_link = copier.link.is_some_and(|broker| self.links.contains_key(&broker));
+            let has_pending_work = self.dirty.contains(id)
+                || self.timer_by_partition.contains_key(id)
+                || awaits_metadata
+                || has_link;
+            assert!(
+                has_pending_work || !desired.is_active,
+                "an active partition always has pending work: {id:?}"
+            );
         }
     }
 }

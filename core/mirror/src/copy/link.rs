@@ -8,17 +8,17 @@ use highwater_protocol::messages::FetchPartition;
 
 /// A Fetch or ListOffsets request to a source broker whose response has not arrived yet.
 #[derive(Debug)]
-pub(super) struct Asked {
-    pub(super) at: Timestamp,
+pub(super) struct InFlightRequest {
+    pub(super) sent_at: Timestamp,
     /// The partitions of a ListOffsets request, each with the source leader epoch that the request specifies.
     /// Empty for a fetch.
-    pub(super) ends: SortedMap<TopicPartition, i32>,
+    pub(super) list_offsets_epochs: SortedMap<TopicPartition, i32>,
 }
 
 /// The session id, session epoch and partition changes to send in one Fetch request. A full fetch lists all
 /// partitions as changed.
 #[derive(Debug, Default)]
-pub(super) struct Delta {
+pub(super) struct FetchSessionDelta {
     pub(super) session_id: i32,
     pub(super) session_epoch: i32,
     pub(super) changed: Vec<(TopicPartition, FetchPartition)>,
@@ -27,61 +27,62 @@ pub(super) struct Delta {
 
 /// The fetch session with one source broker, and the request that is in flight to it.
 #[derive(Debug, Default)]
-pub(super) struct Link {
+pub(super) struct SourceBrokerLink {
     /// The partitions in the fetch session as of the last fetch, each with the sequence number of the fetch
     /// that last changed it.
     session: SortedMap<TopicPartition, (FetchPartition, u64)>,
     /// The sequence number of the last fetch.
-    fetches: u64,
+    fetch_sequence: u64,
     /// The changes that the next fetch makes to the session. `None` removes the partition.
     changes: SortedMap<TopicPartition, Option<FetchPartition>>,
     /// The partitions that wait for a ListOffsets request for their start and end offsets.
-    pub(super) ends: SortedSet<TopicPartition>,
+    pub(super) awaiting_offsets: SortedSet<TopicPartition>,
     /// The id of the fetch session, or 0 while the source has no session for this link.
     session_id: i32,
     session_epoch: i32,
-    is_outdated: bool,
+    should_recreate_session: bool,
     /// The number of full fetches so far. It rotates the partition order, so that each full fetch starts with a
     /// different partition.
     full_fetches: usize,
-    pub(super) asked: Option<Asked>,
+    pub(super) in_flight: Option<InFlightRequest>,
     /// The sequence number and send time of the last fetch whose response was processed.
-    heard: Option<(u64, Timestamp)>,
+    last_completed: Option<(u64, Timestamp)>,
     /// The earliest time for the next request, if the source has throttled the mirror (KIP-219).
     pub(super) not_before: Option<Instant>,
 }
 
-impl Link {
+impl SourceBrokerLink {
     /// Sets the parameters with which the next fetch requests a partition. `None` removes the partition from
     /// the session.
-    pub(super) fn set(&mut self, id: TopicPartition, wanted: Option<FetchPartition>) {
-        if self.session.get(&id).map(|(asked, _)| asked) == wanted.as_ref() {
+    pub(super) fn set_partition(&mut self, id: TopicPartition, fetch: Option<FetchPartition>) {
+        if self.session.get(&id).map(|(requested, _)| requested) == fetch.as_ref() {
             self.changes.remove(&id);
         } else {
-            self.changes.insert(id, wanted);
+            self.changes.insert(id, fetch);
         }
     }
 
     /// Returns the parameters with which the last fetch requested a partition, unless they have changed since.
-    pub(super) fn still_asked(&self, id: TopicPartition) -> Option<&FetchPartition> {
-        self.session.get(&id).filter(|_| !self.changes.contains_key(&id)).map(|(asked, _)| asked)
+    pub(super) fn unchanged_fetch(&self, id: TopicPartition) -> Option<&FetchPartition> {
+        self.session.get(&id).filter(|_| !self.changes.contains_key(&id)).map(|(requested, _)| requested)
     }
 
     /// Returns a partition's fetch offset, and the send time of the last completed fetch with that offset.
     /// `None` if no such fetch has completed, or a change to the partition is pending.
-    pub(super) fn last_heard(&self, id: TopicPartition) -> Option<(Offset, Timestamp)> {
-        let ((asked, since), (answered, at)) = (self.session.get(&id)?, self.heard?);
-        (*since <= answered && !self.changes.contains_key(&id)).then_some((Offset(asked.fetch_offset), at))
+    pub(super) fn last_completed_fetch(&self, id: TopicPartition) -> Option<(Offset, Timestamp)> {
+        let ((requested, since), (completed, sent_at)) = (self.session.get(&id)?, self.last_completed?);
+        (*since <= completed && !self.changes.contains_key(&id))
+            .then_some((Offset(requested.fetch_offset), sent_at))
     }
 
     /// Records that the response to the last fetch, which was sent at `sent_at`, has been processed.
-    pub(super) const fn heard(&mut self, at: Timestamp) {
-        self.heard = Some((self.fetches, at));
+    pub(super) const fn complete_fetch(&mut self, sent_at: Timestamp) {
+        self.last_completed = Some((self.fetch_sequence, sent_at));
     }
 
     /// Makes the next fetch close the session and open a new session with all partitions.
-    pub(super) const fn ask_anew(&mut self) {
-        self.is_outdated = true;
+    pub(super) const fn recreate_session(&mut self) {
+        self.should_recreate_session = true;
     }
 
     /// Whether the last fetch was incremental, listing only the partitions that had changed.
@@ -92,31 +93,34 @@ impl Link {
     /// Returns all partitions that are in the fetch session, have a pending session change, or wait for a
     /// ListOffsets request.
     pub(super) fn partitions(&self) -> SortedSet<TopicPartition> {
-        self.session.keys().chain(self.changes.keys()).chain(&self.ends).copied().collect()
+        self.session.keys().chain(self.changes.keys()).chain(&self.awaiting_offsets).copied().collect()
     }
 
     /// Returns the partitions that this link will request again, omitting partitions that are only waiting to
     /// be removed from the session.
-    pub(super) fn wanted_partitions(&self) -> impl Iterator<Item = TopicPartition> {
+    pub(super) fn active_partitions(&self) -> impl Iterator<Item = TopicPartition> {
         self.partitions()
             .into_iter()
-            .filter(|id| self.changes.get(id) != Some(&None) || self.ends.contains(id))
+            .filter(|id| self.changes.get(id) != Some(&None) || self.awaiting_offsets.contains(id))
     }
 
     /// Applies the pending changes to the session and returns the contents of the next fetch. Returns `None` if
     /// the session has no partitions.
-    pub(super) fn next_fetch(&mut self) -> Option<Delta> {
-        if std::mem::take(&mut self.is_outdated) {
+    pub(super) fn next_fetch(&mut self) -> Option<FetchSessionDelta> {
+        if std::mem::take(&mut self.should_recreate_session) {
             self.session_epoch = 0;
         }
-        self.fetches += 1;
-        let mut delta =
-            Delta { session_id: self.session_id, session_epoch: self.session_epoch, ..Delta::default() };
+        self.fetch_sequence += 1;
+        let mut delta = FetchSessionDelta {
+            session_id: self.session_id,
+            session_epoch: self.session_epoch,
+            ..FetchSessionDelta::default()
+        };
         for (id, change) in std::mem::take(&mut self.changes) {
             match change {
-                Some(wanted) => {
-                    self.session.insert(id, (wanted.clone(), self.fetches));
-                    delta.changed.push((id, wanted));
+                Some(fetch) => {
+                    self.session.insert(id, (fetch.clone(), self.fetch_sequence));
+                    delta.changed.push((id, fetch));
                 }
                 None => {
                     self.session.remove(&id);
@@ -125,12 +129,12 @@ impl Link {
             }
         }
         if self.session.is_empty() {
-            self.ask_anew();
+            self.recreate_session();
             return None;
         }
         if self.session_epoch == 0 {
             delta.forgotten.clear();
-            delta.changed = self.session.iter().map(|(id, (wanted, _))| (*id, wanted.clone())).collect();
+            delta.changed = self.session.iter().map(|(id, (fetch, _))| (*id, fetch.clone())).collect();
             // Only the first partition with records may exceed its byte limit, so the order rotates.
             let first = self.full_fetches % delta.changed.len();
             delta.changed.rotate_left(first);
@@ -141,19 +145,19 @@ impl Link {
 
     /// Updates the session after a successful fetch response. `session_id` is 0 if the source created no
     /// session because its session cache is full.
-    pub(super) fn answered(&mut self, session_id: i32) {
+    pub(super) fn advance_session(&mut self, session_id: i32) {
         self.session_id = session_id;
         self.session_epoch = if session_id == 0 { 0 } else { self.session_epoch.checked_add(1).unwrap_or(1) };
     }
 
     /// Updates the session after an empty, throttled fetch response. A throttled incremental fetch still
     /// advances the session epoch.
-    pub(super) fn throttled(&mut self, session_id: i32) {
-        if self.is_incremental() { self.answered(session_id) } else { self.session_is_lost() }
+    pub(super) fn handle_throttled(&mut self, session_id: i32) {
+        if self.is_incremental() { self.advance_session(session_id) } else { self.reset_session() }
     }
 
     /// Resets the session because the source no longer knows it. The next fetch is a full fetch.
-    pub(super) fn session_is_lost(&mut self) {
+    pub(super) fn reset_session(&mut self) {
         (self.session_id, self.session_epoch) = (0, 0);
     }
 }

@@ -1,7 +1,7 @@
 //! Protects mirror topics when a node restarts with different default settings. This works even while the
 //! source is unreachable and cannot supply the correct values.
 
-use super::members;
+use super::mirrored_topics;
 use highwater_core::config::{ConfigMap, TOPIC};
 use highwater_core::metadata::{
     ConfigResource, CopiedRule, MetadataImage, MirrorRecord, PlanContext, Record, SettingRule,
@@ -9,35 +9,36 @@ use highwater_core::metadata::{
 
 /// Plans the records that persist the target's defaults for the settings that delete records. If such a default
 /// has changed, each mirror topic that must not follow the change gets the old value as an explicit setting.
-pub fn keep_defaults(image: &MetadataImage, context: PlanContext<'_>, name: &str) -> Vec<Record> {
+pub fn preserve_defaults(image: &MetadataImage, context: PlanContext<'_>, name: &str) -> Vec<Record> {
     let mut records = Vec::new();
     let Some(mirror) = image.mirrors().get(name) else { return records };
-    if !image.takes_mirror_options() {
+    if !image.supports_mirror_options() {
         return records;
     }
-    let noted = ConfigMap::from_iter(image.mirrors().rules_of(name).filter_map(|rule| match rule {
+    let persisted = ConfigMap::from_iter(image.mirrors().rules_of(name).filter_map(|rule| match rule {
         CopiedRule::Default(setting, value) => Some((setting.clone(), value.clone())),
         _ => None,
     }));
-    let layers = image.layers(context.node, context.fixed);
-    for setting in SettingRule::DELETING {
+    let layers = image.layers(context.node, context.static_config);
+    for setting in SettingRule::DELETION_SETTINGS {
         let definition = TOPIC.definition(setting).expect("the name is a known topic setting");
         let new = layers.topic(&ConfigMap::new(), definition).text.unwrap_or_default().into_owned();
-        let old = noted.get(setting);
+        let old = persisted.get(setting);
         if old == Some(&new) {
             continue;
         }
-        let note = |value: &str, is_there| {
+        let default_record = |value: &str, is_present| {
             let rule = CopiedRule::Default(setting.to_owned(), value.to_owned());
-            Record::Mirror(MirrorRecord::Rule(name.to_owned(), rule, is_there))
+            Record::Mirror(MirrorRecord::Rule(name.to_owned(), rule, is_present))
         };
-        records.extend(old.map(|old| note(old, false)));
-        records.push(note(&new, true));
-        let rule = SettingRule::of(setting, mirror.keeps_longer, &image.mirrors().options(name));
-        let Some(old) = old.filter(|old| rule.resists_default(old, &new)) else { continue };
-        for (topic, copy) in members(image, name) {
+        records.extend(old.map(|old| default_record(old, false)));
+        records.push(default_record(&new, true));
+        let rule =
+            SettingRule::for_setting(setting, mirror.has_local_retention, &image.mirrors().options(name));
+        let Some(old) = old.filter(|old| rule.should_retain_old_default(old, &new)) else { continue };
+        for (topic, mirror_topic) in mirrored_topics(image, name) {
             let resource = ConfigResource::Topic(topic.id);
-            if !copy.phase.is_own() && !image.config(&resource).contains_key(setting) {
+            if !mirror_topic.phase.is_writable() && !image.config(&resource).contains_key(setting) {
                 records.push(Record::Config { resource, name: setting.to_owned(), value: Some(old.clone()) });
             }
         }

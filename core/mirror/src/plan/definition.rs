@@ -1,9 +1,10 @@
 //! Plans the `mirror create` and `mirror delete` commands.
 
 use super::{
-    NAME_BYTES_MAX, Planned, check_takes_options, listed, members, mirror_of, mirror_record, topic_record,
+    MirrorPlanResult, NAME_BYTES_MAX, check_options_supported, find_mirror, format_name_list, mirror_record,
+    mirrored_topics, topic_record,
 };
-use crate::message::Refusal;
+use crate::message::MirrorRejection;
 use highwater_core::metadata::{
     CopiedRule, FORMAT_FEATURE, FORMAT_MIRRORS, MetadataImage, Mirror, MirrorOptions, MirrorRecord,
     MirrorTopic, PlanContext, Record,
@@ -18,17 +19,18 @@ const INTERVALS_MS: RangeInclusive<u32> = 100..=3_600_000;
 const RATE_MIN: u64 = 1024;
 
 /// Validates the name and definition of a `mirror create` request, before the controller contacts the source.
-pub fn check_definition(image: &MetadataImage, name: &str, mirror: &Mirror) -> Result<(), Refusal> {
+pub fn check_definition(image: &MetadataImage, name: &str, mirror: &Mirror) -> Result<(), MirrorRejection> {
     let level = image.level(FORMAT_FEATURE);
     if level < FORMAT_MIRRORS {
         let message = format!(
             "Mirrors need level {FORMAT_MIRRORS} of {FORMAT_FEATURE}, and this cluster has level {level}. Once all \
              nodes run this release, raise it with `highwater cluster features upgrade`."
         );
-        return Err(Refusal { code: ErrorCode::UnsupportedVersion, message });
+        return Err(MirrorRejection { code: ErrorCode::UnsupportedVersion, message });
     }
-    let is_plain = name.chars().all(|it| it.is_ascii_alphanumeric() || matches!(it, '.' | '_' | '-'));
-    let why = if !is_plain || !(1..=NAME_BYTES_MAX).contains(&name.len()) {
+    let has_valid_characters =
+        name.chars().all(|it| it.is_ascii_alphanumeric() || matches!(it, '.' | '_' | '-'));
+    let reason = if !has_valid_characters || !(1..=NAME_BYTES_MAX).contains(&name.len()) {
         format!("A mirror's name has 1 to {NAME_BYTES_MAX} letters, digits, '.', '_' or '-'.")
     } else if mirror_record(name, mirror.clone()).encode().len() > DEFINITION_BYTES_MAX {
         "A mirror's patterns, keys and certificates can have 1 MiB together.".to_owned()
@@ -41,35 +43,42 @@ pub fn check_definition(image: &MetadataImage, name: &str, mirror: &Mirror) -> R
     } else {
         return Ok(());
     };
-    Err(Refusal::invalid(why))
+    Err(MirrorRejection::invalid(reason))
 }
 
 /// Plans the creation of a mirror, or the update of the existing mirror with this name.
-pub fn create(image: &MetadataImage, name: &str, wanted: &Mirror) -> Planned {
-    check_definition(image, name, wanted)?;
-    let Some(known) = image.mirrors().get(name) else {
-        return Ok((vec![mirror_record(name, wanted.clone())], Vec::new()));
+pub fn create(image: &MetadataImage, name: &str, requested: &Mirror) -> MirrorPlanResult {
+    check_definition(image, name, requested)?;
+    let Some(existing) = image.mirrors().get(name) else {
+        return Ok((vec![mirror_record(name, requested.clone())], Vec::new()));
     };
-    if known.cluster_id != wanted.cluster_id {
-        return Err(Refusal::invalid(format!(
+    if existing.cluster_id != requested.cluster_id {
+        return Err(MirrorRejection::invalid(format!(
             "The mirror {name} copies the cluster {}, and {} is the cluster {}. Give the new mirror another name.",
-            known.cluster_id, wanted.bootstrap, wanted.cluster_id
+            existing.cluster_id, requested.bootstrap, requested.cluster_id
         )));
     }
-    if known.keeps_longer != wanted.keeps_longer && !wanted.keeps_longer {
-        return Err(Refusal::invalid(format!(
+    if existing.has_local_retention != requested.has_local_retention && !requested.has_local_retention {
+        return Err(MirrorRejection::invalid(format!(
             "The mirror {name} keeps records longer than its source, and would delete them now. Repeat --keep-longer."
         )));
     }
-    let changed = Mirror { is_paused: known.is_paused, ..wanted.clone() };
-    if changed == **known {
+    let changed = Mirror { is_paused: existing.is_paused, ..requested.clone() };
+    if changed == **existing {
         return Ok((Vec::new(), vec![format!("The mirror {name} exists already, with these options.")]));
     }
     let mut records = vec![mirror_record(name, changed)];
-    if known.keeps_longer != wanted.keeps_longer {
+    if existing.has_local_retention != requested.has_local_retention {
         // Replicas reload their settings only when their topic changes, so each topic gets a record.
-        let next = |copy: &MirrorTopic| MirrorTopic { attempt: copy.attempt.wrapping_add(1), ..copy.clone() };
-        records.extend(members(image, name).iter().map(|(topic, copy)| topic_record(topic.id, next(copy))));
+        let next = |mirror_topic: &MirrorTopic| MirrorTopic {
+            attempt: mirror_topic.attempt.wrapping_add(1),
+            ..mirror_topic.clone()
+        };
+        records.extend(
+            mirrored_topics(image, name)
+                .iter()
+                .map(|(topic, mirror_topic)| topic_record(topic.id, next(mirror_topic))),
+        );
     }
     Ok((records, vec![format!("The mirror {name} existed already, and has the new options now.")]))
 }
@@ -81,48 +90,50 @@ pub fn set_options(
     context: PlanContext<'_>,
     name: &str,
     options: &MirrorOptions,
-) -> Result<Option<Record>, Refusal> {
+) -> Result<Option<Record>, MirrorRejection> {
     if *image.mirrors().options(name) == *options {
         return Ok(None);
     }
-    check_takes_options(image, "Each of --tiered and the flags that exclude something")?;
-    if options.tiers && image.broker_config(context.node, context.fixed).tiering.store.is_none() {
-        return Err(Refusal::invalid("--tiered needs an object store. Set highwater.tiering.url first."));
+    check_options_supported(image, "Each of --tiered and the flags that exclude something")?;
+    if options.is_tiered && image.broker_config(context.node, context.static_config).tiering.store.is_none() {
+        return Err(MirrorRejection::invalid(
+            "--tiered needs an object store. Set highwater.tiering.url first.",
+        ));
     }
     let record = Record::Mirror(MirrorRecord::Options(name.to_owned(), Box::new(options.clone())));
     if record.encode().len() > DEFINITION_BYTES_MAX {
-        return Err(Refusal::invalid("A mirror's exclusions can have 1 MiB together."));
+        return Err(MirrorRejection::invalid("A mirror's exclusions can have 1 MiB together."));
     }
     Ok(Some(record))
 }
 
 /// Plans the deletion of a mirror. Deleting an unknown mirror succeeds, so the command can be retried.
-pub fn delete(image: &MetadataImage, name: &str, deletes_topics: bool) -> Planned {
-    if let Err(unknown) = mirror_of(image, name) {
+pub fn delete(image: &MetadataImage, name: &str, delete_topics: bool) -> MirrorPlanResult {
+    if let Err(unknown) = find_mirror(image, name) {
         return Ok((Vec::new(), vec![unknown.message]));
     }
-    let (own, copied): (Vec<_>, Vec<_>) =
-        members(image, name).into_iter().partition(|(_, it)| it.phase.is_own());
-    let names = listed(&Vec::from_iter(copied.iter().map(|(topic, _)| &*topic.name)));
-    if !copied.is_empty() && !deletes_topics {
-        return Err(Refusal::invalid(format!(
+    let (promoted, copied): (Vec<_>, Vec<_>) =
+        mirrored_topics(image, name).into_iter().partition(|(_, it)| it.phase.is_writable());
+    let names = format_name_list(&Vec::from_iter(copied.iter().map(|(topic, _)| &*topic.name)));
+    if !copied.is_empty() && !delete_topics {
+        return Err(MirrorRejection::invalid(format!(
             "The mirror {name} still copies {names}. `promote` or `failover` keeps these topics, and `delete \
              --delete-topics` deletes them."
         )));
     }
     let mut records = Vec::from_iter(copied.iter().map(|(topic, _)| Record::RemoveTopic { id: topic.id }));
-    records.extend(own.iter().map(|(topic, _)| Record::Mirror(MirrorRecord::Topic(topic.id, None))));
-    if image.mirrors().only_adds(name) && image.takes_mirror_options() {
-        let mut legacy = vec![CopiedRule::OnlyAdds];
-        legacy.extend(own.iter().map(|(topic, _)| CopiedRule::Promoted(topic.id)));
-        legacy.extend(
+    records.extend(promoted.iter().map(|(topic, _)| Record::Mirror(MirrorRecord::Topic(topic.id, None))));
+    if image.mirrors().is_add_only(name) && image.supports_mirror_options() {
+        let mut inherited_rules = vec![CopiedRule::AddOnly];
+        inherited_rules.extend(promoted.iter().map(|(topic, _)| CopiedRule::Promoted(topic.id)));
+        inherited_rules.extend(
             image.mirrors().rules_of(name).filter(|rule| matches!(rule, CopiedRule::Promoted(_))).cloned(),
         );
-        for heir in image.mirrors().siblings(name) {
+        for sibling in image.mirrors().siblings(name) {
             records.extend(
-                legacy
+                inherited_rules
                     .iter()
-                    .map(|rule| Record::Mirror(MirrorRecord::Rule(heir.to_owned(), rule.clone(), true))),
+                    .map(|rule| Record::Mirror(MirrorRecord::Rule(sibling.to_owned(), rule.clone(), true))),
             );
         }
     }

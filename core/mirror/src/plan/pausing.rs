@@ -1,30 +1,33 @@
 //! Plans the `pause` and `resume` commands, including the truncations of `resume --truncate`.
 
-use super::{Planned, in_next_epoch, in_scope, mirror_of, mirror_record, topic_record};
-use crate::catalog::Catalog;
-use crate::message::{Refusal, Scope};
-use crate::offsets::Here;
+use super::{
+    MirrorPlanResult, find_mirror, mirror_record, topic_record, topics_in_scope, with_bumped_epochs,
+};
+use crate::catalog::SourceCatalog;
+use crate::message::{MirrorRejection, MirrorScope};
+use crate::offsets::TargetOffsets;
 use crate::promotion::stopped_partitions;
-use crate::status::{PartitionReport, Reports, Stop};
+use crate::status::{PartitionReport, PartitionReports, Stop};
 use highwater_core::ids::{Offset, TopicId, TopicPartition};
 use highwater_core::metadata::{
-    ConfigResource, Doubt, MetadataImage, Mirror, MirrorCut, MirrorRecord, MirrorTopic, Record, Topic,
+    ConfigResource, MetadataImage, Mirror, MirrorRecord, MirrorTopic, MirrorTruncation, OffsetConflict,
+    Record, Topic,
 };
 use highwater_core::time::Timestamp;
 
 /// Plans pausing the topics in `scope`, or the entire mirror if the scope lists no topics.
-pub fn pause(image: &MetadataImage, scope: &Scope) -> Planned {
-    let topics = in_scope(image, scope)?;
+pub fn pause(image: &MetadataImage, scope: &MirrorScope) -> MirrorPlanResult {
+    let topics = topics_in_scope(image, scope)?;
     if scope.topics.is_empty() {
-        let paused = Mirror { is_paused: true, ..mirror_of(image, &scope.mirror)?.clone() };
+        let paused = Mirror { is_paused: true, ..find_mirror(image, &scope.mirror)?.clone() };
         return Ok((vec![mirror_record(&scope.mirror, paused)], Vec::new()));
     }
     let (mut records, mut notes) = (Vec::new(), Vec::new());
-    for (topic, copy) in topics {
-        if copy.phase.is_own() {
+    for (topic, mirror_topic) in topics {
+        if mirror_topic.phase.is_writable() {
             notes.push(format!("{} is promoted, and no longer copied.", topic.name));
         } else {
-            records.push(topic_record(topic.id, MirrorTopic { is_paused: true, ..copy.clone() }));
+            records.push(topic_record(topic.id, MirrorTopic { is_paused: true, ..mirror_topic.clone() }));
         }
     }
     Ok((records, notes))
@@ -32,9 +35,9 @@ pub fn pause(image: &MetadataImage, scope: &Scope) -> Planned {
 
 /// The additional inputs for planning `resume --truncate`.
 #[derive(Clone, Copy, Debug)]
-pub struct Truncation<'a> {
+pub struct TruncationContext<'a> {
     /// The source's current catalog. A topic that was recreated at the source appears with its new id.
-    pub catalog: &'a Catalog,
+    pub catalog: &'a SourceCatalog,
     /// The current time, which becomes the start time of the new copy of a recreated topic.
     pub now: Timestamp,
 }
@@ -43,14 +46,14 @@ pub struct Truncation<'a> {
 /// `resume --truncate`.
 pub fn resume(
     image: &MetadataImage,
-    scope: &Scope,
-    reports: &Reports,
-    cut: Option<Truncation<'_>>,
-) -> Planned {
-    let mirror = mirror_of(image, &scope.mirror)?;
+    scope: &MirrorScope,
+    reports: &PartitionReports,
+    truncation: Option<TruncationContext<'_>>,
+) -> MirrorPlanResult {
+    let mirror = find_mirror(image, &scope.mirror)?;
     let (mut records, mut notes) = (Vec::new(), Vec::new());
     if mirror.is_paused && !scope.topics.is_empty() {
-        return Err(Refusal::invalid(format!(
+        return Err(MirrorRejection::invalid(format!(
             "The whole mirror {} is paused: name no topics.",
             scope.mirror
         )));
@@ -58,12 +61,15 @@ pub fn resume(
     if mirror.is_paused {
         records.push(mirror_record(&scope.mirror, Mirror { is_paused: false, ..mirror.clone() }));
     }
-    for (topic, copy) in in_scope(image, scope)?.into_iter().filter(|(_, copy)| !copy.phase.is_own()) {
+    for (topic, mirror_topic) in topics_in_scope(image, scope)?
+        .into_iter()
+        .filter(|(_, mirror_topic)| !mirror_topic.phase.is_writable())
+    {
         // A topic cannot lose partitions, so the mirror topic is deleted and created again.
-        let source = cut.and_then(|cut| cut.catalog.topic(&topic.name));
-        if source
-            .is_some_and(|source| source.partitions < topic.partition_count() && source.id != copy.source_id)
-        {
+        let source = truncation.and_then(|truncation| truncation.catalog.topic(&topic.name));
+        if source.is_some_and(|source| {
+            source.partitions < topic.partition_count() && source.id != mirror_topic.source_id
+        }) {
             records.push(Record::RemoveTopic { id: topic.id });
             notes.push(format!(
                 "{} has fewer partitions at the source now. It is deleted here with its settings, and copied anew.",
@@ -71,33 +77,36 @@ pub fn resume(
             ));
             continue;
         }
-        let mut next =
-            MirrorTopic { is_paused: false, attempt: copy.attempt.wrapping_add(1), ..copy.clone() };
+        let mut next = MirrorTopic {
+            is_paused: false,
+            attempt: mirror_topic.attempt.wrapping_add(1),
+            ..mirror_topic.clone()
+        };
         let stops = stopped_partitions(topic, reports);
-        match cut {
-            Some(cut) => {
-                truncate(topic, &stops, cut, &mut next, (&mut records, &mut notes));
-                check_cuts(image, topic, copy, &next)?;
-                if next.source_id != copy.source_id && !image.mirrors().missed(topic.id).is_empty() {
+        match truncation {
+            Some(truncation) => {
+                plan_truncations(topic, &stops, truncation, &mut next, (&mut records, &mut notes));
+                check_truncations(image, topic, mirror_topic, &next)?;
+                if next.source_id != mirror_topic.source_id && !image.mirrors().missed(topic.id).is_empty() {
                     records.push(Record::Mirror(MirrorRecord::Missed(topic.id, Vec::new())));
                 }
             }
             None if stops.iter().any(|(_, stop)| matches!(stop, Stop::Outdated(_))) => {
                 notes.push(format!("{} goes on, and may keep keys that the source has deleted.", topic.name));
-                next.current_at = None;
+                next.caught_up_at = None;
             }
             None => {}
         }
         // Only a truncation removes the cause of a stop. Otherwise the leader reports whether the partition has
         // recovered.
-        if next.cuts != copy.cuts && !image.mirrors().stopped(topic.id).is_empty() {
+        if next.truncations != mirror_topic.truncations && !image.mirrors().stopped(topic.id).is_empty() {
             records.push(Record::Mirror(MirrorRecord::Stopped(topic.id, Vec::new())));
         }
-        if copy.is_paused || !stops.is_empty() || next.source_id != copy.source_id {
+        if mirror_topic.is_paused || !stops.is_empty() || next.source_id != mirror_topic.source_id {
             records.push(topic_record(topic.id, next));
         }
     }
-    if cut.is_some() && notes.is_empty() {
+    if truncation.is_some() && notes.is_empty() {
         notes.push("No partition has records to drop.".to_owned());
     }
     Ok((records, notes))
@@ -105,18 +114,18 @@ pub fn resume(
 
 /// Appends to the `records` of [`resume`] an offset conflict for each group that has consumed records which the
 /// truncation drops. Returns a message for the operator if such groups exist.
-pub fn doubt_truncated_groups(here: Here<'_>, records: &mut Vec<Record>) -> Option<String> {
-    let groups = here.truncated_groups(&here.image.replayed(records.iter()));
+pub fn record_truncation_conflicts(target: TargetOffsets<'_>, records: &mut Vec<Record>) -> Option<String> {
+    let groups = target.truncated_groups(&target.image.replayed(records.iter()));
     if groups.is_empty() {
         return None;
     }
     let names = Vec::from_iter(groups.iter().map(|(group, topic)| format!("{group} in {topic}")));
-    let mut doubts = (*here.image.mirrors().doubts(here.mirror)).clone();
-    doubts.extend(groups.into_iter().map(|key| (key, Doubt::Truncated)));
-    records.push(Record::Mirror(MirrorRecord::Doubts(here.mirror.to_owned(), doubts)));
+    let mut conflicts = (*target.image.mirrors().offset_conflicts(target.mirror)).clone();
+    conflicts.extend(groups.into_iter().map(|key| (key, OffsetConflict::Truncated)));
+    records.push(Record::Mirror(MirrorRecord::OffsetConflicts(target.mirror.to_owned(), conflicts)));
     Some(format!(
         "These groups have read dropped records here, and would skip new ones: {}. `highwater group reset-offsets` sets them back.",
-        super::listed(&names)
+        super::format_name_list(&names)
     ))
 }
 
@@ -131,57 +140,62 @@ pub(super) fn is_tiered(image: &MetadataImage, topic: &Topic) -> bool {
 
 /// Rejects new truncations of a tiered topic: replicas rely on the records in the object store, and a leader
 /// may be uploading more.
-fn check_cuts(
+fn check_truncations(
     image: &MetadataImage,
     topic: &Topic,
     before: &MirrorTopic,
     after: &MirrorTopic,
-) -> Result<(), Refusal> {
-    if before.cuts == after.cuts || !is_tiered(image, topic) {
+) -> Result<(), MirrorRejection> {
+    if before.truncations == after.truncations || !is_tiered(image, topic) {
         return Ok(());
     }
-    Err(Refusal::invalid(format!(
+    Err(MirrorRejection::invalid(format!(
         "Nothing is dropped, because {0} is tiered, and its records in the object store cannot be cut. After `highwater \
          topic delete {0}` the mirror copies it anew. To resume only other topics, name them.",
         topic.name
     )))
 }
 
-fn truncate(
+fn plan_truncations(
     topic: &Topic,
     stops: &[(&PartitionReport, &Stop)],
-    Truncation { catalog, now }: Truncation<'_>,
+    TruncationContext { catalog, now }: TruncationContext<'_>,
     next: &mut MirrorTopic,
     (records, notes): (&mut Vec<Record>, &mut Vec<String>),
 ) {
     let source = catalog.topic(&topic.name);
-    let mut cuts = Vec::new();
+    let mut truncations = Vec::new();
     if let Some(source) = source.filter(|it| it.id != next.source_id && next.source_id != TopicId::ZERO) {
-        (next.source_id, next.current_at) = (source.id, Some(now));
-        cuts.extend(topic.partitions.iter().map(|(index, _)| (*index, Offset::ZERO)));
+        (next.source_id, next.caught_up_at) = (source.id, Some(now));
+        truncations.extend(topic.partitions.iter().map(|(index, _)| (*index, Offset::ZERO)));
         notes.push(format!("{} is copied anew, from the source's new topic of that name.", topic.name));
     } else {
         for (report, stop) in stops {
-            let to = match stop {
+            let end_offset = match stop {
                 Stop::Diverged(at) if *at > report.start => *at,
                 Stop::Diverged(_) | Stop::Outdated(_) | Stop::Overtaken(_) => Offset::ZERO,
                 Stop::Deleted | Stop::Recreated | Stop::Unreadable(..) => continue,
             };
-            let (index, first, end) = (report.partition.partition, to.max(report.start), report.end);
+            let (index, first, end) = (report.partition.partition, end_offset.max(report.start), report.end);
             notes.push(format!(
                 "{} partition {index} drops {} offsets, from {first} on.",
                 topic.name,
                 end.0 - first.0
             ));
-            cuts.push((index, to));
+            truncations.push((index, end_offset));
         }
     }
-    for (index, to) in cuts {
-        let state = in_next_epoch(topic.partitions.get(&index).expect("the partition belongs to the topic"), 0);
+    for (index, end_offset) in truncations {
+        let state =
+            with_bumped_epochs(topic.partitions.get(&index).expect("the partition belongs to the topic"), 0);
         // Replacing an earlier truncation is safe. A replica that was offline has not applied it, but must
         // follow a leader that has before it can lead.
-        next.cuts.retain(|cut| cut.partition != index);
-        next.cuts.push(MirrorCut { partition: index, leader_epoch: state.leader_epoch, to });
+        next.truncations.retain(|truncation| truncation.partition != index);
+        next.truncations.push(MirrorTruncation {
+            partition: index,
+            leader_epoch: state.leader_epoch,
+            end_offset,
+        });
         records.push(Record::PartitionChange {
             partition: TopicPartition { topic_id: topic.id, partition: index },
             state,

@@ -1,9 +1,9 @@
 //! Plans the copying of quotas and group settings. The mirror records each value that it copies, so that it can
 //! recognise and keep a value that an operator set in the target.
 
-use super::follow::Draft;
-use crate::catalog::Catalog;
-use crate::finding::{Finding, Verdict};
+use super::follow::SyncDraft;
+use crate::catalog::SourceCatalog;
+use crate::finding::{FindingVerdict, MirrorFinding};
 use highwater_core::metadata::{ConfigResource, CopiedRule, QuotaEntity, Record, ValueOwner, resource_type};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_protocol::messages::{
@@ -13,16 +13,16 @@ use highwater_protocol::messages::{
 const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 
 /// Identifies a quota or group setting by its owner and its name.
-type Key = (ValueOwner, String);
+type ValueKey = (ValueOwner, String);
 
 /// A quota or group setting as the mirror last copied it, with the metadata rule that records the copy.
-struct Brought {
+struct CopiedValue {
     value: String,
     rule: CopiedRule,
 }
 
-impl Draft<'_> {
-    pub(super) fn follow_values(&mut self, catalog: &Catalog) {
+impl SyncDraft<'_> {
+    pub(super) fn follow_values(&mut self, catalog: &SourceCatalog) {
         let quotas = catalog.quotas.iter().flatten();
         let quotas = quotas.map(|((entity, key), value)| {
             ((ValueOwner::Clients(entity.clone()), key.clone()), value.to_string())
@@ -30,10 +30,10 @@ impl Draft<'_> {
         let settings = catalog.group_settings.iter().flatten();
         let settings = settings
             .map(|((group, key), value)| ((ValueOwner::Group(group.clone()), key.clone()), value.clone()));
-        let at_source: SortedMap<Key, String> = quotas.chain(settings).collect();
-        let (brought, by_siblings) =
-            (self.brought_values(&self.copied), self.brought_values(&self.copied_by_siblings));
-        for key in SortedSet::from_iter(at_source.keys().chain(brought.keys())) {
+        let source_values: SortedMap<ValueKey, String> = quotas.chain(settings).collect();
+        let (copied, copied_by_siblings) =
+            (self.copied_values(&self.copied), self.copied_values(&self.copied_by_siblings));
+        for key in SortedSet::from_iter(source_values.keys().chain(copied.keys())) {
             let is_read = match key.0 {
                 ValueOwner::Clients(_) => catalog.quotas.is_some(),
                 ValueOwner::Group(_) => catalog.group_settings.is_some(),
@@ -41,40 +41,40 @@ impl Draft<'_> {
             if !is_read || self.options.excluded_settings.contains(&key.1) || self.is_full() {
                 continue;
             }
-            let was_removed_here = by_siblings.contains_key(key) && self.present_value(key).is_none();
-            if was_removed_here && !brought.contains_key(key) {
-                self.remember(key, at_source.get(key), None);
+            let was_removed_here = copied_by_siblings.contains_key(key) && self.current_value(key).is_none();
+            if was_removed_here && !copied.contains_key(key) {
+                self.record_copied_value(key, source_values.get(key), None);
             } else {
-                self.follow_value(key, at_source.get(key), brought.get(key));
+                self.follow_value(key, source_values.get(key), copied.get(key));
             }
         }
     }
 
     /// Adds a note for each share group whose dead-letter topic is an unpromoted mirror topic. If the group
     /// migrates before that topic is promoted, it cannot write dead letters.
-    pub(super) fn note_dead_letter_topics(&mut self, catalog: &Catalog) {
+    pub(super) fn report_dead_letter_topics(&mut self, catalog: &SourceCatalog) {
         for ((group, _), name) in
             catalog.group_settings.iter().flatten().filter(|((_, key), _)| key == DEAD_LETTER_TOPIC)
         {
-            let is_copy = self
+            let is_mirror_topic = self
                 .image()
                 .topic(name)
                 .is_some_and(|topic| self.image().mirrors().role_of(topic.id).is_some());
-            if is_copy {
+            if is_mirror_topic {
                 let text = format!(
                     "it takes no dead-letter records before its promotion. Move the share group {group} with the producers."
                 );
-                self.findings.push(Finding::of_topic(Verdict::Note, name, text));
+                self.findings.push(MirrorFinding::for_topic(FindingVerdict::Note, name, text));
             }
         }
     }
 
-    fn brought_values(&self, rules: &SortedSet<CopiedRule>) -> SortedMap<Key, Brought> {
-        let mut brought = SortedMap::new();
+    fn copied_values(&self, rules: &SortedSet<CopiedRule>) -> SortedMap<ValueKey, CopiedValue> {
+        let mut copied = SortedMap::new();
         for rule in rules {
             let (key, value) = match rule {
                 CopiedRule::Acl(_)
-                | CopiedRule::OnlyAdds
+                | CopiedRule::AddOnly
                 | CopiedRule::Promoted(_)
                 | CopiedRule::Consumer(..)
                 | CopiedRule::Default(..) => continue,
@@ -82,16 +82,16 @@ impl Draft<'_> {
                 // Feature level 6 does not record the value, so any value in the target counts as copied.
                 CopiedRule::Quota(entity, name) => {
                     let key = (ValueOwner::Clients(entity.clone()), name.clone());
-                    let value = self.present_value(&key).unwrap_or_default();
+                    let value = self.current_value(&key).unwrap_or_default();
                     (key, value)
                 }
             };
-            brought.insert(key, Brought { value, rule: rule.clone() });
+            copied.insert(key, CopiedValue { value, rule: rule.clone() });
         }
-        brought
+        copied
     }
 
-    fn present_value(&self, (owner, name): &Key) -> Option<String> {
+    fn current_value(&self, (owner, name): &ValueKey) -> Option<String> {
         match owner {
             ValueOwner::Clients(entity) => self.image().quota(entity)?.get(name).map(f64::to_string),
             ValueOwner::Group(group) => {
@@ -100,40 +100,52 @@ impl Draft<'_> {
         }
     }
 
-    fn follow_value(&mut self, key: &Key, theirs: Option<&String>, brought: Option<&Brought>) {
-        let ours = self.present_value(key);
-        if ours.as_ref() == theirs {
-            return self.remember(key, theirs.filter(|_| brought.is_some()), brought);
+    fn follow_value(&mut self, key: &ValueKey, source_value: Option<&String>, copied: Option<&CopiedValue>) {
+        let target_value = self.current_value(key);
+        if target_value.as_ref() == source_value {
+            return self.record_copied_value(key, source_value.filter(|_| copied.is_some()), copied);
         }
         let text = |value: Option<&String>| value.map_or("not set".to_owned(), String::clone);
-        let differs =
-            format!("{} is {} here, and {} at the source", described(key), text(ours.as_ref()), text(theirs));
-        let (verdict, sentence) = if ours.as_ref() != brought.map(|brought| &brought.value) {
-            (Verdict::Excluded, format!("{differs}. What is set here wins."))
-        } else if self.only_adds && ours.is_some() {
-            (Verdict::Note, format!("{differs}. From the first promotion on, the mirror only adds."))
+        let difference = format!(
+            "{} is {} here, and {} at the source",
+            describe_key(key),
+            text(target_value.as_ref()),
+            text(source_value)
+        );
+        let (verdict, sentence) = if target_value.as_ref() != copied.map(|copied| &copied.value) {
+            (FindingVerdict::Excluded, format!("{difference}. What is set here wins."))
+        } else if self.is_add_only && target_value.is_some() {
+            (
+                FindingVerdict::Note,
+                format!("{difference}. From the first promotion on, the mirror only adds."),
+            )
         } else if self.mirror.is_paused {
-            (Verdict::Differs, self.while_paused(&differs))
+            (FindingVerdict::Differs, self.paused_text(&difference))
         } else {
-            match self.plan_value(key, theirs) {
+            match self.plan_value(key, source_value) {
                 Ok(records) => {
-                    self.add(records);
-                    return self.remember(key, theirs, brought);
+                    self.add_records(records);
+                    return self.record_copied_value(key, source_value, copied);
                 }
-                Err(why) => (
-                    Verdict::Differs,
-                    format!("{differs}: {why} --exclude-settings {} leaves it out.", key.1),
+                Err(reason) => (
+                    FindingVerdict::Differs,
+                    format!("{difference}: {reason} --exclude-settings {} leaves it out.", key.1),
                 ),
             }
         };
-        self.findings.push(Finding::new(verdict, sentence));
+        self.findings.push(MirrorFinding::new(verdict, sentence));
     }
 
     /// Plans the rule records that mark `value` as copied by the mirror, replacing the rule in `before`. `None`
     /// marks no value as copied.
-    fn remember(&mut self, (owner, name): &Key, value: Option<&String>, before: Option<&Brought>) {
+    fn record_copied_value(
+        &mut self,
+        (owner, name): &ValueKey,
+        value: Option<&String>,
+        before: Option<&CopiedValue>,
+    ) {
         let rule = value.and_then(|value| match owner {
-            _ if self.image().takes_mirror_options() => {
+            _ if self.image().supports_mirror_options() => {
                 Some(CopiedRule::Value(owner.clone(), name.clone(), value.clone()))
             }
             ValueOwner::Clients(entity) => Some(CopiedRule::Quota(entity.clone(), name.clone())),
@@ -149,7 +161,7 @@ impl Draft<'_> {
 
     /// Plans the records that set a quota or group setting, or remove it if `value` is `None`. Returns the
     /// controller's error message if the change is invalid.
-    fn plan_value(&self, (owner, name): &Key, value: Option<&String>) -> Result<Vec<Record>, String> {
+    fn plan_value(&self, (owner, name): &ValueKey, value: Option<&String>) -> Result<Vec<Record>, String> {
         let group = match owner {
             ValueOwner::Clients(entity) => return self.plan_quota(entity, name, value),
             ValueOwner::Group(group) => group,
@@ -186,14 +198,14 @@ impl Draft<'_> {
                 .response
                 .entries
                 .into_iter()
-                .filter_map(|answer| answer.error_message)
+                .filter_map(|result| result.error_message)
                 .collect());
         }
         Ok(plan.records)
     }
 }
 
-fn described((owner, name): &Key) -> String {
+fn describe_key((owner, name): &ValueKey) -> String {
     match owner {
         ValueOwner::Group(group) => format!("The setting {name} of the group {group}"),
         ValueOwner::Clients(entity) => {

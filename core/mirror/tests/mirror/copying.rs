@@ -1,8 +1,8 @@
 //! Tests of how a mirror copies records, and of the conditions under which a partition stops.
 
-use crate::source::{Source, SourceLog, filled, marker, numbered, plain};
-use crate::world::{CONTEXT, NAME, World, all, at, mirror};
-use highwater_core::batch::{Builder, Marker, records, stamp};
+use crate::source::{ModelLog, ModelSource, build_batch, idempotent_builder, marker, plain_batch};
+use crate::world::{CONTEXT, MIRROR_NAME, MirrorFixture, all_topics, mirror, time_at};
+use highwater_core::batch::{BatchBuilder, TransactionMarker, records, stamp};
 use highwater_core::ids::{Offset, TopicId};
 use highwater_core::metadata::Mirror;
 use highwater_core::random::SplitMix64;
@@ -10,133 +10,146 @@ use highwater_mirror::plan;
 use highwater_mirror::status::{CopyState, Stop};
 
 /// Creates a model source with `partitions` partitions, each containing `batches` batches of three records.
-pub(crate) fn source(partitions: usize, batches: usize) -> Source {
-    let mut source = Source::new(partitions);
+pub(crate) fn source_with_batches(partitions: usize, batches: usize) -> ModelSource {
+    let mut source = ModelSource::new(partitions);
     for log in &mut source.logs {
-        (0..batches).for_each(|number| log.append(&plain(&format!("first {number}"), 3)));
+        (0..batches).for_each(|number| log.append(&plain_batch(&format!("first {number}"), 3)));
     }
     source
 }
 
-pub(crate) fn copied(source: Source) -> World {
-    let mut world = World::new(source);
+pub(crate) fn caught_up_mirror(source: ModelSource) -> MirrorFixture {
+    let mut world = MirrorFixture::new(source);
     world.run(100);
     world
 }
 
-fn compacted(batches: usize) -> Source {
-    let mut source = source(1, batches);
+fn compacted_source(batches: usize) -> ModelSource {
+    let mut source = source_with_batches(1, batches);
     let settings = [("cleanup.policy", "compact"), ("delete.retention.ms", "4000")];
     source.topic.settings.extend(settings.map(|(name, value)| (name.to_owned(), value.to_owned())));
     source
 }
 
 #[test]
-fn gaps_markers_and_a_start_inside_a_batch_are_kept() {
-    let mut source = source(2, 4);
+fn gaps_markers_and_a_log_start_inside_a_batch_are_preserved() {
+    let mut source = source_with_batches(2, 4);
     let log = &mut source.logs[0];
-    log.append(&filled(numbered(0, 0).transactional(), "aborted", 2));
+    log.append(&build_batch(idempotent_builder(0, 0).transactional(), "aborted", 2));
     log.end += 10;
-    log.append(&marker(Marker::Abort, 0, 3));
-    log.append(&filled(numbered(1, 0).transactional(), "open", 2));
+    log.append(&marker(TransactionMarker::Abort, 0, 3));
+    log.append(&build_batch(idempotent_builder(1, 0).transactional(), "open", 2));
     log.start = 4;
     source.logs[1].start = 12;
-    let mut world = copied(source);
-    world.assert_same(0);
-    world.assert_same(1);
-    assert_eq!(world.held(0, |held| held.replica.last_stable_offset()), Offset(25));
+    let mut world = caught_up_mirror(source);
+    world.assert_matches_source(0);
+    world.assert_matches_source(1);
+    assert_eq!(world.with_replica(0, |local| local.replica.last_stable_offset()), Offset(25));
     assert_eq!(
-        world.held(0, |held| held.replica.producers().aborted().within(Offset(0), Offset(25)).len()),
+        world.with_replica(0, |local| local
+            .replica
+            .producers()
+            .aborted()
+            .overlapping(Offset(0), Offset(25))
+            .len()),
         1
     );
     let report = world.report(0);
     assert_eq!((report.missed, report.open_transactions[0].1), (0, Offset(25)));
 
     world.source.logs[0].start = 7;
-    world.source.logs[1].append(&plain("more", 1));
+    world.source.logs[1].append(&plain_batch("more", 1));
     world.run(30);
-    world.assert_same(0);
-    world.assert_same(1);
+    world.assert_matches_source(0);
+    world.assert_matches_source(1);
 }
 
 #[test]
-fn an_idle_fetch_names_no_partition_and_a_lost_session_is_opened_anew() {
-    let mut world = copied(source(50, 1));
+fn an_idle_fetch_lists_no_partition_and_a_lost_session_is_recreated() {
+    let mut world = caught_up_mirror(source_with_batches(50, 1));
     let last = world.fetches.last().unwrap();
     assert!(last.topics.is_empty() && last.session_epoch > 1 && last.max_wait_ms == 500, "{last:?}");
     world.run(1000);
-    assert!(world.report(7).current_at >= Some(at(world.ms - 20).wall));
+    assert!(world.report(7).caught_up_at >= Some(time_at(world.now_ms - 20).wall));
 
     world.source.session.0 = -5;
-    world.source.logs[7].append(&plain("more", 1));
+    world.source.logs[7].append(&plain_batch("more", 1));
     world.run(30);
-    world.assert_same(7);
+    world.assert_matches_source(7);
 }
 
 #[test]
-fn an_idle_partition_that_is_paused_knows_when_it_last_heard_of_the_source() {
-    let mut world = copied(source(1, 1));
+fn a_paused_idle_partition_reports_the_time_of_its_last_fetch() {
+    let mut world = caught_up_mirror(source_with_batches(1, 1));
     world.run(1000);
-    world.commit(plan::pause(&world.image, &all()));
-    assert_eq!(world.report(0).source.unwrap().at, at(world.ms - 10).wall);
+    world.commit(plan::pause(&world.image, &all_topics()));
+    assert_eq!(world.report(0).source.unwrap().requested_at, time_at(world.now_ms - 10).wall);
 }
 
 #[test]
-fn without_a_session_each_partition_comes_first_in_turn() {
-    let mut world = copied(Source { keeps_sessions: false, ..source(3, 1) });
+fn without_a_session_the_partition_order_rotates() {
+    let mut world = caught_up_mirror(ModelSource { has_fetch_sessions: false, ..source_with_batches(3, 1) });
     let mut firsts =
         Vec::from_iter(world.fetches.iter().rev().take(3).map(|it| it.topics[0].partitions[0].partition));
     firsts.sort_unstable();
     assert_eq!(firsts, [0, 1, 2]);
-    world.assert_same(2);
+    world.assert_matches_source(2);
 }
 
 #[test]
-fn a_source_that_is_away_is_named_with_the_time_and_tried_again() {
-    let mut world = copied(source(1, 2));
-    let left_at = world.ms;
-    world.source.is_away = true;
-    world.source.logs[0].append(&plain("more", 1));
+fn an_offline_source_is_reported_with_the_failure_time_and_retried() {
+    let mut world = caught_up_mirror(source_with_batches(1, 2));
+    let offline_at = world.now_ms;
+    world.source.is_offline = true;
+    world.source.logs[0].append(&plain_batch("more", 1));
     world.run(20_000);
     let report = world.report(0);
-    let CopyState::Waiting(trouble) = &report.state else { panic!("{report:?}") };
-    assert_eq!((trouble.since, trouble.why.as_str()), (at(left_at + 10).wall, "the source is away"));
-    assert_eq!(report.lag_ms(at(world.ms).wall), Some(20_010));
+    let CopyState::Waiting(failure) = &report.state else { panic!("{report:?}") };
+    assert_eq!(
+        (failure.since, failure.reason.as_str()),
+        (time_at(offline_at + 10).wall, "the source is away")
+    );
+    assert_eq!(report.lag_ms(time_at(world.now_ms).wall), Some(20_010));
 
-    world.source.is_away = false;
+    world.source.is_offline = false;
     world.source.cluster_id = "another".to_owned();
     world.run(4000);
-    assert!(matches!(world.state(0), CopyState::Waiting(trouble) if trouble.why.contains("cluster another")));
+    assert!(
+        matches!(world.state(0), CopyState::Waiting(failure) if failure.reason.contains("cluster another"))
+    );
     world.source.cluster_id = mirror().cluster_id;
     world.run(4000);
-    world.assert_same(0);
+    world.assert_matches_source(0);
 }
 
 #[test]
 pub(crate) fn an_earlier_leader_of_the_source_is_not_followed() {
-    let mut world = copied(source(1, 4));
+    let mut world = caught_up_mirror(source_with_batches(1, 4));
     let newest = world.source.logs[0].clone();
-    world.source.logs[0].lose_from(6);
+    world.source.logs[0].lose_records_from(6);
     world.source.logs[0].epoch = newest.epoch - 1;
     world.run(1000);
-    assert!(matches!(world.state(0), CopyState::Waiting(trouble) if trouble.why.contains("earlier leader")));
+    assert!(
+        matches!(world.state(0), CopyState::Waiting(failure) if failure.reason.contains("earlier leader"))
+    );
     world.source.logs[0] = newest;
     world.run(4000);
-    world.assert_same(0);
+    world.assert_matches_source(0);
 }
 
 #[test]
-pub(crate) fn lost_records_are_found_at_their_first_offset_and_cut_only_when_asked() {
+pub(crate) fn divergence_is_found_at_its_first_offset_and_truncated_only_on_request() {
     for seed in 0..200 {
         let mut random = SplitMix64::new(seed);
-        let mut below = |bound: u64| (random.next_u64() % bound) as usize;
-        let (batches, new_batches) = (1 + below(30), below(40));
-        let lost_from = 3 * below(batches as u64) as i64;
-        let mut world = copied(source(1, batches));
+        let mut random_below = |bound: u64| (random.next_u64() % bound) as usize;
+        let (batches, new_batches) = (1 + random_below(30), random_below(40));
+        let lost_from = 3 * random_below(batches as u64) as i64;
+        let mut world = caught_up_mirror(source_with_batches(1, batches));
         let log = &mut world.source.logs[0];
-        log.lose_from(lost_from);
-        (0..new_batches).for_each(|number| log.append(&plain(&format!("second {number}"), 1 + below(3))));
-        if below(2) == 0 {
+        log.lose_records_from(lost_from);
+        (0..new_batches)
+            .for_each(|number| log.append(&plain_batch(&format!("second {number}"), 1 + random_below(3))));
+        if random_below(2) == 0 {
             world.elect(0);
         }
         world.run(500);
@@ -152,100 +165,106 @@ pub(crate) fn lost_records_are_found_at_their_first_offset_and_cut_only_when_ask
             notes[0].contains(&format!("drops {} offsets, from {lost_from} on", report.end.0 - lost_from))
         );
         world.run(500);
-        world.assert_same(0);
+        world.assert_matches_source(0);
         // The truncation stays in the metadata, and a later leader must not apply it again.
         let fetched = world.report(0).bytes;
         world.elect(0);
         world.run(500);
-        world.assert_same(0);
+        world.assert_matches_source(0);
         assert!(world.report(0).bytes == 0 && (fetched > 0) == (new_batches > 0), "seed {seed}");
     }
 }
 
 #[test]
 fn the_same_last_batch_in_another_epoch_is_not_the_same_log() {
-    let mut world = copied(source(1, 4));
+    let mut world = caught_up_mirror(source_with_batches(1, 4));
     let log = &mut world.source.logs[0];
-    log.lose_from(6);
-    log.append(&plain("other 2", 3));
-    log.append(&plain("first 3", 3));
+    log.lose_records_from(6);
+    log.append(&plain_batch("other 2", 3));
+    log.append(&plain_batch("first 3", 3));
     world.run(500);
     assert_eq!(world.state(0), CopyState::Stopped(Stop::Diverged(Offset(6))));
 }
 
 #[test]
-pub(crate) fn a_topic_that_is_deleted_or_made_anew_keeps_its_records() {
-    let mut world = copied(source(1, 4));
+pub(crate) fn a_copy_keeps_its_records_when_the_source_topic_is_deleted_or_recreated() {
+    let mut world = caught_up_mirror(source_with_batches(1, 4));
     world.source.logs.clear();
     world.run(500);
     assert_eq!(world.state(0), CopyState::Stopped(Stop::Deleted));
     // The new topic happens to start with the same batches.
-    world.source = source(1, 5);
+    world.source = source_with_batches(1, 5);
     world.source.topic.id = TopicId([6; 16]);
     world.run(4000);
     assert_eq!((world.state(0), world.report(0).end), (CopyState::Stopped(Stop::Recreated), Offset(12)));
     world.resume(true);
     world.run(500);
-    world.assert_same(0);
+    world.assert_matches_source(0);
 }
 
 #[test]
-fn a_damaged_batch_stops_its_partition_alone() {
-    let mut source = source(2, 4);
+fn a_corrupt_batch_stops_only_its_own_partition() {
+    let mut source = source_with_batches(2, 4);
     source.logs[0].batches[2].1[70] ^= 1;
-    let mut world = copied(source);
+    let mut world = caught_up_mirror(source);
     assert_eq!(world.state(0), CopyState::Stopped(Stop::Unreadable(Offset(6), "it is damaged".to_owned())));
-    world.assert_same(1);
+    world.assert_matches_source(1);
     world.source.logs[0].batches[2].1[70] ^= 1;
     world.resume(false);
     world.run(100);
-    world.assert_same(0);
+    world.assert_matches_source(0);
 }
 
 /// Takes the source offline, appends four batches there and deletes all but the last, as retention would. Then
 /// lets the mirror resume.
-fn overtake(world: &mut World) {
-    world.source.is_away = true;
+fn delete_before_copied(world: &mut MirrorFixture) {
+    world.source.is_offline = true;
     world.run(20);
     let log = &mut world.source.logs[0];
-    (0..4).for_each(|_| log.append(&plain("later", 3)));
+    (0..4).for_each(|_| log.append(&plain_batch("later", 3)));
     log.start = log.end - 3;
-    world.source.is_away = false;
+    world.source.is_offline = false;
     world.run(500);
 }
 
 #[test]
-fn offsets_that_retention_took_first_are_counted() {
-    let mut world = copied(source(1, 2));
-    overtake(&mut world);
-    world.assert_same(0);
+fn offsets_deleted_before_they_were_copied_count_as_missed() {
+    let mut world = caught_up_mirror(source_with_batches(1, 2));
+    delete_before_copied(&mut world);
+    world.assert_matches_source(0);
     let report = world.report(0);
     assert_eq!((report.missed, report.last_missed), (9, Some((Offset(6), Offset(15)))));
 }
 
 #[test]
-fn a_mirror_that_keeps_longer_leaves_a_gap_unless_a_transaction_is_open() {
-    let mut world = World::with(source(1, 2), &Mirror { keeps_longer: true, ..mirror() });
+fn keep_longer_leaves_a_gap_unless_a_transaction_is_open() {
+    let mut world = MirrorFixture::with_mirror(
+        source_with_batches(1, 2),
+        &Mirror { has_local_retention: true, ..mirror() },
+    );
     world.run(100);
-    overtake(&mut world);
+    delete_before_copied(&mut world);
     let report = world.report(0);
     assert_eq!((report.state, report.start.0, report.end.0, report.missed), (CopyState::Copying, 0, 18, 9));
 
-    world.source.logs[0].append(&filled(numbered(0, 0).transactional(), "open", 1));
+    world.source.logs[0].append(&build_batch(idempotent_builder(0, 0).transactional(), "open", 1));
     world.run(50);
-    overtake(&mut world);
+    delete_before_copied(&mut world);
     assert_eq!(world.state(0), CopyState::Stopped(Stop::Overtaken(Offset(19))));
     world.resume(true);
     world.run(500);
-    world.assert_same(0);
+    world.assert_matches_source(0);
 }
 
 #[test]
-fn a_mirror_that_keeps_longer_reaches_the_end_of_a_source_that_has_deleted_everything() {
-    let mut world = World::with(source(1, 2), &Mirror { keeps_longer: true, ..mirror() });
+fn keep_longer_reaches_the_end_of_a_source_that_has_deleted_everything() {
+    let mut world = MirrorFixture::with_mirror(
+        source_with_batches(1, 2),
+        &Mirror { has_local_retention: true, ..mirror() },
+    );
     world.run(100);
     let log = &mut world.source.logs[0];
-    log.append(&plain("deleted", 3));
+    log.append(&plain_batch("deleted", 3));
     log.start = log.end;
     world.run(500);
     let report = world.report(0);
@@ -253,12 +272,15 @@ fn a_mirror_that_keeps_longer_reaches_the_end_of_a_source_that_has_deleted_every
 }
 
 #[test]
-fn a_source_that_starts_inside_of_a_batch_over_the_copys_end_has_diverged() {
-    let mut world = World::with(source(1, 3), &Mirror { keeps_longer: true, ..mirror() });
+fn a_source_that_starts_inside_a_batch_spanning_the_target_end_has_diverged() {
+    let mut world = MirrorFixture::with_mirror(
+        source_with_batches(1, 3),
+        &Mirror { has_local_retention: true, ..mirror() },
+    );
     world.run(100);
     let log = &mut world.source.logs[0];
-    log.lose_from(6);
-    log.append(&plain("second", 5));
+    log.lose_records_from(6);
+    log.append(&plain_batch("second", 5));
     log.start = 9;
     world.run(500);
     assert_eq!(world.state(0), CopyState::Stopped(Stop::Diverged(Offset(6))));
@@ -269,13 +291,14 @@ fn a_source_that_starts_inside_of_a_batch_over_the_copys_end_has_diverged() {
 }
 
 #[test]
-fn a_last_batch_that_the_sources_cleaner_removed_is_no_difference_in_a_compacted_topic() {
-    for (source, state) in
-        [(compacted(3), CopyState::Copying), (source(1, 3), CopyState::Stopped(Stop::Diverged(Offset(6))))]
-    {
-        let mut world = copied(source);
+fn a_last_batch_removed_at_the_source_is_no_divergence_in_a_compacted_topic() {
+    for (source, state) in [
+        (compacted_source(3), CopyState::Copying),
+        (source_with_batches(1, 3), CopyState::Stopped(Stop::Diverged(Offset(6)))),
+    ] {
+        let mut world = caught_up_mirror(source);
         world.source.logs[0].batches.pop();
-        world.source.logs[0].append(&plain("newer", 3));
+        world.source.logs[0].append(&plain_batch("newer", 3));
         world.elect(0);
         world.run(500);
         assert_eq!(world.state(0), state);
@@ -283,94 +306,99 @@ fn a_last_batch_that_the_sources_cleaner_removed_is_no_difference_in_a_compacted
 }
 
 #[test]
-pub(crate) fn a_compacted_topic_stops_only_if_it_was_behind_for_long_and_the_source_has_cleaned() {
-    for (away_ms, is_cleaned, stops) in [(5000, true, true), (5000, false, false), (500, true, false)] {
-        let mut world = copied(compacted(2));
+pub(crate) fn a_compacted_topic_stops_only_after_a_long_lag_and_compaction_at_the_source() {
+    for (offline_ms, is_cleaned, should_stop) in
+        [(5000, true, true), (5000, false, false), (500, true, false)]
+    {
+        let mut world = caught_up_mirror(compacted_source(2));
         world.run(8000);
         let reports = world.reports();
-        world.commit(Ok((plan::note_progress(&world.image, CONTEXT, NAME, &reports), Vec::new())));
-        world.source.is_away = true;
+        world.commit(Ok((plan::record_progress(&world.image, CONTEXT, MIRROR_NAME, &reports), Vec::new())));
+        world.source.is_offline = true;
         world.elect(0);
-        world.run(away_ms);
+        world.run(offline_ms);
         world.source.logs[0].end += i64::from(is_cleaned);
-        world.source.logs[0].append(&plain("later", 1));
-        world.source.is_away = false;
+        world.source.logs[0].append(&plain_batch("later", 1));
+        world.source.is_offline = false;
         world.run(3500);
-        if stops {
+        if should_stop {
             assert_eq!(world.state(0), CopyState::Stopped(Stop::Outdated(Offset(6))));
             assert!(world.resume(false)[0].contains("may keep keys"));
             world.run(100);
         }
-        world.assert_same(0);
+        world.assert_matches_source(0);
     }
 }
 
 #[test]
-fn a_pause_and_a_rate_hold_fetches_back() {
-    let mut world = World::with(source(1, 0), &Mirror { bytes_per_second_max: Some(10_000), ..mirror() });
-    world.commit(plan::pause(&world.image, &all()));
-    world.source.logs[0].append(&plain(&"x".repeat(10_000), 1));
+fn a_pause_and_a_rate_limit_delay_fetches() {
+    let mut world = MirrorFixture::with_mirror(
+        source_with_batches(1, 0),
+        &Mirror { bytes_per_second_max: Some(10_000), ..mirror() },
+    );
+    world.commit(plan::pause(&world.image, &all_topics()));
+    world.source.logs[0].append(&plain_batch(&"x".repeat(10_000), 1));
     world.run(100);
     assert_eq!((world.state(0), world.fetches.len()), (CopyState::Paused, 0));
 
     world.resume(false);
     world.run(100);
-    world.source.logs[0].append(&plain("next", 1));
+    world.source.logs[0].append(&plain_batch("next", 1));
     world.run(900);
     assert_eq!((world.report(0).end, world.fetches.len(), world.fetches[0].max_bytes), (Offset(1), 1, 2500));
     world.run(100);
-    world.assert_same(0);
+    world.assert_matches_source(0);
 }
 
 /// Simulates compaction of the batch at `index` in the source's log, retaining only the batch's last record.
-fn cleaned(log: &mut SourceLog, place: usize) {
-    let (header, bytes) = log.batches[place].clone();
-    let mut builder = Builder::retaining(&header);
-    builder.keep(&records(&bytes.into()).unwrap().last().unwrap().unwrap());
+fn compact_batch(log: &mut ModelLog, index: usize) {
+    let (header, bytes) = log.batches[index].clone();
+    let mut builder = BatchBuilder::retaining(&header);
+    builder.retain(&records(&bytes.into()).unwrap().last().unwrap().unwrap());
     let stamped = stamp(&builder.build(), header.base_offset, header.leader_epoch, None);
-    log.batches[place] = (stamped.header, [stamped.head(), stamped.rest()].concat());
+    log.batches[index] = (stamped.header, [stamped.head(), stamped.rest()].concat());
 }
 
 #[test]
-fn a_batch_that_the_source_has_cleaned_is_the_same_and_counts_as_a_gap() {
-    let mut world = copied(compacted(3));
-    cleaned(&mut world.source.logs[0], 2);
+fn a_batch_compacted_at_the_source_still_matches_and_counts_as_a_gap() {
+    let mut world = caught_up_mirror(compacted_source(3));
+    compact_batch(&mut world.source.logs[0], 2);
     world.elect(0);
     world.run(500);
     assert_eq!(world.state(0), CopyState::Copying);
 
-    world.source.is_away = true;
+    world.source.is_offline = true;
     world.run(5000);
-    world.source.logs[0].append(&plain("later", 3));
-    cleaned(&mut world.source.logs[0], 3);
-    world.source.is_away = false;
+    world.source.logs[0].append(&plain_batch("later", 3));
+    compact_batch(&mut world.source.logs[0], 3);
+    world.source.is_offline = false;
     world.run(3500);
     assert_eq!(world.state(0), CopyState::Stopped(Stop::Outdated(Offset(9))));
 }
 
 #[test]
-fn a_source_that_leaves_at_any_step_is_asked_again_but_not_often() {
+fn a_source_that_fails_at_any_step_is_retried_with_backoff() {
     for steps in 0..4 {
-        let mut world = World::new(source(1, 1));
+        let mut world = MirrorFixture::new(source_with_batches(1, 1));
         world.run(10 * steps);
-        world.source.is_away = true;
+        world.source.is_offline = true;
         world.run(10_000);
         assert!(matches!(world.state(0), CopyState::Waiting(_)), "{steps} steps");
-        let asked = (0..100).filter(|_| world.step() > 0).count();
-        assert!(asked <= 1, "{asked} requests in a second");
-        world.source.is_away = false;
+        let request_count = (0..100).filter(|_| world.step() > 0).count();
+        assert!(request_count <= 1, "{request_count} requests in a second");
+        world.source.is_offline = false;
         world.run(3500);
-        world.assert_same(0);
+        world.assert_matches_source(0);
     }
 }
 
 #[test]
-fn metadata_without_the_topic_are_asked_for_again() {
-    let mut world = World::new(source(1, 1));
-    assert_eq!(world.copier.poll(at(0), &world.replicas).len(), 1);
+fn a_metadata_response_without_the_topic_is_retried() {
+    let mut world = MirrorFixture::new(source_with_batches(1, 1));
+    assert_eq!(world.copier.poll(time_at(0), &world.replicas).len(), 1);
     let mut metadata = world.source.metadata();
     metadata.topics.clear();
-    world.copier.take_metadata(at(0), Ok(metadata));
+    world.copier.handle_metadata(time_at(0), Ok(metadata));
     world.run(200);
-    world.assert_same(0);
+    world.assert_matches_source(0);
 }

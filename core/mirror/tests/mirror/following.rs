@@ -1,43 +1,46 @@
 //! Tests of how a mirror copies topics, settings, ACLs and quotas, and of creating and deleting a mirror.
 
-use crate::copying::{copied, source};
+use crate::copying::{caught_up_mirror, source_with_batches};
 use crate::source::TOPIC;
-use crate::world::{CONTEXT, HERE, NAME, World, all, mirror};
+use crate::world::{CONTEXT, LOCAL_BROKER, MIRROR_NAME, MirrorFixture, all_topics, mirror};
 use highwater_core::config::ConfigMap;
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::{
     ConfigResource, Controller, FORMAT_FEATURE, Mirror, MirrorOptions, QuotaEntity, Record,
 };
 use highwater_core::security::{Acl, Permission, SecurityRecord};
-use highwater_mirror::catalog::{Catalog, SourceTopic, fence};
-use highwater_mirror::message::Scope;
+use highwater_mirror::catalog::{SourceCatalog, SourceTopic, fence_acl};
+use highwater_mirror::message::MirrorScope;
 use highwater_mirror::plan;
-use highwater_mirror::selection::{Choice, Selection};
+use highwater_mirror::selection::{MirrorSelection, TopicDecision};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     CreatableTopic, CreatePartitionsRequest, CreatePartitionsTopic, CreateTopicsRequest,
 };
 
-pub(crate) fn map(settings: &[(&str, &str)]) -> ConfigMap {
+pub(crate) fn config_map(settings: &[(&str, &str)]) -> ConfigMap {
     settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
 }
 
-pub(crate) fn add(world: &mut World, records: Vec<Record>) {
+pub(crate) fn commit_records(world: &mut MirrorFixture, records: Vec<Record>) {
     world.commit(Ok((records, Vec::new())));
 }
 
 #[test]
-fn settings_follow_but_for_those_of_one_cluster() {
-    let mut world = World::new(source(1, 0));
+fn settings_are_copied_except_cluster_specific_ones() {
+    let mut world = MirrorFixture::new(source_with_batches(1, 0));
     let id = world.id(0).topic_id;
-    let own = |name: &str, value: &str| Record::Config {
+    let target_setting = |name: &str, value: &str| Record::Config {
         resource: ConfigResource::Topic(id),
         name: name.to_owned(),
         value: Some(value.to_owned()),
     };
-    add(&mut world, vec![own("highwater.acks.durable", "true"), own("segment.ms", "5000")]);
-    world.source.topic.defaults = map(&[("retention.ms", "-1"), ("cleanup.policy", "delete")]);
-    world.source.topic.settings = map(&[
+    commit_records(
+        &mut world,
+        vec![target_setting("highwater.acks.durable", "true"), target_setting("segment.ms", "5000")],
+    );
+    world.source.topic.defaults = config_map(&[("retention.ms", "-1"), ("cleanup.policy", "delete")]);
+    world.source.topic.settings = config_map(&[
         ("retention.bytes", "1000"),
         ("min.insync.replicas", "2"),
         ("remote.storage.enable", "true"),
@@ -57,19 +60,21 @@ fn settings_follow_but_for_those_of_one_cluster() {
         ("retention.bytes", "1000"),
         ("retention.ms", "-1"),
     ];
-    assert_eq!(*world.image.config(&ConfigResource::Topic(id)), map(&expected));
+    assert_eq!(*world.image.config(&ConfigResource::Topic(id)), config_map(&expected));
 
-    let retention = |world: &World| world.image.topic_config(HERE, CONTEXT.fixed, id).retention_bytes;
+    let retention = |world: &MirrorFixture| {
+        world.image.topic_config(LOCAL_BROKER, CONTEXT.static_config, id).retention_bytes
+    };
     assert_eq!(retention(&world), None, "the source's retention decides");
-    world.commit(plan::fail_over(&world.image, &all(), &Default::default()));
+    world.commit(plan::fail_over(&world.image, &all_topics(), &Default::default()));
     world.source.topic.settings.clear();
     world.follow(&world.source.catalog());
     assert_eq!(retention(&world), Some(1000), "a promoted topic uses its own retention");
 }
 
 #[test]
-fn many_topics_come_in_several_batches_and_one_that_exists_is_left_alone() {
-    let mut world = World::new(source(1, 0));
+fn many_topics_are_created_in_several_batches_and_an_existing_topic_is_unchanged() {
+    let mut world = MirrorFixture::new(source_with_batches(1, 0));
     let topics = vec![CreatableTopic {
         name: "t7".to_owned(),
         num_partitions: 1,
@@ -80,34 +85,40 @@ fn many_topics_come_in_several_batches_and_one_that_exists_is_left_alone() {
     let records = Controller::new(world.image.clone())
         .plan_create_topics(CONTEXT, &request, &[TopicId([9; 16])])
         .records;
-    add(&mut world, records);
+    commit_records(&mut world, records);
     let topic = |number| SourceTopic { name: format!("t{number}"), partitions: 2, ..SourceTopic::default() };
     let mut catalog = world.source.catalog();
     catalog.topics.extend((0..250).map(topic));
     catalog.topics.sort_by(|a, b| a.name.cmp(&b.name));
-    let found = world.follow(&catalog);
-    assert!(found.len() == 1 && found[0].starts_with("Differs t7: not copied, because a topic"), "{found:?}");
+    let findings = world.follow(&catalog);
+    assert!(
+        findings.len() == 1 && findings[0].starts_with("Differs t7: not copied, because a topic"),
+        "{findings:?}"
+    );
     assert_eq!(
-        (plan::members(&world.image, NAME).len(), world.image.topic("t7").unwrap().partition_count()),
+        (
+            plan::mirrored_topics(&world.image, MIRROR_NAME).len(),
+            world.image.topic("t7").unwrap().partition_count()
+        ),
         (250, 1)
     );
 
     let topics = vec![CreatePartitionsTopic { name: TOPIC.to_owned(), count: 2, assignments: None }];
     let request = CreatePartitionsRequest { topics, ..Default::default() };
-    let refused = Controller::new(world.image).plan_create_partitions(&request).response.results.remove(0);
-    assert_eq!(refused.error_code, ErrorCode::PolicyViolation);
+    let rejected = Controller::new(world.image).plan_create_partitions(&request).response.results.remove(0);
+    assert_eq!(rejected.error_code, ErrorCode::PolicyViolation);
 }
 
 #[test]
-fn rules_follow_until_the_first_promotion_and_ours_stay() {
-    let allow = |topic: &str| Acl { permission: Permission::Allow, ..fence(topic) };
+fn acls_and_quotas_follow_until_the_first_promotion_and_target_acls_stay() {
+    let allow = |topic: &str| Acl { permission: Permission::Allow, ..fence_acl(topic) };
     let user = QuotaEntity(vec![("user".to_owned(), Some("ada".to_owned()))]);
-    let mut world = copied(source(1, 0));
-    add(&mut world, vec![Record::Security(SecurityRecord::Acl(allow("ours"), true))]);
-    let follow = |world: &mut World, acls: &[Acl], rate: Option<f64>| {
+    let mut world = caught_up_mirror(source_with_batches(1, 0));
+    commit_records(&mut world, vec![Record::Security(SecurityRecord::Acl(allow("ours"), true))]);
+    let follow = |world: &mut MirrorFixture, acls: &[Acl], rate: Option<f64>| {
         let quotas = rate.map(|rate| ((user.clone(), "producer_byte_rate".to_owned()), rate));
         let (acls, quotas) = (Some(acls.iter().cloned().collect()), Some(quotas.into_iter().collect()));
-        world.follow(&Catalog { acls, quotas, ..world.source.catalog() });
+        world.follow(&SourceCatalog { acls, quotas, ..world.source.catalog() });
         let names = Vec::from_iter(world.image.security().acls.iter().map(|acl| acl.name.clone()));
         (names.join(" "), world.image.quota(&user).and_then(|quota| quota.values().next().copied()))
     };
@@ -118,36 +129,45 @@ fn rules_follow_until_the_first_promotion_and_ours_stay() {
     assert_eq!(follow(&mut world, &[allow("b")], Some(20.0)), ("b ours".to_owned(), Some(20.0)));
     assert_eq!(follow(&mut world, &[], None), ("ours".to_owned(), None));
 
-    world.commit(plan::begin_promotion(&world.image, &all(), true));
-    world.commit(plan::begin_promotion(&world.image, &all(), false));
-    let lapsed = plan::lapse(&world.image, &[world.id(0).topic_id]);
-    add(&mut world, lapsed);
+    world.commit(plan::start_promotion(&world.image, &all_topics(), true));
+    world.commit(plan::start_promotion(&world.image, &all_topics(), false));
+    let expired = plan::expire_cutover(&world.image, &[world.id(0).topic_id]);
+    commit_records(&mut world, expired);
     assert_eq!(
-        follow(&mut world, &[allow("b"), fence(TOPIC)], Some(30.0)),
+        follow(&mut world, &[allow("b"), fence_acl(TOPIC)], Some(30.0)),
         ("b ours".to_owned(), Some(30.0))
     );
-    world.commit(plan::fail_over(&world.image, &all(), &Default::default()));
+    world.commit(plan::fail_over(&world.image, &all_topics(), &Default::default()));
     assert_eq!(follow(&mut world, &[allow("c")], None), ("b c ours".to_owned(), Some(30.0)));
 }
 
 #[test]
-fn a_definition_is_checked_and_can_be_repeated() {
-    let mut world = World::new(source(1, 0));
-    let refusal = |name, mirror: Mirror| plan::create(&world.image, name, &mirror).unwrap_err().message;
-    assert!(refusal("a b", mirror()).contains("name"));
-    assert!(refusal(NAME, Mirror { interval_ms: 0, ..mirror() }).contains("interval"));
-    assert!(refusal(NAME, Mirror { bytes_per_second_max: Some(1), ..mirror() }).contains("rate"));
-    assert!(refusal(NAME, Mirror { cluster_id: "other".to_owned(), ..mirror() }).contains("another name"));
+fn creating_a_mirror_is_validated_and_idempotent() {
+    let mut world = MirrorFixture::new(source_with_batches(1, 0));
+    let rejection = |name, mirror: Mirror| plan::create(&world.image, name, &mirror).unwrap_err().message;
+    assert!(rejection("a b", mirror()).contains("name"));
+    assert!(rejection(MIRROR_NAME, Mirror { interval_ms: 0, ..mirror() }).contains("interval"));
+    assert!(rejection(MIRROR_NAME, Mirror { bytes_per_second_max: Some(1), ..mirror() }).contains("rate"));
+    assert!(
+        rejection(MIRROR_NAME, Mirror { cluster_id: "other".to_owned(), ..mirror() })
+            .contains("another name")
+    );
     let older = world.image.replayed(&[Record::Feature { name: FORMAT_FEATURE.to_owned(), level: 5 }]);
-    assert_eq!(plan::create(&older, NAME, &mirror()).unwrap_err().code, ErrorCode::UnsupportedVersion);
-    assert!(plan::create(&world.image, NAME, &mirror()).unwrap().0.is_empty());
+    assert_eq!(plan::create(&older, MIRROR_NAME, &mirror()).unwrap_err().code, ErrorCode::UnsupportedVersion);
+    assert!(plan::create(&world.image, MIRROR_NAME, &mirror()).unwrap().0.is_empty());
 
-    world.commit(plan::pause(&world.image, &all()));
-    assert!(plan::begin_promotion(&world.image, &all(), false).is_err());
-    world.commit(plan::create(&world.image, NAME, &Mirror { keeps_longer: true, ..mirror() }));
-    assert!(world.image.mirrors().get(NAME).is_some_and(|mirror| mirror.keeps_longer && mirror.is_paused));
-    assert!(plan::create(&world.image, NAME, &mirror()).is_err(), "that would delete records");
-    let unknown = Scope { topics: vec!["other".to_owned()], ..all() };
+    world.commit(plan::pause(&world.image, &all_topics()));
+    assert!(plan::start_promotion(&world.image, &all_topics(), false).is_err());
+    world.commit(plan::create(&world.image, MIRROR_NAME, &Mirror { has_local_retention: true, ..mirror() }));
+    assert!(
+        world
+            .image
+            .mirrors()
+            .get(MIRROR_NAME)
+            .is_some_and(|mirror| mirror.has_local_retention && mirror.is_paused)
+    );
+    assert!(plan::create(&world.image, MIRROR_NAME, &mirror()).is_err(), "that would delete records");
+    let unknown = MirrorScope { topics: vec!["other".to_owned()], ..all_topics() };
     assert_eq!(
         plan::pause(&world.image, &unknown).unwrap_err().message,
         "The mirror old has no topic 'other'."
@@ -155,36 +175,43 @@ fn a_definition_is_checked_and_can_be_repeated() {
 }
 
 #[test]
-fn deleting_a_mirror_deletes_no_topic_unasked() {
-    let mut world = World::new(source(1, 0));
-    assert!(plan::delete(&world.image, NAME, false).unwrap_err().message.contains("still copies riders"));
-    world.commit(plan::delete(&world.image, NAME, true));
+fn deleting_a_mirror_deletes_topics_only_on_request() {
+    let mut world = MirrorFixture::new(source_with_batches(1, 0));
+    assert!(
+        plan::delete(&world.image, MIRROR_NAME, false).unwrap_err().message.contains("still copies riders")
+    );
+    world.commit(plan::delete(&world.image, MIRROR_NAME, true));
     assert!(world.image.topic(TOPIC).is_none() && world.image.mirrors().is_empty());
 
-    let mut world = World::new(source(1, 0));
-    world.commit(plan::fail_over(&world.image, &all(), &Default::default()));
+    let mut world = MirrorFixture::new(source_with_batches(1, 0));
+    world.commit(plan::fail_over(&world.image, &all_topics(), &Default::default()));
     for _ in 0..2 {
-        world.commit(plan::delete(&world.image, NAME, true));
+        world.commit(plan::delete(&world.image, MIRROR_NAME, true));
         assert!(world.image.topic(TOPIC).is_some() && world.image.mirrors().is_empty());
     }
 }
 
 #[test]
-fn patterns_match_whole_names_and_no_internal_topic() {
+fn patterns_match_entire_names_and_no_internal_topic() {
     let options = MirrorOptions { excluded_topics: "cold.*".to_owned(), ..MirrorOptions::default() };
-    let select =
-        |topics: &str| Selection::of(&Mirror { topics: topics.to_owned(), ..mirror() }, &options).unwrap();
+    let select = |topics: &str| {
+        MirrorSelection::compile(&Mirror { topics: topics.to_owned(), ..mirror() }, &options).unwrap()
+    };
     let selection = select(r"a\.b|c.*|__.*");
     assert_eq!(selection.named_topics, ["a.b"]);
     let names = ["a.b", "xa.b", "cab", "colder", "__own", "__consumer_offsets", "__remote_log_metadata"];
-    let (yes, no, internal) = (Choice::Copied, Choice::Excluded, Choice::Internal);
-    assert_eq!(names.map(|name| selection.choice(name, false)), [yes, no, yes, no, yes, internal, internal]);
-    let wrong = Selection::of(&Mirror { groups: "(".to_owned(), ..mirror() }, &options);
-    assert!(wrong.unwrap_err().message.contains("groups"));
+    let (yes, no, internal) = (TopicDecision::Copied, TopicDecision::Excluded, TopicDecision::Internal);
+    assert_eq!(
+        names.map(|name| selection.decide_topic(name, false)),
+        [yes, no, yes, no, yes, internal, internal]
+    );
+    let invalid = MirrorSelection::compile(&Mirror { groups: "(".to_owned(), ..mirror() }, &options);
+    assert!(invalid.unwrap_err().message.contains("groups"));
 
     let names = ["__amazon_msk_canary", "_confluent-ksql-q", "mm2-status.a.internal", "heartbeats"];
-    let is_copied =
-        |topics, has_mirror_maker| names.map(|name| select(topics).choice(name, has_mirror_maker) == yes);
+    let is_copied = |topics, has_mirror_maker| {
+        names.map(|name| select(topics).decide_topic(name, has_mirror_maker) == yes)
+    };
     assert_eq!(is_copied(".*", false), [false, false, false, true]);
     assert_eq!(is_copied(".*", true), [false; 4]);
     assert_eq!(is_copied(".*|_confluent-ksql.*|heartbeats", true), [false, true, false, true]);
@@ -192,11 +219,19 @@ fn patterns_match_whole_names_and_no_internal_topic() {
 
 #[test]
 fn a_new_topic_has_its_settings_in_the_same_batch() {
-    let world = World::new(source(1, 0));
-    let settings = map(&[("cleanup.policy", "compact")]);
+    let world = MirrorFixture::new(source_with_batches(1, 0));
+    let settings = config_map(&[("cleanup.policy", "compact")]);
     let topics =
         vec![SourceTopic { name: "new".to_owned(), partitions: 1, settings, ..SourceTopic::default() }];
-    let (catalog, id) = (Catalog { topics, ..world.source.catalog() }, TopicId([9; 16]));
-    let (records, _) = plan::follow(&world.image, CONTEXT, NAME, &catalog, (&[id], Default::default()));
-    assert!(world.image.replayed(&records).topic_config(HERE, CONTEXT.fixed, id).cleanup_policy.compact);
+    let (catalog, id) = (SourceCatalog { topics, ..world.source.catalog() }, TopicId([9; 16]));
+    let (records, _) =
+        plan::follow(&world.image, CONTEXT, MIRROR_NAME, &catalog, (&[id], Default::default()));
+    assert!(
+        world
+            .image
+            .replayed(&records)
+            .topic_config(LOCAL_BROKER, CONTEXT.static_config, id)
+            .cleanup_policy
+            .compact
+    );
 }

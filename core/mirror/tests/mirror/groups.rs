@@ -1,43 +1,43 @@
 //! Tests of the comparison of one group's offsets in source and target.
 
-use crate::copying::{copied, source};
-use crate::following::add;
+use crate::copying::{caught_up_mirror, source_with_batches};
+use crate::following::commit_records;
 use crate::source::TOPIC;
-use crate::world::{NAME, World, all};
-use highwater_core::coordinator::group::{HeldGroup, HeldTopic};
+use crate::world::{MIRROR_NAME, MirrorFixture, all_topics};
+use highwater_core::coordinator::group::{MirroredGroupStatus, MirroredGroupTopic};
 use highwater_core::ids::{Offset, PartitionIndex};
 use highwater_core::metadata::{MirrorRecord, Record};
 use highwater_core::sorted::SortedMap;
-use highwater_mirror::finding::Verdict;
-use highwater_mirror::offsets::{Here, Movements, SourceGroup, SourceOffset};
+use highwater_mirror::finding::FindingVerdict;
+use highwater_mirror::offsets::{GroupOffsetTracker, SourceGroup, SourceOffset, TargetOffsets};
 use highwater_mirror::plan;
 
 const GROUP: &str = "billing";
 
-struct Both {
-    world: World,
-    movements: Movements,
-    works_here: bool,
-    has_members_there: bool,
+struct GroupFixture {
+    world: MirrorFixture,
+    tracker: GroupOffsetTracker,
+    is_active_in_target: bool,
+    has_source_members: bool,
 }
 
-impl Both {
+impl GroupFixture {
     /// Creates a fixture whose mirror has copied 30 records. `is_active_in_target` indicates whether the group
     /// consumes in the target.
-    fn new(works_here: bool) -> Self {
+    fn new(is_active_in_target: bool) -> Self {
         Self {
-            world: copied(source(1, 10)),
-            movements: Movements::default(),
-            works_here,
-            has_members_there: false,
+            world: caught_up_mirror(source_with_batches(1, 10)),
+            tracker: GroupOffsetTracker::default(),
+            is_active_in_target,
+            has_source_members: false,
         }
     }
 
-    fn sides(
+    fn group_in_both_clusters(
         &self,
-        theirs: Option<i64>,
-        ours: Option<i64>,
-    ) -> ([SourceGroup; 1], SortedMap<String, HeldGroup>) {
+        source_offset: Option<i64>,
+        target_offset: Option<i64>,
+    ) -> ([SourceGroup; 1], SortedMap<String, MirroredGroupStatus>) {
         let partition = PartitionIndex(0);
         let offset = |offset| SourceOffset {
             topic: TOPIC.to_owned(),
@@ -45,42 +45,66 @@ impl Both {
             offset: Offset(offset),
             metadata: String::new(),
         };
-        let offsets = ours.map(|offset| (partition, (Offset(offset), String::new()))).into_iter().collect();
-        let topics = [(self.world.id(0).topic_id, HeldTopic { works_here: self.works_here, offsets })]
-            .into_iter()
-            .collect();
-        let held = HeldGroup { id: GROUP.to_owned(), topics, ..HeldGroup::default() };
+        let offsets =
+            target_offset.map(|offset| (partition, (Offset(offset), String::new()))).into_iter().collect();
+        let topics = [(
+            self.world.id(0).topic_id,
+            MirroredGroupTopic { is_active_locally: self.is_active_in_target, offsets },
+        )]
+        .into_iter()
+        .collect();
+        let target_group =
+            MirroredGroupStatus { id: GROUP.to_owned(), topics, ..MirroredGroupStatus::default() };
         let group = SourceGroup {
             id: GROUP.to_owned(),
-            has_members: self.has_members_there,
-            offsets: Vec::from_iter(theirs.map(offset)),
+            has_members: self.has_source_members,
+            offsets: Vec::from_iter(source_offset.map(offset)),
             ..SourceGroup::default()
         };
-        ([group], [(GROUP.to_owned(), held)].into_iter().collect())
+        ([group], [(GROUP.to_owned(), target_group)].into_iter().collect())
     }
 
     /// Runs one comparison with the given committed offsets. Returns the offset to commit in the target and the
     /// most severe verdict, if any.
-    fn compare(&mut self, theirs: Option<i64>, ours: Option<i64>) -> (Option<i64>, Option<Verdict>) {
-        let ((groups, held), reports) = (self.sides(theirs, ours), self.world.reports());
-        let here = Here { image: &self.world.image, mirror: NAME, reports: &reports, held: &held };
-        let compared = here.compare(&groups, &mut self.movements);
-        add(&mut self.world, vec![Record::Mirror(MirrorRecord::Doubts(NAME.to_owned(), compared.doubts))]);
+    fn compare(
+        &mut self,
+        source_offset: Option<i64>,
+        target_offset: Option<i64>,
+    ) -> (Option<i64>, Option<FindingVerdict>) {
+        let ((groups, target_groups), reports) =
+            (self.group_in_both_clusters(source_offset, target_offset), self.world.reports());
+        let target = TargetOffsets {
+            image: &self.world.image,
+            mirror: MIRROR_NAME,
+            reports: &reports,
+            groups: &target_groups,
+        };
+        let comparison = target.compare(&groups, &mut self.tracker);
+        commit_records(
+            &mut self.world,
+            vec![Record::Mirror(MirrorRecord::OffsetConflicts(MIRROR_NAME.to_owned(), comparison.conflicts))],
+        );
         (
-            compared.changes.first().map(|it| it.offsets[0].1.0),
-            compared.findings.iter().map(|it| it.verdict).max(),
+            comparison.changes.first().map(|it| it.offsets[0].1.0),
+            comparison.findings.iter().map(|it| it.verdict).max(),
         )
     }
 
-    fn attach(&mut self, theirs: i64, ours: i64) -> Option<i64> {
-        let (([group], held), reports) = (self.sides(Some(theirs), Some(ours)), self.world.reports());
-        let here = Here { image: &self.world.image, mirror: NAME, reports: &reports, held: &held };
-        here.attachment(&group).unwrap().offsets.first().map(|(_, offset, _)| offset.0)
+    fn attach(&mut self, source_offset: i64, target_offset: i64) -> Option<i64> {
+        let (([group], target_groups), reports) =
+            (self.group_in_both_clusters(Some(source_offset), Some(target_offset)), self.world.reports());
+        let target = TargetOffsets {
+            image: &self.world.image,
+            mirror: MIRROR_NAME,
+            reports: &reports,
+            groups: &target_groups,
+        };
+        target.offsets_to_attach(&group).unwrap().offsets.first().map(|(_, offset, _)| offset.0)
     }
 
     fn promote(&mut self) {
         let (reports, world) = (self.world.reports(), &mut self.world);
-        world.commit(plan::begin_promotion(&world.image, &all(), false));
+        world.commit(plan::start_promotion(&world.image, &all_topics(), false));
         assert!(
             world
                 .commit(plan::promote(&world.image, &[(world.id(0).topic_id, world.source.ends())], &reports))
@@ -90,74 +114,78 @@ impl Both {
 }
 
 #[test]
-fn an_offset_follows_both_ways_and_goes_with_that_of_the_source_until_the_promotion() {
-    let mut both = Both::new(false);
-    assert_eq!(both.compare(Some(7), None), (Some(7), None));
-    assert_eq!(both.compare(Some(7), Some(7)), (None, None));
-    assert_eq!(both.compare(Some(2), Some(7)), (Some(2), None));
-    assert_eq!(both.compare(None, Some(2)), (Some(-1), None));
-    both.promote();
-    assert_eq!(both.compare(None, Some(2)), (None, None));
+fn an_offset_follows_in_both_directions_and_removals_are_copied_until_the_promotion() {
+    let mut fixture = GroupFixture::new(false);
+    assert_eq!(fixture.compare(Some(7), None), (Some(7), None));
+    assert_eq!(fixture.compare(Some(7), Some(7)), (None, None));
+    assert_eq!(fixture.compare(Some(2), Some(7)), (Some(2), None));
+    assert_eq!(fixture.compare(None, Some(2)), (Some(-1), None));
+    fixture.promote();
+    assert_eq!(fixture.compare(None, Some(2)), (None, None));
 }
 
 #[test]
-fn nothing_is_removed_or_called_equal_while_the_partition_is_not_copied() {
-    let mut both = Both::new(false);
-    both.world.source.is_away = true;
-    both.world.run(100);
-    assert_eq!(both.compare(None, Some(2)), (None, Some(Verdict::Pending)));
-    both.world.commit(plan::pause(&both.world.image, &all()));
-    assert_eq!(both.compare(Some(4), Some(2)), (None, Some(Verdict::Differs)));
-    assert_eq!(both.compare(Some(2), Some(2)), (None, None));
+fn offset_differences_are_reported_but_not_applied_while_the_partition_is_not_copied() {
+    let mut fixture = GroupFixture::new(false);
+    fixture.world.source.is_offline = true;
+    fixture.world.run(100);
+    assert_eq!(fixture.compare(None, Some(2)), (None, Some(FindingVerdict::Pending)));
+    fixture.world.commit(plan::pause(&fixture.world.image, &all_topics()));
+    assert_eq!(fixture.compare(Some(4), Some(2)), (None, Some(FindingVerdict::Differs)));
+    assert_eq!(fixture.compare(Some(2), Some(2)), (None, None));
 }
 
 #[test]
-fn a_group_that_has_moved_differs_only_while_it_is_behind() {
-    let mut both = Both::new(true);
-    assert_eq!(both.compare(Some(9), Some(5)), (None, Some(Verdict::Differs)));
-    assert_eq!(both.compare(Some(9), Some(6)), (None, Some(Verdict::Pending)));
-    assert_eq!(both.compare(Some(9), Some(12)), (None, Some(Verdict::Note)));
-    assert_eq!(both.attach(9, 12), Some(9));
-    both.promote();
-    assert_eq!(both.attach(9, 40), None, "the group has migrated permanently");
+fn a_migrated_group_differs_only_while_it_lags() {
+    let mut fixture = GroupFixture::new(true);
+    assert_eq!(fixture.compare(Some(9), Some(5)), (None, Some(FindingVerdict::Differs)));
+    assert_eq!(fixture.compare(Some(9), Some(6)), (None, Some(FindingVerdict::Pending)));
+    assert_eq!(fixture.compare(Some(9), Some(12)), (None, Some(FindingVerdict::Note)));
+    assert_eq!(fixture.attach(9, 12), Some(9));
+    fixture.promote();
+    assert_eq!(fixture.attach(9, 40), None, "the group has migrated permanently");
 }
 
 #[test]
-fn a_trial_that_has_read_ahead_is_named_once_the_source_moves_also_by_the_next_controller() {
-    let mut both = Both::new(true);
-    assert_eq!(both.compare(Some(3), Some(30)), (None, Some(Verdict::Note)));
-    assert_eq!(both.compare(Some(9), Some(30)), (None, Some(Verdict::Differs)));
-    both.movements = Movements::default();
-    assert_eq!(both.compare(Some(9), Some(30)), (None, Some(Verdict::Differs)));
-    assert_eq!(both.compare(Some(30), Some(30)), (None, None));
+fn a_trial_run_that_read_ahead_conflicts_after_a_source_commit_even_under_a_new_controller() {
+    let mut fixture = GroupFixture::new(true);
+    assert_eq!(fixture.compare(Some(3), Some(30)), (None, Some(FindingVerdict::Note)));
+    assert_eq!(fixture.compare(Some(9), Some(30)), (None, Some(FindingVerdict::Differs)));
+    fixture.tracker = GroupOffsetTracker::default();
+    assert_eq!(fixture.compare(Some(9), Some(30)), (None, Some(FindingVerdict::Differs)));
+    assert_eq!(fixture.compare(Some(30), Some(30)), (None, None));
 }
 
 #[test]
-fn a_second_trial_does_not_settle_a_return_but_a_reset_does() {
-    let mut both = Both::new(true);
-    assert_eq!(both.compare(None, Some(20)).1, None);
-    assert_eq!(both.compare(Some(9), Some(20)).1, Some(Verdict::Differs));
-    assert_eq!(both.compare(Some(9), Some(25)).1, Some(Verdict::Differs));
-    assert_eq!(both.compare(Some(9), Some(10)).1, Some(Verdict::Note));
+fn a_return_to_the_source_is_resolved_by_a_reset_but_not_by_a_second_trial_run() {
+    let mut fixture = GroupFixture::new(true);
+    assert_eq!(fixture.compare(None, Some(20)).1, None);
+    assert_eq!(fixture.compare(Some(9), Some(20)).1, Some(FindingVerdict::Differs));
+    assert_eq!(fixture.compare(Some(9), Some(25)).1, Some(FindingVerdict::Differs));
+    assert_eq!(fixture.compare(Some(9), Some(10)).1, Some(FindingVerdict::Note));
 }
 
 #[test]
-fn commits_on_both_sides_between_two_rounds_differ_until_the_group_goes_on_only_here() {
-    let mut both = Both::new(false);
-    both.compare(Some(3), Some(3));
-    both.works_here = true;
+fn commits_in_both_clusters_conflict_until_the_group_advances_only_in_the_target() {
+    let mut fixture = GroupFixture::new(false);
+    fixture.compare(Some(3), Some(3));
+    fixture.is_active_in_target = true;
     for _ in 0..2 {
-        assert_eq!(both.compare(Some(9), Some(20)).1, Some(Verdict::Differs));
+        assert_eq!(fixture.compare(Some(9), Some(20)).1, Some(FindingVerdict::Differs));
     }
-    assert_eq!(both.compare(Some(9), Some(25)).1, Some(Verdict::Note));
-    assert_eq!(both.compare(None, Some(25)).1, None);
-    assert_eq!(both.compare(Some(9), Some(25)).1, Some(Verdict::Note), "the source offset was only hidden");
+    assert_eq!(fixture.compare(Some(9), Some(25)).1, Some(FindingVerdict::Note));
+    assert_eq!(fixture.compare(None, Some(25)).1, None);
+    assert_eq!(
+        fixture.compare(Some(9), Some(25)).1,
+        Some(FindingVerdict::Note),
+        "the source offset was only hidden"
+    );
 }
 
 #[test]
-fn a_group_that_is_ahead_here_and_has_members_only_at_the_source_differs() {
-    let mut both = Both { has_members_there: true, ..Both::new(true) };
-    both.promote();
-    assert_eq!(both.compare(Some(3), Some(20)).1, Some(Verdict::Differs));
-    assert_eq!(both.attach(3, 20), Some(3));
+fn a_group_that_is_ahead_in_the_target_with_members_only_at_the_source_differs() {
+    let mut fixture = GroupFixture { has_source_members: true, ..GroupFixture::new(true) };
+    fixture.promote();
+    assert_eq!(fixture.compare(Some(3), Some(20)).1, Some(FindingVerdict::Differs));
+    assert_eq!(fixture.attach(3, 20), Some(3));
 }

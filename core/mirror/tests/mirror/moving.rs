@@ -1,44 +1,45 @@
 //! Tests of `promote` and `failover`, and of their effect on copied group offsets.
 
-use crate::copying::{copied, source};
-use crate::source::{TOPIC, filled, marker, numbered, plain};
-use crate::world::{HERE, Held, NAME, World, all, producers_of};
-use highwater_core::batch::Marker;
+use crate::copying::{caught_up_mirror, source_with_batches};
+use crate::source::{TOPIC, build_batch, idempotent_builder, marker, plain_batch};
+use crate::world::{LOCAL_BROKER, MIRROR_NAME, MemoryReplica, MirrorFixture, all_topics, rebuild_producers};
+use highwater_core::batch::TransactionMarker;
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionEpoch, PartitionIndex, ProducerId};
 use highwater_core::metadata::MirrorPhase;
 use highwater_core::replica::{
-    EpochEnd, Input, Leadership, PROMOTED_EPOCH_MIN, Producers, Replicated, ReplicatedOutcome,
+    EpochEnd, LeaderAssignment, LeaderFetchOutcome, LeaderFetchResult, PROMOTED_EPOCH_MIN, Producers,
+    ReplicaInput,
 };
-use highwater_mirror::offsets::{Here, SourceGroup, SourceOffset};
+use highwater_mirror::offsets::{SourceGroup, SourceOffset, TargetOffsets};
 use highwater_mirror::plan;
 use highwater_mirror::promotion::SourceEnds;
-use highwater_mirror::status::Reports;
+use highwater_mirror::status::PartitionReports;
 use highwater_protocol::ErrorCode;
 
-fn phase(world: &World) -> MirrorPhase {
+fn phase(world: &MirrorFixture) -> MirrorPhase {
     world.image.mirrors().topic(world.id(0).topic_id).unwrap().phase.clone()
 }
 
-fn try_promotion(world: &mut World, ends: SourceEnds, reports: &Reports) -> Vec<String> {
-    world.commit(plan::begin_promotion(&world.image, &all(), false));
+fn try_promotion(world: &mut MirrorFixture, ends: SourceEnds, reports: &PartitionReports) -> Vec<String> {
+    world.commit(plan::start_promotion(&world.image, &all_topics(), false));
     world.commit(plan::promote(&world.image, &[(world.id(0).topic_id, ends)], reports))
 }
 
-fn promote(world: &mut World) -> Vec<String> {
+fn promote(world: &mut MirrorFixture) -> Vec<String> {
     let (ends, reports) = (world.source.ends(), world.reports());
     try_promotion(world, ends, &reports)
 }
 
-fn fail_over(world: &mut World) {
-    world.commit(plan::begin_failover(&world.image, &all()));
+fn fail_over(world: &mut MirrorFixture) {
+    world.commit(plan::start_failover(&world.image, &all_topics()));
     let reports = world.reports();
-    world.commit(plan::fail_over(&world.image, &all(), &reports));
+    world.commit(plan::fail_over(&world.image, &all_topics(), &reports));
 }
 
 #[test]
 pub(crate) fn a_promotion_waits_until_nothing_is_missing() {
-    let mut world = copied(source(2, 2));
-    world.source.logs[1].append(&plain("more", 2));
+    let mut world = caught_up_mirror(source_with_batches(2, 2));
+    world.source.logs[1].append(&plain_batch("more", 2));
     assert_eq!(promote(&mut world), ["riders partition 1: the copy is 2 offsets behind"]);
     world.run(20);
 
@@ -67,103 +68,109 @@ pub(crate) fn a_promotion_waits_until_nothing_is_missing() {
     assert!(promote(&mut world).is_empty());
     assert_eq!(phase(&world), MirrorPhase::Promoted(vec![Offset(6), Offset(8), Offset(0)]));
     assert!(promote(&mut world).is_empty(), "the command can be repeated");
-    world.source.logs[0].append(&plain("too late", 1));
+    world.source.logs[0].append(&plain_batch("too late", 1));
     world.run(100);
-    assert_eq!(world.held(0, |held| held.produce(plain("ours", 1))).unwrap().base_offset, Offset(6));
+    assert_eq!(
+        world.with_replica(0, |local| local.produce(plain_batch("ours", 1))).unwrap().base_offset,
+        Offset(6)
+    );
 }
 
 #[test]
-fn a_promotion_that_has_lapsed_does_not_happen() {
-    let mut world = copied(source(1, 1));
-    world.commit(plan::begin_promotion(&world.image, &all(), false));
+fn an_expired_promotion_does_not_complete() {
+    let mut world = caught_up_mirror(source_with_batches(1, 1));
+    world.commit(plan::start_promotion(&world.image, &all_topics(), false));
     let (id, reports) = (world.id(0).topic_id, world.reports());
-    world.commit(Ok((plan::lapse(&world.image, &[id]), Vec::new())));
+    world.commit(Ok((plan::expire_cutover(&world.image, &[id]), Vec::new())));
     assert_eq!(world.commit(plan::promote(&world.image, &[(id, world.source.ends())], &reports)).len(), 1);
     assert_eq!(phase(&world), MirrorPhase::Copying);
 }
 
 #[test]
-pub(crate) fn our_producers_are_not_taken_for_those_of_the_source() {
-    let mut source = source(1, 0);
-    source.logs[0].append(&filled(numbered(0, 0), "theirs", 1));
-    source.logs[0].append(&marker(Marker::Commit, 1, 40));
-    let mut world = copied(source);
-    let ours = || filled(numbered(0, 0), "ours", 1);
-    assert_eq!(world.held(0, |held| held.produce(ours())).unwrap_err().code, ErrorCode::PolicyViolation);
-    let refused = world.held(0, |held| held.produce(marker(Marker::Abort, 5, 0)));
+pub(crate) fn target_producers_are_not_confused_with_source_producers() {
+    let mut source = source_with_batches(1, 0);
+    source.logs[0].append(&build_batch(idempotent_builder(0, 0), "theirs", 1));
+    source.logs[0].append(&marker(TransactionMarker::Commit, 1, 40));
+    let mut world = caught_up_mirror(source);
+    let target_batch = || build_batch(idempotent_builder(0, 0), "ours", 1);
     assert_eq!(
-        refused.unwrap_err().code,
+        world.with_replica(0, |local| local.produce(target_batch())).unwrap_err().code,
+        ErrorCode::PolicyViolation
+    );
+    let rejected = world.with_replica(0, |local| local.produce(marker(TransactionMarker::Abort, 5, 0)));
+    assert_eq!(
+        rejected.unwrap_err().code,
         ErrorCode::InvalidProducerEpoch,
         "this error stops the coordinator's retries"
     );
 
     assert!(promote(&mut world).is_empty());
-    world.held(0, |held| {
-        let [first, again] = [(); 2].map(|()| held.produce(ours()).unwrap());
+    world.with_replica(0, |local| {
+        let [first, again] = [(); 2].map(|()| local.produce(target_batch()).unwrap());
         assert_eq!((first.base_offset, first.is_duplicate, again.is_duplicate), (Offset(2), false, true));
-        assert_eq!(held.produce(marker(Marker::Commit, 1, 0)).unwrap().base_offset, Offset(3));
+        assert_eq!(local.produce(marker(TransactionMarker::Commit, 1, 0)).unwrap().base_offset, Offset(3));
         // Followers and recovery rebuild the producer state from the log, and loading a checkpoint must not
         // clear that state a second time.
-        assert_eq!(producers_of(&held.batches), *held.replica.producers());
-        let snapshot = held.replica.producers().snapshot(Offset(4));
-        assert_eq!(Producers::from_snapshot(&snapshot).unwrap().0, *held.replica.producers());
+        assert_eq!(rebuild_producers(&local.batches), *local.replica.producers());
+        let snapshot = local.replica.producers().snapshot(Offset(4));
+        assert_eq!(Producers::from_snapshot(&snapshot).unwrap().0, *local.replica.producers());
     });
 }
 
 #[test]
-pub(crate) fn a_failover_aborts_what_is_open() {
-    let mut source = source(1, 1);
+pub(crate) fn a_failover_aborts_open_transactions() {
+    let mut source = source_with_batches(1, 1);
     for producer in [0, 1] {
-        source.logs[0].append(&filled(numbered(producer, 0).transactional(), "open", 2));
+        source.logs[0].append(&build_batch(idempotent_builder(producer, 0).transactional(), "open", 2));
     }
-    let mut world = copied(source);
-    world.source.is_away = true;
+    let mut world = caught_up_mirror(source);
+    world.source.is_offline = true;
     fail_over(&mut world);
     assert_eq!(phase(&world), MirrorPhase::FailedOver(vec![Some(Offset(7))]));
     world.elect(0);
-    world.held(0, |held| {
-        assert_eq!((held.replica.last_stable_offset(), held.replica.log_end()), (Offset(9), Offset(9)));
-        assert!(!held.produce(filled(numbered(1, 0), "ours", 2)).unwrap().is_duplicate);
-        let producers = producers_of(&held.batches);
-        assert_eq!(producers, *held.replica.producers());
-        let aborted = producers.aborted().within(Offset(0), Offset(9));
+    world.with_replica(0, |local| {
+        assert_eq!((local.replica.last_stable_offset(), local.replica.log_end()), (Offset(9), Offset(9)));
+        assert!(!local.produce(build_batch(idempotent_builder(1, 0), "ours", 2)).unwrap().is_duplicate);
+        let producers = rebuild_producers(&local.batches);
+        assert_eq!(producers, *local.replica.producers());
+        let aborted = producers.aborted().overlapping(Offset(0), Offset(9));
         let aborted = Vec::from_iter(aborted.iter().map(|it| (it.producer_id, it.first_offset)));
         assert_eq!(aborted, [(ProducerId(0), Offset(3)), (ProducerId(1), Offset(5))]);
     });
 }
 
 #[test]
-fn a_cut_before_the_promotion_opens_a_copied_transaction_again() {
-    let mut source = source(1, 0);
-    source.logs[0].append(&filled(numbered(0, 0).transactional(), "open", 2));
-    source.logs[0].append(&marker(Marker::Commit, 0, 0));
-    let mut world = copied(source);
+fn a_truncation_below_the_promotion_point_reopens_a_copied_transaction() {
+    let mut source = source_with_batches(1, 0);
+    source.logs[0].append(&build_batch(idempotent_builder(0, 0).transactional(), "open", 2));
+    source.logs[0].append(&marker(TransactionMarker::Commit, 0, 0));
+    let mut world = caught_up_mirror(source);
     fail_over(&mut world);
     // The next leader does not have the commit marker.
-    world.held(0, |held: &mut Held| {
+    world.with_replica(0, |local: &mut MemoryReplica| {
         let (leader, leader_epoch) = (BrokerId(2), LeaderEpoch(PROMOTED_EPOCH_MIN + 2));
         let partition_epoch = PartitionEpoch(leader_epoch.0);
-        held.input(Input::Follow { leader: Some(leader), leader_epoch, partition_epoch });
-        let outcome = ReplicatedOutcome::Diverging(EpochEnd { epoch: LeaderEpoch(0), end: Offset(2) });
+        local.input(ReplicaInput::Follow { leader: Some(leader), leader_epoch, partition_epoch });
+        let outcome = LeaderFetchOutcome::Diverging(EpochEnd { epoch: LeaderEpoch(0), end: Offset(2) });
         let last_epoch = LeaderEpoch(0);
-        held.input(Input::Replicate(Replicated {
+        local.input(ReplicaInput::Replicate(LeaderFetchResult {
             leader,
             leader_epoch,
             offset: Offset(3),
             last_epoch,
             outcome,
         }));
-        assert_eq!(held.replica.producers().first_unstable_offset(), Some(Offset(0)));
+        assert_eq!(local.replica.producers().first_unstable_offset(), Some(Offset(0)));
     });
 }
 
 #[test]
 fn a_leader_waits_for_its_followers_before_it_fetches_much_more() {
-    let mut world = copied(source(1, 0));
-    let replicas = vec![HERE, BrokerId(2)];
+    let mut world = caught_up_mirror(source_with_batches(1, 0));
+    let replicas = vec![LOCAL_BROKER, BrokerId(2)];
     let lead = |partition_epoch, isr| {
         let (leader_epoch, replicas) = (LeaderEpoch(0), replicas.clone());
-        Input::Lead(Leadership {
+        ReplicaInput::Lead(LeaderAssignment {
             leader_epoch,
             partition_epoch: PartitionEpoch(partition_epoch),
             replicas,
@@ -171,19 +178,19 @@ fn a_leader_waits_for_its_followers_before_it_fetches_much_more() {
             elr: Vec::new(),
         })
     };
-    world.held(0, |held| held.input(lead(1, replicas.clone())));
-    let large = plain(&"x".repeat(3 << 20), 1);
+    world.with_replica(0, |local| local.input(lead(1, replicas.clone())));
+    let large = plain_batch(&"x".repeat(3 << 20), 1);
     (0..5).for_each(|_| world.source.logs[0].append(&large));
     world.run(200);
     let report = world.report(0);
     assert_eq!((report.end, report.committed, report.lag_records()), (Offset(3), None, Some(2)));
-    world.held(0, |held| held.input(lead(2, vec![HERE])));
+    world.with_replica(0, |local| local.input(lead(2, vec![LOCAL_BROKER])));
     world.run(400);
-    world.assert_same(0);
+    world.assert_matches_source(0);
 }
 
 #[test]
-pub(crate) fn offsets_are_held_back_to_what_both_clusters_have() {
+pub(crate) fn group_offsets_are_clamped_to_the_records_in_both_clusters() {
     let offset = |topic: &str, partition, offset| SourceOffset {
         topic: topic.to_owned(),
         partition: PartitionIndex(partition),
@@ -192,21 +199,26 @@ pub(crate) fn offsets_are_held_back_to_what_both_clusters_have() {
     };
     let offsets = vec![offset(TOPIC, 1, 99), offset(TOPIC, 0, 4), offset(TOPIC, 2, 1), offset("other", 0, 1)];
     let group = SourceGroup { id: "dispatch".to_owned(), offsets, ..SourceGroup::default() };
-    let copied_offsets = |world: &mut World| {
+    let copied_offsets = |world: &mut MirrorFixture| {
         let reports = world.reports();
-        let here = Here { image: &world.image, mirror: NAME, reports: &reports, held: &Default::default() };
-        let changes = here.compare(std::slice::from_ref(&group), &mut Default::default()).changes;
+        let target = TargetOffsets {
+            image: &world.image,
+            mirror: MIRROR_NAME,
+            reports: &reports,
+            groups: &Default::default(),
+        };
+        let changes = target.compare(std::slice::from_ref(&group), &mut Default::default()).changes;
         Vec::from_iter(changes.iter().flat_map(|it| &it.offsets).map(|(_, offset, _)| offset.0))
     };
-    let mut world = World::new(source(2, 2));
+    let mut world = MirrorFixture::new(source_with_batches(2, 2));
     assert_eq!(copied_offsets(&mut world), [0; 0], "nothing is compared yet");
     world.run(100);
     assert_eq!(copied_offsets(&mut world), [4, 6]);
     promote(&mut world);
-    world.held(1, |held| held.produce(plain("ours", 5))).unwrap();
+    world.with_replica(1, |local| local.produce(plain_batch("ours", 5))).unwrap();
     assert_eq!(copied_offsets(&mut world), [4, 6], "later offsets refer to different records");
 
-    let mut world = copied(source(2, 2));
+    let mut world = caught_up_mirror(source_with_batches(2, 2));
     fail_over(&mut world);
     assert_eq!(copied_offsets(&mut world), [0; 0]);
 }

@@ -1,6 +1,6 @@
 //! The test fixture: a single-broker target cluster with one mirror, and a model of the mirror's source.
 
-use crate::source::{CLUSTER, Source, TOPIC};
+use crate::source::{CLUSTER, ModelSource, TOPIC};
 use highwater_core::batch::{BatchHeader, StampedBatch, ValidBatch};
 use highwater_core::config::ConfigMap;
 use highwater_core::ids::*;
@@ -8,31 +8,32 @@ use highwater_core::machine::{Machine, Outbox};
 use highwater_core::metadata::*;
 use highwater_core::replica::*;
 use highwater_core::time::{Instant, Now, Timestamp};
-use highwater_mirror::catalog::Catalog;
-use highwater_mirror::copy::{Copier, Logs, Request, wanted};
-use highwater_mirror::message::Scope;
-use highwater_mirror::plan::{self, Planned, Truncation};
-use highwater_mirror::status::{CopyState, PartitionReport, Reports};
+use highwater_mirror::catalog::SourceCatalog;
+use highwater_mirror::copy::{MirrorCopier, SourceRequest, TargetLogs, desired_copies};
+use highwater_mirror::message::MirrorScope;
+use highwater_mirror::plan::{self, MirrorPlanResult, TruncationContext};
+use highwater_mirror::status::{CopyState, PartitionReport, PartitionReports};
 use highwater_protocol::messages::FetchRequest;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-pub(crate) const NAME: &str = "old";
-pub(crate) const HERE: BrokerId = BrokerId(1);
-pub(crate) const CONTEXT: PlanContext<'static> = PlanContext { node: HERE, fixed: &ConfigMap::new() };
+pub(crate) const MIRROR_NAME: &str = "old";
+pub(crate) const LOCAL_BROKER: BrokerId = BrokerId(1);
+pub(crate) const CONTEXT: PlanContext<'static> =
+    PlanContext { node: LOCAL_BROKER, static_config: &ConfigMap::new() };
 
-pub(crate) fn at(ms: u64) -> Now {
+pub(crate) fn time_at(ms: u64) -> Now {
     Now { mono: Instant::ZERO + Duration::from_millis(ms), wall: Timestamp(1_000_000 + ms as i64) }
 }
 
 /// A replica with an in-memory log, whose disk operations complete immediately.
-pub(crate) struct Held {
+pub(crate) struct MemoryReplica {
     pub(crate) replica: Replica,
     pub(crate) batches: Vec<StampedBatch>,
 }
 
-pub(crate) fn producers_of(batches: &[StampedBatch]) -> Producers {
+pub(crate) fn rebuild_producers(batches: &[StampedBatch]) -> Producers {
     let mut producers = Producers::new();
     for batch in batches {
         producers.observe(&batch.header, batch.content);
@@ -40,36 +41,39 @@ pub(crate) fn producers_of(batches: &[StampedBatch]) -> Producers {
     producers
 }
 
-impl Held {
+impl MemoryReplica {
     pub(crate) fn new(id: TopicPartition, broker: BrokerId) -> Self {
-        let settings = Settings { is_mirror: true, ..Settings::default() };
-        Self { replica: Replica::new(id, broker, settings, Recovered::default()), batches: Vec::new() }
+        let settings = ReplicaSettings { is_mirror: true, ..ReplicaSettings::default() };
+        Self { replica: Replica::new(id, broker, settings, RecoveredLog::default()), batches: Vec::new() }
     }
 
-    pub(crate) fn input(&mut self, input: Input) -> Vec<Reply> {
+    pub(crate) fn input(&mut self, input: ReplicaInput) -> Vec<ReplicaReply> {
         let (mut inputs, mut replies, mut out) = (VecDeque::from([input]), Vec::new(), Outbox::new());
         while let Some(input) = inputs.pop_front() {
-            self.replica.handle(at(0), input, &mut out);
+            self.replica.handle(time_at(0), input, &mut out);
             for effect in out.drain() {
                 match effect {
-                    Effect::Append(batch) => {
-                        inputs.push_back(Input::Appended { through: batch.header.next_offset() });
+                    ReplicaEffect::Append(batch) => {
+                        inputs.push_back(ReplicaInput::Appended { through: batch.header.next_offset() });
                         self.batches.push(batch);
                     }
-                    Effect::AdvanceLogStart { to } => {
+                    ReplicaEffect::AdvanceLogStart { to } => {
                         self.batches.retain(|batch| batch.header.next_offset() > to);
                     }
-                    Effect::Truncate { to, rebuilds_producers, .. } => {
+                    ReplicaEffect::Truncate { to, rebuild_producers: rebuilds_producers, .. } => {
                         self.batches.retain(|batch| batch.header.next_offset() <= to);
                         let end = self.batches.last().map_or(to, |last| last.header.next_offset());
-                        let producers = rebuilds_producers.then(|| producers_of(&self.batches));
-                        inputs.push_back(Input::Truncated { end, producers });
+                        let producers = rebuilds_producers.then(|| rebuild_producers(&self.batches));
+                        inputs.push_back(ReplicaInput::Truncated { end, producers });
                     }
-                    Effect::StartOver { at, .. } => {
+                    ReplicaEffect::ResetLog { at, .. } => {
                         self.batches.clear();
-                        inputs.push_back(Input::Truncated { end: at, producers: Some(Producers::new()) });
+                        inputs.push_back(ReplicaInput::Truncated {
+                            end: at,
+                            producers: Some(Producers::new()),
+                        });
                     }
-                    Effect::Reply { reply, .. } => replies.push(reply),
+                    ReplicaEffect::Reply { reply, .. } => replies.push(reply),
                     _ => {}
                 }
             }
@@ -78,25 +82,26 @@ impl Held {
         replies
     }
 
-    pub(crate) fn produce(&mut self, batch: ValidBatch) -> Result<Produced, ProduceError> {
-        let produce = Input::Produce { token: Token(1), batch, acks: Acks::Leader, leader_epoch: None };
+    pub(crate) fn produce(&mut self, batch: ValidBatch) -> Result<ProduceResult, ProduceError> {
+        let produce =
+            ReplicaInput::Produce { token: Token(1), batch, acks: Acks::Leader, leader_epoch: None };
         match self.input(produce).pop() {
-            Some(Reply::Produced(result)) => result,
+            Some(ReplicaReply::Produced(result)) => result,
             other => panic!("unexpected reply to a produce: {other:?}"),
         }
     }
 }
 
 #[derive(Default)]
-pub(crate) struct Replicas(pub(crate) RefCell<BTreeMap<PartitionIndex, Held>>);
+pub(crate) struct TargetReplicas(pub(crate) RefCell<BTreeMap<PartitionIndex, MemoryReplica>>);
 
-impl Logs for Replicas {
+impl TargetLogs for TargetReplicas {
     fn position(&self, id: TopicPartition) -> Option<CopyPosition> {
         self.0.borrow().get(&id.partition)?.replica.copy_position()
     }
 
-    fn copy(&self, id: TopicPartition, copied: Copied) {
-        self.0.borrow_mut().get_mut(&id.partition).unwrap().input(Input::Copy(copied));
+    fn apply(&self, id: TopicPartition, request: CopyRequest) {
+        self.0.borrow_mut().get_mut(&id.partition).unwrap().input(ReplicaInput::Copy(request));
     }
 
     fn batch_from(&self, id: TopicPartition, offset: Offset) -> Option<BatchHeader> {
@@ -110,11 +115,11 @@ impl Logs for Replicas {
         producers.filter_map(|(id, producer)| Some((id, producer.open_transaction?))).collect()
     }
 
-    fn has_room(&self, _: TopicPartition) -> bool {
+    fn has_free_space(&self, _: TopicPartition) -> bool {
         true
     }
 
-    fn pause_for(&self, _: usize) -> Duration {
+    fn write_delay(&self, _: usize) -> Duration {
         Duration::ZERO
     }
 }
@@ -126,8 +131,8 @@ pub(crate) fn mirror() -> Mirror {
         cluster_id: CLUSTER.to_owned(),
         topics: ".*".to_owned(),
         groups: ".*".to_owned(),
-        copies_rules: true,
-        keeps_longer: false,
+        should_copy_rules: true,
+        has_local_retention: false,
         bytes_per_second_max: None,
         interval_ms: 100,
         is_paused: false,
@@ -135,27 +140,27 @@ pub(crate) fn mirror() -> Mirror {
     }
 }
 
-pub(crate) fn all() -> Scope {
-    Scope { mirror: NAME.to_owned(), topics: Vec::new() }
+pub(crate) fn all_topics() -> MirrorScope {
+    MirrorScope { mirror: MIRROR_NAME.to_owned(), topics: Vec::new() }
 }
 
-pub(crate) struct World {
+pub(crate) struct MirrorFixture {
     pub(crate) image: MetadataImage,
-    pub(crate) replicas: Replicas,
-    pub(crate) copier: Copier,
-    pub(crate) source: Source,
-    pub(crate) ms: u64,
+    pub(crate) replicas: TargetReplicas,
+    pub(crate) copier: MirrorCopier,
+    pub(crate) source: ModelSource,
+    pub(crate) now_ms: u64,
     /// All fetch requests that the mirror has sent to the source, in order.
     pub(crate) fetches: Vec<FetchRequest>,
-    ids: u8,
+    id_batch_count: u8,
 }
 
-impl World {
-    pub(crate) fn new(source: Source) -> Self {
-        Self::with(source, &mirror())
+impl MirrorFixture {
+    pub(crate) fn new(source: ModelSource) -> Self {
+        Self::with_mirror(source, &mirror())
     }
 
-    pub(crate) fn with(source: Source, mirror: &Mirror) -> Self {
+    pub(crate) fn with_mirror(source: ModelSource, mirror: &Mirror) -> Self {
         let registration = BrokerRegistration {
             incarnation: [1; 16],
             epoch: BrokerEpoch(1),
@@ -168,11 +173,12 @@ impl World {
         let image = MetadataImage::default().replayed(&[
             Record::Cluster { id: "ours".to_owned() },
             Record::Feature { name: FORMAT_FEATURE.to_owned(), level: FORMAT_NEWEST },
-            Record::RegisterBroker { id: HERE, registration },
+            Record::RegisterBroker { id: LOCAL_BROKER, registration },
         ]);
-        let (replicas, copier) = (Replicas::default(), Copier::new(mirror));
-        let mut world = Self { image, replicas, copier, source, ms: 0, fetches: Vec::new(), ids: 0 };
-        world.commit(plan::create(&world.image, NAME, mirror));
+        let (replicas, copier) = (TargetReplicas::default(), MirrorCopier::new(mirror));
+        let mut world =
+            Self { image, replicas, copier, source, now_ms: 0, fetches: Vec::new(), id_batch_count: 0 };
+        world.commit(plan::create(&world.image, MIRROR_NAME, mirror));
         world.follow(&world.source.catalog());
         world
     }
@@ -183,8 +189,8 @@ impl World {
 
     /// Applies a plan's records to the metadata, the replicas and the copier, as a node does. Returns the
     /// plan's messages for the operator.
-    pub(crate) fn commit(&mut self, planned: Planned) -> Vec<String> {
-        let (records, notes) = planned.unwrap();
+    pub(crate) fn commit(&mut self, plan_result: MirrorPlanResult) -> Vec<String> {
+        let (records, notes) = plan_result.unwrap();
         let before = std::mem::take(&mut self.image);
         self.image = before.replayed(&records);
         self.image.assert_invariants();
@@ -196,38 +202,51 @@ impl World {
         assert_eq!(MetadataImage::restore(&self.image.snapshot(), self.image.offset()), self.image);
 
         if let Some(topic) = self.image.topic(TOPIC) {
-            let is_mirror = self.image.topic_config(HERE, CONTEXT.fixed, topic.id).mirror.is_some();
+            let is_mirror =
+                self.image.topic_config(LOCAL_BROKER, CONTEXT.static_config, topic.id).mirror.is_some();
             for (index, state) in topic.partitions.iter() {
                 let mut replicas = self.replicas.0.borrow_mut();
-                let held = replicas.entry(*index).or_insert_with(|| Held::new(self.id(index.0), HERE));
+                let local = replicas
+                    .entry(*index)
+                    .or_insert_with(|| MemoryReplica::new(self.id(index.0), LOCAL_BROKER));
                 let PartitionState { leader_epoch, partition_epoch, replicas, isr, .. } = state.clone();
-                held.input(Input::Lead(Leadership {
+                local.input(ReplicaInput::Lead(LeaderAssignment {
                     leader_epoch,
                     partition_epoch,
                     replicas,
                     isr,
                     elr: Vec::new(),
                 }));
-                held.input(Input::Configure(Settings { is_mirror, ..Settings::default() }));
+                local.input(ReplicaInput::Configure(ReplicaSettings {
+                    is_mirror,
+                    ..ReplicaSettings::default()
+                }));
             }
         }
-        if let Some(mirror) = self.image.mirrors().get(NAME) {
-            self.copier.assign(mirror, wanted(&self.image, CONTEXT, NAME));
+        if let Some(mirror) = self.image.mirrors().get(MIRROR_NAME) {
+            self.copier.assign(mirror, desired_copies(&self.image, CONTEXT, MIRROR_NAME));
         }
         notes
     }
 
     /// Plans and commits changes until the target matches `catalog`. Returns the remaining findings, each
     /// prefixed with its verdict.
-    pub(crate) fn follow(&mut self, catalog: &Catalog) -> Vec<String> {
+    pub(crate) fn follow(&mut self, catalog: &SourceCatalog) -> Vec<String> {
         for _ in 0..10 {
-            self.ids += 1;
-            let id = |number: usize| TopicId((u128::from(self.ids) << 64 | number as u128).to_be_bytes());
-            let ids = Vec::from_iter((0..plan::NEW_TOPICS_MAX).map(id));
-            let (records, notes) =
-                plan::follow(&self.image, CONTEXT, NAME, catalog, (&ids, at(self.ms).wall));
+            self.id_batch_count += 1;
+            let id = |number: usize| {
+                TopicId((u128::from(self.id_batch_count) << 64 | number as u128).to_be_bytes())
+            };
+            let id_batch_count = Vec::from_iter((0..plan::NEW_TOPICS_MAX).map(id));
+            let (records, findings) = plan::follow(
+                &self.image,
+                CONTEXT,
+                MIRROR_NAME,
+                catalog,
+                (&id_batch_count, time_at(self.now_ms).wall),
+            );
             if records.is_empty() {
-                return notes.iter().map(|finding| format!("{:?} {finding}", finding.verdict)).collect();
+                return findings.iter().map(|finding| format!("{:?} {finding}", finding.verdict)).collect();
             }
             self.commit(Ok((records, Vec::new())));
         }
@@ -238,12 +257,12 @@ impl World {
     /// the log.
     pub(crate) fn elect(&mut self, index: i32) {
         let partition = self.id(index);
-        let state = self.image.partition(partition).unwrap().elect(HERE);
+        let state = self.image.partition(partition).unwrap().elect(LOCAL_BROKER);
         self.commit(Ok((vec![Record::PartitionChange { partition, state }], Vec::new())));
     }
 
-    pub(crate) fn run(&mut self, ms: u64) {
-        for _ in 0..ms / 10 {
+    pub(crate) fn run(&mut self, duration_ms: u64) {
+        for _ in 0..duration_ms / 10 {
             self.step();
         }
     }
@@ -251,32 +270,37 @@ impl World {
     /// Polls the copier, advances the clock by 10 ms, and delivers the source's responses. Returns the number
     /// of requests.
     pub(crate) fn step(&mut self) -> usize {
-        let requests = self.copier.poll(at(self.ms), &self.replicas);
+        let requests = self.copier.poll(time_at(self.now_ms), &self.replicas);
         let count = requests.len();
-        self.ms += 10;
-        let (now, source) = (at(self.ms), &mut self.source);
+        self.now_ms += 10;
+        let (now, source) = (time_at(self.now_ms), &mut self.source);
         for request in requests {
             match request {
-                Request::Metadata(_) => {
-                    self.copier.take_metadata(now, source.reached().map(|()| source.metadata()));
+                SourceRequest::Metadata(_) => {
+                    self.copier.handle_metadata(now, source.check_online().map(|()| source.metadata()));
                 }
-                Request::Ends(broker, asked) => {
-                    let answers =
-                        source.reached().map(|()| asked.map(|request| source.list_offsets(&request)));
-                    self.copier.take_ends(now, &self.replicas, broker, answers);
+                SourceRequest::ListOffsets(broker, list_requests) => {
+                    let responses = source
+                        .check_online()
+                        .map(|()| list_requests.map(|request| source.list_offsets(&request)));
+                    self.copier.handle_list_offsets(now, &self.replicas, broker, responses);
                 }
-                Request::Fetch(broker, request, _) => {
-                    let answer = source.reached().map(|()| source.fetch(&request));
+                SourceRequest::Fetch(broker, request, _) => {
+                    let response = source.check_online().map(|()| source.fetch(&request));
                     self.fetches.push(*request);
-                    self.copier.take_fetch(now, &self.replicas, broker, answer);
+                    self.copier.handle_fetch(now, &self.replicas, broker, response);
                 }
             }
         }
         count
     }
 
-    pub(crate) fn reports(&mut self) -> Reports {
-        self.copier.report(at(self.ms), &self.replicas).into_iter().map(|it| (it.partition, it)).collect()
+    pub(crate) fn reports(&mut self) -> PartitionReports {
+        self.copier
+            .report(time_at(self.now_ms), &self.replicas)
+            .into_iter()
+            .map(|it| (it.partition, it))
+            .collect()
     }
 
     pub(crate) fn report(&mut self, index: i32) -> PartitionReport {
@@ -287,26 +311,31 @@ impl World {
         self.report(index).state
     }
 
-    pub(crate) fn resume(&mut self, truncates: bool) -> Vec<String> {
+    pub(crate) fn resume(&mut self, truncate: bool) -> Vec<String> {
         let (reports, catalog) = (self.reports(), self.source.catalog());
-        let cut = truncates.then_some(Truncation { catalog: &catalog, now: at(self.ms).wall });
-        self.commit(plan::resume(&self.image, &all(), &reports, cut))
+        let truncation =
+            truncate.then_some(TruncationContext { catalog: &catalog, now: time_at(self.now_ms).wall });
+        self.commit(plan::resume(&self.image, &all_topics(), &reports, truncation))
     }
 
-    pub(crate) fn held<R>(&self, index: i32, look: impl FnOnce(&mut Held) -> R) -> R {
-        look(self.replicas.0.borrow_mut().get_mut(&PartitionIndex(index)).unwrap())
+    pub(crate) fn with_replica<R>(&self, index: i32, action: impl FnOnce(&mut MemoryReplica) -> R) -> R {
+        action(self.replicas.0.borrow_mut().get_mut(&PartitionIndex(index)).unwrap())
     }
 
     /// Asserts that the copy of a partition has the same start offset, end offset and batch bytes as the
     /// source, ignoring leader epochs.
     #[track_caller]
-    pub(crate) fn assert_same(&mut self, index: i32) {
+    pub(crate) fn assert_matches_source(&mut self, index: i32) {
         let (report, log) = (self.report(index), &self.source.logs[index as usize]);
         assert_eq!((&report.state, report.start.0, report.end.0), (&CopyState::Copying, log.start, log.end));
-        assert_eq!((report.lag_records(), report.lag_ms(at(self.ms).wall)), (Some(0), Some(0)));
-        let kept = log.batches.iter().filter(|(header, _)| header.next_offset().0 > log.start);
-        let theirs = Vec::from_iter(kept.map(|(header, bytes)| (header.base_offset, bytes[16..].to_vec())));
-        let ours = |batch: &StampedBatch| (batch.header.base_offset, batch.rest().to_vec());
-        assert_eq!(self.held(index, |held| Vec::from_iter(held.batches.iter().map(ours))), theirs);
+        assert_eq!((report.lag_records(), report.lag_ms(time_at(self.now_ms).wall)), (Some(0), Some(0)));
+        let retained = log.batches.iter().filter(|(header, _)| header.next_offset().0 > log.start);
+        let source_batches =
+            Vec::from_iter(retained.map(|(header, bytes)| (header.base_offset, bytes[16..].to_vec())));
+        let offset_and_bytes = |batch: &StampedBatch| (batch.header.base_offset, batch.rest().to_vec());
+        assert_eq!(
+            self.with_replica(index, |local| Vec::from_iter(local.batches.iter().map(offset_and_bytes))),
+            source_batches
+        );
     }
 }

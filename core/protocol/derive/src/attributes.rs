@@ -5,12 +5,12 @@ use syn::{Data, DeriveInput, Error, Expr, Fields, Ident, LitInt, LitStr, Path, R
 
 /// An inclusive range of message versions, which is empty if `min > max`.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Versions {
+pub(crate) struct VersionBounds {
     pub(crate) min: i16,
     pub(crate) max: i16,
 }
 
-impl Versions {
+impl VersionBounds {
     pub(crate) const ALL: Self = Self { min: 0, max: i16::MAX };
     pub(crate) const NONE: Self = Self { min: 1, max: 0 };
 
@@ -28,11 +28,11 @@ impl Versions {
 }
 
 /// A struct that derives `Message`, with its parsed `#[kafka(..)]` attributes.
-pub(crate) struct Declaration {
+pub(crate) struct MessageDeclaration {
     pub(crate) name: Ident,
     /// The versions of a top-level message. `None` for a struct that is only nested in other messages.
-    pub(crate) versions: Option<Versions>,
-    pub(crate) flexible: Versions,
+    pub(crate) versions: Option<VersionBounds>,
+    pub(crate) flexible: VersionBounds,
     /// The API key and the response type, if the message is a request.
     pub(crate) request: Option<(Ident, Path)>,
     pub(crate) fields: Vec<FieldDeclaration>,
@@ -43,15 +43,15 @@ pub(crate) struct FieldDeclaration {
     pub(crate) name: Ident,
     pub(crate) ty: Type,
     /// The type `T` if the field's type is `Option<T>`, and otherwise `None`.
-    pub(crate) optional: Option<Type>,
-    pub(crate) versions: Versions,
-    pub(crate) nullable: Versions,
-    pub(crate) tag: Option<(u32, Versions)>,
+    pub(crate) option_inner: Option<Type>,
+    pub(crate) versions: VersionBounds,
+    pub(crate) nullable: VersionBounds,
+    pub(crate) tag: Option<(u32, VersionBounds)>,
     pub(crate) default: Option<Expr>,
     pub(crate) records: bool,
 }
 
-impl Declaration {
+impl MessageDeclaration {
     pub(crate) fn parse(input: &DeriveInput) -> Result<Self> {
         let Data::Struct(data) = &input.data else {
             return Err(Error::new(input.span(), "a message is a struct"));
@@ -62,7 +62,7 @@ impl Declaration {
         let mut declaration = Self {
             name: input.ident.clone(),
             versions: None,
-            flexible: Versions::NONE,
+            flexible: VersionBounds::NONE,
             request: None,
             fields: named.named.iter().map(FieldDeclaration::parse).collect::<Result<_>>()?,
         };
@@ -70,9 +70,9 @@ impl Declaration {
         for attribute in input.attrs.iter().filter(|a| a.path().is_ident("kafka")) {
             attribute.parse_nested_meta(|meta| {
                 if meta.path.is_ident("versions") {
-                    declaration.versions = Some(Versions::parse(&meta.value()?.parse()?)?);
+                    declaration.versions = Some(VersionBounds::parse(&meta.value()?.parse()?)?);
                 } else if meta.path.is_ident("flexible") {
-                    declaration.flexible = Versions::parse(&meta.value()?.parse()?)?;
+                    declaration.flexible = VersionBounds::parse(&meta.value()?.parse()?)?;
                 } else if meta.path.is_ident("key") {
                     key = Some(meta.value()?.parse()?);
                 } else if meta.path.is_ident("response") {
@@ -101,9 +101,9 @@ impl FieldDeclaration {
         let mut this = Self {
             name,
             ty: field.ty.clone(),
-            optional: optional(&field.ty),
-            versions: Versions::ALL,
-            nullable: Versions::NONE,
+            option_inner: option_inner_type(&field.ty),
+            versions: VersionBounds::ALL,
+            nullable: VersionBounds::NONE,
             tag: None,
             default: None,
             records: false,
@@ -112,11 +112,11 @@ impl FieldDeclaration {
         for attribute in field.attrs.iter().filter(|a| a.path().is_ident("kafka")) {
             attribute.parse_nested_meta(|meta| {
                 if meta.path.is_ident("versions") {
-                    this.versions = Versions::parse(&meta.value()?.parse()?)?;
+                    this.versions = VersionBounds::parse(&meta.value()?.parse()?)?;
                 } else if meta.path.is_ident("nullable") {
-                    this.nullable = Versions::parse(&meta.value()?.parse()?)?;
+                    this.nullable = VersionBounds::parse(&meta.value()?.parse()?)?;
                 } else if meta.path.is_ident("tagged") {
-                    tagged = Some(Versions::parse(&meta.value()?.parse()?)?);
+                    tagged = Some(VersionBounds::parse(&meta.value()?.parse()?)?);
                 } else if meta.path.is_ident("tag") {
                     tag = Some(meta.value()?.parse::<LitInt>()?.base10_parse()?);
                 } else if meta.path.is_ident("default") {
@@ -131,7 +131,7 @@ impl FieldDeclaration {
         }
         this.tag = match (tag, tagged) {
             (Some(tag), Some(tagged)) => {
-                if this.versions == Versions::ALL {
+                if this.versions == VersionBounds::ALL {
                     this.versions = tagged;
                 }
                 Some((tag, tagged))
@@ -139,7 +139,7 @@ impl FieldDeclaration {
             (None, None) => None,
             _ => return Err(Error::new(field.span(), "`tag` and `tagged` go together")),
         };
-        if this.optional.is_some() != (this.nullable != Versions::NONE) {
+        if this.option_inner.is_some() != (this.nullable != VersionBounds::NONE) {
             return Err(Error::new(
                 field.span(),
                 "an `Option` is `nullable` in some versions, and nothing else is",
@@ -149,7 +149,7 @@ impl FieldDeclaration {
     }
 }
 
-fn optional(ty: &Type) -> Option<Type> {
+fn option_inner_type(ty: &Type) -> Option<Type> {
     let Type::Path(path) = ty else { return None };
     let last = path.path.segments.last().filter(|s| s.ident == "Option")?;
     let syn::PathArguments::AngleBracketed(arguments) = &last.arguments else { return None };

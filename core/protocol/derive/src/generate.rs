@@ -4,17 +4,17 @@ use proc_macro2::TokenStream;
 use quote::{format_ident, quote};
 use syn::ext::IdentExt;
 
-use crate::attributes::{Declaration, FieldDeclaration, Versions};
+use crate::attributes::{FieldDeclaration, MessageDeclaration, VersionBounds};
 
-pub(crate) fn message(declaration: &Declaration) -> TokenStream {
-    let default = default(declaration);
-    let field = field(declaration);
-    let nullable = nullable(declaration);
-    let message = whole_message(declaration);
+pub(crate) fn message(declaration: &MessageDeclaration) -> TokenStream {
+    let default = default_impl(declaration);
+    let field = field_impl(declaration);
+    let nullable = nullable_impl(declaration);
+    let message = message_impl(declaration);
     quote! { #default #field #nullable #message }
 }
 
-fn default(declaration: &Declaration) -> TokenStream {
+fn default_impl(declaration: &MessageDeclaration) -> TokenStream {
     let name = &declaration.name;
     let (names, values): (Vec<_>, Vec<_>) =
         declaration.fields.iter().map(|f| (&f.name, default_value(f))).unzip();
@@ -27,7 +27,7 @@ fn default(declaration: &Declaration) -> TokenStream {
     }
 }
 
-fn field(declaration: &Declaration) -> TokenStream {
+fn field_impl(declaration: &MessageDeclaration) -> TokenStream {
     let name = &declaration.name;
     let name_text = name.to_string();
     let schemas = declaration.fields.iter().map(schema);
@@ -62,7 +62,7 @@ fn field(declaration: &Declaration) -> TokenStream {
 
 /// Generates the `Nullable` implementation. On the wire, a nullable struct starts with a byte that is -1 for
 /// null and 1 otherwise.
-fn nullable(declaration: &Declaration) -> TokenStream {
+fn nullable_impl(declaration: &MessageDeclaration) -> TokenStream {
     let name = &declaration.name;
     quote! {
         impl ::highwater_protocol::field::Nullable for #name {
@@ -94,7 +94,7 @@ fn nullable(declaration: &Declaration) -> TokenStream {
 
 /// Generates the `Message` implementation, and the `Request` implementation for a request. Generates nothing
 /// for a nested struct.
-fn whole_message(declaration: &Declaration) -> TokenStream {
+fn message_impl(declaration: &MessageDeclaration) -> TokenStream {
     let name = &declaration.name;
     let Some(versions) = declaration.versions else { return TokenStream::new() };
     let (versions, flexible) = (range(versions), range(declaration.flexible));
@@ -124,7 +124,7 @@ fn whole_message(declaration: &Declaration) -> TokenStream {
     }
 }
 
-fn read(declaration: &Declaration) -> TokenStream {
+fn read(declaration: &MessageDeclaration) -> TokenStream {
     let names: Vec<_> = declaration.fields.iter().map(|f| &f.name).collect();
     let locals: Vec<_> = declaration.fields.iter().map(local).collect();
     let untagged = declaration.fields.iter().map(|field| {
@@ -166,7 +166,7 @@ fn read(declaration: &Declaration) -> TokenStream {
     }
 }
 
-fn write(declaration: &Declaration) -> TokenStream {
+fn write(declaration: &MessageDeclaration) -> TokenStream {
     let untagged = declaration.fields.iter().map(|field| {
         let write = write_value(field);
         match condition(untagged_versions(field)) {
@@ -199,7 +199,7 @@ fn write(declaration: &Declaration) -> TokenStream {
 }
 
 fn read_value(field: &FieldDeclaration) -> TokenStream {
-    let ty = field.optional.as_ref().unwrap_or(&field.ty);
+    let ty = field.option_inner.as_ref().unwrap_or(&field.ty);
     let plain = if field.records {
         quote! {
             ::highwater_protocol::field::read_records(r, format)?
@@ -208,7 +208,7 @@ fn read_value(field: &FieldDeclaration) -> TokenStream {
     } else {
         quote! { <#ty as ::highwater_protocol::field::Field>::read(r, format)? }
     };
-    if field.optional.is_none() {
+    if field.option_inner.is_none() {
         return plain;
     }
     let nullable = if field.records {
@@ -226,7 +226,7 @@ fn read_value(field: &FieldDeclaration) -> TokenStream {
 
 fn write_value(field: &FieldDeclaration) -> TokenStream {
     let name = &field.name;
-    let Some(ty) = &field.optional else {
+    let Some(ty) = &field.option_inner else {
         return quote! { ::highwater_protocol::field::Field::write(&self.#name, w, format); };
     };
     let nullable = quote! {
@@ -259,11 +259,11 @@ fn write_value(field: &FieldDeclaration) -> TokenStream {
 }
 
 fn size_min(field: &FieldDeclaration) -> TokenStream {
-    let ty = field.optional.as_ref().unwrap_or(&field.ty);
+    let ty = field.option_inner.as_ref().unwrap_or(&field.ty);
     // A null struct takes one byte, so an optional field counts as at most one byte. No other null is shorter
     // than its empty value.
     let size = quote! { <#ty as ::highwater_protocol::field::Field>::size_min(format) };
-    let size = if field.optional.is_some() { quote!(::core::cmp::min(1, #size)) } else { size };
+    let size = if field.option_inner.is_some() { quote!(::core::cmp::min(1, #size)) } else { size };
     match condition(untagged_versions(field)) {
         None => size,
         Some(condition) => quote! { if #condition { #size } else { 0 } },
@@ -272,7 +272,7 @@ fn size_min(field: &FieldDeclaration) -> TokenStream {
 
 fn schema(field: &FieldDeclaration) -> TokenStream {
     let name = field.name.unraw().to_string();
-    let ty = field.optional.as_ref().unwrap_or(&field.ty);
+    let ty = field.option_inner.as_ref().unwrap_or(&field.ty);
     let (versions, nullable) = (range(field.versions), range(field.nullable));
     let tag = match field.tag {
         Some((tag, versions)) => {
@@ -293,7 +293,7 @@ fn schema(field: &FieldDeclaration) -> TokenStream {
 }
 
 /// Returns the tagged fields sorted by tag, which is their order on the wire.
-fn tagged(declaration: &Declaration) -> impl Iterator<Item = (&FieldDeclaration, u32, Versions)> {
+fn tagged(declaration: &MessageDeclaration) -> impl Iterator<Item = (&FieldDeclaration, u32, VersionBounds)> {
     let mut tagged: Vec<_> =
         declaration.fields.iter().filter_map(|f| f.tag.map(|(tag, versions)| (f, tag, versions))).collect();
     tagged.sort_by_key(|(_, tag, _)| *tag);
@@ -302,10 +302,10 @@ fn tagged(declaration: &Declaration) -> impl Iterator<Item = (&FieldDeclaration,
 
 /// Returns the versions in which a field is encoded as a regular, untagged field: its versions before it became
 /// a tagged field.
-fn untagged_versions(field: &FieldDeclaration) -> Versions {
+fn untagged_versions(field: &FieldDeclaration) -> VersionBounds {
     match field.tag {
         Some((_, tagged)) => {
-            Versions { min: field.versions.min, max: (tagged.min - 1).min(field.versions.max) }
+            VersionBounds { min: field.versions.min, max: (tagged.min - 1).min(field.versions.max) }
         }
         None => field.versions,
     }
@@ -313,7 +313,7 @@ fn untagged_versions(field: &FieldDeclaration) -> Versions {
 
 /// Generates the expression that tests whether `format.version` is in the given range. Returns `None` if the
 /// range contains every version.
-fn condition(Versions { min, max }: Versions) -> Option<TokenStream> {
+fn condition(VersionBounds { min, max }: VersionBounds) -> Option<TokenStream> {
     match (min, max) {
         (0, i16::MAX) => None,
         (min, max) if min > max => Some(quote!(false)),
@@ -323,7 +323,7 @@ fn condition(Versions { min, max }: Versions) -> Option<TokenStream> {
     }
 }
 
-fn range(Versions { min, max }: Versions) -> TokenStream {
+fn range(VersionBounds { min, max }: VersionBounds) -> TokenStream {
     quote! { ::highwater_protocol::schema::VersionRange::new(#min, #max) }
 }
 

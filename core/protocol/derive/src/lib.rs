@@ -15,7 +15,7 @@ use syn::parse_macro_input;
 #[proc_macro_derive(Message, attributes(kafka))]
 pub fn derive_message(input: TokenStream) -> TokenStream {
     let input = parse_macro_input!(input as syn::DeriveInput);
-    match attributes::Declaration::parse(&input) {
+    match attributes::MessageDeclaration::parse(&input) {
         Ok(declaration) => generate::message(&declaration).into(),
         Err(error) => error.into_compile_error().into(),
     }

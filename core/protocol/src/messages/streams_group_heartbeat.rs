@@ -50,11 +50,13 @@ pub struct StreamsTopology {
 impl StreamsTopology {
     /// Returns the name of every topic in the topology. A name can appear more than once.
     pub fn topics(&self) -> impl Iterator<Item = &String> {
-        self.subtopologies.iter().flat_map(|of| {
-            let internal = of.repartition_source_topics.iter().chain(&of.state_changelog_topics);
-            of.source_topics
+        self.subtopologies.iter().flat_map(|subtopology| {
+            let internal =
+                subtopology.repartition_source_topics.iter().chain(&subtopology.state_changelog_topics);
+            subtopology
+                .source_topics
                 .iter()
-                .chain(&of.repartition_sink_topics)
+                .chain(&subtopology.repartition_sink_topics)
                 .chain(internal.map(|topic| &topic.name))
         })
     }

@@ -6,13 +6,13 @@ use highwater_protocol::messages::{
     SupportedFeatureKey,
 };
 use highwater_protocol::{
-    API_TABLE, ApiKey, DecodeError, ErrorCode, Features, IncomingRequest, RequestBody, RequestError,
+    API_TABLE, ApiKey, BrokerFeatures, DecodeError, ErrorCode, IncomingRequest, RequestBody, RequestError,
     ResponseBody, ResponseHeader, api_versions_response, api_versions_unsupported, decode_response,
     request_frame,
 };
 
 /// Asserts that the length prefix of `frame` is correct, and returns the frame without the prefix.
-fn unframed(frame: Bytes) -> Bytes {
+fn strip_length_prefix(frame: Bytes) -> Bytes {
     assert_eq!(frame[..4], u32::try_from(frame.len() - 4).unwrap().to_be_bytes());
     frame.slice(4..)
 }
@@ -23,29 +23,31 @@ fn request(key: i16, version: i16, rest: &[u8]) -> Bytes {
 }
 
 #[test]
-fn a_request_and_its_response_travel() {
+fn a_request_and_its_response_round_trip() {
     for version in 0..=4 {
         let heartbeat = HeartbeatRequest { group_id: "g".into(), generation_id: 3, ..Default::default() };
-        let frame = unframed(request_frame(&heartbeat, version, 42, Some("client")).unwrap());
+        let frame = strip_length_prefix(request_frame(&heartbeat, version, 42, Some("client")).unwrap());
         let incoming = IncomingRequest::decode(&frame).unwrap();
         assert_eq!(incoming.header.client_id.as_deref(), Some("client"));
         assert_eq!(incoming.body, RequestBody::Heartbeat(heartbeat));
-        assert_eq!(incoming.left_over, 0);
+        assert_eq!(incoming.trailing_bytes, 0);
 
         let response = HeartbeatResponse { error_code: ErrorCode::RebalanceInProgress, ..Default::default() };
-        let frame = unframed(ResponseBody::from(response.clone()).frame(incoming.header.response()).unwrap());
+        let frame = strip_length_prefix(
+            ResponseBody::from(response.clone()).frame(incoming.header.response()).unwrap(),
+        );
         assert_eq!(decode_response::<HeartbeatRequest>(&frame, version), Ok((42, response)));
     }
 }
 
 #[test]
-fn bytes_left_over_after_a_body_are_counted() {
+fn trailing_bytes_after_a_body_are_counted() {
     let frame = request(12, 0, b"\xff\xff\0\x01g\0\0\0\x05\0\x02m1\0\0");
-    assert_eq!(IncomingRequest::decode(&frame).unwrap().left_over, 2);
+    assert_eq!(IncomingRequest::decode(&frame).unwrap().trailing_bytes, 2);
 }
 
 #[test]
-fn client_ids_keep_their_length_in_flexible_headers() {
+fn client_ids_have_a_non_compact_length_in_flexible_headers() {
     // kafka-python's ApiVersions: header version 2 with a 16-bit client id length and tagged fields
     let frame = request(18, 3, b"\0\x04flex\0\x02a\x021\0");
     let incoming = IncomingRequest::decode(&frame).unwrap();
@@ -55,7 +57,7 @@ fn client_ids_keep_their_length_in_flexible_headers() {
 }
 
 #[test]
-fn what_is_not_served_is_told_apart() {
+fn unsupported_requests_are_distinguished_from_malformed_ones() {
     let unsupported = |key, version| Err(RequestError::Unsupported { key, version });
     assert_eq!(IncomingRequest::decode(&request(30_000, 0, b"")), unsupported(30_000, 0));
     assert_eq!(IncomingRequest::decode(&request(-5, 0, b"")), unsupported(-5, 0));
@@ -72,8 +74,8 @@ fn what_is_not_served_is_told_apart() {
 }
 
 #[test]
-fn api_versions_lists_what_kafka_has_of_one_broker() {
-    let listed: Vec<_> = api_versions_response(4, &Features::default())
+fn api_versions_lists_the_same_ranges_as_a_kafka_broker() {
+    let listed: Vec<_> = api_versions_response(4, &BrokerFeatures::default())
         .api_keys
         .iter()
         .map(|api| (api.api_key, api.min_version, api.max_version))
@@ -148,10 +150,10 @@ fn api_versions_lists_what_kafka_has_of_one_broker() {
 }
 
 #[test]
-fn features_that_begin_at_zero_are_hidden_from_old_clients() {
+fn features_with_min_version_zero_are_hidden_from_old_clients() {
     let feature =
         |name: &str, min_version| SupportedFeatureKey { name: name.into(), min_version, max_version: 1 };
-    let features = Features {
+    let features = BrokerFeatures {
         supported: vec![feature("group.version", 0), feature("metadata.version", 1)],
         finalized_epoch: 5,
         finalized: vec![FinalizedFeatureKey {
@@ -169,21 +171,21 @@ fn features_that_begin_at_zero_are_hidden_from_old_clients() {
 }
 
 #[test]
-fn api_versions_answers_with_the_old_header_always() {
-    let response = api_versions_response(3, &Features::default());
+fn api_versions_response_never_has_a_flexible_header() {
+    let response = api_versions_response(3, &BrokerFeatures::default());
     let header = ResponseHeader { key: ApiKey::ApiVersions, version: 3, correlation_id: 1 };
-    let frame = unframed(header.frame(&response).unwrap());
+    let frame = strip_length_prefix(header.frame(&response).unwrap());
     // The error code directly follows the correlation id, with no tagged fields in between.
     assert_eq!(frame[..6], [0, 0, 0, 1, 0, 0]);
     assert_eq!(decode_response::<ApiVersionsRequest>(&frame, 3), Ok((1, response)));
 }
 
 #[test]
-fn an_unknown_version_of_api_versions_is_answered_in_version_0() {
-    let frame = unframed(api_versions_unsupported(9));
+fn an_unknown_version_of_api_versions_gets_a_response_in_version_0() {
+    let frame = strip_length_prefix(api_versions_unsupported(9));
     let (correlation_id, response) = decode_response::<ApiVersionsRequest>(&frame, 0).unwrap();
     assert_eq!((correlation_id, response.error_code), (9, ErrorCode::UnsupportedVersion));
-    assert_eq!(response.api_keys, api_versions_response(0, &Features::default()).api_keys);
+    assert_eq!(response.api_keys, api_versions_response(0, &BrokerFeatures::default()).api_keys);
     assert_eq!(response.supported_features, ApiVersionsResponse::default().supported_features);
 }
 

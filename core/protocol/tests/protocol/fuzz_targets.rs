@@ -6,7 +6,7 @@ use highwater_protocol::API_TABLE;
 const MANIFEST: &str = include_str!("../../fuzz/Cargo.toml");
 
 /// Converts an API name to the name of its fuzz target: `JoinGroup` becomes `join_group`.
-fn target(name: &str) -> String {
+fn target_name(name: &str) -> String {
     let mut target = String::new();
     for (i, c) in name.char_indices() {
         if c.is_uppercase() && i > 0 {
@@ -20,7 +20,7 @@ fn target(name: &str) -> String {
 #[test]
 fn every_request_decoder_has_a_fuzz_target() {
     for api in API_TABLE {
-        let bin = format!("name = \"{}\"\npath = \"fuzz_targets/request.rs\"", target(api.key.name()));
+        let bin = format!("name = \"{}\"\npath = \"fuzz_targets/request.rs\"", target_name(api.key.name()));
         assert!(MANIFEST.contains(&bin), "fuzz/Cargo.toml lacks {}", api.key);
     }
 }

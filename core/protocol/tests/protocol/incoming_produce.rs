@@ -2,15 +2,15 @@
 //! any oversized `records` field.
 
 use bytes::Bytes;
-use highwater_protocol::incoming_produce::{Cut, IncomingProduce};
+use highwater_protocol::incoming_produce::{DiscardRange, IncomingProduce};
 use highwater_protocol::messages::*;
 use highwater_protocol::produce::ProduceView;
 use highwater_protocol::topics::TopicRef;
 use highwater_protocol::{Message, Reader, Uuid};
 use proptest::prelude::*;
 
-const KEPT: usize = 7;
-const MAX: usize = 100;
+const RETAINED_PREFIX_BYTES: usize = 7;
+const RECORDS_BYTES_MAX: usize = 100;
 
 /// Builds a Produce request. `topics` lists the length of each partition's `records` field per topic; `None`
 /// makes the field null.
@@ -40,28 +40,29 @@ fn request(version: i16, topics: &[Vec<Option<usize>>]) -> ProduceRequest {
 fn receive(
     version: i16,
     sent: &[u8],
-    piece: usize,
+    read_size: usize,
     records_bytes_max: impl Fn(TopicRef<'_>, i32) -> usize,
 ) -> Vec<u8> {
-    let mut walk = IncomingProduce::new(version);
-    let (mut kept, mut left_out) = (Vec::new(), 0);
-    for piece in sent.chunks(piece) {
-        let dropped = piece.len().min(left_out);
-        left_out -= dropped;
-        kept.extend_from_slice(&piece[dropped..]);
-        while left_out == 0
-            && let Some(Cut { at, bytes }) = walk.next_cut(&mut kept, KEPT, &records_bytes_max)
+    let mut parser = IncomingProduce::new(version);
+    let (mut retained, mut bytes_to_discard) = (Vec::new(), 0);
+    for read_size in sent.chunks(read_size) {
+        let dropped = read_size.len().min(bytes_to_discard);
+        bytes_to_discard -= dropped;
+        retained.extend_from_slice(&read_size[dropped..]);
+        while bytes_to_discard == 0
+            && let Some(DiscardRange { position, bytes }) =
+                parser.next_discard_range(&mut retained, RETAINED_PREFIX_BYTES, &records_bytes_max)
         {
-            let here = bytes.min(kept.len() - at);
-            kept.drain(at..at + here);
-            left_out = bytes - here;
+            let buffered = bytes.min(retained.len() - position);
+            retained.drain(position..position + buffered);
+            bytes_to_discard = bytes - buffered;
         }
     }
-    assert_eq!(left_out, 0, "the range to discard extends past the end of the request");
-    kept
+    assert_eq!(bytes_to_discard, 0, "the range to discard extends past the end of the request");
+    retained
 }
 
-fn records(version: i16, body: Vec<u8>) -> Vec<(i32, Option<Bytes>)> {
+fn decode_records(version: i16, body: Vec<u8>) -> Vec<(i32, Option<Bytes>)> {
     let frame = Bytes::from(body);
     let mut r = Reader::new(&frame);
     let view = ProduceView::decode(&mut r, version).expect("the remaining bytes are a valid produce request");
@@ -75,29 +76,29 @@ proptest! {
     /// Oversized records are truncated to a prefix and all other bytes are preserved, regardless of the read
     /// size.
     #[test]
-    fn only_long_records_are_cut(
+    fn only_oversized_records_are_truncated(
         version in 3..=13_i16,
         topics in prop::collection::vec(prop::collection::vec(prop::option::of(0..400_usize), 0..4), 0..4),
-        piece in 1..600_usize,
+        read_size in 1..600_usize,
     ) {
         let sent = request(version, &topics).to_bytes(version).unwrap();
-        let kept = receive(version, &sent, piece, |_, _| MAX);
-        let expected: Vec<_> = records(version, sent.to_vec())
+        let retained = receive(version, &sent, read_size, |_, _| RECORDS_BYTES_MAX);
+        let expected: Vec<_> = decode_records(version, sent.to_vec())
             .into_iter()
-            .map(|(index, records)| (index, records.map(|r| if r.len() > MAX { r.slice(..KEPT) } else { r })))
+            .map(|(index, records)| (index, records.map(|r| if r.len() > RECORDS_BYTES_MAX { r.slice(..RETAINED_PREFIX_BYTES) } else { r })))
             .collect();
-        prop_assert_eq!(records(version, kept), expected);
+        prop_assert_eq!(decode_records(version, retained), expected);
     }
 
     /// Arbitrary input causes no panic, and a discarded range never starts before the retained prefix ends.
     #[test]
-    fn garbage_is_passed_on(version in 3..=13_i16, sent in prop::collection::vec(any::<u8>(), 0..300), piece in 1..64_usize) {
-        let mut walk = IncomingProduce::new(version);
-        let mut kept = Vec::new();
-        for piece in sent.chunks(piece) {
-            kept.extend_from_slice(piece);
-            if let Some(cut) = walk.next_cut(&mut kept, KEPT, |_, _| MAX) {
-                prop_assert!(cut.at >= KEPT);
+    fn arbitrary_input_causes_no_panic(version in 3..=13_i16, sent in prop::collection::vec(any::<u8>(), 0..300), read_size in 1..64_usize) {
+        let mut parser = IncomingProduce::new(version);
+        let mut retained = Vec::new();
+        for read_size in sent.chunks(read_size) {
+            retained.extend_from_slice(read_size);
+            if let Some(discarded) = parser.next_discard_range(&mut retained, RETAINED_PREFIX_BYTES, |_, _| RECORDS_BYTES_MAX) {
+                prop_assert!(discarded.position >= RETAINED_PREFIX_BYTES);
                 break;
             }
         }
@@ -108,11 +109,12 @@ proptest! {
 fn each_partition_has_its_own_limit() {
     for version in [8, 12, 13] {
         let sent = request(version, &[vec![Some(50), Some(50)], vec![Some(50)]]).to_bytes(version).unwrap();
-        let kept = receive(version, &sent, 16, |topic, partition| {
+        let retained = receive(version, &sent, 16, |topic, partition| {
             let is_first = matches!(topic, TopicRef::Name("topic-0") | TopicRef::Id(Uuid::ZERO));
             if is_first && partition == 1 { 49 } else { 50 }
         });
-        let lengths: Vec<_> = records(version, kept).into_iter().map(|(_, r)| r.unwrap().len()).collect();
-        assert_eq!(lengths, [50, KEPT, 50], "version {version}");
+        let lengths: Vec<_> =
+            decode_records(version, retained).into_iter().map(|(_, r)| r.unwrap().len()).collect();
+        assert_eq!(lengths, [50, RETAINED_PREFIX_BYTES, 50], "version {version}");
     }
 }

@@ -1,27 +1,29 @@
 //! Property tests: in every version of every message, decoding and encoding again reproduces the input byte for
 //! byte.
 
-use crate::common::{Codec, Wire, codecs};
+use crate::common::{MessageCodec, MessageGenerator, codecs};
 use bytes::Bytes;
 use proptest::prelude::*;
 
-fn check_round_trip(codec: &Codec, version: i16, choices: &[u8]) {
-    let wire = Bytes::from(Wire::message(codec, version, choices, false));
-    let recoded = (codec.recode)(&wire, version).unwrap_or_else(|e| panic!("{} {version}: {e}", codec.name));
+fn check_round_trip(codec: &MessageCodec, version: i16, choices: &[u8]) {
+    let wire = Bytes::from(MessageGenerator::message(codec, version, choices, false));
+    let recoded =
+        (codec.reencode)(&wire, version).unwrap_or_else(|e| panic!("{} {version}: {e}", codec.name));
     assert_eq!(recoded.bytes, wire, "{} version {version}", codec.name);
-    assert_eq!(recoded.left_over, 0, "{} version {version}", codec.name);
+    assert_eq!(recoded.trailing_bytes, 0, "{} version {version}", codec.name);
 }
 
-fn check_unknown_tags(codec: &Codec, version: i16, choices: &[u8]) {
-    let with = Bytes::from(Wire::message(codec, version, choices, true));
-    let without = Wire::message(codec, version, choices, false);
-    let recoded = (codec.recode)(&with, version).unwrap_or_else(|e| panic!("{} {version}: {e}", codec.name));
-    assert_eq!(recoded.bytes, without, "{} version {version}", codec.name);
-    assert_eq!(recoded.left_over, 0, "{} version {version}", codec.name);
+fn check_unknown_tags(codec: &MessageCodec, version: i16, choices: &[u8]) {
+    let with_unknown_tags = Bytes::from(MessageGenerator::message(codec, version, choices, true));
+    let without_unknown_tags = MessageGenerator::message(codec, version, choices, false);
+    let recoded = (codec.reencode)(&with_unknown_tags, version)
+        .unwrap_or_else(|e| panic!("{} {version}: {e}", codec.name));
+    assert_eq!(recoded.bytes, without_unknown_tags, "{} version {version}", codec.name);
+    assert_eq!(recoded.trailing_bytes, 0, "{} version {version}", codec.name);
 }
 
-fn check_every_cut(codec: &Codec, version: i16, choices: &[u8]) {
-    let wire = Bytes::from(Wire::message(codec, version, choices, false));
+fn check_every_truncation(codec: &MessageCodec, version: i16, choices: &[u8]) {
+    let wire = Bytes::from(MessageGenerator::message(codec, version, choices, false));
     for n in 0..wire.len() {
         assert!(
             (codec.decode)(&wire.slice(..n), version).is_err(),
@@ -45,7 +47,7 @@ proptest! {
     }
 
     #[test]
-    fn tagged_fields_that_nobody_knows_change_nothing(choices in prop::collection::vec(any::<u8>(), 0..400)) {
+    fn unknown_tagged_fields_are_ignored(choices in prop::collection::vec(any::<u8>(), 0..400)) {
         for codec in codecs() {
             for version in codec.versions.iter() {
                 check_unknown_tags(&codec, version, &choices);
@@ -54,10 +56,10 @@ proptest! {
     }
 
     #[test]
-    fn a_message_that_ends_early_is_refused(choices in prop::collection::vec(any::<u8>(), 0..100)) {
+    fn a_truncated_message_is_rejected(choices in prop::collection::vec(any::<u8>(), 0..100)) {
         for codec in codecs() {
             for version in codec.versions.iter() {
-                check_every_cut(&codec, version, &choices);
+                check_every_truncation(&codec, version, &choices);
             }
         }
     }

@@ -38,7 +38,7 @@ fn produce_request(version: i16) -> ProduceRequest {
 }
 
 #[test]
-fn a_produce_view_sees_what_the_declaration_reads() {
+fn produce_view_matches_the_derived_codec() {
     for version in ProduceRequest::VERSIONS.iter() {
         let request = produce_request(version);
         let frame = request.to_bytes(version).unwrap();
@@ -64,13 +64,13 @@ fn a_produce_view_sees_what_the_declaration_reads() {
 }
 
 #[test]
-fn a_cut_produce_request_is_refused() {
+fn a_truncated_produce_request_is_rejected() {
     for version in ProduceRequest::VERSIONS.iter() {
         let frame = produce_request(version).to_bytes(version).unwrap();
         for n in 0..frame.len() {
-            let cut = frame.slice(..n);
+            let truncated = frame.slice(..n);
             assert!(
-                ProduceView::decode(&mut Reader::new(&cut), version).is_err(),
+                ProduceView::decode(&mut Reader::new(&truncated), version).is_err(),
                 "version {version} truncated at {n}"
             );
         }
@@ -78,7 +78,7 @@ fn a_cut_produce_request_is_refused() {
 }
 
 #[test]
-fn views_refuse_versions_that_are_not_served() {
+fn views_reject_unsupported_versions() {
     let frame = Bytes::from_static(&[0; 64]);
     let unsupported = DecodeError::UnsupportedVersion;
     assert_eq!(ProduceView::decode(&mut Reader::new(&frame), 2), Err(unsupported));
@@ -86,7 +86,7 @@ fn views_refuse_versions_that_are_not_served() {
 }
 
 #[test]
-fn a_produce_response_writer_writes_what_the_declaration_reads() {
+fn produce_response_writer_matches_the_derived_codec() {
     for version in ProduceResponse::VERSIONS.iter() {
         let partition = |index| PartitionProduceResponse {
             index,
@@ -167,7 +167,7 @@ fn fetch_request(version: i16) -> FetchRequest {
 }
 
 #[test]
-fn a_fetch_view_sees_what_the_declaration_reads() {
+fn fetch_view_matches_the_derived_codec() {
     for version in FetchRequest::VERSIONS.iter() {
         let request = fetch_request(version);
         let frame = request.to_bytes(version).unwrap();
@@ -190,13 +190,13 @@ fn a_fetch_view_sees_what_the_declaration_reads() {
 }
 
 #[test]
-fn a_cut_fetch_request_is_refused() {
+fn a_truncated_fetch_request_is_rejected() {
     for version in FetchRequest::VERSIONS.iter() {
         let frame = fetch_request(version).to_bytes(version).unwrap();
         for n in 0..frame.len() {
-            let cut = frame.slice(..n);
+            let truncated = frame.slice(..n);
             assert!(
-                FetchView::decode(&mut Reader::new(&cut), version).is_err(),
+                FetchView::decode(&mut Reader::new(&truncated), version).is_err(),
                 "version {version} truncated at {n}"
             );
         }
@@ -204,7 +204,7 @@ fn a_cut_fetch_request_is_refused() {
 }
 
 #[test]
-fn a_fetch_response_writer_writes_what_the_declaration_reads() {
+fn fetch_response_writer_matches_the_derived_codec() {
     for version in FetchResponse::VERSIONS.iter() {
         let full = PartitionData {
             partition_index: 1,
@@ -238,25 +238,28 @@ fn a_fetch_response_writer_writes_what_the_declaration_reads() {
         writer.topic(topic, 2);
         writer.partition(&full, records.clone());
         writer.partition(&moved, []);
-        let pieces = writer.finish(&endpoints).unwrap();
-        assert_eq!(pieces.len(), 4);
-        assert_eq!(pieces[1].as_ptr(), records[0].as_ptr(), "records are passed through");
+        let parts = writer.finish(&endpoints).unwrap();
+        assert_eq!(parts.len(), 4);
+        assert_eq!(parts[1].as_ptr(), records[0].as_ptr(), "records are passed through");
 
-        let frame = Bytes::from(pieces.concat());
+        let frame = Bytes::from(parts.concat());
         let (_, response) = decode_response::<FetchRequest>(&frame.slice(4..), version).unwrap();
         assert_eq!(header.frame(&response).unwrap(), frame);
-        let with = |data: PartitionData, records: &'static [u8]| PartitionData {
+        let with_records = |data: PartitionData, records: &'static [u8]| PartitionData {
             records: Some(Bytes::from_static(records)),
             ..data
         };
-        assert_eq!(response.responses[0].partitions, [with(full, b"prefixbatches"), with(moved, b"")]);
+        assert_eq!(
+            response.responses[0].partitions,
+            [with_records(full, b"prefixbatches"), with_records(moved, b"")]
+        );
         assert_eq!(response.session_id, if version >= 7 { 77 } else { 0 });
         assert_eq!(response.node_endpoints, if version >= 16 { endpoints } else { Vec::new() });
     }
 }
 
 #[test]
-fn a_share_fetch_response_in_pieces_is_the_declared_one() {
+fn share_fetch_response_parts_match_the_derived_codec() {
     let partition = |index: i32, records: &'static [u8]| ShareFetchResponsePartitionData {
         partition_index: index,
         error_code: ErrorCode::None,
@@ -283,7 +286,7 @@ fn a_share_fetch_response_in_pieces_is_the_declared_one() {
         let header = ResponseHeader { key: ApiKey::ShareFetch, version, correlation_id: 11 };
         let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
         let records = partitions.map(|partition| vec![partition.records.clone()]);
-        let pieces = share_fetch_frame(header, &response, records).unwrap();
-        assert_eq!(pieces.concat(), header.frame(&response).unwrap());
+        let parts = share_fetch_frame(header, &response, records).unwrap();
+        assert_eq!(parts.concat(), header.frame(&response).unwrap());
     }
 }

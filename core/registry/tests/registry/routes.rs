@@ -5,8 +5,11 @@ use highwater_core::random::SplitMix64;
 
 #[test]
 fn a_version_is_found_by_number_id_guid_and_text() {
-    let mut registry = Registry::new();
-    assert_eq!([1, 2, 1].map(|fields| registry.register("a%2Fb+c", &step(fields))), [(1, 1), (2, 2), (1, 1)]);
+    let mut registry = TestRegistry::new();
+    assert_eq!(
+        [1, 2, 1].map(|fields| registry.register("a%2Fb+c", &evolving_record(fields))),
+        [(1, 1), (2, 2), (1, 1)]
+    );
     let latest = registry.get("/subjects/a%2Fb+c/versions/latest");
     assert_eq!(
         (&latest["subject"], &latest["id"], &latest["deleted"]),
@@ -17,14 +20,14 @@ fn a_version_is_found_by_number_id_guid_and_text() {
     assert_eq!(registry.get(&format!("/schemas/guids/{guid}/ids")), json!([{ "context": ".", "id": 2 }]));
     assert_eq!(registry.get("/schemas/ids/1?fetchMaxId=True")["maxId"], 2);
     assert_eq!(registry.get("//schemas/ids/2/schema/"), registry.get("/subjects/a%2Fb+c/versions/-1/schema"));
-    assert_eq!(registry.send("POST /subjects/a%2Fb+c", &step(2)), latest);
-    assert_eq!(registry.refusal("POST /subjects/a%2Fb+c", &step(3)).0, 40403);
+    assert_eq!(registry.send("POST /subjects/a%2Fb+c", &evolving_record(2)), latest);
+    assert_eq!(registry.expect_error("POST /subjects/a%2Fb+c", &evolving_record(3)).0, 40403);
 }
 
 #[test]
-fn each_refusal_has_confluents_code() {
-    let mut registry = Registry::new();
-    registry.register("s", &step(1));
+fn each_error_has_confluents_code() {
+    let mut registry = TestRegistry::new();
+    registry.register("s", &evolving_record(1));
     for (line, code) in [
         ("GET /nothing", 404),
         ("PATCH /subjects", 405),
@@ -48,25 +51,25 @@ fn each_refusal_has_confluents_code() {
         ("POST /subjects//versions", 42208),
         ("DELETE /contexts/.", 42211),
     ] {
-        assert_eq!(registry.code(line), code, "{line}");
+        assert_eq!(registry.error_code(line), code, "{line}");
     }
     let (code, message) =
-        registry.refusal("POST /subjects/s/versions", &json!({ "schema": "{\n  \"type\": }" }));
+        registry.expect_error("POST /subjects/s/versions", &json!({ "schema": "{\n  \"type\": }" }));
     assert!(code == 42201 && message.contains("line 2, column 11"), "{message}");
     let (code, message) =
-        registry.refusal("POST /subjects/s/versions", &json!({ "schema": { "type": "int" } }));
+        registry.expect_error("POST /subjects/s/versions", &json!({ "schema": { "type": "int" } }));
     assert!(code == 400 && message.contains("must be a string"), "{message}");
 }
 
 #[test]
-fn listings_have_pages_prefixes_and_contexts() {
-    let mut registry = Registry::new();
+fn listings_support_pagination_prefixes_and_contexts() {
+    let mut registry = TestRegistry::new();
     // Registers more subjects than a task examines in one step.
     let names = Vec::from_iter((0..600).map(|number| format!("s{number:03}")));
     for name in names.iter().map(String::as_str).chain([":.c:s001", ":.c:t", ":.d:u"]) {
-        registry.register(name, &step(1));
+        registry.register(name, &evolving_record(1));
     }
-    registry.register("s001", &step(2));
+    registry.register("s001", &evolving_record(2));
     registry.send("DELETE /subjects/s002", &Value::Null);
     let mut task = registry.task("GET /subjects", b"").unwrap();
     assert!(task.step().is_none() && task.step().is_none(), "other work may run in between");
@@ -89,73 +92,79 @@ fn listings_have_pages_prefixes_and_contexts() {
 
 #[test]
 fn a_context_has_its_own_ids_and_settings() {
-    let mut registry = Registry::new();
-    registry.register("s", &step(1));
-    registry.send("POST /contexts/.c/subjects/t/versions", &step(2));
+    let mut registry = TestRegistry::new();
+    registry.register("s", &evolving_record(1));
+    registry.send("POST /contexts/.c/subjects/t/versions", &evolving_record(2));
     let own = registry.get("/contexts/.c/schemas/ids/1");
     assert_ne!(registry.get("/schemas/ids/1"), own);
     assert_eq!(registry.get("/schemas/ids/1?subject=t"), own, "only that context has the subject");
     assert_eq!(registry.get("/subjects/t/versions/1")["subject"], ":.c:t");
 
-    let level = |registry: &mut Registry| {
+    let level = |registry: &mut TestRegistry| {
         registry.get("/config/:.c:t?defaultToGlobal=true")["compatibilityLevel"].clone()
     };
-    for (scope, set, in_force) in
+    for (scope, set, effective) in
         [("", "FULL", "BACKWARD"), (":.__GLOBAL:", "NONE", "NONE"), (":.c:", "FORWARD", "FORWARD")]
     {
         registry.send(&format!("PUT /config/{scope}"), &json!({ "compatibility": set }));
-        assert_eq!(level(&mut registry), in_force, "{scope}");
+        assert_eq!(level(&mut registry), effective, "{scope}");
     }
 }
 
 #[test]
-fn a_level_names_the_versions_that_a_schema_must_fit() {
-    let mut registry = Registry::new();
-    let tip = record("R", &json!([{ "name": "f0", "type": "int" }]));
-    registry.register("s", &step(0));
-    registry.register("s", &step(1));
-    let fits = |registry: &mut Registry, version: &str| {
-        registry.send(&format!("POST /compatibility/subjects/s/versions{version}"), &tip)["is_compatible"]
+fn the_compatibility_level_selects_the_versions_to_check_against() {
+    let mut registry = TestRegistry::new();
+    let candidate = record("R", &json!([{ "name": "f0", "type": "int" }]));
+    registry.register("s", &evolving_record(0));
+    registry.register("s", &evolving_record(1));
+    let is_compatible = |registry: &mut TestRegistry, version: &str| {
+        registry.send(&format!("POST /compatibility/subjects/s/versions{version}"), &candidate)["is_compatible"]
             == true
     };
-    assert_eq!(["", "/latest", "/1"].map(|version| fits(&mut registry, version)), [true, true, false]);
-    let Outcome::Proposal(checked) =
-        registry.task("POST /subjects/s/versions", tip.to_string().as_bytes()).unwrap().run()
+    assert_eq!(
+        ["", "/latest", "/1"].map(|version| is_compatible(&mut registry, version)),
+        [true, true, false]
+    );
+    let RegistryTaskOutcome::Proposal(checked) =
+        registry.task("POST /subjects/s/versions", candidate.to_string().as_bytes()).unwrap().run()
     else {
         panic!("the schema should be compatible with the latest version");
     };
     registry.send("PUT /config/s", &json!({ "compatibility": "backward_transitive" }));
-    assert_eq!(registry.commit(&checked), Err(SchemaRefusal::Stale));
-    assert_eq!(["", "/latest"].map(|version| fits(&mut registry, version)), [false, true]);
-    let (code, message) = registry.refusal("POST /subjects/s/versions", &tip);
+    assert_eq!(registry.commit(&checked), Err(SchemaRejection::Stale));
+    assert_eq!(["", "/latest"].map(|version| is_compatible(&mut registry, version)), [false, true]);
+    let (code, message) = registry.expect_error("POST /subjects/s/versions", &candidate);
     assert!(code == 40901 && message.contains("f0") && message.contains("version 1"), "{message}");
     registry.send("PUT /config/s", &json!({ "compatibility": "NONE" }));
-    assert_eq!(registry.register("s", &tip), (3, 3));
+    assert_eq!(registry.register("s", &candidate), (3, 3));
 }
 
 #[test]
-fn references_lead_to_live_versions_of_the_same_context() {
-    let mut registry = Registry::new();
+fn references_resolve_to_live_versions_of_the_same_context() {
+    let mut registry = TestRegistry::new();
     registry.register(":.c:place", &record("Place", &json!([])));
-    assert_eq!(registry.refusal("POST /subjects/rider/versions", &rider("place", 1)).0, 42201);
-    assert_eq!(registry.register(":.c:rider", &rider("place", -1)), (2, 1));
+    assert_eq!(registry.expect_error("POST /subjects/rider/versions", &rider_record("place", 1)).0, 42201);
+    assert_eq!(registry.register(":.c:rider", &rider_record("place", -1)), (2, 1));
     assert_eq!(registry.get("/contexts/c/schemas/ids/2")["references"][0]["version"], 1);
     assert_eq!(registry.get("/subjects/:.c:place/versions/1/referencedby"), json!([2]));
-    assert_eq!(registry.code("DELETE /subjects/:.c:place"), 42206);
+    assert_eq!(registry.error_code("DELETE /subjects/:.c:place"), 42206);
     registry.send("DELETE /subjects/:.c:rider", &Value::Null);
     let referrers = [false, true]
         .map(|deleted| registry.get(&format!("/subjects/place/versions/1/referencedby?deleted={deleted}")));
     assert_eq!(referrers, [json!([]), json!([2])]);
     registry.send("DELETE /subjects/:.c:place", &Value::Null);
-    assert_eq!(registry.refusal("POST /subjects/:.c:other/versions", &rider("place", 1)).0, 42201);
+    assert_eq!(
+        registry.expect_error("POST /subjects/:.c:other/versions", &rider_record("place", 1)).0,
+        42201
+    );
     registry.send("PUT /mode/:.c:other", &json!({ "mode": "IMPORT" }));
-    let imported = with(rider("place", 1), &json!({ "id": 9, "version": 4 }));
+    let imported = with_fields(rider_record("place", 1), &json!({ "id": 9, "version": 4 }));
     assert_eq!([(); 2].map(|()| registry.register(":.c:other", &imported)), [(9, 4); 2]);
 }
 
 #[test]
 fn settings_normalize_and_alias() {
-    let mut registry = Registry::new();
+    let mut registry = TestRegistry::new();
     let schema = |text: &str| json!({ "schemaType": "JSON", "schema": text });
     assert_eq!(registry.send("PUT /config/s", &json!({ "normalize": true })), json!({ "normalize": true }));
     assert_eq!(registry.get("/config/s"), json!({ "compatibilityLevel": "BACKWARD", "normalize": true }));
@@ -168,7 +177,7 @@ fn settings_normalize_and_alias() {
 }
 
 #[test]
-fn mangled_requests_get_answers_in_json() {
+fn mangled_requests_get_json_responses() {
     let lines = [
         "POST /subjects/:.c:s/versions?normalize=true&format=serialized",
         "POST /subjects/s/versions",
@@ -179,15 +188,18 @@ fn mangled_requests_get_answers_in_json() {
         "GET /contexts/c/schemas?subjectPrefix=:*:%73&offset=1&limit=1",
     ];
     let rules = json!({ "domainRules": [{ "name": "r", "type": "CEL", "tags": ["t"] }] });
-    let more = json!({
+    let extra_fields = json!({
         "metadata": { "tags": { "a": ["b"] }, "properties": { "c": 1 } }, "ruleSet": rules, "defaultRuleSet": rules,
         "version": -1, "compatibility": "FULL", "mode": "READWRITE", "references": [],
     });
-    let (mut registry, mut random, mut taken) = (Registry::new(), SplitMix64::new(46), 0);
+    let (mut registry, mut random, mut accepted) = (TestRegistry::new(), SplitMix64::new(46), 0);
     for round in 0..3000 {
         let mut below = |bound: usize| random.next_u64() as usize % bound;
-        let mut parts = [lines[round % lines.len()].to_owned(), with(step(below(3)), &more).to_string()]
-            .map(String::into_bytes);
+        let mut parts = [
+            lines[round % lines.len()].to_owned(),
+            with_fields(evolving_record(below(3)), &extra_fields).to_string(),
+        ]
+        .map(String::into_bytes);
         for _ in 0..below(3) {
             let part = &mut parts[below(2)];
             let (to, from) = (below(part.len()), below(part.len()));
@@ -197,15 +209,15 @@ fn mangled_requests_get_answers_in_json() {
         let response = registry.exchange(&line, &parts[1]);
         assert!(response.status < 500, "{line}: {:?}", response.body);
         assert!(serde_json::from_slice::<Value>(&response.body).is_ok(), "{line}: {:?}", response.body);
-        taken += usize::from(response.status == 200);
+        accepted += usize::from(response.status == 200);
     }
-    assert!(taken > 1000, "only {taken} requests succeeded");
+    assert!(accepted > 1000, "only {accepted} requests succeeded");
 }
 
 #[test]
-fn a_look_up_is_quick_only_while_it_has_few_places_to_try() {
+fn a_lookup_is_quick_only_with_few_contexts_and_subjects_to_search() {
     let is_quick =
-        |registry: &Registry, target| registry.task(&format!("GET {target}"), b"").unwrap().is_quick();
+        |registry: &TestRegistry, target| registry.task(&format!("GET {target}"), b"").unwrap().is_quick();
     let targets = [
         "/schemas/ids/1",
         "/schemas/ids/2",
@@ -213,14 +225,14 @@ fn a_look_up_is_quick_only_while_it_has_few_places_to_try() {
         "/schemas/ids/2?format=serialized",
         "/subjects",
     ];
-    let mut registry = Registry::new();
+    let mut registry = TestRegistry::new();
     for number in 0..40 {
-        registry.register(&format!("s{number}"), &step(1));
+        registry.register(&format!("s{number}"), &evolving_record(1));
     }
-    registry.register("s", &step(2));
+    registry.register("s", &evolving_record(2));
     assert_eq!(targets.map(|target| is_quick(&registry, target)), [false, true, true, false, false]);
     for number in 0..40 {
-        registry.register(&format!(":.c{number}:s"), &step(1));
+        registry.register(&format!(":.c{number}:s"), &evolving_record(1));
     }
     assert_eq!(targets.map(|target| is_quick(&registry, target)), [false; 5]);
 }

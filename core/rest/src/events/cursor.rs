@@ -5,8 +5,8 @@
 //! partition, and a checksum over all of these and the [`IdScope`]. An id grants no access, so it needs no
 //! signature. Clients store ids, so later releases must be able to decode them.
 
-use super::Selection;
-use crate::{Code, Problem};
+use super::PartitionSelection;
+use crate::{RestApiError, RestErrorCode};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use highwater_core::batch::crc32c;
@@ -25,11 +25,11 @@ const LOOKUP: i32 = -2;
 /// The contents of an event id: the format version, the checksum of the topic id, and a pair for each
 /// partition. A pair holds the offset or timestamp, as a delta from the previous partition's, and the leader
 /// epoch.
-type Encoded = (u8, [u8; 4], Vec<(i64, i32)>);
+type EncodedCursor = (u8, [u8; 4], Vec<(i64, i32)>);
 
 /// An event stream's read position in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum StreamPosition {
     /// The next offset to read, and the epoch of the leader that served the preceding records, if any. A later
     /// leader uses the epoch to check whether its log contains those records (KIP-320).
     At(Offset, LeaderEpoch),
@@ -40,7 +40,7 @@ pub enum Place {
     Before(Timestamp, i32),
 }
 
-impl Place {
+impl StreamPosition {
     /// The position of the oldest retained record.
     pub const EARLIEST: Self = Self::Lookup(LOG_START);
 
@@ -51,17 +51,17 @@ impl Place {
 
 /// An event stream's positions in all its partitions, ordered by partition index.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Cursor(pub Vec<(PartitionIndex, Place)>);
+pub struct StreamCursor(pub Vec<(PartitionIndex, StreamPosition)>);
 
-impl Cursor {
+impl StreamCursor {
     /// Moves the position in `partition` to `offset` and returns the resulting position. A position that still
     /// needs an offset lookup is left unchanged. Returns `None` if the cursor does not contain the partition.
-    pub fn advance(&mut self, partition: PartitionIndex, offset: Offset) -> Option<Place> {
-        let (_, place) = self.0.iter_mut().find(|(index, _)| *index == partition)?;
-        if let Place::At(next, _) = place {
+    pub fn advance(&mut self, partition: PartitionIndex, offset: Offset) -> Option<StreamPosition> {
+        let (_, position) = self.0.iter_mut().find(|(index, _)| *index == partition)?;
+        if let StreamPosition::At(next, _) = position {
             *next = offset;
         }
-        Some(*place)
+        Some(*position)
     }
 }
 
@@ -73,72 +73,78 @@ pub struct IdScope {
 }
 
 impl IdScope {
-    pub fn new(cluster_id: &str, topic: &str, topic_id: TopicId, selection: &Selection) -> Self {
+    pub fn new(cluster_id: &str, topic: &str, topic_id: TopicId, selection: &PartitionSelection) -> Self {
         let mut scope = format!("{cluster_id}/{topic}/").into_bytes();
-        scope.extend(selection.named.iter().flat_map(|partition| partition.0.to_be_bytes()));
+        scope.extend(selection.explicit.iter().flat_map(|partition| partition.0.to_be_bytes()));
         Self { checksum: crc32c(&scope), incarnation: crc32c(&topic_id.0).to_be_bytes() }
     }
 
     /// Encodes `cursor` as an event id from which a client can resume the stream.
-    pub fn id(self, cursor: &Cursor) -> String {
+    pub fn encode_id(self, cursor: &StreamCursor) -> String {
         let mut previous = 0_i64;
-        let places = cursor.0.iter().map(|(_, place)| {
-            let (number, epoch) = match place {
-                Place::At(offset, epoch) => (offset.0, epoch.0),
-                Place::Lookup(time) => (time.0, LOOKUP),
-                Place::Before(time, count) => (time.0, LOOKUP.saturating_sub(*count)),
+        let positions = cursor.0.iter().map(|(_, position)| {
+            let (number, epoch) = match position {
+                StreamPosition::At(offset, epoch) => (offset.0, epoch.0),
+                StreamPosition::Lookup(time) => (time.0, LOOKUP),
+                StreamPosition::Before(time, count) => (time.0, LOOKUP.saturating_sub(*count)),
             };
             (number.wrapping_sub(std::mem::replace(&mut previous, number)), epoch)
         });
-        let encoded: Encoded = (VERSION, self.incarnation, places.collect());
+        let encoded: EncodedCursor = (VERSION, self.incarnation, positions.collect());
         let mut bytes = postcard::to_allocvec(&encoded).expect("serializing numbers to memory cannot fail");
-        bytes.extend(self.seal(&bytes));
+        bytes.extend(self.checksum_of(&bytes));
         URL_SAFE_NO_PAD.encode(bytes)
     }
 
     /// Decodes an event id. Returns `None` if the id belongs to an earlier topic with the same name. The cursor
     /// omits partitions that were added after the id was issued.
-    pub fn cursor(self, id: &str, partitions: &[PartitionIndex]) -> Result<Option<Cursor>, Problem> {
-        let Some((VERSION, incarnation, numbers)) = self.unseal(id) else { return Err(foreign()) };
+    pub fn decode_id(
+        self,
+        id: &str,
+        partitions: &[PartitionIndex],
+    ) -> Result<Option<StreamCursor>, RestApiError> {
+        let Some((VERSION, incarnation, numbers)) = self.verify_and_decode(id) else {
+            return Err(invalid_id_error());
+        };
         if incarnation != self.incarnation {
             return Ok(None);
         }
         if numbers.len() > partitions.len() {
             let message = "The event id has partitions that this node does not know yet. Try again.";
-            return Err(Problem::new(Code::Unavailable, message));
+            return Err(RestApiError::new(RestErrorCode::Unavailable, message));
         }
-        let mut cursor = Cursor::default();
+        let mut cursor = StreamCursor::default();
         let mut number = 0_i64;
         for (partition, (difference, epoch)) in partitions.iter().zip(numbers) {
             number = number.wrapping_add(difference);
-            let place = match epoch {
-                LOOKUP => Place::Lookup(Timestamp(number)),
-                ..LOOKUP => Place::Before(Timestamp(number), LOOKUP - epoch),
-                _ => Place::At(Offset(number), LeaderEpoch(epoch)),
+            let position = match epoch {
+                LOOKUP => StreamPosition::Lookup(Timestamp(number)),
+                ..LOOKUP => StreamPosition::Before(Timestamp(number), LOOKUP - epoch),
+                _ => StreamPosition::At(Offset(number), LeaderEpoch(epoch)),
             };
-            let is_valid = place == Place::EARLIEST || number >= 0;
+            let is_valid = position == StreamPosition::EARLIEST || number >= 0;
             if !is_valid {
-                return Err(foreign());
+                return Err(invalid_id_error());
             }
-            cursor.0.push((*partition, place));
+            cursor.0.push((*partition, position));
         }
         Ok(Some(cursor))
     }
 
-    fn seal(self, bytes: &[u8]) -> [u8; 4] {
+    fn checksum_of(self, bytes: &[u8]) -> [u8; 4] {
         (crc32c(bytes) ^ self.checksum).to_be_bytes()
     }
 
-    fn unseal(self, id: &str) -> Option<Encoded> {
+    fn verify_and_decode(self, id: &str) -> Option<EncodedCursor> {
         let bytes = URL_SAFE_NO_PAD.decode(id).ok()?;
-        let (body, seal) = bytes.split_last_chunk::<4>()?;
-        if *seal == self.seal(body) { postcard::from_bytes(body).ok() } else { None }
+        let (body, checksum) = bytes.split_last_chunk::<4>()?;
+        if *checksum == self.checksum_of(body) { postcard::from_bytes(body).ok() } else { None }
     }
 }
 
-fn foreign() -> Problem {
-    Problem::new(
-        Code::BadRequest,
+fn invalid_id_error() -> RestApiError {
+    RestApiError::new(
+        RestErrorCode::BadRequest,
         "The last event id is damaged, or belongs to another cluster, topic or list of partitions. Leave it out, and \
          choose the start with the parameter from.",
     )

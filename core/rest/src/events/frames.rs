@@ -1,28 +1,28 @@
 //! Formats events as `text/event-stream`. Only records are sent as unnamed events, so a browser's `onmessage`
 //! handler receives nothing else.
 
-use crate::{Code, Problem};
+use crate::{RestApiError, RestErrorCode};
 use highwater_core::ids::{Offset, PartitionIndex};
 use std::time::Duration;
 
 /// A named server-sent event that reports the state of the stream instead of carrying a record.
 #[derive(Debug)]
-pub enum Notice<'a> {
+pub enum ControlEvent<'a> {
     /// Carries only an event id. This event keeps the connection open and the id of an idle stream up to date.
     Position,
-    Gap(Gap),
+    Gap(OffsetGap),
     /// The topic was deleted and recreated since the client's last event.
     Reset,
     Waiting(&'a str),
     /// The stream has resumed after a `Waiting` event.
     Resumed,
     /// The stream ends because of this error.
-    Refused(&'a Problem),
+    Rejected(&'a RestApiError),
 }
 
 /// A discontinuity in the offsets that a stream reads from a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Gap {
+pub struct OffsetGap {
     pub partition: PartitionIndex,
     /// The offset that the stream would have read next.
     pub from: Offset,
@@ -42,9 +42,9 @@ pub enum GapCause {
     Truncated,
 }
 
-impl Notice<'_> {
+impl ControlEvent<'_> {
     /// Encodes the complete event, with the given event id, if any.
-    pub fn event(&self, id: Option<&str>) -> Vec<u8> {
+    pub fn encode(&self, id: Option<&str>) -> Vec<u8> {
         let message = |text: &str| format!(r#"{{"message":{}}}"#, serde_json::Value::from(text));
         let (name, data) = match self {
             Self::Position => ("position", "{}".to_owned()),
@@ -52,7 +52,7 @@ impl Notice<'_> {
             Self::Reset => ("reset", message("The topic was created again, and is read from its start.")),
             Self::Waiting(text) => ("waiting", message(text)),
             Self::Resumed => ("resumed", "{}".to_owned()),
-            Self::Refused(problem) => ("refused", problem.json()),
+            Self::Rejected(error) => ("refused", error.json()),
         };
         let mut out = format!("event: {name}\ndata: {data}").into_bytes();
         end_event(id, &mut out);
@@ -60,7 +60,7 @@ impl Notice<'_> {
     }
 }
 
-impl Gap {
+impl OffsetGap {
     fn json(self) -> String {
         let Self { partition, from, to, cause } = self;
         let reason = match cause {
@@ -73,7 +73,7 @@ impl Gap {
 }
 
 /// Starts a record event. The caller then appends one line of JSON and calls [`end_event`].
-pub fn begin_record(out: &mut Vec<u8>) {
+pub fn start_record(out: &mut Vec<u8>) {
     out.extend_from_slice(b"data: ");
 }
 
@@ -89,8 +89,8 @@ pub fn end_event(id: Option<&str>, out: &mut Vec<u8>) {
 }
 
 /// Returns the `retry:` line, which tells a browser how long to wait before it reconnects.
-pub fn retry_after(pause: Duration) -> String {
-    format!("retry: {}\n", pause.as_millis())
+pub fn retry_after(delay: Duration) -> String {
+    format!("retry: {}\n", delay.as_millis())
 }
 
 /// Returns a complete stream body that only makes a browser reconnect later, with `error` as a comment. It
@@ -98,7 +98,8 @@ pub fn retry_after(pause: Duration) -> String {
 ///
 /// The body contains no blank line, because an event without an id makes some clients discard their last event
 /// id.
-pub fn retry_later(problem: &Problem) -> String {
-    let usual = Duration::from_secs(if problem.is(Code::TooMany) { 5 } else { 1 });
-    format!("{}: {}\n", retry_after(problem.retry_after.unwrap_or(usual)), problem.json())
+pub fn retry_later(error: &RestApiError) -> String {
+    let default_delay =
+        Duration::from_secs(if error.has_code(RestErrorCode::TooManyRequests) { 5 } else { 1 });
+    format!("{}: {}\n", retry_after(error.retry_after.unwrap_or(default_delay)), error.json())
 }

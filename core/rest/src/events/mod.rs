@@ -9,11 +9,12 @@ mod hub;
 mod outgoing;
 mod request;
 
-pub use cursor::{Cursor, IdScope, Place};
-pub use frames::{Gap, GapCause, Notice, begin_record, end_event, retry_after, retry_later};
+pub use cursor::{IdScope, StreamCursor, StreamPosition};
+pub use frames::{ControlEvent, GapCause, OffsetGap, end_event, retry_after, retry_later, start_record};
 pub use hub::{
-    Answer, Effect, Hub, Job, Leadership, MemoryLimits, PATIENCE, Page, Question, QueueId, ReaderId, Source,
-    Step, StreamId, Subscription, Wait, WaitCause,
+    HubEffect, LeaderAndEpoch, LeaderJob, LeaderQuery, LeaderReply, PageCacheLimits, PartitionSource,
+    QueueId, ReaderId, RecordPage, STALL_REPORT_DELAY, StallCause, StreamHub, StreamId, StreamStall,
+    StreamStep, StreamSubscription,
 };
-pub use outgoing::{Outgoing, PIECE_BYTES};
-pub use request::{PARTITIONS_MAX, Selection, Start, StreamRequest};
+pub use outgoing::{FRAGMENT_BYTES, OutgoingEvents};
+pub use request::{PARTITIONS_MAX, PartitionSelection, StreamRequest, StreamStart};

@@ -8,7 +8,7 @@ use highwater_core::time::Instant;
 use std::time::Duration;
 
 /// The maximum number of bytes of an event that are passed to a connection at once.
-pub const PIECE_BYTES: usize = 32 << 10;
+pub const FRAGMENT_BYTES: usize = 32 << 10;
 
 /// A buffered event may be evicted to free memory once its client has read nothing for this long.
 const STALL_MAX: Duration = Duration::from_secs(1);
@@ -18,8 +18,8 @@ const AGE_MAX: Duration = Duration::from_secs(10);
 /// The buffer of large events that are being sent. It holds at most one event per stream, and all streams share
 /// one memory limit.
 #[derive(Debug)]
-pub struct Outgoing {
-    events: SortedMap<StreamId, Event>,
+pub struct OutgoingEvents {
+    events: SortedMap<StreamId, BufferedEvent>,
     /// The bytes reserved for each stream whose event is still being encoded.
     reserved: SortedMap<StreamId, usize>,
     bytes: usize,
@@ -27,26 +27,28 @@ pub struct Outgoing {
 }
 
 #[derive(Debug)]
-struct Event {
+struct BufferedEvent {
     text: Box<[u8]>,
-    sent: usize,
+    sent_bytes: usize,
     stored_at: Instant,
-    taken_at: Instant,
+    last_read_at: Instant,
 }
 
-impl Outgoing {
+impl OutgoingEvents {
     pub const fn new(bytes_max: usize) -> Self {
         Self { events: SortedMap::new(), reserved: SortedMap::new(), bytes: 0, bytes_max }
     }
 
     /// Evicts stalled or old events, least recently read first, until `bytes` more fit. Returns whether they
     /// fit.
-    fn make_room(&mut self, bytes: usize, now: Instant) -> bool {
+    fn free_capacity(&mut self, bytes: usize, now: Instant) -> bool {
         while self.bytes > 0 && self.bytes + bytes > self.bytes_max {
-            let old = self.events.iter().filter(|(_, event)| {
-                now.since(event.taken_at) >= STALL_MAX || now.since(event.stored_at) >= AGE_MAX
+            let evictable = self.events.iter().filter(|(_, event)| {
+                now.since(event.last_read_at) >= STALL_MAX || now.since(event.stored_at) >= AGE_MAX
             });
-            let Some((&slowest, _)) = old.min_by_key(|(_, event)| event.taken_at) else { return false };
+            let Some((&slowest, _)) = evictable.min_by_key(|(_, event)| event.last_read_at) else {
+                return false;
+            };
             self.remove(slowest);
         }
         true
@@ -56,7 +58,7 @@ impl Outgoing {
     /// is not enough capacity.
     pub fn reserve(&mut self, stream: StreamId, bytes: usize, now: Instant) -> bool {
         self.remove(stream);
-        let fits = self.make_room(bytes, now);
+        let fits = self.free_capacity(bytes, now);
         if fits {
             self.bytes += bytes;
             self.reserved.insert(stream, bytes);
@@ -67,27 +69,30 @@ impl Outgoing {
     /// Buffers the encoded event `text` for a stream. Returns `false` if there is not enough capacity.
     pub fn store(&mut self, stream: StreamId, text: Vec<u8>, now: Instant) -> bool {
         self.remove(stream);
-        let fits = self.make_room(text.len(), now);
+        let fits = self.free_capacity(text.len(), now);
         if fits {
             self.bytes += text.len();
-            self.events.insert(stream, Event { text: text.into(), sent: 0, stored_at: now, taken_at: now });
+            self.events.insert(
+                stream,
+                BufferedEvent { text: text.into(), sent_bytes: 0, stored_at: now, last_read_at: now },
+            );
         }
         fits
     }
 
     /// Returns the next fragment of a stream's buffered event. `None` before the last fragment means that the
     /// event was evicted, and the stream must end.
-    pub fn next_piece(&mut self, stream: StreamId, now: Instant) -> Option<Bytes> {
+    pub fn next_fragment(&mut self, stream: StreamId, now: Instant) -> Option<Bytes> {
         let event = self.events.get_mut(&stream)?;
-        let end = event.text.len().min(event.sent + PIECE_BYTES);
+        let end = event.text.len().min(event.sent_bytes + FRAGMENT_BYTES);
         // Copy the bytes, because a slice would keep the entire event in memory.
-        let piece = Bytes::copy_from_slice(&event.text[event.sent..end]);
-        event.sent = end;
-        event.taken_at = now;
+        let fragment = Bytes::copy_from_slice(&event.text[event.sent_bytes..end]);
+        event.sent_bytes = end;
+        event.last_read_at = now;
         if end == event.text.len() {
             self.remove(stream);
         }
-        Some(piece)
+        Some(fragment)
     }
 
     pub fn remove(&mut self, stream: StreamId) {

@@ -1,7 +1,7 @@
 //! Parses the query parameters of `GET /topics/T/events`.
 
-use crate::formats::Showing;
-use crate::{Code, Problem, Query};
+use crate::formats::RenderMode;
+use crate::{QueryParameters, RestApiError, RestErrorCode};
 use highwater_core::ids::{Offset, PartitionIndex};
 use highwater_core::time::Timestamp;
 
@@ -37,9 +37,9 @@ const RECENT_OFFSETS: i64 = 10_000;
 pub struct StreamRequest {
     /// The record keys to filter by. An empty list selects all records.
     pub keys: Vec<Vec<u8>>,
-    pub start: Start,
-    pub selection: Selection,
-    pub showing: Showing,
+    pub start: StreamStart,
+    pub selection: PartitionSelection,
+    pub render_mode: RenderMode,
     /// The event id from which to resume. It overrides `start`, because a browser reconnects with its original
     /// URL.
     pub last_event_id: Option<String>,
@@ -47,7 +47,7 @@ pub struct StreamRequest {
 
 /// The position at which a new stream starts in each partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Start {
+pub enum StreamStart {
     Earliest,
     Latest,
     Offset(Offset),
@@ -57,30 +57,30 @@ pub enum Start {
 
 /// The partitions that a stream reads. The default is all partitions, including those that are added later.
 #[derive(Clone, Debug, Default)]
-pub struct Selection {
+pub struct PartitionSelection {
     /// The explicitly requested partitions, sorted. An empty list selects all partitions.
-    pub(super) named: Vec<PartitionIndex>,
+    pub(super) explicit: Vec<PartitionIndex>,
 }
 
 impl StreamRequest {
     /// Parses a stream request. `id_header` is the value of `Last-Event-ID`. The host supplies `parse_time`,
     /// because a relative time such as "an hour ago" needs a clock.
     pub fn parse(
-        query: &Query,
+        query: &QueryParameters,
         id_header: Option<&str>,
         parse_time: fn(&str) -> Option<Timestamp>,
-    ) -> Result<Self, Problem> {
+    ) -> Result<Self, RestApiError> {
         check_names(query)?;
         let keys = Vec::from_iter(query.all("key").map(<[u8]>::to_vec));
         if keys.len() > KEYS_MAX || keys.iter().map(Vec::len).sum::<usize>() > KEY_BYTES_MAX {
-            return Err(bad(format!(
+            return Err(bad_request(format!(
                 "A stream follows at most {KEYS_MAX} keys of {KEY_BYTES_MAX} bytes in all. Open several streams."
             )));
         }
-        let showing = match word(query, "format")?.as_str() {
-            "" | "auto" | "json" | "avro" | "protobuf" | "jsonschema" => Showing::Automatic,
-            "binary" => Showing::Binary,
-            _ => return Err(bad("The parameter format must be auto or binary.")),
+        let render_mode = match single_value(query, "format")?.as_str() {
+            "" | "auto" | "json" | "avro" | "protobuf" | "jsonschema" => RenderMode::Automatic,
+            "binary" => RenderMode::Binary,
+            _ => return Err(bad_request("The parameter format must be auto or binary.")),
         };
         let mut ids = vec![id_header];
         for name in ID_PARAMETERS {
@@ -89,9 +89,9 @@ impl StreamRequest {
         let last_event_id = ids.into_iter().flatten().map(str::trim).find(|id| !id.is_empty());
         Ok(Self {
             keys,
-            start: Start::parse(&word(query, "from")?, parse_time)?,
-            selection: Selection::parse(query)?,
-            showing,
+            start: StreamStart::parse(&single_value(query, "from")?, parse_time)?,
+            selection: PartitionSelection::parse(query)?,
+            render_mode,
             last_event_id: last_event_id.map(str::to_owned),
         })
     }
@@ -99,47 +99,47 @@ impl StreamRequest {
     /// Returns whether the stream starts further back than the recent past, so that scanned records of other
     /// keys count against the quota. Always `false` for a resuming stream: if it were charged for all keys of a
     /// busy topic, throttling would prevent it from ever catching up.
-    pub const fn searches_history(&self, now: Timestamp) -> bool {
+    pub const fn is_history_search(&self, now: Timestamp) -> bool {
         let is_old = match self.start {
-            Start::Latest => false,
-            Start::Earliest | Start::Offset(_) => true,
-            Start::BeforeEnd(count) => count > RECENT_OFFSETS,
-            Start::Time(time) => now.ms_since(time) > RECENT_MS,
+            StreamStart::Latest => false,
+            StreamStart::Earliest | StreamStart::Offset(_) => true,
+            StreamStart::BeforeEnd(count) => count > RECENT_OFFSETS,
+            StreamStart::Time(time) => now.ms_since(time) > RECENT_MS,
         };
         is_old && self.last_event_id.is_none()
     }
 }
 
 /// Rejects unknown parameter names, because a misspelled `key` parameter would stream the records of all keys.
-fn check_names(query: &Query) -> Result<(), Problem> {
-    const SHOWN_CHARS_MAX: usize = 20;
+fn check_names(query: &QueryParameters) -> Result<(), RestApiError> {
+    const DISPLAYED_CHARS_MAX: usize = 20;
     let is_known = |name: &&str| {
         let mut known = PARAMETERS.iter().chain(&ID_PARAMETERS).chain(&IGNORED_PARAMETERS);
         name.starts_with('_') || known.any(|known| known == name)
     };
     let Some(unknown) = query.names().find(|name| !is_known(name)) else { return Ok(()) };
-    let shown = String::from_iter(unknown.chars().take(SHOWN_CHARS_MAX));
-    Err(bad(format!(
-        "Unknown parameter {shown:?}. A stream takes {} and last_event_id, and ignores names that begin with _.",
+    let displayed = String::from_iter(unknown.chars().take(DISPLAYED_CHARS_MAX));
+    Err(bad_request(format!(
+        "Unknown parameter {displayed:?}. A stream takes {} and last_event_id, and ignores names that begin with _.",
         PARAMETERS.join(", ")
     )))
 }
 
 /// Returns the value of the parameter `name` in lower case, or an empty string if it is absent. Fails if the
 /// parameter is repeated.
-fn word(query: &Query, name: &str) -> Result<String, Problem> {
+fn single_value(query: &QueryParameters, name: &str) -> Result<String, RestApiError> {
     if query.all(name).count() > 1 {
-        return Err(bad(format!("The parameter {name} is given more than once.")));
+        return Err(bad_request(format!("The parameter {name} is given more than once.")));
     }
     Ok(query.text(name)?.unwrap_or_default().trim().to_ascii_lowercase())
 }
 
-fn bad(message: impl Into<String>) -> Problem {
-    Problem::new(Code::BadRequest, message)
+fn bad_request(message: impl Into<String>) -> RestApiError {
+    RestApiError::new(RestErrorCode::BadRequest, message)
 }
 
-impl Start {
-    fn parse(text: &str, parse_time: fn(&str) -> Option<Timestamp>) -> Result<Self, Problem> {
+impl StreamStart {
+    fn parse(text: &str, parse_time: fn(&str) -> Option<Timestamp>) -> Result<Self, RestApiError> {
         match text {
             "" | "latest" | "end" | "newest" | "now" => return Ok(Self::Latest),
             "earliest" | "beginning" | "start" | "oldest" => return Ok(Self::Earliest),
@@ -156,7 +156,7 @@ impl Start {
         match parse_time(text).or_else(with_zone) {
             // Negative timestamps have other meanings in ListOffsets.
             Some(time) => Ok(Self::Time(time.max(Timestamp(0)))),
-            None => Err(bad(
+            None => Err(bad_request(
                 "The parameter from must be latest, earliest, an offset, -N for the last N offsets, a time such as \
                  2026-11-22T19:30:00Z, or an age such as 10m.",
             )),
@@ -164,35 +164,35 @@ impl Start {
     }
 }
 
-impl Selection {
-    fn parse(query: &Query) -> Result<Self, Problem> {
-        let mut named = Vec::new();
+impl PartitionSelection {
+    fn parse(query: &QueryParameters) -> Result<Self, RestApiError> {
+        let mut explicit = Vec::new();
         for list in query.all("partition") {
             for item in String::from_utf8_lossy(list).split(',') {
                 let (first, last) = item.split_once('-').unwrap_or((item, item));
                 let range = match (first.trim().parse::<i32>(), last.trim().parse::<i32>()) {
                     (Ok(first), Ok(last)) if first <= last => first..=last,
-                    _ => return Err(bad("The parameter partition must look like 3 or 0,2 or 0-9.")),
+                    _ => return Err(bad_request("The parameter partition must look like 3 or 0,2 or 0-9.")),
                 };
-                named.extend(range.take(PARTITIONS_MAX + 1).map(PartitionIndex));
-                if named.len() > PARTITIONS_MAX {
+                explicit.extend(range.take(PARTITIONS_MAX + 1).map(PartitionIndex));
+                if explicit.len() > PARTITIONS_MAX {
                     return Err(too_many_partitions());
                 }
             }
         }
-        named.sort_unstable();
-        named.dedup();
-        Ok(Self { named })
+        explicit.sort_unstable();
+        explicit.dedup();
+        Ok(Self { explicit })
     }
 
     /// Fails if the selection names a partition that a topic with `count` partitions lacks, or selects more
     /// than [`PARTITIONS_MAX`] partitions.
-    pub fn check(&self, topic: &str, count: usize) -> Result<(), Problem> {
-        match self.named.last() {
+    pub fn check(&self, topic: &str, count: usize) -> Result<(), RestApiError> {
+        match self.explicit.last() {
             Some(last) if last.0 as usize >= count => {
                 let message =
                     format!("Topic {topic} has no partition {last}. It has {count}, numbered from 0.");
-                Err(Problem::new(Code::PartitionNotFound, message))
+                Err(RestApiError::new(RestErrorCode::PartitionNotFound, message))
             }
             None if count > PARTITIONS_MAX => Err(too_many_partitions()),
             _ => Ok(()),
@@ -201,18 +201,18 @@ impl Selection {
 
     /// Returns the selected partitions of a topic with `count` partitions, in ascending order.
     pub fn partitions(&self, count: usize) -> impl Iterator<Item = PartitionIndex> {
-        let unnamed = if self.named.is_empty() { count } else { 0 };
-        self.named.iter().copied().chain((0..).take(unnamed).map(PartitionIndex))
+        let implicit_count = if self.explicit.is_empty() { count } else { 0 };
+        self.explicit.iter().copied().chain((0..).take(implicit_count).map(PartitionIndex))
     }
 
     pub(super) fn contains(&self, partition: PartitionIndex) -> bool {
-        self.named.is_empty() || self.named.binary_search(&partition).is_ok()
+        self.explicit.is_empty() || self.explicit.binary_search(&partition).is_ok()
     }
 }
 
-fn too_many_partitions() -> Problem {
+fn too_many_partitions() -> RestApiError {
     let last = PARTITIONS_MAX - 1;
-    bad(format!(
+    bad_request(format!(
         "A stream reads at most {PARTITIONS_MAX} partitions. Open several, the first with partition=0-{last}."
     ))
 }

@@ -3,19 +3,19 @@
 use highwater_core::sorted::SortedMap;
 
 /// The overhead charged for each cache entry, in addition to its key and the stated size of its value.
-const ENTRY_BYTES: usize = 2048;
+const ENTRY_OVERHEAD_BYTES: usize = 2048;
 
 /// A cache that approximates LRU eviction with two generations. When the young generation is full, it replaces
 /// the old one. A lookup moves an entry back into the young generation.
 #[derive(Debug)]
-pub struct Cache<V> {
+pub struct GenerationalCache<V> {
     young: SortedMap<String, (V, usize)>,
     old: SortedMap<String, (V, usize)>,
     young_bytes: usize,
     generation_bytes_max: usize,
 }
 
-impl<V> Cache<V> {
+impl<V> GenerationalCache<V> {
     /// Creates a cache that holds at most `bytes_max`. It can exceed the limit only if a single entry is larger
     /// than half of it.
     pub fn new(bytes_max: usize) -> Self {
@@ -30,14 +30,14 @@ impl<V> Cache<V> {
     /// Returns the value for `key`, and marks the entry as recently used.
     pub fn find(&mut self, key: &str) -> Option<&mut V> {
         if let Some((key, (value, bytes))) = self.old.remove_entry(key) {
-            self.keep(key, value, bytes);
+            self.insert(key, value, bytes);
         }
         self.young.get_mut(key).map(|(value, _)| value)
     }
 
     /// Inserts or replaces a value whose approximate size is `bytes`.
-    pub fn keep(&mut self, key: String, value: V, bytes: usize) {
-        let overhead = ENTRY_BYTES + key.len();
+    pub fn insert(&mut self, key: String, value: V, bytes: usize) {
+        let overhead = ENTRY_OVERHEAD_BYTES + key.len();
         self.old.remove(&key);
         if let Some((_, replaced_bytes)) = self.young.remove(&key) {
             self.young_bytes -= overhead + replaced_bytes;

@@ -1,11 +1,11 @@
 //! Validates and resolves the fields with which a produce request selects a schema.
 
-use super::{Part, Version, schema_missing, unusable_schema};
-use crate::{Code, Problem};
+use super::{RecordPart, SchemaVersion, schema_missing, unusable_schema};
+use crate::{RestApiError, RestErrorCode};
 use highwater_core::coordinator::schemas::SUBJECT_BYTES_MAX;
 use highwater_schema::json::shortened;
 use highwater_schema::limits::check_sizes;
-use highwater_schema::{Invalid, Kind, Schema};
+use highwater_schema::{Schema, SchemaError, SchemaType};
 use std::sync::Arc;
 
 /// The fields with which a produce request selects the schema for its keys or values. If `id`, `version` and
@@ -13,7 +13,7 @@ use std::sync::Arc;
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SchemaChoice {
     /// The schema type, from the request's media type or its `type` field.
-    pub kind: Option<Kind>,
+    pub kind: Option<SchemaType>,
     pub subject: Option<String>,
     /// The request's `subject_name_strategy` field, not yet validated.
     pub strategy: Option<String>,
@@ -29,12 +29,12 @@ pub struct UsedSchema {
     pub id: i32,
     pub version: i32,
     pub subject: Arc<str>,
-    pub kind: Kind,
+    pub kind: SchemaType,
 }
 
 /// The rule that derives a subject's name from the topic name, the record name, or both.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Strategy {
+enum SubjectNameStrategy {
     Topic,
     Record,
     TopicAndRecord,
@@ -42,9 +42,9 @@ enum Strategy {
 
 impl SchemaChoice {
     /// Fails if the fields contradict each other, are invalid, or do not suffice to identify a schema.
-    pub fn check(&self, part: Part) -> Result<(), Problem> {
-        let ways = [self.id.is_some(), self.version.is_some(), self.text.is_some()];
-        let mistake = if ways.into_iter().filter(|is_used| *is_used).count() > 1 {
+    pub fn check(&self, part: RecordPart) -> Result<(), RestApiError> {
+        let selectors = [self.id.is_some(), self.version.is_some(), self.text.is_some()];
+        let violation = if selectors.into_iter().filter(|is_used| *is_used).count() > 1 {
             "is named in two ways: send only its id, its version or its text"
         } else if self.subject.is_some() && self.strategy.is_some() {
             "has both subject and subject_name_strategy: send only one"
@@ -58,24 +58,27 @@ impl SchemaChoice {
             "needs a type: AVRO, PROTOBUF or JSONSCHEMA"
         } else {
             return check_sizes(self.text.as_deref().unwrap_or_default(), &[])
-                .map_err(|why| invalid(part, &why));
+                .map_err(|reason| invalid(part, &reason));
         };
-        Err(Problem::new(Code::BadRequest, format!("The {}'s schema {mistake}.", part.name())))
+        Err(RestApiError::new(
+            RestErrorCode::BadRequest,
+            format!("The {}'s schema {violation}.", part.name()),
+        ))
     }
 
-    fn strategy(&self) -> Option<Strategy> {
-        let Some(name) = &self.strategy else { return Some(Strategy::Topic) };
+    fn strategy(&self) -> Option<SubjectNameStrategy> {
+        let Some(name) = &self.strategy else { return Some(SubjectNameStrategy::Topic) };
         match name.to_ascii_uppercase().as_str() {
-            "TOPIC_NAME" => Some(Strategy::Topic),
-            "RECORD_NAME" => Some(Strategy::Record),
-            "TOPIC_RECORD_NAME" => Some(Strategy::TopicAndRecord),
+            "TOPIC_NAME" => Some(SubjectNameStrategy::Topic),
+            "RECORD_NAME" => Some(SubjectNameStrategy::Record),
+            "TOPIC_RECORD_NAME" => Some(SubjectNameStrategy::TopicAndRecord),
             _ => None,
         }
     }
 
     /// Returns whether the subject name depends on the record name in the schema.
     pub fn needs_record_name(&self) -> bool {
-        self.strategy() != Some(Strategy::Topic)
+        self.strategy() != Some(SubjectNameStrategy::Topic)
     }
 
     /// Returns the subject under which to look up or register the schema. `record_name` is the schema's record
@@ -83,9 +86,9 @@ impl SchemaChoice {
     pub fn subject_for(
         &self,
         topic: &str,
-        part: Part,
+        part: RecordPart,
         record_name: Option<String>,
-    ) -> Result<String, Problem> {
+    ) -> Result<String, RestApiError> {
         if !self.needs_record_name() {
             return Ok(self.subject.clone().unwrap_or_else(|| part.subject(topic)));
         }
@@ -95,37 +98,44 @@ impl SchemaChoice {
                 "It has no record name or title for this subject_name_strategy: send subject instead.",
             ));
         };
-        Ok(if self.strategy() == Some(Strategy::Record) { name } else { format!("{topic}-{name}") })
+        Ok(if self.strategy() == Some(SubjectNameStrategy::Record) {
+            name
+        } else {
+            format!("{topic}-{name}")
+        })
     }
 
     /// Parses the schema text from the request. Parsing can be slow.
-    pub fn parse(&self, part: Part) -> Result<Schema, Problem> {
+    pub fn parse(&self, part: RecordPart) -> Result<Schema, RestApiError> {
         let (kind, text) = self.kind.zip(self.text.as_deref()).ok_or_else(|| schema_missing(part))?;
-        Schema::parse(kind, text, &[]).map_err(|why| invalid(part, &why))
+        Schema::parse(kind, text, &[]).map_err(|reason| invalid(part, &reason))
     }
 
     /// Fails if `version` cannot be used for this request: its schema type differs from the requested type, or
     /// it has an encryption rule, which the HTTP API cannot apply.
-    pub fn admit(&self, part: Part, version: &Version) -> Result<(), Problem> {
+    pub fn check_version(&self, part: RecordPart, version: &SchemaVersion) -> Result<(), RestApiError> {
         let id = version.id;
         if let Some(kind) = self.kind.filter(|kind| *kind != version.kind) {
-            let why = format!(
+            let reason = format!(
                 "Schema {id} has the type {}, and the request says {kind}: change one of them.",
                 version.kind
             );
-            return Err(unusable_schema(part, &why));
+            return Err(unusable_schema(part, &reason));
         }
         if let Some(rule) = &version.encryption_rule {
-            let why = format!(
+            let reason = format!(
                 "Schema {id} has the rule {}, which encrypts data, and this port runs no rules: write with a Kafka client.",
                 shortened(rule)
             );
-            return Err(unusable_schema(part, &why));
+            return Err(unusable_schema(part, &reason));
         }
         Ok(())
     }
 }
 
-fn invalid(part: Part, why: &Invalid) -> Problem {
-    Problem::new(Code::InvalidSchema, format!("The {}'s schema is invalid: {why}", part.name()))
+fn invalid(part: RecordPart, reason: &SchemaError) -> RestApiError {
+    RestApiError::new(
+        RestErrorCode::InvalidSchema,
+        format!("The {}'s schema is invalid: {reason}", part.name()),
+    )
 }

@@ -1,7 +1,7 @@
 //! Encodes the JSON keys or values of a produce request with a schema, one record per step.
 
-use super::{Part, text};
-use crate::{Code, Problem};
+use super::{RecordPart, text};
+use crate::{RestApiError, RestErrorCode};
 use bytes::Bytes;
 use highwater_schema::Schema;
 use highwater_schema::frame::{self, SchemaId};
@@ -14,21 +14,21 @@ const VALUES_MAX: usize = 500_000;
 /// The fixed part of the limit on a request's encoded size; the limit grows by `BYTES_PER_JSON_BYTE` for each
 /// byte of JSON. A limit is needed because field defaults can make a record much larger than its JSON, and only
 /// the JSON counts against the HTTP API's memory limit.
-const BYTES_FREE: usize = 1 << 20;
+const ENCODED_BYTES_BASE: usize = 1 << 20;
 const BYTES_PER_JSON_BYTE: usize = 8;
 /// The placeholder that is written as the schema id until the schema is registered.
 const PENDING_ID: SchemaId = SchemaId::Id(i32::MAX);
 
 /// Formats the path of a record's key or value for an error message, such as `records[3].value`.
-pub type Place = fn(usize, Part) -> String;
+pub type PathFormatter = fn(usize, RecordPart) -> String;
 
 /// Encodes either all keys or all values of a request with one schema. Call `step` until `is_done`, then call
 /// `finish`.
 #[derive(Debug)]
-pub struct Encoding {
+pub struct PartEncoder {
     schema: Arc<Schema>,
-    part: Part,
-    place: Place,
+    part: RecordPart,
+    format_path: PathFormatter,
     /// The JSON text of each record's key or value. `None` represents null.
     texts: Vec<Option<Bytes>>,
     encoded: Vec<u8>,
@@ -37,15 +37,20 @@ pub struct Encoding {
     bytes_max: usize,
 }
 
-impl Encoding {
+impl PartEncoder {
     /// Creates an encoder for the given JSON texts. Nothing is encoded until `step` is called.
-    pub fn new(schema: Arc<Schema>, part: Part, texts: Vec<Option<Bytes>>, place: Place) -> Self {
+    pub fn new(
+        schema: Arc<Schema>,
+        part: RecordPart,
+        texts: Vec<Option<Bytes>>,
+        format_path: PathFormatter,
+    ) -> Self {
         let json_bytes: usize = texts.iter().flatten().map(Bytes::len).sum();
-        let bytes_max = BYTES_FREE + BYTES_PER_JSON_BYTE * json_bytes;
+        let bytes_max = ENCODED_BYTES_BASE + BYTES_PER_JSON_BYTE * json_bytes;
         Self {
             schema,
             part,
-            place,
+            format_path,
             encoded: Vec::new(),
             ranges: Vec::with_capacity(texts.len()),
             texts,
@@ -59,32 +64,33 @@ impl Encoding {
     }
 
     /// Encodes the next record.
-    pub fn step(&mut self) -> Result<(), Problem> {
+    pub fn step(&mut self) -> Result<(), RestApiError> {
         let index = self.ranges.len();
         let Some(json) = &self.texts[index] else {
             self.ranges.push(None);
             return Ok(());
         };
-        let refusal =
-            |code, why: String| Problem::new(code, format!("{} {why}.", (self.place)(index, self.part)));
+        let error_for = |code, reason: String| {
+            RestApiError::new(code, format!("{} {reason}.", (self.format_path)(index, self.part)))
+        };
         if json.len() > VALUES_MAX && text::count_values(json) > VALUES_MAX {
-            return Err(refusal(
-                Code::TooLarge,
+            return Err(error_for(
+                RestErrorCode::TooLarge,
                 format!("has more than {VALUES_MAX} JSON values: split it, or send it as binary data"),
             ));
         }
-        let json = str::from_utf8(json).map_err(|_| refusal(Code::BadRequest, "is not UTF-8".to_owned()))?;
-        let payload = self
-            .schema
-            .encode_standard(json)
-            .map_err(|why| refusal(Code::Conversion, format!("does not fit its schema: {why}")))?;
+        let json = str::from_utf8(json)
+            .map_err(|_| error_for(RestErrorCode::BadRequest, "is not UTF-8".to_owned()))?;
+        let payload = self.schema.encode_standard(json).map_err(|reason| {
+            error_for(RestErrorCode::Conversion, format!("does not fit its schema: {reason}"))
+        })?;
         let start = self.encoded.len();
         if start + payload.len() > self.bytes_max {
-            let why = format!(
+            let reason = format!(
                 "brings the encoded records above {} bytes: send fewer, or write out the fields that have defaults",
                 self.bytes_max
             );
-            return Err(refusal(Code::TooLarge, why));
+            return Err(error_for(RestErrorCode::TooLarge, reason));
         }
         self.encoded.append(&mut frame::join(PENDING_ID, &payload));
         self.ranges.push(Some(start..self.encoded.len()));

@@ -12,35 +12,39 @@ mod registry;
 mod stored;
 mod text;
 
-pub use cache::Cache;
+pub use cache::GenerationalCache;
 pub use choice::{SchemaChoice, UsedSchema};
-pub use encoding::{Encoding, Place};
-pub use highwater_schema::Kind;
-pub use highwater_schema::frame::Part;
-pub use registry::{Question, Refusal, Sources, Version};
-pub use stored::{Decoded, DecodedRecord, Showing, StoredRecord};
+pub use encoding::{PartEncoder, PathFormatter};
+pub use highwater_schema::SchemaType;
+pub use highwater_schema::frame::RecordPart;
+pub use registry::{ReferenceResolver, RegistryFailure, SchemaVersion, VersionRequest};
+pub use stored::{DecodedPart, DecodedRecord, RenderMode, StoredRecord};
 
-use crate::{Code, Problem};
+use crate::{RestApiError, RestErrorCode};
 use highwater_schema::frame::{self, SchemaId};
 
 /// Returns the error for a version 2 request whose records have keys or values (`part`), but which specifies no
 /// schema for them.
-pub fn schema_missing(part: Part) -> Problem {
-    let code = if part == Part::Key { Code::KeySchemaMissing } else { Code::ValueSchemaMissing };
+pub fn schema_missing(part: RecordPart) -> RestApiError {
+    let code = if part == RecordPart::Key {
+        RestErrorCode::KeySchemaMissing
+    } else {
+        RestErrorCode::ValueSchemaMissing
+    };
     let part = part.name();
-    Problem::new(
+    RestApiError::new(
         code,
         format!("The records have {part}s, so the request needs {part}_schema or {part}_schema_id."),
     )
 }
 
 /// Returns the error for a schema that the registry lacks or rejects, or that the request cannot use.
-fn unusable_schema(part: Part, why: &str) -> Problem {
+fn unusable_schema(part: RecordPart, reason: &str) -> RestApiError {
     const SERIALIZATION_FAILED: i32 = 42207;
-    Problem::with_code(
+    RestApiError::with_code(
         422,
         SERIALIZATION_FAILED,
-        format!("The {}'s schema cannot be used. {why}", part.name()),
+        format!("The {}'s schema cannot be used. {reason}", part.name()),
     )
 }
 

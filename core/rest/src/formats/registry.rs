@@ -1,21 +1,21 @@
 //! Builds the requests that the records API sends to the schema registry, and parses the responses.
 
-use super::{Part, UsedSchema, unusable_schema};
-use crate::{Code, Problem};
+use super::{RecordPart, UsedSchema, unusable_schema};
+use crate::{RestApiError, RestErrorCode};
 use bytes::Bytes;
 use highwater_core::coordinator::schemas::Subject;
 use highwater_core::sorted::SortedSet;
-use highwater_registry::Response;
+use highwater_registry::RegistryResponse;
 use highwater_schema::frame::SchemaId;
 use highwater_schema::json::{self, Json, write_string};
 use highwater_schema::limits::{REFERENCES_BYTES_MAX, REFERENCES_MAX};
-use highwater_schema::{Kind, Schema, Source};
+use highwater_schema::{ResolvedReference, Schema, SchemaType};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
 use std::collections::VecDeque;
 
 /// A request to the schema registry's REST API whose response describes one version of a subject.
 #[derive(Clone, Debug)]
-pub struct Question {
+pub struct VersionRequest {
     pub method: &'static str,
     /// The request path, including the query string.
     pub target: String,
@@ -28,23 +28,23 @@ pub struct Question {
 
 /// One version of a subject, as the schema registry returned it.
 #[derive(Clone, Debug)]
-pub struct Version {
+pub struct SchemaVersion {
     pub subject: Subject,
     pub number: i32,
     /// The schema id, or 0 if the schema was requested by GUID.
     pub id: i32,
-    pub kind: Kind,
+    pub kind: SchemaType,
     /// Whether the version is soft-deleted.
     pub is_deleted: bool,
     /// The name of an enabled rule that requires producers to encrypt data, if the version has one.
     pub(super) encryption_rule: Option<String>,
     guid: String,
     text: String,
-    references: VecDeque<Reference>,
+    references: VecDeque<SchemaReference>,
 }
 
 #[derive(Clone, Debug)]
-struct Reference {
+struct SchemaReference {
     name: String,
     subject: Subject,
     version: i32,
@@ -53,19 +53,19 @@ struct Reference {
 /// The reason why a schema could not be obtained from the registry. Each variant holds a message for the
 /// client.
 #[derive(Clone, Debug)]
-pub enum Refusal {
+pub enum RegistryFailure {
     /// The subject, version or schema does not exist.
-    Absent(String),
+    NotFound(String),
     Forbidden(String),
     /// The text is not a valid schema.
     Invalid(String),
     /// The registry is temporarily unavailable.
-    Away(String),
+    Unavailable(String),
     /// Any other failure that a retry would not fix.
     Other(String),
 }
 
-impl Question {
+impl VersionRequest {
     fn get(target: String) -> Self {
         Self { method: "GET", target, body: Bytes::new(), subject: String::new(), id: 0 }
     }
@@ -84,21 +84,21 @@ impl Question {
     /// Creates a request for the version `number` of `subject`, or for the latest version if `number` is
     /// `None`.
     pub fn by_version(subject: &str, number: Option<i32>) -> Self {
-        let which = number.map_or_else(|| "latest".to_owned(), |number| number.to_string());
-        Self::get(format!("/subjects/{}/versions/{which}", escaped(subject)))
+        let version_segment = number.map_or_else(|| "latest".to_owned(), |number| number.to_string());
+        Self::get(format!("/subjects/{}/versions/{version_segment}", escaped(subject)))
     }
 
     /// Creates a request for the version of `subject` that has the given schema text.
-    pub fn by_text(subject: &str, kind: Kind, text: &str) -> Self {
-        Self::look_up(subject, kind, text, &VecDeque::new())
+    pub fn by_text(subject: &str, kind: SchemaType, text: &str) -> Self {
+        Self::lookup(subject, kind, text, &VecDeque::new())
     }
 
     /// Creates a request for the version of `subject` that has the same schema as `example`.
-    pub fn by_example(subject: &str, example: &Version) -> Self {
-        Self::look_up(subject, example.kind, &example.text, &example.references)
+    pub fn by_example(subject: &str, example: &SchemaVersion) -> Self {
+        Self::lookup(subject, example.kind, &example.text, &example.references)
     }
 
-    fn look_up(subject: &str, kind: Kind, text: &str, references: &VecDeque<Reference>) -> Self {
+    fn lookup(subject: &str, kind: SchemaType, text: &str, references: &VecDeque<SchemaReference>) -> Self {
         let references = references.iter().map(|reference| {
             let name = Json::from(reference.name.as_str());
             let subject = Json::from(reference.subject.to_string().as_str());
@@ -122,39 +122,42 @@ impl Question {
     }
 
     /// Parses the registry's response to this request.
-    pub fn answer(&self, response: &Response) -> Result<Version, Refusal> {
-        let unreadable = || Refusal::Other("The schema registry's answer cannot be read.".to_owned());
+    pub fn parse_response(&self, response: &RegistryResponse) -> Result<SchemaVersion, RegistryFailure> {
+        let unreadable = || RegistryFailure::Other("The schema registry's answer cannot be read.".to_owned());
         let body = str::from_utf8(&response.body)
             .ok()
             .and_then(|text| json::parse(text).ok())
             .ok_or_else(unreadable)?;
         if response.status == 200 {
-            return self.version(&body).ok_or_else(unreadable);
+            return self.parse_version(&body).ok_or_else(unreadable);
         }
         let message = text(&body, "message").ok_or_else(unreadable)?.to_owned();
-        let has_code = |code: highwater_registry::Code| number(&body, "error_code") == Some(code as i32);
+        let has_code =
+            |code: highwater_registry::RegistryErrorCode| number(&body, "error_code") == Some(code as i32);
         Err(match response.status {
-            404 => Refusal::Absent(message),
-            403 => Refusal::Forbidden(message),
-            _ if has_code(highwater_registry::Code::InvalidSchema) => Refusal::Invalid(message),
+            404 => RegistryFailure::NotFound(message),
+            403 => RegistryFailure::Forbidden(message),
+            _ if has_code(highwater_registry::RegistryErrorCode::InvalidSchema) => {
+                RegistryFailure::Invalid(message)
+            }
             // Not retriable: a schema that was lost to disk corruption must not block its consumers forever.
-            _ if has_code(highwater_registry::Code::Internal) => Refusal::Other(message),
-            429 | 500.. => Refusal::Away(message),
-            _ => Refusal::Other(message),
+            _ if has_code(highwater_registry::RegistryErrorCode::Internal) => RegistryFailure::Other(message),
+            429 | 500.. => RegistryFailure::Unavailable(message),
+            _ => RegistryFailure::Other(message),
         })
     }
 
-    fn version(&self, body: &Json) -> Option<Version> {
+    fn parse_version(&self, body: &Json) -> Option<SchemaVersion> {
         let subject = Subject::parse(text(body, "subject").unwrap_or(&self.subject));
         let mut references = VecDeque::new();
         for reference in list(body, "references") {
-            references.push_back(Reference {
+            references.push_back(SchemaReference {
                 name: text(reference, "name")?.to_owned(),
                 subject: Subject::parse_in(&subject.context, text(reference, "subject")?),
                 version: number(reference, "version")?,
             });
         }
-        Some(Version {
+        Some(SchemaVersion {
             subject,
             number: number(body, "version")?,
             id: number(body, "id").unwrap_or(self.id),
@@ -168,7 +171,7 @@ impl Question {
     }
 }
 
-impl Version {
+impl SchemaVersion {
     /// Returns a cache key for the schema. The key is equal for all versions with this schema, and changes if
     /// the id is reassigned to another schema.
     pub fn fingerprint(&self) -> String {
@@ -176,7 +179,7 @@ impl Version {
     }
 
     /// Returns the details of this version that a produce response reports.
-    pub fn used(&self) -> UsedSchema {
+    pub fn to_used_schema(&self) -> UsedSchema {
         UsedSchema {
             id: self.id,
             version: self.number,
@@ -186,30 +189,31 @@ impl Version {
     }
 }
 
-impl Refusal {
+impl RegistryFailure {
     /// Returns the message that describes the failure.
     pub fn into_message(self) -> String {
-        let (Self::Absent(message)
+        let (Self::NotFound(message)
         | Self::Forbidden(message)
         | Self::Invalid(message)
-        | Self::Away(message)
+        | Self::Unavailable(message)
         | Self::Other(message)) = self;
         message
     }
 
     /// Converts the failure into the error response for a produce request. `part` says whether the key's or the
     /// value's schema failed.
-    pub fn into_problem(self, part: Part) -> Problem {
+    pub fn into_api_error(self, part: RecordPart) -> RestApiError {
         match self {
-            Self::Absent(why) => {
-                unusable_schema(part, &format!("{why} Register it first, or send its text."))
+            Self::NotFound(reason) => {
+                unusable_schema(part, &format!("{reason} Register it first, or send its text."))
             }
-            Self::Forbidden(why) => Problem::new(Code::Forbidden, why),
-            Self::Invalid(why) => {
-                Problem::new(Code::InvalidSchema, format!("The {}'s schema is refused. {why}", part.name()))
-            }
-            Self::Away(why) => Problem::new(Code::Unavailable, why),
-            Self::Other(why) => unusable_schema(part, &why),
+            Self::Forbidden(reason) => RestApiError::new(RestErrorCode::Forbidden, reason),
+            Self::Invalid(reason) => RestApiError::new(
+                RestErrorCode::InvalidSchema,
+                format!("The {}'s schema is refused. {reason}", part.name()),
+            ),
+            Self::Unavailable(reason) => RestApiError::new(RestErrorCode::Unavailable, reason),
+            Self::Other(reason) => unusable_schema(part, &reason),
         }
     }
 }
@@ -217,58 +221,58 @@ impl Refusal {
 /// Collects the texts of all schemas that a schema references, directly or transitively, in the order in which
 /// the registry parses them.
 #[derive(Debug)]
-pub struct Sources {
-    root: Version,
+pub struct ReferenceResolver {
+    root: SchemaVersion,
     /// The stack of versions whose references are being resolved, each with the name by which it is referenced.
-    path: Vec<(String, Version)>,
+    path: Vec<(String, SchemaVersion)>,
     /// The name of the reference that is currently being requested.
-    asked: String,
+    pending_name: String,
     names: SortedSet<String>,
     /// The names and texts of the resolved references, each after the references that it depends on.
-    found: Vec<(String, String)>,
+    resolved: Vec<(String, String)>,
     bytes: usize,
 }
 
-impl Sources {
+impl ReferenceResolver {
     /// Creates a resolver for the references of `root`.
-    pub fn of(root: Version) -> Self {
+    pub fn new(root: SchemaVersion) -> Self {
         Self {
             root,
             path: Vec::new(),
-            asked: String::new(),
+            pending_name: String::new(),
             names: SortedSet::new(),
-            found: Vec::new(),
+            resolved: Vec::new(),
             bytes: 0,
         }
     }
 
     /// Returns the request for the next unresolved reference, or `None` if all are resolved. Pass the result to
     /// [`ReferenceResolver::add`].
-    pub fn next_question(&mut self) -> Option<Question> {
+    pub fn next_request(&mut self) -> Option<VersionRequest> {
         loop {
-            let user = self.path.last_mut().map_or(&mut self.root, |(_, version)| version);
-            let Some(Reference { name, subject, version }) = user.references.pop_front() else {
+            let referrer = self.path.last_mut().map_or(&mut self.root, |(_, version)| version);
+            let Some(SchemaReference { name, subject, version }) = referrer.references.pop_front() else {
                 let (name, complete) = self.path.pop()?;
-                self.found.push((name, complete.text));
+                self.resolved.push((name, complete.text));
                 continue;
             };
             // Only the first reference with a given name is followed, which also breaks cycles.
             if self.names.insert(name.clone()) {
-                self.asked = name;
-                let question = Question::by_version(&subject.to_string(), Some(version));
-                return Some(Question::get(question.target + "?deleted=true"));
+                self.pending_name = name;
+                let request = VersionRequest::by_version(&subject.to_string(), Some(version));
+                return Some(VersionRequest::get(request.target + "?deleted=true"));
             }
         }
     }
 
     /// Adds the version that the registry returned for the last request. Fails if the references exceed the
     /// count or size limit.
-    pub fn add(&mut self, version: Version) -> Result<(), Refusal> {
+    pub fn add(&mut self, version: SchemaVersion) -> Result<(), RegistryFailure> {
         self.bytes += version.text.len();
         if self.names.len() > REFERENCES_MAX || self.bytes > REFERENCES_BYTES_MAX {
-            return Err(Refusal::Other("It refers to too many other schemas.".to_owned()));
+            return Err(RegistryFailure::Other("It refers to too many other schemas.".to_owned()));
         }
-        self.path.push((std::mem::take(&mut self.asked), version));
+        self.path.push((std::mem::take(&mut self.pending_name), version));
         Ok(())
     }
 
@@ -278,10 +282,11 @@ impl Sources {
     }
 
     /// Parses the root schema with its resolved references. Parsing can be slow.
-    pub fn parse(&self) -> Result<Schema, Refusal> {
-        let sources = Vec::from_iter(self.found.iter().map(|(name, text)| Source { name, text }));
+    pub fn parse(&self) -> Result<Schema, RegistryFailure> {
+        let sources =
+            Vec::from_iter(self.resolved.iter().map(|(name, text)| ResolvedReference { name, text }));
         Schema::parse(self.root.kind, &self.root.text, &sources)
-            .map_err(|why| Refusal::Invalid(format!("Invalid schema: {why}")))
+            .map_err(|reason| RegistryFailure::Invalid(format!("Invalid schema: {reason}")))
     }
 }
 

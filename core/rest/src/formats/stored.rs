@@ -1,24 +1,24 @@
 //! Renders a stored record as one line of JSON. Rendering never fails: a key or value that does not fit the
 //! requested format is written as Base64, and marked as such.
 
-use super::Part;
+use super::RecordPart;
 use super::text::{write_base64, write_json, write_number, write_string};
-use crate::Format;
+use crate::EmbeddedFormat;
 use highwater_core::batch::{Header, Record};
 use highwater_core::ids::PartitionIndex;
 use highwater_schema::frame::{self, SchemaId};
-use highwater_schema::{Kind, Schema};
+use highwater_schema::{Schema, SchemaType};
 use std::borrow::Cow;
 
 /// The fixed part of the limit on the JSON size of a decoded key or value; the limit grows by
 /// `DECODED_BYTES_PER_BYTE` for each stored byte. A limit is needed because field names can make the JSON far
 /// larger than the stored bytes, on which the readers' memory budget is based.
-const DECODED_BYTES_FREE: usize = 256 << 10;
+const DECODED_BYTES_BASE: usize = 256 << 10;
 const DECODED_BYTES_PER_BYTE: usize = 32;
 
 /// The way in which a record's key and value are rendered in JSON output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Showing {
+pub enum RenderMode {
     /// Uses the first form that applies: decoded with its schema, as in `highwater consume`; JSON; text;
     /// Base64.
     Automatic,
@@ -29,12 +29,12 @@ pub enum Showing {
     Schema,
 }
 
-impl From<Format> for Showing {
-    fn from(format: Format) -> Self {
+impl From<EmbeddedFormat> for RenderMode {
+    fn from(format: EmbeddedFormat) -> Self {
         match format {
-            Format::Binary => Self::Binary,
-            Format::Json => Self::Json,
-            Format::Avro | Format::JsonSchema | Format::Protobuf => Self::Schema,
+            EmbeddedFormat::Binary => Self::Binary,
+            EmbeddedFormat::Json => Self::Json,
+            EmbeddedFormat::Avro | EmbeddedFormat::JsonSchema | EmbeddedFormat::Protobuf => Self::Schema,
         }
     }
 }
@@ -54,7 +54,7 @@ pub struct StoredRecord<'a> {
 
 /// The result of decoding a key or value that carries a schema id.
 #[derive(Debug)]
-pub enum Decoded {
+pub enum DecodedPart {
     /// The schema id, and the decoded data as one line of JSON.
     Json(SchemaId, Vec<u8>),
     /// Decoding failed for this reason, so the raw bytes are rendered as Base64.
@@ -64,14 +64,14 @@ pub enum Decoded {
 /// The results of decoding a record's key and value. A field is `None` if that part has no schema id.
 #[derive(Debug, Default)]
 pub struct DecodedRecord {
-    pub key: Option<Decoded>,
-    pub value: Option<Decoded>,
+    pub key: Option<DecodedPart>,
+    pub value: Option<DecodedPart>,
 }
 
-impl Decoded {
+impl DecodedPart {
     /// Decodes `payload`, the bytes that follow the schema id. Decoding can be slow.
-    pub fn new(schema: &Schema, id: SchemaId, payload: &[u8], showing: Showing) -> Self {
-        if schema.kind() == Kind::Json {
+    pub fn new(schema: &Schema, id: SchemaId, payload: &[u8], render_mode: RenderMode) -> Self {
+        if schema.schema_type() == SchemaType::Json {
             let mut json = Vec::with_capacity(payload.len());
             return if write_json(&mut json, payload) {
                 Self::Json(id, json)
@@ -81,18 +81,18 @@ impl Decoded {
         }
         // Protobuf omits fields whose value is zero, but applications expect to find them, for example a
         // latitude of 0.
-        let decoded = if showing == Showing::Schema {
+        let decoded = if render_mode == RenderMode::Schema {
             schema.decode_standard(payload)
         } else {
             schema.decode_with_zeros(payload)
         };
-        let bytes_max = DECODED_BYTES_FREE + DECODED_BYTES_PER_BYTE * payload.len();
+        let bytes_max = DECODED_BYTES_BASE + DECODED_BYTES_PER_BYTE * payload.len();
         match decoded {
             Ok(json) if json.len() <= bytes_max => Self::Json(id, json.into_bytes()),
             Ok(_) => {
                 Self::Failed(format!("With schema {id}, the JSON would have more than {bytes_max} bytes."))
             }
-            Err(why) => Self::Failed(format!("The bytes do not fit schema {id}: {why}.")),
+            Err(reason) => Self::Failed(format!("The bytes do not fit schema {id}: {reason}.")),
         }
     }
 }
@@ -113,34 +113,34 @@ impl<'a> StoredRecord<'a> {
 
     /// Returns whether rendering needs a schema from the registry. If not, the output is the same for all
     /// callers.
-    pub fn needs_schemas(&self, showing: Showing) -> bool {
-        matches!(showing, Showing::Automatic | Showing::Schema)
-            && (self.split(Part::Value).is_some() || self.split(Part::Key).is_some())
+    pub fn needs_schemas(&self, render_mode: RenderMode) -> bool {
+        matches!(render_mode, RenderMode::Automatic | RenderMode::Schema)
+            && (self.split(RecordPart::Value).is_some() || self.split(RecordPart::Key).is_some())
     }
 
     /// Splits the key or value into its schema id, from its prefix or from a header, and its payload. Returns
     /// `None` if the part is null or has no schema id.
-    pub fn split(&self, part: Part) -> Option<(SchemaId, Cow<'a, [u8]>)> {
+    pub fn split(&self, part: RecordPart) -> Option<(SchemaId, Cow<'a, [u8]>)> {
         let bytes = match part {
-            Part::Key => self.key?,
-            Part::Value => self.value?,
+            RecordPart::Key => self.key?,
+            RecordPart::Value => self.value?,
         };
         let header = self.headers.iter().rfind(|header| header.key == part.header_name().as_bytes());
-        let named = frame::split_record(header.and_then(|header| header.value.as_deref()), bytes);
+        let framed = frame::split_record(header.and_then(|header| header.value.as_deref()), bytes);
         // Registries assign ids from 1, and every small 64-bit integer would look like the id 0.
-        named.filter(|(id, _)| *id != SchemaId::Id(0))
+        framed.filter(|(id, _)| *id != SchemaId::Id(0))
     }
 
     /// Appends the record to `out` as a JSON object, without a line break.
-    pub fn write(&self, showing: Showing, decoded: &DecodedRecord, out: &mut Vec<u8>) {
+    pub fn write(&self, render_mode: RenderMode, decoded: &DecodedRecord, out: &mut Vec<u8>) {
         out.extend_from_slice(br#"{"topic":"#);
         write_string(out, self.topic);
-        write_part(out, Part::Key, self.key, showing, decoded.key.as_ref());
-        write_part(out, Part::Value, self.value, showing, decoded.value.as_ref());
+        write_part(out, RecordPart::Key, self.key, render_mode, decoded.key.as_ref());
+        write_part(out, RecordPart::Value, self.value, render_mode, decoded.value.as_ref());
         for (name, number) in
             [("partition", self.partition.into()), ("offset", self.offset), ("timestamp", self.timestamp)]
         {
-            begin_field(out, name, "");
+            start_field(out, name, "");
             write_number(out, number);
         }
         out.extend_from_slice(br#","headers":["#);
@@ -156,34 +156,34 @@ impl<'a> StoredRecord<'a> {
 
 fn write_part(
     out: &mut Vec<u8>,
-    part: Part,
+    part: RecordPart,
     bytes: Option<&[u8]>,
-    showing: Showing,
-    decoded: Option<&Decoded>,
+    render_mode: RenderMode,
+    decoded: Option<&DecodedPart>,
 ) {
     let name = part.name();
-    begin_field(out, name, "");
+    start_field(out, name, "");
     let Some(bytes) = bytes else { return out.extend_from_slice(b"null") };
-    match (decoded, showing) {
-        (Some(Decoded::Json(id, json)), _) => {
+    match (decoded, render_mode) {
+        (Some(DecodedPart::Json(id, json)), _) => {
             out.extend_from_slice(json);
-            if showing == Showing::Automatic {
+            if render_mode == RenderMode::Automatic {
                 write_schema_id(out, name, *id);
             }
         }
-        (Some(Decoded::Failed(why)), _) => {
+        (Some(DecodedPart::Failed(reason)), _) => {
             write_marked_base64(out, name, bytes);
-            begin_field(out, name, "_error");
-            write_string(out, why);
+            start_field(out, name, "_error");
+            write_string(out, reason);
         }
-        (None, Showing::Binary) => write_base64(out, bytes),
-        (None, Showing::Schema) => write_marked_base64(out, name, bytes),
-        (None, Showing::Json) => {
+        (None, RenderMode::Binary) => write_base64(out, bytes),
+        (None, RenderMode::Schema) => write_marked_base64(out, name, bytes),
+        (None, RenderMode::Json) => {
             if !write_json(out, bytes) {
                 write_marked_base64(out, name, bytes);
             }
         }
-        (None, Showing::Automatic) => {
+        (None, RenderMode::Automatic) => {
             if !write_json(out, bytes) {
                 write_text_or_base64(out, name, bytes);
             }
@@ -193,10 +193,10 @@ fn write_part(
 
 fn write_schema_id(out: &mut Vec<u8>, name: &str, id: SchemaId) {
     if let SchemaId::Id(number) = id {
-        begin_field(out, name, "_schema_id");
+        start_field(out, name, "_schema_id");
         write_number(out, number.into());
     } else {
-        begin_field(out, name, "_schema_guid");
+        start_field(out, name, "_schema_guid");
         write_string(out, &id.to_string());
     }
 }
@@ -207,7 +207,7 @@ fn write_text_or_base64(out: &mut Vec<u8>, name: &str, bytes: &[u8]) {
     match str::from_utf8(bytes) {
         Ok(text) if !is_binary => {
             write_string(out, text);
-            begin_field(out, name, "_encoding");
+            start_field(out, name, "_encoding");
             write_string(out, "text");
         }
         _ => write_marked_base64(out, name, bytes),
@@ -216,7 +216,7 @@ fn write_text_or_base64(out: &mut Vec<u8>, name: &str, bytes: &[u8]) {
 
 fn write_marked_base64(out: &mut Vec<u8>, name: &str, bytes: &[u8]) {
     write_base64(out, bytes);
-    begin_field(out, name, "_encoding");
+    start_field(out, name, "_encoding");
     write_string(out, "base64");
 }
 
@@ -227,12 +227,12 @@ fn write_header(out: &mut Vec<u8>, header: &Header) {
         Ok(name) => write_string(out, name),
         Err(_) => write_marked_base64(out, "name", &header.key),
     }
-    write_part(out, Part::Value, header.value.as_deref(), Showing::Binary, None);
+    write_part(out, RecordPart::Value, header.value.as_deref(), RenderMode::Binary, None);
     out.push(b'}');
 }
 
-fn begin_field(out: &mut Vec<u8>, name: &str, suffix: &str) {
-    for piece in [",\"", name, suffix, "\":"] {
-        out.extend_from_slice(piece.as_bytes());
+fn start_field(out: &mut Vec<u8>, name: &str, suffix: &str) {
+    for fragment in [",\"", name, suffix, "\":"] {
+        out.extend_from_slice(fragment.as_bytes());
     }
 }

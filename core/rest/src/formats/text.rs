@@ -17,7 +17,7 @@ pub(super) fn write_json(out: &mut Vec<u8>, bytes: &[u8]) -> bool {
     let start = out.len();
     let mut depth = 0;
     let mut copied = 0;
-    for (at, byte) in outside_of_strings(bytes) {
+    for (index, byte) in outside_of_strings(bytes) {
         match byte {
             b'[' | b'{' if depth == DEPTH_MAX => {
                 out.truncate(start);
@@ -26,8 +26,8 @@ pub(super) fn write_json(out: &mut Vec<u8>, bytes: &[u8]) -> bool {
             b'[' | b'{' => depth += 1,
             b']' | b'}' => depth -= 1,
             b' ' | b'\t' | b'\r' | b'\n' => {
-                out.extend_from_slice(&bytes[copied..at]);
-                copied = at + 1;
+                out.extend_from_slice(&bytes[copied..index]);
+                copied = index + 1;
             }
             _ => {}
         }
@@ -43,17 +43,17 @@ pub(super) fn count_values(json: &[u8]) -> usize {
 
 /// Returns the bytes of a JSON text that are outside of strings, each with its index.
 fn outside_of_strings(json: &[u8]) -> impl Iterator<Item = (usize, u8)> {
-    let mut at = 0;
+    let mut index = 0;
     std::iter::from_fn(move || {
-        while *json.get(at)? == b'"' {
-            at += 1;
-            while *json.get(at)? != b'"' {
-                at += if json[at] == b'\\' { 2 } else { 1 };
+        while *json.get(index)? == b'"' {
+            index += 1;
+            while *json.get(index)? != b'"' {
+                index += if json[index] == b'\\' { 2 } else { 1 };
             }
-            at += 1;
+            index += 1;
         }
-        at += 1;
-        Some((at - 1, json[at - 1]))
+        index += 1;
+        Some((index - 1, json[index - 1]))
     })
 }
 
@@ -70,6 +70,8 @@ pub(super) fn write_base64(out: &mut Vec<u8>, bytes: &[u8]) {
     out.push(b'"');
     let start = out.len();
     out.resize(start + bytes.len().div_ceil(3) * 4, 0);
-    STANDARD.encode_slice(bytes, &mut out[start..]).expect("the buffer has four digits for every three bytes");
+    STANDARD
+        .encode_slice(bytes, &mut out[start..])
+        .expect("the buffer has four digits for every three bytes");
     out.push(b'"');
 }

@@ -7,7 +7,7 @@
 //!    move to another group member.
 //! 3. *Done*, once the client polls again or commits the record. Only then does an automatic commit cover it.
 
-use crate::Problem;
+use crate::RestApiError;
 use highwater_core::client::consumer::Position;
 use highwater_core::ids::{LeaderEpoch, Offset, TopicPartition};
 use highwater_core::sorted::{SortedMap, SortedSet};
@@ -15,7 +15,7 @@ use highwater_core::time::Timestamp;
 
 /// A consumer instance's progress in one partition.
 #[derive(Debug, Default)]
-pub struct Cursor {
+pub struct PartitionProgress {
     /// The position after all records delivered to the client, or `None` until the start position is known.
     position: Option<Position>,
     /// The position after all records that the current poll has read, but not delivered yet.
@@ -25,26 +25,26 @@ pub struct Cursor {
     committed: Option<Offset>,
     /// The offset after the last record that is staged in a poll or that the client is still processing. `None`
     /// if all records are done.
-    unfinished: Option<Offset>,
+    unfinished_end: Option<Offset>,
     /// Whether the group has revoked the partition in order to assign it to another member.
     is_revoked: bool,
     /// The number of the last poll that returned records from this partition.
-    served_in: u64,
+    last_served_poll: u64,
     /// Whether the position is outside the offset range of the leader's log.
     pub is_out_of_range: bool,
     /// The time of the first attempt to look up the initial position. Cleared once the position is set.
-    pub sought_since: Option<Timestamp>,
+    pub lookup_started_at: Option<Timestamp>,
     /// A fetch offset whose response is known to contain a huge record. The next poll from this offset acquires
     /// the permit for huge records before it decompresses anything.
-    pub huge_after: Option<Offset>,
+    pub huge_fetch_offset: Option<Offset>,
     /// The error from the last attempt to read the partition, if that attempt failed.
-    pub problem: Option<Problem>,
+    pub error: Option<RestApiError>,
 }
 
-impl Cursor {
+impl PartitionProgress {
     /// Returns the position for the next fetch, or `None` if the partition is revoked, out of range, or has no
     /// position yet.
-    pub fn next(&self) -> Option<Position> {
+    pub fn fetch_position(&self) -> Option<Position> {
         if self.is_revoked || self.is_out_of_range { None } else { self.staged.or(self.position) }
     }
 
@@ -55,49 +55,49 @@ impl Cursor {
     }
 
     /// Returns whether the position must be looked up or reset before the partition can be fetched.
-    pub const fn lacks_position(&self) -> bool {
+    pub const fn needs_position(&self) -> bool {
         // Defer the reset while records are staged: if their response is not delivered, the reset would skip
         // them.
-        let has_staged_records = self.staged.is_some() && self.unfinished.is_some();
+        let has_staged_records = self.staged.is_some() && self.unfinished_end.is_some();
         self.position.is_none() || (self.is_out_of_range && !has_staged_records)
     }
 
     /// Sets the position from which reading continues, and discards staged progress and errors.
     pub fn seek(&mut self, position: Position) {
         self.position = Some(position);
-        self.sought_since = None;
+        self.lookup_started_at = None;
         self.epochs = vec![position];
         self.staged = None;
         self.is_out_of_range = false;
-        self.problem = None;
+        self.error = None;
     }
 
     /// Records that the group's committed offset is `offset`. Unfinished records count as done if the commit
     /// covers all of them.
-    pub fn note_commit(&mut self, offset: Offset) {
+    pub fn record_commit(&mut self, offset: Offset) {
         self.committed = Some(offset);
-        self.unfinished.take_if(|end| *end <= offset);
+        self.unfinished_end.take_if(|end| *end <= offset);
     }
 }
 
 /// A consumer instance's progress in all its partitions. The [module documentation](self) describes the states
 /// of a record.
 #[derive(Debug, Default)]
-pub struct Progress {
-    cursors: SortedMap<TopicPartition, Cursor>,
+pub struct InstanceProgress {
+    cursors: SortedMap<TopicPartition, PartitionProgress>,
     polls: u64,
-    has_lost_records_in_hand: bool,
+    has_lost_unfinished_records: bool,
 }
 
-impl Progress {
+impl InstanceProgress {
     /// Returns the progress of each partition that the instance owns, including revoked partitions that it has
     /// not released yet.
-    pub const fn cursors(&self) -> &SortedMap<TopicPartition, Cursor> {
+    pub const fn cursors(&self) -> &SortedMap<TopicPartition, PartitionProgress> {
         &self.cursors
     }
 
     /// Returns the progress of one partition, or `None` if the instance does not own the partition.
-    pub fn cursor(&mut self, partition: TopicPartition) -> Option<&mut Cursor> {
+    pub fn cursor(&mut self, partition: TopicPartition) -> Option<&mut PartitionProgress> {
         self.cursors.get_mut(&partition)
     }
 
@@ -114,29 +114,30 @@ impl Progress {
 
     /// Returns whether [`InstanceProgress::release`] would release a partition.
     pub fn can_release(&self) -> bool {
-        self.cursors.values().any(|cursor| cursor.is_revoked && cursor.unfinished.is_none())
+        self.cursors.values().any(|cursor| cursor.is_revoked && cursor.unfinished_end.is_none())
     }
 
     /// Releases the revoked partitions whose records the client has finished.
     pub fn release(&mut self) {
-        self.cursors.retain(|_, cursor| !cursor.is_revoked || cursor.unfinished.is_some());
+        self.cursors.retain(|_, cursor| !cursor.is_revoked || cursor.unfinished_end.is_some());
     }
 
     /// Drops all partitions immediately, because the group has taken them away from the instance.
     pub fn lose_all(&mut self) {
-        self.has_lost_records_in_hand |= self.cursors.values().any(|cursor| cursor.unfinished.is_some());
+        self.has_lost_unfinished_records |=
+            self.cursors.values().any(|cursor| cursor.unfinished_end.is_some());
         self.cursors.clear();
     }
 
     /// Returns whether the instance lost a partition while the client was still processing records from it.
-    pub const fn has_lost_records_in_hand(&self) -> bool {
-        self.has_lost_records_in_hand
+    pub const fn has_lost_unfinished_records(&self) -> bool {
+        self.has_lost_unfinished_records
     }
 
     /// Marks all delivered records as done.
     pub fn finish_records(&mut self) {
-        self.has_lost_records_in_hand = false;
-        self.cursors.values_mut().for_each(|cursor| cursor.unfinished = None);
+        self.has_lost_unfinished_records = false;
+        self.cursors.values_mut().for_each(|cursor| cursor.unfinished_end = None);
     }
 
     /// Records that the current poll has read `partition` up to `next`. `last` is the offset of the last record
@@ -149,14 +150,14 @@ impl Progress {
             cursor.epochs.push(next);
         }
         if let Some(last) = last {
-            cursor.unfinished = Some(last.plus(1));
-            cursor.served_in = self.polls + 1;
+            cursor.unfinished_end = Some(last.plus(1));
+            cursor.last_served_poll = self.polls + 1;
         }
     }
 
     /// Advances each partition to its staged position, because the current poll's response is being sent to the
     /// client.
-    pub fn hand_out(&mut self) {
+    pub fn mark_delivered(&mut self) {
         self.polls += 1;
         for cursor in self.cursors.values_mut() {
             cursor.position = cursor.staged.take().or(cursor.position);
@@ -165,10 +166,10 @@ impl Progress {
 
     /// Discards the staged positions, because the current poll's response could not be delivered. The records
     /// will be read again.
-    pub fn take_back(&mut self) {
+    pub fn discard_staged(&mut self) {
         for cursor in self.cursors.values_mut() {
             if cursor.staged.take().is_some() {
-                cursor.unfinished = None;
+                cursor.unfinished_end = None;
                 cursor.is_out_of_range = false;
             }
         }
@@ -176,54 +177,59 @@ impl Progress {
 
     /// Returns whether the instance has at least one partition, and every partition has a position.
     pub fn is_ready(&self) -> bool {
-        !self.cursors.is_empty() && !self.cursors.values().any(Cursor::lacks_position)
+        !self.cursors.is_empty() && !self.cursors.values().any(PartitionProgress::needs_position)
     }
 
     /// Records that the fetch offset of `partition` is outside the leader's log.
-    pub fn note_out_of_range(&mut self, partition: TopicPartition) {
+    pub fn mark_out_of_range(&mut self, partition: TopicPartition) {
         if let Some(cursor) = self.cursor(partition) {
             cursor.is_out_of_range = true;
         }
     }
 
     /// Records the result of the last attempt to read `partition`: an error, or `None` for success.
-    pub fn note_problem(&mut self, partition: TopicPartition, problem: Option<Problem>) {
+    pub fn set_error(&mut self, partition: TopicPartition, error: Option<RestApiError>) {
         if let Some(cursor) = self.cursor(partition) {
-            cursor.problem = problem;
+            cursor.error = error;
         }
     }
 
     /// Returns the read error of one partition, if any has one. Non-retriable errors, which only the client can
     /// fix, take precedence.
-    pub fn problem(&self) -> Option<&Problem> {
+    pub fn error(&self) -> Option<&RestApiError> {
         self.cursors
             .values()
-            .filter_map(|cursor| cursor.problem.as_ref())
-            .min_by_key(|problem| problem.is_retriable())
+            .filter_map(|cursor| cursor.error.as_ref())
+            .min_by_key(|error| error.is_retriable())
     }
 
     /// Clears all non-retriable errors, which only the client can fix, and returns the first. They recur on the
     /// next attempt if the cause remains.
-    pub fn take_lasting_problem(&mut self) -> Option<Problem> {
+    pub fn take_non_retriable_error(&mut self) -> Option<RestApiError> {
         let mut first = None;
         for cursor in self.cursors.values_mut() {
-            first = first.or(cursor.problem.take_if(|problem| !problem.is_retriable()));
+            first = first.or(cursor.error.take_if(|error| !error.is_retriable()));
         }
         first
     }
 
     /// Returns the partitions to fetch with their positions, least recently served first, so that a backlog in
     /// one partition cannot starve the others.
-    pub fn in_turn(&self) -> Vec<(TopicPartition, Position)> {
-        let turns =
-            self.cursors.iter().filter_map(|(at, cursor)| Some(((cursor.served_in, *at), cursor.next()?)));
-        turns.collect::<SortedMap<_, _>>().into_iter().map(|((_, at), position)| (at, position)).collect()
+    pub fn fetch_order(&self) -> Vec<(TopicPartition, Position)> {
+        let fetchable = self.cursors.iter().filter_map(|(partition, cursor)| {
+            Some(((cursor.last_served_poll, *partition), cursor.fetch_position()?))
+        });
+        fetchable
+            .collect::<SortedMap<_, _>>()
+            .into_iter()
+            .map(|((_, partition), position)| (partition, position))
+            .collect()
     }
 
     /// Pairs an offset to commit with the leader epoch of the preceding record, if this instance has read that
     /// record. The epoch lets the partition's next consumer detect a log truncation (KIP-320).
     pub fn with_epoch(&self, partition: TopicPartition, offset: Offset) -> Position {
-        let has_read = |cursor: &&Cursor| cursor.position.is_some_and(|end| offset <= end.offset);
+        let has_read = |cursor: &&PartitionProgress| cursor.position.is_some_and(|end| offset <= end.offset);
         let cursor = self.cursors.get(&partition).filter(has_read);
         let first = cursor.and_then(|cursor| cursor.epochs.iter().rfind(|first| first.offset <= offset));
         Position { offset, leader_epoch: first.map_or(LeaderEpoch::NONE, |first| first.leader_epoch) }
@@ -231,17 +237,20 @@ impl Progress {
 
     /// Returns the offset after the delivered records of each partition. A commit request without explicit
     /// offsets commits these.
-    pub fn handed_out(&self) -> Vec<(TopicPartition, Offset)> {
-        self.cursors.iter().filter_map(|(at, cursor)| Some((*at, cursor.position?.offset))).collect()
+    pub fn delivered_offsets(&self) -> Vec<(TopicPartition, Offset)> {
+        self.cursors
+            .iter()
+            .filter_map(|(partition, cursor)| Some((*partition, cursor.position?.offset)))
+            .collect()
     }
 
     /// Returns the offsets for an automatic commit: the positions of the partitions whose records are all done
     /// but not yet committed.
     pub fn done_and_uncommitted(&self) -> Vec<(TopicPartition, Offset)> {
-        let mut offsets = self.handed_out();
-        offsets.retain(|(at, offset)| {
-            let cursor = &self.cursors[at];
-            cursor.unfinished.is_none() && cursor.committed != Some(*offset)
+        let mut offsets = self.delivered_offsets();
+        offsets.retain(|(partition, offset)| {
+            let cursor = &self.cursors[partition];
+            cursor.unfinished_end.is_none() && cursor.committed != Some(*offset)
         });
         offsets
     }

@@ -1,8 +1,8 @@
 //! Parses the requests that a client sends to its consumer instance.
 
-use super::fields::Fields;
+use super::fields::JsonFields;
 use super::settings::positive;
-use crate::{Code, InstanceAction, Problem, Query};
+use crate::{InstanceAction, QueryParameters, RestApiError, RestErrorCode};
 use highwater_core::ids::{Offset, PartitionIndex};
 use highwater_core::time::Timestamp;
 use serde_json::Value;
@@ -41,7 +41,7 @@ pub struct NamedOffset {
 
 /// The topics to which a consumer instance subscribes.
 #[derive(Debug)]
-pub enum Topics {
+pub enum TopicSubscription {
     /// An explicit list of topic names.
     Named(Vec<String>),
     /// All topics whose entire name matches this regular expression.
@@ -72,7 +72,7 @@ pub struct PollLimits {
 
 /// A parsed request to a consumer instance.
 #[derive(Debug)]
-pub enum Command {
+pub enum InstanceCommand {
     /// Deletes the instance.
     Delete,
     /// Commits the given offsets, or with `None` the offsets of all records delivered so far.
@@ -81,7 +81,7 @@ pub enum Command {
     /// instance reads.
     Committed(Option<Vec<NamedPartition>>),
     /// Replaces the instance's subscription.
-    Subscribe(Topics),
+    Subscribe(TopicSubscription),
     /// Returns the instance's subscription.
     Subscription,
     /// Clears the instance's subscription or manual assignment.
@@ -101,37 +101,39 @@ pub enum Command {
 /// A function that parses a date and time, and returns `None` for invalid text.
 type ParseTime = fn(&str) -> Option<Timestamp>;
 
-impl Command {
+impl InstanceCommand {
     /// Parses the query parameters and body of a request for `action`.
     pub fn parse(
         action: InstanceAction,
-        query: &Query,
+        query: &QueryParameters,
         body: &[u8],
         parse_time: ParseTime,
-    ) -> Result<Self, Problem> {
-        let fields = |known: &[&str]| Fields::parse(body, Code::Invalid)?.only(known);
+    ) -> Result<Self, RestApiError> {
+        let fields = |known: &[&str]| JsonFields::parse(body, RestErrorCode::Invalid)?.deny_unknown(known);
         let required_partitions = || {
             let mut fields = fields(&["partitions"])?;
-            partitions(&mut fields)?.ok_or_else(|| fields.missing("partitions"))
+            parse_partitions(&mut fields)?.ok_or_else(|| fields.missing("partitions"))
         };
         // An empty list means all assigned partitions, as in the Java consumer.
-        let seek_to = |target, named: Vec<NamedPartition>| match named.is_empty() {
+        let seek_to = |target, listed: Vec<NamedPartition>| match listed.is_empty() {
             true => Self::SeekAll(target),
-            false => Self::Seek(named.into_iter().map(|partition| (partition, target)).collect()),
+            false => Self::Seek(listed.into_iter().map(|partition| (partition, target)).collect()),
         };
         Ok(match action {
             InstanceAction::Delete => Self::Delete,
-            InstanceAction::Commit => commit(fields(&["offsets"])?)?,
-            InstanceAction::Committed => Self::Committed(partitions(&mut fields(&["partitions"])?)?),
-            InstanceAction::Subscribe => subscribe(fields(&["topics", "topic_pattern", "topicPattern"])?)?,
+            InstanceAction::Commit => parse_commit(fields(&["offsets"])?)?,
+            InstanceAction::Committed => Self::Committed(parse_partitions(&mut fields(&["partitions"])?)?),
+            InstanceAction::Subscribe => {
+                parse_subscribe(fields(&["topics", "topic_pattern", "topicPattern"])?)?
+            }
             InstanceAction::Subscription => Self::Subscription,
             InstanceAction::Unsubscribe => Self::Unsubscribe,
             InstanceAction::Assign => match required_partitions()? {
-                named if named.is_empty() => Self::Unsubscribe,
-                named => Self::Assign(named),
+                listed if listed.is_empty() => Self::Unsubscribe,
+                listed => Self::Assign(listed),
             },
             InstanceAction::Assignment => Self::Assignment,
-            InstanceAction::Seek => seek(fields(&["offsets", "timestamps"])?, parse_time)?,
+            InstanceAction::Seek => parse_seek(fields(&["offsets", "timestamps"])?, parse_time)?,
             InstanceAction::SeekToBeginning => seek_to(SeekTarget::Beginning, required_partitions()?),
             InstanceAction::SeekToEnd => seek_to(SeekTarget::End, required_partitions()?),
             InstanceAction::Records => Self::Poll(PollLimits {
@@ -149,67 +151,71 @@ fn is_topic_name(name: &str) -> bool {
 
 /// Parses the `topic` and `partition` fields of a list item. Other fields are ignored, so a client can send
 /// back a record exactly as it received it.
-fn partition(item: &mut Fields) -> Result<NamedPartition, Problem> {
+fn parse_partition(item: &mut JsonFields) -> Result<NamedPartition, RestApiError> {
     let topic = item
         .text("topic")?
         .filter(|name| is_topic_name(name))
-        .ok_or_else(|| item.wrong("topic", TOPIC_NAME))?;
+        .ok_or_else(|| item.invalid("topic", TOPIC_NAME))?;
     let index = item.number("partition", 0..=i32::MAX.into())?.ok_or_else(|| item.missing("partition"))?;
     Ok(NamedPartition { topic, index: PartitionIndex(index as i32) })
 }
 
-fn partitions(fields: &mut Fields) -> Result<Option<Vec<NamedPartition>>, Problem> {
-    fields.objects("partitions")?.map(|mut items| items.iter_mut().map(partition).collect()).transpose()
+fn parse_partitions(fields: &mut JsonFields) -> Result<Option<Vec<NamedPartition>>, RestApiError> {
+    fields.objects("partitions")?.map(|mut items| items.iter_mut().map(parse_partition).collect()).transpose()
 }
 
-fn offset(item: &mut Fields, lowest: i64) -> Result<Offset, Problem> {
+fn parse_offset(item: &mut JsonFields, lowest: i64) -> Result<Offset, RestApiError> {
     item.number("offset", lowest..=i64::MAX - 1)?.map(Offset).ok_or_else(|| item.missing("offset"))
 }
 
-fn commit(mut fields: Fields) -> Result<Command, Problem> {
-    let Some(items) = fields.objects("offsets")? else { return Ok(Command::Commit(None)) };
+fn parse_commit(mut fields: JsonFields) -> Result<InstanceCommand, RestApiError> {
+    let Some(items) = fields.objects("offsets")? else { return Ok(InstanceCommand::Commit(None)) };
     let mut offsets = Vec::new();
     for mut item in items {
         offsets.push(NamedOffset {
-            partition: partition(&mut item)?,
+            partition: parse_partition(&mut item)?,
             // The client sends the offset of the last processed record, but Kafka stores the next offset.
-            offset: offset(&mut item, -1)?.plus(1),
+            offset: parse_offset(&mut item, -1)?.plus(1),
             metadata: item.text("metadata")?.unwrap_or_default(),
         });
     }
-    Ok(Command::Commit(Some(offsets)))
+    Ok(InstanceCommand::Commit(Some(offsets)))
 }
 
-fn subscribe(fields: Fields) -> Result<Command, Problem> {
+fn parse_subscribe(fields: JsonFields) -> Result<InstanceCommand, RestApiError> {
     let mut fields = fields.alias("topicPattern", "topic_pattern");
     let pattern = fields.text("topic_pattern")?.filter(|pattern| !pattern.is_empty());
     let items = match (fields.list("topics")?, pattern) {
         (None, None) => return Err(fields.missing("topics or topic_pattern")),
         (Some(items), Some(_)) if !items.is_empty() => {
-            return Err(Problem::new(
-                Code::IllegalState,
+            return Err(RestApiError::new(
+                RestErrorCode::IllegalState,
                 "A subscription has topics or a topic_pattern. Leave one out.",
             ));
         }
-        (_, Some(pattern)) => return Ok(Command::Subscribe(Topics::Matching(pattern))),
+        (_, Some(pattern)) => return Ok(InstanceCommand::Subscribe(TopicSubscription::Matching(pattern))),
         (Some(items), None) => items,
     };
     if items.len() > TOPICS_MAX {
         return Err(
-            fields.wrong("topics", &format!("at most {TOPICS_MAX} names. Use topic_pattern for more"))
+            fields.invalid("topics", &format!("at most {TOPICS_MAX} names. Use topic_pattern for more"))
         );
     }
     let mut names = Vec::new();
     for (index, item) in items.into_iter().enumerate() {
         match item {
             Value::String(name) if is_topic_name(&name) => names.push(name),
-            _ => return Err(fields.wrong(&format!("topics[{index}]"), TOPIC_NAME)),
+            _ => return Err(fields.invalid(&format!("topics[{index}]"), TOPIC_NAME)),
         }
     }
-    Ok(if names.is_empty() { Command::Unsubscribe } else { Command::Subscribe(Topics::Named(names)) })
+    Ok(if names.is_empty() {
+        InstanceCommand::Unsubscribe
+    } else {
+        InstanceCommand::Subscribe(TopicSubscription::Named(names))
+    })
 }
 
-fn seek(mut fields: Fields, parse_time: ParseTime) -> Result<Command, Problem> {
+fn parse_seek(mut fields: JsonFields, parse_time: ParseTime) -> Result<InstanceCommand, RestApiError> {
     let offsets = fields.objects("offsets")?;
     let times = fields.objects("timestamps")?;
     if offsets.is_none() && times.is_none() {
@@ -217,21 +223,21 @@ fn seek(mut fields: Fields, parse_time: ParseTime) -> Result<Command, Problem> {
     }
     let mut targets = Vec::new();
     for mut item in offsets.unwrap_or_default() {
-        targets.push((partition(&mut item)?, SeekTarget::Offset(offset(&mut item, 0)?)));
+        targets.push((parse_partition(&mut item)?, SeekTarget::Offset(parse_offset(&mut item, 0)?)));
     }
     for mut item in times.unwrap_or_default() {
         let text = item.text("timestamp")?.ok_or_else(|| item.missing("timestamp"))?;
-        let time = text.parse().ok().map(time_of_number).or_else(|| parse_time(&text));
-        let time = time.ok_or_else(|| item.wrong("timestamp", "a time such as 2026-05-04T12:00:00Z"))?;
+        let time = text.parse().ok().map(timestamp_from_number).or_else(|| parse_time(&text));
+        let time = time.ok_or_else(|| item.invalid("timestamp", "a time such as 2026-05-04T12:00:00Z"))?;
         // Negative times have other meanings in ListOffsets.
-        targets.push((partition(&mut item)?, SeekTarget::Time(time.max(Timestamp(0)))));
+        targets.push((parse_partition(&mut item)?, SeekTarget::Time(time.max(Timestamp(0)))));
     }
-    Ok(Command::Seek(targets))
+    Ok(InstanceCommand::Seek(targets))
 }
 
 /// Converts a number to a timestamp. Java serializes a time as seconds since the Unix epoch, while records
 /// carry milliseconds, so the unit is inferred from the magnitude.
-const fn time_of_number(number: i64) -> Timestamp {
+const fn timestamp_from_number(number: i64) -> Timestamp {
     /// The threshold below which a number is interpreted as seconds. It is the year 1973 in milliseconds, and
     /// the year 5138 in seconds.
     const SECONDS_MAX: i64 = 100_000_000_000;

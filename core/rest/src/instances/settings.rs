@@ -1,7 +1,7 @@
 //! Parses the settings with which a client creates a consumer instance.
 
-use super::fields::Fields;
-use crate::{Code, Format, Problem};
+use super::fields::JsonFields;
+use crate::{EmbeddedFormat, RestApiError, RestErrorCode};
 use highwater_core::replica::Isolation;
 use std::time::Duration;
 
@@ -30,15 +30,15 @@ pub enum OffsetReset {
 
 /// The settings that a client chooses for a consumer instance.
 #[derive(Debug)]
-pub struct Settings {
+pub struct InstanceSettings {
     /// The instance name, if the client chose one.
     pub name: Option<String>,
     /// The format in which polls return keys and values.
-    pub format: Format,
+    pub format: EmbeddedFormat,
     /// `auto.offset.reset`: where to start if the committed offset is missing or out of range.
     pub reset: OffsetReset,
     /// `auto.commit.enable`: whether the offsets of finished records are committed automatically.
-    pub commits_automatically: bool,
+    pub auto_commit: bool,
     /// `fetch.min.bytes`: the number of bytes that a poll waits for before it returns.
     pub poll_bytes_min: usize,
     /// `consumer.request.timeout.ms`: how long a poll waits for records by default.
@@ -49,37 +49,48 @@ pub struct Settings {
     pub isolation: Isolation,
 }
 
-impl Settings {
+impl InstanceSettings {
     /// Parses the body of `POST /consumers/GROUP`, which may be empty.
-    pub fn parse(body: &[u8]) -> Result<Self, Problem> {
-        let mut fields = Fields::parse(body, Code::InvalidConsumerConfig)?
+    pub fn parse(body: &[u8]) -> Result<Self, RestApiError> {
+        let mut fields = JsonFields::parse(body, RestErrorCode::InvalidConsumerConfig)?
             .alias("id", NAME)
             .alias("enable.auto.commit", AUTO_COMMIT)
             .alias("responseMinBytes", BYTES_MIN)
             .alias("requestWaitMs", POLL_WAIT)
-            .only(&[NAME, FORMAT, RESET, AUTO_COMMIT, BYTES_MIN, POLL_WAIT, RECORDS_MAX, ISOLATION])?;
+            .deny_unknown(&[
+                NAME,
+                FORMAT,
+                RESET,
+                AUTO_COMMIT,
+                BYTES_MIN,
+                POLL_WAIT,
+                RECORDS_MAX,
+                ISOLATION,
+            ])?;
         let name = fields.text(NAME)?.filter(|name| !name.is_empty());
         if let Some(name) = &name {
             check_name("an instance", name)?;
         }
-        let format = fields.keyword(FORMAT)?.map_or(Some(Format::Binary), |name| Format::named(&name));
+        let format = fields
+            .keyword(FORMAT)?
+            .map_or(Some(EmbeddedFormat::Binary), |name| EmbeddedFormat::from_name(&name));
         let format =
-            format.ok_or_else(|| fields.wrong(FORMAT, "binary, json, avro, jsonschema or protobuf"))?;
+            format.ok_or_else(|| fields.invalid(FORMAT, "binary, json, avro, jsonschema or protobuf"))?;
         let reset = match fields.keyword(RESET)?.as_deref() {
             None | Some("latest" | "largest") => OffsetReset::Latest,
             Some("earliest" | "smallest") => OffsetReset::Earliest,
             Some("none") => OffsetReset::None,
-            Some(_) => return Err(fields.wrong(RESET, "earliest, latest or none")),
+            Some(_) => return Err(fields.invalid(RESET, "earliest, latest or none")),
         };
-        let commits_automatically = match fields.keyword(AUTO_COMMIT)?.as_deref() {
+        let auto_commit = match fields.keyword(AUTO_COMMIT)?.as_deref() {
             None | Some("true") => true,
             Some("false") => false,
-            Some(_) => return Err(fields.wrong(AUTO_COMMIT, "true or false")),
+            Some(_) => return Err(fields.invalid(AUTO_COMMIT, "true or false")),
         };
         let isolation = match fields.keyword(ISOLATION)?.as_deref() {
             None | Some("read_committed") => Isolation::ReadCommitted,
             Some("read_uncommitted") => Isolation::ReadUncommitted,
-            Some(_) => return Err(fields.wrong(ISOLATION, "read_committed or read_uncommitted")),
+            Some(_) => return Err(fields.invalid(ISOLATION, "read_committed or read_uncommitted")),
         };
         let mut number = |name| fields.number(name, -1..=i32::MAX.into()).map(positive);
         Ok(Self {
@@ -89,7 +100,7 @@ impl Settings {
             name,
             format,
             reset,
-            commits_automatically,
+            auto_commit,
             isolation,
         })
     }
@@ -103,7 +114,7 @@ pub(super) fn positive(number: Option<i64>) -> Option<usize> {
 
 /// Rejects a group or instance name that cannot safely appear in a URL or a log line. `owner` describes the
 /// named object in the error message, for example "a group".
-pub fn check_name(owner: &str, name: &str) -> Result<(), Problem> {
+pub fn check_name(owner: &str, name: &str) -> Result<(), RestApiError> {
     if name.len() > NAME_BYTES_MAX
         || matches!(name.trim(), "" | "." | "..")
         || name.contains(char::is_control)
@@ -111,7 +122,7 @@ pub fn check_name(owner: &str, name: &str) -> Result<(), Problem> {
         let message = format!(
             "The name of {owner} has up to {NAME_BYTES_MAX} bytes and no control characters, and is not blank, \".\" or \"..\"."
         );
-        return Err(Problem::new(Code::InvalidConsumerConfig, message));
+        return Err(RestApiError::new(RestErrorCode::InvalidConsumerConfig, message));
     }
     Ok(())
 }

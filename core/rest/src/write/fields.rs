@@ -2,8 +2,8 @@
 //! absent field.
 
 use super::HEADERS_MAX;
-use super::reader::{Reader, malformed};
-use crate::{Code, Problem};
+use super::reader::{JsonReader, malformed};
+use crate::{RestApiError, RestErrorCode};
 use base64::Engine;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
@@ -20,37 +20,37 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
         .with_decode_allow_trailing_bits(true),
 );
 
-impl Reader<'_> {
+impl JsonReader<'_> {
     /// Reads an optional 32-bit integer. Also accepts `"3"` and `3.0`, as Confluent's REST Proxy does.
-    pub(super) fn integer(&mut self) -> Result<Option<i32>, Problem> {
-        const WHAT: &str = "a whole number of 32 bits";
+    pub(super) fn integer(&mut self) -> Result<Option<i32>, RestApiError> {
+        const EXPECTED: &str = "a whole number of 32 bits";
         if self.null() {
             return Ok(None);
         }
-        let text = self.number_or_string(WHAT)?;
+        let text = self.number_or_string(EXPECTED)?;
         let number = text.strip_suffix(".0").unwrap_or(&text).trim().parse();
         number
             .map(Some)
-            .map_err(|_| self.invalid(format!("expected {WHAT}, but found `{}`", shortened(&text))))
+            .map_err(|_| self.invalid(format!("expected {EXPECTED}, but found `{}`", shortened(&text))))
     }
 
-    pub(super) fn text(&mut self) -> Result<Option<String>, Problem> {
+    pub(super) fn text(&mut self) -> Result<Option<String>, RestApiError> {
         if self.null() { Ok(None) } else { Ok(Some(self.string()?.into_owned())) }
     }
 
     /// Reads an optional schema text, given either as a string or as inline JSON.
-    pub(super) fn schema(&mut self) -> Result<Option<String>, Problem> {
+    pub(super) fn schema(&mut self) -> Result<Option<String>, RestApiError> {
         match self.peek() {
             Some(b'{' | b'[') => Ok(Some(String::from_utf8_lossy(&self.json()?).into_owned())),
             _ => self.text(),
         }
     }
 
-    pub(super) fn data(&mut self) -> Result<Option<Bytes>, Problem> {
+    pub(super) fn data(&mut self) -> Result<Option<Bytes>, RestApiError> {
         if self.null() { Ok(None) } else { self.json().map(Some) }
     }
 
-    pub(super) fn base64(&mut self) -> Result<Option<Bytes>, Problem> {
+    pub(super) fn base64(&mut self) -> Result<Option<Bytes>, RestApiError> {
         if self.null() {
             return Ok(None);
         }
@@ -67,20 +67,20 @@ impl Reader<'_> {
 
     /// Reads an optional timestamp, given in RFC 3339 format or as seconds or milliseconds since the Unix
     /// epoch.
-    pub(super) fn timestamp(&mut self) -> Result<Option<Timestamp>, Problem> {
-        const WHAT: &str = "a time with its zone, such as \"2026-11-22T19:30:05.250Z\", or seconds or milliseconds since 1970";
+    pub(super) fn timestamp(&mut self) -> Result<Option<Timestamp>, RestApiError> {
+        const EXPECTED: &str = "a time with its zone, such as \"2026-11-22T19:30:05.250Z\", or seconds or milliseconds since 1970";
         if self.null() {
             return Ok(None);
         }
-        let text = self.number_or_string(WHAT)?;
-        let dated = text.parse::<jiff::Timestamp>().ok().map(jiff::Timestamp::as_millisecond);
-        match dated.or_else(|| counted_ms(&text)) {
+        let text = self.number_or_string(EXPECTED)?;
+        let rfc3339_ms = text.parse::<jiff::Timestamp>().ok().map(jiff::Timestamp::as_millisecond);
+        match rfc3339_ms.or_else(|| parse_epoch_ms(&text)) {
             Some(ms @ 0..) if jiff::Timestamp::from_millisecond(ms).is_ok() => Ok(Some(Timestamp(ms))),
-            _ => Err(self.invalid(format!("expected {WHAT}, but found `{}`", shortened(&text)))),
+            _ => Err(self.invalid(format!("expected {EXPECTED}, but found `{}`", shortened(&text)))),
         }
     }
 
-    pub(super) fn headers(&mut self) -> Result<Vec<Header>, Problem> {
+    pub(super) fn headers(&mut self) -> Result<Vec<Header>, RestApiError> {
         let mut headers = Vec::new();
         if self.null() {
             return Ok(headers);
@@ -92,12 +92,12 @@ impl Reader<'_> {
         Ok(headers)
     }
 
-    fn header(&mut self) -> Result<Header, Problem> {
-        if self.headers == HEADERS_MAX {
+    fn header(&mut self) -> Result<Header, RestApiError> {
+        if self.header_count == HEADERS_MAX {
             let message = format!("a request may have {HEADERS_MAX} headers; send fewer at once");
-            return Err(Problem::new(Code::TooLarge, message));
+            return Err(RestApiError::new(RestErrorCode::TooLarge, message));
         }
-        self.headers += 1;
+        self.header_count += 1;
         let mut name = None;
         let mut value = None;
         self.object(&mut |reader, field| {
@@ -117,14 +117,16 @@ impl Reader<'_> {
 /// Parses a numeric timestamp into milliseconds since the Unix epoch. Confluent's REST Proxy interprets the
 /// number as seconds, and Strimzi as milliseconds. Twelve or more digits are read as milliseconds, because as
 /// seconds they would be after the year 5000.
-fn counted_ms(text: &str) -> Option<i64> {
+fn parse_epoch_ms(text: &str) -> Option<i64> {
     const SECONDS_DIGITS_MAX: usize = 11;
-    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
-    if whole.is_empty() || !whole.bytes().chain(fraction.bytes()).all(|byte| byte.is_ascii_digit()) {
+    let (integer_part, fraction) = text.split_once('.').unwrap_or((text, ""));
+    if integer_part.is_empty()
+        || !integer_part.bytes().chain(fraction.bytes()).all(|byte| byte.is_ascii_digit())
+    {
         return None;
     }
-    if whole.len() > SECONDS_DIGITS_MAX {
-        return whole.parse().ok();
+    if integer_part.len() > SECONDS_DIGITS_MAX {
+        return integer_part.parse().ok();
     }
-    format!("{whole}{fraction:0<3.3}").parse().ok()
+    format!("{integer_part}{fraction:0<3.3}").parse().ok()
 }

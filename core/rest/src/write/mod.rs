@@ -17,12 +17,15 @@ mod target;
 pub mod v2;
 pub mod v3;
 
-pub use partition_queue::{Attempt, Reply};
-pub use queues::{Leaders, Leadership, Link, Queues, STALLED_BYTES_MAX, Shipment, Submission, TICK};
-pub use splitter::Splitter;
-pub use target::Target;
+pub use partition_queue::{BatchAttempt, BatchReply};
+pub use queues::{
+    LeaderLookup, LeaderStatus, OutgoingProduce, ProduceLink, ProduceQueues, ProduceSubmission,
+    STALLED_BYTES_MAX, TICK_INTERVAL,
+};
+pub use splitter::RecordSplitter;
+pub use target::ProduceTarget;
 
-use crate::{Code, Problem};
+use crate::{RestApiError, RestErrorCode};
 use highwater_core::client::producer::NewRecord;
 use highwater_core::ids::{Offset, PartitionIndex};
 use highwater_core::time::Timestamp;
@@ -40,7 +43,7 @@ const ITEM_BYTES: usize = 200;
 
 /// A record as parsed from a produce request, before schema encoding and partition assignment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Draft {
+pub struct RecordDraft {
     /// The partition, if the caller specified one.
     pub partition: Option<PartitionIndex>,
     /// The record's contents. A key or value that has a schema holds JSON until it is encoded.
@@ -49,18 +52,21 @@ pub struct Draft {
 
 /// Estimates the memory that the records in a JSON text can need, before the text is parsed. The length alone
 /// is not enough, because even `{}` is a record.
-pub fn memory_bytes_of(text: &[u8]) -> usize {
+pub fn estimate_memory_bytes(text: &[u8]) -> usize {
     let objects = memchr::memchr_iter(b'{', text).count();
     text.len() + objects.min(RECORDS_MAX + HEADERS_MAX) * ITEM_BYTES
 }
 
-fn too_many_records() -> Problem {
-    Problem::new(Code::TooLarge, format!("a request may have {RECORDS_MAX} records; send fewer at once"))
+fn too_many_records() -> RestApiError {
+    RestApiError::new(
+        RestErrorCode::TooLarge,
+        format!("a request may have {RECORDS_MAX} records; send fewer at once"),
+    )
 }
 
 /// The partition, offset and timestamp of a successfully produced record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stored {
+pub struct ProducedRecord {
     /// The partition that contains the record.
     pub partition: PartitionIndex,
     /// The record's offset in the partition.
@@ -71,28 +77,28 @@ pub struct Stored {
 
 /// The result of producing one record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum RecordOutcome {
     /// All in-sync replicas have stored the record.
-    Stored(Stored),
+    Stored(ProducedRecord),
     /// The record was rejected with this error, and is not stored.
-    Refused(Arc<Problem>),
+    Rejected(Arc<RestApiError>),
     /// The record is not stored, because an earlier record of the same request and partition failed.
     Skipped,
     /// The record may or may not be stored. The text explains why no leader acknowledged it.
     Unknown(Arc<str>),
 }
 
-impl Outcome {
+impl RecordOutcome {
     /// Returns the metadata of the stored record, or the error to send to the caller.
-    pub fn result(&self) -> Result<Stored, Problem> {
+    pub fn result(&self) -> Result<ProducedRecord, RestApiError> {
         let message = match self {
             Self::Stored(stored) => return Ok(*stored),
-            Self::Refused(problem) => return Err(Problem::clone(problem)),
+            Self::Rejected(error) => return Err(RestApiError::clone(error)),
             Self::Skipped => {
                 "The record is not stored, because one before it was refused. Send it again.".to_owned()
             }
-            Self::Unknown(why) => format!("{why}; send the record again, which may store it twice"),
+            Self::Unknown(reason) => format!("{reason}; send the record again, which may store it twice"),
         };
-        Err(Problem::new(Code::Unavailable, message))
+        Err(RestApiError::new(RestErrorCode::Unavailable, message))
     }
 }

@@ -4,8 +4,8 @@
 //! The client's `Accumulator` is not used here, because it serves a single application: there, a failed batch
 //! stops all partitions and fails neighbouring records too. Here, unrelated callers share the batches.
 
-use super::partition_queue::{Attempt, PartitionQueue, Reply, Session};
-use super::{NewRecord, Outcome};
+use super::partition_queue::{BatchAttempt, BatchReply, PartitionQueue, ProducerSequence};
+use super::{NewRecord, RecordOutcome};
 use highwater_core::batch::TimestampType;
 use highwater_core::ids::{BrokerId, PartitionIndex, ProducerId, Token, TopicId, TopicPartition};
 use highwater_core::sorted::{SortedMap, SortedSet};
@@ -15,7 +15,7 @@ use std::time::Duration;
 
 /// The interval at which the host must call [`ProduceQueues::tick`] while requests are open. It is also the
 /// retry backoff.
-pub const TICK: Duration = Duration::from_millis(50);
+pub const TICK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The maximum total memory of the requests that wait for stalled partitions. Above this limit, the oldest
 /// requests fail before their deadline.
@@ -25,17 +25,17 @@ pub const STALLED_BYTES_MAX: usize = 32 << 20;
 const STALLED_AFTER: Duration = Duration::from_secs(2);
 
 /// The size at which a Produce request is full, and no further batch is added.
-const SHIPMENT_BYTES_MAX: usize = 1 << 20;
+const PRODUCE_BYTES_MAX: usize = 1 << 20;
 
 /// The maximum number of in-flight Produce requests per connection.
-const SHIPMENTS_MAX: usize = 4;
+const IN_FLIGHT_MAX: usize = 4;
 
 /// The interval at which the producer sequences of deleted topics are dropped.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The validated records of one HTTP request, each assigned to a partition.
 #[derive(Debug)]
-pub struct Submission {
+pub struct ProduceSubmission {
     /// The topic's name.
     pub topic: Arc<str>,
     /// The topic's id. It ensures that a recreated topic does not receive records that were validated against
@@ -53,7 +53,7 @@ pub struct Submission {
 
 /// A partition's leader status according to the metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Leadership {
+pub enum LeaderStatus {
     /// This broker is the partition's leader.
     Led(BrokerId),
     /// The partition has no leader.
@@ -63,11 +63,11 @@ pub enum Leadership {
 }
 
 /// A callback that looks up a partition's leader in the latest metadata.
-pub type Leaders<'a> = &'a dyn Fn(TopicPartition) -> Leadership;
+pub type LeaderLookup<'a> = &'a dyn Fn(TopicPartition) -> LeaderStatus;
 
 /// Identifies one of the producer's two connections to a broker: one for first attempts and one for retries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Link {
+pub struct ProduceLink {
     /// The destination broker.
     pub broker: BrokerId,
     /// Whether this is the connection for retries. A connection responds in request order, so a partition that
@@ -77,55 +77,55 @@ pub struct Link {
 
 /// The batches to send in one Kafka Produce request.
 #[derive(Debug)]
-pub struct Shipment {
+pub struct OutgoingProduce {
     /// The connection on which to send the request.
-    pub link: Link,
+    pub link: ProduceLink,
     /// The batches to send, ordered by partition, with at most one per partition.
-    pub attempts: Vec<Attempt>,
+    pub attempts: Vec<BatchAttempt>,
     bytes: usize,
 }
 
 /// Identifies a record by its HTTP request and its index within that request.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Member {
+pub(super) struct RecordRef {
     pub(super) request: Token,
     index: usize,
 }
 
 #[derive(Debug)]
-struct Request {
-    submission: Submission,
+struct OpenRequest {
+    submission: ProduceSubmission,
     deadline: Instant,
-    outcomes: Vec<Outcome>,
+    outcomes: Vec<RecordOutcome>,
     /// The number of records that have no outcome yet.
-    missing: usize,
+    pending_records: usize,
 }
 
 /// The open HTTP requests, and the outcomes of completed requests that the host has not collected yet.
 #[derive(Debug, Default)]
-pub(super) struct Requests {
-    open: SortedMap<Token, Request>,
-    ended: Vec<(Token, Vec<Outcome>)>,
+pub(super) struct RequestTable {
+    open: SortedMap<Token, OpenRequest>,
+    completed: Vec<(Token, Vec<RecordOutcome>)>,
 }
 
-impl Requests {
+impl RequestTable {
     pub(super) fn is_open(&self, request: Token) -> bool {
         self.open.contains_key(&request)
     }
 
-    pub(super) fn record(&self, member: Member) -> Option<&NewRecord> {
-        Some(&self.open.get(&member.request)?.submission.records[member.index].1)
+    pub(super) fn record(&self, record_ref: RecordRef) -> Option<&NewRecord> {
+        Some(&self.open.get(&record_ref.request)?.submission.records[record_ref.index].1)
     }
 
     /// Sets a record's outcome, and completes the request if this was its last pending record. Must be called
     /// only once per record.
-    pub(super) fn conclude(&mut self, member: Member, outcome: Outcome) {
-        let Some(request) = self.open.get_mut(&member.request) else { return };
-        request.outcomes[member.index] = outcome;
-        request.missing -= 1;
-        if request.missing == 0 {
-            self.ended.push((member.request, std::mem::take(&mut request.outcomes)));
-            self.open.remove(&member.request);
+    pub(super) fn complete_record(&mut self, record_ref: RecordRef, outcome: RecordOutcome) {
+        let Some(request) = self.open.get_mut(&record_ref.request) else { return };
+        request.outcomes[record_ref.index] = outcome;
+        request.pending_records -= 1;
+        if request.pending_records == 0 {
+            self.completed.push((record_ref.request, std::mem::take(&mut request.outcomes)));
+            self.open.remove(&record_ref.request);
         }
     }
 }
@@ -137,43 +137,43 @@ impl Requests {
 /// [`take_sendable`](Self::take_sendable), [`take_completed`](Self::take_completed) and
 /// [`needs_producer_id`](Self::needs_producer_id) to learn what to do.
 #[derive(Debug, Default)]
-pub struct Queues {
-    requests: Requests,
+pub struct ProduceQueues {
+    requests: RequestTable,
     /// The queues of the partitions that have records without an outcome.
     busy: SortedMap<TopicPartition, PartitionQueue>,
     /// The producer sequences saved when a partition's queue became empty. The partition's next batch continues
     /// from there.
-    idle: SortedMap<TopicPartition, Session>,
+    idle: SortedMap<TopicPartition, ProducerSequence>,
     /// The partitions that may send a batch, in the order in which they will be served.
     ready: Vec<TopicPartition>,
-    under_way: SortedMap<Link, usize>,
+    in_flight: SortedMap<ProduceLink, usize>,
     producer_id: Option<ProducerId>,
     /// The counter from which request tokens and attempt numbers are drawn.
     counter: u64,
-    pruned: Instant,
+    pruned_at: Instant,
 }
 
-impl Queues {
+impl ProduceQueues {
     /// Enqueues the records of a request, and returns a token that identifies the request. The request
     /// completes no later than the first tick after `deadline`.
-    pub fn submit(&mut self, submission: Submission, now: Instant, deadline: Instant) -> Token {
-        let missing = submission.records.len();
-        assert!(missing > 0, "a request without records would never complete");
+    pub fn submit(&mut self, submission: ProduceSubmission, now: Instant, deadline: Instant) -> Token {
+        let pending_records = submission.records.len();
+        assert!(pending_records > 0, "a request without records would never complete");
         self.counter += 1;
         let request = Token(self.counter);
         for (index, (partition, _)) in submission.records.iter().enumerate() {
             let partition = TopicPartition { topic_id: submission.topic_id, partition: *partition };
             let queue = self.busy.entry(partition).or_insert_with(|| {
                 self.ready.push(partition);
-                let session = self.idle.get(&partition).copied().unwrap_or(Session::NONE);
-                PartitionQueue::new(submission.topic.clone(), partition, session, now)
+                let producer = self.idle.get(&partition).copied().unwrap_or(ProducerSequence::NONE);
+                PartitionQueue::new(submission.topic.clone(), partition, producer, now)
             });
             queue.batch_bytes_max = submission.batch_bytes_max;
             queue.timestamp_type = submission.timestamp_type;
-            queue.waiting.push_back(Member { request, index });
+            queue.waiting.push_back(RecordRef { request, index });
         }
-        let outcomes = vec![Outcome::Skipped; missing];
-        self.requests.open.insert(request, Request { submission, deadline, outcomes, missing });
+        let outcomes = vec![RecordOutcome::Skipped; pending_records];
+        self.requests.open.insert(request, OpenRequest { submission, deadline, outcomes, pending_records });
         request
     }
 
@@ -183,75 +183,77 @@ impl Queues {
     }
 
     /// Returns whether the host should request a new producer id.
-    pub const fn wants_producer_id(&self) -> bool {
+    pub const fn needs_producer_id(&self) -> bool {
         self.producer_id.is_none() && !self.is_empty()
     }
 
     /// Sets the newly allocated producer id, and schedules the partitions that were waiting for it.
-    pub fn identify(&mut self, id: ProducerId) {
+    pub fn set_producer_id(&mut self, id: ProducerId) {
         self.producer_id = Some(id);
-        self.wake();
+        self.schedule_partitions();
     }
 
     /// Returns the Produce requests to send now. The host must pass each of them back to
     /// [`Self::handle_replies`].
-    pub fn ship(&mut self, leaders: Leaders<'_>) -> Vec<Shipment> {
-        let mut shipments: Vec<Shipment> = Vec::new();
+    pub fn take_sendable(&mut self, leaders: LeaderLookup<'_>) -> Vec<OutgoingProduce> {
+        let mut produces: Vec<OutgoingProduce> = Vec::new();
         for partition in std::mem::take(&mut self.ready) {
-            let Some(queue) = self.busy.get_mut(&partition).filter(|queue| queue.sent.is_none()) else {
+            let Some(queue) = self.busy.get_mut(&partition).filter(|queue| queue.in_flight.is_none()) else {
                 continue;
             };
-            let Leadership::Led(broker) = leaders(partition) else {
-                queue.obstacle = Some("it has no leader".to_owned());
+            let LeaderStatus::Led(broker) = leaders(partition) else {
+                queue.stall_reason = Some("it has no leader".to_owned());
                 continue;
             };
-            if queue.session.is_spent() {
-                self.producer_id.take_if(|id| *id == queue.session.id);
+            if queue.producer.needs_producer_id() {
+                self.producer_id.take_if(|id| *id == queue.producer.id);
                 let Some(id) = self.producer_id else {
-                    queue.obstacle = Some("the controller has not given this node a producer id".to_owned());
+                    queue.stall_reason =
+                        Some("the controller has not given this node a producer id".to_owned());
                     continue;
                 };
-                queue.session = Session::new(id);
-                queue.obstacle = None;
+                queue.producer = ProducerSequence::new(id);
+                queue.stall_reason = None;
             }
-            let link = Link { broker, is_for_retries: queue.obstacle.is_some() };
-            let open =
-                shipments.iter().rposition(|open| open.link == link && open.bytes < SHIPMENT_BYTES_MAX);
-            let place = open.unwrap_or(shipments.len());
-            if open.is_none() {
-                let under_way = self.under_way.entry(link).or_default();
-                if *under_way == SHIPMENTS_MAX {
+            let link = ProduceLink { broker, is_for_retries: queue.stall_reason.is_some() };
+            let unfilled = produces
+                .iter()
+                .rposition(|unfilled| unfilled.link == link && unfilled.bytes < PRODUCE_BYTES_MAX);
+            let index = unfilled.unwrap_or(produces.len());
+            if unfilled.is_none() {
+                let in_flight = self.in_flight.entry(link).or_default();
+                if *in_flight == IN_FLIGHT_MAX {
                     self.ready.push(partition);
                     continue;
                 }
-                *under_way += 1;
-                shipments.push(Shipment { link, attempts: Vec::new(), bytes: 0 });
+                *in_flight += 1;
+                produces.push(OutgoingProduce { link, attempts: Vec::new(), bytes: 0 });
             }
             self.counter += 1;
             let attempt = queue.send(broker, self.counter, &self.requests);
-            let Shipment { attempts, bytes, .. } = &mut shipments[place];
+            let OutgoingProduce { attempts, bytes, .. } = &mut produces[index];
             *bytes += attempt.bytes.len();
             attempts.insert(attempts.partition_point(|other| other.partition < partition), attempt);
         }
-        shipments
+        produces
     }
 
     /// Handles the replies to a Produce request. `replies` must contain one reply per attempt, in the same
     /// order.
-    pub fn settle(&mut self, shipment: Shipment, replies: Vec<Reply>, now: Instant) {
-        assert_eq!(shipment.attempts.len(), replies.len(), "each attempt has a reply");
-        *self.under_way.entry(shipment.link).or_default() -= 1;
-        for (Attempt { partition, number, .. }, reply) in shipment.attempts.into_iter().zip(replies) {
+    pub fn handle_replies(&mut self, produce: OutgoingProduce, replies: Vec<BatchReply>, now: Instant) {
+        assert_eq!(produce.attempts.len(), replies.len(), "each attempt has a reply");
+        *self.in_flight.entry(produce.link).or_default() -= 1;
+        for (BatchAttempt { partition, number, .. }, reply) in produce.attempts.into_iter().zip(replies) {
             let Some(queue) = self.busy.get_mut(&partition) else { continue };
-            let is_awaited = queue.sent == Some((shipment.link.broker, number));
+            let is_awaited = queue.in_flight == Some((produce.link.broker, number));
             if !is_awaited {
                 continue;
             }
-            queue.settle(reply, now, &mut self.requests);
+            queue.handle_reply(reply, now, &mut self.requests);
             if queue.is_empty() {
-                self.idle.insert(partition, queue.session);
+                self.idle.insert(partition, queue.producer);
                 self.busy.remove(&partition);
-            } else if queue.obstacle.is_none() {
+            } else if queue.stall_reason.is_none() {
                 self.ready.push(partition);
             }
         }
@@ -259,18 +261,18 @@ impl Queues {
 
     /// Fails the requests that cannot wait any longer, abandons attempts to former leaders, and schedules
     /// failed batches for retry.
-    pub fn tick(&mut self, now: Instant, leaders: Leaders<'_>) {
-        let mut ending = SortedSet::new();
+    pub fn tick(&mut self, now: Instant, leaders: LeaderLookup<'_>) {
+        let mut expired = SortedSet::new();
         let mut stalled = SortedSet::new();
         for (partition, queue) in &mut self.busy {
             let leadership = leaders(*partition);
             // Stop waiting for a former leader, because a frozen broker would never respond.
-            queue.sent.take_if(|(broker, _)| leadership != Leadership::Led(*broker));
-            if leadership == Leadership::Deleted {
-                queue.obstacle = Some("the topic was deleted meanwhile".to_owned());
-                ending.extend(queue.members().map(|member| member.request));
-            } else if now.since(queue.progressed) >= STALLED_AFTER {
-                stalled.extend(queue.members().map(|member| member.request));
+            queue.in_flight.take_if(|(broker, _)| leadership != LeaderStatus::Led(*broker));
+            if leadership == LeaderStatus::Deleted {
+                queue.stall_reason = Some("the topic was deleted meanwhile".to_owned());
+                expired.extend(queue.records().map(|record_ref| record_ref.request));
+            } else if now.since(queue.last_progress_at) >= STALLED_AFTER {
+                stalled.extend(queue.records().map(|record_ref| record_ref.request));
             }
         }
         let mut stalled_bytes = 0;
@@ -282,32 +284,32 @@ impl Queues {
                 0
             };
             if request.deadline <= now || stalled_bytes + bytes > STALLED_BYTES_MAX {
-                ending.insert(*token);
+                expired.insert(*token);
             } else {
                 stalled_bytes += bytes;
             }
         }
-        if !ending.is_empty() {
-            self.give_up(&ending);
+        if !expired.is_empty() {
+            self.fail_requests(&expired);
         }
-        self.wake();
-        if now.since(self.pruned) >= PRUNE_INTERVAL {
-            self.idle.retain(|partition, _| leaders(*partition) != Leadership::Deleted);
-            self.pruned = now;
+        self.schedule_partitions();
+        if now.since(self.pruned_at) >= PRUNE_INTERVAL {
+            self.idle.retain(|partition, _| leaders(*partition) != LeaderStatus::Deleted);
+            self.pruned_at = now;
         }
     }
 
-    fn give_up(&mut self, ending: &SortedSet<Token>) {
+    fn fail_requests(&mut self, expired: &SortedSet<Token>) {
         for queue in self.busy.values() {
-            let doubt = queue.doubt();
-            for member in queue.members().filter(|member| ending.contains(&member.request)) {
-                self.requests.conclude(*member, doubt.clone());
+            let outcome = queue.unknown_outcome();
+            for record_ref in queue.records().filter(|record_ref| expired.contains(&record_ref.request)) {
+                self.requests.complete_record(*record_ref, outcome.clone());
             }
         }
         self.busy.retain(|partition, queue| {
-            queue.drop_ended(&self.requests);
+            queue.drop_completed(&self.requests);
             if queue.is_empty() {
-                self.idle.insert(*partition, queue.session);
+                self.idle.insert(*partition, queue.producer);
             }
             !queue.is_empty()
         });
@@ -315,17 +317,17 @@ impl Queues {
 
     /// Adds each partition that has pending records and no in-flight attempt to `ready`, unless it is already
     /// there.
-    fn wake(&mut self) {
+    fn schedule_partitions(&mut self) {
         let ready: SortedSet<_> = self.ready.iter().copied().collect();
         for (partition, queue) in &self.busy {
-            if queue.sent.is_none() && !ready.contains(partition) {
+            if queue.in_flight.is_none() && !ready.contains(partition) {
                 self.ready.push(*partition);
             }
         }
     }
 
     /// Returns the requests that have completed since the last call, each with the outcomes of its records.
-    pub fn take_ended(&mut self) -> Vec<(Token, Vec<Outcome>)> {
-        std::mem::take(&mut self.requests.ended)
+    pub fn take_completed(&mut self) -> Vec<(Token, Vec<RecordOutcome>)> {
+        std::mem::take(&mut self.requests.completed)
     }
 }

@@ -1,80 +1,88 @@
 //! A single-pass JSON parser for produce request bodies. It builds no tree of values, which would need up to 50
 //! times the memory of the body.
 
-use crate::{Code, Problem};
+use crate::{RestApiError, RestErrorCode};
 use bytes::{Bytes, BytesMut};
 use highwater_schema::limits::DEPTH_MAX;
 use std::borrow::Cow;
 use std::fmt::Write;
 
 /// A cursor over a JSON text, with an output buffer that all values copied from the text share.
-pub(super) struct Reader<'a> {
+pub(super) struct JsonReader<'a> {
     text: &'a str,
-    at: usize,
+    position: usize,
     /// The error code for JSON that is well-formed, but does not have the structure that the route expects.
-    wrong_form: Code,
+    structure_error_code: RestErrorCode,
     out: BytesMut,
     /// While a value is being copied: the position of the first byte of `text` that is not yet in `out`.
-    copied: usize,
+    copied_until: usize,
     /// The path of the field or item that failed, such as `.records[3].value`. Each enclosing level prepends
     /// its segment as the error propagates.
     path: String,
     /// The number of record headers parsed so far.
-    pub(super) headers: usize,
+    pub(super) header_count: usize,
 }
 
-type Read<T = ()> = Result<T, Problem>;
+type ParseResult<T = ()> = Result<T, RestApiError>;
 
-impl<'a> Reader<'a> {
-    pub(super) fn new(body: &'a [u8], wrong_form: Code) -> Read<Self> {
+impl<'a> JsonReader<'a> {
+    pub(super) fn new(body: &'a [u8], structure_error_code: RestErrorCode) -> ParseResult<Self> {
         let text = std::str::from_utf8(body).map_err(|error| {
             let message = format!("Byte {} is not UTF-8. Send JSON in UTF-8.", error.valid_up_to() + 1);
-            Problem::new(Code::BadRequest, message)
+            RestApiError::new(RestErrorCode::BadRequest, message)
         })?;
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         let out = BytesMut::with_capacity(text.len());
-        Ok(Self { text, at: 0, wrong_form, out, copied: 0, path: String::new(), headers: 0 })
+        Ok(Self {
+            text,
+            position: 0,
+            structure_error_code,
+            out,
+            copied_until: 0,
+            path: String::new(),
+            header_count: 0,
+        })
     }
 
     /// Parses the entire text as one object, and calls `field` for each member. An error message contains the
     /// field path, line and column.
-    pub(super) fn document(mut self, field: &mut dyn FnMut(&mut Self, &str) -> Read) -> Read {
-        let read = self.object(field).and_then(|()| match self.peek() {
+    pub(super) fn document(mut self, field: &mut dyn FnMut(&mut Self, &str) -> ParseResult) -> ParseResult {
+        let result = self.object(field).and_then(|()| match self.peek() {
             Some(_) => Err(self.expected("the end of the body")),
             None => Ok(()),
         });
-        read.map_err(|problem| self.locate(problem))
+        result.map_err(|error| self.add_location(error))
     }
 
     /// Checks that the entire text is a sequence of JSON objects, and returns their number.
-    pub(super) fn sequence(mut self) -> Read<usize> {
+    pub(super) fn count_objects(mut self) -> ParseResult<usize> {
         let mut count = 0;
         while let Some(first) = self.peek() {
-            let read = match first {
+            let result = match first {
                 b'{' if count == super::RECORDS_MAX => Err(super::too_many_records()),
                 b'{' => self.json(),
-                _ => Err(self.expected(super::splitter::RECORD)),
+                _ => Err(self.expected(super::splitter::EXPECTED_RECORD_START)),
             };
-            read.map_err(|problem| self.locate(problem))?;
+            result.map_err(|error| self.add_location(error))?;
             count += 1;
         }
         Ok(count)
     }
 
-    fn locate(&self, problem: Problem) -> Problem {
-        let before = &self.text[..self.text.floor_char_boundary(self.at)];
+    fn add_location(&self, error: RestApiError) -> RestApiError {
+        let before = &self.text[..self.text.floor_char_boundary(self.position)];
         let line = before.matches('\n').count() + 1;
         let column = before.chars().rev().take_while(|character| *character != '\n').count() + 1;
         let message = match self.path.strip_prefix('.') {
-            Some(path) => format!("{path} (line {line}, column {column}): {}", problem.message),
-            None => format!("line {line}, column {column}: {}", problem.message),
+            Some(path) => format!("{path} (line {line}, column {column}): {}", error.message),
+            None => format!("line {line}, column {column}: {}", error.message),
         };
-        Problem { message, ..problem }
+        RestApiError { message, ..error }
     }
 
     /// Parses an object, and calls `field` with each member's name. The callback must read the value, and must
     /// reject unknown names.
-    pub(super) fn object(&mut self, field: &mut dyn FnMut(&mut Self, &str) -> Read) -> Read {
+    pub(super) fn object(&mut self, field: &mut dyn FnMut(&mut Self, &str) -> ParseResult) -> ParseResult {
         let mut names = Vec::new();
         let mut is_closed = self.open(b'{', b'}', "an object")?;
         while !is_closed {
@@ -82,28 +90,28 @@ impl<'a> Reader<'a> {
                 return Err(self.expected("a name in double quotes"));
             }
             let name = self.string()?;
-            if !self.take(b':') {
+            if !self.consume_token(b':') {
                 return Err(self.expected("`:`"));
             }
             let is_repeated = names.contains(&name);
-            let read =
+            let result =
                 if is_repeated { Err(self.invalid("the field is there twice")) } else { field(self, &name) };
-            read.inspect_err(|_| {
+            result.inspect_err(|_| {
                 self.path.insert_str(0, &format!(".{}", highwater_schema::json::shortened(&name)));
             })?;
             names.push(name);
-            is_closed = self.comma_or(b'}')?;
+            is_closed = self.comma_or_close(b'}')?;
         }
         Ok(())
     }
 
     /// Parses an array, and calls `item` to read each element.
-    pub(super) fn array(&mut self, item: &mut dyn FnMut(&mut Self) -> Read) -> Read {
+    pub(super) fn array(&mut self, item: &mut dyn FnMut(&mut Self) -> ParseResult) -> ParseResult {
         let mut is_closed = self.open(b'[', b']', "an array")?;
         let mut index = 0;
         while !is_closed {
             item(self).inspect_err(|_| self.path.insert_str(0, &format!("[{index}]")))?;
-            is_closed = self.comma_or(b']')?;
+            is_closed = self.comma_or_close(b']')?;
             index += 1;
         }
         Ok(())
@@ -111,16 +119,20 @@ impl<'a> Reader<'a> {
 
     /// Consumes the opening bracket. Returns `true` if the closing bracket follows immediately, and then
     /// consumes it too.
-    fn open(&mut self, open: u8, close: u8, what: &str) -> Read<bool> {
-        if self.take(open) { Ok(self.take(close)) } else { Err(self.other_value(what)) }
+    fn open(&mut self, open: u8, close: u8, expectation: &str) -> ParseResult<bool> {
+        if self.consume_token(open) {
+            Ok(self.consume_token(close))
+        } else {
+            Err(self.type_mismatch(expectation))
+        }
     }
 
     /// Consumes a comma or the closing bracket `close`. Returns `true` for the closing bracket.
-    fn comma_or(&mut self, close: u8) -> Read<bool> {
-        if self.take(b',') {
+    fn comma_or_close(&mut self, close: u8) -> ParseResult<bool> {
+        if self.consume_token(b',') {
             return Ok(false);
         }
-        if self.take(close) {
+        if self.consume_token(close) {
             Ok(true)
         } else {
             Err(self.expected(&format!("`,` or `{}`", char::from(close))))
@@ -129,16 +141,16 @@ impl<'a> Reader<'a> {
 
     /// Consumes `null` if it is the next token, and returns whether it was.
     pub(super) fn null(&mut self) -> bool {
-        self.peek() == Some(b'n') && self.word("null")
+        self.peek() == Some(b'n') && self.consume_literal("null")
     }
 
     /// Parses a JSON string, and returns its unescaped text.
-    pub(super) fn string(&mut self) -> Read<Cow<'a, str>> {
-        if !self.take(b'"') {
-            return Err(self.other_value("a string"));
+    pub(super) fn string(&mut self) -> ParseResult<Cow<'a, str>> {
+        if !self.consume_token(b'"') {
+            return Err(self.type_mismatch("a string"));
         }
-        let mut text = Cow::Borrowed(self.plain(u8::MAX));
-        while !self.ends_string()? {
+        let mut text = Cow::Borrowed(self.consume_unescaped(u8::MAX));
+        while !self.consume_closing_quote()? {
             let character = match self.escape()? {
                 high @ 0xD800..0xDC00 if self.byte() == Some(b'\\') => {
                     char::decode_utf16([high, self.escape()?]).next().and_then(Result::ok)
@@ -147,32 +159,32 @@ impl<'a> Reader<'a> {
             };
             let character = character.ok_or_else(|| malformed("the escape is half of a surrogate pair"))?;
             text.to_mut().push(character);
-            text.to_mut().push_str(self.plain(u8::MAX));
+            text.to_mut().push_str(self.consume_unescaped(u8::MAX));
         }
         Ok(text)
     }
 
     /// Parses a number or a string, and returns the number's literal text or the string's contents.
-    pub(super) fn number_or_string(&mut self, what: &str) -> Read<Cow<'a, str>> {
+    pub(super) fn number_or_string(&mut self, expectation: &str) -> ParseResult<Cow<'a, str>> {
         match self.peek() {
             Some(b'"') => self.string(),
             Some(b'-' | b'0'..=b'9') => self.number().map(Cow::Borrowed),
-            _ => Err(self.other_value(what)),
+            _ => Err(self.type_mismatch(expectation)),
         }
     }
 
     /// Parses any JSON value, and returns it in the form that Confluent's REST Proxy stores: without
     /// whitespace, and with Jackson's escapes. Equal keys therefore have equal bytes, whichever library wrote
     /// them. Numbers keep all their digits.
-    pub(super) fn json(&mut self) -> Read<Bytes> {
-        self.copied = self.at;
+    pub(super) fn json(&mut self) -> ParseResult<Bytes> {
+        self.copied_until = self.position;
         self.copy_value(0)?;
         self.flush();
         Ok(self.out.split().freeze())
     }
 
-    fn copy_value(&mut self, depth: usize) -> Read {
-        match self.drop_space() {
+    fn copy_value(&mut self, depth: usize) -> ParseResult {
+        match self.strip_whitespace() {
             Some(b'"') => self.copy_string(),
             Some(b'-' | b'0'..=b'9') => self.number().map(drop),
             Some(b'[' | b'{') if depth == DEPTH_MAX => {
@@ -180,59 +192,66 @@ impl<'a> Reader<'a> {
             }
             Some(b'[') => self.copy_members(b']', depth + 1),
             Some(b'{') => self.copy_members(b'}', depth + 1),
-            _ if self.word("null") || self.word("true") || self.word("false") => Ok(()),
+            _ if self.consume_literal("null")
+                || self.consume_literal("true")
+                || self.consume_literal("false") =>
+            {
+                Ok(())
+            }
             _ => Err(self.expected("a JSON value")),
         }
     }
 
-    fn copy_members(&mut self, close: u8, depth: usize) -> Read {
-        self.at += 1;
-        self.drop_space();
-        let mut is_closed = self.take(close);
+    fn copy_members(&mut self, close: u8, depth: usize) -> ParseResult {
+        self.position += 1;
+        self.strip_whitespace();
+        let mut is_closed = self.consume_token(close);
         while !is_closed {
             if close == b'}' {
                 self.copy_name()?;
             }
             self.copy_value(depth)?;
-            self.drop_space();
-            is_closed = self.comma_or(close)?;
+            self.strip_whitespace();
+            is_closed = self.comma_or_close(close)?;
         }
         Ok(())
     }
 
-    fn copy_name(&mut self) -> Read {
-        if self.drop_space() != Some(b'"') {
+    fn copy_name(&mut self) -> ParseResult {
+        if self.strip_whitespace() != Some(b'"') {
             return Err(self.expected("a name in double quotes"));
         }
         self.copy_string()?;
-        self.drop_space();
-        if self.take(b':') { Ok(()) } else { Err(self.expected("`:`")) }
+        self.strip_whitespace();
+        if self.consume_token(b':') { Ok(()) } else { Err(self.expected("`:`")) }
     }
 
-    fn copy_string(&mut self) -> Read {
+    fn copy_string(&mut self) -> ParseResult {
         /// The lowest UTF-8 lead byte of the characters above U+FFFF, which Jackson writes as two escapes.
         const SUPPLEMENTARY: u8 = 0xF0;
-        self.at += 1;
+        self.position += 1;
         loop {
-            self.plain(SUPPLEMENTARY);
-            if self.ends_string()? {
+            self.consume_unescaped(SUPPLEMENTARY);
+            if self.consume_closing_quote()? {
                 return Ok(());
             }
             self.flush();
             if self.byte() == Some(b'\\') {
                 let unit = self.escape()?;
-                self.put(unit);
+                self.write_code_unit(unit);
             } else {
                 let text = self.text;
-                text[self.at..self.at + 4].encode_utf16().for_each(|unit| self.put(unit));
-                self.at += 4;
+                text[self.position..self.position + 4]
+                    .encode_utf16()
+                    .for_each(|unit| self.write_code_unit(unit));
+                self.position += 4;
             }
-            self.copied = self.at;
+            self.copied_until = self.position;
         }
     }
 
     /// Appends one UTF-16 code unit of a string to the output, escaped as Jackson does.
-    fn put(&mut self, unit: u16) {
+    fn write_code_unit(&mut self, unit: u16) {
         // Writing to memory cannot fail.
         let _ = match char::from_u32(unit.into()) {
             Some(quoted @ ('"' | '\\')) => write!(self.out, "\\{quoted}"),
@@ -247,36 +266,37 @@ impl<'a> Reader<'a> {
     }
 
     fn flush(&mut self) {
-        self.out.extend_from_slice(&self.text.as_bytes()[self.copied..self.at]);
+        self.out.extend_from_slice(&self.text.as_bytes()[self.copied_until..self.position]);
     }
 
     /// Skips whitespace and returns the next byte, like [`Self::peek`], but also omits the whitespace from the
     /// value being copied.
-    fn drop_space(&mut self) -> Option<u8> {
+    fn strip_whitespace(&mut self) -> Option<u8> {
         if self.byte().is_some_and(is_space) {
             self.flush();
             self.peek();
-            self.copied = self.at;
+            self.copied_until = self.position;
         }
         self.byte()
     }
 
     /// Consumes and returns string contents up to the next quote, backslash, control character, or byte with a
     /// value of at least `byte_limit`.
-    fn plain(&mut self, end: u8) -> &'a str {
-        let rest = &self.text[self.at..];
-        let special = rest.bytes().position(|byte| matches!(byte, b'"' | b'\\' | ..0x20) || byte >= end);
+    fn consume_unescaped(&mut self, byte_limit: u8) -> &'a str {
+        let rest = &self.text[self.position..];
+        let special =
+            rest.bytes().position(|byte| matches!(byte, b'"' | b'\\' | ..0x20) || byte >= byte_limit);
         let length = special.unwrap_or(rest.len());
-        self.at += length;
+        self.position += length;
         &rest[..length]
     }
 
     /// Consumes a string's closing quote if it is next, and returns whether it was. Fails at an unescaped
     /// control character or at the end of the text.
-    fn ends_string(&mut self) -> Read<bool> {
+    fn consume_closing_quote(&mut self) -> ParseResult<bool> {
         match self.byte() {
             Some(b'"') => {
-                self.at += 1;
+                self.position += 1;
                 Ok(true)
             }
             Some(..0x20) => {
@@ -288,8 +308,8 @@ impl<'a> Reader<'a> {
     }
 
     /// Parses an escape sequence, and returns the UTF-16 code unit that it represents.
-    fn escape(&mut self) -> Read<u16> {
-        self.at += 1;
+    fn escape(&mut self) -> ParseResult<u16> {
+        self.position += 1;
         let unit = match self.byte() {
             Some(byte @ (b'"' | b'\\' | b'/')) => byte.into(),
             Some(b'b') => 0x08,
@@ -298,111 +318,113 @@ impl<'a> Reader<'a> {
             Some(b'f') => 0x0c,
             Some(b'r') => 0x0d,
             Some(b'u') => {
-                let digits =
-                    self.text.get(self.at + 1..self.at + 5).filter(|digits| !digits.starts_with('+'));
+                let digits = self
+                    .text
+                    .get(self.position + 1..self.position + 5)
+                    .filter(|digits| !digits.starts_with('+'));
                 let unit = digits.and_then(|digits| u16::from_str_radix(digits, 16).ok());
                 let unit = unit.ok_or_else(|| malformed("\\u needs four hexadecimal digits"))?;
-                self.at += 4;
+                self.position += 4;
                 unit
             }
             _ => return Err(self.expected("an escape, such as \\n or \\\\")),
         };
-        self.at += 1;
+        self.position += 1;
         Ok(unit)
     }
 
-    fn number(&mut self) -> Read<&'a str> {
-        let start = self.at;
-        self.pass(b'-');
-        if !self.pass(b'0') {
+    fn number(&mut self) -> ParseResult<&'a str> {
+        let start = self.position;
+        self.consume_byte(b'-');
+        if !self.consume_byte(b'0') {
             self.digits()?;
         }
-        if self.pass(b'.') {
+        if self.consume_byte(b'.') {
             self.digits()?;
         }
-        if self.pass(b'e') || self.pass(b'E') {
-            if !self.pass(b'+') {
-                self.pass(b'-');
+        if self.consume_byte(b'e') || self.consume_byte(b'E') {
+            if !self.consume_byte(b'+') {
+                self.consume_byte(b'-');
             }
             self.digits()?;
         }
-        Ok(&self.text[start..self.at])
+        Ok(&self.text[start..self.position])
     }
 
-    fn digits(&mut self) -> Read {
-        let start = self.at;
+    fn digits(&mut self) -> ParseResult {
+        let start = self.position;
         while matches!(self.byte(), Some(b'0'..=b'9')) {
-            self.at += 1;
+            self.position += 1;
         }
-        if self.at == start { Err(self.expected("a digit")) } else { Ok(()) }
+        if self.position == start { Err(self.expected("a digit")) } else { Ok(()) }
     }
 
-    fn word(&mut self, word: &str) -> bool {
-        let is_next = self.text[self.at..].starts_with(word);
+    fn consume_literal(&mut self, literal: &str) -> bool {
+        let is_next = self.text[self.position..].starts_with(literal);
         if is_next {
-            self.at += word.len();
+            self.position += literal.len();
         }
         is_next
     }
 
     /// Skips whitespace, then consumes `byte` if it is next. Returns whether it was.
-    fn take(&mut self, byte: u8) -> bool {
+    fn consume_token(&mut self, byte: u8) -> bool {
         self.peek();
-        self.pass(byte)
+        self.consume_byte(byte)
     }
 
-    fn pass(&mut self, byte: u8) -> bool {
+    fn consume_byte(&mut self, byte: u8) -> bool {
         let is_next = self.byte() == Some(byte);
-        self.at += usize::from(is_next);
+        self.position += usize::from(is_next);
         is_next
     }
 
     /// Skips whitespace, and returns the next byte without consuming it.
     pub(super) fn peek(&mut self) -> Option<u8> {
         while self.byte().is_some_and(is_space) {
-            self.at += 1;
+            self.position += 1;
         }
         self.byte()
     }
 
     fn byte(&self) -> Option<u8> {
-        self.text.as_bytes().get(self.at).copied()
+        self.text.as_bytes().get(self.position).copied()
     }
 
     /// Returns the error for well-formed JSON that does not have the structure that the route expects.
-    pub(super) fn invalid(&self, message: impl Into<String>) -> Problem {
-        Problem::new(self.wrong_form, message)
+    pub(super) fn invalid(&self, message: impl Into<String>) -> RestApiError {
+        RestApiError::new(self.structure_error_code, message)
     }
 
     /// Returns the error for an unknown field. Such fields are rejected because a misspelled `value` would
     /// otherwise store a tombstone.
-    pub(super) fn unknown_field(&self, known: &str) -> Problem {
+    pub(super) fn unknown_field(&self, known: &str) -> RestApiError {
         self.invalid(format!("unknown field; expected {known}"))
     }
 
-    fn other_value(&self, what: &str) -> Problem {
-        let found = match self.text.as_bytes()[self.at..] {
+    fn type_mismatch(&self, expectation: &str) -> RestApiError {
+        let found = match self.text.as_bytes()[self.position..] {
             [b'{', ..] => "an object",
             [b'[', ..] => "an array",
             [b'"', ..] => "a string",
             [b'-' | b'0'..=b'9', ..] => "a number",
             [b't', b'r', b'u', b'e', ..] | [b'f', b'a', b'l', b's', b'e', ..] => "a boolean",
             [b'n', b'u', b'l', b'l', ..] => "null",
-            _ => return self.expected(what),
+            _ => return self.expected(expectation),
         };
-        self.invalid(format!("expected {what}, but found {found}"))
+        self.invalid(format!("expected {expectation}, but found {found}"))
     }
 
-    fn expected(&self, what: &str) -> Problem {
-        match self.text[self.at..].chars().next() {
-            Some(found) => malformed(&format!("expected {what}, but found {found:?}")),
-            None => malformed(&format!("expected {what}, but the body ends")),
+    fn expected(&self, expectation: &str) -> RestApiError {
+        match self.text[self.position..].chars().next() {
+            Some(found) => malformed(&format!("expected {expectation}, but found {found:?}")),
+            None => malformed(&format!("expected {expectation}, but the body ends")),
         }
     }
 }
 
-pub(super) fn malformed(message: &str) -> Problem {
-    Problem::new(Code::BadRequest, message)
+pub(super) fn malformed(message: &str) -> RestApiError {
+    RestApiError::new(RestErrorCode::BadRequest, message)
 }
 
 pub(super) const fn is_space(byte: u8) -> bool {

@@ -1,10 +1,10 @@
 //! Validates records against a topic's limits, and assigns them to partitions. A leader rejects entire batches
 //! and sees only its own partitions, so the HTTP API validates each record before it enqueues any.
 
-use super::{Draft, NewRecord, Submission};
-use crate::{Code, Problem};
-use highwater_core::batch::{self, Builder, Codec, Rules, TimestampType};
-use highwater_core::client::partitioner::{Partitioner, partition_of_key};
+use super::{NewRecord, ProduceSubmission, RecordDraft};
+use crate::{RestApiError, RestErrorCode};
+use highwater_core::batch::{self, BatchBuilder, Codec, TimestampType, ValidationRules};
+use highwater_core::client::partitioner::{Partitioner, partition_for_key};
 use highwater_core::config::TopicConfig;
 use highwater_core::ids::PartitionIndex;
 use highwater_core::metadata::Topic;
@@ -13,33 +13,37 @@ use std::sync::Arc;
 
 /// A writable topic, with the rules that its records must satisfy.
 #[derive(Debug)]
-pub struct Target {
+pub struct ProduceTarget {
     topic: Arc<Topic>,
-    rules: Rules,
+    rules: ValidationRules,
 }
 
-impl Target {
+impl ProduceTarget {
     /// Creates the target for a topic. Fails if the topic is a mirror, which only mirroring may write to.
-    pub fn new(topic: Arc<Topic>, config: &TopicConfig) -> Result<Self, Problem> {
+    pub fn new(topic: Arc<Topic>, config: &TopicConfig) -> Result<Self, RestApiError> {
         // If the mirror is already being promoted, accept the records; they wait until the promotion completes.
         if let Some(mirror) = config.mirror.as_ref().filter(|mirror| !mirror.is_opening) {
             let message = format!(
                 "Topic {} is a mirror of another cluster, and takes writes after `highwater mirror promote {}`.",
                 topic.name, mirror.name
             );
-            return Err(Problem::with_code(409, 409, message));
+            return Err(RestApiError::with_code(409, 409, message));
         }
         Ok(Self { topic, rules: config.batch_rules(Timestamp::NONE) })
     }
 
     /// Rejects a record that the partition's leader would reject, or that names a nonexistent partition.
-    pub fn check(&self, Draft { partition, record }: &Draft, now: Timestamp) -> Result<(), Problem> {
+    pub fn check(
+        &self,
+        RecordDraft { partition, record }: &RecordDraft,
+        now: Timestamp,
+    ) -> Result<(), RestApiError> {
         if let Some(partition) = partition {
             crate::topics::find_partition(&self.topic, *partition)?;
         }
         if self.rules.is_compacted && record.key.is_none() {
             let message = format!("Topic {} is compacted, so each record needs a key.", self.topic.name);
-            return Err(Problem::new(Code::Invalid, message));
+            return Err(RestApiError::new(RestErrorCode::Invalid, message));
         }
         if self.rules.timestamp_type == TimestampType::CreateTime {
             self.check_time(record.timestamp, now)?;
@@ -47,7 +51,7 @@ impl Target {
         self.check_size(record, now)
     }
 
-    fn check_time(&self, timestamp: Timestamp, now: Timestamp) -> Result<(), Problem> {
+    fn check_time(&self, timestamp: Timestamp, now: Timestamp) -> Result<(), RestApiError> {
         let (side, ms, ms_max) = match timestamp < now {
             true => ("before", now.ms_since(timestamp), self.rules.timestamp_before_ms_max),
             false => ("after", timestamp.ms_since(now), self.rules.timestamp_after_ms_max),
@@ -60,18 +64,18 @@ impl Target {
              {ms_max}. Correct the timestamp or leave it out.",
             self.topic.name
         );
-        Err(Problem::new(Code::Invalid, message))
+        Err(RestApiError::new(RestErrorCode::Invalid, message))
     }
 
-    fn check_size(&self, record: &NewRecord, now: Timestamp) -> Result<(), Problem> {
+    fn check_size(&self, record: &NewRecord, now: Timestamp) -> Result<(), RestApiError> {
         let bytes_max = self.batch_bytes_max();
         if fits(record.size_bytes(), bytes_max) {
             return Ok(());
         }
-        let mut builder = Builder::new(Codec::None);
+        let mut builder = BatchBuilder::new(Codec::None);
         builder.push(record.timestamp, record.key.as_deref(), record.value.as_deref(), &record.headers);
         let bytes = builder.size_bytes();
-        let rules = Rules { now, ..self.rules };
+        let rules = ValidationRules { now, ..self.rules };
         if bytes <= rules.batch_bytes_max && batch::validate(builder.build().bytes().clone(), &rules).is_ok()
         {
             return Ok(());
@@ -83,7 +87,7 @@ impl Target {
              raise that setting.",
             self.topic.name
         );
-        Err(Problem::new(Code::TooLarge, message))
+        Err(RestApiError::new(RestErrorCode::TooLarge, message))
     }
 
     fn batch_bytes_max(&self) -> usize {
@@ -91,20 +95,26 @@ impl Target {
     }
 
     /// Chooses one partition for all keyless records of a request, so that they stay in order.
-    pub fn choose(&self, partitioner: &mut Partitioner, bytes: usize) -> PartitionIndex {
-        let is_led = |index| self.topic.partitions.get(&index).is_some_and(|state| state.leader.is_some());
-        partitioner.partition(None, None, bytes, self.topic.partition_count(), is_led).unwrap_or_default()
+    pub fn choose_keyless_partition(&self, partitioner: &mut Partitioner, bytes: usize) -> PartitionIndex {
+        let has_leader =
+            |index| self.topic.partitions.get(&index).is_some_and(|state| state.leader.is_some());
+        partitioner.partition(None, None, bytes, self.topic.partition_count(), has_leader).unwrap_or_default()
     }
 
     /// Assigns each record to a partition, as the Java producer does. Records with neither a partition nor a
     /// key go to `keyless_partition`.
-    pub fn assign(&self, drafts: Vec<Draft>, chosen: PartitionIndex, memory_bytes: usize) -> Submission {
+    pub fn assign(
+        &self,
+        drafts: Vec<RecordDraft>,
+        keyless_partition: PartitionIndex,
+        memory_bytes: usize,
+    ) -> ProduceSubmission {
         let partitions = self.topic.partition_count().max(1);
-        let assign = |Draft { partition, record }| {
-            let of_key = || Some(partition_of_key(record.key.as_ref()?, partitions));
-            (partition.or_else(of_key).unwrap_or(chosen), record)
+        let assign = |RecordDraft { partition, record }| {
+            let by_key = || Some(partition_for_key(record.key.as_ref()?, partitions));
+            (partition.or_else(by_key).unwrap_or(keyless_partition), record)
         };
-        Submission {
+        ProduceSubmission {
             topic: self.topic.name.clone(),
             topic_id: self.topic.id,
             batch_bytes_max: self.batch_bytes_max(),

@@ -1,9 +1,9 @@
 //! Parses the body of a version 2 produce request, `POST /topics/T`, and builds its response.
 
-use super::reader::Reader;
-use super::{Draft, Outcome, RECORDS_MAX, Stored, too_many_records};
-use crate::formats::{Kind, SchemaChoice};
-use crate::{Code, Format, Problem};
+use super::reader::JsonReader;
+use super::{ProducedRecord, RECORDS_MAX, RecordDraft, RecordOutcome, too_many_records};
+use crate::formats::{SchemaChoice, SchemaType};
+use crate::{EmbeddedFormat, RestApiError, RestErrorCode};
 use highwater_core::ids::PartitionIndex;
 use highwater_core::time::Timestamp;
 use highwater_schema::json::write_string;
@@ -16,20 +16,20 @@ pub const OFFSET_BYTES: usize = 64;
 
 /// The parsed body of a version 2 produce request.
 #[derive(Debug)]
-pub struct Request {
+pub struct ProduceBody {
     /// The records to produce. Never empty.
-    pub drafts: Vec<Draft>,
+    pub drafts: Vec<RecordDraft>,
     /// The key schema and the value schema, in that order, if the body specifies them.
     pub schemas: [Option<SchemaChoice>; 2],
 }
 
 /// Returns the schema type that an embedded format uses, or `None` if the format has no schema.
-pub const fn kind_of(format: Format) -> Option<Kind> {
+pub const fn schema_kind(format: EmbeddedFormat) -> Option<SchemaType> {
     match format {
-        Format::Binary | Format::Json => None,
-        Format::Avro => Some(Kind::Avro),
-        Format::JsonSchema => Some(Kind::Json),
-        Format::Protobuf => Some(Kind::Protobuf),
+        EmbeddedFormat::Binary | EmbeddedFormat::Json => None,
+        EmbeddedFormat::Avro => Some(SchemaType::Avro),
+        EmbeddedFormat::JsonSchema => Some(SchemaType::Json),
+        EmbeddedFormat::Protobuf => Some(SchemaType::Protobuf),
     }
 }
 
@@ -37,17 +37,18 @@ pub const fn kind_of(format: Format) -> Option<Kind> {
 /// timestamp.
 pub fn parse(
     body: &[u8],
-    format: Format,
+    format: EmbeddedFormat,
     partition: Option<i32>,
     now: Timestamp,
-) -> Result<Request, Problem> {
-    let no_records = || Problem::new(Code::Invalid, format!("The request has no records. Send {EXAMPLE}."));
-    let mut reader = Reader::new(body, Code::Invalid)?;
+) -> Result<ProduceBody, RestApiError> {
+    let no_records =
+        || RestApiError::new(RestErrorCode::Invalid, format!("The request has no records. Send {EXAMPLE}."));
+    let mut reader = JsonReader::new(body, RestErrorCode::Invalid)?;
     if matches!(reader.peek(), None | Some(b'[')) {
         return Err(no_records());
     }
     let mut drafts = Vec::new();
-    let mut key = SchemaChoice { kind: kind_of(format), ..SchemaChoice::default() };
+    let mut key = SchemaChoice { kind: schema_kind(format), ..SchemaChoice::default() };
     let mut value = key.clone();
     reader.document(&mut |reader, field| {
         match field {
@@ -55,7 +56,7 @@ pub fn parse(
                 if drafts.len() == RECORDS_MAX {
                     return Err(too_many_records());
                 }
-                draft(reader, format, partition, now).map(|draft| drafts.push(draft))
+                parse_record(reader, format, partition, now).map(|draft| drafts.push(draft))
             })?,
             "key_schema" => key.text = reader.schema()?,
             "key_schema_id" => key.id = reader.integer()?,
@@ -73,16 +74,16 @@ pub fn parse(
         return Err(no_records());
     }
     let schemas = [key, value].map(|choice| (choice.id.is_some() || choice.text.is_some()).then_some(choice));
-    Ok(Request { drafts, schemas })
+    Ok(ProduceBody { drafts, schemas })
 }
 
-fn draft(
-    reader: &mut Reader<'_>,
-    format: Format,
+fn parse_record(
+    reader: &mut JsonReader<'_>,
+    format: EmbeddedFormat,
     mut partition: Option<i32>,
     now: Timestamp,
-) -> Result<Draft, Problem> {
-    let data = if format == Format::Binary { Reader::base64 } else { Reader::data };
+) -> Result<RecordDraft, RestApiError> {
+    let data = if format == EmbeddedFormat::Binary { JsonReader::base64 } else { JsonReader::data };
     let mut record = super::NewRecord { timestamp: now, ..Default::default() };
     reader.object(&mut |reader, field| {
         match field {
@@ -95,23 +96,23 @@ fn draft(
         }
         Ok(())
     })?;
-    Ok(Draft { partition: partition.map(PartitionIndex), record })
+    Ok(RecordDraft { partition: partition.map(PartitionIndex), record })
 }
 
 /// Prefixes the error's message with the index of the record that caused it.
-pub fn in_record(index: usize, problem: Problem) -> Problem {
-    Problem { message: format!("records[{index}]: {}", problem.message), ..problem }
+pub fn with_record_index(index: usize, error: RestApiError) -> RestApiError {
+    RestApiError { message: format!("records[{index}]: {}", error.message), ..error }
 }
 
 /// Builds the HTTP status and body of the response. Many tools check only the status, so it is 200 only if
 /// every record was stored, and 4xx only if no record was stored.
-pub fn answer(outcomes: &[Outcome], schema_ids: [Option<i32>; 2]) -> (u16, String) {
-    let problem = problem_of(outcomes);
+pub fn build_response(outcomes: &[RecordOutcome], schema_ids: [Option<i32>; 2]) -> (u16, String) {
+    let error = summarize_failures(outcomes);
     let mut out = String::with_capacity(OFFSET_BYTES * (outcomes.len() + 1));
     out.push('{');
-    if let Some(problem) = &problem {
-        let _ = write!(out, r#""error_code":{},"message":"#, problem.error_code);
-        write_string(&mut out, &problem.message);
+    if let Some(error) = &error {
+        let _ = write!(out, r#""error_code":{},"message":"#, error.error_code);
+        write_string(&mut out, &error.message);
         out.push(',');
     }
     out.push_str(r#""offsets":["#);
@@ -123,51 +124,54 @@ pub fn answer(outcomes: &[Outcome], schema_ids: [Option<i32>; 2]) -> (u16, Strin
     }
     let [key, value] = schema_ids.map(|id| id.map_or_else(|| "null".to_owned(), |id| id.to_string()));
     let _ = write!(out, r#"],"key_schema_id":{key},"value_schema_id":{value}}}"#);
-    (problem.map_or(200, |problem| problem.status), out)
+    (error.map_or(200, |error| error.status), out)
 }
 
 /// Appends one record's entry to the response's `offsets` array. The reason for a failure appears only in the
 /// top-level message, because repeating it for each record would multiply the response size.
-fn write_offset(out: &mut String, outcome: &Outcome) {
+fn write_offset(out: &mut String, outcome: &RecordOutcome) {
     let (code, error) = match outcome {
-        Outcome::Stored(Stored { partition, offset, .. }) => {
+        RecordOutcome::Stored(ProducedRecord { partition, offset, .. }) => {
             let _ = write!(
                 out,
                 r#"{{"partition":{partition},"offset":{offset},"error_code":null,"error":null}}"#
             );
             return;
         }
-        Outcome::Refused(_) => (50002, "refused"),
-        Outcome::Skipped => (50003, "not stored"),
-        Outcome::Unknown(_) => (50003, "not acknowledged"),
+        RecordOutcome::Rejected(_) => (50002, "refused"),
+        RecordOutcome::Skipped => (50003, "not stored"),
+        RecordOutcome::Unknown(_) => (50003, "not acknowledged"),
     };
     let _ = write!(out, r#"{{"partition":null,"offset":null,"error_code":{code},"error":"{error}"}}"#);
 }
 
-fn problem_of(outcomes: &[Outcome]) -> Option<Problem> {
+fn summarize_failures(outcomes: &[RecordOutcome]) -> Option<RestApiError> {
     let mut stored = 0;
-    let mut refusal = None;
-    let mut doubt = None;
+    let mut rejection = None;
+    let mut unknown_reason = None;
     for (index, outcome) in outcomes.iter().enumerate() {
         match outcome {
-            Outcome::Stored(_) => stored += 1,
-            Outcome::Refused(problem) => refusal = refusal.or(Some((index, problem))),
-            Outcome::Unknown(why) => doubt = doubt.or(Some(why)),
-            Outcome::Skipped => {}
+            RecordOutcome::Stored(_) => stored += 1,
+            RecordOutcome::Rejected(error) => rejection = rejection.or(Some((index, error))),
+            RecordOutcome::Unknown(reason) => unknown_reason = unknown_reason.or(Some(reason)),
+            RecordOutcome::Skipped => {}
         }
     }
     let count = || format!("{stored} of {} records are acknowledged", outcomes.len());
-    let refusal = refusal.map(|(index, problem)| in_record(index, Problem::clone(problem)));
-    match (refusal, doubt) {
+    let rejection = rejection.map(|(index, error)| with_record_index(index, RestApiError::clone(error)));
+    match (rejection, unknown_reason) {
         (None, None) => None,
-        (Some(refusal), None) if stored == 0 => Some(refusal),
-        (Some(Problem { message, .. }), _) => {
-            Some(Problem::new(Code::Kafka, format!("{message}; {}, as `offsets` shows", count())))
-        }
-        (None, Some(why)) => {
-            let message =
-                format!("{why}; {}: send those without an offset again, which may store them twice", count());
-            Some(Problem::new(Code::Unavailable, message))
+        (Some(rejection), None) if stored == 0 => Some(rejection),
+        (Some(RestApiError { message, .. }), _) => Some(RestApiError::new(
+            RestErrorCode::Kafka,
+            format!("{message}; {}, as `offsets` shows", count()),
+        )),
+        (None, Some(reason)) => {
+            let message = format!(
+                "{reason}; {}: send those without an offset again, which may store them twice",
+                count()
+            );
+            Some(RestApiError::new(RestErrorCode::Unavailable, message))
         }
     }
 }

@@ -1,10 +1,10 @@
 //! Parses the records of a version 3 produce request, `POST /v3/clusters/ID/topics/T/records`, and writes a
 //! delivery report for each.
 
-use super::reader::Reader;
-use super::{Draft, NewRecord, Stored};
-use crate::formats::{Kind, SchemaChoice, UsedSchema};
-use crate::{Code, Problem};
+use super::reader::JsonReader;
+use super::{NewRecord, ProducedRecord, RecordDraft};
+use crate::formats::{SchemaChoice, SchemaType, UsedSchema};
+use crate::{RestApiError, RestErrorCode};
 use bytes::Bytes;
 use highwater_core::ids::PartitionIndex;
 use highwater_core::time::Timestamp;
@@ -19,42 +19,42 @@ pub const REPORT_BYTES: usize = 200;
 
 /// One parsed record of a version 3 produce request.
 #[derive(Debug)]
-pub struct Request {
+pub struct ParsedRecord {
     /// The record to produce.
-    pub draft: Draft,
+    pub draft: RecordDraft,
     /// The encodings of the key and the value, in that order.
-    pub encodings: [Encoding; 2],
+    pub encodings: [PartEncoding; 2],
 }
 
 /// The way in which a record's key or value is converted to bytes.
 #[derive(Debug)]
-pub enum Encoding {
+pub enum PartEncoding {
     /// The request contains no data for this key or value.
     Absent,
     /// The type is `BINARY`, `JSON` or `STRING`, and the draft already holds the final bytes.
     Plain(&'static str),
     /// The draft holds JSON that still has to be encoded with the selected schema.
-    Chosen(Box<SchemaChoice>),
+    Pending(Box<SchemaChoice>),
     /// The data were encoded with this schema.
-    Used(UsedSchema),
+    Encoded(UsedSchema),
 }
 
 /// Counts the records of a completely received body. A truncated or malformed body fails here, before any
 /// record is produced.
-pub fn count_records(body: &[u8]) -> Result<usize, Problem> {
-    Reader::new(body, Code::BadRequest)?.sequence()
+pub fn count_records(body: &[u8]) -> Result<usize, RestApiError> {
+    JsonReader::new(body, RestErrorCode::BadRequest)?.count_objects()
 }
 
 /// Parses one record. `now` is the default for its timestamp.
-pub fn parse(text: &[u8], now: Timestamp) -> Result<Request, Problem> {
+pub fn parse(text: &[u8], now: Timestamp) -> Result<ParsedRecord, RestApiError> {
     let mut partition = None;
     let mut record = NewRecord { timestamp: now, ..NewRecord::default() };
-    let mut key = Encoding::Absent;
-    let mut value = Encoding::Absent;
-    Reader::new(text, Code::BadRequest)?.document(&mut |reader, field| {
+    let mut key = PartEncoding::Absent;
+    let mut value = PartEncoding::Absent;
+    JsonReader::new(text, RestErrorCode::BadRequest)?.document(&mut |reader, field| {
         match field {
-            "key" => key = part(reader, &mut record.key)?,
-            "value" => value = part(reader, &mut record.value)?,
+            "key" => key = parse_part(reader, &mut record.key)?,
+            "value" => value = parse_part(reader, &mut record.value)?,
             "partition_id" => partition = reader.integer()?.map(PartitionIndex),
             "headers" => record.headers = reader.headers()?,
             "timestamp" => record.timestamp = reader.timestamp()?.unwrap_or(now),
@@ -65,13 +65,13 @@ pub fn parse(text: &[u8], now: Timestamp) -> Result<Request, Problem> {
         }
         Ok(())
     })?;
-    Ok(Request { draft: Draft { partition, record }, encodings: [key, value] })
+    Ok(ParsedRecord { draft: RecordDraft { partition, record }, encodings: [key, value] })
 }
 
 /// Parses a record's `key` or `value` object, stores its data in `data`, and returns its encoding.
-fn part(reader: &mut Reader<'_>, data: &mut Option<Bytes>) -> Result<Encoding, Problem> {
+fn parse_part(reader: &mut JsonReader<'_>, data: &mut Option<Bytes>) -> Result<PartEncoding, RestApiError> {
     if reader.null() {
-        return Ok(Encoding::Absent);
+        return Ok(PartEncoding::Absent);
     }
     if reader.peek() != Some(b'{') {
         return Err(reader.invalid(format!("expected an object with type and data, as in {EXAMPLE}")));
@@ -95,60 +95,64 @@ fn part(reader: &mut Reader<'_>, data: &mut Option<Bytes>) -> Result<Encoding, P
         Ok(())
     })?;
 
-    let names_schema = choice != SchemaChoice::default();
+    let has_schema_fields = choice != SchemaChoice::default();
     if let Some(name) = name {
         let is_named = |known: &str| name.eq_ignore_ascii_case(known);
         if let Some(plain) = ["BINARY", "JSON", "STRING"].into_iter().find(|known| is_named(known)) {
-            if names_schema {
+            if has_schema_fields {
                 let message =
                     format!("the type {plain} takes no schema or subject; leave out either them or the type");
                 return Err(reader.invalid(message));
             }
             *data = data.take().map_or(Ok(None), |json| plain_bytes(plain, json))?;
-            return Ok(Encoding::Plain(plain));
+            return Ok(PartEncoding::Plain(plain));
         }
-        choice.kind =
-            [Kind::Avro, Kind::Json, Kind::Protobuf].into_iter().find(|kind| is_named(type_of(*kind)));
+        choice.kind = [SchemaType::Avro, SchemaType::Json, SchemaType::Protobuf]
+            .into_iter()
+            .find(|kind| is_named(type_name(*kind)));
         if choice.kind.is_none() {
             return Err(reader.invalid("the type must be JSON, STRING, BINARY, AVRO, JSONSCHEMA or PROTOBUF"));
         }
     }
-    let needs_registry = names_schema || data.is_some();
-    Ok(if needs_registry { Encoding::Chosen(Box::new(choice)) } else { Encoding::Absent })
+    let needs_registry = has_schema_fields || data.is_some();
+    Ok(if needs_registry { PartEncoding::Pending(Box::new(choice)) } else { PartEncoding::Absent })
 }
 
 /// Converts the `data` field of a schemaless key or value to bytes, according to the type `name`. The field was
 /// first parsed as JSON, because `type` may follow it.
-fn plain_bytes(name: &str, json: Bytes) -> Result<Option<Bytes>, Problem> {
-    let read = match name {
-        "BINARY" => Reader::new(&json, Code::BadRequest)?.base64(),
-        "STRING" => Reader::new(&json, Code::BadRequest)?.text().map(|text| text.map(Bytes::from)),
+fn plain_bytes(name: &str, json: Bytes) -> Result<Option<Bytes>, RestApiError> {
+    let result = match name {
+        "BINARY" => JsonReader::new(&json, RestErrorCode::BadRequest)?.base64(),
+        "STRING" => {
+            JsonReader::new(&json, RestErrorCode::BadRequest)?.text().map(|text| text.map(Bytes::from))
+        }
         _ => Ok(Some(json)),
     };
-    read.map_err(|problem| Problem {
-        message: format!("data of the type {name}: {}", problem.message),
-        ..problem
+    result.map_err(|error| RestApiError {
+        message: format!("data of the type {name}: {}", error.message),
+        ..error
     })
 }
 
 /// Adds a hint about the `type` field to the error if the request specified neither a type nor a schema. Such
 /// data use the subject's latest schema; if that schema is unusable, the caller probably forgot the type.
-pub fn suggest_type(choice: &SchemaChoice, mut problem: Problem) -> Problem {
-    if *choice == SchemaChoice::default() && problem.status < 500 && !problem.is(Code::Conversion) {
-        problem.message.push_str(" Data without a schema need the type JSON, STRING or BINARY.");
+pub fn suggest_type(choice: &SchemaChoice, mut error: RestApiError) -> RestApiError {
+    if *choice == SchemaChoice::default() && error.status < 500 && !error.has_code(RestErrorCode::Conversion)
+    {
+        error.message.push_str(" Data without a schema need the type JSON, STRING or BINARY.");
     }
-    problem
+    error
 }
 
-const fn type_of(kind: Kind) -> &'static str {
+const fn type_name(kind: SchemaType) -> &'static str {
     match kind {
-        Kind::Avro => "AVRO",
-        Kind::Json => "JSONSCHEMA",
-        Kind::Protobuf => "PROTOBUF",
+        SchemaType::Avro => "AVRO",
+        SchemaType::Json => "JSONSCHEMA",
+        SchemaType::Protobuf => "PROTOBUF",
     }
 }
 
-impl Request {
+impl ParsedRecord {
     /// Returns the `key` and `value` members of the record's delivery report, to be passed to
     /// [`ReportWriter::add`].
     pub fn describe(&self) -> String {
@@ -156,10 +160,10 @@ impl Request {
         let NewRecord { key, value, .. } = &self.draft.record;
         for ((field, data), encoding) in [("key", key), ("value", value)].into_iter().zip(&self.encodings) {
             match encoding {
-                Encoding::Absent | Encoding::Chosen(_) => continue,
-                Encoding::Plain(name) => _ = write!(out, r#","{field}":{{"type":"{name}""#),
-                Encoding::Used(used) => {
-                    let _ = write!(out, r#","{field}":{{"type":"{}","subject":"#, type_of(used.kind));
+                PartEncoding::Absent | PartEncoding::Pending(_) => continue,
+                PartEncoding::Plain(name) => _ = write!(out, r#","{field}":{{"type":"{name}""#),
+                PartEncoding::Encoded(used) => {
+                    let _ = write!(out, r#","{field}":{{"type":"{}","subject":"#, type_name(used.kind));
                     write_string(&mut out, &used.subject);
                     let _ = write!(out, r#","schema_id":{},"schema_version":{}"#, used.id, used.version);
                 }
@@ -173,26 +177,30 @@ impl Request {
 
 /// Writes the delivery reports of one request, as one line of JSON per record.
 #[derive(Debug)]
-pub struct Reporter {
+pub struct ReportWriter {
     /// The JSON prefix that the reports of all stored records share.
-    opening: String,
+    success_prefix: String,
     lines: String,
     status: Option<u16>,
 }
 
-impl Reporter {
+impl ReportWriter {
     /// Creates a report writer for the records of one topic.
     pub fn new(cluster: &str, topic: &str) -> Self {
-        let mut opening = r#"{"error_code":200,"cluster_id":"#.to_owned();
-        write_string(&mut opening, cluster);
-        opening.push_str(r#","topic_name":"#);
-        write_string(&mut opening, topic);
-        Self { opening, lines: String::new(), status: None }
+        let mut success_prefix = r#"{"error_code":200,"cluster_id":"#.to_owned();
+        write_string(&mut success_prefix, cluster);
+        success_prefix.push_str(r#","topic_name":"#);
+        write_string(&mut success_prefix, topic);
+        Self { success_prefix, lines: String::new(), status: None }
     }
 
     /// Appends the report of a stored record.
-    pub fn add(&mut self, Stored { partition, offset, timestamp }: Stored, description: &str) {
-        let _ = write!(self.lines, r#"{},"partition_id":{partition},"offset":{offset}"#, self.opening);
+    pub fn add(
+        &mut self,
+        ProducedRecord { partition, offset, timestamp }: ProducedRecord,
+        description: &str,
+    ) {
+        let _ = write!(self.lines, r#"{},"partition_id":{partition},"offset":{offset}"#, self.success_prefix);
         if let Ok(time) = jiff::Timestamp::from_millisecond(timestamp.0) {
             // Format the timestamp as Java prints an `Instant`.
             let digits = if timestamp.0 % 1000 == 0 { 0 } else { 3 };
@@ -205,10 +213,10 @@ impl Reporter {
     }
 
     /// Appends the report of a failed record, or of the error that ends the stream.
-    pub fn add_failure(&mut self, problem: &Problem) {
-        self.lines.extend([problem.json().as_str(), "\r\n"]);
-        if matches!((self.status, problem.status), (None, _) | (Some(..500), 500..)) {
-            self.status = Some(problem.status);
+    pub fn add_failure(&mut self, error: &RestApiError) {
+        self.lines.extend([error.json().as_str(), "\r\n"]);
+        if matches!((self.status, error.status), (None, _) | (Some(..500), 500..)) {
+            self.status = Some(error.status);
         }
     }
 

@@ -4,43 +4,43 @@
 use std::collections::BTreeMap;
 use std::ops::Index;
 
-use crate::Position;
-use crate::json::{Json, Object};
+use crate::TextPosition;
+use crate::json::{Json, JsonObject};
 
 /// An index into [`AvroTypes`]. All uses of a named type share one id.
 pub(super) type TypeId = usize;
 
 /// The table of all types in an Avro schema and its references, indexed by type id.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Types(pub Vec<Type>);
+pub(super) struct AvroTypes(pub Vec<AvroType>);
 
-impl Index<TypeId> for Types {
-    type Output = Type;
+impl Index<TypeId> for AvroTypes {
+    type Output = AvroType;
 
-    fn index(&self, id: TypeId) -> &Type {
+    fn index(&self, id: TypeId) -> &AvroType {
         &self.0[id]
     }
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Type {
-    pub shape: Shape,
+pub(super) struct AvroType {
+    pub shape: TypeShape,
     /// The name, doc and aliases. `Some` only for records, enums and fixed types.
-    pub named: Option<Named>,
+    pub named: Option<NamedTypeInfo>,
     /// The attributes that Avro does not reserve for this kind of type, including `logicalType`.
-    pub attributes: Object,
-    pub position: Position,
+    pub attributes: JsonObject,
+    pub position: TextPosition,
 }
 
 /// The kind of an Avro type, with the data specific to that kind.
 #[derive(Clone, Debug)]
-pub(super) enum Shape {
+pub(super) enum TypeShape {
     Primitive(Primitive),
     Array(TypeId),
     Map(TypeId),
     Union(Vec<TypeId>),
-    Record(Record),
-    Enum(Enum),
+    Record(RecordType),
+    Enum(EnumType),
     Fixed(usize),
 }
 
@@ -57,27 +57,27 @@ pub(super) enum Primitive {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Named {
-    pub name: Name,
+pub(super) struct NamedTypeInfo {
+    pub name: FullName,
     pub doc: Option<String>,
-    pub aliases: Vec<Name>,
+    pub aliases: Vec<FullName>,
 }
 
 /// The full name of a named Avro type: `namespace.simple`, or only the simple name if there is no namespace.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Name(String);
+pub(super) struct FullName(String);
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Record {
+pub(super) struct RecordType {
     /// Whether the record is declared as `error` instead of `record`. Affects only the printed text.
     pub is_error: bool,
-    pub fields: Vec<Field>,
+    pub fields: Vec<RecordField>,
     /// Maps each field name to its index in `fields`.
-    pub places: BTreeMap<String, usize>,
+    pub field_indexes: BTreeMap<String, usize>,
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Field {
+pub(super) struct RecordField {
     pub name: String,
     pub type_id: TypeId,
     pub doc: Option<String>,
@@ -85,34 +85,34 @@ pub(super) struct Field {
     /// The field's sort order, `descending` or `ignore`. `None` means the default, `ascending`.
     pub order: Option<&'static str>,
     pub aliases: Vec<String>,
-    pub attributes: Object,
-    pub position: Position,
+    pub attributes: JsonObject,
+    pub position: TextPosition,
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Enum {
+pub(super) struct EnumType {
     pub symbols: Vec<String>,
     /// Maps each symbol to its index in `symbols`.
-    pub places: BTreeMap<String, usize>,
+    pub symbol_indexes: BTreeMap<String, usize>,
     /// The symbol that a reader substitutes for a written symbol that this enum lacks.
     pub default: Option<String>,
 }
 
-impl Type {
-    pub(super) fn plain(shape: Shape, position: Position) -> Type {
-        Type { shape, named: None, attributes: Object::default(), position }
+impl AvroType {
+    pub(super) fn plain(shape: TypeShape, position: TextPosition) -> AvroType {
+        AvroType { shape, named: None, attributes: JsonObject::default(), position }
     }
 
     /// Returns the Avro keyword for this kind of type, such as `int` or `record`.
     pub(super) fn keyword(&self) -> &'static str {
         match &self.shape {
-            Shape::Primitive(primitive) => primitive.keyword(),
-            Shape::Array(_) => "array",
-            Shape::Map(_) => "map",
-            Shape::Union(_) => "union",
-            Shape::Record(_) => "record",
-            Shape::Enum(_) => "enum",
-            Shape::Fixed(_) => "fixed",
+            TypeShape::Primitive(primitive) => primitive.keyword(),
+            TypeShape::Array(_) => "array",
+            TypeShape::Map(_) => "map",
+            TypeShape::Union(_) => "union",
+            TypeShape::Record(_) => "record",
+            TypeShape::Enum(_) => "enum",
+            TypeShape::Fixed(_) => "fixed",
         }
     }
 
@@ -127,15 +127,15 @@ impl Type {
     }
 
     pub(super) fn is(&self, primitive: Primitive) -> bool {
-        matches!(self.shape, Shape::Primitive(own) if own == primitive)
+        matches!(self.shape, TypeShape::Primitive(actual) if actual == primitive)
     }
 }
 
-impl Types {
+impl AvroTypes {
     /// Returns the branches of a union. Any other type is returned as a single branch.
     pub(super) fn branches<'a>(&'a self, id: &'a TypeId) -> &'a [TypeId] {
         match &self[*id].shape {
-            Shape::Union(branches) => branches,
+            TypeShape::Union(branches) => branches,
             _ => std::slice::from_ref(id),
         }
     }
@@ -144,10 +144,10 @@ impl Types {
     pub(super) fn describe(&self, id: TypeId) -> String {
         const BRANCHES_MAX: usize = 6;
         match &self[id].shape {
-            Shape::Primitive(primitive) => primitive.keyword().to_owned(),
-            Shape::Array(items) => format!("array of {}", self[*items].simple_name()),
-            Shape::Map(values) => format!("map of {}", self[*values].simple_name()),
-            Shape::Union(branches) => {
+            TypeShape::Primitive(primitive) => primitive.keyword().to_owned(),
+            TypeShape::Array(items) => format!("array of {}", self[*items].simple_name()),
+            TypeShape::Map(values) => format!("map of {}", self[*values].simple_name()),
+            TypeShape::Union(branches) => {
                 let mut names: Vec<_> =
                     branches.iter().take(BRANCHES_MAX).map(|&id| self[id].simple_name()).collect();
                 if branches.len() > BRANCHES_MAX {
@@ -155,7 +155,7 @@ impl Types {
                 }
                 format!("[{}]", names.join(", "))
             }
-            Shape::Record(_) | Shape::Enum(_) | Shape::Fixed(_) => {
+            TypeShape::Record(_) | TypeShape::Enum(_) | TypeShape::Fixed(_) => {
                 format!("{} {}", self[id].keyword(), self[id].simple_name())
             }
         }
@@ -163,11 +163,11 @@ impl Types {
 }
 
 impl Primitive {
-    pub(super) fn from_keyword(word: &str) -> Option<Primitive> {
+    pub(super) fn from_keyword(keyword: &str) -> Option<Primitive> {
         use Primitive::{Boolean, Bytes, Double, Float, Int, Long, Null, String};
         [Null, Boolean, Int, Long, Float, Double, Bytes, String]
             .into_iter()
-            .find(|primitive| primitive.keyword() == word)
+            .find(|primitive| primitive.keyword() == keyword)
     }
 
     pub(super) fn keyword(self) -> &'static str {
@@ -184,13 +184,13 @@ impl Primitive {
     }
 }
 
-impl Name {
+impl FullName {
     /// Builds a full name. A `name` that contains a dot specifies its own namespace and overrides `namespace`.
     /// An empty namespace means no namespace.
-    pub(super) fn new(name: &str, namespace: Option<&str>) -> Name {
+    pub(super) fn new(name: &str, namespace: Option<&str>) -> FullName {
         match name.rsplit_once('.').unwrap_or((namespace.unwrap_or(""), name)) {
-            ("", simple) => Name(simple.to_owned()),
-            (namespace, simple) => Name(format!("{namespace}.{simple}")),
+            ("", simple) => FullName(simple.to_owned()),
+            (namespace, simple) => FullName(format!("{namespace}.{simple}")),
         }
     }
 
@@ -207,8 +207,8 @@ impl Name {
     }
 }
 
-impl Record {
-    pub(super) fn field(&self, name: &str) -> Option<&Field> {
-        self.places.get(name).map(|&place| &self.fields[place])
+impl RecordType {
+    pub(super) fn field(&self, name: &str) -> Option<&RecordField> {
+        self.field_indexes.get(name).map(|&index| &self.fields[index])
     }
 }

@@ -1,45 +1,48 @@
 //! Converts an Avro schema to Confluent's normal form: attributes and aliases are sorted, and numeric defaults
 //! are formatted according to their type.
 
-use super::logical::Logical;
-use super::model::{Primitive, Shape, Type, TypeId, Types};
-use crate::json::{Json, Object, Value, java_float, java_order};
+use super::logical::LogicalType;
+use super::model::{AvroType, AvroTypes, Primitive, TypeId, TypeShape};
+use crate::json::{Json, JsonObject, JsonValue, java_float, java_order};
 
-pub(super) fn normalized(types: &Types) -> Types {
-    let mut normal = types.clone();
-    for changed in &mut normal.0 {
-        changed.attributes = sorted_attributes(changed);
-        if let Some(named) = &mut changed.named {
+pub(super) fn normalized(types: &AvroTypes) -> AvroTypes {
+    let mut normalized_types = types.clone();
+    for avro_type in &mut normalized_types.0 {
+        avro_type.attributes = sorted_attributes(avro_type);
+        if let Some(named) = &mut avro_type.named {
             named.doc.take_if(|doc| doc.is_empty());
             named.aliases.sort_by(|a, b| java_order(a.full(), b.full()));
         }
-        let Shape::Record(record) = &mut changed.shape else { continue };
+        let TypeShape::Record(record) = &mut avro_type.shape else { continue };
         record.is_error = false;
         for field in &mut record.fields {
             field.attributes.sort_keys();
             field.aliases.sort_by(|a, b| java_order(a, b));
             if let Some(default) = &mut field.default {
                 default.sort_keys();
-                respell_numbers(types, field.type_id, default);
+                normalize_numbers(types, field.type_id, default);
             }
         }
     }
-    normal
+    normalized_types
 }
 
 /// Returns a type's attributes sorted by key, except that the attributes of a valid logical type come first.
-fn sorted_attributes(annotated: &Type) -> Object {
-    let leading: &[&str] = match Logical::of(annotated) {
-        Some(Logical::Decimal { scale: 0, .. }) => &["logicalType", "precision"],
-        Some(Logical::Decimal { .. }) => &["logicalType", "precision", "scale"],
+fn sorted_attributes(annotated: &AvroType) -> JsonObject {
+    let leading: &[&str] = match LogicalType::from_type(annotated) {
+        Some(LogicalType::Decimal { scale: 0, .. }) => &["logicalType", "precision"],
+        Some(LogicalType::Decimal { .. }) => &["logicalType", "precision", "scale"],
         Some(_) => &["logicalType"],
         None => &[],
     };
     let mut sorted = annotated.attributes.clone();
     sorted.sort_keys();
-    let mut attributes = Object::default();
+    let mut attributes = JsonObject::default();
     for key in leading.iter().copied().chain(sorted.iter().map(|(key, _)| key)) {
-        attributes.insert(key, sorted.get(key).expect("a valid logical type has all its required attributes").clone());
+        attributes.insert(
+            key,
+            sorted.get(key).expect("a valid logical type has all its required attributes").clone(),
+        );
     }
     attributes
 }
@@ -49,27 +52,29 @@ fn sorted_attributes(annotated: &Type) -> Object {
 ///
 /// Like Confluent, this considers only the first branch of a union. Confluent drops a default that belongs to
 /// another branch, which makes the field required; this function preserves such a default.
-fn respell_numbers(types: &Types, id: TypeId, default: &mut Json) {
+fn normalize_numbers(types: &AvroTypes, id: TypeId, default: &mut Json) {
     match (&types[id].shape, &mut default.value) {
-        (Shape::Primitive(Primitive::Double), Value::Number(number)) => {
+        (TypeShape::Primitive(Primitive::Double), JsonValue::Number(number)) => {
             default.value = number.as_f64().into();
         }
-        (Shape::Primitive(Primitive::Float), Value::Number(number)) => {
+        (TypeShape::Primitive(Primitive::Float), JsonValue::Number(number)) => {
             let nearest: f64 =
                 java_float(number.as_f64() as f32).parse().expect("Rust parses Java's float notation");
             default.value = nearest.into();
         }
-        (Shape::Union(branches), _) if !branches.is_empty() => respell_numbers(types, branches[0], default),
-        (Shape::Array(item_type), Value::Array(items)) => {
-            items.iter_mut().for_each(|item| respell_numbers(types, *item_type, item));
+        (TypeShape::Union(branches), _) if !branches.is_empty() => {
+            normalize_numbers(types, branches[0], default)
         }
-        (Shape::Map(value_type), Value::Object(members)) => {
-            members.iter_mut().for_each(|(_, member)| respell_numbers(types, *value_type, member));
+        (TypeShape::Array(item_type), JsonValue::Array(items)) => {
+            items.iter_mut().for_each(|item| normalize_numbers(types, *item_type, item));
         }
-        (Shape::Record(record), Value::Object(members)) => {
+        (TypeShape::Map(value_type), JsonValue::Object(members)) => {
+            members.iter_mut().for_each(|(_, member)| normalize_numbers(types, *value_type, member));
+        }
+        (TypeShape::Record(record), JsonValue::Object(members)) => {
             for (name, member) in members.iter_mut() {
                 if let Some(field) = record.field(name) {
-                    respell_numbers(types, field.type_id, member);
+                    normalize_numbers(types, field.type_id, member);
                 }
             }
         }

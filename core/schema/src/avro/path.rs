@@ -6,52 +6,52 @@ use std::fmt;
 use crate::json::shortened;
 
 #[derive(Clone, Copy)]
-pub(super) enum Path<'a> {
+pub(super) enum FieldPath<'a> {
     Root,
-    Field(&'a Path<'a>, &'a str),
+    Field(&'a FieldPath<'a>, &'a str),
     /// Every item of an array, in a path through a schema.
-    Items(&'a Path<'a>),
+    Items(&'a FieldPath<'a>),
     /// Every value of a map, in a path through a schema.
-    Values(&'a Path<'a>),
+    Values(&'a FieldPath<'a>),
     /// The array item at an index, in a path through a record.
-    Index(&'a Path<'a>, usize),
+    Index(&'a FieldPath<'a>, usize),
     /// The map value for a key, in a path through a record.
-    Key(&'a Path<'a>, &'a str),
+    Key(&'a FieldPath<'a>, &'a str),
 }
 
-impl Path<'_> {
+impl FieldPath<'_> {
     /// Returns the path in backticks, or "the schema" for the root, for use as the subject of an error message.
-    pub(super) fn subject(&self) -> String {
+    pub(super) fn describe(&self) -> String {
         match self {
-            Path::Root => "the schema".to_owned(),
+            FieldPath::Root => "the schema".to_owned(),
             _ => format!("`{self}`"),
         }
     }
 }
 
 /// Formats the path like `order.items[].tags{}`. A very long path is truncated at the start.
-impl fmt::Display for Path<'_> {
+impl fmt::Display for FieldPath<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const STEPS_MAX: usize = 24;
-        let mut steps = Vec::new();
+        const SEGMENTS_MAX: usize = 24;
+        let mut segments = Vec::new();
         let mut path = self;
         loop {
-            let (parent, step) = match path {
-                Path::Root => break,
-                Path::Field(Path::Root, name) => (&Path::Root, (*name).to_owned()),
-                Path::Field(parent, name) => (*parent, format!(".{name}")),
-                Path::Items(parent) => (*parent, "[]".to_owned()),
-                Path::Values(parent) => (*parent, "{}".to_owned()),
-                Path::Index(parent, index) => (*parent, format!("[{index}]")),
-                Path::Key(parent, key) => (*parent, format!("[{:?}]", shortened(key))),
+            let (parent, segment) = match path {
+                FieldPath::Root => break,
+                FieldPath::Field(FieldPath::Root, name) => (&FieldPath::Root, (*name).to_owned()),
+                FieldPath::Field(parent, name) => (*parent, format!(".{name}")),
+                FieldPath::Items(parent) => (*parent, "[]".to_owned()),
+                FieldPath::Values(parent) => (*parent, "{}".to_owned()),
+                FieldPath::Index(parent, index) => (*parent, format!("[{index}]")),
+                FieldPath::Key(parent, key) => (*parent, format!("[{:?}]", shortened(key))),
             };
-            if steps.len() == STEPS_MAX {
+            if segments.len() == SEGMENTS_MAX {
                 f.write_str("..")?;
                 break;
             }
-            steps.push(step);
+            segments.push(segment);
             path = parent;
         }
-        steps.iter().rev().try_for_each(|step| f.write_str(step))
+        segments.iter().rev().try_for_each(|segment| f.write_str(segment))
     }
 }

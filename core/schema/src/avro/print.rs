@@ -3,157 +3,166 @@
 
 use std::collections::BTreeSet;
 
-use super::model::{Field, Name, Named, Shape, Type, TypeId, Types};
-use crate::Invalid;
-use crate::json::{Object, write_string};
-use crate::limits::{Budget, SCHEMA_BYTES_MAX};
+use super::model::{AvroType, AvroTypes, FullName, NamedTypeInfo, RecordField, TypeId, TypeShape};
+use crate::SchemaError;
+use crate::json::{JsonObject, write_string};
+use crate::limits::{SCHEMA_BYTES_MAX, WorkBudget};
 
 /// Returns the schema's text as the registry stores it. Each named type is defined at its first use, unless it
 /// is in `referenced`.
-pub(super) fn text(types: &Types, root: TypeId, referenced: &BTreeSet<TypeId>) -> Result<String, Invalid> {
+pub(super) fn print_schema(
+    types: &AvroTypes,
+    root: TypeId,
+    referenced: &BTreeSet<TypeId>,
+) -> Result<String, SchemaError> {
     let mut printer =
-        Printer { types, known: referenced.clone(), out: String::new(), budget: Budget::default() };
-    printer.any_type(root, None)?;
+        AvroPrinter { types, defined: referenced.clone(), out: String::new(), budget: WorkBudget::default() };
+    printer.write_type(root, None)?;
     Ok(printer.out)
 }
 
-struct Printer<'a> {
-    types: &'a Types,
+struct AvroPrinter<'a> {
+    types: &'a AvroTypes,
     /// The named types that are already defined, in the output or in a referenced schema. These types are
     /// printed by name only.
-    known: BTreeSet<TypeId>,
+    defined: BTreeSet<TypeId>,
     out: String,
-    budget: Budget,
+    budget: WorkBudget,
 }
 
-impl Printer<'_> {
-    fn any_type(&mut self, id: TypeId, namespace: Option<&str>) -> Result<(), Invalid> {
+impl AvroPrinter<'_> {
+    fn write_type(&mut self, id: TypeId, namespace: Option<&str>) -> Result<(), SchemaError> {
         self.budget.enter()?;
-        let printed = &self.types[id];
-        match (&printed.shape, &printed.named) {
-            (Shape::Primitive(_), _) if printed.attributes.is_empty() => {
-                write_string(&mut self.out, printed.keyword());
+        let avro_type = &self.types[id];
+        match (&avro_type.shape, &avro_type.named) {
+            (TypeShape::Primitive(_), _) if avro_type.attributes.is_empty() => {
+                write_string(&mut self.out, avro_type.keyword());
             }
-            (Shape::Union(branches), _) => {
+            (TypeShape::Union(branches), _) => {
                 self.out.push('[');
                 for &branch in branches {
-                    self.separate();
-                    self.any_type(branch, namespace)?;
+                    self.write_separator();
+                    self.write_type(branch, namespace)?;
                 }
                 self.out.push(']');
             }
-            (_, Some(named)) if !self.known.insert(id) => {
-                write_string(&mut self.out, within(&named.name, namespace));
+            (_, Some(named)) if !self.defined.insert(id) => {
+                write_string(&mut self.out, relative_name(&named.name, namespace));
             }
-            _ => self.definition(printed, namespace)?,
+            _ => self.write_definition(avro_type, namespace)?,
         }
         self.budget.leave();
         if self.out.len() > SCHEMA_BYTES_MAX {
-            return Err(Invalid::new(format!(
+            return Err(SchemaError::new(format!(
                 "the stored schema would have more than {SCHEMA_BYTES_MAX} bytes"
             )));
         }
         Ok(())
     }
 
-    fn definition(&mut self, printed: &Type, enclosing: Option<&str>) -> Result<(), Invalid> {
-        let is_error = matches!(&printed.shape, Shape::Record(record) if record.is_error);
+    fn write_definition(&mut self, avro_type: &AvroType, enclosing: Option<&str>) -> Result<(), SchemaError> {
+        let is_error = matches!(&avro_type.shape, TypeShape::Record(record) if record.is_error);
         self.out.push('{');
-        self.text_member("type", Some(if is_error { "error" } else { printed.keyword() }));
+        self.write_text_member("type", Some(if is_error { "error" } else { avro_type.keyword() }));
         let mut namespace = enclosing;
-        if let Some(named) = &printed.named {
+        if let Some(named) = &avro_type.named {
             namespace = named.name.namespace();
-            self.text_member("name", Some(named.name.simple()));
+            self.write_text_member("name", Some(named.name.simple()));
             if namespace != enclosing {
-                self.text_member("namespace", Some(namespace.unwrap_or("")));
+                self.write_text_member("namespace", Some(namespace.unwrap_or("")));
             }
-            self.text_member("doc", named.doc.as_deref());
+            self.write_text_member("doc", named.doc.as_deref());
         }
-        match &printed.shape {
-            Shape::Primitive(_) | Shape::Union(_) => {}
-            Shape::Array(items) => self.type_member("items", *items, namespace)?,
-            Shape::Map(values) => self.type_member("values", *values, namespace)?,
-            Shape::Record(record) => self.fields(&record.fields, namespace)?,
-            Shape::Enum(enumeration) => {
-                self.list("symbols", &mut enumeration.symbols.iter().map(String::as_str));
-                self.text_member("default", enumeration.default.as_deref());
+        match &avro_type.shape {
+            TypeShape::Primitive(_) | TypeShape::Union(_) => {}
+            TypeShape::Array(items) => self.write_type_member("items", *items, namespace)?,
+            TypeShape::Map(values) => self.write_type_member("values", *values, namespace)?,
+            TypeShape::Record(record) => self.write_fields(&record.fields, namespace)?,
+            TypeShape::Enum(enumeration) => {
+                self.write_list("symbols", &mut enumeration.symbols.iter().map(String::as_str));
+                self.write_text_member("default", enumeration.default.as_deref());
             }
-            Shape::Fixed(size) => {
-                self.key("size");
+            TypeShape::Fixed(size) => {
+                self.write_key("size");
                 self.out.push_str(&size.to_string());
             }
         }
-        self.attributes(&printed.attributes);
-        if let Some(Named { aliases, .. }) = &printed.named
+        self.write_attributes(&avro_type.attributes);
+        if let Some(NamedTypeInfo { aliases, .. }) = &avro_type.named
             && !aliases.is_empty()
         {
-            self.list("aliases", &mut aliases.iter().map(|alias| within(alias, namespace)));
+            self.write_list("aliases", &mut aliases.iter().map(|alias| relative_name(alias, namespace)));
         }
         self.out.push('}');
         Ok(())
     }
 
-    fn fields(&mut self, fields: &[Field], namespace: Option<&str>) -> Result<(), Invalid> {
-        self.key("fields");
+    fn write_fields(&mut self, fields: &[RecordField], namespace: Option<&str>) -> Result<(), SchemaError> {
+        self.write_key("fields");
         self.out.push('[');
         for field in fields {
-            self.separate();
+            self.write_separator();
             self.out.push('{');
-            self.text_member("name", Some(&field.name));
-            self.type_member("type", field.type_id, namespace)?;
-            self.text_member("doc", field.doc.as_deref());
+            self.write_text_member("name", Some(&field.name));
+            self.write_type_member("type", field.type_id, namespace)?;
+            self.write_text_member("doc", field.doc.as_deref());
             if let Some(default) = &field.default {
-                self.key("default");
+                self.write_key("default");
                 default.write(&mut self.out);
             }
-            self.text_member("order", field.order);
+            self.write_text_member("order", field.order);
             if !field.aliases.is_empty() {
-                self.list("aliases", &mut field.aliases.iter().map(String::as_str));
+                self.write_list("aliases", &mut field.aliases.iter().map(String::as_str));
             }
-            self.attributes(&field.attributes);
+            self.write_attributes(&field.attributes);
             self.out.push('}');
         }
         self.out.push(']');
         Ok(())
     }
 
-    fn attributes(&mut self, attributes: &Object) {
+    fn write_attributes(&mut self, attributes: &JsonObject) {
         for (key, value) in attributes.iter() {
-            self.key(key);
+            self.write_key(key);
             value.write(&mut self.out);
         }
     }
 
-    fn type_member(&mut self, key: &str, id: TypeId, namespace: Option<&str>) -> Result<(), Invalid> {
-        self.key(key);
-        self.any_type(id, namespace)
+    fn write_type_member(
+        &mut self,
+        key: &str,
+        id: TypeId,
+        namespace: Option<&str>,
+    ) -> Result<(), SchemaError> {
+        self.write_key(key);
+        self.write_type(id, namespace)
     }
 
-    fn text_member(&mut self, key: &str, text: Option<&str>) {
+    fn write_text_member(&mut self, key: &str, text: Option<&str>) {
         if let Some(text) = text {
-            self.key(key);
+            self.write_key(key);
             write_string(&mut self.out, text);
         }
     }
 
-    fn list(&mut self, key: &str, texts: &mut dyn Iterator<Item = &str>) {
-        self.key(key);
+    fn write_list(&mut self, key: &str, texts: &mut dyn Iterator<Item = &str>) {
+        self.write_key(key);
         self.out.push('[');
         for text in texts {
-            self.separate();
+            self.write_separator();
             write_string(&mut self.out, text);
         }
         self.out.push(']');
     }
 
-    fn key(&mut self, key: &str) {
-        self.separate();
+    fn write_key(&mut self, key: &str) {
+        self.write_separator();
         write_string(&mut self.out, key);
         self.out.push(':');
     }
 
     /// Writes a comma, except at the start of an object or array.
-    fn separate(&mut self) {
+    fn write_separator(&mut self) {
         if !self.out.ends_with(['{', '[']) {
             self.out.push(',');
         }
@@ -162,7 +171,7 @@ impl Printer<'_> {
 
 /// Returns the shortest form of `name` inside `namespace`: the simple name if the namespaces match and it is
 /// not a keyword, otherwise the full name.
-fn within<'a>(name: &'a Name, namespace: Option<&str>) -> &'a str {
+fn relative_name<'a>(name: &'a FullName, namespace: Option<&str>) -> &'a str {
     const KEYWORDS: [&str; 14] = [
         "record", "enum", "array", "map", "union", "fixed", "string", "bytes", "int", "long", "float",
         "double", "boolean", "null",

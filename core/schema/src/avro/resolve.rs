@@ -7,52 +7,57 @@
 
 use std::collections::BTreeMap;
 
-use super::model::{Enum, Field, Primitive, Record, Shape, Type, TypeId, Types};
-use crate::limits::{Budget, Exhausted};
+use super::model::{AvroType, AvroTypes, EnumType, Primitive, RecordField, RecordType, TypeId, TypeShape};
+use crate::limits::{BudgetExhausted, WorkBudget};
 
 /// The reason why schema resolution could not reach a verdict. Confluent rejects the schema in such cases.
 #[derive(Debug)]
-pub(super) enum Undecided {
-    Exhausted(Exhausted),
+pub(super) enum ResolutionError {
+    Exhausted(BudgetExhausted),
     /// A reader's field matches two of the writer's fields. Boxed to keep the error small, because every frame
     /// of the recursion contains several results.
-    Ambiguous(Box<Ambiguity>),
+    Ambiguous(Box<AliasAmbiguity>),
 }
 
 /// A reader's field whose name and aliases match two fields of the writer's record.
 #[derive(Debug)]
-pub(super) struct Ambiguity {
+pub(super) struct AliasAmbiguity {
     pub record: String,
     pub field: String,
     pub matches: [String; 2],
 }
 
-impl From<Exhausted> for Undecided {
-    fn from(exhausted: Exhausted) -> Undecided {
-        Undecided::Exhausted(exhausted)
+impl From<BudgetExhausted> for ResolutionError {
+    fn from(exhausted: BudgetExhausted) -> ResolutionError {
+        ResolutionError::Exhausted(exhausted)
     }
 }
 
 /// Decides, with caching, whether the types of a reader's schema can read those of a writer's schema.
-pub(super) struct Resolver<'a> {
-    pub readers: &'a Types,
-    pub writers: &'a Types,
-    pub budget: Budget,
+pub(super) struct SchemaResolver<'a> {
+    pub reader_types: &'a AvroTypes,
+    pub writer_types: &'a AvroTypes,
+    pub budget: WorkBudget,
     /// The cached compatibility verdicts, keyed by (reader type, writer type).
     verdicts: BTreeMap<(TypeId, TypeId), bool>,
 }
 
-impl<'a> Resolver<'a> {
-    pub(super) fn new(readers: &'a Types, writers: &'a Types) -> Resolver<'a> {
-        Resolver { readers, writers, budget: Budget::default(), verdicts: BTreeMap::new() }
+impl<'a> SchemaResolver<'a> {
+    pub(super) fn new(reader_types: &'a AvroTypes, writer_types: &'a AvroTypes) -> SchemaResolver<'a> {
+        SchemaResolver {
+            reader_types,
+            writer_types,
+            budget: WorkBudget::default(),
+            verdicts: BTreeMap::new(),
+        }
     }
 
-    pub(super) fn reads(&mut self, reader: TypeId, writer: TypeId) -> Result<bool, Undecided> {
+    pub(super) fn can_read(&mut self, reader: TypeId, writer: TypeId) -> Result<bool, ResolutionError> {
         self.budget.spend(1)?;
-        if let (Shape::Primitive(reader), Shape::Primitive(writer)) =
-            (&self.readers[reader].shape, &self.writers[writer].shape)
+        if let (TypeShape::Primitive(reader), TypeShape::Primitive(writer)) =
+            (&self.reader_types[reader].shape, &self.writer_types[writer].shape)
         {
-            return Ok(promotes(*writer, *reader));
+            return Ok(can_promote(*writer, *reader));
         }
         if let Some(&verdict) = self.verdicts.get(&(reader, writer)) {
             return Ok(verdict);
@@ -61,95 +66,107 @@ impl<'a> Resolver<'a> {
         self.budget.spend(4)?;
         self.verdicts.insert((reader, writer), true);
         self.budget.enter()?;
-        let verdict = self.decide(reader, writer)?;
+        let verdict = self.compute_verdict(reader, writer)?;
         self.budget.leave();
         self.verdicts.insert((reader, writer), verdict);
         Ok(verdict)
     }
 
-    fn decide(&mut self, reader_id: TypeId, writer_id: TypeId) -> Result<bool, Undecided> {
-        let reader = &self.readers[reader_id];
-        let writer = &self.writers[writer_id];
+    fn compute_verdict(&mut self, reader_id: TypeId, writer_id: TypeId) -> Result<bool, ResolutionError> {
+        let reader = &self.reader_types[reader_id];
+        let writer = &self.writer_types[writer_id];
         let same_layout = match (&reader.shape, &writer.shape) {
-            (_, Shape::Union(branches)) => {
-                let mut all = true;
+            (_, TypeShape::Union(branches)) => {
+                let mut all_readable = true;
                 for &branch in branches {
-                    all &= self.reads(reader_id, branch)?;
+                    all_readable &= self.can_read(reader_id, branch)?;
                 }
-                return Ok(all);
+                return Ok(all_readable);
             }
-            (Shape::Union(branches), _) => return Ok(self.branch_for(branches, writer_id)?.is_some()),
-            (Shape::Array(read), Shape::Array(written)) | (Shape::Map(read), Shape::Map(written)) => {
-                return self.reads(*read, *written);
+            (TypeShape::Union(branches), _) => return Ok(self.find_branch(branches, writer_id)?.is_some()),
+            (TypeShape::Array(reader_part), TypeShape::Array(writer_part))
+            | (TypeShape::Map(reader_part), TypeShape::Map(writer_part)) => {
+                return self.can_read(*reader_part, *writer_part);
             }
-            (Shape::Record(read), Shape::Record(written)) => self.reads_fields(reader, read, written)?,
-            (Shape::Enum(read), Shape::Enum(written)) => {
-                self.budget.spend(written.symbols.len())?;
-                read.default.is_some() || missing_symbols(read, written).is_empty()
+            (TypeShape::Record(reader_part), TypeShape::Record(writer_part)) => {
+                self.can_read_fields(reader, reader_part, writer_part)?
             }
-            (Shape::Fixed(read), Shape::Fixed(written)) => read == written,
+            (TypeShape::Enum(reader_part), TypeShape::Enum(writer_part)) => {
+                self.budget.spend(writer_part.symbols.len())?;
+                reader_part.default.is_some() || missing_symbols(reader_part, writer_part).is_empty()
+            }
+            (TypeShape::Fixed(reader_part), TypeShape::Fixed(writer_part)) => reader_part == writer_part,
             _ => false,
         };
         Ok(same_layout && self.names_match(reader, writer)?)
     }
 
     /// Finds the first branch of the reader's union that can read the writer's type.
-    pub(super) fn branch_for(
+    pub(super) fn find_branch(
         &mut self,
         branches: &[TypeId],
         writer: TypeId,
-    ) -> Result<Option<TypeId>, Undecided> {
+    ) -> Result<Option<TypeId>, ResolutionError> {
         // Java compares the fields of records even if their names differ. For a union of hundreds of event
         // types, that would exhaust the budget only to find mismatches, so large unions compare the names
         // first.
         const FULLY_COMPARED_MAX: usize = 32;
-        let written = &self.writers[writer];
-        let asks_name_first = branches.len() > FULLY_COMPARED_MAX && written.named.is_some();
+        let writer_part = &self.writer_types[writer];
+        let should_match_name_first = branches.len() > FULLY_COMPARED_MAX && writer_part.named.is_some();
         for &branch in branches {
-            if asks_name_first && !self.names_match(&self.readers[branch], written)? {
+            if should_match_name_first && !self.names_match(&self.reader_types[branch], writer_part)? {
                 continue;
             }
-            if self.reads(branch, writer)? {
+            if self.can_read(branch, writer)? {
                 return Ok(Some(branch));
             }
         }
         Ok(None)
     }
 
-    fn reads_fields(&mut self, owner: &Type, reader: &Record, writer: &Record) -> Result<bool, Undecided> {
-        let mut all = true;
+    fn can_read_fields(
+        &mut self,
+        owner: &AvroType,
+        reader: &RecordType,
+        writer: &RecordType,
+    ) -> Result<bool, ResolutionError> {
+        let mut all_readable = true;
         for field in &reader.fields {
-            all &= match self.written_field(owner, field, writer)? {
-                Some(written) => self.reads(field.type_id, written.type_id)?,
+            all_readable &= match self.find_writer_field(owner, field, writer)? {
+                Some(writer_part) => self.can_read(field.type_id, writer_part.type_id)?,
                 None => field.default.is_some(),
             };
         }
-        Ok(all)
+        Ok(all_readable)
     }
 
     /// Finds the writer's field that matches `field` of the reader's record `owner` by name or alias. Fails if
     /// two fields match.
-    pub(super) fn written_field<'w>(
+    pub(super) fn find_writer_field<'w>(
         &mut self,
-        owner: &Type,
-        field: &Field,
-        writer: &'w Record,
-    ) -> Result<Option<&'w Field>, Undecided> {
+        owner: &AvroType,
+        field: &RecordField,
+        writer: &'w RecordType,
+    ) -> Result<Option<&'w RecordField>, ResolutionError> {
         self.budget.spend(1 + field.aliases.len())?;
         let mut matches =
             std::iter::once(&field.name).chain(&field.aliases).filter_map(|name| writer.field(name));
         match (matches.next(), matches.next()) {
-            (Some(first), Some(second)) => Err(Undecided::Ambiguous(Box::new(Ambiguity {
+            (Some(first), Some(second)) => Err(ResolutionError::Ambiguous(Box::new(AliasAmbiguity {
                 record: owner.simple_name().to_owned(),
                 field: field.name.clone(),
                 matches: [first.name.clone(), second.name.clone()],
             }))),
-            (only, _) => Ok(only),
+            (single_match, _) => Ok(single_match),
         }
     }
 
     /// Whether two named types have the same simple name, or the reader has the writer's full name as an alias.
-    pub(super) fn names_match(&mut self, reader: &Type, writer: &Type) -> Result<bool, Exhausted> {
+    pub(super) fn names_match(
+        &mut self,
+        reader: &AvroType,
+        writer: &AvroType,
+    ) -> Result<bool, BudgetExhausted> {
         self.budget.spend(1)?;
         let (Some(reader), Some(writer)) = (&reader.named, &writer.named) else { return Ok(false) };
         if reader.name.simple() == writer.name.simple() {
@@ -164,7 +181,7 @@ impl<'a> Resolver<'a> {
 }
 
 /// Whether a value written as `from` can be read as `to`.
-pub(super) fn promotes(from: Primitive, to: Primitive) -> bool {
+pub(super) fn can_promote(from: Primitive, to: Primitive) -> bool {
     use Primitive::{Bytes, Double, Float, Int, Long, String};
     from == to
         || matches!(
@@ -178,6 +195,11 @@ pub(super) fn promotes(from: Primitive, to: Primitive) -> bool {
 }
 
 /// Returns the writer's enum symbols that the reader lacks.
-pub(super) fn missing_symbols<'a>(reader: &Enum, writer: &'a Enum) -> Vec<&'a str> {
-    writer.symbols.iter().map(String::as_str).filter(|symbol| !reader.places.contains_key(*symbol)).collect()
+pub(super) fn missing_symbols<'a>(reader: &EnumType, writer: &'a EnumType) -> Vec<&'a str> {
+    writer
+        .symbols
+        .iter()
+        .map(String::as_str)
+        .filter(|symbol| !reader.symbol_indexes.contains_key(*symbol))
+        .collect()
 }

@@ -3,79 +3,79 @@
 
 use std::collections::BTreeSet;
 
-use super::model::Shape;
+use super::model::TypeShape;
 use super::{AvroSchema, print};
-use crate::json::{Json, Object, Value};
-use crate::tags::{TAGS_KEY, Visit};
-use crate::{Entity, Invalid};
+use crate::json::{Json, JsonObject, JsonValue};
+use crate::tags::{TAGS_KEY, TagVisitor};
+use crate::{EntityType, SchemaError};
 
 impl AvroSchema {
-    pub(crate) fn resolved(&self) -> Result<String, Invalid> {
-        print::text(&self.types, self.root, &BTreeSet::new())
+    pub(crate) fn resolved(&self) -> Result<String, SchemaError> {
+        print::print_schema(&self.types, self.root, &BTreeSet::new())
     }
 
     pub(crate) fn is_equivalent(&self, other: &AvroSchema) -> bool {
-        matches!((self.comparable(), other.comparable()), (Ok(one), Ok(other)) if one == other)
+        matches!((self.canonical_text(), other.canonical_text()), (Ok(this), Ok(other)) if this == other)
     }
 
     /// Returns the text that equivalence checks compare: references are inlined, and everything that Java
     /// stores in sets and maps is sorted.
-    fn comparable(&self) -> Result<String, Invalid> {
+    fn canonical_text(&self) -> Result<String, SchemaError> {
         let mut types = self.types.clone();
-        for sorted in &mut types.0 {
-            sorted.attributes.sort_keys();
-            if let Some(named) = &mut sorted.named {
+        for avro_type in &mut types.0 {
+            avro_type.attributes.sort_keys();
+            if let Some(named) = &mut avro_type.named {
                 named.aliases.sort();
             }
-            let Shape::Record(record) = &mut sorted.shape else { continue };
+            let TypeShape::Record(record) = &mut avro_type.shape else { continue };
             for field in &mut record.fields {
                 field.attributes.sort_keys();
                 field.aliases.sort();
                 field.default.iter_mut().for_each(Json::sort_keys);
             }
         }
-        print::text(&types, self.root, &BTreeSet::new())
+        print::print_schema(&types, self.root, &BTreeSet::new())
     }
 
-    pub(crate) fn visit_tags(&self, visit: &mut Visit<'_>) -> Result<String, Invalid> {
+    pub(crate) fn visit_tags(&self, visitor: &mut TagVisitor<'_>) -> Result<String, SchemaError> {
         let mut types = self.types.clone();
-        let mut seen = self.referenced.clone();
-        let mut waiting = vec![self.root];
-        while let Some(id) = waiting.pop() {
+        let mut seen = self.referenced_types.clone();
+        let mut pending = vec![self.root];
+        while let Some(id) = pending.pop() {
             if !seen.insert(id) {
                 continue;
             }
-            let visited = &mut types.0[id];
-            let names = [visited.full_name(), visited.simple_name()].map(str::to_owned);
-            match &mut visited.shape {
-                Shape::Array(inner) | Shape::Map(inner) => waiting.push(*inner),
-                Shape::Union(branches) => waiting.extend(branches.iter().rev()),
-                Shape::Record(record) => {
-                    visit_attributes(&mut visited.attributes, Entity::Record, &names, visit)?;
+            let avro_type = &mut types.0[id];
+            let names = [avro_type.full_name(), avro_type.simple_name()].map(str::to_owned);
+            match &mut avro_type.shape {
+                TypeShape::Array(inner) | TypeShape::Map(inner) => pending.push(*inner),
+                TypeShape::Union(branches) => pending.extend(branches.iter().rev()),
+                TypeShape::Record(record) => {
+                    visit_attributes(&mut avro_type.attributes, EntityType::Record, &names, visitor)?;
                     for field in &mut record.fields {
                         let paths = names.each_ref().map(|name| format!("{name}.{}", field.name));
-                        visit_attributes(&mut field.attributes, Entity::Field, &paths, visit)?;
+                        visit_attributes(&mut field.attributes, EntityType::Field, &paths, visitor)?;
                     }
-                    waiting.extend(record.fields.iter().rev().map(|field| field.type_id));
+                    pending.extend(record.fields.iter().rev().map(|field| field.type_id));
                 }
-                Shape::Primitive(_) | Shape::Enum(_) | Shape::Fixed(_) => {}
+                TypeShape::Primitive(_) | TypeShape::Enum(_) | TypeShape::Fixed(_) => {}
             }
         }
-        print::text(&types, self.root, &self.referenced)
+        print::print_schema(&types, self.root, &self.referenced_types)
     }
 }
 
 fn visit_attributes(
-    attributes: &mut Object,
-    entity: Entity,
+    attributes: &mut JsonObject,
+    entity: EntityType,
     paths: &[String],
-    visit: &mut Visit<'_>,
-) -> Result<(), Invalid> {
+    visitor: &mut TagVisitor<'_>,
+) -> Result<(), SchemaError> {
     let items = attributes.get(TAGS_KEY).and_then(Json::as_array).unwrap_or_default();
-    let before: Vec<String> = items.iter().filter_map(Json::as_str).map(str::to_owned).collect();
-    let mut tags = before.clone();
-    visit(entity, paths, &mut tags)?;
-    if tags == before {
+    let original_tags: Vec<String> = items.iter().filter_map(Json::as_str).map(str::to_owned).collect();
+    let mut tags = original_tags.clone();
+    visitor(entity, paths, &mut tags)?;
+    if tags == original_tags {
         return Ok(());
     }
     if tags.is_empty() {
@@ -84,7 +84,7 @@ fn visit_attributes(
         }
     } else {
         attributes
-            .insert(TAGS_KEY, Value::Array(tags.iter().map(|tag| tag.as_str().into()).collect()).into());
+            .insert(TAGS_KEY, JsonValue::Array(tags.iter().map(|tag| tag.as_str().into()).collect()).into());
     }
     Ok(())
 }

@@ -3,44 +3,44 @@
 
 use std::collections::BTreeSet;
 
-use super::logical::Logical;
-use super::model::{Enum, Field, Primitive, Record, Shape, Type, TypeId};
-use super::path::Path;
-use super::resolve::{Resolver, Undecided, missing_symbols, promotes};
-use super::{AvroSchema, listed, validate};
-use crate::Finding;
+use super::logical::LogicalType;
+use super::model::{AvroType, EnumType, Primitive, RecordField, RecordType, TypeId, TypeShape};
+use super::path::FieldPath;
+use super::resolve::{ResolutionError, SchemaResolver, can_promote, missing_symbols};
+use super::{AvroSchema, format_names, validate};
+use crate::CompatibilityFinding;
 use crate::json::{Json, shortened};
 use crate::limits::FINDINGS_MAX;
 
-const ADD_A_FIELD: &str = "keep the type, and add a new field for the new one";
+const ADD_FIELD_REMEDY: &str = "keep the type, and add a new field for the new one";
 
-pub(super) fn findings(new: &AvroSchema, earlier: &AvroSchema) -> Vec<Finding> {
-    let resolver = Resolver::new(&new.types, &earlier.types);
-    let mut walk = Walk { resolver, visited: BTreeSet::new(), findings: Vec::new() };
-    match walk.types(new.root, earlier.root, &Path::Root) {
+pub(super) fn findings(new: &AvroSchema, earlier: &AvroSchema) -> Vec<CompatibilityFinding> {
+    let resolver = SchemaResolver::new(&new.types, &earlier.types);
+    let mut collector = WarningCollector { resolver, visited: BTreeSet::new(), findings: Vec::new() };
+    match collector.check_types(new.root, earlier.root, &FieldPath::Root) {
         // The compatibility check reports an ambiguous alias.
-        Ok(()) | Err(Undecided::Ambiguous(_)) => {}
-        Err(Undecided::Exhausted(exhausted)) => walk.findings.push(exhausted.into()),
+        Ok(()) | Err(ResolutionError::Ambiguous(_)) => {}
+        Err(ResolutionError::Exhausted(exhausted)) => collector.findings.push(exhausted.into()),
     }
-    walk.findings
+    collector.findings
 }
 
 /// Visits each type of the old schema together with the new type that reads it, and collects the warnings.
-struct Walk<'a> {
-    resolver: Resolver<'a>,
+struct WarningCollector<'a> {
+    resolver: SchemaResolver<'a>,
     visited: BTreeSet<(TypeId, TypeId)>,
-    findings: Vec<Finding>,
+    findings: Vec<CompatibilityFinding>,
 }
 
-impl Walk<'_> {
-    fn types(&mut self, new: TypeId, old: TypeId, path: &Path<'_>) -> Result<(), Undecided> {
+impl WarningCollector<'_> {
+    fn check_types(&mut self, new: TypeId, old: TypeId, path: &FieldPath<'_>) -> Result<(), ResolutionError> {
         self.resolver.budget.enter()?;
-        let new_branches = self.resolver.readers.branches(&new);
-        for &old in self.resolver.writers.branches(&old) {
-            if let Some(new) = self.successor(new_branches, old)?
+        let new_branches = self.resolver.reader_types.branches(&new);
+        for &old in self.resolver.writer_types.branches(&old) {
+            if let Some(new) = self.find_reader_branch(new_branches, old)?
                 && self.visited.insert((new, old))
             {
-                self.pair(new, old, path)?;
+                self.check_pair(new, old, path)?;
             }
         }
         self.resolver.budget.leave();
@@ -49,124 +49,144 @@ impl Walk<'_> {
 
     /// Finds the union branch that a reader selects for the `old` type: the branch of the same type if present,
     /// otherwise the first branch that can read the value.
-    fn successor(&mut self, branches: &[TypeId], old: TypeId) -> Result<Option<TypeId>, Undecided> {
+    fn find_reader_branch(
+        &mut self,
+        branches: &[TypeId],
+        old: TypeId,
+    ) -> Result<Option<TypeId>, ResolutionError> {
         self.resolver.budget.spend(branches.len())?;
-        let (readers, old) = (self.resolver.readers, &self.resolver.writers[old]);
+        let (readers, old) = (self.resolver.reader_types, &self.resolver.writer_types[old]);
         if let Some(&same) = branches.iter().find(|&&id| readers[id].full_name() == old.full_name()) {
             return Ok(Some(same));
         }
         for &branch in branches {
-            let takes_it = match (&readers[branch].shape, &old.shape) {
-                (Shape::Primitive(to), Shape::Primitive(from)) => promotes(*from, *to),
+            let can_read = match (&readers[branch].shape, &old.shape) {
+                (TypeShape::Primitive(to), TypeShape::Primitive(from)) => can_promote(*from, *to),
                 _ => self.resolver.names_match(&readers[branch], old)?,
             };
-            if takes_it {
+            if can_read {
                 return Ok(Some(branch));
             }
         }
         Ok(None)
     }
 
-    fn pair(&mut self, new: TypeId, old: TypeId, path: &Path<'_>) -> Result<(), Undecided> {
-        let new = &self.resolver.readers[new];
-        let old = &self.resolver.writers[old];
-        self.meaning(new, old, path);
-        self.namespace(new, old, path);
+    fn check_pair(&mut self, new: TypeId, old: TypeId, path: &FieldPath<'_>) -> Result<(), ResolutionError> {
+        let new = &self.resolver.reader_types[new];
+        let old = &self.resolver.writer_types[old];
+        self.check_logical_type(new, old, path);
+        self.check_namespace(new, old, path);
         match (&new.shape, &old.shape) {
-            (Shape::Primitive(to), Shape::Primitive(from)) => self.promotion(*from, *to, path),
-            (Shape::Array(new), Shape::Array(old)) => self.types(*new, *old, &Path::Items(path))?,
-            (Shape::Map(new), Shape::Map(old)) => self.types(*new, *old, &Path::Values(path))?,
-            (Shape::Record(record), Shape::Record(old)) => self.fields(new, record, old, path)?,
-            (Shape::Enum(new), Shape::Enum(old)) => {
+            (TypeShape::Primitive(to), TypeShape::Primitive(from)) => self.check_promotion(*from, *to, path),
+            (TypeShape::Array(new), TypeShape::Array(old)) => {
+                self.check_types(*new, *old, &FieldPath::Items(path))?
+            }
+            (TypeShape::Map(new), TypeShape::Map(old)) => {
+                self.check_types(*new, *old, &FieldPath::Values(path))?
+            }
+            (TypeShape::Record(record), TypeShape::Record(old)) => {
+                self.check_fields(new, record, old, path)?
+            }
+            (TypeShape::Enum(new), TypeShape::Enum(old)) => {
                 self.resolver.budget.spend(old.symbols.len())?;
-                self.symbols(new, old, path);
+                self.check_symbols(new, old, path);
             }
             _ => {}
         }
         Ok(())
     }
 
-    fn fields(&mut self, owner: &Type, new: &Record, old: &Record, path: &Path<'_>) -> Result<(), Undecided> {
+    fn check_fields(
+        &mut self,
+        owner: &AvroType,
+        new: &RecordType,
+        old: &RecordType,
+        path: &FieldPath<'_>,
+    ) -> Result<(), ResolutionError> {
         self.resolver.budget.spend(old.fields.len())?;
         let mut added = Vec::new();
-        let mut kept = BTreeSet::new();
+        let mut retained = BTreeSet::new();
         for field in &new.fields {
-            let path = Path::Field(path, &field.name);
-            let before = self.resolver.written_field(owner, field, old)?;
-            self.declaration(field, before, &path)?;
-            match before {
-                Some(before) => {
-                    kept.insert(&before.name);
-                    self.types(field.type_id, before.type_id, &path)?;
+            let path = FieldPath::Field(path, &field.name);
+            let old_field = self.resolver.find_writer_field(owner, field, old)?;
+            self.check_declaration(field, old_field, &path)?;
+            match old_field {
+                Some(old_field) => {
+                    retained.insert(&old_field.name);
+                    self.check_types(field.type_id, old_field.type_id, &path)?;
                 }
                 None => added.push(field),
             }
         }
-        self.renames(new, &added, old, &kept, path)
+        self.check_renames(new, &added, old, &retained, path)
     }
 
     /// Warns about each `added` field that looks like a removed field under a new name.
-    fn renames(
+    fn check_renames(
         &mut self,
-        new: &Record,
-        added: &[&Field],
-        old: &Record,
-        kept: &BTreeSet<&String>,
-        path: &Path<'_>,
-    ) -> Result<(), Undecided> {
-        let removed: Vec<&Field> = old.fields.iter().filter(|field| !kept.contains(&field.name)).collect();
+        new: &RecordType,
+        added: &[&RecordField],
+        old: &RecordType,
+        retained: &BTreeSet<&String>,
+        path: &FieldPath<'_>,
+    ) -> Result<(), ResolutionError> {
+        let removed: Vec<&RecordField> =
+            old.fields.iter().filter(|field| !retained.contains(&field.name)).collect();
         // Skip fields without a default: the compatibility check already rejects them and suggests the alias.
         for field in added.iter().filter(|field| field.default.is_some()) {
             self.resolver.budget.spend(8 * removed.len())?;
             let is_only_change = added.len() == 1 && removed.len() == 1;
-            let is_renamed = |before: &&&Field| {
-                let same_place = new.places[&field.name] == old.places[&before.name];
-                let respelled = letters(&field.name) == letters(&before.name);
-                respelled || ((is_only_change || same_place) && self.hold_the_same(field, before))
+            let is_renamed = |old_field: &&&RecordField| {
+                let same_index = new.field_indexes[&field.name] == old.field_indexes[&old_field.name];
+                let is_spelling_variant = fold_name(&field.name) == fold_name(&old_field.name);
+                is_spelling_variant
+                    || ((is_only_change || same_index) && self.has_same_type(field, old_field))
             };
-            if let Some(before) = removed.iter().find(is_renamed) {
-                self.renamed(&before.name, &Path::Field(path, &field.name));
+            if let Some(old_field) = removed.iter().find(is_renamed) {
+                self.warn_renamed(&old_field.name, &FieldPath::Field(path, &field.name));
             }
         }
         Ok(())
     }
 
     /// Whether the two fields have the same type, ignoring a null branch.
-    fn hold_the_same(&self, new: &Field, old: &Field) -> bool {
-        let (readers, writers) = (self.resolver.readers, self.resolver.writers);
+    fn has_same_type(&self, new: &RecordField, old: &RecordField) -> bool {
+        let (readers, writers) = (self.resolver.reader_types, self.resolver.writer_types);
         let new = readers.branches(&new.type_id).iter().map(|&id| readers[id].simple_name());
         let old = writers.branches(&old.type_id).iter().map(|&id| writers[id].simple_name());
         new.filter(|&name| name != "null").eq(old.filter(|&name| name != "null"))
     }
 
-    fn renamed(&mut self, old_name: &str, path: &Path<'_>) {
+    fn warn_renamed(&mut self, old_name: &str, path: &FieldPath<'_>) {
         let problem =
             format!("`{path}` looks like `{old_name}` renamed, but old records will read as its default");
         self.warn("FIELD_RENAMED", path, problem, &format!("give it \"aliases\": [\"{old_name}\"]"));
     }
 
-    fn declaration(
+    fn check_declaration(
         &mut self,
-        field: &Field,
-        before: Option<&Field>,
-        path: &Path<'_>,
-    ) -> Result<(), Undecided> {
+        field: &RecordField,
+        old_field: Option<&RecordField>,
+        path: &FieldPath<'_>,
+    ) -> Result<(), ResolutionError> {
         let budget = &mut self.resolver.budget;
-        let was_invalid = match before {
-            Some(before) => validate::invalid_default(self.resolver.writers, before, budget)?.is_some(),
+        let was_invalid = match old_field {
+            Some(old_field) => {
+                validate::invalid_default(self.resolver.writer_types, old_field, budget)?.is_some()
+            }
             None => false,
         };
-        let invalid = validate::invalid_default(self.resolver.readers, field, budget)?;
+        let invalid = validate::invalid_default(self.resolver.reader_types, field, budget)?;
         if let Some(default) = invalid.filter(|_| !was_invalid) {
-            let (value, expected) = (default.describe(), self.resolver.readers.describe(field.type_id));
+            let (value, expected) = (default.describe(), self.resolver.reader_types.describe(field.type_id));
             let problem = format!(
                 "the default of `{path}` is {value}, which is not of type {expected}, so readers that need it fail"
             );
             self.warn("INVALID_DEFAULT", path, problem, "correct the default or the type");
         } else if let (Some(new), Some(old)) =
-            (&field.default, before.and_then(|before| before.default.as_ref()))
+            (&field.default, old_field.and_then(|old_field| old_field.default.as_ref()))
             && !was_invalid
-            && !same_value(new, old)
+            && !is_same_value(new, old)
         {
             let (new, old) = (shortened(&new.to_string()), shortened(&old.to_string()));
             let problem = format!(
@@ -179,20 +199,21 @@ impl Walk<'_> {
                 "keep the default, and let producers write the new value",
             );
         }
-        let is_misplaced = |field: &Field| field.attributes.get("logicalType").is_some();
-        if is_misplaced(field) && !before.is_some_and(is_misplaced) {
+        let is_misplaced = |field: &RecordField| field.attributes.get("logicalType").is_some();
+        if is_misplaced(field) && !old_field.is_some_and(is_misplaced) {
             let problem = format!("`logicalType` stands on the field `{path}`, where readers ignore it");
             self.warn("LOGICAL_TYPE_IGNORED", path, problem, "move it into the field's `type`");
         }
         Ok(())
     }
 
-    fn meaning(&mut self, new: &Type, old: &Type, path: &Path<'_>) {
-        let subject = path.subject();
-        let (code, problem) = match (Logical::of(old), Logical::of(new)) {
-            (Some(Logical::Decimal { scale: from, .. }), Some(Logical::Decimal { scale: to, .. }))
-                if from != to =>
-            {
+    fn check_logical_type(&mut self, new: &AvroType, old: &AvroType, path: &FieldPath<'_>) {
+        let subject = path.describe();
+        let (code, problem) = match (LogicalType::from_type(old), LogicalType::from_type(new)) {
+            (
+                Some(LogicalType::Decimal { scale: from, .. }),
+                Some(LogicalType::Decimal { scale: to, .. }),
+            ) if from != to => {
                 let error = if to > from { "small" } else { "large" };
                 let factor = power_of_ten(from.abs_diff(to));
                 let problem = format!(
@@ -201,8 +222,8 @@ impl Walk<'_> {
                 ("DECIMAL_SCALE_CHANGED", problem)
             }
             (
-                Some(Logical::Decimal { precision: from, .. }),
-                Some(Logical::Decimal { precision: to, .. }),
+                Some(LogicalType::Decimal { precision: from, .. }),
+                Some(LogicalType::Decimal { precision: to, .. }),
             ) if from != to => {
                 let risk =
                     if to < from { "old amounts may not fit" } else { "new amounts may not fit old readers" };
@@ -212,7 +233,7 @@ impl Walk<'_> {
                 )
             }
             (from, to) => {
-                let (from, to) = (meaning_of(old, from), meaning_of(new, to));
+                let (from, to) = (logical_type_name(old, from), logical_type_name(new, to));
                 if from == to {
                     return;
                 }
@@ -224,10 +245,10 @@ impl Walk<'_> {
                 )
             }
         };
-        self.warn(code, path, problem, ADD_A_FIELD);
+        self.warn(code, path, problem, ADD_FIELD_REMEDY);
     }
 
-    fn promotion(&mut self, from: Primitive, to: Primitive, path: &Path<'_>) {
+    fn check_promotion(&mut self, from: Primitive, to: Primitive, path: &FieldPath<'_>) {
         let (code, risk) = match (from, to) {
             (Primitive::Int | Primitive::Long, Primitive::Float) => {
                 ("PRECISION_LOST", "rounds old values above 2^24")
@@ -239,23 +260,23 @@ impl Walk<'_> {
             _ => return,
         };
         let problem =
-            format!("{} changes from {} to {}, which {risk}", path.subject(), from.keyword(), to.keyword());
-        self.warn(code, path, problem, ADD_A_FIELD);
+            format!("{} changes from {} to {}, which {risk}", path.describe(), from.keyword(), to.keyword());
+        self.warn(code, path, problem, ADD_FIELD_REMEDY);
     }
 
-    fn symbols(&mut self, new: &Enum, old: &Enum, path: &Path<'_>) {
+    fn check_symbols(&mut self, new: &EnumType, old: &EnumType, path: &FieldPath<'_>) {
         let missing = missing_symbols(new, old);
         if let Some(default) = &new.default
             && !missing.is_empty()
         {
-            let symbols = listed(missing.into_iter());
+            let symbols = format_names(missing.into_iter());
             let problem =
-                format!("{} loses {symbols}, and such old records will read as `{default}`", path.subject());
+                format!("{} loses {symbols}, and such old records will read as `{default}`", path.describe());
             self.warn("ENUM_SYMBOLS_REMOVED", path, problem, "keep all symbols");
         }
     }
 
-    fn namespace(&mut self, new: &Type, old: &Type, path: &Path<'_>) {
+    fn check_namespace(&mut self, new: &AvroType, old: &AvroType, path: &FieldPath<'_>) {
         const CODE: &str = "NAMESPACE_CHANGED";
         let (Some(new), Some(old)) = (&new.named, &old.named) else { return };
         // Nested types inherit the enclosing namespace, so one warning is enough.
@@ -269,25 +290,26 @@ impl Walk<'_> {
         }
     }
 
-    fn warn(&mut self, code: &'static str, path: &Path<'_>, problem: String, cure: &str) {
+    fn warn(&mut self, code: &'static str, path: &FieldPath<'_>, problem: String, remedy: &str) {
         if self.findings.len() < FINDINGS_MAX {
-            self.findings.push(Finding::new(code, path.to_string(), problem).with_cure(cure));
+            self.findings
+                .push(CompatibilityFinding::new(code, path.to_string(), problem).with_remedy(remedy));
         }
     }
 }
 
 /// Returns the name of the logical type, or else a primitive's Kafka Connect name (`connect.name`), which
 /// Debezium uses to declare time units.
-fn meaning_of(annotated: &Type, logical: Option<Logical>) -> Option<String> {
+fn logical_type_name(annotated: &AvroType, logical: Option<LogicalType>) -> Option<String> {
     match (logical, &annotated.shape) {
         (Some(logical), _) => Some(logical.to_string()),
-        (None, Shape::Primitive(_)) => annotated.attributes.get("connect.name")?.as_str().map(shortened),
+        (None, TypeShape::Primitive(_)) => annotated.attributes.get("connect.name")?.as_str().map(shortened),
         (None, _) => None,
     }
 }
 
 /// Whether two defaults are equal. Treats `0` and `0.0` as the same value.
-fn same_value(a: &Json, b: &Json) -> bool {
+fn is_same_value(a: &Json, b: &Json) -> bool {
     match (a.as_number(), b.as_number()) {
         (Some(a), Some(b)) if a.is_integer() != b.is_integer() => a.as_f64() == b.as_f64(),
         _ => a == b,
@@ -295,7 +317,7 @@ fn same_value(a: &Json, b: &Json) -> bool {
 }
 
 /// Lowercases a name and removes its underscores, so that `user_id` and `userId` compare equal.
-fn letters(name: &str) -> String {
+fn fold_name(name: &str) -> String {
     name.replace('_', "").to_lowercase()
 }
 

@@ -11,33 +11,33 @@ mod print;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-pub use number::{Number, java_double, java_float};
-pub use parse::{Syntax, parse, parse_with};
+pub use number::{JsonNumber, java_double, java_float};
+pub use parse::{SyntaxExtensions, parse, parse_with};
 pub use print::write_string;
 
-use crate::Position;
+use crate::TextPosition;
 
 /// A JSON value with its source position. `Display` prints compact JSON. Equality ignores positions and the
 /// order of keys.
 #[derive(Clone, Debug)]
 pub struct Json {
-    pub value: Value,
+    pub value: JsonValue,
     /// The position of the value's first character, or [`TextPosition::START`] if the value was not parsed from
     /// text.
-    pub position: Position,
+    pub position: TextPosition,
 }
 
 /// A JSON value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Value {
+pub enum JsonValue {
     /// `null`.
     Null,
     /// `true` or `false`.
     Bool(bool),
-    Number(Number),
+    Number(JsonNumber),
     String(String),
     Array(Vec<Json>),
-    Object(Object),
+    Object(JsonObject),
 }
 
 impl PartialEq for Json {
@@ -48,15 +48,15 @@ impl PartialEq for Json {
 
 impl Eq for Json {}
 
-impl From<Value> for Json {
-    fn from(value: Value) -> Json {
-        Json { value, position: Position::START }
+impl From<JsonValue> for Json {
+    fn from(value: JsonValue) -> Json {
+        Json { value, position: TextPosition::START }
     }
 }
 
 impl From<&str> for Json {
     fn from(text: &str) -> Json {
-        Value::String(text.to_owned()).into()
+        JsonValue::String(text.to_owned()).into()
     }
 }
 
@@ -69,61 +69,63 @@ impl Json {
 
     /// Whether the value is `null`.
     pub fn is_null(&self) -> bool {
-        matches!(self.value, Value::Null)
+        matches!(self.value, JsonValue::Null)
     }
 
     /// Returns the boolean, or `None` if the value has another type.
     pub fn as_bool(&self) -> Option<bool> {
-        if let Value::Bool(value) = self.value { Some(value) } else { None }
+        if let JsonValue::Bool(value) = self.value { Some(value) } else { None }
     }
 
     /// Returns the number, or `None` if the value has another type.
-    pub fn as_number(&self) -> Option<&Number> {
-        if let Value::Number(number) = &self.value { Some(number) } else { None }
+    pub fn as_number(&self) -> Option<&JsonNumber> {
+        if let JsonValue::Number(number) = &self.value { Some(number) } else { None }
     }
 
     /// Returns the string, or `None` if the value has another type.
     pub fn as_str(&self) -> Option<&str> {
-        if let Value::String(text) = &self.value { Some(text) } else { None }
+        if let JsonValue::String(text) = &self.value { Some(text) } else { None }
     }
 
     /// Returns the array's items, or `None` if the value has another type.
     pub fn as_array(&self) -> Option<&[Json]> {
-        if let Value::Array(items) = &self.value { Some(items) } else { None }
+        if let JsonValue::Array(items) = &self.value { Some(items) } else { None }
     }
 
     /// Returns the object, or `None` if the value has another type.
-    pub fn as_object(&self) -> Option<&Object> {
-        if let Value::Object(object) = &self.value { Some(object) } else { None }
+    pub fn as_object(&self) -> Option<&JsonObject> {
+        if let JsonValue::Object(object) = &self.value { Some(object) } else { None }
     }
 
     /// Describes the value for an error message: a scalar as truncated JSON text, otherwise "an array" or "an
     /// object".
     pub fn describe(&self) -> String {
         match &self.value {
-            Value::Array(_) => "an array".to_owned(),
-            Value::Object(_) => "an object".to_owned(),
-            Value::String(text) => Json::from(shortened(text).as_str()).to_string(),
+            JsonValue::Array(_) => "an array".to_owned(),
+            JsonValue::Object(_) => "an object".to_owned(),
+            JsonValue::String(text) => Json::from(shortened(text).as_str()).to_string(),
             _ => shortened(&self.to_string()),
         }
     }
 
     /// Replaces every number, at any depth, with the result of `replace`.
-    pub fn replace_numbers(&mut self, replace: &dyn Fn(&Number) -> Value) {
+    pub fn replace_numbers(&mut self, replace: &dyn Fn(&JsonNumber) -> JsonValue) {
         match &mut self.value {
-            Value::Number(number) => self.value = replace(number),
-            Value::Array(items) => items.iter_mut().for_each(|item| item.replace_numbers(replace)),
-            Value::Object(object) => object.iter_mut().for_each(|(_, value)| value.replace_numbers(replace)),
-            Value::Null | Value::Bool(_) | Value::String(_) => {}
+            JsonValue::Number(number) => self.value = replace(number),
+            JsonValue::Array(items) => items.iter_mut().for_each(|item| item.replace_numbers(replace)),
+            JsonValue::Object(object) => {
+                object.iter_mut().for_each(|(_, value)| value.replace_numbers(replace))
+            }
+            JsonValue::Null | JsonValue::Bool(_) | JsonValue::String(_) => {}
         }
     }
 
     /// Sorts the keys of every object, at any depth, in [`java_order`].
     pub fn sort_keys(&mut self) {
         match &mut self.value {
-            Value::Array(items) => items.iter_mut().for_each(Json::sort_keys),
-            Value::Object(object) => object.sort_keys(),
-            Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
+            JsonValue::Array(items) => items.iter_mut().for_each(Json::sort_keys),
+            JsonValue::Object(object) => object.sort_keys(),
+            JsonValue::Null | JsonValue::Bool(_) | JsonValue::Number(_) | JsonValue::String(_) => {}
         }
     }
 }
@@ -144,39 +146,39 @@ pub fn java_order(a: &str, b: &str) -> Ordering {
 
 /// The members of a JSON object, in the order in which their keys first appeared.
 #[derive(Clone, Debug, Default)]
-pub struct Object {
+pub struct JsonObject {
     members: Vec<(String, Json)>,
     /// Maps each key to its index in `members`. Empty while the object is small enough for a linear search.
-    places: BTreeMap<String, usize>,
+    indexes: BTreeMap<String, usize>,
 }
 
-impl Object {
-    const SEARCHED_MAX: usize = 16;
+impl JsonObject {
+    const LINEAR_SEARCH_MAX: usize = 16;
 
-    fn place(&self, key: &str) -> Option<usize> {
-        if self.places.is_empty() {
+    fn index_of(&self, key: &str) -> Option<usize> {
+        if self.indexes.is_empty() {
             self.members.iter().position(|(name, _)| name == key)
         } else {
-            self.places.get(key).copied()
+            self.indexes.get(key).copied()
         }
     }
 
     /// Returns the value for `key`.
     pub fn get(&self, key: &str) -> Option<&Json> {
-        self.place(key).map(|place| &self.members[place].1)
+        self.index_of(key).map(|index| &self.members[index].1)
     }
 
     /// Inserts a member. As in Jackson, a duplicate key retains its original position and replaces the value.
     pub fn insert(&mut self, key: impl Into<String>, value: Json) {
         let key = key.into();
-        if let Some(place) = self.place(&key) {
-            self.members[place].1 = value;
+        if let Some(index) = self.index_of(&key) {
+            self.members[index].1 = value;
             return;
         }
         self.members.push((key, value));
-        if self.members.len() > Object::SEARCHED_MAX {
-            for place in self.places.len()..self.members.len() {
-                self.places.insert(self.members[place].0.clone(), place);
+        if self.members.len() > JsonObject::LINEAR_SEARCH_MAX {
+            for index in self.indexes.len()..self.members.len() {
+                self.indexes.insert(self.members[index].0.clone(), index);
             }
         }
     }
@@ -212,10 +214,10 @@ impl Object {
     }
 }
 
-impl PartialEq for Object {
-    fn eq(&self, other: &Object) -> bool {
+impl PartialEq for JsonObject {
+    fn eq(&self, other: &JsonObject) -> bool {
         self.len() == other.len() && self.iter().all(|(key, value)| other.get(key) == Some(value))
     }
 }
 
-impl Eq for Object {}
+impl Eq for JsonObject {}

@@ -1,15 +1,19 @@
 //! JSON numbers that preserve their source text, and functions that format floating-point numbers like Java.
 
-use super::Value;
+use super::JsonValue;
 
 /// A JSON number, stored as its source text. Equality compares the text, so `1.0` and `1` differ.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Number(pub(super) String);
+pub struct JsonNumber(pub(super) String);
 
-impl Number {
+impl JsonNumber {
     /// Creates a number from `text`. Returns `None` if the text is not a valid JSON number.
-    pub fn new(text: &str) -> Option<Number> {
-        if length(text.as_bytes()) == Some(text.len()) { Some(Number(text.to_owned())) } else { None }
+    pub fn new(text: &str) -> Option<JsonNumber> {
+        if number_length(text.as_bytes()) == Some(text.len()) {
+            Some(JsonNumber(text.to_owned()))
+        } else {
+            None
+        }
     }
 
     /// Returns the number's source text.
@@ -34,33 +38,33 @@ impl Number {
 
     /// Returns the value that Jackson would print after parsing this number with its default settings: an
     /// arbitrary-size integer or a double.
-    pub fn as_jackson_prints(&self) -> Value {
+    pub fn to_jackson_value(&self) -> JsonValue {
         if self.0 == "-0" {
-            Value::Number(0.into())
+            JsonValue::Number(0.into())
         } else if self.is_integer() {
-            Value::Number(self.clone())
+            JsonValue::Number(self.clone())
         } else {
-            Value::from(self.as_f64())
+            JsonValue::from(self.as_f64())
         }
     }
 }
 
-impl From<i64> for Number {
-    fn from(value: i64) -> Number {
-        Number(value.to_string())
+impl From<i64> for JsonNumber {
+    fn from(value: i64) -> JsonNumber {
+        JsonNumber(value.to_string())
     }
 }
 
 /// Converts a double as Jackson writes it: a non-finite value becomes a string.
-impl From<f64> for Value {
-    fn from(value: f64) -> Value {
+impl From<f64> for JsonValue {
+    fn from(value: f64) -> JsonValue {
         let text = java_double(value);
-        if value.is_finite() { Value::Number(Number(text)) } else { Value::String(text) }
+        if value.is_finite() { JsonValue::Number(JsonNumber(text)) } else { JsonValue::String(text) }
     }
 }
 
 /// Returns the length of the JSON number at the start of `bytes`, or `None` if there is no valid number.
-pub(super) fn length(bytes: &[u8]) -> Option<usize> {
+pub(super) fn number_length(bytes: &[u8]) -> Option<usize> {
     let after_digits = |start: usize| {
         let count = bytes[start..].iter().take_while(|byte| byte.is_ascii_digit()).count();
         if count == 0 { None } else { Some(start + count) }
@@ -108,7 +112,7 @@ fn java_notation(shortest: &str, two_digits: &str) -> String {
         let zeros = "0".repeat(exponent.unsigned_abs() as usize - 1);
         return format!("{sign}0.{zeros}{}", digits.trim_end_matches('0'));
     }
-    let whole_digits = exponent as usize + 1;
-    let padded = format!("{digits:0<width$}", width = whole_digits + 1);
-    format!("{sign}{}.{}", &padded[..whole_digits], &padded[whole_digits..])
+    let integer_digits = exponent as usize + 1;
+    let padded = format!("{digits:0<width$}", width = integer_digits + 1);
+    format!("{sign}{}.{}", &padded[..integer_digits], &padded[integer_digits..])
 }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::{Json, Value};
+use super::{Json, JsonValue};
 
 impl fmt::Display for Json {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -26,30 +26,30 @@ impl Json {
     }
 
     fn write_indented(&self, out: &mut String, level: Option<usize>) {
-        let inner = level.map(|level| level + 1);
+        let inner_level = level.map(|level| level + 1);
         match &self.value {
-            Value::Null => out.push_str("null"),
-            Value::Bool(value) => out.push_str(if *value { "true" } else { "false" }),
-            Value::Number(number) => out.push_str(number.as_str()),
-            Value::String(text) => write_string(out, text),
-            Value::Array(items) if items.is_empty() => out.push_str("[]"),
-            Value::Object(object) if object.is_empty() => out.push_str("{}"),
-            Value::Array(items) => {
+            JsonValue::Null => out.push_str("null"),
+            JsonValue::Bool(value) => out.push_str(if *value { "true" } else { "false" }),
+            JsonValue::Number(number) => out.push_str(number.as_str()),
+            JsonValue::String(text) => write_string(out, text),
+            JsonValue::Array(items) if items.is_empty() => out.push_str("[]"),
+            JsonValue::Object(object) if object.is_empty() => out.push_str("{}"),
+            JsonValue::Array(items) => {
                 for (index, item) in items.iter().enumerate() {
                     out.push(if index == 0 { '[' } else { ',' });
-                    break_line(out, inner);
-                    item.write_indented(out, inner);
+                    break_line(out, inner_level);
+                    item.write_indented(out, inner_level);
                 }
                 break_line(out, level);
                 out.push(']');
             }
-            Value::Object(object) => {
+            JsonValue::Object(object) => {
                 for (index, (key, value)) in object.iter().enumerate() {
                     out.push(if index == 0 { '{' } else { ',' });
-                    break_line(out, inner);
+                    break_line(out, inner_level);
                     write_string(out, key);
                     out.push_str(if level.is_some() { ": " } else { ":" });
-                    value.write_indented(out, inner);
+                    value.write_indented(out, inner_level);
                 }
                 break_line(out, level);
                 out.push('}');
@@ -72,9 +72,9 @@ fn break_line(out: &mut String, level: Option<usize>) {
 pub fn write_string(out: &mut String, text: &str) {
     out.push('"');
     let mut rest = text;
-    while let Some(plain) = rest.bytes().position(|byte| matches!(byte, b'"' | b'\\' | ..0x20)) {
-        out.push_str(&rest[..plain]);
-        match rest.as_bytes()[plain] {
+    while let Some(plain_len) = rest.bytes().position(|byte| matches!(byte, b'"' | b'\\' | ..0x20)) {
+        out.push_str(&rest[..plain_len]);
+        match rest.as_bytes()[plain_len] {
             b'"' => out.push_str("\\\""),
             b'\\' => out.push_str("\\\\"),
             0x08 => out.push_str("\\b"),
@@ -84,7 +84,7 @@ pub fn write_string(out: &mut String, text: &str) {
             b'\t' => out.push_str("\\t"),
             control => out.push_str(&format!("\\u{control:04X}")),
         }
-        rest = &rest[plain + 1..];
+        rest = &rest[plain_len + 1..];
     }
     out.push_str(rest);
     out.push('"');

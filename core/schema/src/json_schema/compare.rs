@@ -8,11 +8,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::model::{Model, NodeId};
-use super::pattern::{Matcher, Pattern};
-use super::rules::{Fault, Judge};
-use crate::Policy;
-use crate::limits::{Budget, Exhausted};
+use super::model::{NodeId, SchemaGraph};
+use super::pattern::{PatternMatcher, RegexPattern};
+use super::rules::{Incompatibility, PairChecker};
+use crate::CompatibilityPolicy;
+use crate::limits::{BudgetExhausted, WorkBudget};
 
 /// The work steps charged when a comparison first encounters a pair of nodes. Also bounds the comparison's
 /// memory.
@@ -20,7 +20,7 @@ const STEPS_PER_PAIR: usize = 16;
 
 /// A writer's node and a reader's node to compare.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Pair {
+pub(super) struct NodePair {
     pub(super) writer: NodeId,
     pub(super) reader: NodeId,
     /// Whether the two schemas have swapped the roles of reader and writer, as they do inside a `not`.
@@ -29,49 +29,53 @@ pub(super) struct Pair {
 
 /// How far a comparison follows a `$ref` that points to another `$ref`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Chains {
+pub(super) enum RefChainMode {
     /// Follows only the first `$ref`, like Confluent, which misses any change beyond the second `$ref`.
     FirstLink,
     ToTheEnd,
 }
 
 #[derive(Debug)]
-struct Verdict {
-    pair: Pair,
-    fits: bool,
+struct PairVerdict {
+    pair: NodePair,
+    is_compatible: bool,
     /// The indexes of the verdicts that assumed this pair is compatible. They are re-evaluated if the pair
     /// turns out to be incompatible.
-    relied_on_by: Vec<usize>,
+    dependents: Vec<usize>,
 }
 
 /// The state of one compatibility check between a writer's and a reader's JSON schema.
 #[derive(Debug)]
-pub(super) struct Comparison<'a> {
-    writer: &'a Model,
-    reader: &'a Model,
-    chains: Chains,
-    pub(super) policy: Policy,
-    pub(super) budget: Budget,
-    index: BTreeMap<Pair, usize>,
-    verdicts: Vec<Verdict>,
+pub(super) struct SchemaComparison<'a> {
+    writer: &'a SchemaGraph,
+    reader: &'a SchemaGraph,
+    chains: RefChainMode,
+    pub(super) policy: CompatibilityPolicy,
+    pub(super) budget: WorkBudget,
+    verdict_indexes: BTreeMap<NodePair, usize>,
+    verdicts: Vec<PairVerdict>,
     /// The indexes of the verdicts that await evaluation or re-evaluation.
     pending: BTreeSet<usize>,
     /// The index of the verdict being evaluated.
     current: Option<usize>,
     /// The compiled patterns by source text, with `None` for an unsupported pattern. Cached per comparison
     /// instead of per schema, because a registry retains schemas for a long time.
-    matchers: BTreeMap<&'a str, Option<Matcher>>,
+    matchers: BTreeMap<&'a str, Option<PatternMatcher>>,
 }
 
-impl<'a> Comparison<'a> {
-    pub(super) fn new(writer: &'a Model, reader: &'a Model, chains: Chains) -> Comparison<'a> {
-        Comparison {
+impl<'a> SchemaComparison<'a> {
+    pub(super) fn new(
+        writer: &'a SchemaGraph,
+        reader: &'a SchemaGraph,
+        chains: RefChainMode,
+    ) -> SchemaComparison<'a> {
+        SchemaComparison {
             writer,
             reader,
             chains,
-            policy: Policy::Strict,
-            budget: Budget::default(),
-            index: BTreeMap::new(),
+            policy: CompatibilityPolicy::Strict,
+            budget: WorkBudget::default(),
+            verdict_indexes: BTreeMap::new(),
             verdicts: Vec::new(),
             pending: BTreeSet::new(),
             current: None,
@@ -79,49 +83,53 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    pub(super) fn with_policy(self, policy: Policy) -> Comparison<'a> {
-        Comparison { policy, ..self }
+    pub(super) fn with_policy(self, policy: CompatibilityPolicy) -> SchemaComparison<'a> {
+        SchemaComparison { policy, ..self }
     }
 
-    pub(super) fn root(&self) -> Pair {
-        Pair { writer: self.writer.root, reader: self.reader.root, is_swapped: false }
+    pub(super) fn root(&self) -> NodePair {
+        NodePair { writer: self.writer.root, reader: self.reader.root, is_swapped: false }
     }
 
     /// Returns the models that contain the pair's writer node and reader node, in that order.
-    pub(super) fn models(&self, pair: Pair) -> (&'a Model, &'a Model) {
+    pub(super) fn models(&self, pair: NodePair) -> (&'a SchemaGraph, &'a SchemaGraph) {
         if pair.is_swapped { (self.reader, self.writer) } else { (self.writer, self.reader) }
     }
 
     /// Returns the pair with each `$ref` node replaced by its target.
-    pub(super) fn follow(&self, pair: Pair) -> Pair {
+    pub(super) fn follow_refs(&self, pair: NodePair) -> NodePair {
         let (writer, reader) = self.models(pair);
-        let follow = if self.chains == Chains::FirstLink { Model::follow_once } else { Model::follow };
-        Pair { writer: follow(writer, pair.writer), reader: follow(reader, pair.reader), ..pair }
+        let follow = if self.chains == RefChainMode::FirstLink {
+            SchemaGraph::follow_once
+        } else {
+            SchemaGraph::follow
+        };
+        NodePair { writer: follow(writer, pair.writer), reader: follow(reader, pair.reader), ..pair }
     }
 
     /// Returns the incompatibilities of a pair whose `$ref`s were already followed, after evaluating all pairs
     /// that it depends on. An empty list means that the pair is compatible.
-    pub(super) fn faults(&mut self, pair: Pair) -> Result<Vec<Fault<'a>>, Exhausted> {
+    pub(super) fn faults(&mut self, pair: NodePair) -> Result<Vec<Incompatibility<'a>>, BudgetExhausted> {
         loop {
-            let faults = Judge::run(self, pair)?;
+            let faults = PairChecker::run(self, pair)?;
             if self.pending.is_empty() {
                 return Ok(faults);
             }
-            self.settle()?;
+            self.evaluate_pending()?;
         }
     }
 
-    fn settle(&mut self) -> Result<(), Exhausted> {
+    fn evaluate_pending(&mut self) -> Result<(), BudgetExhausted> {
         // Evaluate the newest pairs first. They are the deepest, so a pair is rarely re-evaluated before all
         // its parts are decided.
         while let Some(next) = self.pending.pop_last() {
-            if !self.verdicts[next].fits {
+            if !self.verdicts[next].is_compatible {
                 continue;
             }
             self.current = Some(next);
-            if !Judge::run(self, self.verdicts[next].pair)?.is_empty() {
-                self.verdicts[next].fits = false;
-                self.pending.extend(std::mem::take(&mut self.verdicts[next].relied_on_by));
+            if !PairChecker::run(self, self.verdicts[next].pair)?.is_empty() {
+                self.verdicts[next].is_compatible = false;
+                self.pending.extend(std::mem::take(&mut self.verdicts[next].dependents));
             }
         }
         self.current = None;
@@ -130,33 +138,37 @@ impl<'a> Comparison<'a> {
 
     /// Returns the provisional verdict for a pair, and queues the pair for evaluation if it is new. `false` is
     /// final, but `true` may be revised.
-    pub(super) fn fits(&mut self, pair: Pair) -> Result<bool, Exhausted> {
+    pub(super) fn is_compatible(&mut self, pair: NodePair) -> Result<bool, BudgetExhausted> {
         self.budget.spend(1)?;
-        let pair = self.follow(pair);
-        let index = *self.index.entry(pair).or_insert(self.verdicts.len());
+        let pair = self.follow_refs(pair);
+        let index = *self.verdict_indexes.entry(pair).or_insert(self.verdicts.len());
         if index == self.verdicts.len() {
             self.budget.spend(STEPS_PER_PAIR)?;
-            self.verdicts.push(Verdict { pair, fits: true, relied_on_by: Vec::new() });
+            self.verdicts.push(PairVerdict { pair, is_compatible: true, dependents: Vec::new() });
             self.pending.insert(index);
         }
         let verdict = &mut self.verdicts[index];
-        if verdict.fits {
-            verdict.relied_on_by.extend(self.current);
+        if verdict.is_compatible {
+            verdict.dependents.extend(self.current);
         }
-        Ok(verdict.fits)
+        Ok(verdict.is_compatible)
     }
 
     /// Whether `pattern` matches anywhere in `text`. Returns `None` if the regex engine does not support the
     /// pattern.
-    pub(super) fn is_found(&mut self, pattern: &'a Pattern, text: &str) -> Result<Option<bool>, Exhausted> {
-        self.budget.spend(1 + pattern.written.len() / 64)?;
-        if !self.matchers.contains_key(pattern.written.as_str()) {
+    pub(super) fn is_match(
+        &mut self,
+        pattern: &'a RegexPattern,
+        text: &str,
+    ) -> Result<Option<bool>, BudgetExhausted> {
+        self.budget.spend(1 + pattern.source.len() / 64)?;
+        if !self.matchers.contains_key(pattern.source.as_str()) {
             let matcher = pattern.compile();
             self.budget.spend(pattern.steps_to_compile(matcher.as_ref()))?;
-            self.matchers.insert(&pattern.written, matcher);
+            self.matchers.insert(&pattern.source, matcher);
         }
-        let Some(matcher) = &self.matchers[pattern.written.as_str()] else { return Ok(None) };
-        self.budget.spend(matcher.steps(text))?;
-        Ok(Some(matcher.is_found_in(text)))
+        let Some(matcher) = &self.matchers[pattern.source.as_str()] else { return Ok(None) };
+        self.budget.spend(matcher.steps_to_match(text))?;
+        Ok(Some(matcher.is_match(text)))
     }
 }

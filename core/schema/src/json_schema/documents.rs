@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::uri;
-use crate::Invalid;
-use crate::json::{Json, Value, shortened};
-use crate::limits::Budget;
+use crate::SchemaError;
+use crate::json::{Json, JsonValue, shortened};
+use crate::limits::WorkBudget;
 
 /// The maximum length of a base URI. Each `$id` and `$ref` copies the URI that it is resolved against.
 const URI_BYTES_MAX: usize = 2_048;
@@ -22,7 +22,7 @@ pub(super) enum Draft {
 }
 
 impl Draft {
-    fn of_meta_schema(uri: &str) -> Option<Draft> {
+    fn from_meta_schema(uri: &str) -> Option<Draft> {
         let rest = uri.strip_prefix("http://").or_else(|| uri.strip_prefix("https://"))?;
         match rest.strip_suffix('#').unwrap_or(rest).strip_prefix("json-schema.org/")? {
             "schema" | "draft-04/schema" => Some(Draft::Four),
@@ -34,7 +34,7 @@ impl Draft {
     }
 
     fn declared_by(root: &Json) -> Option<Draft> {
-        Draft::of_meta_schema(root.get("$schema")?.as_str()?)
+        Draft::from_meta_schema(root.get("$schema")?.as_str()?)
     }
 
     pub(super) fn id_keyword(self) -> &'static str {
@@ -45,7 +45,7 @@ impl Draft {
 /// A JSON value in a schema document, with the context needed to interpret it as a schema: its draft, document
 /// and base URI.
 #[derive(Debug, Clone)]
-pub(super) struct Located<'j> {
+pub(super) struct LocatedJson<'j> {
     pub(super) json: &'j Json,
     pub(super) draft: Draft,
     /// The name of the referenced schema that contains the value. `None` for the main schema.
@@ -57,19 +57,20 @@ pub(super) struct Located<'j> {
     pub(super) base: Rc<str>,
 }
 
-impl<'j> Located<'j> {
-    fn document(
+impl<'j> LocatedJson<'j> {
+    fn from_document(
         json: &'j Json,
         draft: Draft,
         reference: Option<&'j str>,
         base: &str,
-    ) -> Result<Self, Invalid> {
-        Located { json, draft, reference, document: json, resource: json, base: base.into() }.inner(json)
+    ) -> Result<Self, SchemaError> {
+        LocatedJson { json, draft, reference, document: json, resource: json, base: base.into() }
+            .descend(json)
     }
 
     /// Returns the location of `json`, a value nested in this one. Updates the base URI if `json` has an `$id`.
-    pub(super) fn inner(&self, json: &'j Json) -> Result<Located<'j>, Invalid> {
-        let mut inner = Located { json, ..self.clone() };
+    pub(super) fn descend(&self, json: &'j Json) -> Result<LocatedJson<'j>, SchemaError> {
+        let mut inner = LocatedJson { json, ..self.clone() };
         let (id, _) = uri::split_fragment(inner.id().unwrap_or(""));
         if !id.is_empty() {
             // A reference's name and its `$id` are often the same relative path, which must not be applied
@@ -81,7 +82,7 @@ impl<'j> Located<'j> {
             inner.resource = json;
         }
         if inner.base.len() > URI_BYTES_MAX {
-            return Err(self.invalid(json, format!("the schema's URI has more than {URI_BYTES_MAX} bytes")));
+            return Err(self.error_at(json, format!("the schema's URI has more than {URI_BYTES_MAX} bytes")));
         }
         Ok(inner)
     }
@@ -91,92 +92,97 @@ impl<'j> Located<'j> {
     }
 
     /// Creates an error at the position of `json`, which must be in the same document as this value.
-    pub(super) fn invalid(&self, json: &Json, message: String) -> Invalid {
-        let invalid = Invalid::at(json.position, message);
+    pub(super) fn error_at(&self, json: &Json, message: String) -> SchemaError {
+        let error = SchemaError::at(json.position, message);
         match self.reference {
-            Some(name) => invalid.in_reference(name),
-            None => invalid,
+            Some(name) => error.in_reference(name),
+            None => error,
         }
     }
 }
 
 #[derive(Debug)]
-pub(super) enum Target<'j> {
-    Schema(Located<'j>),
+pub(super) enum RefTarget<'j> {
+    Schema(LocatedJson<'j>),
     /// A meta-schema from json-schema.org. Confluent has these built in.
     MetaSchema,
 }
 
 /// The main document and the referenced documents of a JSON schema, indexed for resolving `$ref`s.
 #[derive(Debug)]
-pub(super) struct Documents<'j> {
-    pub(super) root: Located<'j>,
+pub(super) struct SchemaDocuments<'j> {
+    pub(super) root: LocatedJson<'j>,
     /// The referenced documents by name, and the schemas by `$id`. If two have the same URI, the first wins.
-    by_uri: BTreeMap<Rc<str>, Located<'j>>,
+    by_uri: BTreeMap<Rc<str>, LocatedJson<'j>>,
     /// The schemas that have an anchor, keyed by the address of their enclosing resource and the anchor's name.
-    by_anchor: BTreeMap<(*const Json, &'j str), Located<'j>>,
+    by_anchor: BTreeMap<(*const Json, &'j str), LocatedJson<'j>>,
 }
 
-impl<'j> Documents<'j> {
-    pub(super) fn new(root: &'j Json, references: &'j [(&'j str, Json)]) -> Result<Documents<'j>, Invalid> {
+impl<'j> SchemaDocuments<'j> {
+    pub(super) fn new(
+        root: &'j Json,
+        references: &'j [(&'j str, Json)],
+    ) -> Result<SchemaDocuments<'j>, SchemaError> {
         let draft = Draft::declared_by(root).unwrap_or(Draft::Seven);
-        let root = Located::document(root, draft, None, "")?;
+        let root = LocatedJson::from_document(root, draft, None, "")?;
         let mut documents =
-            Documents { root: root.clone(), by_uri: BTreeMap::new(), by_anchor: BTreeMap::new() };
-        let mut budget = Budget::default();
+            SchemaDocuments { root: root.clone(), by_uri: BTreeMap::new(), by_anchor: BTreeMap::new() };
+        let mut budget = WorkBudget::default();
         documents.index(root.clone(), &mut budget)?;
 
-        let mut named = Vec::new();
+        let mut referenced_documents = Vec::new();
         for (name, json) in references {
             // Confluent has one loader for the old drafts and one for the new. The root document selects the
             // loader for all documents.
-            let own_draft =
-                Draft::declared_by(json).filter(|&own| own != Draft::Modern && draft != Draft::Modern);
-            let (bare, _) = uri::split_fragment(name);
-            let resolved = uri::resolve(&root.base, bare);
-            let document = Located::document(json, own_draft.unwrap_or(draft), Some(name), &resolved)?;
-            for uri in [resolved.as_str(), bare] {
+            let declared_draft = Draft::declared_by(json)
+                .filter(|&declared| declared != Draft::Modern && draft != Draft::Modern);
+            let (name_without_fragment, _) = uri::split_fragment(name);
+            let resolved = uri::resolve(&root.base, name_without_fragment);
+            let document =
+                LocatedJson::from_document(json, declared_draft.unwrap_or(draft), Some(name), &resolved)?;
+            for uri in [resolved.as_str(), name_without_fragment] {
                 documents.by_uri.entry(uri.into()).or_insert_with(|| document.clone());
             }
-            named.push(document);
+            referenced_documents.push(document);
         }
-        for document in named {
+        for document in referenced_documents {
             documents.index(document, &mut budget)?;
         }
         Ok(documents)
     }
 
     /// Adds the `$id`s and anchors of a document to the lookup tables.
-    fn index(&mut self, document: Located<'j>, budget: &mut Budget) -> Result<(), Invalid> {
-        let mut waiting = vec![document];
-        while let Some(here) = waiting.pop() {
+    fn index(&mut self, document: LocatedJson<'j>, budget: &mut WorkBudget) -> Result<(), SchemaError> {
+        let mut pending = vec![document];
+        while let Some(current) = pending.pop() {
             budget.spend(1)?;
-            if std::ptr::eq(here.json, here.resource) {
-                self.by_uri.entry(Rc::clone(&here.base)).or_insert_with(|| here.clone());
+            if std::ptr::eq(current.json, current.resource) {
+                self.by_uri.entry(Rc::clone(&current.base)).or_insert_with(|| current.clone());
             }
-            let anchors = ["$anchor", "$dynamicAnchor"].map(|key| here.json.get(key).and_then(Json::as_str));
-            let old_anchor = here.id().map(|id| uri::split_fragment(id).1);
-            for anchor in anchors.into_iter().chain([old_anchor]).flatten() {
-                self.by_anchor.entry((here.resource, anchor)).or_insert_with(|| here.clone());
+            let anchors =
+                ["$anchor", "$dynamicAnchor"].map(|key| current.json.get(key).and_then(Json::as_str));
+            let legacy_anchor = current.id().map(|id| uri::split_fragment(id).1);
+            for anchor in anchors.into_iter().chain([legacy_anchor]).flatten() {
+                self.by_anchor.entry((current.resource, anchor)).or_insert_with(|| current.clone());
             }
             // The `enum` and `examples` arrays contain instance data, in which an `$id` does not identify a
             // schema.
             let is_data =
                 |key: &str, value: &Json| matches!(key, "enum" | "examples") && value.as_array().is_some();
-            let inside: Vec<&Json> = match &here.json.value {
-                Value::Object(object) => {
+            let children: Vec<&Json> = match &current.json.value {
+                JsonValue::Object(object) => {
                     object.iter().filter(|(k, v)| !is_data(k, v)).map(|(_, v)| v).collect()
                 }
-                Value::Array(items) => items.iter().collect(),
+                JsonValue::Array(items) => items.iter().collect(),
                 _ => Vec::new(),
             };
-            for json in inside.into_iter().rev() {
-                if matches!(json.value, Value::Object(_) | Value::Array(_)) {
-                    let inner = here.inner(json)?;
-                    if !Rc::ptr_eq(&inner.base, &here.base) {
+            for json in children.into_iter().rev() {
+                if matches!(json.value, JsonValue::Object(_) | JsonValue::Array(_)) {
+                    let inner = current.descend(json)?;
+                    if !Rc::ptr_eq(&inner.base, &current.base) {
                         budget.spend(inner.base.len() / 8)?;
                     }
-                    waiting.push(inner);
+                    pending.push(inner);
                 }
             }
         }
@@ -187,18 +193,18 @@ impl<'j> Documents<'j> {
     /// value, which provides the position for errors.
     pub(super) fn resolve(
         &self,
-        from: &Located<'j>,
-        written: &Json,
+        from: &LocatedJson<'j>,
+        ref_value: &Json,
         reference: &'j str,
-        budget: &mut Budget,
-    ) -> Result<Target<'j>, Invalid> {
+        budget: &mut WorkBudget,
+    ) -> Result<RefTarget<'j>, SchemaError> {
         budget.spend(1 + (from.base.len() + reference.len()) / 16)?;
         let (name, fragment) = uri::split_fragment(reference);
         let starts = if name.is_empty() {
-            let at = |json| Located { json, resource: json, ..from.clone() };
+            let locate = |json| LocatedJson { json, resource: json, ..from.clone() };
             // Before 2019-09, Confluent searches from the document's root first, even inside a schema with an
             // `$id`.
-            let mut starts = vec![at(from.resource), self.document_of(from)];
+            let mut starts = vec![locate(from.resource), self.document_of(from)];
             if from.draft != Draft::Modern {
                 starts.reverse();
             }
@@ -207,32 +213,35 @@ impl<'j> Documents<'j> {
             self.by_uri.get(&*uri::resolve(&from.base, name)).or(self.by_uri.get(name))
         {
             vec![document.clone()]
-        } else if Draft::of_meta_schema(name).is_some() {
-            return Ok(Target::MetaSchema);
+        } else if Draft::from_meta_schema(name).is_some() {
+            return Ok(RefTarget::MetaSchema);
         } else {
             let name = shortened_uri(name);
             let message = format!(
                 "the `$ref` to `{name}` names no reference of this schema, and the registry fetches nothing: \
                  register that schema, and add a reference with the name `{name}`"
             );
-            return Err(from.invalid(written, message));
+            return Err(from.error_at(ref_value, message));
         };
         for start in starts {
-            if let Some(found) = self.find(start, fragment, budget)? {
-                return Ok(Target::Schema(found));
+            if let Some(target) = self.find(start, fragment, budget)? {
+                return Ok(RefTarget::Schema(target));
             }
         }
-        Err(from.invalid(written, format!("the `$ref` to `{}` points at nothing", shortened_uri(reference))))
+        Err(from
+            .error_at(ref_value, format!("the `$ref` to `{}` points at nothing", shortened_uri(reference))))
     }
 
-    fn document_of(&self, inside: &Located<'j>) -> Located<'j> {
-        let by_name = inside.reference.and_then(|name| self.by_uri.get(uri::split_fragment(name).0));
-        let known =
-            by_name.into_iter().chain([&self.root]).find(|known| std::ptr::eq(known.json, inside.document));
-        known.cloned().unwrap_or_else(|| Located {
-            json: inside.document,
-            resource: inside.document,
-            ..inside.clone()
+    fn document_of(&self, location: &LocatedJson<'j>) -> LocatedJson<'j> {
+        let by_name = location.reference.and_then(|name| self.by_uri.get(uri::split_fragment(name).0));
+        let candidate = by_name
+            .into_iter()
+            .chain([&self.root])
+            .find(|candidate| std::ptr::eq(candidate.json, location.document));
+        candidate.cloned().unwrap_or_else(|| LocatedJson {
+            json: location.document,
+            resource: location.document,
+            ..location.clone()
         })
     }
 
@@ -240,10 +249,10 @@ impl<'j> Documents<'j> {
     /// target does not exist.
     fn find(
         &self,
-        start: Located<'j>,
+        start: LocatedJson<'j>,
         fragment: &'j str,
-        budget: &mut Budget,
-    ) -> Result<Option<Located<'j>>, Invalid> {
+        budget: &mut WorkBudget,
+    ) -> Result<Option<LocatedJson<'j>>, SchemaError> {
         if fragment.is_empty() {
             return Ok(Some(start));
         }
@@ -258,17 +267,17 @@ impl<'j> Documents<'j> {
         {
             keys[0] = "definitions".to_owned();
         }
-        let mut here = start;
+        let mut current = start;
         for key in keys {
-            let next = match here.json.as_array() {
+            let next = match current.json.as_array() {
                 Some(items) => key.parse().ok().and_then(|index: usize| items.get(index)),
-                None => here.json.get(&key),
+                None => current.json.get(&key),
             };
             let Some(next) = next else { return Ok(None) };
-            here = here.inner(next)?;
-            budget.spend(1 + here.id().map_or(0, |id| id.len() + here.base.len()) / 16)?;
+            current = current.descend(next)?;
+            budget.spend(1 + current.id().map_or(0, |id| id.len() + current.base.len()) / 16)?;
         }
-        Ok(Some(here))
+        Ok(Some(current))
     }
 }
 

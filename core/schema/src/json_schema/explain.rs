@@ -4,17 +4,20 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
 
-use super::compare::Comparison;
-use super::model::Shape;
-use super::place::{self, Place, Places, Step};
-use super::rules::{Cause, Change, Value};
+use super::compare::SchemaComparison;
+use super::model::NodeShape;
+use super::path::{self, PathArena, PathId, PathStep};
+use super::rules::{BreakingChange, IncompatibilityCause, KeywordValue};
 use crate::json::shortened;
-use crate::limits::{Exhausted, FINDINGS_MAX};
-use crate::{Direction, Finding};
+use crate::limits::{BudgetExhausted, FINDINGS_MAX};
+use crate::{CompatibilityDirection, CompatibilityFinding};
 
 /// Runs the comparison, and returns the reasons why the reader's schema does not accept every document that the
 /// writer's schema allows.
-pub(super) fn findings(comparison: Comparison<'_>, direction: Direction) -> Vec<Finding> {
+pub(super) fn findings(
+    comparison: SchemaComparison<'_>,
+    direction: CompatibilityDirection,
+) -> Vec<CompatibilityFinding> {
     let mut findings = Vec::new();
     if let Err(exhausted) = collect(comparison, direction, &mut findings) {
         findings.push(exhausted.into());
@@ -23,46 +26,48 @@ pub(super) fn findings(comparison: Comparison<'_>, direction: Direction) -> Vec<
 }
 
 fn collect(
-    mut comparison: Comparison<'_>,
-    direction: Direction,
-    findings: &mut Vec<Finding>,
-) -> Result<(), Exhausted> {
-    let root = comparison.follow(comparison.root());
-    let mut places = Places::default();
+    mut comparison: SchemaComparison<'_>,
+    direction: CompatibilityDirection,
+    findings: &mut Vec<CompatibilityFinding>,
+) -> Result<(), BudgetExhausted> {
+    let root = comparison.follow_refs(comparison.root());
+    let mut paths = PathArena::default();
     // Search breadth-first, so that a definition with many uses is reported once, at its shortest path.
     let mut seen = BTreeSet::from([root]);
-    let mut waiting = VecDeque::from([(root, Place::ROOT, None)]);
-    let mut fits = true;
-    while let Some((pair, place, outer_code)) = waiting.pop_front() {
+    let mut pending = VecDeque::from([(root, PathId::ROOT, None)]);
+    let mut is_compatible = true;
+    while let Some((pair, path_id, outer_code)) = pending.pop_front() {
         for fault in comparison.faults(pair)? {
-            fits = false;
-            let place = places.step(place, fault.step);
+            is_compatible = false;
+            let path_id = paths.push(path_id, fault.step);
             let code = outer_code.or(fault.code);
             let change = match fault.cause {
-                Cause::Change(change) => change,
-                Cause::Below(below) => {
-                    let below = comparison.follow(below);
-                    if seen.insert(below) {
-                        waiting.push_back((below, place, code));
+                IncompatibilityCause::Change(change) => change,
+                IncompatibilityCause::NestedPair(child) => {
+                    let child = comparison.follow_refs(child);
+                    if seen.insert(child) {
+                        pending.push_back((child, path_id, code));
                     }
                     continue;
                 }
             };
             let (writer, reader) = comparison.models(pair);
-            let path = places.path(place);
-            let words = Words {
+            let path = paths.format(path_id);
+            let formatter = FindingFormatter {
                 direction,
-                subject: place::name(&path),
-                is_item: matches!(fault.step, Step::Item(_)),
-                written: writer.describe(pair.writer),
-                read: reader.describe(pair.reader),
+                subject: path::describe_path(&path),
+                is_item: matches!(fault.step, PathStep::Item(_)),
+                writer_type: writer.describe(pair.writer),
+                reader_type: reader.describe(pair.reader),
                 has_combination: [writer.shape(pair.writer), reader.shape(pair.reader)]
                     .iter()
-                    .any(|shape| matches!(shape, Shape::Combined(_))),
+                    .any(|shape| matches!(shape, NodeShape::Combined(_))),
             };
-            let (problem, cure) = words.of(&change);
-            findings
-                .push(Finding::new(code.expect("every change has a code"), path, problem).with_cure(cure));
+            let (problem, remedy) = formatter.describe(&change);
+            findings.push(
+                CompatibilityFinding::new(code.expect("every change has a code"), path, problem)
+                    .with_remedy(remedy),
+            );
             if findings.len() == FINDINGS_MAX {
                 return Ok(());
             }
@@ -70,43 +75,50 @@ fn collect(
     }
     // The choice of the incompatible part of a combination is heuristic. In a recursive schema, the choices can
     // form a cycle and yield no finding.
-    if !fits && findings.is_empty() {
+    if !is_compatible && findings.is_empty() {
         let problem = "an alternative of a recursive combination has changed and fits no other";
-        findings.push(Finding::new("COMBINED_TYPE_SUBSCHEMAS_CHANGED", "", problem).with_cure(KEEP));
+        findings.push(
+            CompatibilityFinding::new("COMBINED_TYPE_SUBSCHEMAS_CHANGED", "", problem)
+                .with_remedy(KEEP_REMEDY),
+        );
     }
     Ok(())
 }
 
-const KEEP: &str = "keep it as it was";
+const KEEP_REMEDY: &str = "keep it as it was";
 
 /// Builds the problem and remedy texts for an incompatible change at one path in the document.
-struct Words {
-    direction: Direction,
+struct FindingFormatter {
+    direction: CompatibilityDirection,
     /// The description of the path, such as "`stops[].city`" or "the document", which is the subject of the
     /// message.
     subject: String,
     is_item: bool,
     /// A description of the values that the writer's node accepts, such as "a string or null".
-    written: String,
+    writer_type: String,
     /// A description of the values that the reader's node accepts.
-    read: String,
+    reader_type: String,
     has_combination: bool,
 }
 
-impl Words {
+impl FindingFormatter {
     /// Returns the problem and the remedy for `change`. Both are phrased as the user's change from the earlier
     /// schema to the new one.
-    fn of(&self, change: &Change<'_>) -> (String, String) {
+    fn describe(&self, change: &BreakingChange<'_>) -> (String, String) {
         let subject = &self.subject;
-        let (problem, cure) = match change {
-            Change::Type => return self.of_type(),
-            Change::Keyword { keyword, writer, reader } => return self.of_keyword(keyword, *writer, *reader),
-            Change::ListedInOpen | Change::MissingInClosed | Change::NotCovered { .. } => {
-                return self.of_member(change);
+        let (problem, remedy) = match change {
+            BreakingChange::TypeChanged => return self.describe_type_change(),
+            BreakingChange::KeywordTightened { keyword, writer, reader } => {
+                return self.describe_keyword_change(keyword, *writer, *reader);
             }
-            Change::Values { writer, reader } => {
-                let values = place::list(&mut writer.written.difference(&reader.written));
-                self.either(
+            BreakingChange::AddedToOpenModel
+            | BreakingChange::RemovedFromClosedModel
+            | BreakingChange::NotCovered { .. } => {
+                return self.describe_member_change(change);
+            }
+            BreakingChange::EnumValuesRemoved { writer, reader } => {
+                let values = path::format_values(&mut writer.texts.difference(&reader.texts));
+                self.by_direction(
                     (
                         format!("{subject} no longer allows {values}, which old records may hold"),
                         "keep all values",
@@ -114,7 +126,7 @@ impl Words {
                     (format!("{subject} now allows {values}, which old readers refuse"), "add no values"),
                 )
             }
-            Change::Required => self.either(
+            BreakingChange::PropertyRequired => self.by_direction(
                 (
                     format!("{subject} is now required, but old records may lack it"),
                     "leave it optional, or give it a default that is not null and stands beside no `$ref`",
@@ -124,10 +136,10 @@ impl Words {
                     "keep it, and keep it required",
                 ),
             ),
-            Change::NeedsProperties { writer, reader } => {
+            BreakingChange::DependentRequired { writer, reader } => {
                 let is_new = |name: &&String| !writer.is_some_and(|names| names.contains(*name));
-                let names = place::list(&mut reader.iter().filter(is_new));
-                self.either(
+                let names = path::format_values(&mut reader.iter().filter(is_new));
+                self.by_direction(
                     (
                         format!("{subject} now needs {names} beside it, which old records may lack"),
                         "drop the dependency",
@@ -138,7 +150,7 @@ impl Words {
                     ),
                 )
             }
-            Change::NeedsSchema => self.either(
+            BreakingChange::DependentSchema => self.by_direction(
                 (
                     format!("{subject} now has a dependent schema, which old records may not fit"),
                     "drop the dependency",
@@ -148,136 +160,158 @@ impl Words {
                     "keep the dependency",
                 ),
             ),
-            Change::UnknownPattern(pattern) => (
+            BreakingChange::UnsupportedPattern(pattern) => (
                 format!(
                     "the registry cannot run the pattern `{}` to see whether it covers {subject}",
                     shortened(pattern)
                 ),
                 "use a small pattern without back-references, and look ahead only right after a leading `^`",
             ),
-            Change::FewerAlternatives => self.either(
+            BreakingChange::FewerAlternatives => self.by_direction(
                 (
                     format!(
                         "{subject} has lost an alternative that old records may use{}",
-                        self.both_types()
+                        self.type_change_suffix()
                     ),
                     "keep all alternatives",
                 ),
                 (
-                    format!("{subject} has a new alternative that old readers refuse{}", self.both_types()),
+                    format!(
+                        "{subject} has a new alternative that old readers refuse{}",
+                        self.type_change_suffix()
+                    ),
                     "add no alternatives",
                 ),
             ),
-            Change::MoreConditions => self.either(
+            BreakingChange::MoreConditions => self.by_direction(
                 (
                     format!(
                         "{subject} has a new condition that old records may not meet{}",
-                        self.both_types()
+                        self.type_change_suffix()
                     ),
                     "add no conditions",
                 ),
                 (
                     format!(
                         "{subject} has lost a condition on which old readers insist{}",
-                        self.both_types()
+                        self.type_change_suffix()
                     ),
                     "keep all conditions",
                 ),
             ),
-            Change::Unmatched => (
-                format!("a part of {subject} has no counterpart in the other version{}", self.both_types()),
+            BreakingChange::UnmatchedSubschema => (
+                format!(
+                    "a part of {subject} has no counterpart in the other version{}",
+                    self.type_change_suffix()
+                ),
                 "keep each part, and put what is new into a new property",
             ),
-            Change::WiderNot => self.either(
-                (format!("the `not` of {subject} now excludes values that old records may hold"), KEEP),
-                (format!("the `not` of {subject} now lets values through that old readers refuse"), KEEP),
+            BreakingChange::NotSchemaWidened => self.by_direction(
+                (
+                    format!("the `not` of {subject} now excludes values that old records may hold"),
+                    KEEP_REMEDY,
+                ),
+                (
+                    format!("the `not` of {subject} now lets values through that old readers refuse"),
+                    KEEP_REMEDY,
+                ),
             ),
         };
-        (problem, cure.to_owned())
+        (problem, remedy.to_owned())
     }
 
-    fn either<T>(&self, backward: T, forward: T) -> T {
+    fn by_direction<T>(&self, backward: T, forward: T) -> T {
         match self.direction {
-            Direction::Backward => backward,
-            Direction::Forward => forward,
+            CompatibilityDirection::Backward => backward,
+            CompatibilityDirection::Forward => forward,
         }
     }
 
-    fn both_types(&self) -> String {
-        let (earlier, new) = self.either((&self.written, &self.read), (&self.read, &self.written));
+    fn type_change_suffix(&self) -> String {
+        let (earlier, new) =
+            self.by_direction((&self.writer_type, &self.reader_type), (&self.reader_type, &self.writer_type));
         if earlier == new { String::new() } else { format!(" (it was {earlier}, and is now {new})") }
     }
 
-    fn of_type(&self) -> (String, String) {
-        let (earlier, new) = self.either((&self.written, &self.read), (&self.read, &self.written));
-        let effect = match self.direction {
+    fn describe_type_change(&self) -> (String, String) {
+        let (earlier, new) =
+            self.by_direction((&self.writer_type, &self.reader_type), (&self.reader_type, &self.writer_type));
+        let consequence = match self.direction {
             // `"type": ["a", "b"]` and a `oneOf` of the same types accept the same values, but the
             // compatibility rules still reject the change.
             _ if self.has_combination => "which the rules of compatibility do not allow",
-            Direction::Backward => "so old records may not fit",
-            Direction::Forward => "which old readers may refuse",
+            CompatibilityDirection::Backward => "so old records may not fit",
+            CompatibilityDirection::Forward => "which old readers may refuse",
         };
-        let problem = format!("{} was {earlier} and is now {new}, {effect}", self.subject);
+        let problem = format!("{} was {earlier} and is now {new}, {consequence}", self.subject);
         (problem, "keep its type, and put the new one into a new property".to_owned())
     }
 
-    fn of_keyword(&self, keyword: &str, writer: Option<Value<'_>>, reader: Value<'_>) -> (String, String) {
+    fn describe_keyword_change(
+        &self,
+        keyword: &str,
+        writer: Option<KeywordValue<'_>>,
+        reader: KeywordValue<'_>,
+    ) -> (String, String) {
         let subject = &self.subject;
-        let (problem, cure) = match writer {
-            None => self.either(
+        let (problem, remedy) = match writer {
+            None => self.by_direction(
                 (format!("{subject} now has `{keyword}` ({reader}), which old records may break"), "remove"),
                 (format!("{subject} has lost `{keyword}` ({reader}), on which old readers insist"), "keep"),
             ),
-            Some(writer) => self.either(
+            Some(writer) => self.by_direction(
                 (format!("`{keyword}` of {subject} went from {writer} to {reader}, which old records may break"), "restore"),
                 (format!("`{keyword}` of {subject} went from {reader} to {writer}, which old readers may refuse"), "restore"),
             ),
         };
-        let cure = match (keyword, reader, self.direction) {
-            ("additionalProperties", Value::Flag(false), Direction::Backward) => {
+        let remedy = match (keyword, reader, self.direction) {
+            ("additionalProperties", KeywordValue::Flag(false), CompatibilityDirection::Backward) => {
                 "leave the object open, or close it in one version at compatibility FORWARD or NONE"
                     .to_owned()
             }
-            _ => format!("{cure} `{keyword}`"),
+            _ => format!("{remedy} `{keyword}`"),
         };
-        (problem, cure)
+        (problem, remedy)
     }
 
     /// Returns the problem and the remedy for a property or tuple item that only one of the two schemas lists.
-    fn of_member(&self, change: &Change<'_>) -> (String, String) {
+    fn describe_member_change(&self, change: &BreakingChange<'_>) -> (String, String) {
         let subject = &self.subject;
-        let (whole, keyword) =
+        let (container, keyword) =
             if self.is_item { ("tuple", "additionalItems") } else { ("object", "additionalProperties") };
-        let (problem, cure) = match (change, self.direction) {
-            (Change::ListedInOpen, Direction::Backward) => (
+        let (problem, remedy) = match (change, self.direction) {
+            (BreakingChange::AddedToOpenModel, CompatibilityDirection::Backward) => (
                 format!(
-                    "{subject} is new in an open {whole}, so old records may already hold a value of any other type there, \
+                    "{subject} is new in an open {container}, so old records may already hold a value of any other type there, \
                      even if it is optional"
                 ),
                 format!(
-                    "close the {whole} first (`\"{keyword}\": false`, in one version at compatibility FORWARD or NONE), \
+                    "close the {container} first (`\"{keyword}\": false`, in one version at compatibility FORWARD or NONE), \
                      or use FORWARD for this subject"
                 ),
             ),
-            (Change::ListedInOpen, Direction::Forward) => (
+            (BreakingChange::AddedToOpenModel, CompatibilityDirection::Forward) => (
                 format!(
-                    "{subject} is gone from an open {whole}, so new records may hold a value there that old readers refuse"
+                    "{subject} is gone from an open {container}, so new records may hold a value there that old readers refuse"
                 ),
-                format!("keep it, or close the {whole} (`\"{keyword}\": false`)"),
+                format!("keep it, or close the {container} (`\"{keyword}\": false`)"),
             ),
-            (Change::MissingInClosed, Direction::Backward) => (
-                format!("{subject} is gone and the {whole} allows no others, but old records may hold it"),
-                format!("keep it, or open the {whole}"),
-            ),
-            (Change::MissingInClosed, Direction::Forward) => (
+            (BreakingChange::RemovedFromClosedModel, CompatibilityDirection::Backward) => (
                 format!(
-                    "{subject} is new, but old readers allow nothing in this {whole} that they do not list"
+                    "{subject} is gone and the {container} allows no others, but old records may hold it"
+                ),
+                format!("keep it, or open the {container}"),
+            ),
+            (BreakingChange::RemovedFromClosedModel, CompatibilityDirection::Forward) => (
+                format!(
+                    "{subject} is new, but old readers allow nothing in this {container} that they do not list"
                 ),
                 "leave it out, or use compatibility BACKWARD and update the readers first".to_owned(),
             ),
             _ => {
-                let is_listed_by_reader = matches!(change, Change::NotCovered { is_listed_by_reader: true });
-                let is_new = self.either(is_listed_by_reader, !is_listed_by_reader);
+                let is_listed_by_reader =
+                    matches!(change, BreakingChange::NotCovered { is_listed_by_reader: true });
+                let is_new = self.by_direction(is_listed_by_reader, !is_listed_by_reader);
                 let (state, side) = if is_new { ("new", "earlier") } else { ("gone", "new") };
                 let rule = if self.is_item {
                     "`additionalItems`"
@@ -290,18 +324,18 @@ impl Words {
                 (problem, if is_new { "give it that schema" } else { "keep it" }.to_owned())
             }
         };
-        (problem, cure)
+        (problem, remedy)
     }
 }
 
-impl fmt::Display for Value<'_> {
+impl fmt::Display for KeywordValue<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Value::Count(count) => count.fmt(f),
-            Value::Number(number) => number.fmt(f),
-            Value::Text(text) => write!(f, "`{}`", shortened(text)),
-            Value::Flag(flag) => flag.fmt(f),
-            Value::Schema => f.write_str("a schema"),
+            KeywordValue::Count(count) => count.fmt(f),
+            KeywordValue::Number(number) => number.fmt(f),
+            KeywordValue::Text(text) => write!(f, "`{}`", shortened(text)),
+            KeywordValue::Flag(flag) => flag.fmt(f),
+            KeywordValue::Schema => f.write_str("a schema"),
         }
     }
 }

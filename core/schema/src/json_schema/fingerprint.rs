@@ -3,32 +3,32 @@
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use super::decimal::Decimal;
-use crate::json::{Json, Value, write_string};
+use super::decimal::ExactDecimal;
+use crate::json::{Json, JsonValue, write_string};
 
 /// Computes hashes of JSON values that ignore key order. Caches the hashes of objects and arrays by address,
 /// because the loader needs the hash of a schema and of each nested schema. The documents must outlive the
 /// cache.
 #[derive(Debug, Default)]
-pub(super) struct Fingerprints {
+pub(super) struct FingerprintCache {
     by_address: BTreeMap<*const Json, u64>,
 }
 
-impl Fingerprints {
-    pub(super) fn of(&mut self, json: &Json) -> u64 {
-        if let Some(&known) = self.by_address.get(&std::ptr::from_ref(json)) {
-            return known;
+impl FingerprintCache {
+    pub(super) fn hash_value(&mut self, json: &Json) -> u64 {
+        if let Some(&cached) = self.by_address.get(&std::ptr::from_ref(json)) {
+            return cached;
         }
         let mut fingerprint = 0_u64;
         match &json.value {
-            Value::Object(object) => {
+            JsonValue::Object(object) => {
                 for (key, value) in object.iter() {
-                    fingerprint = fingerprint.wrapping_add(mix(key, self.of(value)));
+                    fingerprint = fingerprint.wrapping_add(mix(key, self.hash_value(value)));
                 }
             }
-            Value::Array(items) => {
+            JsonValue::Array(items) => {
                 for item in items {
-                    fingerprint = mix("item", fingerprint.rotate_left(1) ^ self.of(item));
+                    fingerprint = mix("item", fingerprint.rotate_left(1) ^ self.hash_value(item));
                 }
                 fingerprint = mix("array", fingerprint);
             }
@@ -39,14 +39,14 @@ impl Fingerprints {
     }
 
     /// Returns the fingerprint that the object `json` would have if it contained only `keywords`.
-    pub(super) fn of_keywords(&mut self, json: &Json, keywords: &[&str]) -> u64 {
-        let members = keywords.iter().filter_map(|key| Some(mix(key, self.of(json.get(key)?))));
+    pub(super) fn hash_keywords(&mut self, json: &Json, keywords: &[&str]) -> u64 {
+        let members = keywords.iter().filter_map(|key| Some(mix(key, self.hash_value(json.get(key)?))));
         members.fold(0, u64::wrapping_add)
     }
 }
 
 /// Returns the fingerprint of `{"type": name}`.
-pub(super) fn of_type(name: &str) -> u64 {
+pub(super) fn hash_type(name: &str) -> u64 {
     mix("type", mix(&Json::from(name).to_string(), 0))
 }
 
@@ -57,7 +57,7 @@ fn mix(text: &str, number: u64) -> u64 {
 }
 
 /// Returns the value as compact JSON with sorted keys. Numbers retain their source text.
-pub(super) fn as_written(json: &Json) -> String {
+pub(super) fn sorted_text(json: &Json) -> String {
     let mut out = String::new();
     write_sorted(json, str::to_owned, &mut out);
     out
@@ -65,34 +65,34 @@ pub(super) fn as_written(json: &Json) -> String {
 
 /// Returns a canonical text that is identical for all values that JSON Schema considers equal, such as `1` and
 /// `1.0`.
-pub(super) fn as_meant(json: &Json) -> String {
+pub(super) fn canonical_text(json: &Json) -> String {
     let mut out = String::new();
-    write_sorted(json, |number| Decimal::new(number).canonical(), &mut out);
+    write_sorted(json, |number| ExactDecimal::new(number).canonical(), &mut out);
     out
 }
 
-fn write_sorted(json: &Json, spell: fn(&str) -> String, out: &mut String) {
+fn write_sorted(json: &Json, format_number: fn(&str) -> String, out: &mut String) {
     match &json.value {
-        Value::Number(number) => out.push_str(&spell(number.as_str())),
-        Value::Array(items) => {
+        JsonValue::Number(number) => out.push_str(&format_number(number.as_str())),
+        JsonValue::Array(items) => {
             out.push('[');
             for (index, item) in items.iter().enumerate() {
                 out.push_str(if index > 0 { "," } else { "" });
-                write_sorted(item, spell, out);
+                write_sorted(item, format_number, out);
             }
             out.push(']');
         }
-        Value::Object(object) => {
+        JsonValue::Object(object) => {
             let sorted: BTreeMap<&str, &Json> = object.iter().collect();
             out.push('{');
             for (index, (key, value)) in sorted.into_iter().enumerate() {
                 out.push_str(if index > 0 { "," } else { "" });
                 write_string(out, key);
                 out.push(':');
-                write_sorted(value, spell, out);
+                write_sorted(value, format_number, out);
             }
             out.push('}');
         }
-        Value::Null | Value::Bool(_) | Value::String(_) => json.write(out),
+        JsonValue::Null | JsonValue::Bool(_) | JsonValue::String(_) => json.write(out),
     }
 }

@@ -15,8 +15,8 @@ mod fingerprint;
 mod load;
 mod matching;
 mod model;
+mod path;
 mod pattern;
-mod place;
 mod rules;
 #[cfg(test)]
 mod tests;
@@ -26,31 +26,36 @@ mod warnings;
 
 use std::sync::Arc;
 
-use crate::json::{self, Json, Number, Syntax, Value};
+use crate::json::{self, Json, JsonNumber, JsonValue, SyntaxExtensions};
 use crate::limits::RECORD_BYTES_MAX;
-use crate::{Direction, Finding, Invalid, Policy, Source, Undecodable, Unencodable};
-use compare::{Chains, Comparison};
-use decimal::Decimal;
-use documents::Documents;
-use model::Model;
+use crate::{
+    CompatibilityDirection, CompatibilityFinding, CompatibilityPolicy, RecordDecodeError, RecordEncodeError,
+    ResolvedReference, SchemaError,
+};
+use compare::{RefChainMode, SchemaComparison};
+use decimal::ExactDecimal;
+use documents::SchemaDocuments;
+use model::SchemaGraph;
 
 /// A parsed JSON schema.
 #[derive(Debug)]
 pub struct JsonSchema {
     text: String,
-    model: Arc<Model>,
+    model: Arc<SchemaGraph>,
 }
 
 impl JsonSchema {
     /// Parses a schema. Each `$ref` must point into the schema itself or into one of `references`.
-    pub fn parse(text: &str, references: &[Source<'_>]) -> Result<JsonSchema, Invalid> {
-        let root = read(text)?;
-        let mut others = Vec::new();
-        for source in references {
-            others
-                .push((source.name, read(source.text).map_err(|invalid| invalid.in_reference(source.name))?));
+    pub fn parse(text: &str, references: &[ResolvedReference<'_>]) -> Result<JsonSchema, SchemaError> {
+        let root = parse_schema_text(text)?;
+        let mut parsed_references = Vec::new();
+        for reference in references {
+            parsed_references.push((
+                reference.name,
+                parse_schema_text(reference.text).map_err(|error| error.in_reference(reference.name))?,
+            ));
         }
-        let model = load::load(&Documents::new(&root, &others)?)?;
+        let model = load::load(&SchemaDocuments::new(&root, &parsed_references)?)?;
         Ok(JsonSchema { text: root.to_string(), model: Arc::new(model) })
     }
 
@@ -60,77 +65,84 @@ impl JsonSchema {
     }
 
     /// Returns the same schema with the keys of all objects sorted.
-    pub fn normalized(&self) -> Result<JsonSchema, Invalid> {
-        let mut root = read(&self.text)?;
+    pub fn normalized(&self) -> Result<JsonSchema, SchemaError> {
+        let mut root = parse_schema_text(&self.text)?;
         root.sort_keys();
         Ok(JsonSchema { text: root.to_string(), model: Arc::clone(&self.model) })
     }
 
     /// Returns the schema's text pretty-printed on multiple lines.
     pub fn pretty(&self) -> String {
-        read(&self.text).map_or_else(|_| self.text.clone(), |root| root.pretty())
+        parse_schema_text(&self.text).map_or_else(|_| self.text.clone(), |root| root.pretty())
     }
 
     /// Returns the reasons why this schema does not accept every document that `writer` allows, under the
     /// strict policy.
-    pub fn compare(&self, writer: &JsonSchema, direction: Direction) -> Vec<Finding> {
-        self.compare_under(Policy::Strict, writer, direction)
+    pub fn compare(
+        &self,
+        writer: &JsonSchema,
+        direction: CompatibilityDirection,
+    ) -> Vec<CompatibilityFinding> {
+        self.compare_with_policy(CompatibilityPolicy::Strict, writer, direction)
     }
 
-    pub(crate) fn compare_under(
+    pub(crate) fn compare_with_policy(
         &self,
-        policy: Policy,
+        policy: CompatibilityPolicy,
         writer: &JsonSchema,
-        direction: Direction,
-    ) -> Vec<Finding> {
+        direction: CompatibilityDirection,
+    ) -> Vec<CompatibilityFinding> {
         explain::findings(
-            Comparison::new(&writer.model, &self.model, Chains::FirstLink).with_policy(policy),
+            SchemaComparison::new(&writer.model, &self.model, RefChainMode::FirstLink).with_policy(policy),
             direction,
         )
     }
 
     pub(crate) fn record_name(&self) -> Option<String> {
-        Some(read(&self.text).ok()?.get("title")?.as_str()?.to_owned())
+        Some(parse_schema_text(&self.text).ok()?.get("title")?.as_str()?.to_owned())
     }
 
     pub(crate) fn top_level_fields(&self) -> Vec<String> {
-        let root = read(&self.text).ok();
+        let root = parse_schema_text(&self.text).ok();
         let properties = root.as_ref().and_then(|root| root.get("properties")?.as_object());
-        properties.into_iter().flat_map(json::Object::iter).map(|(name, _)| name.to_owned()).collect()
+        properties.into_iter().flat_map(json::JsonObject::iter).map(|(name, _)| name.to_owned()).collect()
     }
 
     /// Returns the changes from `earlier` to this schema that the compatibility rules allow but that can
     /// corrupt data.
-    pub fn warnings(&self, earlier: &JsonSchema) -> Vec<Finding> {
+    pub fn warnings(&self, earlier: &JsonSchema) -> Vec<CompatibilityFinding> {
         warnings::warnings(&earlier.model, &self.model)
     }
 
     /// Returns the payload as single-line JSON. Does not validate it against the schema, because users need to
     /// see invalid records too.
-    pub fn decode(&self, payload: &[u8]) -> Result<String, Undecodable> {
+    pub fn decode(&self, payload: &[u8]) -> Result<String, RecordDecodeError> {
         if payload.len() > RECORD_BYTES_MAX {
-            return Err(Undecodable::new(format!("the record has more than {RECORD_BYTES_MAX} bytes")));
+            return Err(RecordDecodeError::new(format!("the record has more than {RECORD_BYTES_MAX} bytes")));
         }
         let text = str::from_utf8(payload).map_err(|error| {
-            Undecodable::new(format!("the record is not JSON: byte {} is not UTF-8", error.valid_up_to()))
+            RecordDecodeError::new(format!(
+                "the record is not JSON: byte {} is not UTF-8",
+                error.valid_up_to()
+            ))
         })?;
         match json::parse(text) {
             Ok(document) => Ok(document.to_string()),
-            Err(invalid) => Err(Undecodable::new(format!("the record is not JSON: {invalid}"))),
+            Err(parse_error) => Err(RecordDecodeError::new(format!("the record is not JSON: {parse_error}"))),
         }
     }
 
     /// Validates a document against the schema and returns it as compact JSON. Does not check `format`, because
     /// validators disagree about it.
-    pub fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, Unencodable> {
+    pub fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, RecordEncodeError> {
         if let Some(message) = message {
             let message = json::shortened(message);
-            return Err(Unencodable::new(format!(
+            return Err(RecordEncodeError::new(format!(
                 "a JSON schema has no messages, so `{message}` names none"
             )));
         }
         if json.len() > RECORD_BYTES_MAX {
-            return Err(Unencodable::new(format!("the value has more than {RECORD_BYTES_MAX} bytes")));
+            return Err(RecordEncodeError::new(format!("the value has more than {RECORD_BYTES_MAX} bytes")));
         }
         let document = json::parse(json)?;
         validate::validate(&self.model, &document, json.len())?;
@@ -140,11 +152,12 @@ impl JsonSchema {
 
 /// Parses a schema's JSON text like Confluent, which ignores text after the first value and reads fractions as
 /// `BigDecimal`.
-fn read(text: &str) -> Result<Json, Invalid> {
-    let mut root = json::parse_with(text, Syntax { trailing_text: true, ..Syntax::default() })?;
+fn parse_schema_text(text: &str) -> Result<Json, SchemaError> {
+    let mut root =
+        json::parse_with(text, SyntaxExtensions { trailing_text: true, ..SyntaxExtensions::default() })?;
     root.replace_numbers(&|number| {
-        let printed = Number::new(&Decimal::as_java_prints(number.as_str()));
-        Value::Number(printed.expect("Java prints a decimal in JSON's syntax"))
+        let printed = JsonNumber::new(&ExactDecimal::format_like_java(number.as_str()));
+        JsonValue::Number(printed.expect("Java prints a decimal in JSON's syntax"))
     });
     Ok(root)
 }

@@ -7,28 +7,28 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::decimal::Decimal;
-use super::pattern::Pattern;
+use super::decimal::ExactDecimal;
+use super::pattern::RegexPattern;
 
 /// The index of a node in its [`SchemaGraph`].
 pub(super) type NodeId = usize;
 
 /// The nodes of a JSON schema, including the parts of referenced schemas that it uses.
 #[derive(Debug)]
-pub(super) struct Model {
-    pub(super) nodes: Vec<Node>,
+pub(super) struct SchemaGraph {
+    pub(super) nodes: Vec<SchemaNode>,
     pub(super) root: NodeId,
 }
 
-impl Model {
-    pub(super) fn shape(&self, id: NodeId) -> &Shape {
+impl SchemaGraph {
+    pub(super) fn shape(&self, id: NodeId) -> &NodeShape {
         &self.nodes[id].shape
     }
 
     /// Returns the target of a `$ref` node, which may be another `$ref`. Returns any other node unchanged.
     pub(super) fn follow_once(&self, id: NodeId) -> NodeId {
         match self.shape(id) {
-            Shape::Reference(target) => *target,
+            NodeShape::Reference(target) => *target,
             _ => id,
         }
     }
@@ -44,15 +44,15 @@ impl Model {
     pub(super) fn describe(&self, id: NodeId) -> String {
         const PARTS_MAX: usize = 7;
         let shape = self.shape(id);
-        let Shape::Combined(combined) = shape else { return shape.noun().to_owned() };
+        let NodeShape::Combined(combined) = shape else { return shape.noun().to_owned() };
         let nouns = combined.parts.iter().take(PARTS_MAX).map(|&part| match self.shape(self.follow(part)) {
-            Shape::String(rules) if !rules.demands_type => "keywords for strings (`format` is one)",
+            NodeShape::String(rules) if !rules.requires_type => "keywords for strings (`format` is one)",
             shape => shape.noun(),
         });
         let nouns: Vec<&str> = nouns.collect();
         match (combined.is_implied, combined.rule) {
             _ if nouns.is_empty() || combined.parts.len() > PARTS_MAX => shape.noun().to_owned(),
-            (true, Rule::All) => nouns.join(" with "),
+            (true, Combinator::All) => nouns.join(" with "),
             (true, _) => nouns.join(" or "),
             (false, _) => format!("{} ({})", shape.noun(), nouns.join(", ")),
         }
@@ -60,8 +60,8 @@ impl Model {
 }
 
 #[derive(Debug)]
-pub(super) struct Node {
-    pub(super) shape: Shape,
+pub(super) struct SchemaNode {
+    pub(super) shape: NodeShape,
     /// A hash of the node's JSON, which is equal for schemas that differ only in the order of their keys.
     pub(super) fingerprint: u64,
     /// Whether the node has a default that the compatibility rules take into account.
@@ -70,21 +70,21 @@ pub(super) struct Node {
     /// so the compatibility rules allow that change.
     pub(super) is_connect_bytes: bool,
     /// The node's keywords that the compatibility rules ignore and that the check for warnings compares.
-    pub(super) notes: Vec<Note>,
+    pub(super) unchecked_keywords: Vec<UncheckedKeyword>,
     /// The schema of `unevaluatedProperties`.
     pub(super) unevaluated_properties: Option<NodeId>,
     /// The schema of `unevaluatedItems`.
     pub(super) unevaluated_items: Option<NodeId>,
 }
 
-impl Node {
-    pub(super) fn new(shape: Shape) -> Node {
-        Node {
+impl SchemaNode {
+    pub(super) fn new(shape: NodeShape) -> SchemaNode {
+        SchemaNode {
             shape,
             fingerprint: 0,
             has_default: false,
             is_connect_bytes: false,
-            notes: Vec::new(),
+            unchecked_keywords: Vec::new(),
             unevaluated_properties: None,
             unevaluated_items: None,
         }
@@ -93,16 +93,16 @@ impl Node {
 
 /// A keyword that the compatibility rules ignore, with its value, so that a change can produce a warning.
 #[derive(Debug)]
-pub(super) struct Note {
+pub(super) struct UncheckedKeyword {
     pub(super) keyword: &'static str,
     /// The keyword's value, formatted for a warning. `None` for an object or array.
-    pub(super) shown: Option<String>,
+    pub(super) display_value: Option<String>,
     pub(super) fingerprint: u64,
 }
 
 /// The kind of constraint that a node expresses, with the keywords of that kind.
 #[derive(Debug)]
-pub(super) enum Shape {
+pub(super) enum NodeShape {
     /// The schema `true`, or a schema without constraints, which accepts every value.
     Anything,
     /// The schema `false`, which rejects every value.
@@ -113,9 +113,9 @@ pub(super) enum Shape {
     Number(Box<NumberRules>),
     Array(Box<ArrayRules>),
     Object(Box<ObjectRules>),
-    Enum(Values),
-    Const(Values),
-    Combined(Combined),
+    Enum(AllowedValues),
+    Const(AllowedValues),
+    Combined(Combination),
     Not(NodeId),
     Conditional {
         condition: Option<NodeId>,
@@ -125,20 +125,20 @@ pub(super) enum Shape {
     Reference(NodeId),
 }
 
-impl Shape {
-    pub(super) fn is_same_kind(&self, other: &Shape) -> bool {
+impl NodeShape {
+    pub(super) fn is_same_kind(&self, other: &NodeShape) -> bool {
         std::mem::discriminant(self) == std::mem::discriminant(other)
     }
 
     /// Whether the node rejects values of other JSON types. Keywords without `type`, such as a lone
     /// `maxLength`, do not.
-    pub(super) fn demands_type(&self) -> bool {
+    pub(super) fn requires_type(&self) -> bool {
         match self {
-            Shape::Null | Shape::Boolean => true,
-            Shape::String(rules) => rules.demands_type,
-            Shape::Number(rules) => rules.demands_type,
-            Shape::Array(rules) => rules.demands_type,
-            Shape::Object(rules) => rules.demands_type,
+            NodeShape::Null | NodeShape::Boolean => true,
+            NodeShape::String(rules) => rules.requires_type,
+            NodeShape::Number(rules) => rules.requires_type,
+            NodeShape::Array(rules) => rules.requires_type,
+            NodeShape::Object(rules) => rules.requires_type,
             _ => false,
         }
     }
@@ -146,76 +146,76 @@ impl Shape {
     /// Returns a noun phrase for this kind of node, such as "a string", for error messages.
     pub(super) fn noun(&self) -> &'static str {
         match self {
-            Shape::Anything => "any value",
-            Shape::Nothing => "no value",
-            Shape::Null => "null",
-            Shape::Boolean => "a boolean",
-            Shape::String(_) => "a string",
-            Shape::Number(rules) if rules.is_integer => "an integer",
-            Shape::Number(_) => "a number",
-            Shape::Array(_) => "an array",
-            Shape::Object(_) => "an object",
-            Shape::Enum(_) => "an enum",
-            Shape::Const(_) => "a constant",
-            Shape::Combined(combined) => match combined.rule {
-                Rule::All => "an `allOf`",
-                Rule::Any => "an `anyOf`",
-                Rule::One => "a `oneOf`",
+            NodeShape::Anything => "any value",
+            NodeShape::Nothing => "no value",
+            NodeShape::Null => "null",
+            NodeShape::Boolean => "a boolean",
+            NodeShape::String(_) => "a string",
+            NodeShape::Number(rules) if rules.is_integer => "an integer",
+            NodeShape::Number(_) => "a number",
+            NodeShape::Array(_) => "an array",
+            NodeShape::Object(_) => "an object",
+            NodeShape::Enum(_) => "an enum",
+            NodeShape::Const(_) => "a constant",
+            NodeShape::Combined(combined) => match combined.rule {
+                Combinator::All => "an `allOf`",
+                Combinator::Any => "an `anyOf`",
+                Combinator::One => "a `oneOf`",
             },
-            Shape::Not(_) => "a `not`",
-            Shape::Conditional { .. } => "an `if`",
-            Shape::Reference(_) => "a `$ref` to another `$ref`",
+            NodeShape::Not(_) => "a `not`",
+            NodeShape::Conditional { .. } => "an `if`",
+            NodeShape::Reference(_) => "a `$ref` to another `$ref`",
         }
     }
 }
 
 /// The inclusive bounds on the number of characters, items or properties.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Counts {
+pub(super) struct CountBounds {
     pub(super) min: Option<i64>,
     pub(super) max: Option<i64>,
 }
 
 #[derive(Debug)]
 pub(super) struct StringRules {
-    pub(super) demands_type: bool,
-    pub(super) length: Counts,
-    pub(super) pattern: Option<Pattern>,
+    pub(super) requires_type: bool,
+    pub(super) length: CountBounds,
+    pub(super) pattern: Option<RegexPattern>,
 }
 
 #[derive(Debug)]
 pub(super) struct NumberRules {
-    pub(super) demands_type: bool,
+    pub(super) requires_type: bool,
     pub(super) is_integer: bool,
-    pub(super) minimum: Option<Decimal>,
-    pub(super) maximum: Option<Decimal>,
-    pub(super) exclusive_minimum: Option<Decimal>,
-    pub(super) exclusive_maximum: Option<Decimal>,
+    pub(super) minimum: Option<ExactDecimal>,
+    pub(super) maximum: Option<ExactDecimal>,
+    pub(super) exclusive_minimum: Option<ExactDecimal>,
+    pub(super) exclusive_maximum: Option<ExactDecimal>,
     /// Whether `minimum` is exclusive. Only draft 4 has this flag; later drafts use a separate exclusive limit.
     pub(super) excludes_minimum: bool,
     pub(super) excludes_maximum: bool,
-    pub(super) multiple_of: Option<Decimal>,
+    pub(super) multiple_of: Option<ExactDecimal>,
 }
 
 /// How a schema treats the properties of an object, or the items of an array, that it does not list (such as
 /// `additionalProperties`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Others {
+pub(super) enum AdditionalMembers {
     /// The keyword is absent, so unlisted properties or items are allowed but do not count as evaluated.
-    Unmentioned,
+    Unspecified,
     Allowed,
-    Refused,
-    Fit(NodeId),
+    Forbidden,
+    Schema(NodeId),
 }
 
-impl Others {
+impl AdditionalMembers {
     pub(super) fn is_open(self) -> bool {
-        matches!(self, Others::Unmentioned | Others::Allowed)
+        matches!(self, AdditionalMembers::Unspecified | AdditionalMembers::Allowed)
     }
 
     pub(super) fn schema(self) -> Option<NodeId> {
         match self {
-            Others::Fit(schema) => Some(schema),
+            AdditionalMembers::Schema(schema) => Some(schema),
             _ => None,
         }
     }
@@ -223,28 +223,28 @@ impl Others {
 
 #[derive(Debug)]
 pub(super) struct ArrayRules {
-    pub(super) demands_type: bool,
-    pub(super) count: Counts,
+    pub(super) requires_type: bool,
+    pub(super) count: CountBounds,
     pub(super) is_unique: bool,
     /// The schema that applies to every item of the array. If set, `tuple` is empty.
     pub(super) every_item: Option<NodeId>,
     pub(super) tuple: Vec<NodeId>,
-    pub(super) others: Others,
+    pub(super) additional: AdditionalMembers,
     /// Whether validation enforces `additional`. Before 2019-09, `additionalItems` has no effect without a
     /// tuple, but it still affects compatibility verdicts.
-    pub(super) others_apply: bool,
-    pub(super) contains: Option<(NodeId, Counts)>,
+    pub(super) is_additional_enforced: bool,
+    pub(super) contains: Option<(NodeId, CountBounds)>,
 }
 
 #[derive(Debug)]
 pub(super) struct ObjectRules {
-    pub(super) demands_type: bool,
-    pub(super) count: Counts,
+    pub(super) requires_type: bool,
+    pub(super) count: CountBounds,
     pub(super) properties: BTreeMap<String, NodeId>,
     pub(super) required: BTreeSet<String>,
-    pub(super) patterns: Vec<(Pattern, NodeId)>,
-    pub(super) others: Others,
-    pub(super) names: Option<NodeId>,
+    pub(super) patterns: Vec<(RegexPattern, NodeId)>,
+    pub(super) additional: AdditionalMembers,
+    pub(super) property_names: Option<NodeId>,
     /// Maps a property name to the other properties that are required when that property is present.
     pub(super) dependent_required: BTreeMap<String, BTreeSet<String>>,
     /// Maps a property name to the schema that the object must satisfy when that property is present.
@@ -254,23 +254,23 @@ pub(super) struct ObjectRules {
 impl ObjectRules {
     /// Whether properties that the schema does not list may have any value.
     pub(super) fn is_open(&self) -> bool {
-        self.patterns.is_empty() && self.others.is_open()
+        self.patterns.is_empty() && self.additional.is_open()
     }
 }
 
 /// The values of an `enum`, or the single value of a `const`.
 #[derive(Debug)]
-pub(super) struct Values {
+pub(super) struct AllowedValues {
     /// The values as JSON with sorted keys and unchanged numbers. Used for compatibility verdicts, in which
     /// Confluent distinguishes `1` from `1.0`.
-    pub(super) written: BTreeSet<String>,
+    pub(super) texts: BTreeSet<String>,
     /// The values with numbers in canonical form. Used to validate documents, where `1` and `1.0` are equal.
-    pub(super) meant: BTreeSet<String>,
+    pub(super) canonical_texts: BTreeSet<String>,
 }
 
 /// The keyword of a combination: `allOf`, `anyOf` or `oneOf`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Rule {
+pub(super) enum Combinator {
     All,
     Any,
     One,
@@ -278,8 +278,8 @@ pub(super) enum Rule {
 
 /// An `allOf`, `anyOf` or `oneOf` with its subschemas.
 #[derive(Debug)]
-pub(super) struct Combined {
-    pub(super) rule: Rule,
+pub(super) struct Combination {
+    pub(super) rule: Combinator,
     /// Whether the loader synthesized the combination, from a list of types or from sibling keywords of
     /// different shapes.
     pub(super) is_implied: bool,
@@ -287,7 +287,7 @@ pub(super) struct Combined {
     pub(super) parts: Vec<NodeId>,
     /// The subschemas that compatibility checks count and match. Subschemas with equal fingerprints appear only
     /// once.
-    pub(super) compared: Vec<NodeId>,
+    pub(super) compared_parts: Vec<NodeId>,
     /// Whether `compared_parts` had exactly one subschema before duplicates were removed.
     pub(super) is_single: bool,
 }

@@ -16,34 +16,34 @@ use regex_automata::meta::Regex;
 const COMPILED_BYTES_MAX: usize = 4 << 20;
 /// The maximum length of a pattern that is compiled. Needed because the engine expands every character class
 /// before it checks `COMPILED_BYTES_MAX`.
-const WRITTEN_BYTES_MAX: usize = 8 << 10;
+const SOURCE_BYTES_MAX: usize = 8 << 10;
 
 #[derive(Debug)]
-pub(super) struct Pattern {
-    pub(super) written: String,
+pub(super) struct RegexPattern {
+    pub(super) source: String,
     translated: String,
-    compiled: OnceLock<Option<Matcher>>,
+    compiled: OnceLock<Option<PatternMatcher>>,
 }
 
 /// The reason why Java would reject a regular expression.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Malformed(pub(super) &'static str);
+pub(super) struct PatternSyntaxError(pub(super) &'static str);
 
-impl Pattern {
-    pub(super) fn new(written: &str) -> Result<Pattern, Malformed> {
+impl RegexPattern {
+    pub(super) fn new(source: &str) -> Result<RegexPattern, PatternSyntaxError> {
         let translated =
-            Translation { rest: written.chars().peekable(), out: String::new(), ignores_case: false }
+            PatternTranslator { rest: source.chars().peekable(), out: String::new(), ignores_case: false }
                 .run()?;
-        Ok(Pattern { written: written.to_owned(), translated, compiled: OnceLock::new() })
+        Ok(RegexPattern { source: source.to_owned(), translated, compiled: OnceLock::new() })
     }
 
     /// Compiles the pattern. Returns `None` if it is too large or uses a feature that the regex engine lacks.
-    pub(super) fn compile(&self) -> Option<Matcher> {
+    pub(super) fn compile(&self) -> Option<PatternMatcher> {
         const LOOK_AHEADS_MAX: usize = 16;
-        if self.written.len() > WRITTEN_BYTES_MAX {
+        if self.source.len() > SOURCE_BYTES_MAX {
             return None;
         }
-        let mut matcher = Matcher { expressions: Vec::new() };
+        let mut matcher = PatternMatcher { expressions: Vec::new() };
         let mut rest = self.translated.strip_prefix('^').unwrap_or("");
         while rest.starts_with("(?=") || rest.starts_with("(?!") {
             let end = find_outside_groups(&rest[3..], ')')? + 3;
@@ -64,25 +64,25 @@ impl Pattern {
 
     /// Returns the work steps to charge for compiling this pattern. `matcher` is the result of the compilation,
     /// or `None` if it failed.
-    pub(super) fn steps_to_compile(&self, matcher: Option<&Matcher>) -> usize {
-        128 * self.written.len().min(WRITTEN_BYTES_MAX)
-            + matcher.map_or(COMPILED_BYTES_MAX, Matcher::bytes) / 16
+    pub(super) fn steps_to_compile(&self, matcher: Option<&PatternMatcher>) -> usize {
+        128 * self.source.len().min(SOURCE_BYTES_MAX)
+            + matcher.map_or(COMPILED_BYTES_MAX, PatternMatcher::memory_usage) / 16
     }
 
     /// Returns the compiled pattern, which is cached because many documents are validated against one schema.
     /// Returns `None` if the pattern is unsupported.
-    pub(super) fn matcher(&self) -> Option<&Matcher> {
+    pub(super) fn matcher(&self) -> Option<&PatternMatcher> {
         self.compiled.get_or_init(|| self.compile()).as_ref()
     }
 }
 
 /// Returns the byte index of the first `target` outside any group in a translated pattern. The translation
 /// hex-escapes literal parentheses and bars, so they cannot interfere.
-fn find_outside_groups(translated: &str, wanted: char) -> Option<usize> {
+fn find_outside_groups(translated: &str, target: char) -> Option<usize> {
     let mut depth = 0;
-    for (at, c) in translated.char_indices() {
+    for (index, c) in translated.char_indices() {
         match c {
-            _ if c == wanted && depth == 0 => return Some(at),
+            _ if c == target && depth == 0 => return Some(index),
             '(' => depth += 1,
             ')' => depth -= 1,
             _ => {}
@@ -92,15 +92,16 @@ fn find_outside_groups(translated: &str, wanted: char) -> Option<usize> {
 }
 
 #[derive(Debug)]
-pub(super) struct Matcher {
+pub(super) struct PatternMatcher {
     /// The compiled expressions, each with `true` if it must match, or `false` if it must not (a negative
     /// look-ahead).
     expressions: Vec<(Regex, bool)>,
 }
 
-impl Matcher {
+impl PatternMatcher {
     fn push(&mut self, expression: &str, must_match: bool) -> Option<()> {
-        let config = Regex::config().nfa_size_limit(Some(COMPILED_BYTES_MAX.checked_sub(self.bytes())?));
+        let config =
+            Regex::config().nfa_size_limit(Some(COMPILED_BYTES_MAX.checked_sub(self.memory_usage())?));
         let regex = Regex::builder().configure(config).build(expression).ok()?;
         self.expressions.push((regex, must_match));
         Some(())
@@ -108,22 +109,22 @@ impl Matcher {
 
     /// Returns the size of the compiled expressions in bytes. The cost of compiling, and of matching each
     /// character, grows with this size.
-    fn bytes(&self) -> usize {
+    fn memory_usage(&self) -> usize {
         self.expressions.iter().map(|(regex, _)| regex.memory_usage()).sum()
     }
 
     /// Returns the worst-case number of work steps for matching `text`.
-    pub(super) fn steps(&self, text: &str) -> usize {
-        1 + text.len().saturating_mul(1 + self.bytes() / 512)
+    pub(super) fn steps_to_match(&self, text: &str) -> usize {
+        1 + text.len().saturating_mul(1 + self.memory_usage() / 512)
     }
 
-    pub(super) fn is_found_in(&self, text: &str) -> bool {
+    pub(super) fn is_match(&self, text: &str) -> bool {
         self.expressions.iter().all(|(regex, must_match)| regex.is_match(text) == *must_match)
     }
 }
 
 /// Translates a regular expression from Java's syntax to the syntax of `regex_automata`.
-struct Translation<'a> {
+struct PatternTranslator<'a> {
     rest: Peekable<Chars<'a>>,
     out: String,
     /// Whether the `i` flag is in effect. The translator folds case itself: Java folds only ASCII letters,
@@ -131,44 +132,46 @@ struct Translation<'a> {
     ignores_case: bool,
 }
 
-impl Translation<'_> {
-    fn run(mut self) -> Result<String, Malformed> {
+impl PatternTranslator<'_> {
+    fn run(mut self) -> Result<String, PatternSyntaxError> {
         // For each open group, the value of `ignores_case` to restore when the group closes.
         let mut groups = Vec::new();
         let mut can_repeat = false;
         while let Some(c) = self.rest.next() {
             match c {
                 '\\' => {
-                    if let Some(c) = self.escape()? {
-                        self.either_case(c);
+                    if let Some(c) = self.translate_escape()? {
+                        self.write_character(c);
                     }
                 }
-                '[' => self.class()?,
+                '[' => self.translate_class()?,
                 '(' => {
-                    let outside = self.ignores_case;
-                    if self.group() {
-                        groups.push(outside);
+                    let outer_ignores_case = self.ignores_case;
+                    if self.translate_group() {
+                        groups.push(outer_ignores_case);
                     }
                 }
                 ')' => {
-                    self.ignores_case = groups.pop().ok_or(Malformed("a `)` closes no group"))?;
+                    self.ignores_case = groups.pop().ok_or(PatternSyntaxError("a `)` closes no group"))?;
                     self.out.push(')');
                 }
-                '*' | '+' | '?' if !can_repeat => return Err(Malformed("a `*`, `+` or `?` repeats nothing")),
-                '*' | '+' | '?' | '{' => self.repetition(c)?,
+                '*' | '+' | '?' if !can_repeat => {
+                    return Err(PatternSyntaxError("a `*`, `+` or `?` repeats nothing"));
+                }
+                '*' | '+' | '?' | '{' => self.translate_repetition(c)?,
                 '^' | '$' | '.' | '|' => self.out.push(c),
                 // Leave these characters unescaped, because they are significant under the `x` flag.
                 ' ' | '\n' | '#' => self.out.push(c),
-                _ => self.either_case(c),
+                _ => self.write_character(c),
             }
             can_repeat = !matches!(c, '(' | '|' | '*' | '+' | '?' | '{');
         }
-        if groups.is_empty() { Ok(self.out) } else { Err(Malformed("a `(` is not closed")) }
+        if groups.is_empty() { Ok(self.out) } else { Err(PatternSyntaxError("a `(` is not closed")) }
     }
 
     /// Translates the text after a `(`. Returns `true` if it opens a group, and `false` for inline flags such
     /// as `(?i)`.
-    fn group(&mut self) -> bool {
+    fn translate_group(&mut self) -> bool {
         if self.rest.next_if_eq(&'?').is_none() {
             self.out.push('(');
             return true;
@@ -182,24 +185,25 @@ impl Translation<'_> {
         let flags = self.take_while(|c| c.is_ascii_alphabetic() || c == '-');
         let (on, off) = flags.split_once('-').unwrap_or((&flags, ""));
         self.ignores_case = (self.ignores_case || on.contains('i')) && !off.contains('i');
-        let kept = flags.replace(|c| !"msx-".contains(c), "");
-        let kept = kept.trim_end_matches('-');
+        let supported_flags = flags.replace(|c| !"msx-".contains(c), "");
+        let supported_flags = supported_flags.trim_end_matches('-');
         let end = self.rest.next_if(|c| matches!(c, ')' | ':' | '=' | '!' | '>'));
-        if end != Some(')') || !kept.is_empty() {
-            self.out.push_str(&format!("(?{kept}{}", end.unwrap_or('>')));
+        if end != Some(')') || !supported_flags.is_empty() {
+            self.out.push_str(&format!("(?{supported_flags}{}", end.unwrap_or('>')));
         }
         end != Some(')')
     }
 
-    fn repetition(&mut self, first: char) -> Result<(), Malformed> {
+    fn translate_repetition(&mut self, first: char) -> Result<(), PatternSyntaxError> {
         self.out.push(first);
         if first == '{' {
-            let malformed = Malformed("a `{` starts no count such as `{2,5}`; the character itself is `\\{`");
+            let malformed =
+                PatternSyntaxError("a `{` starts no count such as `{2,5}`; the character itself is `\\{`");
             let counts = self.take_while(|c| c.is_ascii_digit() || c == ',');
-            let (least, most) = counts.split_once(',').unwrap_or((&counts, ""));
-            let Ok(least) = least.parse::<u32>() else { return Err(malformed) };
-            let is_rising = most.is_empty() || most.parse::<u32>().is_ok_and(|most| most >= least);
-            if !is_rising || self.rest.next() != Some('}') {
+            let (min, max) = counts.split_once(',').unwrap_or((&counts, ""));
+            let Ok(min) = min.parse::<u32>() else { return Err(malformed) };
+            let is_ordered = max.is_empty() || max.parse::<u32>().is_ok_and(|max| max >= min);
+            if !is_ordered || self.rest.next() != Some('}') {
                 return Err(malformed);
             }
             self.out.push_str(&counts);
@@ -213,17 +217,17 @@ impl Translation<'_> {
 
     /// Translates a character class after its `[`. Both Java and the regex engine support nested classes and
     /// intersections.
-    fn class(&mut self) -> Result<(), Malformed> {
+    fn translate_class(&mut self) -> Result<(), PatternSyntaxError> {
         let mut depth = 0;
         let mut next = Some('[');
         loop {
-            match next.ok_or(Malformed("a `[` is not closed"))? {
+            match next.ok_or(PatternSyntaxError("a `[` is not closed"))? {
                 '[' => {
                     depth += 1;
                     self.out.push('[');
                     self.out.extend(self.rest.next_if_eq(&'^'));
                     if self.rest.next_if_eq(&']').is_some() {
-                        self.members(']')?;
+                        self.translate_class_member(']')?;
                     }
                 }
                 ']' => {
@@ -234,27 +238,27 @@ impl Translation<'_> {
                     }
                 }
                 '&' if self.rest.next_if_eq(&'&').is_some() => self.out.push_str("&&"),
-                c => self.members(c)?,
+                c => self.translate_class_member(c)?,
             }
             next = self.rest.next();
         }
     }
 
     /// Translates one member of a character class: a character, a range or a named class.
-    fn members(&mut self, start: char) -> Result<(), Malformed> {
-        let Some(first) = self.character(start)? else { return Ok(()) };
+    fn translate_class_member(&mut self, start: char) -> Result<(), PatternSyntaxError> {
+        let Some(first) = self.parse_class_character(start)? else { return Ok(()) };
         let mut last = first;
-        let mut ahead = self.rest.clone();
-        if ahead.next() == Some('-')
-            && let Some(end) = ahead.next().filter(|end| !matches!(end, ']' | '['))
+        let mut lookahead = self.rest.clone();
+        if lookahead.next() == Some('-')
+            && let Some(end) = lookahead.next().filter(|end| !matches!(end, ']' | '['))
         {
-            self.rest = ahead;
-            let end = self.character(end)?.filter(|&end| end >= first);
-            last = end.ok_or(Malformed("a range of characters ends before it starts"))?;
+            self.rest = lookahead;
+            let end = self.parse_class_character(end)?.filter(|&end| end >= first);
+            last = end.ok_or(PatternSyntaxError("a range of characters ends before it starts"))?;
         }
-        self.literal(first);
+        self.write_hex_escape(first);
         self.out.push('-');
-        self.literal(last);
+        self.write_hex_escape(last);
         if self.ignores_case {
             let letters = (first..=last.min('z')).filter(char::is_ascii_alphabetic);
             self.out.extend(letters.map(other_case));
@@ -262,14 +266,14 @@ impl Translation<'_> {
         Ok(())
     }
 
-    fn character(&mut self, first: char) -> Result<Option<char>, Malformed> {
-        if first == '\\' { self.escape() } else { Ok(Some(first)) }
+    fn parse_class_character(&mut self, first: char) -> Result<Option<char>, PatternSyntaxError> {
+        if first == '\\' { self.translate_escape() } else { Ok(Some(first)) }
     }
 
     /// Parses the escape after a backslash. Returns the character if the escape denotes one; otherwise writes
     /// the escape's translation and returns `None`.
-    fn escape(&mut self) -> Result<Option<char>, Malformed> {
-        let letter = self.rest.next().ok_or(Malformed("it ends with a backslash"))?;
+    fn translate_escape(&mut self) -> Result<Option<char>, PatternSyntaxError> {
+        let letter = self.rest.next().ok_or(PatternSyntaxError("it ends with a backslash"))?;
         let character = match letter {
             't' => '\t',
             'n' => '\n',
@@ -278,15 +282,15 @@ impl Translation<'_> {
             'a' => '\x07',
             'e' => '\x1b',
             'c' => self.rest.next().and_then(|c| char::from_u32(u32::from(c) ^ 64)).unwrap_or('\0'),
-            '0' => self.code(8, 1, 3)?,
-            'u' => self.code(16, 4, 4)?,
+            '0' => self.parse_code_point(8, 1, 3)?,
+            'u' => self.parse_code_point(16, 4, 4)?,
             'x' if self.rest.next_if_eq(&'{').is_some() => {
-                let character = self.code(16, 1, 6)?;
-                self.rest.next_if_eq(&'}').ok_or(Malformed("a `\\x{` is not closed"))?;
+                let character = self.parse_code_point(16, 1, 6)?;
+                self.rest.next_if_eq(&'}').ok_or(PatternSyntaxError("a `\\x{` is not closed"))?;
                 character
             }
-            'x' => self.code(16, 2, 2)?,
-            _ if letter.is_ascii_alphanumeric() => return self.named_escape(letter).map(|()| None),
+            'x' => self.parse_code_point(16, 2, 2)?,
+            _ if letter.is_ascii_alphanumeric() => return self.translate_named_escape(letter).map(|()| None),
             _ => letter,
         };
         Ok(Some(character))
@@ -294,7 +298,7 @@ impl Translation<'_> {
 
     /// Translates an escape such as `\d` or `\b`. Java's predefined classes cover only ASCII while the regex
     /// engine's cover all of Unicode, so they are spelled out.
-    fn named_escape(&mut self, letter: char) -> Result<(), Malformed> {
+    fn translate_named_escape(&mut self, letter: char) -> Result<(), PatternSyntaxError> {
         let translated = match letter {
             'd' => "[0-9]",
             'D' => "[^0-9]",
@@ -310,31 +314,35 @@ impl Translation<'_> {
             'B' => r"(?-u:\B)",
             'A' => r"\A",
             'z' | 'Z' => r"\z",
-            'p' | 'P' => return self.property(letter),
+            'p' | 'P' => return self.translate_property(letter),
             'Q' => {
                 while let Some(c) = self.rest.next() {
                     if c == '\\' && self.rest.next_if_eq(&'E').is_some() {
                         break;
                     }
-                    self.either_case(c);
+                    self.write_character(c);
                 }
                 ""
             }
             // Back-references and other unsupported escapes. Emit `\1`, which the engine rejects at
             // compilation.
             '1'..='9' | 'k' | 'G' | 'R' | 'X' => r"\1",
-            _ => return Err(Malformed("a backslash stands before a letter that has no meaning there")),
+            _ => {
+                return Err(PatternSyntaxError(
+                    "a backslash stands before a letter that has no meaning there",
+                ));
+            }
         };
         self.out.push_str(translated);
         Ok(())
     }
 
-    fn property(&mut self, letter: char) -> Result<(), Malformed> {
+    fn translate_property(&mut self, letter: char) -> Result<(), PatternSyntaxError> {
         const POSIX: [&str; 13] = [
             "Alnum", "Alpha", "ASCII", "Blank", "Cntrl", "Digit", "Graph", "Lower", "Print", "Punct",
             "Space", "Upper", "XDigit",
         ];
-        let malformed = Malformed("a `\\p` names no class such as `\\p{L}`");
+        let malformed = PatternSyntaxError("a `\\p` names no class such as `\\p{L}`");
         let name = match self.rest.next() {
             Some('{') => {
                 let name = self.take_while(|c| c.is_ascii_alphanumeric() || "_=- ".contains(c));
@@ -355,30 +363,35 @@ impl Translation<'_> {
 
     /// Parses the digits of a numeric escape into a character. A surrogate, which no Rust string can contain,
     /// becomes U+D7FF.
-    fn code(&mut self, radix: u32, digits_min: usize, digits_max: usize) -> Result<char, Malformed> {
+    fn parse_code_point(
+        &mut self,
+        radix: u32,
+        digits_min: usize,
+        digits_max: usize,
+    ) -> Result<char, PatternSyntaxError> {
         let digits: String =
             std::iter::from_fn(|| self.rest.next_if(|c| c.is_digit(radix))).take(digits_max).collect();
         match u32::from_str_radix(&digits, radix) {
             Ok(code) if digits.len() >= digits_min => Ok(char::from_u32(code).unwrap_or('\u{d7ff}')),
-            _ => Err(Malformed("an escape lacks the digits of its character")),
+            _ => Err(PatternSyntaxError("an escape lacks the digits of its character")),
         }
     }
 
-    fn take_while(&mut self, is_wanted: fn(char) -> bool) -> String {
-        std::iter::from_fn(|| self.rest.next_if(|&c| is_wanted(c))).collect()
+    fn take_while(&mut self, predicate: fn(char) -> bool) -> String {
+        std::iter::from_fn(|| self.rest.next_if(|&c| predicate(c))).collect()
     }
 
-    fn either_case(&mut self, c: char) {
+    fn write_character(&mut self, c: char) {
         if self.ignores_case && c.is_ascii_alphabetic() {
             self.out.extend(['[', c, other_case(c), ']']);
         } else if c.is_alphanumeric() {
             self.out.push(c);
         } else {
-            self.literal(c);
+            self.write_hex_escape(c);
         }
     }
 
-    fn literal(&mut self, c: char) {
+    fn write_hex_escape(&mut self, c: char) {
         write!(self.out, "\\x{{{:x}}}", u32::from(c)).expect("writing to a String cannot fail");
     }
 }
@@ -393,7 +406,7 @@ mod tests {
 
     #[test]
     fn patterns_match_as_in_java() {
-        for (pattern, found, missing) in [
+        for (pattern, matching, non_matching) in [
             (r"^\d{2,3}$", "123", "١٢٣"),
             (r"b+?c", "abbc", "ac"),
             (r"^[\w-.]+\@\/$", "a-.@/", "a,@/"),
@@ -406,27 +419,27 @@ mod tests {
             (r"^(?!^[-+.]*$)[+-]?0*\d*\.?\d*$", "-1.5", "-."),
             (r"^(?=.*[)])(?!(x|y))(a|x).*", "a)", "x)"),
         ] {
-            let matcher = Pattern::new(pattern).unwrap().compile().expect(pattern);
-            assert!(matcher.is_found_in(found), "{pattern} in {found}");
-            assert!(!matcher.is_found_in(missing), "{pattern} in {missing}");
+            let matcher = RegexPattern::new(pattern).unwrap().compile().expect(pattern);
+            assert!(matcher.is_match(matching), "{pattern} in {matching}");
+            assert!(!matcher.is_match(non_matching), "{pattern} in {non_matching}");
         }
     }
 
     #[test]
-    fn malformed_patterns_are_refused() {
+    fn malformed_patterns_are_rejected() {
         for pattern in
             ["*.json", "(a", "a)", "[a", "[]", "a**", "^{id}$", "a{3,2}", "[z-a]", r"\y", r"\u12", "a\\"]
         {
-            assert!(Pattern::new(pattern).is_err(), "{pattern}");
+            assert!(RegexPattern::new(pattern).is_err(), "{pattern}");
         }
     }
 
     #[test]
-    fn some_valid_patterns_cannot_be_run() {
+    fn unsupported_patterns_parse_but_do_not_compile() {
         for pattern in
             [r"(a)\1", "a(?=b)", "(?<!a)b", "^(?!a)b|c", "((a{1000}){1000}){1000}", &"a".repeat(9_000)]
         {
-            assert!(Pattern::new(pattern).unwrap().compile().is_none(), "{pattern}");
+            assert!(RegexPattern::new(pattern).unwrap().compile().is_none(), "{pattern}");
         }
     }
 }

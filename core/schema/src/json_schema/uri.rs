@@ -18,14 +18,14 @@ pub(super) fn resolve(base: &str, reference: &str) -> String {
     }
     let (origin, path) = split_origin(base);
     if reference.starts_with('/') {
-        return format!("{origin}{}", without_dots(reference));
+        return format!("{origin}{}", remove_dot_segments(reference));
     }
-    let folder = match path.rfind('/') {
+    let directory = match path.rfind('/') {
         Some(slash) => &path[..=slash],
         None if origin.contains("//") => "/",
         None => "",
     };
-    format!("{origin}{}", without_dots(&format!("{folder}{reference}")))
+    format!("{origin}{}", remove_dot_segments(&format!("{directory}{reference}")))
 }
 
 /// Returns the URI's scheme including the colon, or an empty string if it has none.
@@ -46,34 +46,34 @@ fn split_origin(uri: &str) -> (&str, &str) {
     uri.split_at(end)
 }
 
-fn without_dots(path: &str) -> String {
-    let mut kept: Vec<&str> = Vec::new();
+fn remove_dot_segments(path: &str) -> String {
+    let mut segments: Vec<&str> = Vec::new();
     for segment in path.split('/') {
-        match (segment, kept.as_slice()) {
+        match (segment, segments.as_slice()) {
             (".", _) | ("..", [""]) => {}
             ("..", [.., last]) if *last != ".." => {
-                kept.pop();
+                segments.pop();
             }
-            _ => kept.push(segment),
+            _ => segments.push(segment),
         }
     }
-    kept.join("/")
+    segments.join("/")
 }
 
 /// Decodes one segment of a JSON pointer in a URI fragment into an object key (RFC 6901).
 pub(super) fn unescape(segment: &str) -> String {
     let mut bytes = Vec::with_capacity(segment.len());
-    let mut at = 0;
-    while let Some(&byte) = segment.as_bytes().get(at) {
-        let hex = segment.get(at + 1..at + 3).filter(|hex| hex.bytes().all(|b| b.is_ascii_hexdigit()));
+    let mut index = 0;
+    while let Some(&byte) = segment.as_bytes().get(index) {
+        let hex = segment.get(index + 1..index + 3).filter(|hex| hex.bytes().all(|b| b.is_ascii_hexdigit()));
         match hex.and_then(|hex| u8::from_str_radix(hex, 16).ok()) {
             Some(escaped) if byte == b'%' => {
                 bytes.push(escaped);
-                at += 3;
+                index += 3;
             }
             _ => {
                 bytes.push(byte);
-                at += 1;
+                index += 1;
             }
         }
     }

@@ -3,43 +3,43 @@
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
-use super::decimal::Decimal;
-use super::fingerprint::as_meant;
+use super::decimal::ExactDecimal;
+use super::fingerprint::canonical_text;
 use super::model::{
-    ArrayRules, Combined, Counts, Model, NodeId, NumberRules, ObjectRules, Others, Rule, Shape, StringRules,
-    Values,
+    AdditionalMembers, AllowedValues, ArrayRules, Combination, Combinator, CountBounds, NodeId, NodeShape,
+    NumberRules, ObjectRules, SchemaGraph, StringRules,
 };
-use super::pattern::Pattern;
-use super::place::{self, Step};
-use crate::Unencodable;
-use crate::json::{Json, Object, Value, shortened};
-use crate::limits::{Budget, Exhausted, STEPS_MAX};
+use super::path::{self, PathStep};
+use super::pattern::RegexPattern;
+use crate::RecordEncodeError;
+use crate::json::{Json, JsonObject, JsonValue, shortened};
+use crate::limits::{BudgetExhausted, STEPS_MAX, WorkBudget};
 
 /// The work steps that each byte of the document adds to the validation budget.
 const STEPS_PER_BYTE: u64 = 16;
 
-pub(super) fn validate(model: &Model, document: &Json, bytes: usize) -> Result<(), Unencodable> {
-    let budget = Budget::new(STEPS_MAX + STEPS_PER_BYTE * bytes as u64);
-    let mut validator = Validator { model, budget, paid_patterns: BTreeSet::new() };
+pub(super) fn validate(model: &SchemaGraph, document: &Json, bytes: usize) -> Result<(), RecordEncodeError> {
+    let budget = WorkBudget::new(STEPS_MAX + STEPS_PER_BYTE * bytes as u64);
+    let mut validator = DocumentValidator { model, budget, charged_patterns: BTreeSet::new() };
     match validator.check(model.root, document) {
         Ok(_) => Ok(()),
-        Err(mut fault) => {
-            fault.steps.reverse();
-            Err(Unencodable::at(place::path(&fault.steps), fault.message))
+        Err(mut error) => {
+            error.steps.reverse();
+            Err(RecordEncodeError::at(path::format_path(&error.steps), error.message))
         }
     }
 }
 
 #[derive(Debug)]
-struct Fault<'a> {
+struct ValidationError<'a> {
     /// The path to the invalid value, innermost step first.
-    steps: Vec<Step<'a>>,
+    steps: Vec<PathStep<'a>>,
     message: String,
-    kind: FaultKind,
+    kind: ValidationErrorKind,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum FaultKind {
+enum ValidationErrorKind {
     Type,
     /// The value is not allowed by an `enum` or `const`. In a property, this often means that the document was
     /// meant for another alternative.
@@ -47,230 +47,274 @@ enum FaultKind {
     Other,
     /// The validator cannot decide whether the value is valid, because the budget is exhausted or a pattern is
     /// unsupported. An enclosing `not` or `anyOf` must not turn this error into success.
-    Unknown,
+    Undecidable,
 }
 
 /// The result of a validation step. The error is boxed, because a debug build has many of these results in each
 /// frame of the recursion.
-type Checked<'a, T = ()> = Result<T, Box<Fault<'a>>>;
+type ValidationResult<'a, T = ()> = Result<T, Box<ValidationError<'a>>>;
 
 /// The indexes of the object members or array items that some keyword has evaluated. The `unevaluated*`
 /// keywords apply to the rest.
-type Evaluated = Vec<usize>;
+type EvaluatedIndexes = Vec<usize>;
 
-fn fault<'a>(kind: FaultKind, message: String) -> Box<Fault<'a>> {
-    Box::new(Fault { steps: Vec::new(), message, kind })
+fn validation_error<'a>(kind: ValidationErrorKind, message: String) -> Box<ValidationError<'a>> {
+    Box::new(ValidationError { steps: Vec::new(), message, kind })
 }
 
-fn refuse<'a, T>(message: String) -> Checked<'a, T> {
-    Err(fault(FaultKind::Other, message))
+fn reject<'a, T>(message: String) -> ValidationResult<'a, T> {
+    Err(validation_error(ValidationErrorKind::Other, message))
 }
 
-fn within<'a>(step: Step<'a>, mut fault: Box<Fault<'a>>) -> Box<Fault<'a>> {
-    fault.steps.push(step);
-    fault
+fn prepend_step<'a>(step: PathStep<'a>, mut error: Box<ValidationError<'a>>) -> Box<ValidationError<'a>> {
+    error.steps.push(step);
+    error
 }
 
-impl From<Exhausted> for Box<Fault<'_>> {
-    fn from(exhausted: Exhausted) -> Self {
-        fault(FaultKind::Unknown, format!("the check against the schema was given up, because {exhausted}"))
+impl From<BudgetExhausted> for Box<ValidationError<'_>> {
+    fn from(exhausted: BudgetExhausted) -> Self {
+        validation_error(
+            ValidationErrorKind::Undecidable,
+            format!("the check against the schema was given up, because {exhausted}"),
+        )
     }
 }
 
-struct Validator<'a> {
-    model: &'a Model,
-    budget: Budget,
+struct DocumentValidator<'a> {
+    model: &'a SchemaGraph,
+    budget: WorkBudget,
     /// The patterns whose compilation has been charged to this document's budget. Each document pays even for a
     /// cached pattern, so that the result does not depend on earlier documents.
-    paid_patterns: BTreeSet<*const Pattern>,
+    charged_patterns: BTreeSet<*const RegexPattern>,
 }
 
-impl<'a> Validator<'a> {
-    fn check(&mut self, id: NodeId, json: &'a Json) -> Checked<'a, Evaluated> {
+impl<'a> DocumentValidator<'a> {
+    fn check(&mut self, id: NodeId, json: &'a Json) -> ValidationResult<'a, EvaluatedIndexes> {
         self.budget.enter()?;
-        let checked = self.shape(id, json).and_then(|evaluated| self.unevaluated(id, json, evaluated));
+        let result =
+            self.check_shape(id, json).and_then(|evaluated| self.check_unevaluated(id, json, evaluated));
         self.budget.leave();
-        checked
+        result
     }
 
     /// Validates `json` against a subschema that is allowed to fail. The outer error aborts the entire
     /// validation; the inner error means only that the value does not match this subschema.
-    fn attempt(&mut self, id: NodeId, json: &'a Json) -> Checked<'a, Checked<'a, Evaluated>> {
+    fn try_check(
+        &mut self,
+        id: NodeId,
+        json: &'a Json,
+    ) -> ValidationResult<'a, ValidationResult<'a, EvaluatedIndexes>> {
         /// The work steps charged for a failed subschema, because formatting an error costs as much as several
         /// checks.
-        const STEPS_PER_FAULT: usize = 4;
+        const STEPS_PER_ERROR: usize = 4;
         match self.check(id, json) {
-            Err(fault) if fault.kind == FaultKind::Unknown => Err(fault),
-            Err(fault) => {
-                self.budget.spend(STEPS_PER_FAULT + fault.message.len() / 16)?;
-                Ok(Err(fault))
+            Err(error) if error.kind == ValidationErrorKind::Undecidable => Err(error),
+            Err(error) => {
+                self.budget.spend(STEPS_PER_ERROR + error.message.len() / 16)?;
+                Ok(Err(error))
             }
-            fitting => Ok(fitting),
+            success => Ok(success),
         }
     }
 
-    fn shape(&mut self, id: NodeId, json: &'a Json) -> Checked<'a, Evaluated> {
+    fn check_shape(&mut self, id: NodeId, json: &'a Json) -> ValidationResult<'a, EvaluatedIndexes> {
         match (self.model.shape(id), &json.value) {
-            (Shape::Reference(target), _) => self.check(*target, json),
-            (Shape::Combined(combined), _) => self.combined(id, combined, json),
-            (Shape::Object(rules), Value::Object(object)) => self.object(rules, object, json),
-            (Shape::Array(rules), Value::Array(items)) => self.array(rules, items),
-            (Shape::Not(refused), _) => match self.attempt(*refused, json)? {
-                Ok(_) => refuse("the schema's `not` excludes this value".to_owned()),
+            (NodeShape::Reference(target), _) => self.check(*target, json),
+            (NodeShape::Combined(combined), _) => self.check_combination(id, combined, json),
+            (NodeShape::Object(rules), JsonValue::Object(object)) => self.check_object(rules, object, json),
+            (NodeShape::Array(rules), JsonValue::Array(items)) => self.check_array(rules, items),
+            (NodeShape::Not(negated), _) => match self.try_check(*negated, json)? {
+                Ok(_) => reject("the schema's `not` excludes this value".to_owned()),
                 Err(_) => Ok(Vec::new()),
             },
-            (Shape::Conditional { condition: Some(condition), then, otherwise }, _) => {
-                self.conditional(*condition, [*then, *otherwise], json)
+            (NodeShape::Conditional { condition: Some(condition), then, otherwise }, _) => {
+                self.check_conditional(*condition, [*then, *otherwise], json)
             }
-            (shape, _) => self.scalar(shape, json).map(|()| Vec::new()),
+            (shape, _) => self.check_scalar(shape, json).map(|()| Vec::new()),
         }
     }
 
-    fn scalar(&mut self, shape: &'a Shape, json: &Json) -> Checked<'a> {
+    fn check_scalar(&mut self, shape: &'a NodeShape, json: &Json) -> ValidationResult<'a> {
         let wrong_type = || {
-            Err(fault(FaultKind::Type, format!("expected {}, but found {}", shape.noun(), json.describe())))
+            Err(validation_error(
+                ValidationErrorKind::Type,
+                format!("expected {}, but found {}", shape.noun(), json.describe()),
+            ))
         };
         match (shape, &json.value) {
-            (Shape::Null, Value::Null) | (Shape::Boolean, Value::Bool(_)) => Ok(()),
-            (Shape::Nothing, _) => refuse("the schema allows no value here".to_owned()),
-            (Shape::Enum(values) | Shape::Const(values), _) => self.value(values, json),
-            (Shape::String(rules), Value::String(text)) => self.string(rules, text),
-            (Shape::Number(rules), Value::Number(written)) => {
-                self.budget.spend(4 + written.as_str().len() / 8)?;
-                let value = Decimal::new(written.as_str());
-                if rules.is_integer && !value.is_integer() { wrong_type() } else { number(rules, &value) }
+            (NodeShape::Null, JsonValue::Null) | (NodeShape::Boolean, JsonValue::Bool(_)) => Ok(()),
+            (NodeShape::Nothing, _) => reject("the schema allows no value here".to_owned()),
+            (NodeShape::Enum(values) | NodeShape::Const(values), _) => self.check_enum(values, json),
+            (NodeShape::String(rules), JsonValue::String(text)) => self.check_string(rules, text),
+            (NodeShape::Number(rules), JsonValue::Number(json_number)) => {
+                self.budget.spend(4 + json_number.as_str().len() / 8)?;
+                let value = ExactDecimal::new(json_number.as_str());
+                if rules.is_integer && !value.is_integer() {
+                    wrong_type()
+                } else {
+                    check_number(rules, &value)
+                }
             }
-            _ if shape.demands_type() => wrong_type(),
+            _ if shape.requires_type() => wrong_type(),
             _ => Ok(()),
         }
     }
 
-    fn meaning(&mut self, json: &Json) -> Checked<'a, String> {
-        let meant = as_meant(json);
-        self.budget.spend(1 + meant.len() / 8)?;
-        Ok(meant)
+    fn canonicalize(&mut self, json: &Json) -> ValidationResult<'a, String> {
+        let canonical = canonical_text(json);
+        self.budget.spend(1 + canonical.len() / 8)?;
+        Ok(canonical)
     }
 
-    fn value(&mut self, values: &Values, json: &Json) -> Checked<'a> {
-        if values.meant.contains(&self.meaning(json)?) {
+    fn check_enum(&mut self, values: &AllowedValues, json: &Json) -> ValidationResult<'a> {
+        if values.canonical_texts.contains(&self.canonicalize(json)?) {
             return Ok(());
         }
-        let one_of = if values.written.len() == 1 { "" } else { "one of " };
-        let expected = place::list(&mut values.written.iter());
-        Err(fault(FaultKind::Value, format!("expected {one_of}{expected}, but found {}", json.describe())))
+        let one_of = if values.texts.len() == 1 { "" } else { "one of " };
+        let expected = path::format_values(&mut values.texts.iter());
+        Err(validation_error(
+            ValidationErrorKind::Value,
+            format!("expected {one_of}{expected}, but found {}", json.describe()),
+        ))
     }
 
-    fn string(&mut self, rules: &'a StringRules, text: &str) -> Checked<'a> {
+    fn check_string(&mut self, rules: &'a StringRules, text: &str) -> ValidationResult<'a> {
         self.budget.spend(text.len() / 256)?;
-        count(rules.length, text.chars().count(), "characters")?;
+        check_count(rules.length, text.chars().count(), "characters")?;
         match &rules.pattern {
-            Some(pattern) if !self.is_found(pattern, text)? => refuse(format!(
+            Some(pattern) if !self.is_match(pattern, text)? => reject(format!(
                 "{:?} does not match the pattern `{}`",
                 shortened(text),
-                shortened(&pattern.written)
+                shortened(&pattern.source)
             )),
             _ => Ok(()),
         }
     }
 
-    fn is_found(&mut self, pattern: &'a Pattern, text: &str) -> Checked<'a, bool> {
+    fn is_match(&mut self, pattern: &'a RegexPattern, text: &str) -> ValidationResult<'a, bool> {
         let Some(matcher) = pattern.matcher() else {
             let message = format!(
                 "the pattern `{}` cannot be checked here: it is too large, or looks around or refers back",
-                shortened(&pattern.written)
+                shortened(&pattern.source)
             );
-            return Err(fault(FaultKind::Unknown, message));
+            return Err(validation_error(ValidationErrorKind::Undecidable, message));
         };
-        if self.paid_patterns.insert(pattern) {
+        if self.charged_patterns.insert(pattern) {
             self.budget.spend(pattern.steps_to_compile(Some(matcher)) / 4)?;
         }
         // Charge only a fraction of the worst case: few matches reach it, and long strings must pass. Only the
         // record's producer waits for this validation.
-        self.budget.spend(1 + matcher.steps(text) / 16)?;
-        Ok(matcher.is_found_in(text))
+        self.budget.spend(1 + matcher.steps_to_match(text) / 16)?;
+        Ok(matcher.is_match(text))
     }
 
-    fn conditional(
+    fn check_conditional(
         &mut self,
         condition: NodeId,
         branches: [Option<NodeId>; 2],
         json: &'a Json,
-    ) -> Checked<'a, Evaluated> {
-        let (mut evaluated, branch) = match self.attempt(condition, json)? {
+    ) -> ValidationResult<'a, EvaluatedIndexes> {
+        let (mut evaluated, branch) = match self.try_check(condition, json)? {
             Ok(evaluated) => (evaluated, branches[0]),
             Err(_) => (Vec::new(), branches[1]),
         };
         if let Some(branch) = branch {
-            self.also(branch, json, &mut evaluated)?;
+            self.check_and_merge(branch, json, &mut evaluated)?;
         }
         Ok(evaluated)
     }
 
     /// Validates the same value against one more schema, and adds the members that the schema evaluated to
     /// `evaluated`.
-    fn also(&mut self, id: NodeId, json: &'a Json, evaluated: &mut Evaluated) -> Checked<'a> {
-        let more = self.check(id, json)?;
-        self.budget.spend(more.len() / 8)?;
-        evaluated.extend(more);
+    fn check_and_merge(
+        &mut self,
+        id: NodeId,
+        json: &'a Json,
+        evaluated: &mut EvaluatedIndexes,
+    ) -> ValidationResult<'a> {
+        let newly_evaluated = self.check(id, json)?;
+        self.budget.spend(newly_evaluated.len() / 8)?;
+        evaluated.extend(newly_evaluated);
         Ok(())
     }
 
-    fn combined(&mut self, id: NodeId, combined: &'a Combined, json: &'a Json) -> Checked<'a, Evaluated> {
+    fn check_combination(
+        &mut self,
+        id: NodeId,
+        combined: &'a Combination,
+        json: &'a Json,
+    ) -> ValidationResult<'a, EvaluatedIndexes> {
         let mut evaluated = Vec::new();
-        let mut fitting = 0;
-        let mut misses = Vec::new();
+        let mut match_count = 0;
+        let mut failures = Vec::new();
         for &part in &combined.parts {
-            match self.attempt(part, json)? {
-                Ok(more) => {
-                    fitting += 1;
-                    self.budget.spend(more.len() / 8)?;
-                    evaluated.extend(more);
+            match self.try_check(part, json)? {
+                Ok(newly_evaluated) => {
+                    match_count += 1;
+                    self.budget.spend(newly_evaluated.len() / 8)?;
+                    evaluated.extend(newly_evaluated);
                 }
-                Err(fault) if combined.rule == Rule::All => return Err(fault),
-                Err(fault) => misses.push(*fault),
+                Err(error) if combined.rule == Combinator::All => return Err(error),
+                Err(error) => failures.push(*error),
             }
         }
-        match (combined.rule, fitting) {
-            (Rule::All, _) | (Rule::Any, 1..) | (Rule::One, 1) => Ok(evaluated),
-            (_, 0) => Err(self.closest(id, json, misses)),
-            _ => refuse(format!(
-                "the value fits {fitting} alternatives of a `oneOf`, and must fit exactly one"
+        match (combined.rule, match_count) {
+            (Combinator::All, _) | (Combinator::Any, 1..) | (Combinator::One, 1) => Ok(evaluated),
+            (_, 0) => Err(self.closest_failure(id, json, failures)),
+            _ => reject(format!(
+                "the value fits {match_count} alternatives of a `oneOf`, and must fit exactly one"
             )),
         }
     }
 
     /// Selects the error to report when no alternative matches. The alternative that failed deepest in the
     /// value is probably the intended one.
-    fn closest(&self, id: NodeId, json: &Json, mut misses: Vec<Fault<'a>>) -> Box<Fault<'a>> {
-        const AMONG_OTHERS: &str = " (in the closest of several alternatives)";
-        misses.retain(|miss| miss.kind != FaultKind::Type || !miss.steps.is_empty());
-        let has_rivals = misses.len() > 1;
-        let rank = |miss: &Fault| {
-            let has_other_tag = miss.kind == FaultKind::Value && miss.steps.len() == 1;
-            (!has_other_tag, miss.steps.len(), miss.kind)
+    fn closest_failure(
+        &self,
+        id: NodeId,
+        json: &Json,
+        mut failures: Vec<ValidationError<'a>>,
+    ) -> Box<ValidationError<'a>> {
+        const CLOSEST_SUFFIX: &str = " (in the closest of several alternatives)";
+        failures.retain(|failure| failure.kind != ValidationErrorKind::Type || !failure.steps.is_empty());
+        let has_multiple = failures.len() > 1;
+        let rank = |failure: &ValidationError| {
+            let has_other_tag = failure.kind == ValidationErrorKind::Value && failure.steps.len() == 1;
+            (!has_other_tag, failure.steps.len(), failure.kind)
         };
-        let Some(mut closest) = misses.into_iter().rev().max_by_key(rank) else {
+        let Some(mut closest) = failures.into_iter().rev().max_by_key(rank) else {
             let expected = self.model.describe(id);
-            return fault(FaultKind::Type, format!("expected {expected}, but found {}", json.describe()));
+            return validation_error(
+                ValidationErrorKind::Type,
+                format!("expected {expected}, but found {}", json.describe()),
+            );
         };
-        if has_rivals && !closest.message.ends_with(AMONG_OTHERS) {
-            closest.message.push_str(AMONG_OTHERS);
+        if has_multiple && !closest.message.ends_with(CLOSEST_SUFFIX) {
+            closest.message.push_str(CLOSEST_SUFFIX);
         }
         Box::new(closest)
     }
 
-    fn array(&mut self, rules: &'a ArrayRules, items: &'a [Json]) -> Checked<'a, Evaluated> {
+    fn check_array(
+        &mut self,
+        rules: &'a ArrayRules,
+        items: &'a [Json],
+    ) -> ValidationResult<'a, EvaluatedIndexes> {
         self.budget.spend(items.len())?;
-        self.array_as_a_whole(rules, items)?;
-        let others = if rules.others_apply { rules.others } else { Others::Unmentioned };
+        self.check_count_and_uniqueness(rules, items)?;
+        let additional =
+            if rules.is_additional_enforced { rules.additional } else { AdditionalMembers::Unspecified };
         let mut evaluated = Vec::new();
         let mut contained = 0;
         for (index, item) in items.iter().enumerate() {
             let listed = rules.every_item.or(rules.tuple.get(index).copied());
-            let mut is_evaluated =
-                self.member(listed.map_or(others, Others::Fit), Step::Item(index), item)?;
-            if let Some((wanted, _)) = rules.contains
-                && self.attempt(wanted, item)?.is_ok()
+            let mut is_evaluated = self.check_member(
+                listed.map_or(additional, AdditionalMembers::Schema),
+                PathStep::Item(index),
+                item,
+            )?;
+            if let Some((contains_schema, _)) = rules.contains
+                && self.try_check(contains_schema, item)?.is_ok()
             {
                 contained += 1;
                 is_evaluated = true;
@@ -279,20 +323,23 @@ impl<'a> Validator<'a> {
                 evaluated.push(index);
             }
         }
-        if let Some((_, counts)) = rules.contains {
-            count(counts, contained, "items that fit `contains`")?;
+        if let Some((_, bounds)) = rules.contains {
+            check_count(bounds, contained, "items that fit `contains`")?;
         }
         Ok(evaluated)
     }
 
-    fn array_as_a_whole(&mut self, rules: &ArrayRules, items: &[Json]) -> Checked<'a> {
-        count(rules.count, items.len(), "items")?;
+    fn check_count_and_uniqueness(&mut self, rules: &ArrayRules, items: &[Json]) -> ValidationResult<'a> {
+        check_count(rules.count, items.len(), "items")?;
         if rules.is_unique {
             let mut seen = BTreeSet::new();
             for (index, item) in items.iter().enumerate() {
-                if !seen.insert(self.meaning(item)?) {
+                if !seen.insert(self.canonicalize(item)?) {
                     let message = "the items must be unique, and this one repeats an earlier one";
-                    return Err(within(Step::Item(index), fault(FaultKind::Other, message.to_owned())));
+                    return Err(prepend_step(
+                        PathStep::Item(index),
+                        validation_error(ValidationErrorKind::Other, message.to_owned()),
+                    ));
                 }
             }
         }
@@ -301,66 +348,84 @@ impl<'a> Validator<'a> {
 
     /// Validates a property or item against `rule`. Returns whether the schema evaluated the member, which is
     /// `false` only if the rule is unspecified.
-    fn member(&mut self, rule: Others, step: Step<'a>, json: &'a Json) -> Checked<'a, bool> {
-        let checked = match rule {
-            Others::Unmentioned => return Ok(false),
-            Others::Allowed => return Ok(true),
-            Others::Refused => refuse("the schema does not list it, and allows no others".to_owned()),
-            Others::Fit(id) => self.check(id, json),
+    fn check_member(
+        &mut self,
+        rule: AdditionalMembers,
+        step: PathStep<'a>,
+        json: &'a Json,
+    ) -> ValidationResult<'a, bool> {
+        let result = match rule {
+            AdditionalMembers::Unspecified => return Ok(false),
+            AdditionalMembers::Allowed => return Ok(true),
+            AdditionalMembers::Forbidden => {
+                reject("the schema does not list it, and allows no others".to_owned())
+            }
+            AdditionalMembers::Schema(id) => self.check(id, json),
         };
-        checked.map(|_| true).map_err(|fault| within(step, fault))
+        result.map(|_| true).map_err(|error| prepend_step(step, error))
     }
 
-    fn object(
+    fn check_object(
         &mut self,
         rules: &'a ObjectRules,
-        object: &'a Object,
+        object: &'a JsonObject,
         json: &'a Json,
-    ) -> Checked<'a, Evaluated> {
+    ) -> ValidationResult<'a, EvaluatedIndexes> {
         let mut evaluated = Vec::new();
         for (index, (name, value)) in object.iter().enumerate() {
             self.budget.spend(1 + name.len() / 64)?;
-            let step = Step::Property(name);
-            let listed = rules.properties.get(name).map_or(Others::Unmentioned, |&id| Others::Fit(id));
-            let mut is_evaluated = self.member(listed, step, value)?;
+            let step = PathStep::Property(name);
+            let listed = rules
+                .properties
+                .get(name)
+                .map_or(AdditionalMembers::Unspecified, |&id| AdditionalMembers::Schema(id));
+            let mut is_evaluated = self.check_member(listed, step, value)?;
             for (pattern, id) in &rules.patterns {
-                if self.is_found(pattern, name)? {
-                    is_evaluated = self.member(Others::Fit(*id), step, value)?;
+                if self.is_match(pattern, name)? {
+                    is_evaluated = self.check_member(AdditionalMembers::Schema(*id), step, value)?;
                 }
             }
-            if is_evaluated || self.member(rules.others, step, value)? {
+            if is_evaluated || self.check_member(rules.additional, step, value)? {
                 evaluated.push(index);
             }
             if let Some(&dependent) = rules.dependent_schemas.get(name) {
-                self.also(dependent, json, &mut evaluated)?;
+                self.check_and_merge(dependent, json, &mut evaluated)?;
             }
         }
-        self.object_as_a_whole(rules, object)?;
+        self.check_property_set(rules, object)?;
         Ok(evaluated)
     }
 
-    fn object_as_a_whole(&mut self, rules: &'a ObjectRules, object: &'a Object) -> Checked<'a> {
-        self.present(&rules.required, object, "it is required, but missing")?;
+    fn check_property_set(&mut self, rules: &'a ObjectRules, object: &'a JsonObject) -> ValidationResult<'a> {
+        self.check_present(&rules.required, object, "it is required, but missing")?;
         for (name, _) in object.iter() {
             if let Some(names) = rules.dependent_required.get(name) {
-                self.present(
+                self.check_present(
                     names,
                     object,
                     &format!("it is required beside `{}`, but missing", shortened(name)),
                 )?;
             }
-            if let Some(id) = rules.names {
-                self.property_name(id, name)?;
+            if let Some(id) = rules.property_names {
+                self.check_property_name(id, name)?;
             }
         }
-        count(rules.count, object.len(), "properties")
+        check_count(rules.count, object.len(), "properties")
     }
 
-    fn present(&mut self, names: &'a BTreeSet<String>, object: &Object, message: &str) -> Checked<'a> {
+    fn check_present(
+        &mut self,
+        names: &'a BTreeSet<String>,
+        object: &JsonObject,
+        message: &str,
+    ) -> ValidationResult<'a> {
         for name in names {
             self.budget.spend(1 + name.len() / 64)?;
             if object.get(name).is_none() {
-                return Err(within(Step::Property(name), fault(FaultKind::Other, message.to_owned())));
+                return Err(prepend_step(
+                    PathStep::Property(name),
+                    validation_error(ValidationErrorKind::Other, message.to_owned()),
+                ));
             }
         }
         Ok(())
@@ -368,84 +433,95 @@ impl<'a> Validator<'a> {
 
     /// Validates a property's name against the `propertyNames` schema. The name is a temporary JSON value
     /// outside the document, so it needs a validator with a shorter lifetime.
-    fn property_name(&mut self, id: NodeId, name: &'a str) -> Checked<'a> {
+    fn check_property_name(&mut self, id: NodeId, name: &'a str) -> ValidationResult<'a> {
         let json = Json::from(name);
-        let mut validator = Validator {
+        let mut validator = DocumentValidator {
             model: self.model,
             budget: std::mem::take(&mut self.budget),
-            paid_patterns: std::mem::take(&mut self.paid_patterns),
+            charged_patterns: std::mem::take(&mut self.charged_patterns),
         };
-        let checked = validator.check(id, &json);
+        let result = validator.check(id, &json);
         self.budget = validator.budget;
-        self.paid_patterns = validator.paid_patterns;
-        checked.map(drop).map_err(|inner| {
+        self.charged_patterns = validator.charged_patterns;
+        result.map(drop).map_err(|inner| {
             let message = format!("`propertyNames` does not allow this name: {}", inner.message);
-            within(Step::Property(name), fault(inner.kind.max(FaultKind::Other), message))
+            prepend_step(
+                PathStep::Property(name),
+                validation_error(inner.kind.max(ValidationErrorKind::Other), message),
+            )
         })
     }
 
-    fn unevaluated(&mut self, id: NodeId, json: &'a Json, evaluated: Evaluated) -> Checked<'a, Evaluated> {
+    fn check_unevaluated(
+        &mut self,
+        id: NodeId,
+        json: &'a Json,
+        evaluated: EvaluatedIndexes,
+    ) -> ValidationResult<'a, EvaluatedIndexes> {
         let node = &self.model.nodes[id];
-        let (rest, members): (NodeId, Vec<(Step, &Json)>) =
+        let (unevaluated_schema, members): (NodeId, Vec<(PathStep, &Json)>) =
             match (&json.value, node.unevaluated_properties, node.unevaluated_items) {
-                (Value::Object(object), Some(rest), _) => {
-                    (rest, object.iter().map(|(name, value)| (Step::Property(name), value)).collect())
+                (JsonValue::Object(object), Some(unevaluated_schema), _) => (
+                    unevaluated_schema,
+                    object.iter().map(|(name, value)| (PathStep::Property(name), value)).collect(),
+                ),
+                (JsonValue::Array(items), _, Some(unevaluated_schema)) => {
+                    (unevaluated_schema, (0..).map(PathStep::Item).zip(items).collect())
                 }
-                (Value::Array(items), _, Some(rest)) => (rest, (0..).map(Step::Item).zip(items).collect()),
                 _ => return Ok(evaluated),
             };
         self.budget.spend(members.len())?;
-        let rule = if matches!(self.model.shape(rest), Shape::Nothing) {
-            Others::Refused
+        let rule = if matches!(self.model.shape(unevaluated_schema), NodeShape::Nothing) {
+            AdditionalMembers::Forbidden
         } else {
-            Others::Fit(rest)
+            AdditionalMembers::Schema(unevaluated_schema)
         };
         let evaluated: BTreeSet<usize> = evaluated.into_iter().collect();
         for (index, &(step, value)) in members.iter().enumerate() {
             if !evaluated.contains(&index) {
-                self.member(rule, step, value)?;
+                self.check_member(rule, step, value)?;
             }
         }
         Ok((0..members.len()).collect())
     }
 }
 
-fn count<'a>(counts: Counts, found: usize, what: &str) -> Checked<'a> {
-    let found = found as i64;
-    match (counts.min, counts.max) {
-        (Some(min), _) if found < min => {
-            refuse(format!("the number of {what} is {found}, and must be at least {min}"))
+fn check_count<'a>(bounds: CountBounds, actual: usize, unit: &str) -> ValidationResult<'a> {
+    let actual = actual as i64;
+    match (bounds.min, bounds.max) {
+        (Some(min), _) if actual < min => {
+            reject(format!("the number of {unit} is {actual}, and must be at least {min}"))
         }
-        (_, Some(max)) if found > max => {
-            refuse(format!("the number of {what} is {found}, and must be at most {max}"))
+        (_, Some(max)) if actual > max => {
+            reject(format!("the number of {unit} is {actual}, and must be at most {max}"))
         }
         _ => Ok(()),
     }
 }
 
-fn number<'a>(rules: &NumberRules, value: &Decimal) -> Checked<'a> {
+fn check_number<'a>(rules: &NumberRules, value: &ExactDecimal) -> ValidationResult<'a> {
     let limits = [
         (&rules.minimum, Ordering::Greater, rules.excludes_minimum),
         (&rules.maximum, Ordering::Less, rules.excludes_maximum),
         (&rules.exclusive_minimum, Ordering::Greater, true),
         (&rules.exclusive_maximum, Ordering::Less, true),
     ];
-    for (limit, side, is_exclusive) in limits {
+    for (limit, required_order, is_exclusive) in limits {
         let Some(limit) = limit else { continue };
         let order = value.compare(limit);
-        if order != side && (is_exclusive || order != Ordering::Equal) {
-            let relation = match (side, is_exclusive) {
+        if order != required_order && (is_exclusive || order != Ordering::Equal) {
+            let relation = match (required_order, is_exclusive) {
                 (Ordering::Greater, true) => "more than",
                 (Ordering::Greater, false) => "at least",
                 (_, true) => "less than",
                 (_, false) => "at most",
             };
-            return refuse(format!("expected {relation} {limit}, but found {value}"));
+            return reject(format!("expected {relation} {limit}, but found {value}"));
         }
     }
     match &rules.multiple_of {
         Some(divisor) if !value.is_multiple_of(divisor) => {
-            refuse(format!("expected a multiple of {divisor}, but found {value}"))
+            reject(format!("expected a multiple of {divisor}, but found {value}"))
         }
         _ => Ok(()),
     }

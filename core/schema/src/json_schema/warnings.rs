@@ -2,18 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::compare::{Chains, Comparison};
+use super::compare::{RefChainMode, SchemaComparison};
 use super::explain;
-use super::model::{Combined, Model, Node, NodeId, Note, ObjectRules, Shape};
-use super::place::{self, Place, Places, Step};
+use super::model::{Combination, NodeId, NodeShape, ObjectRules, SchemaGraph, SchemaNode, UncheckedKeyword};
+use super::path::{self, PathArena, PathId, PathStep};
 use crate::json::shortened;
-use crate::limits::{Budget, Exhausted, FINDINGS_MAX};
-use crate::{Direction, Finding};
+use crate::limits::{BudgetExhausted, FINDINGS_MAX, WorkBudget};
+use crate::{CompatibilityDirection, CompatibilityFinding};
 
 /// The role of a keyword that the compatibility rules ignore. Determines which warning a change of the keyword
 /// produces.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Effect {
+pub(super) enum KeywordRole {
     /// The keyword determines how to interpret the value, as `format` does.
     Meaning,
     /// The keyword supplies a substitute for a missing value.
@@ -22,233 +22,260 @@ pub(super) enum Effect {
     Condition,
 }
 
-pub(super) const NOTED_KEYWORDS: &[(&str, Effect)] = &[
-    ("format", Effect::Meaning),
-    ("contentEncoding", Effect::Meaning),
-    ("contentMediaType", Effect::Meaning),
-    ("connect.type", Effect::Meaning),
-    ("connect.parameters", Effect::Meaning),
-    ("default", Effect::Default),
-    ("patternProperties", Effect::Condition),
-    ("propertyNames", Effect::Condition),
-    ("unevaluatedProperties", Effect::Condition),
-    ("unevaluatedItems", Effect::Condition),
-    ("contains", Effect::Condition),
-    ("minContains", Effect::Condition),
-    ("maxContains", Effect::Condition),
-    ("if", Effect::Condition),
-    ("then", Effect::Condition),
-    ("else", Effect::Condition),
-    ("prefixItems", Effect::Condition),
-    ("dependentRequired", Effect::Condition),
-    ("dependentSchemas", Effect::Condition),
-    ("exclusiveMinimum", Effect::Condition),
-    ("exclusiveMaximum", Effect::Condition),
+pub(super) const UNCHECKED_KEYWORDS: &[(&str, KeywordRole)] = &[
+    ("format", KeywordRole::Meaning),
+    ("contentEncoding", KeywordRole::Meaning),
+    ("contentMediaType", KeywordRole::Meaning),
+    ("connect.type", KeywordRole::Meaning),
+    ("connect.parameters", KeywordRole::Meaning),
+    ("default", KeywordRole::Default),
+    ("patternProperties", KeywordRole::Condition),
+    ("propertyNames", KeywordRole::Condition),
+    ("unevaluatedProperties", KeywordRole::Condition),
+    ("unevaluatedItems", KeywordRole::Condition),
+    ("contains", KeywordRole::Condition),
+    ("minContains", KeywordRole::Condition),
+    ("maxContains", KeywordRole::Condition),
+    ("if", KeywordRole::Condition),
+    ("then", KeywordRole::Condition),
+    ("else", KeywordRole::Condition),
+    ("prefixItems", KeywordRole::Condition),
+    ("dependentRequired", KeywordRole::Condition),
+    ("dependentSchemas", KeywordRole::Condition),
+    ("exclusiveMinimum", KeywordRole::Condition),
+    ("exclusiveMaximum", KeywordRole::Condition),
 ];
 
-pub(super) fn warnings(earlier: &Model, new: &Model) -> Vec<Finding> {
-    let mut walk = Walk {
+pub(super) fn warnings(earlier: &SchemaGraph, new: &SchemaGraph) -> Vec<CompatibilityFinding> {
+    let mut collector = WarningCollector {
         earlier,
         new,
-        places: Places::default(),
+        paths: PathArena::default(),
         seen: BTreeSet::new(),
-        waiting: VecDeque::from([(earlier.root, new.root, Place::ROOT)]),
-        budget: Budget::default(),
+        pending: VecDeque::from([(earlier.root, new.root, PathId::ROOT)]),
+        budget: WorkBudget::default(),
         findings: Vec::new(),
     };
-    if let Err(exhausted) = walk.run() {
-        walk.findings.push(exhausted.into());
+    if let Err(exhausted) = collector.run() {
+        collector.findings.push(exhausted.into());
     }
-    let mut findings = walk.findings;
-    findings.extend(behind_chains(earlier, new));
+    let mut findings = collector.findings;
+    findings.extend(findings_beyond_ref_chains(earlier, new));
     findings.truncate(FINDINGS_MAX);
     findings
 }
 
 /// Returns the breaking changes that Confluent's rules miss because they stop at the second `$ref` of a chain.
-fn behind_chains(earlier: &Model, new: &Model) -> Vec<Finding> {
-    let is_reference = |id| matches!(new.shape(id), Shape::Reference(_));
+fn findings_beyond_ref_chains(earlier: &SchemaGraph, new: &SchemaGraph) -> Vec<CompatibilityFinding> {
+    let is_reference = |id| matches!(new.shape(id), NodeShape::Reference(_));
     let has_chain = (0..new.nodes.len()).any(|id| is_reference(id) && is_reference(new.follow_once(id)));
     if !has_chain
-        || !explain::findings(Comparison::new(earlier, new, Chains::FirstLink), Direction::Backward)
-            .is_empty()
+        || !explain::findings(
+            SchemaComparison::new(earlier, new, RefChainMode::FirstLink),
+            CompatibilityDirection::Backward,
+        )
+        .is_empty()
     {
         return Vec::new();
     }
-    explain::findings(Comparison::new(earlier, new, Chains::ToTheEnd), Direction::Backward)
+    explain::findings(
+        SchemaComparison::new(earlier, new, RefChainMode::ToTheEnd),
+        CompatibilityDirection::Backward,
+    )
 }
 
 /// Visits the pairs of nodes that describe the same document path in the earlier and the new schema, and
 /// collects the warnings.
-struct Walk<'a> {
-    earlier: &'a Model,
-    new: &'a Model,
-    places: Places<'a>,
+struct WarningCollector<'a> {
+    earlier: &'a SchemaGraph,
+    new: &'a SchemaGraph,
+    paths: PathArena<'a>,
     seen: BTreeSet<(NodeId, NodeId)>,
-    waiting: VecDeque<(NodeId, NodeId, Place)>,
-    budget: Budget,
-    findings: Vec<Finding>,
+    pending: VecDeque<(NodeId, NodeId, PathId)>,
+    budget: WorkBudget,
+    findings: Vec<CompatibilityFinding>,
 }
 
-impl<'a> Walk<'a> {
-    fn run(&mut self) -> Result<(), Exhausted> {
-        while let Some((earlier, new, place)) = self.waiting.pop_front() {
+impl<'a> WarningCollector<'a> {
+    fn run(&mut self) -> Result<(), BudgetExhausted> {
+        while let Some((earlier, new, path_id)) = self.pending.pop_front() {
             if self.findings.len() < FINDINGS_MAX && self.seen.insert((earlier, new)) {
-                self.visit(earlier, new, place)?;
+                self.visit(earlier, new, path_id)?;
             }
         }
         Ok(())
     }
 
-    fn queue(&mut self, earlier: NodeId, new: NodeId, from: Place, step: Step<'a>) -> Result<(), Exhausted> {
+    fn enqueue(
+        &mut self,
+        earlier: NodeId,
+        new: NodeId,
+        parent: PathId,
+        step: PathStep<'a>,
+    ) -> Result<(), BudgetExhausted> {
         self.budget.spend(16)?;
-        let place = self.places.step(from, step);
-        self.waiting.push_back((earlier, new, place));
+        let path_id = self.paths.push(parent, step);
+        self.pending.push_back((earlier, new, path_id));
         Ok(())
     }
 
-    fn warn(&mut self, code: &'static str, place: Place, problem: &str, cure: &str) {
+    fn warn(&mut self, code: &'static str, path_id: PathId, problem: &str, remedy: &str) {
         if self.findings.len() < FINDINGS_MAX {
-            let path = self.places.path(place);
-            let problem = format!("{} {problem}", place::name(&path));
-            self.findings.push(Finding::new(code, path, problem).with_cure(cure));
+            let path = self.paths.format(path_id);
+            let problem = format!("{} {problem}", path::describe_path(&path));
+            self.findings.push(CompatibilityFinding::new(code, path, problem).with_remedy(remedy));
         }
     }
 
-    fn visit(&mut self, earlier_id: NodeId, new_id: NodeId, place: Place) -> Result<(), Exhausted> {
+    fn visit(&mut self, earlier_id: NodeId, new_id: NodeId, path_id: PathId) -> Result<(), BudgetExhausted> {
         let (earlier, new) = (&self.earlier.nodes[earlier_id], &self.new.nodes[new_id]);
-        self.notes(earlier, new, place);
+        self.compare_unchecked_keywords(earlier, new, path_id);
         match (&earlier.shape, &new.shape) {
-            (Shape::Reference(_), _) | (_, Shape::Reference(_)) => {
-                self.queue(
+            (NodeShape::Reference(_), _) | (_, NodeShape::Reference(_)) => {
+                self.enqueue(
                     self.earlier.follow_once(earlier_id),
                     self.new.follow_once(new_id),
-                    place,
-                    Step::Stay,
+                    path_id,
+                    PathStep::SameValue,
                 )?;
             }
-            (Shape::Combined(_), _) | (_, Shape::Combined(_)) => {
-                let parts = |node: &'a Node, id| match &node.shape {
-                    Shape::Combined(Combined { parts, .. }) => parts.clone(),
+            (NodeShape::Combined(_), _) | (_, NodeShape::Combined(_)) => {
+                let parts = |node: &'a SchemaNode, id| match &node.shape {
+                    NodeShape::Combined(Combination { parts, .. }) => parts.clone(),
                     _ => vec![id],
                 };
-                self.parts(&parts(earlier, earlier_id), &parts(new, new_id), place)?;
+                self.compare_parts(&parts(earlier, earlier_id), &parts(new, new_id), path_id)?;
             }
-            (Shape::Object(earlier), Shape::Object(new)) => self.objects(earlier, new, place)?,
-            (Shape::Array(earlier), Shape::Array(new)) => {
+            (NodeShape::Object(earlier), NodeShape::Object(new)) => {
+                self.compare_objects(earlier, new, path_id)?
+            }
+            (NodeShape::Array(earlier), NodeShape::Array(new)) => {
                 if let (Some(earlier), Some(new)) = (earlier.every_item, new.every_item) {
-                    self.queue(earlier, new, place, Step::EveryItem)?;
+                    self.enqueue(earlier, new, path_id, PathStep::EveryItem)?;
                 }
                 for (index, (&earlier, &new)) in earlier.tuple.iter().zip(&new.tuple).enumerate() {
-                    self.queue(earlier, new, place, Step::Item(index))?;
+                    self.enqueue(earlier, new, path_id, PathStep::Item(index))?;
                 }
             }
             _ => {}
         }
-        if earlier.shape.is_same_kind(&new.shape) && new.shape.demands_type() && !earlier.shape.demands_type()
+        if earlier.shape.is_same_kind(&new.shape)
+            && new.shape.requires_type()
+            && !earlier.shape.requires_type()
         {
             let problem =
                 format!("had no `type` and must now be {}, which old records need not be", new.shape.noun());
-            self.warn("TYPE_ADDED", place, &problem, "make sure that no record holds another type there");
+            self.warn("TYPE_ADDED", path_id, &problem, "make sure that no record holds another type there");
         }
         Ok(())
     }
 
-    fn notes(&mut self, earlier: &Node, new: &Node, place: Place) {
-        let find = |node: &'_ Node, keyword| node.notes.iter().position(|note| note.keyword == keyword);
-        for &(keyword, effect) in NOTED_KEYWORDS {
-            let Some(now) = find(new, keyword).map(|at| &new.notes[at]) else { continue };
-            let before = find(earlier, keyword).map(|at| &earlier.notes[at]);
+    fn compare_unchecked_keywords(&mut self, earlier: &SchemaNode, new: &SchemaNode, path_id: PathId) {
+        let find = |node: &'_ SchemaNode, keyword| {
+            node.unchecked_keywords.iter().position(|unchecked| unchecked.keyword == keyword)
+        };
+        for &(keyword, effect) in UNCHECKED_KEYWORDS {
+            let Some(current) = find(new, keyword).map(|index| &new.unchecked_keywords[index]) else {
+                continue;
+            };
+            let previous = find(earlier, keyword).map(|index| &earlier.unchecked_keywords[index]);
             // If the earlier node is a `$ref` or a combination, it may have the keyword one level down, so the
             // keyword does not count as new.
-            let has_moved = matches!(earlier.shape, Shape::Reference(_) | Shape::Combined(_))
+            let has_moved = matches!(earlier.shape, NodeShape::Reference(_) | NodeShape::Combined(_))
                 && !earlier.shape.is_same_kind(&new.shape);
-            let change = match before {
-                Some(before) if before.fingerprint == now.fingerprint => continue,
-                Some(Note { shown: Some(before), .. }) if now.shown.is_some() => {
+            let change = match previous {
+                Some(previous) if previous.fingerprint == current.fingerprint => continue,
+                Some(UncheckedKeyword { display_value: Some(previous), .. })
+                    if current.display_value.is_some() =>
+                {
                     format!(
-                        "has changed its `{keyword}` from {before} to {}",
-                        now.shown.as_deref().unwrap_or_default()
+                        "has changed its `{keyword}` from {previous} to {}",
+                        current.display_value.as_deref().unwrap_or_default()
                     )
                 }
                 Some(_) => format!("has changed its `{keyword}`"),
-                None if has_moved || !matches!(effect, Effect::Condition) => continue,
+                None if has_moved || !matches!(effect, KeywordRole::Condition) => continue,
                 None => format!("now has `{keyword}`"),
             };
-            let (code, effect, cure) = match effect {
-                Effect::Meaning => (
+            let (code, effect, remedy) = match effect {
+                KeywordRole::Meaning => (
                     "FORMAT_CHANGED",
                     "so readers will misread or refuse old values",
                     "put the new form into a new property",
                 ),
-                Effect::Default => (
+                KeywordRole::Default => (
                     "DEFAULT_CHANGED",
                     "so old records that lack it change their meaning",
                     "keep the default, and let writers state the new value",
                 ),
-                Effect::Condition => (
+                KeywordRole::Condition => (
                     "UNCHECKED_KEYWORD_CHANGED",
                     "which the rules of compatibility do not compare",
                     "make sure that old records still fit",
                 ),
             };
-            self.warn(code, place, &format!("{change}, {effect}"), cure);
+            self.warn(code, path_id, &format!("{change}, {effect}"), remedy);
         }
     }
 
     /// Pairs the subschemas of two combinations and queues the pairs: first those with equal fingerprints, then
     /// the rest by kind where the match is unambiguous.
-    fn parts(&mut self, earlier: &[NodeId], new: &[NodeId], place: Place) -> Result<(), Exhausted> {
+    fn compare_parts(
+        &mut self,
+        earlier: &[NodeId],
+        new: &[NodeId],
+        path_id: PathId,
+    ) -> Result<(), BudgetExhausted> {
         self.budget.spend(4 * (earlier.len() + new.len()))?;
-        let mut twins: BTreeMap<u64, NodeId> =
+        let mut unmatched_new: BTreeMap<u64, NodeId> =
             new.iter().map(|&id| (self.new.nodes[id].fingerprint, id)).collect();
         let mut by_kind: BTreeMap<&str, (Vec<NodeId>, Vec<NodeId>)> = BTreeMap::new();
         for &id in earlier {
-            match twins.remove(&self.earlier.nodes[id].fingerprint) {
-                Some(twin) => self.queue(id, twin, place, Step::Stay)?,
-                None => by_kind.entry(kind(self.earlier, id)).or_default().0.push(id),
+            match unmatched_new.remove(&self.earlier.nodes[id].fingerprint) {
+                Some(identical) => self.enqueue(id, identical, path_id, PathStep::SameValue)?,
+                None => by_kind.entry(node_kind(self.earlier, id)).or_default().0.push(id),
             }
         }
-        for id in twins.into_values() {
-            by_kind.entry(kind(self.new, id)).or_default().1.push(id);
+        for id in unmatched_new.into_values() {
+            by_kind.entry(node_kind(self.new, id)).or_default().1.push(id);
         }
         for (earlier, new) in by_kind.into_values() {
             if let (&[earlier], &[new]) = (earlier.as_slice(), new.as_slice()) {
-                self.queue(earlier, new, place, Step::Stay)?;
+                self.enqueue(earlier, new, path_id, PathStep::SameValue)?;
             }
         }
         Ok(())
     }
 
-    fn objects(
+    fn compare_objects(
         &mut self,
         earlier: &'a ObjectRules,
         new: &'a ObjectRules,
-        place: Place,
-    ) -> Result<(), Exhausted> {
+        path_id: PathId,
+    ) -> Result<(), BudgetExhausted> {
         for name in earlier.properties.keys().chain(new.properties.keys()).chain(&new.required) {
             self.budget.spend(2 + name.len() / 32)?;
         }
-        let mut gone = Vec::new();
-        for (name, &before) in &earlier.properties {
+        let mut removed = Vec::new();
+        for (name, &previous) in &earlier.properties {
             match new.properties.get(name) {
-                Some(&now) => self.queue(before, now, place, Step::Property(name))?,
-                None => gone.push((name, before)),
+                Some(&current) => self.enqueue(previous, current, path_id, PathStep::Property(name))?,
+                None => removed.push((name, previous)),
             }
         }
-        if let (Some(before), Some(now)) = (earlier.others.schema(), new.others.schema()) {
-            self.queue(before, now, place, Step::OtherProperties)?;
+        if let (Some(previous), Some(current)) = (earlier.additional.schema(), new.additional.schema()) {
+            self.enqueue(previous, current, path_id, PathStep::OtherProperties)?;
         }
 
         let added: Vec<_> =
             new.properties.iter().filter(|(name, _)| !earlier.properties.contains_key(*name)).collect();
-        if let (&[(old_name, before)], &[(name, &now)]) = (gone.as_slice(), added.as_slice())
-            && kind(self.earlier, before) == kind(self.new, now)
+        if let (&[(old_name, previous)], &[(name, &current)]) = (removed.as_slice(), added.as_slice())
+            && node_kind(self.earlier, previous) == node_kind(self.new, current)
         {
             let problem =
                 format!("looks like a new name for `{}`, and old records lack it", shortened(old_name));
-            let place = self.places.step(place, Step::Property(name));
-            self.warn("PROPERTY_RENAMED", place, &problem, "keep the old name, or write both for a while");
+            let path_id = self.paths.push(path_id, PathStep::Property(name));
+            self.warn("PROPERTY_RENAMED", path_id, &problem, "keep the old name, or write both for a while");
         }
 
         for name in new.required.difference(&earlier.required) {
@@ -260,13 +287,13 @@ impl<'a> Walk<'a> {
                 Some(false) => continue,
                 None => "is now required, which the rules miss because `properties` does not list it",
             };
-            let place = self.places.step(place, Step::Property(name));
-            self.warn("REQUIRED_ADDED", place, problem, "leave it optional");
+            let path_id = self.paths.push(path_id, PathStep::Property(name));
+            self.warn("REQUIRED_ADDED", path_id, problem, "leave it optional");
         }
         Ok(())
     }
 }
 
-fn kind(model: &Model, id: NodeId) -> &'static str {
+fn node_kind(model: &SchemaGraph, id: NodeId) -> &'static str {
     model.shape(model.follow(id)).noun()
 }

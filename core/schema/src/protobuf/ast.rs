@@ -2,49 +2,49 @@
 //! the stored text depends on and that a descriptor loses: the spelling of numbers, the order of options, and
 //! which ranges share a statement.
 
-use crate::Invalid;
-use crate::limits::Exhausted;
+use crate::SchemaError;
+use crate::limits::BudgetExhausted;
 
 /// The highest valid field number. A range writes this number as `max`.
-pub(super) const NUMBER_MAX: i32 = (1 << 29) - 1;
+pub(super) const FIELD_NUMBER_MAX: i32 = (1 << 29) - 1;
 
 /// An error that makes a `.proto` file or descriptor an invalid schema.
 #[derive(Debug)]
-pub(super) struct Mistake {
+pub(super) struct ProtoError {
     pub message: String,
     /// The byte offset of the error in the source text, if the error has a position.
-    pub at: Option<usize>,
+    pub offset: Option<usize>,
 }
 
-impl Mistake {
+impl ProtoError {
     pub(super) fn new(message: impl Into<String>) -> Self {
-        Self { message: message.into(), at: None }
+        Self { message: message.into(), offset: None }
     }
 
     pub(super) fn at(offset: usize, message: impl Into<String>) -> Self {
-        Self { message: message.into(), at: Some(offset) }
+        Self { message: message.into(), offset: Some(offset) }
     }
 }
 
-impl From<Exhausted> for Mistake {
-    fn from(exhausted: Exhausted) -> Self {
-        Self::new(Invalid::from(exhausted).message)
+impl From<BudgetExhausted> for ProtoError {
+    fn from(exhausted: BudgetExhausted) -> Self {
+        Self::new(SchemaError::from(exhausted).message)
     }
 }
 
 /// The syntax tree of one `.proto` file.
 #[derive(Default)]
-pub(super) struct File {
+pub(super) struct ProtoFile {
     /// The file's `syntax` statement. A file without one is proto2.
     pub syntax: Option<Syntax>,
     /// The package name, or an empty string if the file declares no package.
     pub package: String,
     pub imports: Vec<Import>,
-    pub options: Vec<Setting>,
-    pub messages: Vec<Message>,
-    pub enums: Vec<Enum>,
-    pub extends: Vec<Extend>,
-    pub services: Vec<Service>,
+    pub options: Vec<OptionDecl>,
+    pub messages: Vec<MessageDecl>,
+    pub enums: Vec<EnumDecl>,
+    pub extends: Vec<ExtendBlock>,
+    pub services: Vec<ServiceDecl>,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -54,7 +54,7 @@ pub(super) enum Syntax {
 }
 
 impl Syntax {
-    pub(super) fn named(name: &str) -> Option<Self> {
+    pub(super) fn from_name(name: &str) -> Option<Self> {
         [Self::Proto2, Self::Proto3].into_iter().find(|syntax| syntax.name() == name)
     }
 
@@ -81,22 +81,22 @@ pub(super) enum ImportKind {
 }
 
 #[derive(Default)]
-pub(super) struct Message {
+pub(super) struct MessageDecl {
     pub name: String,
-    pub at: usize,
+    pub offset: usize,
     /// The reserved numbers and names, with one inner list for each `reserved` statement.
-    pub reserved: Vec<Vec<Reserved>>,
-    pub options: Vec<Setting>,
+    pub reserved: Vec<Vec<ReservedItem>>,
+    pub options: Vec<OptionDecl>,
     /// The message's fields and groups that do not belong to a oneof.
-    pub fields: Vec<Field>,
-    pub oneofs: Vec<Oneof>,
-    pub extensions: Vec<Extensions>,
-    pub extends: Vec<Extend>,
-    pub messages: Vec<Message>,
-    pub enums: Vec<Enum>,
+    pub fields: Vec<FieldDecl>,
+    pub oneofs: Vec<OneofDecl>,
+    pub extensions: Vec<ExtensionsStatement>,
+    pub extends: Vec<ExtendBlock>,
+    pub messages: Vec<MessageDecl>,
+    pub enums: Vec<EnumDecl>,
 }
 
-impl Message {
+impl MessageDecl {
     /// Returns whether this is the entry message that `protoc` generates for a map field. Descriptors represent
     /// maps in this form.
     pub(super) fn is_map_entry(&self) -> bool {
@@ -104,23 +104,23 @@ impl Message {
     }
 }
 
-pub(super) struct Oneof {
+pub(super) struct OneofDecl {
     pub name: String,
-    pub options: Vec<Setting>,
-    pub fields: Vec<Field>,
+    pub options: Vec<OptionDecl>,
+    pub fields: Vec<FieldDecl>,
 }
 
-pub(super) struct Field {
+pub(super) struct FieldDecl {
     pub name: String,
-    pub at: usize,
+    pub offset: usize,
     pub number: i32,
     pub label: Option<Label>,
     pub field_type: FieldType,
     /// The field's options, including the pseudo-options `default` and `json_name`.
-    pub options: Vec<Setting>,
+    pub options: Vec<OptionDecl>,
 }
 
-impl Field {
+impl FieldDecl {
     pub(super) fn is_group(&self) -> bool {
         matches!(self.field_type, FieldType::Group(_))
     }
@@ -148,7 +148,7 @@ impl Label {
 pub(super) enum FieldType {
     Single(TypeName),
     Map(Scalar, TypeName),
-    Group(Vec<Field>),
+    Group(Vec<FieldDecl>),
 }
 
 #[derive(Clone)]
@@ -206,11 +206,11 @@ const SCALARS: [(Scalar, &str); 15] = [
 ];
 
 impl Scalar {
-    pub(super) fn named(name: &str) -> Option<Self> {
+    pub(super) fn from_name(name: &str) -> Option<Self> {
         SCALARS.iter().find(|entry| entry.1 == name).map(|entry| entry.0)
     }
 
-    pub(super) fn numbered(number: i32) -> Option<Self> {
+    pub(super) fn from_type_number(number: i32) -> Option<Self> {
         SCALARS.iter().find(|entry| entry.0 as i32 == number).map(|entry| entry.0)
     }
 
@@ -234,19 +234,19 @@ impl Scalar {
     }
 }
 
-pub(super) enum Reserved {
-    Numbers(Range),
+pub(super) enum ReservedItem {
+    Numbers(NumberRange),
     Name(String),
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct Range {
+pub(super) struct NumberRange {
     pub first: i32,
     /// The inclusive end of the range, written after `to`. `None` if the range is written as a single number.
     pub to: Option<i32>,
 }
 
-impl Range {
+impl NumberRange {
     pub(super) fn new(first: i32, last: i32) -> Self {
         Self { first, to: (last != first).then_some(last) }
     }
@@ -257,89 +257,92 @@ impl Range {
 }
 
 /// An `extensions` statement, which declares the field numbers that are available to extensions of a message.
-pub(super) struct Extensions {
-    pub ranges: Vec<Range>,
-    pub options: Vec<Setting>,
+pub(super) struct ExtensionsStatement {
+    pub ranges: Vec<NumberRange>,
+    pub options: Vec<OptionDecl>,
 }
 
-pub(super) struct Extend {
+pub(super) struct ExtendBlock {
     pub extendee: String,
-    pub at: usize,
-    pub fields: Vec<Field>,
+    pub offset: usize,
+    pub fields: Vec<FieldDecl>,
 }
 
 #[derive(Default)]
-pub(super) struct Enum {
+pub(super) struct EnumDecl {
     pub name: String,
-    pub at: usize,
-    pub reserved: Vec<Vec<Reserved>>,
-    pub options: Vec<Setting>,
-    pub values: Vec<EnumValue>,
+    pub offset: usize,
+    pub reserved: Vec<Vec<ReservedItem>>,
+    pub options: Vec<OptionDecl>,
+    pub values: Vec<EnumValueDecl>,
 }
 
-pub(super) struct EnumValue {
+pub(super) struct EnumValueDecl {
     pub name: String,
-    pub at: usize,
+    pub offset: usize,
     pub number: i32,
-    pub options: Vec<Setting>,
+    pub options: Vec<OptionDecl>,
 }
 
-pub(super) struct Service {
+pub(super) struct ServiceDecl {
     pub name: String,
-    pub options: Vec<Setting>,
-    pub methods: Vec<Method>,
+    pub options: Vec<OptionDecl>,
+    pub methods: Vec<MethodDecl>,
 }
 
-pub(super) struct Method {
+pub(super) struct MethodDecl {
     pub name: String,
-    pub at: usize,
-    pub request: Payload,
-    pub response: Payload,
-    pub options: Vec<Setting>,
+    pub offset: usize,
+    pub request: MethodPayload,
+    pub response: MethodPayload,
+    pub options: Vec<OptionDecl>,
 }
 
 /// The request type or response type of an RPC method.
-pub(super) struct Payload {
+pub(super) struct MethodPayload {
     pub message: String,
     pub is_stream: bool,
 }
 
 /// An option assignment, such as `packed = true` or `(validate.rules).string.min_len = 1`.
 #[derive(Clone)]
-pub(super) struct Setting {
+pub(super) struct OptionDecl {
     pub name: String,
     /// Whether this is a custom option, whose name is written in parentheses.
     pub is_custom: bool,
     /// The field names that follow the option's name: `string` and `min_len` in
     /// `(validate.rules).string.min_len`.
     pub path: Vec<String>,
-    pub value: Value,
+    pub value: OptionValue,
 }
 
-impl Setting {
-    pub(super) fn standard(name: &str, value: Value) -> Self {
+impl OptionDecl {
+    pub(super) fn standard(name: &str, value: OptionValue) -> Self {
         Self { name: name.to_owned(), is_custom: false, path: Vec::new(), value }
     }
 
     /// Returns the option's value wrapped in one map for each name of `path`. For `(a).b = 1`, the result is
     /// `{ b: 1 }`.
-    pub(super) fn whole_value(&self) -> Value {
-        self.path.iter().rev().fold(self.value.clone(), |value, name| Value::Map(vec![(name.clone(), value)]))
+    pub(super) fn expanded_value(&self) -> OptionValue {
+        self.path
+            .iter()
+            .rev()
+            .fold(self.value.clone(), |value, name| OptionValue::Map(vec![(name.clone(), value)]))
     }
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Value {
+pub(super) enum OptionValue {
     Text(String),
     /// An unquoted value as written in the source: a number, a boolean or an enum constant.
-    Word(String),
-    List(Vec<Value>),
-    Map(Vec<(String, Value)>),
+    Literal(String),
+    List(Vec<OptionValue>),
+    Map(Vec<(String, OptionValue)>),
 }
 
-impl Value {
+impl OptionValue {
     /// Returns the items of a list. Any other value becomes a single item.
-    pub(super) fn into_items(self) -> Vec<Value> {
+    pub(super) fn into_items(self) -> Vec<OptionValue> {
         match self {
             Self::List(items) => items,
             other => vec![other],
@@ -349,10 +352,10 @@ impl Value {
 
 /// Returns the value of the standard (non-custom) option `name`, or `None` if the option is absent or its value
 /// is a list or map. If the option is set more than once, the last assignment applies.
-pub(super) fn standard_option<'a>(options: &'a [Setting], name: &str) -> Option<&'a str> {
+pub(super) fn standard_option<'a>(options: &'a [OptionDecl], name: &str) -> Option<&'a str> {
     match &options.iter().rfind(|option| !option.is_custom && option.name == name)?.value {
-        Value::Text(text) | Value::Word(text) => Some(text),
-        Value::List(_) | Value::Map(_) => None,
+        OptionValue::Text(text) | OptionValue::Literal(text) => Some(text),
+        OptionValue::List(_) | OptionValue::Map(_) => None,
     }
 }
 
@@ -367,7 +370,7 @@ pub(super) fn is_dotted_name(name: &str) -> bool {
 }
 
 /// Returns the fully qualified name of `name` declared in `scope`, which is a package or a message.
-pub(super) fn join(scope: &str, name: &str) -> String {
+pub(super) fn qualify(scope: &str, name: &str) -> String {
     if scope.is_empty() { name.to_owned() } else { format!("{scope}.{name}") }
 }
 
@@ -375,11 +378,11 @@ pub(super) fn join(scope: &str, name: &str) -> String {
 pub(super) fn camel_case(name: &str) -> String {
     let mut camel = String::new();
     let mut follows_underscore = false;
-    for letter in name.chars() {
-        if letter != '_' {
-            camel.push(if follows_underscore { letter.to_ascii_uppercase() } else { letter });
+    for character in name.chars() {
+        if character != '_' {
+            camel.push(if follows_underscore { character.to_ascii_uppercase() } else { character });
         }
-        follows_underscore = letter == '_';
+        follows_underscore = character == '_';
     }
     camel
 }

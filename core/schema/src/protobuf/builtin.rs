@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock};
 
 use super::link::link;
 use super::parse::parse;
-use super::types::Types;
+use super::types::TypeTable;
 
 /// The concatenated texts of the built-in files, reduced to the names, numbers and types of their fields. Each
 /// file starts with a line `// file NAME`.
@@ -13,15 +13,15 @@ const FILES: &str = include_str!("builtin.txt");
 
 /// Returns the built-in types, which form the lowest layer of every schema's type table. The first call parses
 /// them.
-pub(super) fn types() -> &'static Arc<Types> {
-    static TYPES: LazyLock<Arc<Types>> = LazyLock::new(|| {
+pub(super) fn types() -> &'static Arc<TypeTable> {
+    static TYPES: LazyLock<Arc<TypeTable>> = LazyLock::new(|| {
         let mut files = Vec::new();
         for file in FILES.split("// file ").skip(1) {
             let (name, text) = file.split_once('\n').expect("a file has more than its name");
             files.push((name.trim(), parse(text).expect("the built-in files parse")));
         }
         let files: Vec<_> = files.iter().map(|(name, file)| (*name, file)).collect();
-        Arc::new(link(Types::default(), &files).expect("the built-in files are complete"))
+        Arc::new(link(TypeTable::default(), &files).expect("the built-in files are complete"))
     });
     &TYPES
 }

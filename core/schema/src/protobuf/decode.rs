@@ -14,17 +14,17 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use super::ast::Scalar;
-use super::types::{Field, MessageId, Type, Types};
+use super::types::{LinkedField, MessageId, TypeTable, ValueType};
 use super::well_known::{self, WellKnown};
-use super::wire::{Malformed, Raw, Reader, WireType, unzigzag};
-use super::{RECORD_DEPTH_MAX, groups, prepend};
-use crate::Undecodable;
+use super::wire::{ProtoWireError, ProtoWireReader, WireType, WireValue, unzigzag};
+use super::{RECORD_DEPTH_MAX, groups, prepend_path_step};
+use crate::RecordDecodeError;
 use crate::json::{shortened, write_string};
 use crate::limits::RECORD_BYTES_MAX;
 
 /// Selects which fields the decoded JSON contains, and how it names them.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Dialect {
+pub(super) enum ProtoJsonDialect {
     /// Prints only the fields that are present in the record.
     Sparse,
     /// Prints the fields that are present, and the scalar fields that writers omit when their value is zero.
@@ -35,121 +35,131 @@ pub(super) enum Dialect {
 }
 
 pub(super) fn decode(
-    types: &Types,
+    types: &TypeTable,
     message: MessageId,
     bytes: &[u8],
-    dialect: Dialect,
-) -> Result<String, Undecodable> {
-    let mut decoder = Decoder { types, out: String::with_capacity(2 * bytes.len()), depth: 0, dialect };
-    decoder.message(message, &[Raw::Bytes(bytes)])?;
+    dialect: ProtoJsonDialect,
+) -> Result<String, RecordDecodeError> {
+    let mut decoder =
+        ProtoRecordDecoder { types, out: String::with_capacity(2 * bytes.len()), depth: 0, dialect };
+    decoder.write_message(message, &[WireValue::Bytes(bytes)])?;
     Ok(decoder.out)
 }
 
-impl From<Malformed> for Undecodable {
-    fn from(malformed: Malformed) -> Self {
+impl From<ProtoWireError> for RecordDecodeError {
+    fn from(malformed: ProtoWireError) -> Self {
         Self::new(malformed.to_string())
     }
 }
 
-fn within(step: &str, mut error: Undecodable) -> Undecodable {
-    prepend(&mut error.path, step);
+fn prefix_error_path(step: &str, mut error: RecordDecodeError) -> RecordDecodeError {
+    prepend_path_step(&mut error.path, step);
     error
 }
 
-struct Decoder<'a> {
-    types: &'a Types,
+struct ProtoRecordDecoder<'a> {
+    types: &'a TypeTable,
     out: String,
     depth: usize,
-    dialect: Dialect,
+    dialect: ProtoJsonDialect,
 }
 
 /// The wire values of one encoded message, sorted by field number. A field has one entry for each of its
 /// occurrences on the wire.
-struct Content<'a> {
-    known: Vec<(&'a Field, Raw<'a>)>,
-    unknown: Vec<(i32, Raw<'a>)>,
+struct MessageContent<'a> {
+    known: Vec<(&'a LinkedField, WireValue<'a>)>,
+    unknown: Vec<(i32, WireValue<'a>)>,
     /// The absent fields that are printed with their zero value. Empty with [`ProtoJsonDialect::Sparse`].
-    zero: Vec<&'a Field>,
+    defaulted: Vec<&'a LinkedField>,
 }
 
-impl<'a> Content<'a> {
-    fn values(&self, number: i32) -> Vec<Raw<'a>> {
+impl<'a> MessageContent<'a> {
+    fn values(&self, number: i32) -> Vec<WireValue<'a>> {
         self.known.iter().filter(|(field, _)| field.number == number).map(|(_, value)| *value).collect()
     }
 
-    fn last(&self, number: i32) -> Option<Raw<'a>> {
+    fn last(&self, number: i32) -> Option<WireValue<'a>> {
         self.known.iter().rfind(|(field, _)| field.number == number).map(|(_, value)| *value)
     }
 
     /// Applies Protobuf's rule that setting a field of a oneof clears the others: retains only the final run of
     /// values of each oneof.
-    fn keep_last_of_oneofs(&mut self) {
+    fn retain_last_oneof_fields(&mut self) {
         let mut runs: BTreeMap<usize, (i32, usize)> = BTreeMap::new();
-        for (place, (field, _)) in self.known.iter().enumerate() {
+        for (index, (field, _)) in self.known.iter().enumerate() {
             if let Some(oneof) = field.oneof
                 && runs.get(&oneof).is_none_or(|(number, _)| *number != field.number)
             {
-                runs.insert(oneof, (field.number, place));
+                runs.insert(oneof, (field.number, index));
             }
         }
-        let mut place = 0;
+        let mut index = 0;
         self.known.retain(|(field, _)| {
-            place += 1;
-            field.oneof.is_none_or(|oneof| place > runs[&oneof].1)
+            index += 1;
+            field.oneof.is_none_or(|oneof| index > runs[&oneof].1)
         });
     }
 }
 
-impl<'a> Decoder<'a> {
+impl<'a> ProtoRecordDecoder<'a> {
     /// Parses the fields of a message of type `id`. A message can occur on the wire in several `fragments`,
     /// which are merged.
-    fn content(&self, id: MessageId, pieces: &[Raw<'a>]) -> Result<Content<'a>, Undecodable> {
+    fn parse_content(
+        &self,
+        id: MessageId,
+        fragments: &[WireValue<'a>],
+    ) -> Result<MessageContent<'a>, RecordDecodeError> {
         let message = self.types.message(id);
-        let mut content = Content { known: Vec::new(), unknown: Vec::new(), zero: Vec::new() };
-        for piece in pieces {
-            let mut reader = Reader(bytes(Some(*piece)));
+        let mut content = MessageContent { known: Vec::new(), unknown: Vec::new(), defaulted: Vec::new() };
+        for fragment in fragments {
+            let mut reader = ProtoWireReader(raw_bytes(Some(*fragment)));
             while !reader.is_empty() {
-                let (number, value) = reader.field()?;
+                let (number, value) = reader.read_field()?;
                 match message.field(number).or_else(|| self.types.extension(id, number)) {
-                    Some(field) if fits(field, value) => content.known.push((field, value)),
+                    Some(field) if has_matching_wire_type(field, value) => content.known.push((field, value)),
                     _ => content.unknown.push((number, value)),
                 }
             }
         }
         if !message.oneofs.is_empty() {
-            content.keep_last_of_oneofs();
+            content.retain_last_oneof_fields();
         }
         content.known.sort_by_key(|(field, _)| field.number);
-        if self.dialect != Dialect::Sparse {
+        if self.dialect != ProtoJsonDialect::Sparse {
             let is_absent =
                 |number| content.known.binary_search_by_key(&number, |(field, _)| field.number).is_err();
-            let shows_zero = |field: &Field| {
+            let prints_default = |field: &LinkedField| {
                 if field.is_repeated() {
-                    self.dialect == Dialect::Standard
+                    self.dialect == ProtoJsonDialect::Standard
                 } else {
-                    field.omits_zero && !matches!(field.value_type, Type::Message(_))
+                    field.omits_zero && !matches!(field.value_type, ValueType::Message(_))
                 }
             };
-            content.zero =
-                message.fields.iter().filter(|it| shows_zero(it) && is_absent(it.number)).collect();
+            content.defaulted = message
+                .fields
+                .iter()
+                .filter(|candidate| prints_default(candidate) && is_absent(candidate.number))
+                .collect();
         }
         content.unknown.sort_by_key(|(number, _)| *number);
         Ok(content)
     }
 
-    fn enter(&mut self) -> Result<(), Undecodable> {
+    fn enter_message(&mut self) -> Result<(), RecordDecodeError> {
         self.depth += 1;
         if self.depth > RECORD_DEPTH_MAX {
-            return Err(Undecodable::new(format!("messages are nested more than {RECORD_DEPTH_MAX} deep")));
+            return Err(RecordDecodeError::new(format!(
+                "messages are nested more than {RECORD_DEPTH_MAX} deep"
+            )));
         }
         Ok(())
     }
 
     /// Starts an object member or array item by writing a comma if one is needed. Fails if the JSON has
     /// exceeded the record size limit.
-    fn separate(&mut self) -> Result<(), Undecodable> {
+    fn write_separator(&mut self) -> Result<(), RecordDecodeError> {
         if self.out.len() > RECORD_BYTES_MAX {
-            return Err(Undecodable::new(format!(
+            return Err(RecordDecodeError::new(format!(
                 "the record has more than {RECORD_BYTES_MAX} bytes as JSON"
             )));
         }
@@ -159,104 +169,110 @@ impl<'a> Decoder<'a> {
         Ok(())
     }
 
-    fn key(&mut self, key: &str) -> Result<(), Undecodable> {
-        self.separate()?;
+    fn write_key(&mut self, key: &str) -> Result<(), RecordDecodeError> {
+        self.write_separator()?;
         write_string(&mut self.out, key);
         self.out.push(':');
         Ok(())
     }
 
-    fn key_of(&mut self, field: &Field) -> Result<(), Undecodable> {
+    fn write_field_key(&mut self, field: &LinkedField) -> Result<(), RecordDecodeError> {
         let is_extension = field.name.starts_with('[');
-        let has_json_name = self.dialect == Dialect::Standard && !is_extension;
-        self.key(if has_json_name { &field.json_name } else { &field.name })
+        let has_json_name = self.dialect == ProtoJsonDialect::Standard && !is_extension;
+        self.write_key(if has_json_name { &field.json_name } else { &field.name })
     }
 
-    fn put(&mut self, value: impl Display) {
+    fn write_display(&mut self, value: impl Display) {
         write!(self.out, "{value}").expect("a string takes all that is written");
     }
 
-    fn message(&mut self, id: MessageId, pieces: &[Raw<'a>]) -> Result<(), Undecodable> {
-        self.enter()?;
-        let content = self.content(id, pieces)?;
-        if !self.own_form(id, &content)? {
+    fn write_message(&mut self, id: MessageId, fragments: &[WireValue<'a>]) -> Result<(), RecordDecodeError> {
+        self.enter_message()?;
+        let content = self.parse_content(id, fragments)?;
+        if !self.try_write_well_known(id, &content)? {
             self.out.push('{');
-            self.members(&content)?;
+            self.write_members(&content)?;
             self.out.push('}');
         }
         self.depth -= 1;
         Ok(())
     }
 
-    fn members(&mut self, content: &Content<'a>) -> Result<(), Undecodable> {
+    fn write_members(&mut self, content: &MessageContent<'a>) -> Result<(), RecordDecodeError> {
         let mut values = Vec::new();
-        for written in content.known.chunk_by(|a, b| a.0.number == b.0.number) {
-            let field = written[0].0;
+        for occurrences in content.known.chunk_by(|a, b| a.0.number == b.0.number) {
+            let field = occurrences[0].0;
             values.clear();
-            values.extend(written.iter().map(|(_, value)| *value));
-            self.key_of(field)?;
-            self.field(field, &values).map_err(|error| within(&field.name, error))?;
+            values.extend(occurrences.iter().map(|(_, value)| *value));
+            self.write_field_key(field)?;
+            self.write_field(field, &values).map_err(|error| prefix_error_path(&field.name, error))?;
         }
-        for field in &content.zero {
-            self.key_of(field)?;
-            self.field(field, &[])?;
+        for field in &content.defaulted {
+            self.write_field_key(field)?;
+            self.write_field(field, &[])?;
         }
-        for written in content.unknown.chunk_by(|a, b| a.0 == b.0) {
-            self.key(&format!("#{}", written[0].0))?;
+        for occurrences in content.unknown.chunk_by(|a, b| a.0 == b.0) {
+            self.write_key(&format!("#{}", occurrences[0].0))?;
             self.out.push('[');
-            for (_, value) in written {
-                self.separate()?;
-                self.unknown(*value);
+            for (_, value) in occurrences {
+                self.write_separator()?;
+                self.write_unknown(*value);
             }
             self.out.push(']');
         }
         Ok(())
     }
 
-    fn unknown(&mut self, value: Raw<'_>) {
+    fn write_unknown(&mut self, value: WireValue<'_>) {
         let readable = |bytes| str::from_utf8(bytes).ok().filter(|text| !text.contains(char::is_control));
         let (kind, text) = match value {
-            Raw::Varint(number) => ("varint", number.to_string()),
-            Raw::Fixed64(number) => ("fixed64", number.to_string()),
-            Raw::Fixed32(number) => ("fixed32", number.to_string()),
-            Raw::Group(bytes) => ("group", STANDARD.encode(bytes)),
-            Raw::Bytes(bytes) => match readable(bytes) {
+            WireValue::Varint(number) => ("varint", number.to_string()),
+            WireValue::Fixed64(number) => ("fixed64", number.to_string()),
+            WireValue::Fixed32(number) => ("fixed32", number.to_string()),
+            WireValue::Group(bytes) => ("group", STANDARD.encode(bytes)),
+            WireValue::Bytes(bytes) => match readable(bytes) {
                 Some(text) => ("text", text.to_owned()),
                 None => ("bytes", STANDARD.encode(bytes)),
             },
         };
-        self.put(format_args!("{{\"{kind}\":"));
+        self.write_display(format_args!("{{\"{kind}\":"));
         write_string(&mut self.out, &text);
         self.out.push('}');
     }
 
     /// Writes the JSON value of `field` from its wire values. If `values` is empty, writes the zero value of
     /// the field's type.
-    fn field(&mut self, field: &Field, values: &[Raw<'a>]) -> Result<(), Undecodable> {
+    fn write_field(
+        &mut self,
+        field: &LinkedField,
+        values: &[WireValue<'a>],
+    ) -> Result<(), RecordDecodeError> {
         if !field.is_repeated() {
-            return self.marked_value(field, values);
+            return self.write_group_or_value(field, values);
         }
-        if self.map(field.value_type, values)? {
+        if self.try_write_map(field.value_type, values)? {
             return Ok(());
         }
         let wire_type = field.value_type.wire_type();
         let mut count = 0;
-        let mut item = |decoder: &mut Self, value: Raw<'a>| {
-            decoder.separate()?;
-            decoder.marked_value(field, &[value]).map_err(|error| within(&format!("[{count}]"), error))?;
+        let mut write_item = |decoder: &mut Self, value: WireValue<'a>| {
+            decoder.write_separator()?;
+            decoder
+                .write_group_or_value(field, &[value])
+                .map_err(|error| prefix_error_path(&format!("[{count}]"), error))?;
             count += 1;
-            Ok::<(), Undecodable>(())
+            Ok::<(), RecordDecodeError>(())
         };
         self.out.push('[');
         for value in values {
             match *value {
-                Raw::Bytes(packed) if wire_type != WireType::Bytes => {
-                    let mut reader = Reader(packed);
+                WireValue::Bytes(packed) if wire_type != WireType::Bytes => {
+                    let mut reader = ProtoWireReader(packed);
                     while !reader.is_empty() {
-                        item(self, reader.value(wire_type)?)?;
+                        write_item(self, reader.read_value(wire_type)?)?;
                     }
                 }
-                single => item(self, single)?,
+                single => write_item(self, single)?,
             }
         }
         self.out.push(']');
@@ -265,96 +281,122 @@ impl<'a> Decoder<'a> {
 
     /// Writes the entries of a map field as a JSON object. Returns `false` and writes nothing if `value_type`
     /// is not a map entry, or if an entry has unknown fields.
-    fn map(&mut self, of: Type, values: &[Raw<'a>]) -> Result<bool, Undecodable> {
-        let (Type::Message(id), Some((key, value))) = (of, self.types.map_entry(of)) else {
+    fn try_write_map(
+        &mut self,
+        value_type: ValueType,
+        values: &[WireValue<'a>],
+    ) -> Result<bool, RecordDecodeError> {
+        let (ValueType::Message(id), Some((key, value))) = (value_type, self.types.map_entry(value_type))
+        else {
             return Ok(false);
         };
         let mut entries = Vec::new();
-        let mut places = BTreeMap::new();
-        for written in values {
-            let entry = self.content(id, &[*written])?;
+        let mut index_by_key = BTreeMap::new();
+        for raw_entry in values {
+            let entry = self.parse_content(id, &[*raw_entry])?;
             if !entry.unknown.is_empty() {
                 return Ok(false);
             }
             let key = self.map_key(key.value_type, entry.last(1))?;
             // If several entries have the same key, the last one wins.
-            let place = *places.entry(key.clone()).or_insert(entries.len());
-            if place == entries.len() {
+            let index = *index_by_key.entry(key.clone()).or_insert(entries.len());
+            if index == entries.len() {
                 entries.push((key, Vec::new()));
             }
-            entries[place].1 = entry.values(2);
+            entries[index].1 = entry.values(2);
         }
         self.out.push('{');
         for (key, values) in entries {
-            self.key(&key)?;
-            self.value(value.value_type, &values).map_err(|error| within(&shortened(&key), error))?;
+            self.write_key(&key)?;
+            self.write_value(value.value_type, &values)
+                .map_err(|error| prefix_error_path(&shortened(&key), error))?;
         }
         self.out.push('}');
         Ok(true)
     }
 
-    fn map_key(&self, of: Type, key: Option<Raw<'_>>) -> Result<String, Undecodable> {
-        match of {
-            Type::Scalar(Scalar::String) => Ok(text(key)?.to_owned()),
-            Type::Scalar(Scalar::Bool) => Ok((bits(key) != 0).to_string()),
-            Type::Scalar(scalar) => Ok(integer(scalar, bits(key)).to_string()),
-            Type::Enum(_) | Type::Message(_) => unreachable!("the linker allows only scalars as keys"),
+    fn map_key(
+        &self,
+        value_type: ValueType,
+        key: Option<WireValue<'_>>,
+    ) -> Result<String, RecordDecodeError> {
+        match value_type {
+            ValueType::Scalar(Scalar::String) => Ok(raw_text(key)?.to_owned()),
+            ValueType::Scalar(Scalar::Bool) => Ok((raw_bits(key) != 0).to_string()),
+            ValueType::Scalar(scalar) => Ok(integer(scalar, raw_bits(key)).to_string()),
+            ValueType::Enum(_) | ValueType::Message(_) => {
+                unreachable!("the linker allows only scalars as keys")
+            }
         }
     }
 
     /// Writes one value of `field`. If the value is a group on the wire but the schema declares a message, adds
     /// the member `"@group":true`.
-    fn marked_value(&mut self, field: &Field, values: &[Raw<'a>]) -> Result<(), Undecodable> {
-        if let Some(Raw::Group(_)) = values.last()
-            && let Some(id) = groups::markable(self.types, field)
+    fn write_group_or_value(
+        &mut self,
+        field: &LinkedField,
+        values: &[WireValue<'a>],
+    ) -> Result<(), RecordDecodeError> {
+        if let Some(WireValue::Group(_)) = values.last()
+            && let Some(id) = groups::markable_message(self.types, field)
         {
-            self.enter()?;
-            self.put(format_args!("{{\"{}\":true", groups::MARK));
-            self.members(&self.content(id, values)?)?;
+            self.enter_message()?;
+            self.write_display(format_args!("{{\"{}\":true", groups::GROUP_MARKER));
+            self.write_members(&self.parse_content(id, values)?)?;
             self.out.push('}');
             self.depth -= 1;
             return Ok(());
         }
-        self.value(field.value_type, values)
+        self.write_value(field.value_type, values)
     }
 
     /// Writes one JSON value from all wire occurrences of a non-repeated field. For a scalar, the last
     /// occurrence wins; the occurrences of a message are merged.
-    fn value(&mut self, of: Type, values: &[Raw<'a>]) -> Result<(), Undecodable> {
+    fn write_value(
+        &mut self,
+        value_type: ValueType,
+        values: &[WireValue<'a>],
+    ) -> Result<(), RecordDecodeError> {
         let last = values.last().copied();
-        match of {
-            Type::Message(id) => return self.message(id, values),
-            Type::Scalar(scalar) => return self.scalar(scalar, last),
-            Type::Enum(_) if well_known::holds_null(self.types, of) => self.out.push_str("null"),
-            Type::Enum(id) => match self.types.enumeration(id).name_of(bits(last) as i32) {
+        match value_type {
+            ValueType::Message(id) => return self.write_message(id, values),
+            ValueType::Scalar(scalar) => return self.write_scalar(scalar, last),
+            ValueType::Enum(_) if well_known::accepts_null(self.types, value_type) => {
+                self.out.push_str("null")
+            }
+            ValueType::Enum(id) => match self.types.enumeration(id).name_of(raw_bits(last) as i32) {
                 Some(name) => write_string(&mut self.out, name),
-                None => self.put(bits(last) as i32),
+                None => self.write_display(raw_bits(last) as i32),
             },
         }
         Ok(())
     }
 
-    fn scalar(&mut self, scalar: Scalar, value: Option<Raw<'_>>) -> Result<(), Undecodable> {
-        let bits = bits(value);
+    fn write_scalar(
+        &mut self,
+        scalar: Scalar,
+        value: Option<WireValue<'_>>,
+    ) -> Result<(), RecordDecodeError> {
+        let bits = raw_bits(value);
         match scalar {
-            Scalar::String => write_string(&mut self.out, text(value)?),
-            Scalar::Bytes => self.put(format_args!("\"{}\"", STANDARD.encode(bytes(value)))),
-            Scalar::Bool => self.put(bits != 0),
-            Scalar::Double => self.float(&format!("{:?}", f64::from_bits(bits))),
-            Scalar::Float => self.float(&format!("{:?}", f32::from_bits(bits as u32))),
+            Scalar::String => write_string(&mut self.out, raw_text(value)?),
+            Scalar::Bytes => self.write_display(format_args!("\"{}\"", STANDARD.encode(raw_bytes(value)))),
+            Scalar::Bool => self.write_display(bits != 0),
+            Scalar::Double => self.write_float(&format!("{:?}", f64::from_bits(bits))),
+            Scalar::Float => self.write_float(&format!("{:?}", f32::from_bits(bits as u32))),
             // 64-bit integers are printed as strings, because many JSON parsers round numbers of more than 53
             // bits.
             Scalar::Int64 | Scalar::Uint64 | Scalar::Sint64 | Scalar::Fixed64 | Scalar::Sfixed64 => {
-                self.put(format_args!("\"{}\"", integer(scalar, bits)));
+                self.write_display(format_args!("\"{}\"", integer(scalar, bits)));
             }
             Scalar::Int32 | Scalar::Uint32 | Scalar::Sint32 | Scalar::Fixed32 | Scalar::Sfixed32 => {
-                self.put(integer(scalar, bits));
+                self.write_display(integer(scalar, bits));
             }
         }
         Ok(())
     }
 
-    fn float(&mut self, printed: &str) {
+    fn write_float(&mut self, printed: &str) {
         self.out.push_str(match printed {
             "NaN" => "\"NaN\"",
             "inf" => "\"Infinity\"",
@@ -365,29 +407,33 @@ impl<'a> Decoder<'a> {
 
     /// Writes a well-known type, such as `Timestamp`, in its special JSON representation. Returns `false` and
     /// writes nothing if the message is not a well-known type or its content has no such representation.
-    fn own_form(&mut self, id: MessageId, content: &Content<'a>) -> Result<bool, Undecodable> {
+    fn try_write_well_known(
+        &mut self,
+        id: MessageId,
+        content: &MessageContent<'a>,
+    ) -> Result<bool, RecordDecodeError> {
         let message = self.types.message(id);
         let Some(well_known) = message.well_known else { return Ok(false) };
         let has_extension = content.known.iter().any(|(field, _)| message.field(field.number).is_none());
         if has_extension || !content.unknown.is_empty() {
             return Ok(false);
         }
-        let seconds = bits(content.last(1)) as i64;
-        let nanos = bits(content.last(2)) as i32;
+        let seconds = raw_bits(content.last(1)) as i64;
+        let nanos = raw_bits(content.last(2)) as i32;
         let formatted = match well_known {
             WellKnown::Timestamp => well_known::format_timestamp(seconds, nanos),
             WellKnown::Duration => well_known::format_duration(seconds, nanos),
             WellKnown::FieldMask => {
-                let path = |path| well_known::format_mask_path(text(Some(path)).ok()?);
+                let path = |path| well_known::format_mask_path(raw_text(Some(path)).ok()?);
                 let paths: Option<Vec<_>> = content.values(1).into_iter().map(path).collect();
                 paths.map(|paths| paths.join(","))
             }
             WellKnown::Any if content.known.is_empty() => None,
-            WellKnown::Any => return self.any(content).map(|()| true),
+            WellKnown::Any => return self.write_any(content).map(|()| true),
             WellKnown::Wrapper | WellKnown::Value => {
                 // An empty `google.protobuf.Value` uses its first field, which represents null.
                 let field = content.known.last().map_or(&message.fields[0], |(field, _)| field);
-                return self.field(field, &content.values(field.number)).map(|()| true);
+                return self.write_field(field, &content.values(field.number)).map(|()| true);
             }
         };
         if let Some(text) = &formatted {
@@ -396,21 +442,21 @@ impl<'a> Decoder<'a> {
         Ok(formatted.is_some())
     }
 
-    fn any(&mut self, any: &Content<'a>) -> Result<(), Undecodable> {
-        let url = text(any.last(1))?;
-        let packed = [Raw::Bytes(bytes(any.last(2)))];
+    fn write_any(&mut self, any: &MessageContent<'a>) -> Result<(), RecordDecodeError> {
+        let url = raw_text(any.last(1))?;
+        let packed = [WireValue::Bytes(raw_bytes(any.last(2)))];
         self.out.push_str("{\"@type\":");
         write_string(&mut self.out, url);
-        match self.types.message_of_url(url) {
+        match self.types.message_for_type_url(url) {
             None => {
-                self.key("@value")?;
-                self.scalar(Scalar::Bytes, any.last(2))?;
+                self.write_key("@value")?;
+                self.write_scalar(Scalar::Bytes, any.last(2))?;
             }
             Some(id) if self.types.message(id).well_known.is_some() => {
-                self.key("value")?;
-                self.message(id, &packed)?;
+                self.write_key("value")?;
+                self.write_message(id, &packed)?;
             }
-            Some(id) => self.members(&self.content(id, &packed)?)?,
+            Some(id) => self.write_members(&self.parse_content(id, &packed)?)?,
         }
         self.out.push('}');
         Ok(())
@@ -419,32 +465,32 @@ impl<'a> Decoder<'a> {
 
 /// Returns whether the wire type of `value` is valid for `field`. Protobuf treats a value with any other wire
 /// type as an unknown field.
-fn fits(field: &Field, value: Raw<'_>) -> bool {
+fn has_matching_wire_type(field: &LinkedField, value: WireValue<'_>) -> bool {
     match value {
         // The text that is printed from a descriptor declares a group as a message field.
-        Raw::Group(_) => matches!(field.value_type, Type::Message(_)),
-        Raw::Bytes(_) if field.is_repeated() => true,
+        WireValue::Group(_) => matches!(field.value_type, ValueType::Message(_)),
+        WireValue::Bytes(_) if field.is_repeated() => true,
         _ => value.wire_type() == field.value_type.wire_type(),
     }
 }
 
-fn bits(value: Option<Raw<'_>>) -> u64 {
+fn raw_bits(value: Option<WireValue<'_>>) -> u64 {
     match value {
-        Some(Raw::Varint(bits) | Raw::Fixed64(bits)) => bits,
-        Some(Raw::Fixed32(bits)) => bits.into(),
-        Some(Raw::Bytes(_) | Raw::Group(_)) | None => 0,
+        Some(WireValue::Varint(bits) | WireValue::Fixed64(bits)) => bits,
+        Some(WireValue::Fixed32(bits)) => bits.into(),
+        Some(WireValue::Bytes(_) | WireValue::Group(_)) | None => 0,
     }
 }
 
-fn bytes(value: Option<Raw<'_>>) -> &[u8] {
+fn raw_bytes(value: Option<WireValue<'_>>) -> &[u8] {
     match value {
-        Some(Raw::Bytes(bytes) | Raw::Group(bytes)) => bytes,
-        Some(Raw::Varint(_) | Raw::Fixed64(_) | Raw::Fixed32(_)) | None => &[],
+        Some(WireValue::Bytes(bytes) | WireValue::Group(bytes)) => bytes,
+        Some(WireValue::Varint(_) | WireValue::Fixed64(_) | WireValue::Fixed32(_)) | None => &[],
     }
 }
 
-fn text(value: Option<Raw<'_>>) -> Result<&str, Undecodable> {
-    str::from_utf8(bytes(value)).map_err(|_| Undecodable::new("the string is not UTF-8"))
+fn raw_text(value: Option<WireValue<'_>>) -> Result<&str, RecordDecodeError> {
+    str::from_utf8(raw_bytes(value)).map_err(|_| RecordDecodeError::new("the string is not UTF-8"))
 }
 
 fn integer(scalar: Scalar, bits: u64) -> i128 {

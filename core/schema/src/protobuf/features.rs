@@ -1,28 +1,28 @@
 //! The Protobuf edition features that determine how a field is encoded. A file's options set them for all
 //! fields, and a field's own options override them.
 
-use super::ast::{Setting, Value};
+use super::ast::{OptionDecl, OptionValue};
 
 /// The values of the edition features that affect a field's encoding. A value is `None` if no option sets that
 /// feature.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Features {
+pub(super) struct EditionFeatures {
     pub is_implicit: Option<bool>,
     pub is_packed: Option<bool>,
     pub is_delimited: Option<bool>,
 }
 
-impl Features {
+impl EditionFeatures {
     /// Returns these features, overridden by the `features` options among `options`.
-    pub(super) fn with(mut self, options: &[Setting]) -> Self {
+    pub(super) fn with_options(mut self, options: &[OptionDecl]) -> Self {
         for option in options.iter().filter(|option| !option.is_custom && option.name == "features") {
-            let Value::Map(entries) = option.whole_value() else { continue };
+            let OptionValue::Map(entries) = option.expanded_value() else { continue };
             for (name, value) in entries {
-                let Value::Word(word) = value else { continue };
+                let OptionValue::Literal(literal) = value else { continue };
                 match name.as_str() {
-                    "field_presence" => self.is_implicit = Some(word == "IMPLICIT"),
-                    "repeated_field_encoding" => self.is_packed = Some(word == "PACKED"),
-                    "message_encoding" => self.is_delimited = Some(word == "DELIMITED"),
+                    "field_presence" => self.is_implicit = Some(literal == "IMPLICIT"),
+                    "repeated_field_encoding" => self.is_packed = Some(literal == "PACKED"),
+                    "message_encoding" => self.is_delimited = Some(literal == "DELIMITED"),
                     _ => {}
                 }
             }

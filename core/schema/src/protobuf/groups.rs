@@ -6,17 +6,17 @@
 
 use std::collections::BTreeSet;
 
-use super::ast::{FieldType, File, Syntax, TypeName, join};
-use super::types::{Field, MessageId, Type, Types};
+use super::ast::{FieldType, ProtoFile, Syntax, TypeName, qualify};
+use super::types::{LinkedField, MessageId, TypeTable, ValueType};
 
 /// The name of the JSON member that marks, with the value `true`, an object that is a group on the wire
 /// although the schema declares a message.
-pub(super) const MARK: &str = "@group";
+pub(super) const GROUP_MARKER: &str = "@group";
 
 /// Returns the message type of `field` if the field's JSON values may carry the group marker. Returns `None`
 /// for non-message fields, delimited fields, maps and well-known types.
-pub(super) fn markable(types: &Types, field: &Field) -> Option<MessageId> {
-    let Type::Message(id) = field.value_type else { return None };
+pub(super) fn markable_message(types: &TypeTable, field: &LinkedField) -> Option<MessageId> {
+    let ValueType::Message(id) = field.value_type else { return None };
     let message = types.message(id);
     (!field.is_delimited && !message.is_map_entry && message.well_known.is_none()).then_some(id)
 }
@@ -24,30 +24,27 @@ pub(super) fn markable(types: &Types, field: &Field) -> Option<MessageId> {
 /// Returns the full names of the fields that may have been groups in a descriptor. The type of such a field is
 /// the fully qualified name of a message nested in the same parent, and the field's name is that message's name
 /// in lower case.
-pub(super) fn possible(file: &File) -> Vec<String> {
-    let mut found = Vec::new();
+pub(super) fn possible_group_fields(file: &ProtoFile) -> Vec<String> {
+    let mut paths = Vec::new();
     if file.syntax == Some(Syntax::Proto3) {
-        return found;
+        return paths;
     }
-    let mut waiting = vec![(file.package.clone(), &file.messages)];
-    while let Some((scope, messages)) = waiting.pop() {
+    let mut pending = vec![(file.package.clone(), &file.messages)];
+    while let Some((scope, messages)) = pending.pop() {
         for message in messages {
-            let scope = join(&scope, &message.name);
-            let nested = BTreeSet::from_iter(
-                message
-                    .messages
-                    .iter()
-                    .map(|it| (it.name.to_ascii_lowercase(), format!(".{scope}.{}", it.name))),
-            );
+            let scope = qualify(&scope, &message.name);
+            let nested = BTreeSet::from_iter(message.messages.iter().map(|nested_message| {
+                (nested_message.name.to_ascii_lowercase(), format!(".{scope}.{}", nested_message.name))
+            }));
             for field in message.fields.iter().chain(message.oneofs.iter().flat_map(|oneof| &oneof.fields)) {
                 if let FieldType::Single(TypeName::Named(name)) = &field.field_type
                     && nested.contains(&(field.name.clone(), name.clone()))
                 {
-                    found.push(join(&scope, &field.name));
+                    paths.push(qualify(&scope, &field.name));
                 }
             }
-            waiting.push((scope, &message.messages));
+            pending.push((scope, &message.messages));
         }
     }
-    found
+    paths
 }

@@ -8,74 +8,93 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::ast::{self, FieldType, File, Label, Mistake, NUMBER_MAX, Reserved, Syntax, TypeName, join};
-use super::features::Features;
+use super::ast::{
+    self, FIELD_NUMBER_MAX, FieldType, Label, ProtoError, ProtoFile, ReservedItem, Syntax, TypeName, qualify,
+};
+use super::features::EditionFeatures;
 use super::scanner::check_length;
-use super::types::{EnumId, EnumType, Field, MessageId, MessageType, Name, Type, Types, search_steps};
+use super::types::{
+    EnumId, EnumType, LinkedField, MessageId, MessageType, QualifiedName, TypeTable, ValueType, search_steps,
+};
 use super::well_known::WellKnown;
 use super::wire::WireType;
-use crate::limits::Budget;
+use crate::limits::WorkBudget;
 
 /// Adds the types of `files` to the top layer of `types`. An error includes the index in `files` of the file
 /// that caused it.
-pub(super) fn link(mut types: Types, files: &[(&str, &File)]) -> Result<Types, (usize, Mistake)> {
-    let mut budget = Budget::default();
+pub(super) fn link(
+    mut types: TypeTable,
+    files: &[(&str, &ProtoFile)],
+) -> Result<TypeTable, (usize, ProtoError)> {
+    let mut budget = WorkBudget::default();
     let mut declared = Vec::new();
-    for (place, (name, file)) in files.iter().enumerate() {
-        let mut linker = Linker::new(&mut types, &mut budget, name, file);
+    for (index, (name, file)) in files.iter().enumerate() {
+        let mut linker = FileLinker::new(&mut types, &mut budget, name, file);
         let messages = linker.declare(&file.package, &file.messages, &file.enums);
-        let messages = messages.map_err(|mistake| (place, mistake))?;
+        let messages = messages.map_err(|error| (index, error))?;
         types.files.insert((*name).to_owned(), messages.clone());
         declared.push(messages);
     }
-    for (place, ((name, file), ids)) in files.iter().zip(&declared).enumerate() {
-        Linker::new(&mut types, &mut budget, name, file)
+    for (index, ((name, file), ids)) in files.iter().zip(&declared).enumerate() {
+        FileLinker::new(&mut types, &mut budget, name, file)
             .define_file(ids)
-            .map_err(|mistake| (place, mistake))?;
+            .map_err(|error| (index, error))?;
     }
-    for place in 0..types.messages.len() {
-        let message = &types.messages[place];
+    for index in 0..types.messages.len() {
+        let message = &types.messages[index];
         if message.is_map_entry && types.map_entry(message.fields[1].value_type).is_some() {
-            let file =
-                files.iter().position(|(name, _)| **name == *message.name.file).expect("the message is declared in one of the linked files");
+            let file = files
+                .iter()
+                .position(|(name, _)| **name == *message.name.file)
+                .expect("the message is declared in one of the linked files");
             return Err((
                 file,
-                Mistake::new(format!("the value of the map entry `{}` is a map entry", message.name.full)),
+                ProtoError::new(format!("the value of the map entry `{}` is a map entry", message.name.full)),
             ));
         }
-        types.messages[place].well_known = WellKnown::of(&types, message);
+        types.messages[index].well_known = WellKnown::detect(&types, message);
     }
     Ok(types)
 }
 
 /// Adds the types of one file to a layer of the type table.
-struct Linker<'a> {
-    types: &'a mut Types,
-    budget: &'a mut Budget,
-    file: &'a File,
+struct FileLinker<'a> {
+    types: &'a mut TypeTable,
+    budget: &'a mut WorkBudget,
+    file: &'a ProtoFile,
     file_name: Arc<str>,
     /// The edition features that the file's options set.
-    features: Features,
+    features: EditionFeatures,
     /// The fully qualified names of the types that this file has declared so far, for detecting duplicates.
     declared: BTreeSet<String>,
 }
 
-impl<'a> Linker<'a> {
-    fn new(types: &'a mut Types, budget: &'a mut Budget, file_name: &str, file: &'a File) -> Self {
-        let features = Features::default().with(&file.options);
+impl<'a> FileLinker<'a> {
+    fn new(
+        types: &'a mut TypeTable,
+        budget: &'a mut WorkBudget,
+        file_name: &str,
+        file: &'a ProtoFile,
+    ) -> Self {
+        let features = EditionFeatures::default().with_options(&file.options);
         Self { types, budget, file, file_name: file_name.into(), features, declared: BTreeSet::new() }
     }
 
-    fn name(&mut self, scope: &str, name: &str, at: usize) -> Result<Name, Mistake> {
-        let full = join(scope, name);
-        check_length(&full, at)?;
+    fn qualified_name(
+        &mut self,
+        scope: &str,
+        name: &str,
+        offset: usize,
+    ) -> Result<QualifiedName, ProtoError> {
+        let full = qualify(scope, name);
+        check_length(&full, offset)?;
         // A short declaration can have a long fully qualified name, so charge the budget for the name's memory.
         self.budget.spend(8 + full.len() / 8)?;
-        Ok(Name { full, package_length: self.file.package.len(), file: self.file_name.clone() })
+        Ok(QualifiedName { full, package_length: self.file.package.len(), file: self.file_name.clone() })
     }
 
-    fn add_message(&mut self, name: Name) -> MessageId {
-        let id = MessageId(self.types.first_message + self.types.messages.len());
+    fn add_message(&mut self, name: QualifiedName) -> MessageId {
+        let id = MessageId(self.types.first_message_id + self.types.messages.len());
         self.types.messages.push(MessageType {
             name,
             fields: Vec::new(),
@@ -89,76 +108,84 @@ impl<'a> Linker<'a> {
     }
 
     fn message_mut(&mut self, id: MessageId) -> &mut MessageType {
-        &mut self.types.messages[id.0 - self.types.first_message]
+        &mut self.types.messages[id.0 - self.types.first_message_id]
     }
 
-    fn publish(&mut self, full_name: &str, of: Type, at: usize) -> Result<(), Mistake> {
+    fn register_type(
+        &mut self,
+        full_name: &str,
+        declared_type: ValueType,
+        offset: usize,
+    ) -> Result<(), ProtoError> {
         if !self.declared.insert(full_name.to_owned()) {
-            return Err(Mistake::at(at, format!("`{full_name}` is declared twice")));
+            return Err(ProtoError::at(offset, format!("`{full_name}` is declared twice")));
         }
-        self.types.by_name.insert(full_name.to_owned(), of);
+        self.types.by_name.insert(full_name.to_owned(), declared_type);
         Ok(())
     }
 
     fn declare(
         &mut self,
         scope: &str,
-        messages: &[ast::Message],
-        enums: &[ast::Enum],
-    ) -> Result<Vec<MessageId>, Mistake> {
+        messages: &[ast::MessageDecl],
+        enums: &[ast::EnumDecl],
+    ) -> Result<Vec<MessageId>, ProtoError> {
         let mut ids = Vec::new();
         for message in messages {
-            let name = self.name(scope, &message.name, message.at)?;
+            let name = self.qualified_name(scope, &message.name, message.offset)?;
             let full_name = name.full.clone();
             let id = self.add_message(name);
-            self.publish(&full_name, Type::Message(id), message.at)?;
+            self.register_type(&full_name, ValueType::Message(id), message.offset)?;
             let nested = self.declare(&full_name, &message.messages, &message.enums)?;
             self.message_mut(id).nested = nested;
             ids.push(id);
         }
         for enumeration in enums {
-            let name = self.name(scope, &enumeration.name, enumeration.at)?;
-            let id = EnumId(self.types.first_enum + self.types.enums.len());
-            self.publish(&name.full, Type::Enum(id), enumeration.at)?;
+            let name = self.qualified_name(scope, &enumeration.name, enumeration.offset)?;
+            let id = EnumId(self.types.first_enum_id + self.types.enums.len());
+            self.register_type(&name.full, ValueType::Enum(id), enumeration.offset)?;
             self.types.enums.push(EnumType { name, values: enum_values(enumeration)? });
         }
         Ok(ids)
     }
 
-    fn define_file(&mut self, ids: &[MessageId]) -> Result<(), Mistake> {
+    fn define_file(&mut self, ids: &[MessageId]) -> Result<(), ProtoError> {
         let file = self.file;
         for (message, id) in file.messages.iter().zip(ids) {
             self.define_message(message, *id)?;
         }
         self.define_extensions(&file.package, &file.extends)?;
         for method in file.services.iter().flat_map(|service| &service.methods) {
-            self.resolve_message(&file.package, &method.request.message, method.at)?;
-            self.resolve_message(&file.package, &method.response.message, method.at)?;
+            self.resolve_message(&file.package, &method.request.message, method.offset)?;
+            self.resolve_message(&file.package, &method.response.message, method.offset)?;
         }
         Ok(())
     }
 
-    fn define_message(&mut self, message: &ast::Message, id: MessageId) -> Result<(), Mistake> {
+    fn define_message(&mut self, message: &ast::MessageDecl, id: MessageId) -> Result<(), ProtoError> {
         let scope = self.message_mut(id).name.full.clone();
         let mut members: Vec<_> = message.fields.iter().map(|field| (field, None)).collect();
         let mut oneof_names = BTreeSet::new();
-        for (place, oneof) in message.oneofs.iter().enumerate() {
+        for (index, oneof) in message.oneofs.iter().enumerate() {
             if !oneof_names.insert(&oneof.name) {
-                return Err(Mistake::at(message.at, format!("`{scope}` has two oneofs `{}`", oneof.name)));
+                return Err(ProtoError::at(
+                    message.offset,
+                    format!("`{scope}` has two oneofs `{}`", oneof.name),
+                ));
             }
-            members.extend(oneof.fields.iter().map(|field| (field, Some(place))));
+            members.extend(oneof.fields.iter().map(|field| (field, Some(index))));
         }
-        let fields = self.fields(&scope, members)?;
+        let fields = self.link_fields(&scope, members)?;
         if message.is_map_entry() && !are_key_and_value(&fields) {
             let problem = format!("the map entry `{scope}` must have the fields `key = 1` and `value = 2`");
-            return Err(Mistake::at(message.at, problem));
+            return Err(ProtoError::at(message.offset, problem));
         }
         let defined = self.message_mut(id);
         defined.fields = fields;
         defined.is_map_entry = message.is_map_entry();
         defined.oneofs = message.oneofs.iter().map(|oneof| oneof.name.clone()).collect();
         for reserved in message.reserved.iter().flatten() {
-            if let Reserved::Numbers(range) = reserved {
+            if let ReservedItem::Numbers(range) = reserved {
                 defined.reserved.push(*range);
             }
         }
@@ -168,12 +195,12 @@ impl<'a> Linker<'a> {
         self.define_extensions(&scope, &message.extends)
     }
 
-    fn define_extensions(&mut self, scope: &str, extends: &[ast::Extend]) -> Result<(), Mistake> {
+    fn define_extensions(&mut self, scope: &str, extends: &[ast::ExtendBlock]) -> Result<(), ProtoError> {
         for extend in extends {
-            let extendee = self.resolve_message(scope, &extend.extendee, extend.at)?;
-            for written in &extend.fields {
-                let full_name = self.name(scope, &written.name, written.at)?.full;
-                let mut field = self.field(scope, written, None)?;
+            let extendee = self.resolve_message(scope, &extend.extendee, extend.offset)?;
+            for declaration in &extend.fields {
+                let full_name = self.qualified_name(scope, &declaration.name, declaration.offset)?.full;
+                let mut field = self.link_field(scope, declaration, None)?;
                 field.name = format!("[{full_name}]");
                 field.omits_zero = false;
                 self.types.extensions_by_name.insert(full_name, (extendee, field.number));
@@ -185,61 +212,67 @@ impl<'a> Linker<'a> {
 
     /// Links the fields of a message and returns them sorted by number. Each of `members` comes with the index
     /// of its oneof, if any. Fails if two fields have the same number or name.
-    fn fields(
+    fn link_fields(
         &mut self,
         scope: &str,
-        mut members: Vec<(&ast::Field, Option<usize>)>,
-    ) -> Result<Vec<Field>, Mistake> {
-        members.sort_by_key(|(field, _)| (field.number, field.at));
+        mut members: Vec<(&ast::FieldDecl, Option<usize>)>,
+    ) -> Result<Vec<LinkedField>, ProtoError> {
+        members.sort_by_key(|(field, _)| (field.number, field.offset));
         let mut names = BTreeSet::new();
-        let mut fields: Vec<Field> = Vec::with_capacity(members.len());
-        for (written, oneof) in members {
-            let field = self.field(scope, written, oneof)?;
-            let Field { name, number, .. } = &field;
+        let mut fields: Vec<LinkedField> = Vec::with_capacity(members.len());
+        for (declaration, oneof) in members {
+            let field = self.link_field(scope, declaration, oneof)?;
+            let LinkedField { name, number, .. } = &field;
             if let Some(other) = fields.last().filter(|other| other.number == *number) {
                 let problem =
                     format!("`{}` and `{name}` of `{scope}` both have the number {number}", other.name);
-                return Err(Mistake::at(written.at, problem));
+                return Err(ProtoError::at(declaration.offset, problem));
             }
             if !names.insert(name.clone()) {
-                return Err(Mistake::at(written.at, format!("`{scope}` has two fields `{name}`")));
+                return Err(ProtoError::at(declaration.offset, format!("`{scope}` has two fields `{name}`")));
             }
             fields.push(field);
         }
         Ok(fields)
     }
 
-    fn field(&mut self, scope: &str, field: &ast::Field, oneof: Option<usize>) -> Result<Field, Mistake> {
-        if !(1..=NUMBER_MAX).contains(&field.number) {
-            let problem = format!("the number of `{}` must be from 1 to {NUMBER_MAX}", field.name);
-            return Err(Mistake::at(field.at, problem));
+    fn link_field(
+        &mut self,
+        scope: &str,
+        field: &ast::FieldDecl,
+        oneof: Option<usize>,
+    ) -> Result<LinkedField, ProtoError> {
+        if !(1..=FIELD_NUMBER_MAX).contains(&field.number) {
+            let problem = format!("the number of `{}` must be from 1 to {FIELD_NUMBER_MAX}", field.name);
+            return Err(ProtoError::at(field.offset, problem));
         }
         let mut label = field.label;
         let value_type = match &field.field_type {
-            FieldType::Single(name) => self.resolve(scope, name, field.at)?,
+            FieldType::Single(name) => self.resolve(scope, name, field.offset)?,
             FieldType::Map(key, value) => {
                 label = Some(Label::Repeated);
-                let value = self.resolve(scope, value, field.at)?;
-                let name = self.name(scope, &ast::map_entry_name(&field.name), field.at)?;
+                let value = self.resolve(scope, value, field.offset)?;
+                let name = self.qualified_name(scope, &ast::map_entry_name(&field.name), field.offset)?;
                 let id = self.add_message(name);
                 let entry = self.message_mut(id);
                 entry.fields =
-                    vec![entry_field("key", 1, Type::Scalar(*key)), entry_field("value", 2, value)];
+                    vec![entry_field("key", 1, ValueType::Scalar(*key)), entry_field("value", 2, value)];
                 entry.is_map_entry = true;
-                Type::Message(id)
+                ValueType::Message(id)
             }
             FieldType::Group(members) => {
-                let name = self.name(scope, &field.name, field.at)?;
+                let name = self.qualified_name(scope, &field.name, field.offset)?;
                 let id = self.add_message(name);
-                let fields = self.fields(scope, members.iter().map(|member| (member, None)).collect())?;
+                let fields =
+                    self.link_fields(scope, members.iter().map(|member| (member, None)).collect())?;
                 self.message_mut(id).fields = fields;
-                Type::Message(id)
+                ValueType::Message(id)
             }
         };
         let is_proto3 = self.file.syntax == Some(Syntax::Proto3);
-        let is_message = matches!(value_type, Type::Message(_));
+        let is_message = matches!(value_type, ValueType::Message(_));
         let is_number = value_type.wire_type() != WireType::Bytes;
-        let features = self.features.with(&field.options);
+        let features = self.features.with_options(&field.options);
         let packs_by_default = features.is_packed.unwrap_or(is_proto3);
         let is_implicit = match label {
             None => is_proto3,
@@ -248,7 +281,7 @@ impl<'a> Linker<'a> {
         };
         let option = |name| ast::standard_option(&field.options, name);
         let name = if field.is_group() { field.name.to_ascii_lowercase() } else { field.name.clone() };
-        Ok(Field {
+        Ok(LinkedField {
             json_name: option("json_name").map_or_else(|| ast::camel_case(&name), str::to_owned),
             name,
             number: field.number,
@@ -263,42 +296,42 @@ impl<'a> Linker<'a> {
         })
     }
 
-    fn resolve(&mut self, scope: &str, name: &TypeName, at: usize) -> Result<Type, Mistake> {
+    fn resolve(&mut self, scope: &str, name: &TypeName, offset: usize) -> Result<ValueType, ProtoError> {
         match name {
-            TypeName::Scalar(scalar) => Ok(Type::Scalar(*scalar)),
-            TypeName::Named(name) => self.resolve_name(scope, name, at),
+            TypeName::Scalar(scalar) => Ok(ValueType::Scalar(*scalar)),
+            TypeName::Named(name) => self.resolve_name(scope, name, offset),
         }
     }
 
-    fn resolve_message(&mut self, scope: &str, name: &str, at: usize) -> Result<MessageId, Mistake> {
-        match self.resolve_name(scope, name, at)? {
-            Type::Message(id) => Ok(id),
-            _ => Err(Mistake::at(at, format!("`{name}` is an enum, but a message must stand here"))),
+    fn resolve_message(&mut self, scope: &str, name: &str, offset: usize) -> Result<MessageId, ProtoError> {
+        match self.resolve_name(scope, name, offset)? {
+            ValueType::Message(id) => Ok(id),
+            _ => Err(ProtoError::at(offset, format!("`{name}` is an enum, but a message must stand here"))),
         }
     }
 
-    fn resolve_name(&mut self, scope: &str, name: &str, at: usize) -> Result<Type, Mistake> {
+    fn resolve_name(&mut self, scope: &str, name: &str, offset: usize) -> Result<ValueType, ProtoError> {
         self.budget.spend(search_steps(scope, name))?;
-        self.types.resolve(scope, name).ok_or_else(|| self.unknown(name, at))
+        self.types.resolve(scope, name).ok_or_else(|| self.unknown_type_error(name, offset))
     }
 
-    fn unknown(&self, name: &str, at: usize) -> Mistake {
+    fn unknown_type_error(&self, name: &str, offset: usize) -> ProtoError {
         let mut problem = format!("the type `{name}` is not declared");
         if let Some(import) = self.file.imports.iter().find(|import| self.types.file(&import.path).is_none())
         {
             problem += &format!(", and the schema has no reference for its import {:?}", import.path);
         }
-        Mistake::at(at, problem)
+        ProtoError::at(offset, problem)
     }
 }
 
-fn enum_values(enumeration: &ast::Enum) -> Result<Vec<(i32, String)>, Mistake> {
+fn enum_values(enumeration: &ast::EnumDecl) -> Result<Vec<(i32, String)>, ProtoError> {
     let mut names = BTreeSet::new();
     let mut values = Vec::with_capacity(enumeration.values.len());
     for value in &enumeration.values {
         if !names.insert(&value.name) {
-            return Err(Mistake::at(
-                value.at,
+            return Err(ProtoError::at(
+                value.offset,
                 format!("`{}` has two values `{}`", enumeration.name, value.name),
             ));
         }
@@ -308,17 +341,17 @@ fn enum_values(enumeration: &ast::Enum) -> Result<Vec<(i32, String)>, Mistake> {
     Ok(values)
 }
 
-fn are_key_and_value(fields: &[Field]) -> bool {
+fn are_key_and_value(fields: &[LinkedField]) -> bool {
     let [key, value] = fields else { return false };
-    let is_plain = |field: &Field, name: &str, number: i32| {
+    let is_plain = |field: &LinkedField, name: &str, number: i32| {
         field.name == name && field.number == number && !field.is_repeated() && !field.is_group
     };
-    let has_key_type = matches!(key.value_type, Type::Scalar(scalar) if scalar.is_map_key());
+    let has_key_type = matches!(key.value_type, ValueType::Scalar(scalar) if scalar.is_map_key());
     has_key_type && is_plain(key, "key", 1) && is_plain(value, "value", 2)
 }
 
-fn entry_field(name: &str, number: i32, value_type: Type) -> Field {
-    Field {
+fn entry_field(name: &str, number: i32, value_type: ValueType) -> LinkedField {
+    LinkedField {
         name: name.to_owned(),
         json_name: name.to_owned(),
         number,

@@ -44,11 +44,14 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 
-use self::ast::{File, ImportKind, Mistake};
-use self::normalize::Groups;
-use self::types::{MessageId, Types};
+use self::ast::{ImportKind, ProtoError, ProtoFile};
+use self::normalize::OneofGroupHandling;
+use self::types::{MessageId, TypeTable};
 use crate::limits::SCHEMA_BYTES_MAX;
-use crate::{Direction, Finding, Invalid, Position, Source, Undecodable, Unencodable};
+use crate::{
+    CompatibilityDirection, CompatibilityFinding, RecordDecodeError, RecordEncodeError, ResolvedReference,
+    SchemaError, TextPosition,
+};
 
 /// The maximum nesting depth of packages, messages and option values. `protoc` allows only 31 nested messages.
 const NESTING_MAX: usize = 64;
@@ -57,17 +60,17 @@ const NAME_BYTES_MAX: usize = 1024;
 /// The maximum nesting depth of the messages in a record. Protobuf's own libraries have the same limit.
 const RECORD_DEPTH_MAX: usize = 100;
 
-const EMPTY: &str = "the schema is empty";
+const EMPTY_SCHEMA_ERROR: &str = "the schema is empty";
 
 /// A parsed Protobuf schema. [`Schema`](crate::Schema) documents the methods in more detail.
 pub struct ProtobufSchema {
     text: String,
     package: String,
     /// The schema's linked types. The top layer contains the types that the schema's own file declares.
-    types: Types,
+    types: TypeTable,
     /// The name of the imported file to which the message indexes of records refer, if the schema only
     /// re-exports that file with `import public`. `None` if the indexes refer to the schema's own file.
-    wrapped: Option<String>,
+    wrapped_file: Option<String>,
 }
 
 impl fmt::Debug for ProtobufSchema {
@@ -83,41 +86,45 @@ const OWN_FILE: &str = "";
 impl ProtobufSchema {
     /// Parses a `.proto` text or a Base64-encoded `FileDescriptorProto`. The name of each reference is the path
     /// under which files import it.
-    pub fn parse(text: &str, references: &[Source<'_>]) -> Result<ProtobufSchema, Invalid> {
-        let document = Document::read(text)?;
-        let stored = print::print(&document.file).map_err(|mistake| document.invalid(mistake))?;
+    pub fn parse(text: &str, references: &[ResolvedReference<'_>]) -> Result<ProtobufSchema, SchemaError> {
+        let document = SchemaDocument::read(text)?;
+        let stored = print::print(&document.file).map_err(|error| document.to_invalid(error))?;
         // The registry must be able to parse the text that it stores, and printing can nest an option one level
         // deeper.
         if stored != text {
-            parse::parse(&stored).map_err(|mistake| Invalid::new(mistake.message))?;
+            parse::parse(&stored).map_err(|error| SchemaError::new(error.message))?;
         }
         ProtobufSchema::link(&document, stored, link_references(references)?)
     }
 
-    fn link(document: &Document<'_>, text: String, below: Arc<Types>) -> Result<ProtobufSchema, Invalid> {
+    fn link(
+        document: &SchemaDocument<'_>,
+        text: String,
+        lower_layer: Arc<TypeTable>,
+    ) -> Result<ProtobufSchema, SchemaError> {
         // A file that contains only comments prints as an empty text, which could not be parsed again.
         if text.is_empty() {
-            return Err(Invalid::new(EMPTY));
+            return Err(SchemaError::new(EMPTY_SCHEMA_ERROR));
         }
         let file = &document.file;
-        let types = link::link(Types::above(below), &[(OWN_FILE, file)]);
-        let types = types.map_err(|(_, mistake)| document.invalid(mistake))?;
-        Ok(ProtobufSchema { text, package: file.package.clone(), types, wrapped: wrapped_file(file) })
+        let types = link::link(TypeTable::with_lower_layer(lower_layer), &[(OWN_FILE, file)]);
+        let types = types.map_err(|(_, error)| document.to_invalid(error))?;
+        Ok(ProtobufSchema { text, package: file.package.clone(), types, wrapped_file: wrapped_file(file) })
     }
 
     /// Parses the stored text into a syntax tree. The schema does not cache the tree, which is seldom needed
     /// and larger than the text.
-    fn file(&self) -> File {
+    fn parse_stored_text(&self) -> ProtoFile {
         parse::parse(&self.text).expect("the stored text was parsed when the schema was created")
     }
 
-    fn messages_of(&self, file: &str) -> &[MessageId] {
+    fn top_level_messages(&self, file: &str) -> &[MessageId] {
         self.types.file(file).unwrap_or_default()
     }
 
     /// Returns the top-level messages among which the first message index of a record selects.
     fn record_messages(&self) -> &[MessageId] {
-        self.messages_of(self.wrapped.as_deref().unwrap_or(OWN_FILE))
+        self.top_level_messages(self.wrapped_file.as_deref().unwrap_or(OWN_FILE))
     }
 
     /// Returns the schema's text as Confluent's registry stores it.
@@ -130,30 +137,32 @@ impl ProtobufSchema {
     ///
     /// As in Confluent's registry, normalising sorts `default` and `json_name` among a field's other options,
     /// whereas `parse` puts them last. Parsing a normalised text therefore does not always reproduce that text.
-    pub fn normalized(&self) -> Result<ProtobufSchema, Invalid> {
-        self.normalized_with(Groups::Ignored)
+    pub fn normalized(&self) -> Result<ProtobufSchema, SchemaError> {
+        self.normalized_with(OneofGroupHandling::Ignored)
     }
 
     /// Returns the normalised text that earlier releases stored, which counted groups as fields of a oneof.
     /// Returns `None` if that text cannot differ from the current one, or if normalising fails.
     pub(crate) fn former_normal_text(&self) -> Option<String> {
         let may_differ = self.text.contains(" oneof ") && self.text.contains(" group ");
-        if may_differ { Some(self.normalized_with(Groups::Counted).ok()?.text) } else { None }
+        if may_differ { Some(self.normalized_with(OneofGroupHandling::Counted).ok()?.text) } else { None }
     }
 
-    fn normalized_with(&self, groups: Groups) -> Result<ProtobufSchema, Invalid> {
-        let invalid = |mistake: Mistake| Invalid::new(format!("in its normal form, {}", mistake.message));
-        let mut file = self.file();
-        normalize::normalize(&mut file, &self.types, groups).map_err(invalid)?;
-        let text = print::print(&file).map_err(invalid)?;
-        let document = Document { file: parse::parse(&text).map_err(invalid)?, text: None };
-        let below = self.types.below.clone().expect("every schema has the built-in types as a lower layer");
-        ProtobufSchema::link(&document, text, below)
+    fn normalized_with(&self, group_handling: OneofGroupHandling) -> Result<ProtobufSchema, SchemaError> {
+        let to_invalid =
+            |error: ProtoError| SchemaError::new(format!("in its normal form, {}", error.message));
+        let mut file = self.parse_stored_text();
+        normalize::normalize(&mut file, &self.types, group_handling).map_err(to_invalid)?;
+        let text = print::print(&file).map_err(to_invalid)?;
+        let document = SchemaDocument { file: parse::parse(&text).map_err(to_invalid)?, text: None };
+        let lower_layer =
+            self.types.lower_layer.clone().expect("every schema has the built-in types as a lower layer");
+        ProtobufSchema::link(&document, text, lower_layer)
     }
 
     /// Returns the schema as a Base64-encoded `FileDescriptorProto`.
     pub fn serialized(&self) -> String {
-        STANDARD.encode(descriptor::write(&self.file(), &self.types))
+        STANDARD.encode(descriptor::write(&self.parse_stored_text(), &self.types))
     }
 
     /// Returns the schema's text for display. This is the stored text, which already has one line per field.
@@ -163,31 +172,35 @@ impl ProtobufSchema {
 
     /// Returns the reasons why this schema cannot read records that were written with `writer`. An empty list
     /// means that it can.
-    pub fn compare(&self, writer: &ProtobufSchema, direction: Direction) -> Vec<Finding> {
+    pub fn compare(
+        &self,
+        writer: &ProtobufSchema,
+        direction: CompatibilityDirection,
+    ) -> Vec<CompatibilityFinding> {
         compare::findings(self, writer, direction)
     }
 
     /// Returns the changes from `earlier` that the compatibility rules allow, but that lose data or change its
     /// meaning.
-    pub fn warnings(&self, earlier: &ProtobufSchema) -> Vec<Finding> {
+    pub fn warnings(&self, earlier: &ProtobufSchema) -> Vec<CompatibilityFinding> {
         warnings::findings(earlier, self)
     }
 
     /// Decodes a record's payload, which consists of message indexes and a Protobuf message, into one line of
     /// JSON.
-    pub fn decode(&self, payload: &[u8]) -> Result<String, Undecodable> {
+    pub fn decode(&self, payload: &[u8]) -> Result<String, RecordDecodeError> {
         let (message, bytes) = indexes::read(self, payload)?;
-        decode::decode(&self.types, message, bytes, decode::Dialect::Sparse)
+        decode::decode(&self.types, message, bytes, decode::ProtoJsonDialect::Sparse)
     }
 
-    pub(crate) fn decode_with_zeros(&self, payload: &[u8]) -> Result<String, Undecodable> {
+    pub(crate) fn decode_with_zeros(&self, payload: &[u8]) -> Result<String, RecordDecodeError> {
         let (message, bytes) = indexes::read(self, payload)?;
-        decode::decode(&self.types, message, bytes, decode::Dialect::WithZeros)
+        decode::decode(&self.types, message, bytes, decode::ProtoJsonDialect::WithZeros)
     }
 
-    pub(crate) fn decode_standard(&self, payload: &[u8]) -> Result<String, Undecodable> {
+    pub(crate) fn decode_standard(&self, payload: &[u8]) -> Result<String, RecordDecodeError> {
         let (message, bytes) = indexes::read(self, payload)?;
-        decode::decode(&self.types, message, bytes, decode::Dialect::Standard)
+        decode::decode(&self.types, message, bytes, decode::ProtoJsonDialect::Standard)
     }
 
     pub(crate) fn record_name(&self) -> Option<String> {
@@ -203,12 +216,12 @@ impl ProtobufSchema {
     }
 
     pub(crate) fn possible_groups(&self) -> Vec<String> {
-        groups::possible(&self.file())
+        groups::possible_group_fields(&self.parse_stored_text())
     }
 
     /// Encodes JSON as a record's payload, which consists of message indexes and a Protobuf message. `message`
     /// names the message type; the default is the file's first message.
-    pub fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, Unencodable> {
+    pub fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, RecordEncodeError> {
         let (message, mut payload) = indexes::write(self, message)?;
         payload.append(&mut encode::encode(&self.types, message, json)?);
         Ok(payload)
@@ -216,68 +229,74 @@ impl ProtobufSchema {
 }
 
 /// Returns the paths of the files that a schema imports, without duplicates and without the built-in files.
-pub fn imports(text: &str) -> Result<Vec<String>, Invalid> {
+pub fn imports(text: &str) -> Result<Vec<String>, SchemaError> {
     crate::limits::check_sizes(text, &[])?;
     let mut seen = BTreeSet::new();
-    let paths = Document::read(text)?.file.imports.into_iter().map(|import| import.path);
+    let paths = SchemaDocument::read(text)?.file.imports.into_iter().map(|import| import.path);
     Ok(paths.filter(|path| builtin::types().file(path).is_none() && seen.insert(path.clone())).collect())
 }
 
 /// A parsed `.proto` file, together with the source text to which the file's byte offsets refer.
-struct Document<'a> {
-    file: File,
+struct SchemaDocument<'a> {
+    file: ProtoFile,
     /// The source text as the user wrote it. `None` if the file comes from a descriptor or from normalisation,
     /// in which case errors have no line and column.
     text: Option<&'a str>,
 }
 
-impl<'a> Document<'a> {
-    fn read(text: &'a str) -> Result<Self, Invalid> {
+impl<'a> SchemaDocument<'a> {
+    fn read(text: &'a str) -> Result<Self, SchemaError> {
         // Every `.proto` statement contains a character that is not in the Base64 alphabet, so valid Base64 is
         // a descriptor.
         let Ok(bytes) = STANDARD_NO_PAD.decode(text.trim().trim_end_matches('=')) else {
-            let file = parse::parse(text).map_err(|mistake| locate(mistake, Some(text)))?;
+            let file = parse::parse(text).map_err(|error| to_invalid_with_position(error, Some(text)))?;
             return Ok(Self { file, text: Some(text) });
         };
         if bytes.is_empty() {
-            return Err(Invalid::new(EMPTY));
+            return Err(SchemaError::new(EMPTY_SCHEMA_ERROR));
         }
-        Ok(Self { file: descriptor::read(&bytes).map_err(|mistake| locate(mistake, None))?, text: None })
+        Ok(Self {
+            file: descriptor::read(&bytes).map_err(|error| to_invalid_with_position(error, None))?,
+            text: None,
+        })
     }
 
-    fn invalid(&self, mistake: Mistake) -> Invalid {
-        locate(mistake, self.text)
+    fn to_invalid(&self, error: ProtoError) -> SchemaError {
+        to_invalid_with_position(error, self.text)
     }
 }
 
-fn locate(mistake: Mistake, text: Option<&str>) -> Invalid {
-    let (Some(text), Some(at)) = (text, mistake.at) else { return Invalid::new(mistake.message) };
-    let before = text[..at].trim_start_matches('\u{feff}');
+fn to_invalid_with_position(error: ProtoError, text: Option<&str>) -> SchemaError {
+    let (Some(text), Some(offset)) = (text, error.offset) else { return SchemaError::new(error.message) };
+    let before = text[..offset].trim_start_matches('\u{feff}');
     let line = before.split('\n').count() as u32;
-    let column = before.chars().rev().take_while(|&letter| letter != '\n').count() as u32 + 1;
-    Invalid::at(Position { line, column }, mistake.message)
+    let column = before.chars().rev().take_while(|&character| character != '\n').count() as u32 + 1;
+    SchemaError::at(TextPosition { line, column }, error.message)
 }
 
-fn link_references(references: &[Source<'_>]) -> Result<Arc<Types>, Invalid> {
+fn link_references(references: &[ResolvedReference<'_>]) -> Result<Arc<TypeTable>, SchemaError> {
     let built_in = builtin::types().clone();
     if references.is_empty() {
         return Ok(built_in);
     }
     let mut documents = Vec::new();
     for source in references {
-        documents.push(Document::read(source.text).map_err(|invalid| invalid.in_reference(source.name))?);
+        documents
+            .push(SchemaDocument::read(source.text).map_err(|invalid| invalid.in_reference(source.name))?);
     }
     let files: Vec<_> =
-        references.iter().zip(&documents).map(|(source, read)| (source.name, &read.file)).collect();
-    match link::link(Types::above(built_in), &files) {
+        references.iter().zip(&documents).map(|(source, document)| (source.name, &document.file)).collect();
+    match link::link(TypeTable::with_lower_layer(built_in), &files) {
         Ok(types) => Ok(Arc::new(types)),
-        Err((place, mistake)) => Err(documents[place].invalid(mistake).in_reference(references[place].name)),
+        Err((file_index, error)) => {
+            Err(documents[file_index].to_invalid(error).in_reference(references[file_index].name))
+        }
     }
 }
 
 /// Returns the path of the imported file if `file` declares nothing and has a single, public import. Such a
 /// file is an alias for the imported file.
-fn wrapped_file(file: &File) -> Option<String> {
+fn wrapped_file(file: &ProtoFile) -> Option<String> {
     let is_empty = file.messages.is_empty()
         && file.enums.is_empty()
         && file.services.is_empty()
@@ -288,12 +307,12 @@ fn wrapped_file(file: &File) -> Option<String> {
     }
 }
 
-fn too_large() -> Mistake {
-    Mistake::new(format!("the stored text would have more than {SCHEMA_BYTES_MAX} bytes"))
+fn too_large_error() -> ProtoError {
+    ProtoError::new(format!("the stored text would have more than {SCHEMA_BYTES_MAX} bytes"))
 }
 
 /// Prepends `step`, a field name or an index such as `[0]`, to the field path of an error.
-fn prepend(path: &mut String, step: &str) {
+fn prepend_path_step(path: &mut String, step: &str) {
     let dot = if path.is_empty() || path.starts_with('[') { "" } else { "." };
     *path = format!("{step}{dot}{path}");
 }

@@ -7,17 +7,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
 use super::ast::{
-    Enum, Extend, Extensions, Field, FieldType, File, Label, Message, Mistake, Range, Reserved, Setting,
-    Syntax, TypeName, Value, join,
+    EnumDecl, ExtendBlock, ExtensionsStatement, FieldDecl, FieldType, Label, MessageDecl, NumberRange,
+    OptionDecl, OptionValue, ProtoError, ProtoFile, ReservedItem, Syntax, TypeName, qualify,
 };
-use super::types::{Type, Types, search, search_steps};
-use super::{print, too_large};
-use crate::limits::{Budget, SCHEMA_BYTES_MAX};
+use super::types::{TypeTable, ValueType, search_scopes, search_steps};
+use super::{print, too_large_error};
+use crate::limits::{SCHEMA_BYTES_MAX, WorkBudget};
 
 /// Whether groups count as fields of a oneof when normalisation removes empty oneofs and sorts the remaining
 /// ones.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Groups {
+pub(super) enum OneofGroupHandling {
     /// Groups do not count as fields of a oneof, as in Confluent's registry.
     Ignored,
     /// Groups count as fields of a oneof, as in earlier releases of Highwater.
@@ -25,137 +25,145 @@ pub(super) enum Groups {
 }
 
 /// Rewrites `file` into its normalised form. `types` must be the result of linking `file`.
-pub(super) fn normalize(file: &mut File, types: &Types, groups: Groups) -> Result<(), Mistake> {
-    let mut normalizer = Normalizer { types, groups, written: 0, budget: Budget::default() };
+pub(super) fn normalize(
+    file: &mut ProtoFile,
+    types: &TypeTable,
+    group_handling: OneofGroupHandling,
+) -> Result<(), ProtoError> {
+    let mut normalizer =
+        ProtoNormalizer { types, group_handling, generated_bytes: 0, budget: WorkBudget::default() };
     let scope = file.package.clone();
     if file.syntax == Some(Syntax::Proto2) {
         file.syntax = None;
     }
     file.imports.sort();
     file.imports.dedup();
-    normalizer.options(&scope, &mut file.options)?;
-    normalizer.declared_types(&scope, &mut file.messages, &mut file.enums)?;
-    normalizer.extends(&scope, &mut file.extends)?;
+    normalizer.normalize_options(&scope, &mut file.options)?;
+    normalizer.normalize_types(&scope, &mut file.messages, &mut file.enums)?;
+    normalizer.normalize_extends(&scope, &mut file.extends)?;
     for service in &mut file.services {
-        normalizer.options(&scope, &mut service.options)?;
+        normalizer.normalize_options(&scope, &mut service.options)?;
         for method in &mut service.methods {
             method.request.message = normalizer.full_name(&scope, &method.request.message)?;
             method.response.message = normalizer.full_name(&scope, &method.response.message)?;
-            normalizer.options(&scope, &mut method.options)?;
+            normalizer.normalize_options(&scope, &mut method.options)?;
         }
     }
     Ok(())
 }
 
-struct Normalizer<'a> {
-    types: &'a Types,
-    groups: Groups,
+struct ProtoNormalizer<'a> {
+    types: &'a TypeTable,
+    group_handling: OneofGroupHandling,
     /// The total length of the names, numbers and copied options generated so far. It is checked against the
     /// schema size limit, because the generated text can be far longer than the text that it replaces.
-    written: usize,
-    budget: Budget,
+    generated_bytes: usize,
+    budget: WorkBudget,
 }
 
-impl Normalizer<'_> {
-    fn counted(&mut self, text: String) -> Result<String, Mistake> {
-        self.written += text.len();
-        if self.written > SCHEMA_BYTES_MAX { Err(too_large()) } else { Ok(text) }
+impl ProtoNormalizer<'_> {
+    fn charge_output(&mut self, text: String) -> Result<String, ProtoError> {
+        self.generated_bytes += text.len();
+        if self.generated_bytes > SCHEMA_BYTES_MAX { Err(too_large_error()) } else { Ok(text) }
     }
 
-    fn resolve(&self, scope: &str, name: &str) -> Type {
+    fn resolve(&self, scope: &str, name: &str) -> ValueType {
         self.types.resolve(scope, name).expect("the linker has resolved every name of this file")
     }
 
-    fn type_name(&mut self, of: Type) -> Result<TypeName, Mistake> {
-        if let Type::Scalar(scalar) = of {
+    fn type_name(&mut self, value_type: ValueType) -> Result<TypeName, ProtoError> {
+        if let ValueType::Scalar(scalar) = value_type {
             return Ok(TypeName::Scalar(scalar));
         }
-        let name = self.types.name(of).expect("only scalars have no name");
-        Ok(TypeName::Named(self.counted(format!(".{}", name.full))?))
+        let name = self.types.name(value_type).expect("only scalars have no name");
+        Ok(TypeName::Named(self.charge_output(format!(".{}", name.full))?))
     }
 
-    fn full_name(&mut self, scope: &str, name: &str) -> Result<String, Mistake> {
+    fn full_name(&mut self, scope: &str, name: &str) -> Result<String, ProtoError> {
         Ok(self.type_name(self.resolve(scope, name))?.text().to_owned())
     }
 
-    fn declared_types(
+    fn normalize_types(
         &mut self,
         scope: &str,
-        messages: &mut Vec<Message>,
-        enums: &mut [Enum],
-    ) -> Result<(), Mistake> {
+        messages: &mut Vec<MessageDecl>,
+        enums: &mut [EnumDecl],
+    ) -> Result<(), ProtoError> {
         messages.retain(|message| !message.is_map_entry());
         for message in messages {
-            self.message(&join(scope, &message.name), message)?;
+            self.normalize_message(&qualify(scope, &message.name), message)?;
         }
         for enumeration in enums {
-            let scope = join(scope, &enumeration.name);
+            let scope = qualify(scope, &enumeration.name);
             sort_reserved(&mut enumeration.reserved);
-            self.options(&scope, &mut enumeration.options)?;
+            self.normalize_options(&scope, &mut enumeration.options)?;
             enumeration.values.sort_by(|a, b| (a.number, &a.name).cmp(&(b.number, &b.name)));
             for value in &mut enumeration.values {
-                self.options(&scope, &mut value.options)?;
+                self.normalize_options(&scope, &mut value.options)?;
             }
         }
         Ok(())
     }
 
-    fn message(&mut self, scope: &str, message: &mut Message) -> Result<(), Mistake> {
+    fn normalize_message(&mut self, scope: &str, message: &mut MessageDecl) -> Result<(), ProtoError> {
         sort_reserved(&mut message.reserved);
-        self.options(scope, &mut message.options)?;
-        self.fields(scope, &mut message.fields)?;
-        let groups = self.groups;
-        let counts = |field: &Field| groups == Groups::Counted || !field.is_group();
-        message.oneofs.retain(|oneof| oneof.fields.iter().any(counts));
+        self.normalize_options(scope, &mut message.options)?;
+        self.normalize_fields(scope, &mut message.fields)?;
+        let group_handling = self.group_handling;
+        let is_counted =
+            |field: &FieldDecl| group_handling == OneofGroupHandling::Counted || !field.is_group();
+        message.oneofs.retain(|oneof| oneof.fields.iter().any(is_counted));
         for oneof in &mut message.oneofs {
-            self.options(scope, &mut oneof.options)?;
-            self.fields(scope, &mut oneof.fields)?;
+            self.normalize_options(scope, &mut oneof.options)?;
+            self.normalize_fields(scope, &mut oneof.fields)?;
         }
-        message
-            .oneofs
-            .sort_by_key(|oneof| oneof.fields.iter().find(|field| counts(field)).map(|field| field.number));
+        message.oneofs.sort_by_key(|oneof| {
+            oneof.fields.iter().find(|field| is_counted(field)).map(|field| field.number)
+        });
         for mut statement in take(&mut message.extensions) {
-            self.options(scope, &mut statement.options)?;
+            self.normalize_options(scope, &mut statement.options)?;
             for range in statement.ranges {
                 // Each range gets its own copy of the options, so every copy counts towards the size limit.
-                self.counted(print::options(&statement.options))?;
-                let ranges = vec![Range::new(range.first, range.last())];
-                message.extensions.push(Extensions { ranges, options: statement.options.clone() });
+                self.charge_output(print::options(&statement.options))?;
+                let ranges = vec![NumberRange::new(range.first, range.last())];
+                message.extensions.push(ExtensionsStatement { ranges, options: statement.options.clone() });
             }
         }
         message.extensions.sort_by_key(|statement| statement.ranges[0].first);
-        self.extends(scope, &mut message.extends)?;
-        self.declared_types(scope, &mut message.messages, &mut message.enums)
+        self.normalize_extends(scope, &mut message.extends)?;
+        self.normalize_types(scope, &mut message.messages, &mut message.enums)
     }
 
     /// Merges the `extend` blocks that extend the same message, removes empty blocks, and normalises the
     /// fields.
-    fn extends(&mut self, scope: &str, extends: &mut Vec<Extend>) -> Result<(), Mistake> {
-        let mut places = BTreeMap::new();
+    fn normalize_extends(&mut self, scope: &str, extends: &mut Vec<ExtendBlock>) -> Result<(), ProtoError> {
+        let mut index_by_extendee = BTreeMap::new();
         for mut extend in take(extends).into_iter().filter(|extend| !extend.fields.is_empty()) {
             extend.extendee = self.full_name(scope, &extend.extendee)?;
-            let place = *places.entry(extend.extendee.clone()).or_insert(extends.len());
-            match extends.get_mut(place) {
+            let index = *index_by_extendee.entry(extend.extendee.clone()).or_insert(extends.len());
+            match extends.get_mut(index) {
                 Some(earlier) => earlier.fields.append(&mut extend.fields),
                 None => extends.push(extend),
             }
         }
-        extends.iter_mut().try_for_each(|extend| self.fields(scope, &mut extend.fields))
+        extends.iter_mut().try_for_each(|extend| self.normalize_fields(scope, &mut extend.fields))
     }
 
-    fn fields(&mut self, scope: &str, fields: &mut [Field]) -> Result<(), Mistake> {
+    fn normalize_fields(&mut self, scope: &str, fields: &mut [FieldDecl]) -> Result<(), ProtoError> {
         fields.sort_by_key(|field| field.number);
         for field in fields {
-            self.options(scope, &mut field.options)?;
+            self.normalize_options(scope, &mut field.options)?;
             match &mut field.field_type {
-                FieldType::Group(members) => self.fields(scope, members)?,
+                FieldType::Group(members) => self.normalize_fields(scope, members)?,
                 FieldType::Single(TypeName::Scalar(_)) | FieldType::Map(_, TypeName::Scalar(_)) => {}
                 FieldType::Map(_, TypeName::Named(name)) => *name = self.full_name(scope, name)?,
                 FieldType::Single(TypeName::Named(name)) => {
                     let resolved = self.resolve(scope, name);
                     let entry =
                         self.types.map_entry(resolved).map(|(key, value)| (key.value_type, value.value_type));
-                    if let (Some((Type::Scalar(key), value)), Some(Label::Repeated)) = (entry, field.label) {
+                    if let (Some((ValueType::Scalar(key), value)), Some(Label::Repeated)) =
+                        (entry, field.label)
+                    {
                         field.field_type = FieldType::Map(key, self.type_name(value)?);
                         field.label = None;
                     } else {
@@ -169,9 +177,9 @@ impl Normalizer<'_> {
 
     /// Resolves the extension `name` in `scope`. Returns its fully qualified name and whether it is repeated,
     /// or `None` if it is not declared.
-    fn extension(&mut self, scope: &str, name: &str) -> Result<Option<(String, bool)>, Mistake> {
+    fn resolve_extension(&mut self, scope: &str, name: &str) -> Result<Option<(String, bool)>, ProtoError> {
         self.budget.spend(search_steps(scope, name))?;
-        Ok(search(scope, name, |full_name| {
+        Ok(search_scopes(scope, name, |full_name| {
             let (_, field) = self.types.extension_named(full_name)?;
             Some((full_name.to_owned(), field.is_repeated()))
         }))
@@ -179,66 +187,68 @@ impl Normalizer<'_> {
 
     /// Sorts options by name and normalises their values. A custom option whose declaration is known gets its
     /// fully qualified name and, unless it is repeated, its assignments are merged into one value.
-    fn options(&mut self, scope: &str, options: &mut Vec<Setting>) -> Result<(), Mistake> {
-        let mut by_name: BTreeMap<String, Vec<Setting>> = BTreeMap::new();
-        let mut single = BTreeSet::new();
+    fn normalize_options(&mut self, scope: &str, options: &mut Vec<OptionDecl>) -> Result<(), ProtoError> {
+        let mut by_name: BTreeMap<String, Vec<OptionDecl>> = BTreeMap::new();
+        let mut non_repeated = BTreeSet::new();
         for mut option in take(options) {
             if option.is_custom
-                && let Some((full_name, is_repeated)) = self.extension(scope, &option.name)?
+                && let Some((full_name, is_repeated)) = self.resolve_extension(scope, &option.name)?
             {
-                option.value = option.whole_value();
+                option.value = option.expanded_value();
                 option.path.clear();
-                option.name = self.counted(full_name)?;
+                option.name = self.charge_output(full_name)?;
                 if !is_repeated {
-                    single.insert(option.name.clone());
+                    non_repeated.insert(option.name.clone());
                 }
             }
             by_name.entry(option.name.clone()).or_default().push(option);
         }
-        for (name, mentions) in by_name {
-            if single.contains(&name) {
-                options.push(merge(mentions));
+        for (name, assignments) in by_name {
+            if non_repeated.contains(&name) {
+                options.push(merge_options(assignments));
             } else {
-                options.extend(mentions);
+                options.extend(assignments);
             }
         }
         for option in options {
             match &mut option.value {
                 // A list that is the option's top-level value keeps its brackets, even around a single item.
-                Value::List(items) => items.iter_mut().try_for_each(|item| self.value(scope, item))?,
-                value => self.value(scope, value)?,
+                OptionValue::List(items) => {
+                    items.iter_mut().try_for_each(|item| self.normalize_value(scope, item))?
+                }
+                value => self.normalize_value(scope, value)?,
             }
         }
         Ok(())
     }
 
-    fn value(&mut self, scope: &str, value: &mut Value) -> Result<(), Mistake> {
+    fn normalize_value(&mut self, scope: &str, value: &mut OptionValue) -> Result<(), ProtoError> {
         match value {
-            Value::Text(_) => {}
-            Value::Word(word) => {
-                if let Some(number) = decimal(word) {
-                    *word = self.counted(number)?;
+            OptionValue::Text(_) => {}
+            OptionValue::Literal(literal) => {
+                if let Some(number) = format_decimal(literal) {
+                    *literal = self.charge_output(number)?;
                 }
             }
-            Value::List(items) => {
-                items.iter_mut().try_for_each(|item| self.value(scope, item))?;
+            OptionValue::List(items) => {
+                items.iter_mut().try_for_each(|item| self.normalize_value(scope, item))?;
                 if items.len() == 1 {
                     *value = items.remove(0);
                 }
             }
-            Value::Map(entries) => {
+            OptionValue::Map(entries) => {
                 let mut sorted = BTreeMap::new();
                 for (mut key, mut value) in take(entries) {
-                    if matches!(&value, Value::List(items) if items.is_empty()) {
+                    if matches!(&value, OptionValue::List(items) if items.is_empty()) {
                         continue;
                     }
                     let extension = key.strip_prefix('[').and_then(|key| key.strip_suffix(']'));
                     if let Some(name) = extension
-                        && let Some((full_name, _)) = self.extension(scope, name)?
+                        && let Some((full_name, _)) = self.resolve_extension(scope, name)?
                     {
-                        key = self.counted(format!("[{full_name}]"))?;
+                        key = self.charge_output(format!("[{full_name}]"))?;
                     }
-                    self.value(scope, &mut value)?;
+                    self.normalize_value(scope, &mut value)?;
                     sorted.entry(key).or_insert(value);
                 }
                 entries.extend(sorted);
@@ -250,14 +260,14 @@ impl Normalizer<'_> {
 
 /// Merges several assignments of the same option into one. Message values are combined, and any other value
 /// replaces the earlier assignments.
-fn merge(mut mentions: Vec<Setting>) -> Setting {
-    let mut merged = mentions.pop().expect("the option has at least one assignment");
-    let Value::Map(last) = &mut merged.value else { return merged };
+fn merge_options(mut assignments: Vec<OptionDecl>) -> OptionDecl {
+    let mut merged = assignments.pop().expect("the option has at least one assignment");
+    let OptionValue::Map(last) = &mut merged.value else { return merged };
     let mut maps = vec![take(last)];
-    while let Some(Setting { value: Value::Map(entries), .. }) = mentions.pop() {
+    while let Some(OptionDecl { value: OptionValue::Map(entries), .. }) = assignments.pop() {
         maps.push(entries);
     }
-    let mut by_key: BTreeMap<String, Vec<Value>> = BTreeMap::new();
+    let mut by_key: BTreeMap<String, Vec<OptionValue>> = BTreeMap::new();
     for (key, value) in maps.into_iter().rev().flatten() {
         by_key.entry(key).or_default().push(value);
     }
@@ -267,8 +277,8 @@ fn merge(mut mentions: Vec<Setting>) -> Setting {
         } else {
             let mut seen = BTreeSet::new();
             let items =
-                values.into_iter().flat_map(Value::into_items).filter(|item| seen.insert(item.clone()));
-            last.push((key, Value::List(items.collect())));
+                values.into_iter().flat_map(OptionValue::into_items).filter(|item| seen.insert(item.clone()));
+            last.push((key, OptionValue::List(items.collect())));
         }
     }
     merged
@@ -276,22 +286,24 @@ fn merge(mut mentions: Vec<Setting>) -> Setting {
 
 /// Splits `reserved` statements so that each contains one range or name, and sorts them: first the ranges by
 /// number, then the names.
-fn sort_reserved(statements: &mut Vec<Vec<Reserved>>) {
+fn sort_reserved(statements: &mut Vec<Vec<ReservedItem>>) {
     let mut all: Vec<_> = take(statements).into_iter().flatten().collect();
     all.sort_by_cached_key(|reserved| match reserved {
-        Reserved::Numbers(range) => (range.first, print::range(*range)),
-        Reserved::Name(name) => (i32::MAX, name.clone()),
+        ReservedItem::Numbers(range) => (range.first, print::range(*range)),
+        ReservedItem::Name(name) => (i32::MAX, name.clone()),
     });
     statements.extend(all.into_iter().map(|reserved| match reserved {
-        Reserved::Numbers(range) => vec![Reserved::Numbers(Range::new(range.first, range.last()))],
-        name @ Reserved::Name(_) => vec![name],
+        ReservedItem::Numbers(range) => {
+            vec![ReservedItem::Numbers(NumberRange::new(range.first, range.last()))]
+        }
+        name @ ReservedItem::Name(_) => vec![name],
     }));
 }
 
 /// Formats a numeric literal as Confluent does with Java's `DecimalFormat`: without an exponent, and with at
 /// most three decimal places. Returns `None` if `literal` is not a finite number.
-fn decimal(word: &str) -> Option<String> {
-    let (sign, digits) = word.strip_prefix('-').map_or(("", word), |digits| ("-", digits));
+fn format_decimal(literal: &str) -> Option<String> {
+    let (sign, digits) = literal.strip_prefix('-').map_or(("", literal), |digits| ("-", digits));
     if !digits.starts_with(|first: char| first.is_ascii_digit()) {
         return None;
     }

@@ -1,17 +1,17 @@
 //! Produces modified texts of a Protobuf schema: one without extensions and custom options, and one with edited
 //! Confluent tags.
 
-use super::ast::{Enum, Field, File, Message, Setting, Value, join};
+use super::ast::{EnumDecl, FieldDecl, MessageDecl, OptionDecl, OptionValue, ProtoFile, qualify};
 use super::{ProtobufSchema, print};
-use crate::tags::Visit;
-use crate::{Entity, Invalid};
+use crate::tags::TagVisitor;
+use crate::{EntityType, SchemaError};
 
 /// The field of Confluent's `message_meta` and `field_meta` options that contains the tags.
 const TAGS: &str = "tags";
 
 impl ProtobufSchema {
-    pub(crate) fn without_extensions(&self) -> Result<String, Invalid> {
-        let mut file = self.file();
+    pub(crate) fn without_extensions(&self) -> Result<String, SchemaError> {
+        let mut file = self.parse_stored_text();
         file.extends.clear();
         strip_options(&mut file.options);
         strip_types(&mut file.messages, &mut file.enums);
@@ -21,25 +21,25 @@ impl ProtobufSchema {
                 strip_options(&mut method.options);
             }
         }
-        printed(&file)
+        print_file(&file)
     }
 
-    pub(crate) fn visit_tags(&self, visit: &mut Visit<'_>) -> Result<String, Invalid> {
-        let mut file = self.file();
+    pub(crate) fn visit_tags(&self, visit: &mut TagVisitor<'_>) -> Result<String, SchemaError> {
+        let mut file = self.parse_stored_text();
         visit_messages(&mut file.messages, "", visit)?;
-        printed(&file)
+        print_file(&file)
     }
 }
 
-fn printed(file: &File) -> Result<String, Invalid> {
-    print::print(file).map_err(|mistake| Invalid::new(mistake.message))
+fn print_file(file: &ProtoFile) -> Result<String, SchemaError> {
+    print::print(file).map_err(|mistake| SchemaError::new(mistake.message))
 }
 
-fn fields_of(message: &mut Message) -> impl Iterator<Item = &mut Field> {
+fn all_fields_mut(message: &mut MessageDecl) -> impl Iterator<Item = &mut FieldDecl> {
     message.oneofs.iter_mut().flat_map(|oneof| &mut oneof.fields).chain(&mut message.fields)
 }
 
-fn strip_types(messages: &mut [Message], enums: &mut [Enum]) {
+fn strip_types(messages: &mut [MessageDecl], enums: &mut [EnumDecl]) {
     for message in messages {
         message.extends.clear();
         message.extensions.clear();
@@ -47,7 +47,7 @@ fn strip_types(messages: &mut [Message], enums: &mut [Enum]) {
         for oneof in &mut message.oneofs {
             strip_options(&mut oneof.options);
         }
-        fields_of(message).for_each(|field| strip_options(&mut field.options));
+        all_fields_mut(message).for_each(|field| strip_options(&mut field.options));
         strip_types(&mut message.messages, &mut message.enums);
     }
     for enumeration in enums {
@@ -59,16 +59,20 @@ fn strip_types(messages: &mut [Message], enums: &mut [Enum]) {
 }
 
 /// Removes custom options, except for Confluent's own, which are built into Confluent's clients.
-fn strip_options(options: &mut Vec<Setting>) {
+fn strip_options(options: &mut Vec<OptionDecl>) {
     options.retain(|option| !option.is_custom || option.name.starts_with("confluent."));
 }
 
-fn visit_messages(messages: &mut [Message], scope: &str, visit: &mut Visit<'_>) -> Result<(), Invalid> {
+fn visit_messages(
+    messages: &mut [MessageDecl],
+    scope: &str,
+    visit: &mut TagVisitor<'_>,
+) -> Result<(), SchemaError> {
     for message in messages {
-        let path = join(scope, &message.name);
-        visit_options(&mut message.options, Entity::Record, path.clone(), visit)?;
-        for field in fields_of(message) {
-            visit_options(&mut field.options, Entity::Field, join(&path, &field.name), visit)?;
+        let path = qualify(scope, &message.name);
+        visit_options(&mut message.options, EntityType::Record, path.clone(), visit)?;
+        for field in all_fields_mut(message) {
+            visit_options(&mut field.options, EntityType::Field, qualify(&path, &field.name), visit)?;
         }
         visit_messages(&mut message.messages, &path, visit)?;
     }
@@ -78,36 +82,36 @@ fn visit_messages(messages: &mut [Message], scope: &str, visit: &mut Visit<'_>) 
 /// Calls `visit` with the tags in the Confluent meta option of a message or field. The option can be spread
 /// over several assignments; if `visit` changes the tags, those are merged into one.
 fn visit_options(
-    options: &mut Vec<Setting>,
-    entity: Entity,
+    options: &mut Vec<OptionDecl>,
+    entity: EntityType,
     path: String,
-    visit: &mut Visit<'_>,
-) -> Result<(), Invalid> {
+    visit: &mut TagVisitor<'_>,
+) -> Result<(), SchemaError> {
     let name = match entity {
-        Entity::Record => "confluent.message_meta",
-        Entity::Field => "confluent.field_meta",
+        EntityType::Record => "confluent.message_meta",
+        EntityType::Field => "confluent.field_meta",
     };
-    let is_meta = |option: &Setting| option.is_custom && option.name.trim_start_matches('.') == name;
+    let is_meta = |option: &OptionDecl| option.is_custom && option.name.trim_start_matches('.') == name;
     let mut members = Vec::new();
     for option in options.iter().filter(|option| is_meta(option)) {
-        if let Value::Map(more) = option.whole_value() {
-            members.extend(more);
+        if let OptionValue::Map(entries) = option.expanded_value() {
+            members.extend(entries);
         }
     }
     let items = members.extract_if(.., |(key, _)| key == TAGS).flat_map(|(_, value)| value.into_items());
-    let before: Vec<String> =
-        items.filter_map(|item| if let Value::Text(tag) = item { Some(tag) } else { None }).collect();
-    let mut tags = before.clone();
+    let original_tags: Vec<String> =
+        items.filter_map(|item| if let OptionValue::Text(tag) = item { Some(tag) } else { None }).collect();
+    let mut tags = original_tags.clone();
     visit(entity, &[path], &mut tags)?;
-    if tags == before {
+    if tags == original_tags {
         return Ok(());
     }
     if !tags.is_empty() {
-        members.push((TAGS.to_owned(), Value::List(tags.into_iter().map(Value::Text).collect())));
+        members.push((TAGS.to_owned(), OptionValue::List(tags.into_iter().map(OptionValue::Text).collect())));
     }
     options.retain(|option| !is_meta(option));
     if !members.is_empty() {
-        options.push(Setting { is_custom: true, ..Setting::standard(name, Value::Map(members)) });
+        options.push(OptionDecl { is_custom: true, ..OptionDecl::standard(name, OptionValue::Map(members)) });
     }
     Ok(())
 }

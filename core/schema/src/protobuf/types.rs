@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::ast::{Label, Range, Scalar};
+use super::ast::{Label, NumberRange, Scalar};
 use super::well_known::WellKnown;
 use super::wire::WireType;
 
@@ -19,13 +19,13 @@ pub(super) struct MessageId(pub usize);
 pub(super) struct EnumId(pub usize);
 
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Type {
+pub(super) enum ValueType {
     Scalar(Scalar),
     Enum(EnumId),
     Message(MessageId),
 }
 
-impl Type {
+impl ValueType {
     pub(super) fn wire_type(self) -> WireType {
         match self {
             Self::Message(_) | Self::Scalar(Scalar::String | Scalar::Bytes) => WireType::Bytes,
@@ -38,27 +38,27 @@ impl Type {
 
 /// One layer of linked messages, enums and extensions. Lookups also search the lower layers.
 #[derive(Default)]
-pub(super) struct Types {
-    pub below: Option<Arc<Types>>,
+pub(super) struct TypeTable {
+    pub lower_layer: Option<Arc<TypeTable>>,
     /// The id of this layer's first message. The message ids and enum ids of a layer continue those of the
     /// layer below.
-    pub first_message: usize,
-    pub first_enum: usize,
+    pub first_message_id: usize,
+    pub first_enum_id: usize,
     pub messages: Vec<MessageType>,
     pub enums: Vec<EnumType>,
-    pub by_name: BTreeMap<String, Type>,
-    pub extensions: BTreeMap<(MessageId, i32), Field>,
+    pub by_name: BTreeMap<String, ValueType>,
+    pub extensions: BTreeMap<(MessageId, i32), LinkedField>,
     pub extensions_by_name: BTreeMap<String, (MessageId, i32)>,
     /// The top-level messages of each file, keyed by the file's import path.
     pub files: BTreeMap<String, Vec<MessageId>>,
 }
 
 pub(super) struct MessageType {
-    pub name: Name,
+    pub name: QualifiedName,
     /// The message's fields, sorted by number.
-    pub fields: Vec<Field>,
+    pub fields: Vec<LinkedField>,
     pub oneofs: Vec<String>,
-    pub reserved: Vec<Range>,
+    pub reserved: Vec<NumberRange>,
     /// The messages that the source text declares inside this message. The message indexes of a record refer to
     /// positions in this list.
     pub nested: Vec<MessageId>,
@@ -69,18 +69,18 @@ pub(super) struct MessageType {
 }
 
 impl MessageType {
-    pub(super) fn field(&self, number: i32) -> Option<&Field> {
-        let place = self.fields.binary_search_by_key(&number, |field| field.number).ok()?;
-        Some(&self.fields[place])
+    pub(super) fn field(&self, number: i32) -> Option<&LinkedField> {
+        let index = self.fields.binary_search_by_key(&number, |field| field.number).ok()?;
+        Some(&self.fields[index])
     }
 
-    pub(super) fn oneof_of(&self, field: &Field) -> Option<&str> {
-        field.oneof.map(|place| self.oneofs[place].as_str())
+    pub(super) fn oneof_of(&self, field: &LinkedField) -> Option<&str> {
+        field.oneof.map(|index| self.oneofs[index].as_str())
     }
 }
 
 pub(super) struct EnumType {
-    pub name: Name,
+    pub name: QualifiedName,
     /// The enum's numbers and constant names, sorted by number. If a number has several names, the first is the
     /// canonical name and the others are aliases.
     pub values: Vec<(i32, String)>,
@@ -88,8 +88,8 @@ pub(super) struct EnumType {
 
 impl EnumType {
     pub(super) fn name_of(&self, number: i32) -> Option<&str> {
-        let (found, name) = self.values.get(self.values.partition_point(|value| value.0 < number))?;
-        (*found == number).then_some(name)
+        let (found_number, name) = self.values.get(self.values.partition_point(|value| value.0 < number))?;
+        (*found_number == number).then_some(name)
     }
 
     pub(super) fn number_of(&self, name: &str) -> Option<i32> {
@@ -97,14 +97,14 @@ impl EnumType {
     }
 }
 
-pub(super) struct Name {
+pub(super) struct QualifiedName {
     pub full: String,
     pub package_length: usize,
     /// The import path of the file that declares the type.
     pub file: Arc<str>,
 }
 
-impl Name {
+impl QualifiedName {
     /// Returns the type's name without the package, such as `Ride.Stop`.
     pub(super) fn local(&self) -> &str {
         self.full[self.package_length..].trim_start_matches('.')
@@ -116,14 +116,14 @@ impl Name {
     }
 }
 
-pub(super) struct Field {
+pub(super) struct LinkedField {
     /// The field's declared name. For an extension, this is the fully qualified name in brackets, as in JSON.
     pub name: String,
     pub json_name: String,
     pub number: i32,
     /// The field's label as written in the source, except that a map field is `Repeated`.
     pub label: Option<Label>,
-    pub value_type: Type,
+    pub value_type: ValueType,
     /// The index of the field's oneof in the message's `oneofs`, or `None` if the field is not in a oneof.
     pub oneof: Option<usize>,
     pub default: Option<String>,
@@ -137,7 +137,7 @@ pub(super) struct Field {
     pub omits_zero: bool,
 }
 
-impl Field {
+impl LinkedField {
     pub(super) fn is_repeated(&self) -> bool {
         self.label == Some(Label::Repeated)
     }
@@ -147,52 +147,52 @@ impl Field {
     }
 }
 
-impl Types {
-    pub(super) fn above(below: Arc<Types>) -> Self {
+impl TypeTable {
+    pub(super) fn with_lower_layer(lower_layer: Arc<TypeTable>) -> Self {
         Self {
-            first_message: below.first_message + below.messages.len(),
-            first_enum: below.first_enum + below.enums.len(),
-            below: Some(below),
+            first_message_id: lower_layer.first_message_id + lower_layer.messages.len(),
+            first_enum_id: lower_layer.first_enum_id + lower_layer.enums.len(),
+            lower_layer: Some(lower_layer),
             ..Self::default()
         }
     }
 
-    fn layers(&self) -> impl Iterator<Item = &Types> {
-        std::iter::successors(Some(self), |layer| layer.below.as_deref())
+    fn layers(&self) -> impl Iterator<Item = &TypeTable> {
+        std::iter::successors(Some(self), |layer| layer.lower_layer.as_deref())
     }
 
     pub(super) fn message(&self, id: MessageId) -> &MessageType {
-        let layer = self.layers().find(|layer| layer.first_message <= id.0).expect("ids start at zero");
-        &layer.messages[id.0 - layer.first_message]
+        let layer = self.layers().find(|layer| layer.first_message_id <= id.0).expect("ids start at zero");
+        &layer.messages[id.0 - layer.first_message_id]
     }
 
     pub(super) fn enumeration(&self, id: EnumId) -> &EnumType {
-        let layer = self.layers().find(|layer| layer.first_enum <= id.0).expect("ids start at zero");
-        &layer.enums[id.0 - layer.first_enum]
+        let layer = self.layers().find(|layer| layer.first_enum_id <= id.0).expect("ids start at zero");
+        &layer.enums[id.0 - layer.first_enum_id]
     }
 
-    pub(super) fn name(&self, of: Type) -> Option<&Name> {
-        match of {
-            Type::Scalar(_) => None,
-            Type::Enum(id) => Some(&self.enumeration(id).name),
-            Type::Message(id) => Some(&self.message(id).name),
+    pub(super) fn name(&self, value_type: ValueType) -> Option<&QualifiedName> {
+        match value_type {
+            ValueType::Scalar(_) => None,
+            ValueType::Enum(id) => Some(&self.enumeration(id).name),
+            ValueType::Message(id) => Some(&self.message(id).name),
         }
     }
 
-    pub(super) fn named(&self, full_name: &str) -> Option<Type> {
+    pub(super) fn type_named(&self, full_name: &str) -> Option<ValueType> {
         self.layers().find_map(|layer| layer.by_name.get(full_name).copied())
     }
 
     pub(super) fn message_named(&self, full_name: &str) -> Option<MessageId> {
-        match self.named(full_name)? {
-            Type::Message(id) => Some(id),
-            Type::Scalar(_) | Type::Enum(_) => None,
+        match self.type_named(full_name)? {
+            ValueType::Message(id) => Some(id),
+            ValueType::Scalar(_) | ValueType::Enum(_) => None,
         }
     }
 
     /// Returns the message type that the type URL of an `Any` names. Only the URL's last segment is used; the
     /// URL is never fetched.
-    pub(super) fn message_of_url(&self, url: &str) -> Option<MessageId> {
+    pub(super) fn message_for_type_url(&self, url: &str) -> Option<MessageId> {
         self.message_named(url.rsplit_once('/').map_or(url, |(_, name)| name))
     }
 
@@ -200,12 +200,12 @@ impl Types {
         self.layers().find_map(|layer| layer.files.get(name)).map(Vec::as_slice)
     }
 
-    pub(super) fn extension(&self, message: MessageId, number: i32) -> Option<&Field> {
+    pub(super) fn extension(&self, message: MessageId, number: i32) -> Option<&LinkedField> {
         self.layers().find_map(|layer| layer.extensions.get(&(message, number)))
     }
 
     /// Looks up an extension by its fully qualified name. Returns the extended message and the extension field.
-    pub(super) fn extension_named(&self, full_name: &str) -> Option<(MessageId, &Field)> {
+    pub(super) fn extension_named(&self, full_name: &str) -> Option<(MessageId, &LinkedField)> {
         self.layers().find_map(|layer| {
             let key = layer.extensions_by_name.get(full_name)?;
             Some((key.0, layer.extensions.get(key)?))
@@ -213,27 +213,27 @@ impl Types {
     }
 
     /// Resolves the type name `name` as it is used inside `scope`, which is a package or a message.
-    pub(super) fn resolve(&self, scope: &str, name: &str) -> Option<Type> {
-        search(scope, name, |full_name| self.named(full_name))
+    pub(super) fn resolve(&self, scope: &str, name: &str) -> Option<ValueType> {
+        search_scopes(scope, name, |full_name| self.type_named(full_name))
     }
 
     /// Returns the key field and the value field if `value_type` is the entry message of a map.
-    pub(super) fn map_entry(&self, of: Type) -> Option<(&Field, &Field)> {
-        let Type::Message(id) = of else { return None };
+    pub(super) fn map_entry(&self, value_type: ValueType) -> Option<(&LinkedField, &LinkedField)> {
+        let ValueType::Message(id) = value_type else { return None };
         let entry = self.message(id);
         entry.is_map_entry.then(|| (&entry.fields[0], &entry.fields[1]))
     }
 
     /// Formats a type in `.proto` syntax, for use in findings.
-    pub(super) fn describe(&self, of: Type) -> String {
-        let plain = |of: Type| match of {
-            Type::Scalar(scalar) => scalar.name(),
-            Type::Enum(id) => self.enumeration(id).name.full.as_str(),
-            Type::Message(id) => self.message(id).name.full.as_str(),
+    pub(super) fn describe(&self, value_type: ValueType) -> String {
+        let plain = |value_type: ValueType| match value_type {
+            ValueType::Scalar(scalar) => scalar.name(),
+            ValueType::Enum(id) => self.enumeration(id).name.full.as_str(),
+            ValueType::Message(id) => self.message(id).name.full.as_str(),
         };
-        match self.map_entry(of) {
+        match self.map_entry(value_type) {
             Some((key, value)) => format!("map<{}, {}>", plain(key.value_type), plain(value.value_type)),
-            None => plain(of).to_owned(),
+            None => plain(value_type).to_owned(),
         }
     }
 }
@@ -241,13 +241,13 @@ impl Types {
 /// Returns the worst-case cost of [`search_scopes`] in budget steps. Longer names make each lookup more
 /// expensive.
 pub(super) fn search_steps(scope: &str, name: &str) -> usize {
-    let tries = if name.starts_with('.') { 1 } else { 1 + scope.split('.').count() };
-    tries * (1 + (scope.len() + name.len()) / 128)
+    let lookups = if name.starts_with('.') { 1 } else { 1 + scope.split('.').count() };
+    lookups * (1 + (scope.len() + name.len()) / 128)
 }
 
 /// Calls `find` with `name` qualified by `scope` and then by each enclosing scope, and returns the first match.
 /// A name with a leading dot is already fully qualified.
-pub(super) fn search<T>(scope: &str, name: &str, find: impl Fn(&str) -> Option<T>) -> Option<T> {
+pub(super) fn search_scopes<T>(scope: &str, name: &str, find: impl Fn(&str) -> Option<T>) -> Option<T> {
     if let Some(full_name) = name.strip_prefix('.') {
         return find(full_name);
     }

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::ast::ImportKind;
-use super::{Document, OWN_FILE, ProtobufSchema};
-use crate::{Invalid, Source};
+use super::{OWN_FILE, ProtobufSchema, SchemaDocument};
+use crate::{ResolvedReference, SchemaError};
 
 impl ProtobufSchema {
     pub(crate) fn top_level_fields(&self) -> Vec<String> {
@@ -15,24 +15,25 @@ impl ProtobufSchema {
     /// Checks that the type of every field is declared in the schema's own file or in a file that it imports,
     /// directly or through public imports. The linker finds types in all references, but clients find only
     /// imported types.
-    pub(crate) fn check_imports(&self, references: &[Source<'_>]) -> Result<(), Invalid> {
+    pub(crate) fn check_imports(&self, references: &[ResolvedReference<'_>]) -> Result<(), SchemaError> {
         let mut visible = BTreeSet::from([OWN_FILE.to_owned()]);
-        let mut waiting = self.file().imports;
-        while let Some(import) = waiting.pop() {
+        let mut pending = self.parse_stored_text().imports;
+        while let Some(import) = pending.pop() {
             let source = references.iter().find(|source| source.name == import.path);
             if visible.insert(import.path)
                 && let Some(source) = source
             {
-                let imports = Document::read(source.text)?.file.imports;
-                waiting.extend(imports.into_iter().filter(|import| import.kind == ImportKind::Public));
+                let imports = SchemaDocument::read(source.text)?.file.imports;
+                pending.extend(imports.into_iter().filter(|import| import.kind == ImportKind::Public));
             }
         }
         let fields = self.types.messages.iter().flat_map(|message| &message.fields);
         let mut used = fields.filter_map(|field| self.types.name(field.value_type));
         match used.find(|name| !visible.contains(&*name.file)) {
-            Some(name) => {
-                Err(Invalid::new(format!("`{}` is not imported: add `import \"{}\";`", name.full, name.file)))
-            }
+            Some(name) => Err(SchemaError::new(format!(
+                "`{}` is not imported: add `import \"{}\";`",
+                name.full, name.file
+            ))),
             None => Ok(()),
         }
     }

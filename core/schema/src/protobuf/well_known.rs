@@ -6,7 +6,7 @@ use jiff::fmt::temporal::Pieces;
 use jiff::{SignedDuration, civil};
 
 use super::ast::camel_case;
-use super::types::{MessageType, Type, Types};
+use super::types::{MessageType, TypeTable, ValueType};
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum WellKnown {
@@ -23,7 +23,7 @@ pub(super) enum WellKnown {
 
 /// The name, the expected field types and the kind of each well-known type. The fields are numbered
 /// consecutively from 1.
-const SHAPES: [(&str, &str, WellKnown); 16] = [
+const EXPECTED_FIELDS: [(&str, &str, WellKnown); 16] = [
     ("Any", "string; bytes", WellKnown::Any),
     ("Timestamp", "int64; int32", WellKnown::Timestamp),
     ("Duration", "int64; int32", WellKnown::Duration),
@@ -46,9 +46,9 @@ const PACKAGE: &str = "google.protobuf.";
 impl WellKnown {
     /// Returns the well-known type that `message` is, if any. A schema reference may redeclare a well-known
     /// type; the type keeps its special JSON representation only if its fields are unchanged.
-    pub(super) fn of(types: &Types, message: &MessageType) -> Option<Self> {
+    pub(super) fn detect(types: &TypeTable, message: &MessageType) -> Option<Self> {
         let name = message.name.full.strip_prefix(PACKAGE)?;
-        let (_, shape, well_known) = SHAPES.iter().find(|shape| shape.0 == name)?;
+        let (_, shape, well_known) = EXPECTED_FIELDS.iter().find(|shape| shape.0 == name)?;
         let mut fields = Vec::new();
         for (number, field) in (1..).zip(&message.fields) {
             if field.number != number {
@@ -63,11 +63,11 @@ impl WellKnown {
 
 /// Returns whether JSON's `null` is a value of `value_type`, which is the case for `google.protobuf.NullValue`
 /// and `google.protobuf.Value`. For other types, `null` means that the field is not set.
-pub(super) fn holds_null(types: &Types, of: Type) -> bool {
-    match of {
-        Type::Scalar(_) => false,
-        Type::Enum(id) => types.enumeration(id).name.full.strip_prefix(PACKAGE) == Some("NullValue"),
-        Type::Message(id) => types.message(id).well_known == Some(WellKnown::Value),
+pub(super) fn accepts_null(types: &TypeTable, value_type: ValueType) -> bool {
+    match value_type {
+        ValueType::Scalar(_) => false,
+        ValueType::Enum(id) => types.enumeration(id).name.full.strip_prefix(PACKAGE) == Some("NullValue"),
+        ValueType::Message(id) => types.message(id).well_known == Some(WellKnown::Value),
     }
 }
 
@@ -83,14 +83,15 @@ pub(super) fn format_timestamp(seconds: i64, nanos: i32) -> Option<String> {
         return None;
     }
     let time = EPOCH.checked_add(SignedDuration::from_secs(seconds)).ok()?;
-    Some(format!("{time}{}Z", fraction(nanos.unsigned_abs())))
+    Some(format!("{time}{}Z", format_fraction(nanos.unsigned_abs())))
 }
 
 pub(super) fn parse_timestamp(text: &str) -> Option<(i64, i32)> {
-    let pieces = Pieces::parse(text).ok()?;
-    let time = pieces.time()?;
-    let whole = pieces.date().at(time.hour(), time.minute(), time.second(), 0);
-    let seconds = whole.duration_since(EPOCH).as_secs() - i64::from(pieces.to_numeric_offset()?.seconds());
+    let components = Pieces::parse(text).ok()?;
+    let time = components.time()?;
+    let date_time = components.date().at(time.hour(), time.minute(), time.second(), 0);
+    let seconds =
+        date_time.duration_since(EPOCH).as_secs() - i64::from(components.to_numeric_offset()?.seconds());
     TIMESTAMP_SECONDS.contains(&seconds).then_some((seconds, time.subsec_nanosecond()))
 }
 
@@ -103,7 +104,7 @@ pub(super) fn format_duration(seconds: i64, nanos: i32) -> Option<String> {
         return None;
     }
     let sign = if seconds < 0 || nanos < 0 { "-" } else { "" };
-    Some(format!("{sign}{}{}s", seconds.unsigned_abs(), fraction(nanos.unsigned_abs())))
+    Some(format!("{sign}{}{}s", seconds.unsigned_abs(), format_fraction(nanos.unsigned_abs())))
 }
 
 pub(super) fn parse_duration(text: &str) -> Option<(i64, i32)> {
@@ -120,7 +121,7 @@ pub(super) fn parse_duration(text: &str) -> Option<(i64, i32)> {
 
 /// Formats nanoseconds as a decimal point followed by three, six or nine digits. Returns an empty string for
 /// zero.
-fn fraction(nanos: u32) -> String {
+fn format_fraction(nanos: u32) -> String {
     let digits = format!(".{nanos:09}");
     if nanos == 0 { String::new() } else { digits.trim_end_matches("000").to_owned() }
 }
@@ -134,11 +135,11 @@ pub(super) fn format_mask_path(path: &str) -> Option<String> {
 
 pub(super) fn parse_mask_path(camel: &str) -> String {
     let mut path = String::new();
-    for letter in camel.chars() {
-        if letter.is_ascii_uppercase() {
+    for character in camel.chars() {
+        if character.is_ascii_uppercase() {
             path.push('_');
         }
-        path.push(letter.to_ascii_lowercase());
+        path.push(character.to_ascii_lowercase());
     }
     path
 }

@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use super::ast::NUMBER_MAX;
+use super::ast::FIELD_NUMBER_MAX;
 
 /// The maximum depth of groups that are nested directly in each other. A group has no length prefix, so the
 /// reader scans a group's bytes once for each enclosing group.
@@ -11,7 +11,7 @@ const GROUP_DEPTH_MAX: usize = 8;
 
 /// The value of a field in its wire representation, not yet interpreted by a schema.
 #[derive(Clone, Copy)]
-pub(super) enum Raw<'a> {
+pub(super) enum WireValue<'a> {
     Varint(u64),
     Fixed64(u64),
     Fixed32(u32),
@@ -30,7 +30,7 @@ pub(super) enum WireType {
     Fixed32 = 5,
 }
 
-impl Raw<'_> {
+impl WireValue<'_> {
     pub(super) fn wire_type(self) -> WireType {
         match self {
             Self::Varint(_) => WireType::Varint,
@@ -48,53 +48,53 @@ impl Raw<'_> {
 }
 
 #[derive(Debug)]
-pub(super) enum Malformed {
+pub(super) enum ProtoWireError {
     Truncated,
-    LongVarint,
-    Tag,
-    Group,
-    DeepGroups,
+    VarintTooLong,
+    InvalidTag,
+    UnmatchedGroupEnd,
+    GroupsTooDeep,
 }
 
-impl fmt::Display for Malformed {
+impl fmt::Display for ProtoWireError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Truncated => "the bytes end in the middle of a value",
-            Self::LongVarint => "a number is longer than ten bytes",
-            Self::Tag => "a field has a number or a wire type that Protobuf does not allow",
-            Self::Group => "a group ends that has not begun",
-            Self::DeepGroups => return write!(f, "groups are nested more than {GROUP_DEPTH_MAX} deep"),
+            Self::VarintTooLong => "a number is longer than ten bytes",
+            Self::InvalidTag => "a field has a number or a wire type that Protobuf does not allow",
+            Self::UnmatchedGroupEnd => "a group ends that has not begun",
+            Self::GroupsTooDeep => return write!(f, "groups are nested more than {GROUP_DEPTH_MAX} deep"),
         })
     }
 }
 
-pub(super) struct Reader<'a>(pub &'a [u8]);
+pub(super) struct ProtoWireReader<'a>(pub &'a [u8]);
 
-impl<'a> Reader<'a> {
+impl<'a> ProtoWireReader<'a> {
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub(super) fn varint(&mut self) -> Result<u64, Malformed> {
+    pub(super) fn read_varint(&mut self) -> Result<u64, ProtoWireError> {
         let mut value = 0;
         for shift in (0..u64::BITS).step_by(7) {
-            let [byte] = self.array()?;
+            let [byte] = self.read_array()?;
             value |= u64::from(byte & 0x7f) << shift;
             if byte < 0x80 {
                 return Ok(value);
             }
         }
-        Err(Malformed::LongVarint)
+        Err(ProtoWireError::VarintTooLong)
     }
 
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
-        let (array, rest) = self.0.split_first_chunk().ok_or(Malformed::Truncated)?;
+    fn read_array<const N: usize>(&mut self) -> Result<[u8; N], ProtoWireError> {
+        let (array, rest) = self.0.split_first_chunk().ok_or(ProtoWireError::Truncated)?;
         self.0 = rest;
         Ok(*array)
     }
 
-    fn tag(&mut self) -> Result<(i32, WireType), Malformed> {
-        let tag = self.varint()?;
+    fn read_tag(&mut self) -> Result<(i32, WireType), ProtoWireError> {
+        let tag = self.read_varint()?;
         let wire_type = match tag & 7 {
             0 => WireType::Varint,
             1 => WireType::Fixed64,
@@ -102,70 +102,77 @@ impl<'a> Reader<'a> {
             3 => WireType::GroupStart,
             4 => WireType::GroupEnd,
             5 => WireType::Fixed32,
-            _ => return Err(Malformed::Tag),
+            _ => return Err(ProtoWireError::InvalidTag),
         };
         match i32::try_from(tag >> 3) {
-            Ok(number @ 1..=NUMBER_MAX) => Ok((number, wire_type)),
-            _ => Err(Malformed::Tag),
+            Ok(number @ 1..=FIELD_NUMBER_MAX) => Ok((number, wire_type)),
+            _ => Err(ProtoWireError::InvalidTag),
         }
     }
 
-    pub(super) fn field(&mut self) -> Result<(i32, Raw<'a>), Malformed> {
-        let (number, wire_type) = self.tag()?;
-        let value =
-            if wire_type == WireType::GroupStart { self.group(number)? } else { self.value(wire_type)? };
+    pub(super) fn read_field(&mut self) -> Result<(i32, WireValue<'a>), ProtoWireError> {
+        let (number, wire_type) = self.read_tag()?;
+        let value = if wire_type == WireType::GroupStart {
+            self.read_group(number)?
+        } else {
+            self.read_value(wire_type)?
+        };
         Ok((number, value))
     }
 
     /// Reads a value that has no tag, such as an element of a packed repeated field.
-    pub(super) fn value(&mut self, wire_type: WireType) -> Result<Raw<'a>, Malformed> {
+    pub(super) fn read_value(&mut self, wire_type: WireType) -> Result<WireValue<'a>, ProtoWireError> {
         match wire_type {
-            WireType::Varint => Ok(Raw::Varint(self.varint()?)),
-            WireType::Fixed64 => Ok(Raw::Fixed64(u64::from_le_bytes(self.array()?))),
-            WireType::Fixed32 => Ok(Raw::Fixed32(u32::from_le_bytes(self.array()?))),
+            WireType::Varint => Ok(WireValue::Varint(self.read_varint()?)),
+            WireType::Fixed64 => Ok(WireValue::Fixed64(u64::from_le_bytes(self.read_array()?))),
+            WireType::Fixed32 => Ok(WireValue::Fixed32(u32::from_le_bytes(self.read_array()?))),
             WireType::Bytes => {
-                let length = usize::try_from(self.varint()?).map_err(|_| Malformed::Truncated)?;
-                let (bytes, rest) = self.0.split_at_checked(length).ok_or(Malformed::Truncated)?;
+                let length = usize::try_from(self.read_varint()?).map_err(|_| ProtoWireError::Truncated)?;
+                let (bytes, rest) = self.0.split_at_checked(length).ok_or(ProtoWireError::Truncated)?;
                 self.0 = rest;
-                Ok(Raw::Bytes(bytes))
+                Ok(WireValue::Bytes(bytes))
             }
-            WireType::GroupStart | WireType::GroupEnd => Err(Malformed::Group),
+            WireType::GroupStart | WireType::GroupEnd => Err(ProtoWireError::UnmatchedGroupEnd),
         }
     }
 
     /// Reads up to the end tag of the group with field number `number`, and returns the group's content. Tracks
     /// nested groups with a counter instead of recursion.
-    fn group(&mut self, number: i32) -> Result<Raw<'a>, Malformed> {
+    fn read_group(&mut self, number: i32) -> Result<WireValue<'a>, ProtoWireError> {
         let start = self.0;
         let mut depth = 1;
         loop {
             let content = &start[..start.len() - self.0.len()];
-            match self.tag()? {
-                (_, WireType::GroupStart) if depth == GROUP_DEPTH_MAX => return Err(Malformed::DeepGroups),
+            match self.read_tag()? {
+                (_, WireType::GroupStart) if depth == GROUP_DEPTH_MAX => {
+                    return Err(ProtoWireError::GroupsTooDeep);
+                }
                 (_, WireType::GroupStart) => depth += 1,
                 (_, WireType::GroupEnd) if depth > 1 => depth -= 1,
-                (ended, WireType::GroupEnd) if ended == number => return Ok(Raw::Group(content)),
-                (_, wire_type) => _ = self.value(wire_type)?,
+                (end_number, WireType::GroupEnd) if end_number == number => {
+                    return Ok(WireValue::Group(content));
+                }
+                (_, wire_type) => _ = self.read_value(wire_type)?,
             }
         }
     }
 }
 
 /// Parses all fields of an encoded message, in wire order.
-pub(super) fn fields(bytes: &[u8]) -> Result<Vec<(i32, Raw<'_>)>, Malformed> {
-    let mut reader = Reader(bytes);
+pub(super) fn read_fields(bytes: &[u8]) -> Result<Vec<(i32, WireValue<'_>)>, ProtoWireError> {
+    let mut reader = ProtoWireReader(bytes);
     let mut fields = Vec::new();
     while !reader.is_empty() {
-        fields.push(reader.field()?);
+        fields.push(reader.read_field()?);
     }
     Ok(fields)
 }
 
 #[derive(Default)]
-pub(super) struct Writer(pub Vec<u8>);
+pub(super) struct ProtoWireWriter(pub Vec<u8>);
 
-impl Writer {
-    pub(super) fn varint(&mut self, mut value: u64) {
+impl ProtoWireWriter {
+    pub(super) fn write_varint(&mut self, mut value: u64) {
         while value >= 0x80 {
             self.0.push(value as u8 | 0x80);
             value >>= 7;
@@ -173,43 +180,43 @@ impl Writer {
         self.0.push(value as u8);
     }
 
-    fn tag(&mut self, number: i32, wire_type: WireType) {
-        assert!((1..=NUMBER_MAX).contains(&number), "the field number {number} must fit into a tag");
-        self.varint((number as u64) << 3 | wire_type as u64);
+    fn write_tag(&mut self, number: i32, wire_type: WireType) {
+        assert!((1..=FIELD_NUMBER_MAX).contains(&number), "the field number {number} must fit into a tag");
+        self.write_varint((number as u64) << 3 | wire_type as u64);
     }
 
-    pub(super) fn field(&mut self, number: i32, value: Raw<'_>) {
-        self.tag(number, value.wire_type());
-        self.value(value);
-        if let Raw::Group(_) = value {
-            self.tag(number, WireType::GroupEnd);
+    pub(super) fn write_field(&mut self, number: i32, value: WireValue<'_>) {
+        self.write_tag(number, value.wire_type());
+        self.write_value(value);
+        if let WireValue::Group(_) = value {
+            self.write_tag(number, WireType::GroupEnd);
         }
     }
 
     /// Writes a value without a tag, such as an element of a packed repeated field.
-    pub(super) fn value(&mut self, value: Raw<'_>) {
+    pub(super) fn write_value(&mut self, value: WireValue<'_>) {
         match value {
-            Raw::Varint(value) => self.varint(value),
-            Raw::Fixed64(value) => self.0.extend(value.to_le_bytes()),
-            Raw::Fixed32(value) => self.0.extend(value.to_le_bytes()),
-            Raw::Bytes(bytes) => {
-                self.varint(bytes.len() as u64);
+            WireValue::Varint(value) => self.write_varint(value),
+            WireValue::Fixed64(value) => self.0.extend(value.to_le_bytes()),
+            WireValue::Fixed32(value) => self.0.extend(value.to_le_bytes()),
+            WireValue::Bytes(bytes) => {
+                self.write_varint(bytes.len() as u64);
                 self.0.extend(bytes);
             }
-            Raw::Group(bytes) => self.0.extend(bytes),
+            WireValue::Group(bytes) => self.0.extend(bytes),
         }
     }
 
-    pub(super) fn integer(&mut self, number: i32, value: i32) {
-        self.field(number, Raw::Varint(i64::from(value) as u64));
+    pub(super) fn write_integer(&mut self, number: i32, value: i32) {
+        self.write_field(number, WireValue::Varint(i64::from(value) as u64));
     }
 
-    pub(super) fn text(&mut self, number: i32, text: &str) {
-        self.field(number, Raw::Bytes(text.as_bytes()));
+    pub(super) fn write_text(&mut self, number: i32, text: &str) {
+        self.write_field(number, WireValue::Bytes(text.as_bytes()));
     }
 
-    pub(super) fn message(&mut self, number: i32, message: &Writer) {
-        self.field(number, Raw::Bytes(&message.0));
+    pub(super) fn write_message(&mut self, number: i32, message: &ProtoWireWriter) {
+        self.write_field(number, WireValue::Bytes(&message.0));
     }
 }
 

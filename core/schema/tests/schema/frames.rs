@@ -1,10 +1,10 @@
 //! Tests of the framing that identifies a record's schema, and of schema GUIDs.
 
 use highwater_schema::frame::{self, SchemaId};
-use highwater_schema::{Reference, format_guid, guid, json, parse_guid};
+use highwater_schema::{GuidReference, format_guid, guid, json, parse_guid};
 
 #[test]
-fn an_id_stands_in_front_or_in_a_header() {
+fn schema_id_is_read_from_payload_prefix_or_header() {
     assert_eq!(frame::join(SchemaId::Id(258), b"x"), b"\0\0\0\x01\x02x");
     assert_eq!(frame::split_record(None, b"\0\0\0\x01\x02x"), Some((SchemaId::Id(258), b"x"[..].into())));
 
@@ -28,11 +28,11 @@ fn the_guid_of_a_bare_text_is_its_md5() {
 
 #[test]
 fn the_guid_covers_references_metadata_and_rules() {
-    let reference = Reference { name: "n", subject: "s", version: 2 };
+    let reference = GuidReference { name: "n", subject: "s", version: 2 };
     let metadata =
         json::parse(r#"{"sensitive":["p"],"properties":{"z":"1","o":2},"tags":{"f":["b","a"]}}"#).unwrap();
     let rules = r#"{"domainRules":[{"disabled":true,"expr":"e","name":"r","type":"CEL","kind":"CONDITION","mode":"WRITE"}]}"#;
-    let hashed = "text ns\0\0\0\x02\x01fabo2z1p\x01rCONDITIONWRITECELe\x01";
-    let whole = guid("text ", &[reference], Some(&metadata), Some(&json::parse(rules).unwrap()));
-    assert_eq!(whole, guid(hashed, &[], None, None));
+    let hash_input = "text ns\0\0\0\x02\x01fabo2z1p\x01rCONDITIONWRITECELe\x01";
+    let combined_guid = guid("text ", &[reference], Some(&metadata), Some(&json::parse(rules).unwrap()));
+    assert_eq!(combined_guid, guid(hash_input, &[], None, None));
 }

@@ -1,6 +1,6 @@
 //! Tests that JSON is parsed and printed the way Jackson does it.
 
-use highwater_schema::json::{self, Syntax, java_double, java_float};
+use highwater_schema::json::{self, SyntaxExtensions, java_double, java_float};
 use highwater_schema::limits::DEPTH_MAX;
 
 #[test]
@@ -20,7 +20,7 @@ fn a_large_object_finds_and_replaces_every_key() {
 }
 
 #[test]
-fn only_what_json_demands_is_escaped() {
+fn only_required_characters_are_escaped() {
     let parsed = json::parse(r#""\u00e9\/\ud83d\ude00\u001f\u0008\"\\""#).unwrap();
     assert_eq!(parsed.to_string(), r#""é/😀\u001F\b\"\\""#);
 }
@@ -38,8 +38,17 @@ fn an_error_names_line_column_and_cause() {
     ] {
         assert_eq!(json::parse(text).unwrap_err().to_string(), error);
     }
-    assert!(json::parse_with("/* a */ 1 // b", Syntax { comments: true, ..Syntax::default() }).is_ok());
-    assert!(json::parse_with("1 }", Syntax { trailing_text: true, ..Syntax::default() }).is_ok());
+    assert!(
+        json::parse_with(
+            "/* a */ 1 // b",
+            SyntaxExtensions { comments: true, ..SyntaxExtensions::default() }
+        )
+        .is_ok()
+    );
+    assert!(
+        json::parse_with("1 }", SyntaxExtensions { trailing_text: true, ..SyntaxExtensions::default() })
+            .is_ok()
+    );
 }
 
 #[test]

@@ -17,18 +17,20 @@
 
 mod session;
 
-pub use session::{FetchHome, FetchSessionCell, SessionLock};
+pub use session::{FetchScope, FetchSessionCell, SessionLock};
 
 use crate::error_code::ErrorCode;
-use crate::fetch::{Answer, Budget, FetchPartition, FetchWait, ReadLimit, Slot, WatchNumber};
+use crate::fetch::{
+    FetchBudget, FetchPartition, FetchSlot, FetchWait, PartitionFetchResult, ReadLimit, WatchNumber,
+};
 use crate::ids::{BrokerId, Offset};
 use crate::planted;
-use crate::replica::{FetchBounds, FetchFrom, Isolation};
+use crate::replica::{ConsumerFetchParams, FetchBounds, Isolation};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 
 /// The interface through which one client fetch reads the broker's partitions.
-pub trait Readable {
+pub trait FetchHost {
     /// A handle to a partition on this broker.
     type Partition;
     /// The location of the batches to send.
@@ -38,23 +40,23 @@ pub trait Readable {
     fn now(&self) -> Instant;
 
     /// Looks up a partition that the client requested.
-    fn find(&self, wanted: &FetchPartition) -> Result<Self::Partition, ErrorCode>;
+    fn find(&self, requested: &FetchPartition) -> Result<Self::Partition, ErrorCode>;
 
     /// Returns a replica that contains `offset` and is closer to the client, if there is one (KIP-392).
-    fn preferred(&self, partition: &Self::Partition, offset: Offset) -> Option<BrokerId>;
+    fn preferred_replica(&self, partition: &Self::Partition, offset: Offset) -> Option<BrokerId>;
 
     /// Plans a read of `partition` at `from`, within `limit`.
     fn read(
         &mut self,
         partition: &Self::Partition,
-        from: FetchFrom,
+        from: ConsumerFetchParams,
         limit: ReadLimit,
     ) -> Result<PartitionRead<Self::Records>, ErrorCode>;
 }
 
 /// The parameters of a Fetch request, other than its partitions.
 #[derive(Clone, Copy, Debug)]
-pub struct FetchWanted {
+pub struct FetchParams {
     /// The isolation level, which determines the records that the client may read.
     pub isolation: Isolation,
     /// Whether a follower may serve the fetch.
@@ -73,7 +75,7 @@ pub struct FetchWanted {
 
 /// Where the records of a partition read come from and, for the object store, whether they are available.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Origin {
+pub enum RecordSource {
     /// The records are on the local disk.
     #[default]
     Disk,
@@ -81,15 +83,15 @@ pub enum Origin {
     /// fetch replies without waiting for more.
     Store,
     /// The read from the object store is still pending, so there are no records yet.
-    Later,
+    StorePending,
     /// The read from the object store failed. The client receives KAFKA_STORAGE_ERROR after a delay, because it
     /// would otherwise retry in a busy loop.
-    StoreFails,
+    StoreFailed,
 }
 
 /// The event for which a fetch's watch on a partition waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Awaited {
+pub enum WatchCondition {
     /// The partition has readable records beyond this offset.
     Records(Offset),
     /// The object store has completed the read at this offset. It may already have completed, so the host must
@@ -108,18 +110,18 @@ pub struct PartitionRead<R> {
     pub bytes: usize,
     /// The bytes available within the size limit, including the part of a last batch that was omitted because
     /// it did not fit.
-    pub bytes_there: usize,
+    pub bytes_available: usize,
     /// The replica from which the client should fetch instead (KIP-392).
-    pub preferred: Option<BrokerId>,
+    pub preferred_replica: Option<BrokerId>,
     /// Whether the records come from the local disk or the object store.
-    pub origin: Origin,
+    pub source: RecordSource,
 }
 
 impl<R> PartitionRead<R> {
     /// Whether the client must receive this result at once, because it reports a diverging epoch or a preferred
     /// replica.
     const fn is_urgent(&self) -> bool {
-        self.bounds.diverging.is_some() || self.preferred.is_some()
+        self.bounds.diverging.is_some() || self.preferred_replica.is_some()
     }
 }
 
@@ -127,7 +129,7 @@ impl FetchBounds {
     /// Returns the offset beyond which new records wake a waiting fetch: the readable end of the partition. The
     /// end of the read is unsuitable, because a read stops before lost records, and a watch there would always
     /// fire at once.
-    pub fn news_beyond(&self, isolation: Isolation) -> Offset {
+    pub fn watch_offset(&self, isolation: Isolation) -> Offset {
         let readable_end = match isolation {
             Isolation::ReadUncommitted => self.high_watermark,
             Isolation::ReadCommitted => self.last_stable_offset,
@@ -140,130 +142,133 @@ type ReadResult<R> = Result<PartitionRead<R>, ErrorCode>;
 
 /// The reply to a client's fetch. `R` locates the batches.
 #[derive(Debug)]
-pub struct FetchReply<R> {
+pub struct ClientFetchReply<R> {
     /// The fetch session's id, or 0 if the fetch has no session.
     pub session_id: i32,
     /// The result of each partition in the reply. An incremental fetch omits unchanged partitions.
-    pub answers: Vec<(FetchPartition, ReadResult<R>)>,
+    pub results: Vec<(FetchPartition, ReadResult<R>)>,
 }
 
 /// A watch that the host must register on a partition. The host reports its handle and its firing to the fetch
 /// session, or to the fetch itself if there is no session.
 #[derive(Debug)]
-pub struct ToWatch<P> {
+pub struct WatchRequest<P> {
     /// The partition to watch.
     pub partition: P,
     /// The event that fires the watch.
-    pub awaited: Awaited,
+    pub condition: WatchCondition,
     /// The partition's slot in the fetch set, and the number that distinguishes this watch from earlier watches
     /// of that slot.
-    pub place: (Slot, WatchNumber),
+    pub watch_key: (FetchSlot, WatchNumber),
 }
 
 /// The results of one step of a fetch, which the host acts on without holding any lock.
 #[derive(Debug)]
 #[must_use]
-pub struct FetchStep<P, R, W> {
+pub struct FetchStepOutput<P, R, W> {
     /// The watches that the host must remove.
     pub unwatch: Vec<W>,
     /// The reply, or the error of the entire fetch. Set in at most one step of a fetch.
-    pub reply: Option<Result<FetchReply<R>, ErrorCode>>,
+    pub reply: Option<Result<ClientFetchReply<R>, ErrorCode>>,
     /// The watches that the host must register. They can accompany a reply, because a session watches its
     /// partitions between fetches.
-    pub watch: Vec<ToWatch<P>>,
+    pub watch: Vec<WatchRequest<P>>,
     /// An additional time at which the host must call [`FetchCell::expire`]. Set when the fetch starts to wait
     /// for the object store.
     pub expire_at: Option<Instant>,
 }
 
 /// A partition that was read, with its slot and the condition for a watch on it.
-type Seen<P> = (Slot, P, Awaited);
+type WatchCandidate<P> = (FetchSlot, P, WatchCondition);
 
 /// A client's fetch that has not replied yet. `R` locates the batches.
 #[derive(Debug)]
 pub struct FetchCell<S: SessionLock, R> {
-    home: FetchHome<S>,
-    found: Found<R>,
-    is_over: bool,
+    scope: FetchScope<S>,
+    progress: FetchProgress<R>,
+    is_finished: bool,
     /// Whether the cell has already asked the host to set a timer for the object store deadline.
-    is_store_deadline_told: bool,
+    is_store_deadline_armed: bool,
 }
 
 impl<S: SessionLock, R: Default> FetchCell<S, R> {
     /// Creates a fetch that has not read any partition yet.
-    pub fn new(home: FetchHome<S>, wanted: FetchWanted) -> Self {
-        let (session_id, is_full) = match &home {
-            FetchHome::Own(_) => (0, true),
-            FetchHome::Session { id, is_full, .. } => (id.0, *is_full),
+    pub fn new(scope: FetchScope<S>, params: FetchParams) -> Self {
+        let (session_id, is_full) = match &scope {
+            FetchScope::Sessionless(_) => (0, true),
+            FetchScope::Session { id, is_full, .. } => (id.0, *is_full),
         };
         // Cap the minimum at the size limit, which no reply exceeds. A fetch with a limit of zero still waits
         // for one byte.
-        let most = i32::try_from(wanted.broker_bytes_max).unwrap_or(i32::MAX);
-        let bytes_max = wanted.request_bytes_max.min(most).max(1);
-        let wait = FetchWait::new(wanted.bytes_min.min(bytes_max), wanted.deadline);
-        let found = Found {
-            wanted,
+        let broker_bytes_max = i32::try_from(params.broker_bytes_max).unwrap_or(i32::MAX);
+        let bytes_max = params.request_bytes_max.min(broker_bytes_max).max(1);
+        let wait = FetchWait::new(params.bytes_min.min(bytes_max), params.deadline);
+        let progress = FetchProgress {
+            params,
             session_id,
             is_full,
             wait,
             outcomes: SortedMap::new(),
-            at_store: SortedSet::new(),
-            was_read: false,
+            waiting_for_store: SortedSet::new(),
+            has_read: false,
         };
-        Self { home, found, is_over: false, is_store_deadline_told: false }
+        Self { scope, progress, is_finished: false, is_store_deadline_armed: false }
     }
 
     /// Reads the partitions that have changed, and replies if the fetch is complete. Otherwise stores
     /// `this_fetch`, which is returned to the host when the next watch fires.
-    pub fn advance<H: Readable<Records = R>>(
+    pub fn advance<H: FetchHost<Records = R>>(
         &mut self,
         host: &mut H,
-        me: S::Fetch,
-    ) -> FetchStep<H::Partition, R, S::Watch> {
+        this_fetch: S::Fetch,
+    ) -> FetchStepOutput<H::Partition, R, S::Watch> {
         let mut watch = Vec::new();
         let mut replaced = Vec::new();
-        let reply =
-            if self.is_over { None } else { self.read_news(host, me, &mut watch, &mut replaced).transpose() };
-        let mut step = self.step(reply, watch);
-        step.unwatch.append(&mut replaced);
-        step
+        let reply = if self.is_finished {
+            None
+        } else {
+            self.read_updates(host, this_fetch, &mut watch, &mut replaced).transpose()
+        };
+        let mut output = self.finish_step(reply, watch);
+        output.unwatch.append(&mut replaced);
+        output
     }
 
-    fn read_news<H: Readable<Records = R>>(
+    fn read_updates<H: FetchHost<Records = R>>(
         &mut self,
         host: &mut H,
-        me: S::Fetch,
-        watch: &mut Vec<ToWatch<H::Partition>>,
+        this_fetch: S::Fetch,
+        watch: &mut Vec<WatchRequest<H::Partition>>,
         replaced: &mut Vec<S::Watch>,
-    ) -> Result<Option<FetchReply<R>>, ErrorCode> {
-        let Self { home, found, .. } = self;
-        let (mut work, count) = home.with_current(|cell| (cell.set.take_dirty(), cell.set.len()))?;
-        let mut me = Some(me);
+    ) -> Result<Option<ClientFetchReply<R>>, ErrorCode> {
+        let Self { scope, progress, .. } = self;
+        let (mut dirty, count) = scope.with_current_cell(|cell| (cell.set.take_dirty(), cell.set.len()))?;
+        let mut this_fetch = Some(this_fetch);
         loop {
-            let mut seen = found.read(host, std::mem::take(&mut work), count);
-            let is_due = found.is_due(host.now());
+            let mut candidates = progress.read(host, std::mem::take(&mut dirty), count);
+            let is_due = progress.is_due(host.now());
             if is_due {
                 // A session continues to watch idle partitions. Partitions with records need no watch, because
                 // the next fetch reads them anyway.
-                seen.retain(|(slot, ..)| home.session().is_some() && found.is_quiet(*slot));
+                candidates.retain(|(slot, ..)| scope.session().is_some() && progress.is_idle(*slot));
             }
-            let reply = home.with_current(|cell| {
-                watch.reserve(seen.len());
-                for (slot, partition, awaited) in seen {
-                    if let Some(number) = cell.arm(slot, awaited, replaced) {
-                        watch.push(ToWatch { partition, awaited, place: (slot, number) });
+            let reply = scope.with_current_cell(|cell| {
+                watch.reserve(candidates.len());
+                for (slot, partition, condition) in candidates {
+                    if let Some(number) = cell.arm(slot, condition, replaced) {
+                        watch.push(WatchRequest { partition, condition, watch_key: (slot, number) });
                     }
                 }
                 if is_due {
-                    return Some(found.reply(cell));
+                    return Some(progress.reply(cell));
                 }
                 // A watch that fired during the read had no waiting fetch to wake. Each watch fires once, so
                 // this loop terminates.
-                work = cell.set.take_dirty();
-                cell.waiting = me.take_if(|_| work.is_empty());
+                dirty = cell.set.take_dirty();
+                cell.waiting_fetch = this_fetch.take_if(|_| dirty.is_empty());
                 None
             })?;
-            if work.is_empty() {
+            if dirty.is_empty() {
                 return Ok(reply);
             }
         }
@@ -271,196 +276,202 @@ impl<S: SessionLock, R: Default> FetchCell<S, R> {
 
     /// Handles the timer for `at`: replies with the data read so far, unless the fetch must wait for its other
     /// deadline (the regular one or the object store's).
-    pub fn expire<P>(&mut self, at: Instant) -> FetchStep<P, R, S::Watch> {
-        let is_due = !self.is_over && self.found.is_due(at);
-        let reply = is_due.then(|| self.home.with_current(|cell| self.found.reply(cell)));
-        self.step(reply, Vec::new())
+    pub fn expire<P>(&mut self, at: Instant) -> FetchStepOutput<P, R, S::Watch> {
+        let is_due = !self.is_finished && self.progress.is_due(at);
+        let reply = is_due.then(|| self.scope.with_current_cell(|cell| self.progress.reply(cell)));
+        self.finish_step(reply, Vec::new())
     }
 
-    fn step<P>(
+    fn finish_step<P>(
         &mut self,
-        reply: Option<Result<FetchReply<R>, ErrorCode>>,
-        watch: Vec<ToWatch<P>>,
-    ) -> FetchStep<P, R, S::Watch> {
-        let unwatch = if reply.is_some() { self.end() } else { Vec::new() };
+        reply: Option<Result<ClientFetchReply<R>, ErrorCode>>,
+        watch: Vec<WatchRequest<P>>,
+    ) -> FetchStepOutput<P, R, S::Watch> {
+        let unwatch = if reply.is_some() { self.finish() } else { Vec::new() };
         let mut expire_at = None;
-        if !self.is_over && !self.found.at_store.is_empty() && !self.is_store_deadline_told {
-            self.is_store_deadline_told = true;
-            expire_at = Some(self.found.wanted.store_deadline);
+        if !self.is_finished && !self.progress.waiting_for_store.is_empty() && !self.is_store_deadline_armed {
+            self.is_store_deadline_armed = true;
+            expire_at = Some(self.progress.params.store_deadline);
         }
-        FetchStep { unwatch, reply, watch, expire_at }
+        FetchStepOutput { unwatch, reply, watch, expire_at }
     }
 
     /// Ends the fetch, because it has replied or the client no longer waits. Returns the watches that the host
     /// must remove.
     #[must_use]
-    pub fn end(&mut self) -> Vec<S::Watch> {
-        self.is_over = true;
-        self.home.leave()
+    pub fn finish(&mut self) -> Vec<S::Watch> {
+        self.is_finished = true;
+        self.scope.finish()
     }
 
     /// Stores the handle of a registered watch; see [`FetchSessionCell::register_watch`].
     #[must_use]
-    pub fn watched(&mut self, place: (Slot, WatchNumber), watch: S::Watch) -> Option<S::Watch> {
-        self.home.with(|cell| cell.watched(place, watch))
+    pub fn register_watch(
+        &mut self,
+        watch_key: (FetchSlot, WatchNumber),
+        watch: S::Watch,
+    ) -> Option<S::Watch> {
+        self.scope.with_cell(|cell| cell.register_watch(watch_key, watch))
     }
 
     /// Handles a fired watch, and returns the fetch to advance; see [`FetchSessionCell::handle_watch_fired`].
-    pub fn fired(&mut self, place: (Slot, WatchNumber)) -> Option<S::Fetch> {
-        self.home.with(|cell| cell.fired(place))
+    pub fn handle_watch_fired(&mut self, watch_key: (FetchSlot, WatchNumber)) -> Option<S::Fetch> {
+        self.scope.with_cell(|cell| cell.handle_watch_fired(watch_key))
     }
 }
 
 /// The partition results that a fetch has collected so far, and the state that decides when it replies.
 #[derive(Debug)]
-struct Found<R> {
-    wanted: FetchWanted,
+struct FetchProgress<R> {
+    params: FetchParams,
     session_id: i32,
     is_full: bool,
     wait: FetchWait,
-    outcomes: SortedMap<Slot, (FetchPartition, ReadResult<R>)>,
+    outcomes: SortedMap<FetchSlot, (FetchPartition, ReadResult<R>)>,
     /// The slots of partitions whose read from the object store is pending or has failed.
-    at_store: SortedSet<Slot>,
+    waiting_for_store: SortedSet<FetchSlot>,
     /// Whether the fetch has completed its first read. A partition that is unknown in a later read has just
     /// disappeared, which ends the wait.
-    was_read: bool,
+    has_read: bool,
 }
 
-impl<R: Default> Found<R> {
+impl<R: Default> FetchProgress<R> {
     /// Reads the partitions in `dirty`, within the size budget that the other partitions' results leave.
     /// `count` is the fetch's total number of partitions. Returns the partitions that can be watched.
-    fn read<H: Readable<Records = R>>(
+    fn read<H: FetchHost<Records = R>>(
         &mut self,
         host: &mut H,
-        work: Vec<(Slot, FetchPartition)>,
+        dirty: Vec<(FetchSlot, FetchPartition)>,
         count: usize,
-    ) -> Vec<Seen<H::Partition>> {
-        let mut budget = Budget::new(self.wanted.request_bytes_max, self.wanted.broker_bytes_max);
-        for (slot, _) in &work {
+    ) -> Vec<WatchCandidate<H::Partition>> {
+        let mut budget = FetchBudget::new(self.params.request_bytes_max, self.params.broker_bytes_max);
+        for (slot, _) in &dirty {
             self.outcomes.remove(slot);
-            self.at_store.remove(slot);
+            self.waiting_for_store.remove(slot);
         }
         for (_, outcome) in self.outcomes.values() {
             budget.spend(outcome.as_ref().map_or(0, |read| read.bytes));
         }
-        let (mut seen, mut unknown) = (Vec::with_capacity(work.len()), 0);
-        for (slot, wanted) in work {
-            let mut outcome = host.find(&wanted).and_then(|partition| {
-                let read = self.read_one(host, &partition, &wanted, &mut budget)?;
-                let awaited = match read.origin {
-                    Origin::Later => Awaited::Store(wanted.fetch_offset),
-                    _ => Awaited::Records(
-                        read.bounds.news_beyond(self.wanted.isolation).max(wanted.fetch_offset),
+        let (mut candidates, mut unknown) = (Vec::with_capacity(dirty.len()), 0);
+        for (slot, requested) in dirty {
+            let mut outcome = host.find(&requested).and_then(|partition| {
+                let read = self.read_one(host, &partition, &requested, &mut budget)?;
+                let condition = match read.source {
+                    RecordSource::StorePending => WatchCondition::Store(requested.fetch_offset),
+                    _ => WatchCondition::Records(
+                        read.bounds.watch_offset(self.params.isolation).max(requested.fetch_offset),
                     ),
                 };
-                seen.push((slot, partition, awaited));
+                candidates.push((slot, partition, condition));
                 Ok(read)
             });
             match &outcome {
-                Err(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId) if !self.was_read => {
+                Err(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId) if !self.has_read => {
                     unknown += 1;
                 }
-                Ok(read) if !read.is_urgent() => match read.origin {
-                    Origin::Store if read.bytes > 0 => self.wait.hurry(),
-                    Origin::Disk | Origin::Store => {}
-                    Origin::Later => _ = self.at_store.insert(slot),
-                    Origin::StoreFails => {
-                        self.at_store.insert(slot);
+                Ok(read) if !read.is_urgent() => match read.source {
+                    RecordSource::Store if read.bytes > 0 => self.wait.mark_urgent(),
+                    RecordSource::Disk | RecordSource::Store => {}
+                    RecordSource::StorePending => _ = self.waiting_for_store.insert(slot),
+                    RecordSource::StoreFailed => {
+                        self.waiting_for_store.insert(slot);
                         outcome = Err(ErrorCode::KafkaStorageError);
                     }
                 },
-                _ => self.wait.hurry(),
+                _ => self.wait.mark_urgent(),
             }
             // Count the omitted part of a batch too. Otherwise a consumer whose minimum equals its maximum
             // would never reach the minimum.
-            self.wait.read(slot, outcome.as_ref().map_or(0, |read| read.bytes_there));
-            self.outcomes.insert(slot, (wanted, outcome));
+            self.wait.record_bytes(slot, outcome.as_ref().map_or(0, |read| read.bytes_available));
+            self.outcomes.insert(slot, (requested, outcome));
         }
         // Unknown partitions end the wait only if all of the fetch's partitions are unknown.
         if unknown == count {
-            self.wait.hurry();
+            self.wait.mark_urgent();
         }
-        self.was_read = true;
-        seen
+        self.has_read = true;
+        candidates
     }
 
-    fn read_one<H: Readable<Records = R>>(
+    fn read_one<H: FetchHost<Records = R>>(
         &self,
         host: &mut H,
         partition: &H::Partition,
-        wanted: &FetchPartition,
-        budget: &mut Budget,
+        requested: &FetchPartition,
+        budget: &mut FetchBudget,
     ) -> ReadResult<R> {
-        let from = FetchFrom {
-            offset: wanted.fetch_offset,
-            current_leader_epoch: wanted.current_leader_epoch,
-            last_fetched_epoch: wanted.last_fetched_epoch,
-            isolation: self.wanted.isolation,
-            from_follower: self.wanted.from_follower,
+        let from = ConsumerFetchParams {
+            offset: requested.fetch_offset,
+            current_leader_epoch: requested.current_leader_epoch,
+            last_fetched_epoch: requested.last_fetched_epoch,
+            isolation: self.params.isolation,
+            allow_follower: self.params.from_follower,
         };
-        if let preferred @ Some(_) = host.preferred(partition, wanted.fetch_offset) {
-            let nothing = ReadLimit { bytes_max: 0, at_least_one_batch: false };
-            let bounds = host.read(partition, from, nothing)?.bounds;
+        if let preferred_replica @ Some(_) = host.preferred_replica(partition, requested.fetch_offset) {
+            let empty_limit = ReadLimit { bytes_max: 0, at_least_one_batch: false };
+            let bounds = host.read(partition, from, empty_limit)?.bounds;
             return Ok(PartitionRead {
                 bounds,
                 records: R::default(),
                 bytes: 0,
-                bytes_there: 0,
-                preferred,
-                origin: Origin::Disk,
+                bytes_available: 0,
+                preferred_replica,
+                source: RecordSource::Disk,
             });
         }
-        let read = host.read(partition, from, budget.limit(wanted.partition_bytes_max))?;
+        let read = host.read(partition, from, budget.limit(requested.partition_bytes_max))?;
         budget.spend(read.bytes);
         Ok(read)
     }
 
     /// Whether the fetch must reply now.
     fn is_due(&self, now: Instant) -> bool {
-        if self.at_store.is_empty() {
+        if self.waiting_for_store.is_empty() {
             return self.wait.is_due(now);
         }
-        let has_something = self.wait.bytes() > 0 || self.wait.is_hurried();
-        now >= self.wanted.store_deadline || (has_something && self.wait.is_due(now))
+        let has_result = self.wait.bytes() > 0 || self.wait.has_urgent();
+        now >= self.params.store_deadline || (has_result && self.wait.is_due(now))
     }
 
     /// Whether the partition in `slot` was read from the local disk and had neither records nor an urgent
     /// result.
-    fn is_quiet(&self, slot: Slot) -> bool {
-        let is_quiet =
-            |read: &PartitionRead<R>| read.bytes == 0 && !read.is_urgent() && read.origin == Origin::Disk;
-        matches!(self.outcomes.get(&slot), Some((_, Ok(read))) if is_quiet(read))
+    fn is_idle(&self, slot: FetchSlot) -> bool {
+        let is_idle = |read: &PartitionRead<R>| {
+            read.bytes == 0 && !read.is_urgent() && read.source == RecordSource::Disk
+        };
+        matches!(self.outcomes.get(&slot), Some((_, Ok(read))) if is_idle(read))
     }
 
     /// Builds the reply, and records in the session which offsets it reports for each partition.
-    fn reply<S: SessionLock>(&mut self, cell: &mut FetchSessionCell<S>) -> FetchReply<R> {
-        cell.waiting = None;
-        let mut answers = Vec::with_capacity(self.outcomes.len());
-        for (slot, (wanted, outcome)) in std::mem::take(&mut self.outcomes) {
-            let has_news = cell.set.answer(slot, told_of(&wanted, &outcome));
-            if has_news || self.is_full {
-                answers.push((wanted, outcome));
+    fn reply<S: SessionLock>(&mut self, cell: &mut FetchSessionCell<S>) -> ClientFetchReply<R> {
+        cell.waiting_fetch = None;
+        let mut results = Vec::with_capacity(self.outcomes.len());
+        for (slot, (requested, outcome)) in std::mem::take(&mut self.outcomes) {
+            let has_update = cell.set.record_result(slot, summarize_result(&requested, &outcome));
+            if has_update || self.is_full {
+                results.push((requested, outcome));
             }
         }
         #[cfg(sim)]
         cell.set.assert_invariants();
-        FetchReply { session_id: self.session_id, answers }
+        ClientFetchReply { session_id: self.session_id, results }
     }
 }
 
 /// Summarises a partition's read result for the fetch session, which uses the summary to detect changes.
-fn told_of<R>(wanted: &FetchPartition, outcome: &ReadResult<R>) -> Answer {
+fn summarize_result<R>(requested: &FetchPartition, outcome: &ReadResult<R>) -> PartitionFetchResult {
     match outcome {
-        Err(_) => Answer {
+        Err(_) => PartitionFetchResult {
             bytes: 0,
-            is_cut: false,
+            has_omitted_records: false,
             is_urgent: true,
             high_watermark: Offset(-1),
             log_start: Offset(-1),
         },
-        Ok(read) => Answer {
+        Ok(read) => PartitionFetchResult {
             bytes: read.bytes,
-            is_cut: read.bytes == 0 && (read.bounds.end > wanted.fetch_offset || read.origin != Origin::Disk),
+            has_omitted_records: read.bytes == 0
+                && (read.bounds.end > requested.fetch_offset || read.source != RecordSource::Disk),
             is_urgent: read.is_urgent(),
             high_watermark: read.bounds.high_watermark,
             log_start: read.bounds.log_start,

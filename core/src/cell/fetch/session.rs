@@ -2,14 +2,14 @@
 //! the fetch that is waiting for updates.
 //!
 //! Each session has its own lock, which the host provides ([`SessionLock`]). A fetch locks the table of all
-//! [`Sessions`] once, to find its session; a watch never locks that table. Partitions are never read while
+//! [`FetchSessionCache`] once, to find its session; a watch never locks that table. Partitions are never read while
 //! either lock is held.
 
-use super::Awaited;
+use super::WatchCondition;
 use crate::error_code::ErrorCode;
 use crate::fetch::{
-    Begun, FetchPartition, FetchSet, SessionChanges, SessionId, SessionRequest, SessionSet, Sessions, Slot,
-    SlotWatches, TopicKey, WatchNumber,
+    FetchPartition, FetchSessionCache, FetchSet, FetchSlot, SessionChanges, SessionId, SessionRequest,
+    SessionSet, SlotWatches, StartedFetch, TopicKey, WatchNumber,
 };
 use crate::guard;
 use crate::ids::PartitionIndex;
@@ -30,7 +30,7 @@ pub trait SessionLock: Clone + Debug {
     fn new(cell: FetchSessionCell<Self>) -> Self;
 
     /// Runs `step` under the session's lock.
-    fn with<T>(&self, step: impl FnOnce(&mut FetchSessionCell<Self>) -> T) -> T;
+    fn with_cell<T>(&self, step: impl FnOnce(&mut FetchSessionCell<Self>) -> T) -> T;
 }
 
 /// The partitions of a fetch session, or of a single sessionless fetch, together with their watches.
@@ -41,16 +41,22 @@ pub struct FetchSessionCell<S: SessionLock> {
     epoch: Option<i32>,
     /// The handle of the watch for each armed slot. The handle is `None` while the host is still registering
     /// the watch.
-    watches: SlotWatches<Slot, Option<S::Watch>>,
+    watches: SlotWatches<FetchSlot, Option<S::Watch>>,
     /// The slots whose latest watch waits for a read from the object store.
-    watching_store: SortedSet<Slot>,
+    watching_store: SortedSet<FetchSlot>,
     /// The fetch that has read all changed partitions, and waits for a watch to fire.
-    pub(super) waiting: Option<S::Fetch>,
+    pub(super) waiting_fetch: Option<S::Fetch>,
 }
 
 impl<S: SessionLock> FetchSessionCell<S> {
     fn new(set: FetchSet, epoch: Option<i32>) -> Self {
-        Self { set, epoch, watches: SlotWatches::default(), watching_store: SortedSet::new(), waiting: None }
+        Self {
+            set,
+            epoch,
+            watches: SlotWatches::default(),
+            watching_store: SortedSet::new(),
+            waiting_fetch: None,
+        }
     }
 
     /// Arms `slot`, and returns the number of the watch that the host must register. Returns `None` if the slot
@@ -60,13 +66,13 @@ impl<S: SessionLock> FetchSessionCell<S> {
     /// log and the object store.
     pub(super) fn arm(
         &mut self,
-        slot: Slot,
-        awaited: Awaited,
+        slot: FetchSlot,
+        condition: WatchCondition,
         replaced: &mut Vec<S::Watch>,
     ) -> Option<WatchNumber> {
-        let is_other_kind = match awaited {
-            Awaited::Records(_) => self.watching_store.remove(&slot),
-            Awaited::Store(_) => self.watching_store.insert(slot),
+        let is_other_kind = match condition {
+            WatchCondition::Records(_) => self.watching_store.remove(&slot),
+            WatchCondition::Store(_) => self.watching_store.insert(slot),
         };
         if !self.set.arm(slot) {
             if !is_other_kind {
@@ -74,7 +80,7 @@ impl<S: SessionLock> FetchSessionCell<S> {
             }
             replaced.extend(self.watches.take(slot)?);
         }
-        let number = self.watches.number();
+        let number = self.watches.next_number();
         self.watches.insert(slot, number, None);
         Some(number)
     }
@@ -82,25 +88,29 @@ impl<S: SessionLock> FetchSessionCell<S> {
     /// Stores the handle of a watch that the host has registered. Returns the handle for removal if the watch
     /// has already fired or is no longer needed.
     #[must_use]
-    pub fn watched(&mut self, (slot, number): (Slot, WatchNumber), watch: S::Watch) -> Option<S::Watch> {
+    pub fn register_watch(
+        &mut self,
+        (slot, number): (FetchSlot, WatchNumber),
+        watch: S::Watch,
+    ) -> Option<S::Watch> {
         match self.watches.get_mut(slot, number) {
-            Some(place) => place.replace(watch),
+            Some(handle) => handle.replace(watch),
             None => Some(watch),
         }
     }
 
     /// Marks the slot of a fired watch as changed. Returns the waiting fetch, if any, which the host must
     /// advance. A fetch that is currently reading detects the change itself.
-    pub fn fired(&mut self, (slot, number): (Slot, WatchNumber)) -> Option<S::Fetch> {
-        if !self.watches.fired(slot, number) {
+    pub fn handle_watch_fired(&mut self, (slot, number): (FetchSlot, WatchNumber)) -> Option<S::Fetch> {
+        if !self.watches.handle_fired(slot, number) {
             return None; // stale watch: the slot was reused, and has its own watch if it needs one
         }
         self.set.wake(slot);
-        self.waiting.take()
+        self.waiting_fetch.take()
     }
 
     fn close(&mut self, released: &mut Vec<S::Watch>) {
-        (self.epoch, self.waiting) = (None, None);
+        (self.epoch, self.waiting_fetch) = (None, None);
         released.extend(self.watches.take_all().flatten());
     }
 }
@@ -117,26 +127,26 @@ impl<S: SessionLock> SessionSet for S {
         changes: SessionChanges<'_>,
         released: &mut Vec<S::Watch>,
     ) -> Result<usize, ErrorCode> {
-        self.with(|cell| {
+        self.with_cell(|cell| {
             let (epoch, mut forgotten) = (changes.epoch, Vec::new());
             let size = cell.set.resume(changes, &mut forgotten)?;
             cell.epoch = Some(epoch);
-            released.extend(forgotten.iter().filter_map(|gone| cell.watches.take(gone.slot).flatten()));
+            released.extend(forgotten.iter().filter_map(|removed| cell.watches.take(removed.slot).flatten()));
             Ok(size)
         })
     }
 
     fn close(self, _id: SessionId, released: &mut Vec<S::Watch>) {
-        self.with(|cell| cell.close(released));
+        self.with_cell(|cell| cell.close(released));
     }
 }
 
 /// The owner of the partitions that a fetch reads: the request itself, or a fetch session.
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant, reason = "a box would cost each fetch without a session an allocation")]
-pub enum FetchHome<S: SessionLock> {
+pub enum FetchScope<S: SessionLock> {
     /// The fetch has no session and owns its partitions. Their watches end with the fetch.
-    Own(FetchSessionCell<S>),
+    Sessionless(FetchSessionCell<S>),
     Session {
         /// The handle to the session's cell.
         session: S,
@@ -149,10 +159,10 @@ pub enum FetchHome<S: SessionLock> {
     },
 }
 
-impl<S: SessionLock> FetchHome<S> {
-    /// Starts a fetch; see [`Sessions::begin`]. `sessions` locks the session table, and is called only if the
+impl<S: SessionLock> FetchScope<S> {
+    /// Starts a fetch; see [`FetchSessionCache::start_fetch`]. `sessions` locks the session table, and is called only if the
     /// request needs it. The host must remove the watches in `released`, even after an error.
-    pub fn begin<L: DerefMut<Target = Sessions<S>>>(
+    pub fn start<L: DerefMut<Target = FetchSessionCache<S>>>(
         sessions: impl FnOnce() -> L,
         now: Instant,
         request: SessionRequest,
@@ -161,13 +171,13 @@ impl<S: SessionLock> FetchHome<S> {
         released: &mut Vec<S::Watch>,
     ) -> Result<Self, ErrorCode> {
         if request.is_sessionless() {
-            return Ok(Self::Own(FetchSessionCell::new(FetchSet::new(partitions)?, None)));
+            return Ok(Self::Sessionless(FetchSessionCell::new(FetchSet::new(partitions)?, None)));
         }
         let mut sessions = sessions();
-        Ok(match sessions.begin(now, request, partitions, forgotten, released)? {
-            Begun::Sessionless(set) => Self::Own(FetchSessionCell::new(set, None)),
-            Begun::Session { id, epoch, is_full } => {
-                Self::Session { session: sessions.set(id, epoch)?.clone(), id, epoch, is_full }
+        Ok(match sessions.start_fetch(now, request, partitions, forgotten, released)? {
+            StartedFetch::Sessionless(set) => Self::Sessionless(FetchSessionCell::new(set, None)),
+            StartedFetch::Session { id, epoch, is_full } => {
+                Self::Session { session: sessions.set_mut(id, epoch)?.clone(), id, epoch, is_full }
             }
         })
     }
@@ -175,28 +185,28 @@ impl<S: SessionLock> FetchHome<S> {
     /// Returns the fetch's session, or `None` for a sessionless fetch.
     pub const fn session(&self) -> Option<&S> {
         match self {
-            Self::Own(_) => None,
+            Self::Sessionless(_) => None,
             Self::Session { session, .. } => Some(session),
         }
     }
 
     /// Runs `step` on the cell with the partitions, even if the session has moved on to a later fetch.
-    pub(super) fn with<T>(&mut self, step: impl FnOnce(&mut FetchSessionCell<S>) -> T) -> T {
+    pub(super) fn with_cell<T>(&mut self, step: impl FnOnce(&mut FetchSessionCell<S>) -> T) -> T {
         match self {
-            Self::Own(cell) => step(cell),
-            Self::Session { session, .. } => session.with(step),
+            Self::Sessionless(cell) => step(cell),
+            Self::Session { session, .. } => session.with_cell(step),
         }
     }
 
     /// Runs `step` on the cell with the partitions. Fails if the session was closed or has started a later
     /// fetch.
-    pub(super) fn with_current<T>(
+    pub(super) fn with_current_cell<T>(
         &mut self,
         step: impl FnOnce(&mut FetchSessionCell<S>) -> T,
     ) -> Result<T, ErrorCode> {
         match self {
-            Self::Own(cell) => Ok(step(cell)),
-            Self::Session { session, epoch, .. } => session.with(|cell| {
+            Self::Sessionless(cell) => Ok(step(cell)),
+            Self::Session { session, epoch, .. } => session.with_cell(|cell| {
                 let current = cell.epoch.ok_or(ErrorCode::FetchSessionIdNotFound)?;
                 if !guard!(FetchSessionEpoch, current == *epoch) {
                     return Err(ErrorCode::InvalidFetchSessionEpoch);
@@ -208,9 +218,9 @@ impl<S: SessionLock> FetchHome<S> {
 
     /// Ends the fetch. Returns the watches to remove: all watches of a sessionless fetch, and none of a
     /// session.
-    pub(super) fn leave(&mut self) -> Vec<S::Watch> {
+    pub(super) fn finish(&mut self) -> Vec<S::Watch> {
         let mut released = Vec::new();
-        if let Self::Own(cell) = self {
+        if let Self::Sessionless(cell) = self {
             cell.close(&mut released);
         }
         released

@@ -1,16 +1,16 @@
 //! Tests of fetches and fetch sessions against a mock broker whose records are one byte each.
 
 use super::*;
-use crate::fetch::{SessionRequest, Sessions, SessionsLimits, TopicKey};
+use crate::fetch::{FetchSessionCache, FetchSessionLimits, SessionRequest, TopicKey};
 use crate::ids::PartitionIndex;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-type Place = (Slot, WatchNumber);
-type Fetch = FetchCell<Session, ()>;
+type WatchKey = (FetchSlot, WatchNumber);
+type TestFetch = FetchCell<TestSession, ()>;
 /// A reply reduced to each partition's index and its byte count or error, or the error of the entire fetch.
-type Told = Result<Vec<(i32, Result<usize, ErrorCode>)>, ErrorCode>;
+type ReplySummary = Result<Vec<(i32, Result<usize, ErrorCode>)>, ErrorCode>;
 
 const NO_SESSION: i32 = -1;
 
@@ -19,9 +19,9 @@ fn at(seconds: u64) -> Instant {
 }
 
 #[derive(Clone, Debug)]
-struct Session(Rc<RefCell<FetchSessionCell<Self>>>);
+struct TestSession(Rc<RefCell<FetchSessionCell<Self>>>);
 
-impl SessionLock for Session {
+impl SessionLock for TestSession {
     type Watch = i32;
     type Fetch = ();
 
@@ -29,30 +29,30 @@ impl SessionLock for Session {
         Self(Rc::new(RefCell::new(cell)))
     }
 
-    fn with<T>(&self, step: impl FnOnce(&mut FetchSessionCell<Self>) -> T) -> T {
+    fn with_cell<T>(&self, step: impl FnOnce(&mut FetchSessionCell<Self>) -> T) -> T {
         step(&mut self.0.borrow_mut())
     }
 }
 
 /// A mock broker with partitions 0 and 1, which serves a single client.
-struct Broker {
-    sessions: Sessions<Session>,
+struct MockBroker {
+    sessions: FetchSessionCache<TestSession>,
     /// How often a fetch has locked the session table.
-    locks: usize,
+    table_locks: usize,
     session_id: i32,
-    ends: SortedMap<i32, i64>,
+    end_offsets: SortedMap<i32, i64>,
     /// The offset at which lost records start, and at which reads therefore stop.
     gap: Option<Offset>,
-    watches: SortedMap<i32, Place>,
+    watches: SortedMap<i32, WatchKey>,
     reads: Vec<i32>,
     preferred: Option<BrokerId>,
     /// The record source of each partition. Partitions without an entry are read from disk.
-    origins: SortedMap<i32, Origin>,
+    sources: SortedMap<i32, RecordSource>,
     /// A partition to append to during the next read, and the session to notify. Simulates another thread.
-    meanwhile: Option<(i32, Session)>,
+    concurrent_append: Option<(i32, TestSession)>,
 }
 
-impl Readable for Broker {
+impl FetchHost for MockBroker {
     type Partition = i32;
     type Records = ();
 
@@ -60,27 +60,27 @@ impl Readable for Broker {
         Instant::ZERO
     }
 
-    fn find(&self, wanted: &FetchPartition) -> Result<i32, ErrorCode> {
-        Some(wanted.partition.0)
-            .filter(|index| self.ends.contains_key(index))
+    fn find(&self, requested: &FetchPartition) -> Result<i32, ErrorCode> {
+        Some(requested.partition.0)
+            .filter(|index| self.end_offsets.contains_key(index))
             .ok_or(ErrorCode::UnknownTopicId)
     }
 
-    fn preferred(&self, _: &i32, _: Offset) -> Option<BrokerId> {
+    fn preferred_replica(&self, _: &i32, _: Offset) -> Option<BrokerId> {
         self.preferred
     }
 
-    fn read(&mut self, index: &i32, from: FetchFrom, limit: ReadLimit) -> ReadResult<()> {
-        if let Some((other, session)) = self.meanwhile.take() {
-            let place = self.append(other, 1);
+    fn read(&mut self, index: &i32, from: ConsumerFetchParams, limit: ReadLimit) -> ReadResult<()> {
+        if let Some((other, session)) = self.concurrent_append.take() {
+            let watch_key = self.append(other, 1);
             assert_eq!(
-                session.with(|cell| cell.fired(place)),
+                session.with_cell(|cell| cell.handle_watch_fired(watch_key)),
                 None,
                 "a fetch that is reading is not woken"
             );
         }
         self.reads.push(*index);
-        let end = Offset(self.ends[index]);
+        let end = Offset(self.end_offsets[index]);
         let bounds = FetchBounds {
             end: self.gap.unwrap_or(end),
             high_watermark: end,
@@ -88,28 +88,37 @@ impl Readable for Broker {
             log_start: Offset::ZERO,
             diverging: None,
         };
-        let origin = self.origins.get(index).copied().unwrap_or_default();
-        let bytes = match origin {
-            Origin::Disk | Origin::Store => limit.bytes_max.min((bounds.end.0 - from.offset.0) as usize),
-            Origin::Later | Origin::StoreFails => 0,
+        let source = self.sources.get(index).copied().unwrap_or_default();
+        let bytes = match source {
+            RecordSource::Disk | RecordSource::Store => {
+                limit.bytes_max.min((bounds.end.0 - from.offset.0) as usize)
+            }
+            RecordSource::StorePending | RecordSource::StoreFailed => 0,
         };
-        Ok(PartitionRead { bounds, records: (), bytes, bytes_there: bytes, preferred: None, origin })
+        Ok(PartitionRead {
+            bounds,
+            records: (),
+            bytes,
+            bytes_available: bytes,
+            preferred_replica: None,
+            source,
+        })
     }
 }
 
-impl Broker {
+impl MockBroker {
     fn new() -> Self {
         Self {
-            sessions: Sessions::new(SessionsLimits::default(), 1),
-            locks: 0,
+            sessions: FetchSessionCache::new(FetchSessionLimits::default(), 1),
+            table_locks: 0,
             session_id: 0,
-            ends: SortedMap::from([(0, 0), (1, 0)]),
+            end_offsets: SortedMap::from([(0, 0), (1, 0)]),
             gap: None,
             watches: SortedMap::new(),
             reads: Vec::new(),
             preferred: None,
-            origins: SortedMap::new(),
-            meanwhile: None,
+            sources: SortedMap::new(),
+            concurrent_append: None,
         }
     }
 
@@ -117,16 +126,16 @@ impl Broker {
     /// records.
     fn with_session() -> Self {
         let mut broker = Self::new();
-        let mut first = broker.begin(0, &[0, 1], &[], 0);
+        let mut first = broker.start_fetch(0, &[0, 1], &[], 0);
         assert_eq!(broker.advance(&mut first), Some(Ok(vec![(0, Ok(0)), (1, Ok(0))])));
-        (broker.locks, broker.reads) = (0, Vec::new());
+        (broker.table_locks, broker.reads) = (0, Vec::new());
         broker
     }
 
     /// Starts a fetch from offset 0 whose reply is limited to ten bytes.
-    fn begin(&mut self, epoch: i32, named: &[i32], forgotten: &[i32], bytes_min: i32) -> Fetch {
+    fn start_fetch(&mut self, epoch: i32, requested: &[i32], forgotten: &[i32], bytes_min: i32) -> TestFetch {
         let topic = TopicKey::Name("t".into());
-        let named = named.iter().map(|index| FetchPartition {
+        let requested = requested.iter().map(|index| FetchPartition {
             topic: topic.clone(),
             partition: PartitionIndex(*index),
             fetch_offset: Offset::ZERO,
@@ -139,15 +148,21 @@ impl Broker {
             forgotten.iter().map(|index| (topic.clone(), PartitionIndex(*index))).collect();
         let request = SessionRequest { session_id: self.session_id, epoch, uses_topic_ids: false };
         let mut released = Vec::new();
-        let Self { locks, sessions, .. } = self;
+        let Self { table_locks, sessions, .. } = self;
         let sessions = || {
-            *locks += 1;
+            *table_locks += 1;
             sessions
         };
-        let home =
-            FetchHome::begin(sessions, Instant::ZERO, request, named.collect(), &forgotten, &mut released);
+        let scope = FetchScope::start(
+            sessions,
+            Instant::ZERO,
+            request,
+            requested.collect(),
+            &forgotten,
+            &mut released,
+        );
         self.watches.retain(|index, _| !released.contains(index));
-        let wanted = FetchWanted {
+        let params = FetchParams {
             isolation: Isolation::ReadUncommitted,
             from_follower: false,
             bytes_min,
@@ -156,160 +171,168 @@ impl Broker {
             deadline: at(1),
             store_deadline: at(2),
         };
-        Fetch::new(home.unwrap(), wanted)
+        TestFetch::new(scope.unwrap(), params)
     }
 
-    fn advance(&mut self, fetch: &mut Fetch) -> Option<Told> {
+    fn advance(&mut self, fetch: &mut TestFetch) -> Option<ReplySummary> {
         let step = fetch.advance(self, ());
-        self.carry_out(fetch, step)
+        self.apply_output(fetch, step)
     }
 
-    fn expire(&mut self, fetch: &mut Fetch) -> Option<Told> {
+    fn expire(&mut self, fetch: &mut TestFetch) -> Option<ReplySummary> {
         let step = fetch.expire(at(1));
-        self.carry_out(fetch, step)
+        self.apply_output(fetch, step)
     }
 
-    fn carry_out(&mut self, fetch: &mut Fetch, step: FetchStep<i32, (), i32>) -> Option<Told> {
+    fn apply_output(
+        &mut self,
+        fetch: &mut TestFetch,
+        step: FetchStepOutput<i32, (), i32>,
+    ) -> Option<ReplySummary> {
         self.watches.retain(|index, _| !step.unwatch.contains(index));
-        for ToWatch { partition, place, .. } in step.watch {
-            assert_eq!(self.watches.insert(partition, place), None, "at most one watch per partition");
-            assert_eq!(fetch.watched(place, partition), None);
+        for WatchRequest { partition, watch_key, .. } in step.watch {
+            assert_eq!(self.watches.insert(partition, watch_key), None, "at most one watch per partition");
+            assert_eq!(fetch.register_watch(watch_key, partition), None);
         }
         Some(step.reply?.map(|reply| {
             self.session_id = reply.session_id;
             reply
-                .answers
+                .results
                 .into_iter()
-                .map(|(of, read)| (of.partition.0, read.map(|read| read.bytes)))
+                .map(|(requested, read)| (requested.partition.0, read.map(|read| read.bytes)))
                 .collect()
         }))
     }
 
-    fn append(&mut self, index: i32, records: i64) -> Place {
-        *self.ends.get_mut(&index).unwrap() += records;
+    fn append(&mut self, index: i32, records: i64) -> WatchKey {
+        *self.end_offsets.get_mut(&index).unwrap() += records;
         self.watches.remove(&index).expect("the partition is watched")
     }
 
-    fn produce(&mut self, fetch: &mut Fetch, index: i32, records: i64) -> Option<Told> {
-        fetch.fired(self.append(index, records)).expect("the fetch waits");
+    fn produce(&mut self, fetch: &mut TestFetch, index: i32, records: i64) -> Option<ReplySummary> {
+        fetch.handle_watch_fired(self.append(index, records)).expect("the fetch waits");
         self.advance(fetch)
     }
 }
 
 #[test]
-fn a_fetch_waits_for_its_least_bytes_and_takes_its_watches_away() {
-    let mut broker = Broker::new();
-    let mut fetch = broker.begin(NO_SESSION, &[0, 1], &[], 5);
+fn fetch_waits_for_min_bytes_and_removes_its_watches() {
+    let mut broker = MockBroker::new();
+    let mut fetch = broker.start_fetch(NO_SESSION, &[0, 1], &[], 5);
     assert_eq!(broker.advance(&mut fetch), None);
     assert_eq!(broker.produce(&mut fetch, 0, 4), None);
     assert_eq!(broker.produce(&mut fetch, 1, 1), Some(Ok(vec![(0, Ok(4)), (1, Ok(1))])));
     assert_eq!(broker.expire(&mut fetch), None, "the fetch replies only once");
-    assert_eq!((broker.watches.len(), broker.locks), (0, 0));
+    assert_eq!((broker.watches.len(), broker.table_locks), (0, 0));
 }
 
 #[test]
-fn a_full_reply_is_enough() {
-    let mut broker = Broker::new();
-    let mut fetch = broker.begin(NO_SESSION, &[0, 1], &[], 50);
+fn fetch_completes_at_max_bytes_even_below_min_bytes() {
+    let mut broker = MockBroker::new();
+    let mut fetch = broker.start_fetch(NO_SESSION, &[0, 1], &[], 50);
     assert_eq!(broker.advance(&mut fetch), None);
     assert_eq!(broker.produce(&mut fetch, 0, 7), None);
     assert_eq!(broker.produce(&mut fetch, 1, 7), Some(Ok(vec![(0, Ok(7)), (1, Ok(3))])));
 }
 
 #[test]
-fn a_session_reads_only_news_and_tells_them_at_the_deadline() {
-    let mut broker = Broker::with_session();
-    let mut fetch = broker.begin(1, &[], &[], 5);
+fn session_reads_only_changed_partitions_and_replies_at_the_deadline() {
+    let mut broker = MockBroker::with_session();
+    let mut fetch = broker.start_fetch(1, &[], &[], 5);
     assert_eq!(broker.advance(&mut fetch), None);
     assert_eq!(broker.produce(&mut fetch, 1, 2), None);
     assert_eq!(broker.expire(&mut fetch), Some(Ok(vec![(1, Ok(2))])));
-    assert_eq!((broker.reads, broker.watches.len(), broker.locks), (vec![1], 2, 1));
+    assert_eq!((broker.reads, broker.watches.len(), broker.table_locks), (vec![1], 2, 1));
 }
 
 #[test]
 fn records_that_arrive_while_another_partition_is_read_do_not_wait_for_the_deadline() {
-    let mut broker = Broker::with_session();
-    let mut fetch = broker.begin(1, &[0], &[], 1);
-    broker.meanwhile = Some((1, fetch.home.session().unwrap().clone()));
+    let mut broker = MockBroker::with_session();
+    let mut fetch = broker.start_fetch(1, &[0], &[], 1);
+    broker.concurrent_append = Some((1, fetch.scope.session().unwrap().clone()));
     assert_eq!(broker.advance(&mut fetch), Some(Ok(vec![(1, Ok(1))])));
 }
 
 #[test]
-fn a_later_fetch_fences_the_one_that_waits_and_takes_watches_away() {
-    let mut broker = Broker::with_session();
-    let mut first = broker.begin(1, &[], &[], 1);
+fn later_fetch_fences_the_waiting_fetch_and_removes_forgotten_watches() {
+    let mut broker = MockBroker::with_session();
+    let mut first = broker.start_fetch(1, &[], &[], 1);
     assert_eq!(broker.advance(&mut first), None);
-    let of_forgotten = broker.watches[&0];
-    let mut second = broker.begin(2, &[], &[0], 5);
+    let forgotten_watch = broker.watches[&0];
+    let mut second = broker.start_fetch(2, &[], &[0], 5);
     assert_eq!(broker.advance(&mut second), None);
-    assert_eq!((broker.watches.len(), second.fired(of_forgotten)), (1, None));
+    assert_eq!((broker.watches.len(), second.handle_watch_fired(forgotten_watch)), (1, None));
     assert_eq!(broker.expire(&mut first), Some(Err(ErrorCode::InvalidFetchSessionEpoch)));
     assert_eq!(broker.produce(&mut second, 1, 1), None, "the second fetch is still woken");
-    broker.begin(NO_SESSION, &[], &[], 1);
+    broker.start_fetch(NO_SESSION, &[], &[], 1);
     assert!(broker.watches.is_empty());
     assert_eq!(broker.expire(&mut second), Some(Err(ErrorCode::FetchSessionIdNotFound)));
 }
 
 #[test]
-fn a_watch_that_is_set_after_the_client_has_gone_comes_back() {
-    let mut broker = Broker::new();
-    let mut fetch = broker.begin(NO_SESSION, &[0, 1], &[], 1);
+fn watch_registered_after_cancellation_is_returned_for_removal() {
+    let mut broker = MockBroker::new();
+    let mut fetch = broker.start_fetch(NO_SESSION, &[0, 1], &[], 1);
     let watch = fetch.advance(&mut broker, ()).watch;
-    assert_eq!(fetch.watched(watch[0].place, 0), None);
-    assert_eq!(fetch.end(), [0]);
-    assert_eq!(fetch.watched(watch[1].place, 1), Some(1));
+    assert_eq!(fetch.register_watch(watch[0].watch_key, 0), None);
+    assert_eq!(fetch.finish(), [0]);
+    assert_eq!(fetch.register_watch(watch[1].watch_key, 1), Some(1));
 }
 
 #[test]
-fn an_unknown_partition_ends_the_wait_if_it_is_alone_or_was_there_before() {
-    let (mut broker, unknown) = (Broker::new(), Err(ErrorCode::UnknownTopicId));
-    let mut alone = broker.begin(NO_SESSION, &[7], &[], 1);
+fn unknown_partition_ends_the_wait_if_it_is_the_only_one_or_existed_before() {
+    let (mut broker, unknown) = (MockBroker::new(), Err(ErrorCode::UnknownTopicId));
+    let mut alone = broker.start_fetch(NO_SESSION, &[7], &[], 1);
     assert_eq!(broker.advance(&mut alone), Some(Ok(vec![(7, unknown)])));
-    let mut beside = broker.begin(NO_SESSION, &[0, 7], &[], 1);
-    assert_eq!(broker.advance(&mut beside), None);
-    broker.ends.remove(&0);
-    beside.fired(broker.watches[&0]);
-    assert_eq!(broker.advance(&mut beside), Some(Ok(vec![(0, unknown), (7, unknown)])));
+    let mut mixed = broker.start_fetch(NO_SESSION, &[0, 7], &[], 1);
+    assert_eq!(broker.advance(&mut mixed), None);
+    broker.end_offsets.remove(&0);
+    mixed.handle_watch_fired(broker.watches[&0]);
+    assert_eq!(broker.advance(&mut mixed), Some(Ok(vec![(0, unknown), (7, unknown)])));
 }
 
 #[test]
-fn a_client_is_sent_to_a_nearer_replica_at_once_and_without_records() {
-    let mut broker =
-        Broker { preferred: Some(BrokerId(2)), ends: SortedMap::from([(0, 5)]), ..Broker::new() };
-    let mut fetch = broker.begin(0, &[0], &[], 9);
+fn preferred_replica_is_returned_immediately_without_records() {
+    let mut broker = MockBroker {
+        preferred: Some(BrokerId(2)),
+        end_offsets: SortedMap::from([(0, 5)]),
+        ..MockBroker::new()
+    };
+    let mut fetch = broker.start_fetch(0, &[0], &[], 9);
     assert_eq!(broker.advance(&mut fetch), Some(Ok(vec![(0, Ok(0))])));
     assert!(broker.watches.is_empty());
 }
 
 #[test]
 fn a_fetch_that_stops_before_lost_records_does_not_wake_itself() {
-    let mut broker = Broker { ends: SortedMap::from([(0, 9)]), gap: Some(Offset(2)), ..Broker::new() };
-    let mut fetch = broker.begin(NO_SESSION, &[0], &[], 5);
+    let mut broker =
+        MockBroker { end_offsets: SortedMap::from([(0, 9)]), gap: Some(Offset(2)), ..MockBroker::new() };
+    let mut fetch = broker.start_fetch(NO_SESSION, &[0], &[], 5);
     let step = fetch.advance(&mut broker, ());
     assert_eq!(
-        step.watch[0].awaited,
-        Awaited::Records(Offset(9)),
+        step.watch[0].condition,
+        WatchCondition::Records(Offset(9)),
         "a watch below the high watermark fires at once"
     );
-    assert_eq!(broker.carry_out(&mut fetch, step), None);
+    assert_eq!(broker.apply_output(&mut fetch, step), None);
     assert_eq!(broker.expire(&mut fetch), Some(Ok(vec![(0, Ok(2))])));
 }
 
 /// Gives partition 0 five records in the object store, with the state `source`. Partition 1 stays empty.
-fn with_cold_records(mut broker: Broker, origin: Origin) -> Broker {
-    broker.ends.insert(0, 5);
-    broker.origins.insert(0, origin);
+fn with_cold_records(mut broker: MockBroker, source: RecordSource) -> MockBroker {
+    broker.end_offsets.insert(0, 5);
+    broker.sources.insert(0, source);
     broker
 }
 
 #[test]
-fn records_from_the_store_wake_the_fetch_and_leave_at_once() {
-    let mut broker = with_cold_records(Broker::new(), Origin::Later);
-    let mut fetch = broker.begin(NO_SESSION, &[0], &[], 9);
+fn records_from_the_store_wake_the_fetch_and_are_sent_immediately() {
+    let mut broker = with_cold_records(MockBroker::new(), RecordSource::StorePending);
+    let mut fetch = broker.start_fetch(NO_SESSION, &[0], &[], 9);
     let step = fetch.advance(&mut broker, ());
-    assert_eq!((step.watch[0].awaited, step.expire_at), (Awaited::Store(Offset::ZERO), Some(at(2))));
-    assert_eq!(broker.carry_out(&mut fetch, step), None);
-    broker.origins.insert(0, Origin::Store);
+    assert_eq!((step.watch[0].condition, step.expire_at), (WatchCondition::Store(Offset::ZERO), Some(at(2))));
+    assert_eq!(broker.apply_output(&mut fetch, step), None);
+    broker.sources.insert(0, RecordSource::Store);
     assert_eq!(
         broker.produce(&mut fetch, 0, 0),
         Some(Ok(vec![(0, Ok(5))])),
@@ -319,36 +342,40 @@ fn records_from_the_store_wake_the_fetch_and_leave_at_once() {
 
 #[test]
 fn records_on_the_disk_do_not_wait_for_the_store() {
-    let mut broker = with_cold_records(Broker::new(), Origin::Later);
-    let mut fetch = broker.begin(NO_SESSION, &[0, 1], &[], 1);
+    let mut broker = with_cold_records(MockBroker::new(), RecordSource::StorePending);
+    let mut fetch = broker.start_fetch(NO_SESSION, &[0, 1], &[], 1);
     assert_eq!(broker.advance(&mut fetch), None);
     assert_eq!(broker.produce(&mut fetch, 1, 2), Some(Ok(vec![(0, Ok(0)), (1, Ok(2))])));
 }
 
 #[test]
-fn a_fetch_that_would_not_wait_waits_for_a_store_that_is_slow_or_fails() {
-    for (origin, told) in [(Origin::Later, Ok(0)), (Origin::StoreFails, Err(ErrorCode::KafkaStorageError))] {
-        let mut broker = with_cold_records(Broker::new(), origin);
-        let mut fetch = broker.begin(NO_SESSION, &[0], &[], 0);
+fn fetch_with_zero_min_bytes_waits_for_a_slow_or_failing_store() {
+    for (source, expected) in
+        [(RecordSource::StorePending, Ok(0)), (RecordSource::StoreFailed, Err(ErrorCode::KafkaStorageError))]
+    {
+        let mut broker = with_cold_records(MockBroker::new(), source);
+        let mut fetch = broker.start_fetch(NO_SESSION, &[0], &[], 0);
         assert_eq!(broker.advance(&mut fetch), None);
         assert_eq!(broker.expire(&mut fetch), None);
         let step = fetch.expire(at(2));
-        assert_eq!(broker.carry_out(&mut fetch, step), Some(Ok(vec![(0, told)])));
+        assert_eq!(broker.apply_output(&mut fetch, step), Some(Ok(vec![(0, expected)])));
     }
 }
 
 #[test]
-fn a_session_that_moves_between_the_end_and_the_store_gets_the_other_watch() {
-    let mut broker = Broker::with_session();
-    let moves =
-        [(Origin::Later, Awaited::Store(Offset::ZERO)), (Origin::Disk, Awaited::Records(Offset::ZERO))];
-    for (epoch, (origin, awaited)) in (1..).zip(moves) {
-        broker.origins.insert(0, origin);
+fn session_replaces_its_watch_when_it_seeks_between_disk_and_store() {
+    let mut broker = MockBroker::with_session();
+    let moves = [
+        (RecordSource::StorePending, WatchCondition::Store(Offset::ZERO)),
+        (RecordSource::Disk, WatchCondition::Records(Offset::ZERO)),
+    ];
+    for (epoch, (source, condition)) in (1..).zip(moves) {
+        broker.sources.insert(0, source);
         let before = broker.watches[&0];
-        let mut fetch = broker.begin(epoch, &[0], &[], 1);
+        let mut fetch = broker.start_fetch(epoch, &[0], &[], 1);
         let step = fetch.advance(&mut broker, ());
-        assert_eq!((&step.unwatch[..], step.watch[0].awaited), (&[0][..], awaited));
-        assert_eq!(broker.carry_out(&mut fetch, step), None);
-        assert_eq!(fetch.fired(before), None, "the replaced watch wakes no fetch");
+        assert_eq!((&step.unwatch[..], step.watch[0].condition), (&[0][..], condition));
+        assert_eq!(broker.apply_output(&mut fetch, step), None);
+        assert_eq!(fetch.handle_watch_fired(before), None, "the replaced watch wakes no fetch");
     }
 }

@@ -6,19 +6,19 @@
 
 use std::time::Duration;
 
-use super::Settings;
-use super::session::Session;
+use super::ShareMemberSettings;
+use super::session::ClientShareSession;
 use crate::ids::BrokerId;
 use crate::sorted::SortedMap;
 use crate::time::Instant;
 
 /// The interval at which a broker without records is polled while other brokers have records. Also the longest
 /// wait of a fetch that ties up demand that other brokers could serve.
-pub(super) const PAUSE: Duration = Duration::from_millis(100);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A planned ShareFetch: the broker, the number of records to request, and the maximum wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Ask {
+pub(super) struct RecordRequest {
     pub(super) broker: BrokerId,
     pub(super) records_max: u64,
     pub(super) wait: Duration,
@@ -26,41 +26,49 @@ pub(super) struct Ask {
 
 /// Distributes a demand for `demand` records among the brokers that can accept a fetch now. Records requested
 /// by in-flight fetches count towards the demand.
-pub(super) fn share_out(
+pub(super) fn distribute(
     now: Instant,
-    wanted: u64,
-    settings: &Settings,
-    sessions: &SortedMap<BrokerId, Session>,
-) -> Vec<Ask> {
-    let mut left = wanted.saturating_sub(sessions.values().map(Session::asked).sum());
-    if left == 0 {
+    demand: u64,
+    settings: &ShareMemberSettings,
+    sessions: &SortedMap<BrokerId, ClientShareSession>,
+) -> Vec<RecordRequest> {
+    let mut remaining =
+        demand.saturating_sub(sessions.values().map(ClientShareSession::records_requested).sum());
+    if remaining == 0 {
         return Vec::new();
     }
-    let is_some_rich = sessions.values().any(|session| session.is_rich() && session.is_read());
+    let any_has_records =
+        sessions.values().any(|session| session.has_recent_records() && session.has_partitions());
     let mut ready: Vec<_> = sessions
         .iter()
-        .filter(|(_, session)| session.can_fetch(now) && (!is_some_rich || session.is_worth_a_look(now)))
+        .filter(|(_, session)| session.can_fetch(now) && (!any_has_records || session.should_poll(now)))
         // Brokers whose last fetch was empty come first. Within each group, the least recently fetched broker
         // comes first.
-        .map(|(broker, session)| (session.is_rich(), session.asked_at(), *broker))
+        .map(|(broker, session)| (session.has_recent_records(), session.last_fetch_at(), *broker))
         .collect();
     ready.sort_unstable();
-    let readers = sessions.values().filter(|session| session.is_read()).count().max(1) as u64;
-    let mut asks = Vec::new();
-    for (place, (is_rich, _, broker)) in ready.iter().enumerate() {
-        let (records_max, wait) = match (*is_rich, is_some_rich) {
-            (false, true) => ((left / readers).max(1), Duration::ZERO),
-            (true, _) if readers > 1 => (left.div_ceil((ready.len() - place) as u64), PAUSE),
-            _ => (left.div_ceil((ready.len() - place) as u64), settings.fetch_wait_max),
+    let active_sessions = sessions.values().filter(|session| session.has_partitions()).count().max(1) as u64;
+    let mut requests = Vec::new();
+    for (index, (has_records, _, broker)) in ready.iter().enumerate() {
+        let (records_max, wait) = match (*has_records, any_has_records) {
+            (false, true) => ((remaining / active_sessions).max(1), Duration::ZERO),
+            (true, _) if active_sessions > 1 => {
+                (remaining.div_ceil((ready.len() - index) as u64), POLL_INTERVAL)
+            }
+            _ => (remaining.div_ceil((ready.len() - index) as u64), settings.fetch_wait_max),
         };
         // With fewer records than brokers, some brokers receive no fetch. Limit the wait so that they are
         // polled soon.
-        let wait = if wanted < readers { wait.min(PAUSE) } else { wait };
-        asks.push(Ask { broker: *broker, records_max, wait: wait.min(settings.fetch_wait_max) });
-        left -= records_max;
-        if left == 0 {
+        let wait = if demand < active_sessions { wait.min(POLL_INTERVAL) } else { wait };
+        requests.push(RecordRequest {
+            broker: *broker,
+            records_max,
+            wait: wait.min(settings.fetch_wait_max),
+        });
+        remaining -= records_max;
+        if remaining == 0 {
             break;
         }
     }
-    asks
+    requests
 }

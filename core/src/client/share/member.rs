@@ -10,8 +10,11 @@ use highwater_protocol::messages::{
     TopicPartitions,
 };
 
-use super::session::{ApiError, Lost, RETURN, Session};
-use super::{Delivery, Effect, FoundTopic, Input, LostAcknowledgement, Settings, demand};
+use super::session::{ApiError, ClientShareSession, LostAcknowledgementRange, RETURN};
+use super::{
+    Delivery, LostAcknowledgement, ShareMemberEffect, ShareMemberInput, ShareMemberSettings, TopicLeaders,
+    demand,
+};
 use crate::client::producer::Lane;
 use crate::ids::{BrokerId, PartitionIndex, Token, TopicId, TopicPartition};
 use crate::machine::{Machine, Outbox};
@@ -20,196 +23,197 @@ use crate::sorted::{SortedMap, SortedSet};
 use crate::time::{Instant, Now};
 
 /// The member epoch in a heartbeat that joins the group.
-const JOINS: i32 = 0;
+const JOIN_EPOCH: i32 = 0;
 /// The member epoch in a heartbeat that leaves the group.
-const LEAVES: i32 = -1;
+const LEAVE_EPOCH: i32 = -1;
 /// The delay before the next heartbeat if the last one failed, or the member has no assigned partitions yet.
-const HEARTBEAT_AGAIN_AFTER: Duration = Duration::from_millis(500);
+const HEARTBEAT_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// How long a member retries the heartbeat that leaves the group. The member's partitions stay assigned to it
 /// until the coordinator learns that it has left.
-const LEAVE_MAX: Duration = Duration::from_secs(5);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum backoff between leader lookups while an assigned partition has no leader.
-const LOOK_PAUSE_MAX: Duration = Duration::from_secs(1);
+const LOOKUP_BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// The lifecycle of a share group member: `Open`, then `Closing` when the application closes it, `Leaving` when
 /// its sessions have ended, and finally `Closed`. A member that has not joined skips `Leaving`, and a fatal
 /// error leads directly to `Closed`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum ShareMemberState {
     Open,
     /// The member is closing its share sessions, and then leaves the group.
     Closing,
     Leaving {
         until: Instant,
     },
-    Over,
+    Closed,
 }
 
 /// The schedule of a recurring request (a heartbeat or a leader lookup): when it is next due, and whether it is
 /// in flight.
 #[derive(Clone, Copy, Debug, Default)]
-struct Routine {
-    at: Instant,
-    is_under_way: bool,
+struct RecurringRequest {
+    due_at: Instant,
+    is_in_flight: bool,
 }
 
-impl Routine {
+impl RecurringRequest {
     const fn is_due(&self, now: Instant) -> bool {
-        !self.is_under_way && self.at.as_nanos() <= now.as_nanos()
+        !self.is_in_flight && self.due_at.as_nanos() <= now.as_nanos()
     }
 }
 
 /// The client-side state machine of a share group member. See the [module](self).
 #[derive(Debug)]
-pub struct Member {
-    settings: Settings,
-    stage: Stage,
+pub struct ClientShareMember {
+    settings: ShareMemberSettings,
+    state: ShareMemberState,
     epoch: i32,
-    heartbeat: Routine,
+    heartbeat: RecurringRequest,
     assigned: SortedSet<TopicPartition>,
-    names: SortedMap<TopicId, Arc<str>>,
+    topic_names: SortedMap<TopicId, Arc<str>>,
     leaders: SortedMap<TopicPartition, BrokerId>,
     /// Whether an assigned partition has no known leader.
     is_leader_missing: bool,
-    look: Routine,
-    look_pause: Duration,
+    leader_lookup: RecurringRequest,
+    lookup_backoff: Duration,
     /// Whether an error suggests that the cached partition leaders are out of date.
-    is_stale: bool,
-    sessions: SortedMap<BrokerId, Session>,
+    has_stale_leaders: bool,
+    sessions: SortedMap<BrokerId, ClientShareSession>,
     /// The total number of records that the application will accept. `delivered` is the total that it has
     /// received.
-    wanted: u64,
+    total_demand: u64,
     delivered: u64,
     /// The application's pending commits, each with the number of responses that it still awaits from each
     /// broker.
-    commits: Vec<(Token, SortedMap<BrokerId, usize>)>,
+    pending_commits: Vec<(Token, SortedMap<BrokerId, usize>)>,
     wake_at: Option<Instant>,
 }
 
-impl Member {
+impl ClientShareMember {
     /// Creates a member that has not joined its group yet.
-    pub fn new(settings: Settings) -> Self {
-        let look_pause = settings.retry_backoff;
+    pub fn new(settings: ShareMemberSettings) -> Self {
+        let lookup_backoff = settings.retry_backoff;
         Self {
             settings,
-            stage: Stage::Open,
-            epoch: JOINS,
-            heartbeat: Routine::default(),
+            state: ShareMemberState::Open,
+            epoch: JOIN_EPOCH,
+            heartbeat: RecurringRequest::default(),
             assigned: SortedSet::new(),
-            names: SortedMap::new(),
+            topic_names: SortedMap::new(),
             leaders: SortedMap::new(),
             is_leader_missing: false,
-            look: Routine::default(),
-            look_pause,
-            is_stale: false,
+            leader_lookup: RecurringRequest::default(),
+            lookup_backoff,
+            has_stale_leaders: false,
             sessions: SortedMap::new(),
-            wanted: 0,
+            total_demand: 0,
             delivered: 0,
-            commits: Vec::new(),
+            pending_commits: Vec::new(),
             wake_at: None,
         }
     }
 
-    fn lane(&self, at: TopicPartition) -> Lane {
-        let topic = self.names.get(&at.topic_id).cloned().unwrap_or_else(|| "".into());
-        Lane { topic, partition: at.partition }
+    fn partition_name(&self, partition: TopicPartition) -> Lane {
+        let topic = self.topic_names.get(&partition.topic_id).cloned().unwrap_or_else(|| "".into());
+        Lane { topic, partition: partition.partition }
     }
 
-    fn heard_heartbeat(
+    fn handle_heartbeat_response(
         &mut self,
         now: Instant,
-        answer: Option<ShareGroupHeartbeatResponse>,
-        out: &mut Outbox<Effect>,
+        response: Option<ShareGroupHeartbeatResponse>,
+        out: &mut Outbox<ShareMemberEffect>,
     ) {
-        self.heartbeat = Routine { at: now + HEARTBEAT_AGAIN_AFTER, is_under_way: false };
-        if let Stage::Leaving { until } = self.stage {
+        self.heartbeat = RecurringRequest { due_at: now + HEARTBEAT_RETRY_DELAY, is_in_flight: false };
+        if let ShareMemberState::Leaving { until } = self.state {
             // Retry after a retriable error, since the coordinator may have moved to another broker.
-            let is_unheard = answer.is_none_or(|answer| answer.error_code.is_retriable());
-            match is_unheard && now < until {
-                true => self.heartbeat.at = now + self.settings.retry_backoff,
+            let should_retry = response.is_none_or(|response| response.error_code.is_retriable());
+            match should_retry && now < until {
+                true => self.heartbeat.due_at = now + self.settings.retry_backoff,
                 false => self.close(out),
             }
             return;
         }
-        let Some(answer) = answer else { return };
-        match answer.error_code {
+        let Some(response) = response else { return };
+        match response.error_code {
             ErrorCode::None => {
-                self.epoch = answer.member_epoch;
-                if let Some(assignment) = answer.assignment {
-                    let of_topic = |topic: &TopicPartitions| {
+                self.epoch = response.member_epoch;
+                if let Some(assignment) = response.assignment {
+                    let topic_partitions = |topic: &TopicPartitions| {
                         let topic_id = TopicId(topic.topic_id.0);
-                        let at = |index: &i32| TopicPartition { topic_id, partition: PartitionIndex(*index) };
-                        topic.partitions.iter().map(at).collect::<Vec<_>>()
+                        let to_partition =
+                            |index: &i32| TopicPartition { topic_id, partition: PartitionIndex(*index) };
+                        topic.partitions.iter().map(to_partition).collect::<Vec<_>>()
                     };
-                    self.assigned = assignment.topic_partitions.iter().flat_map(of_topic).collect();
-                    self.place();
+                    self.assigned = assignment.topic_partitions.iter().flat_map(topic_partitions).collect();
+                    self.assign_sessions();
                 }
                 // Retain the short delay while there is no assignment: a new group or topic receives its
                 // partitions a moment later.
                 if !self.assigned.is_empty() {
-                    let interval = u64::try_from(answer.heartbeat_interval_ms).unwrap_or(0).max(1);
-                    self.heartbeat.at = now + Duration::from_millis(interval);
+                    let interval = u64::try_from(response.heartbeat_interval_ms).unwrap_or(0).max(1);
+                    self.heartbeat.due_at = now + Duration::from_millis(interval);
                 }
             }
             // The coordinator has expired or fenced the member, so rejoin as a new member.
             ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch => {
-                self.epoch = JOINS;
-                self.heartbeat.at = now;
+                self.epoch = JOIN_EPOCH;
+                self.heartbeat.due_at = now;
             }
             code if code.is_retriable() => {}
-            code => self.fail(code, answer.error_message, out),
+            code => self.fail(code, response.error_message, out),
         }
     }
 
-    fn fail(&mut self, code: ErrorCode, message: Option<String>, out: &mut Outbox<Effect>) {
-        out.push(Effect::Failed(code, message));
+    fn fail(&mut self, code: ErrorCode, message: Option<String>, out: &mut Outbox<ShareMemberEffect>) {
+        out.push(ShareMemberEffect::Failed(code, message));
         self.close(out);
     }
 
     /// Closes the member at once, even if the coordinator does not know that it has left. Disconnects all
     /// sessions and completes all pending commits.
-    fn close(&mut self, out: &mut Outbox<Effect>) {
-        self.stage = Stage::Over;
+    fn close(&mut self, out: &mut Outbox<ShareMemberEffect>) {
+        self.state = ShareMemberState::Closed;
         for broker in std::mem::take(&mut self.sessions).into_keys() {
-            out.push(Effect::Disconnect(broker));
+            out.push(ShareMemberEffect::Disconnect(broker));
         }
-        let waiting = std::mem::take(&mut self.commits);
-        waiting.into_iter().for_each(|(token, _)| out.push(Effect::Committed(token)));
-        out.push(Effect::Closed);
+        let pending = std::mem::take(&mut self.pending_commits);
+        pending.into_iter().for_each(|(token, _)| out.push(ShareMemberEffect::Committed(token)));
+        out.push(ShareMemberEffect::Closed);
     }
 
-    fn found(&mut self, now: Instant, topics: Vec<FoundTopic>) {
-        for FoundTopic { name, id, leaders } in topics {
-            self.names.insert(id, name);
-            self.leaders.retain(|at, _| at.topic_id != id);
-            let led = |(partition, leader)| (TopicPartition { topic_id: id, partition }, leader);
-            self.leaders.extend(leaders.into_iter().map(led));
+    fn update_leaders(&mut self, now: Instant, topics: Vec<TopicLeaders>) {
+        for TopicLeaders { name, id, leaders } in topics {
+            self.topic_names.insert(id, name);
+            self.leaders.retain(|key, _| key.topic_id != id);
+            let leader_entry = |(partition, leader)| (TopicPartition { topic_id: id, partition }, leader);
+            self.leaders.extend(leaders.into_iter().map(leader_entry));
         }
-        self.place();
-        self.look_pause = match self.is_leader_missing {
-            true => (self.look_pause * 2).min(LOOK_PAUSE_MAX),
+        self.assign_sessions();
+        self.lookup_backoff = match self.is_leader_missing {
+            true => (self.lookup_backoff * 2).min(LOOKUP_BACKOFF_MAX),
             false => self.settings.retry_backoff,
         };
-        self.look = Routine { at: now + self.look_pause, is_under_way: false };
+        self.leader_lookup = RecurringRequest { due_at: now + self.lookup_backoff, is_in_flight: false };
     }
 
     /// Distributes the assigned partitions to the sessions of their leaders, and creates missing sessions.
-    fn place(&mut self) {
-        let mut reads: SortedMap<BrokerId, SortedSet<TopicPartition>> = SortedMap::new();
+    fn assign_sessions(&mut self) {
+        let mut partitions: SortedMap<BrokerId, SortedSet<TopicPartition>> = SortedMap::new();
         self.is_leader_missing = false;
-        for at in &self.assigned {
-            match self.leaders.get(at) {
+        for partition in &self.assigned {
+            match self.leaders.get(partition) {
                 Some(leader) => {
-                    reads.entry(*leader).or_default().insert(*at);
+                    partitions.entry(*leader).or_default().insert(*partition);
                 }
                 None => self.is_leader_missing = true,
             }
         }
         for (broker, session) in &mut self.sessions {
-            session.read(reads.remove(broker).unwrap_or_default());
+            session.set_partitions(partitions.remove(broker).unwrap_or_default());
         }
-        for (broker, reads) in reads {
-            self.sessions.insert(broker, Session::new(broker, reads));
+        for (broker, partitions) in partitions {
+            self.sessions.insert(broker, ClientShareSession::new(broker, partitions));
         }
     }
 
@@ -218,279 +222,300 @@ impl Member {
         now: Instant,
         delivery: Delivery,
         (kind, reason): (i8, Option<FailureReason>),
-        out: &mut Outbox<Effect>,
+        out: &mut Outbox<ShareMemberEffect>,
     ) {
         let session = self.sessions.get_mut(&delivery.broker);
-        if !session.is_some_and(|session| session.say(now, delivery, kind, reason)) {
-            let Delivery { at, offset, .. } = delivery;
-            let (lane, error) = (self.lane(at), ErrorCode::InvalidRecordState);
-            out.push(Effect::Lost(vec![LostAcknowledgement { lane, first: offset, last: offset, error }]));
+        if !session.is_some_and(|session| session.enqueue_acknowledgement(now, delivery, kind, reason)) {
+            let Delivery { at: partition, offset, .. } = delivery;
+            let (partition_name, error) = (self.partition_name(partition), ErrorCode::InvalidRecordState);
+            out.push(ShareMemberEffect::AcknowledgementsLost(vec![LostAcknowledgement {
+                lane: partition_name,
+                first: offset,
+                last: offset,
+                error,
+            }]));
         }
     }
 
-    fn commit(&mut self, now: Instant, token: Token, out: &mut Outbox<Effect>) {
-        let mut waits = SortedMap::new();
+    fn commit(&mut self, now: Instant, token: Token, out: &mut Outbox<ShareMemberEffect>) {
+        let mut outstanding = SortedMap::new();
         for (broker, session) in &mut self.sessions {
-            let answers = session.commit(now);
-            if answers > 0 {
-                waits.insert(*broker, answers);
+            let responses = session.commit(now);
+            if responses > 0 {
+                outstanding.insert(*broker, responses);
             }
         }
-        match waits.is_empty() {
-            true => out.push(Effect::Committed(token)),
-            false => self.commits.push((token, waits)),
+        match outstanding.is_empty() {
+            true => out.push(ShareMemberEffect::Committed(token)),
+            false => self.pending_commits.push((token, outstanding)),
         }
     }
 
-    fn fetched(
+    fn handle_fetch_response(
         &mut self,
         now: Instant,
         broker: BrokerId,
-        answer: Option<ShareFetchResponse>,
-        out: &mut Outbox<Effect>,
+        response: Option<ShareFetchResponse>,
+        out: &mut Outbox<ShareMemberEffect>,
     ) {
-        let refused = refusal(answer.as_ref().map(|answer| (answer.error_code, &answer.error_message)));
-        let Some(answer) = self.heard(now, broker, answer, refused, out) else { return };
+        let error =
+            top_level_error(response.as_ref().map(|response| (response.error_code, &response.error_message)));
+        let Some(response) = self.check_response(now, broker, response, error, out) else { return };
         let session = self.sessions.get_mut(&broker).expect("an accepted response has a session");
-        let has_spoken = session.speaks();
-        let fetched = session.fetched(now, answer, &mut self.delivered, &self.names);
-        let has_records = !fetched.records.is_empty();
+        let had_acknowledgements = session.has_acknowledgements_in_flight();
+        let result = session.handle_fetch_response(now, response, &mut self.delivered, &self.topic_names);
+        let has_records = !result.records.is_empty();
         if has_records {
-            out.push(Effect::Records(fetched.records));
+            out.push(ShareMemberEffect::Records(result.records));
         }
-        self.tell_lost(fetched.lost, out);
-        if has_spoken {
-            self.answered(broker, out);
+        self.report_lost(result.lost, out);
+        if had_acknowledgements {
+            self.count_acknowledgement_response(broker, out);
         }
-        self.heed(now, broker, &fetched.failed, has_records, out);
+        self.handle_partition_errors(now, broker, &result.errors, has_records, out);
     }
 
-    fn acknowledged(
+    fn handle_acknowledge_response(
         &mut self,
         now: Instant,
         broker: BrokerId,
-        answer: Option<ShareAcknowledgeResponse>,
-        out: &mut Outbox<Effect>,
+        response: Option<ShareAcknowledgeResponse>,
+        out: &mut Outbox<ShareMemberEffect>,
     ) {
-        let refused = refusal(answer.as_ref().map(|answer| (answer.error_code, &answer.error_message)));
-        let Some(answer) = self.heard(now, broker, answer, refused, out) else { return };
+        let error =
+            top_level_error(response.as_ref().map(|response| (response.error_code, &response.error_message)));
+        let Some(response) = self.check_response(now, broker, response, error, out) else { return };
         let session = self.sessions.get_mut(&broker).expect("an accepted response has a session");
-        let (has_spoken, ends) = (session.speaks(), session.ends());
-        let (lost, failed) = session.acknowledged(now, answer);
-        self.tell_lost(lost, out);
-        if has_spoken {
-            self.answered(broker, out);
+        let (had_acknowledgements, is_closing) =
+            (session.has_acknowledgements_in_flight(), session.is_closing());
+        let (lost, errors) = session.handle_acknowledge_response(now, response);
+        self.report_lost(lost, out);
+        if had_acknowledgements {
+            self.count_acknowledgement_response(broker, out);
         }
-        self.heed(now, broker, &failed, true, out);
-        if ends && self.stage != Stage::Over {
+        self.handle_partition_errors(now, broker, &errors, true, out);
+        if is_closing && self.state != ShareMemberState::Closed {
             self.end_session(broker, out);
         }
     }
 
     /// Returns `response` if it has no top-level error and its session still exists. Otherwise treats the
     /// session as lost, and returns `None`.
-    fn heard<A>(
+    fn check_response<A>(
         &mut self,
         now: Instant,
         broker: BrokerId,
-        answer: Option<A>,
-        refused: Option<ApiError>,
-        out: &mut Outbox<Effect>,
+        response: Option<A>,
+        error: Option<ApiError>,
+        out: &mut Outbox<ShareMemberEffect>,
     ) -> Option<A> {
-        let heard = answer.filter(|_| refused.is_none() && self.sessions.contains_key(&broker));
-        if heard.is_none() {
-            self.lose(now, broker, refused, out);
+        let accepted = response.filter(|_| error.is_none() && self.sessions.contains_key(&broker));
+        if accepted.is_none() {
+            self.handle_session_loss(now, broker, error, out);
         }
-        heard
+        accepted
     }
 
     /// Counts a response from `broker` to a request with acknowledgements towards the pending commits, and
     /// completes the finished commits.
-    fn answered(&mut self, broker: BrokerId, out: &mut Outbox<Effect>) {
-        for (_, waits) in &mut self.commits {
-            if let Some(answers) = waits.get_mut(&broker) {
-                *answers -= 1;
-                if *answers == 0 {
-                    waits.remove(&broker);
+    fn count_acknowledgement_response(&mut self, broker: BrokerId, out: &mut Outbox<ShareMemberEffect>) {
+        for (_, outstanding) in &mut self.pending_commits {
+            if let Some(responses) = outstanding.get_mut(&broker) {
+                *responses -= 1;
+                if *responses == 0 {
+                    outstanding.remove(&broker);
                 }
             }
         }
-        self.tell_committed(out);
+        self.complete_commits(out);
     }
 
     /// Completes each commit whose acknowledgements have all been answered or lost. A queued acknowledgement
     /// can be lost without a response, if its record is redelivered before it is sent.
-    fn tell_committed(&mut self, out: &mut Outbox<Effect>) {
-        for (_, waits) in &mut self.commits {
-            waits.retain(|broker, _| self.sessions.get(broker).is_some_and(Session::has_words));
+    fn complete_commits(&mut self, out: &mut Outbox<ShareMemberEffect>) {
+        for (_, outstanding) in &mut self.pending_commits {
+            outstanding.retain(|broker, _| {
+                self.sessions.get(broker).is_some_and(ClientShareSession::has_pending_acknowledgements)
+            });
         }
-        for (token, _) in self.commits.extract_if(.., |(_, waits)| waits.is_empty()) {
-            out.push(Effect::Committed(token));
+        for (token, _) in self.pending_commits.extract_if(.., |(_, outstanding)| outstanding.is_empty()) {
+            out.push(ShareMemberEffect::Committed(token));
         }
     }
 
-    fn end_session(&mut self, broker: BrokerId, out: &mut Outbox<Effect>) {
+    fn end_session(&mut self, broker: BrokerId, out: &mut Outbox<ShareMemberEffect>) {
         self.sessions.remove(&broker);
-        out.push(Effect::Disconnect(broker));
+        out.push(ShareMemberEffect::Disconnect(broker));
         // The broker may have become the leader of assigned partitions again in the meantime.
-        self.place();
+        self.assign_sessions();
     }
 
     /// Handles the partition-level errors in a response. A fatal error fails the member. Other errors trigger a
     /// leader lookup, and a backoff unless `has_records` is set.
-    fn heed(
+    fn handle_partition_errors(
         &mut self,
         now: Instant,
         broker: BrokerId,
-        failed: &[ApiError],
+        errors: &[ApiError],
         has_records: bool,
-        out: &mut Outbox<Effect>,
+        out: &mut Outbox<ShareMemberEffect>,
     ) {
-        if let Some((code, message)) = failed.iter().find(|(code, _)| is_final(*code)) {
+        if let Some((code, message)) = errors.iter().find(|(code, _)| is_fatal(*code)) {
             return self.fail(*code, message.clone(), out);
         }
-        self.is_stale |= !failed.is_empty();
+        self.has_stale_leaders |= !errors.is_empty();
         if let Some(session) = self.sessions.get_mut(&broker)
-            && !failed.is_empty()
+            && !errors.is_empty()
             && !has_records
         {
-            session.pause(now + self.settings.retry_backoff);
+            session.back_off(now + self.settings.retry_backoff);
         }
     }
 
     /// Handles the loss of the session with `broker`, which also loses the records acquired in it and their
     /// pending acknowledgements.
-    fn lose(&mut self, now: Instant, broker: BrokerId, refused: Option<ApiError>, out: &mut Outbox<Effect>) {
-        let (code, message) = refused.unwrap_or_default();
-        if is_final(code) {
+    fn handle_session_loss(
+        &mut self,
+        now: Instant,
+        broker: BrokerId,
+        error: Option<ApiError>,
+        out: &mut Outbox<ShareMemberEffect>,
+    ) {
+        let (code, message) = error.unwrap_or_default();
+        if is_fatal(code) {
             return self.fail(code, message, out);
         }
         let Some(session) = self.sessions.get_mut(&broker) else { return };
-        let ends = session.ends();
-        let lost = session.lose(code);
-        session.pause(now + self.settings.retry_backoff);
-        self.tell_lost(lost, out);
-        self.commits.iter_mut().for_each(|(_, waits)| {
-            waits.remove(&broker);
+        let is_closing = session.is_closing();
+        let lost = session.reset(code);
+        session.back_off(now + self.settings.retry_backoff);
+        self.report_lost(lost, out);
+        self.pending_commits.iter_mut().for_each(|(_, outstanding)| {
+            outstanding.remove(&broker);
         });
-        self.tell_committed(out);
-        match ends {
+        self.complete_commits(out);
+        match is_closing {
             true => self.end_session(broker, out),
-            false => out.push(Effect::Disconnect(broker)),
+            false => out.push(ShareMemberEffect::Disconnect(broker)),
         }
-        self.is_stale = true;
+        self.has_stale_leaders = true;
     }
 
-    fn tell_lost(&self, lost: Vec<Lost>, out: &mut Outbox<Effect>) {
+    fn report_lost(&self, lost: Vec<LostAcknowledgementRange>, out: &mut Outbox<ShareMemberEffect>) {
         if !lost.is_empty() {
-            let told = |Lost { at, first, last, error }: Lost| LostAcknowledgement {
-                lane: self.lane(at),
-                first,
-                last,
-                error,
-            };
-            out.push(Effect::Lost(lost.into_iter().map(told).collect()));
+            let to_public =
+                |LostAcknowledgementRange { at: partition, first, last, error }: LostAcknowledgementRange| {
+                    LostAcknowledgement { lane: self.partition_name(partition), first, last, error }
+                };
+            out.push(ShareMemberEffect::AcknowledgementsLost(lost.into_iter().map(to_public).collect()));
         }
     }
 
     /// Sends all requests that are due, advances the shutdown if the member is closing, and computes the next
     /// timeout.
-    fn settle(&mut self, now: Instant, out: &mut Outbox<Effect>) {
-        match self.stage {
-            Stage::Open => {
-                self.keep_membership(now, out);
-                self.look_for_leaders(now, out);
-                self.ask_for_records(now, out);
+    fn advance(&mut self, now: Instant, out: &mut Outbox<ShareMemberEffect>) {
+        match self.state {
+            ShareMemberState::Open => {
+                self.heartbeat_if_due(now, out);
+                self.look_up_leaders(now, out);
+                self.request_records(now, out);
             }
-            Stage::Closing if self.sessions.is_empty() && !self.heartbeat.is_under_way => {
-                if self.epoch == JOINS {
+            ShareMemberState::Closing if self.sessions.is_empty() && !self.heartbeat.is_in_flight => {
+                if self.epoch == JOIN_EPOCH {
                     return self.close(out);
                 }
-                self.stage = Stage::Leaving { until: now + LEAVE_MAX };
-                self.epoch = LEAVES;
-                self.say_hello(out);
+                self.state = ShareMemberState::Leaving { until: now + LEAVE_TIMEOUT };
+                self.epoch = LEAVE_EPOCH;
+                self.send_heartbeat(out);
             }
-            Stage::Closing => {}
-            Stage::Leaving { .. } => self.keep_membership(now, out),
-            Stage::Over => return,
+            ShareMemberState::Closing => {}
+            ShareMemberState::Leaving { .. } => self.heartbeat_if_due(now, out),
+            ShareMemberState::Closed => return,
         }
-        self.speak(now, out);
-        self.tell_committed(out);
+        self.send_acknowledgements(now, out);
+        self.complete_commits(out);
         self.wake_at = self.next_wake(now);
     }
 
-    fn keep_membership(&mut self, now: Instant, out: &mut Outbox<Effect>) {
+    fn heartbeat_if_due(&mut self, now: Instant, out: &mut Outbox<ShareMemberEffect>) {
         if self.heartbeat.is_due(now) {
-            self.say_hello(out);
+            self.send_heartbeat(out);
         }
     }
 
-    fn say_hello(&mut self, out: &mut Outbox<Effect>) {
-        self.heartbeat.is_under_way = true;
-        out.push(Effect::Heartbeat(ShareGroupHeartbeatRequest {
+    fn send_heartbeat(&mut self, out: &mut Outbox<ShareMemberEffect>) {
+        self.heartbeat.is_in_flight = true;
+        out.push(ShareMemberEffect::Heartbeat(ShareGroupHeartbeatRequest {
             group_id: self.settings.group_id.clone(),
             member_id: self.settings.member_id.clone(),
             member_epoch: self.epoch,
             rack_id: None,
-            subscribed_topic_names: (self.epoch == JOINS).then(|| self.settings.topics.clone()),
+            subscribed_topic_names: (self.epoch == JOIN_EPOCH).then(|| self.settings.topics.clone()),
         }));
     }
 
-    fn look_for_leaders(&mut self, now: Instant, out: &mut Outbox<Effect>) {
-        if self.look.is_due(now) && (self.is_stale || self.is_leader_missing) {
-            (self.look.is_under_way, self.is_stale) = (true, false);
-            out.push(Effect::FindLeaders);
+    fn look_up_leaders(&mut self, now: Instant, out: &mut Outbox<ShareMemberEffect>) {
+        if self.leader_lookup.is_due(now) && (self.has_stale_leaders || self.is_leader_missing) {
+            (self.leader_lookup.is_in_flight, self.has_stale_leaders) = (true, false);
+            out.push(ShareMemberEffect::FindLeaders);
         }
     }
 
-    fn ask_for_records(&mut self, now: Instant, out: &mut Outbox<Effect>) {
-        let left = self.wanted.saturating_sub(self.delivered);
-        for ask in demand::share_out(now, left, &self.settings, &self.sessions) {
-            let session = self.sessions.get_mut(&ask.broker).expect("requests are planned only for existing sessions");
-            out.push(Effect::Fetch(
-                ask.broker,
-                session.fetch(now, &self.settings, ask.records_max, ask.wait),
+    fn request_records(&mut self, now: Instant, out: &mut Outbox<ShareMemberEffect>) {
+        let remaining = self.total_demand.saturating_sub(self.delivered);
+        for request in demand::distribute(now, remaining, &self.settings, &self.sessions) {
+            let session = self
+                .sessions
+                .get_mut(&request.broker)
+                .expect("requests are planned only for existing sessions");
+            out.push(ShareMemberEffect::Fetch(
+                request.broker,
+                session.fetch_request(now, &self.settings, request.records_max, request.wait),
             ));
         }
     }
 
     /// Renews locks, sends due acknowledgements for sessions with no request in flight, and closes sessions
     /// that are no longer needed.
-    fn speak(&mut self, now: Instant, out: &mut Outbox<Effect>) {
-        let closes = self.stage == Stage::Closing;
+    fn send_acknowledgements(&mut self, now: Instant, out: &mut Outbox<ShareMemberEffect>) {
+        let is_member_closing = self.state == ShareMemberState::Closing;
         let mut ended = Vec::new();
         for (broker, session) in &mut self.sessions {
-            if self.settings.renews_locks && !closes {
+            if self.settings.renew_locks && !is_member_closing {
                 session.renew(now);
             }
-            let ends = closes || session.is_unused(now);
-            if ends && session.is_new() {
+            let is_closing = is_member_closing || session.is_unused(now);
+            if is_closing && session.is_new() {
                 ended.push(*broker);
-            } else if session.must_speak(now, ends) {
-                out.push(Effect::Acknowledge(*broker, session.acknowledge(&self.settings, ends)));
+            } else if session.should_send_acknowledgements(now, is_closing) {
+                out.push(ShareMemberEffect::Acknowledge(
+                    *broker,
+                    session.acknowledge_request(&self.settings, is_closing),
+                ));
             }
         }
         for broker in ended {
             self.sessions.remove(&broker);
-            out.push(Effect::Disconnect(broker));
+            out.push(ShareMemberEffect::Disconnect(broker));
         }
-        if closes && self.sessions.is_empty() && !self.heartbeat.is_under_way {
-            self.settle(now, out);
+        if is_member_closing && self.sessions.is_empty() && !self.heartbeat.is_in_flight {
+            self.advance(now, out);
         }
     }
 
     fn next_wake(&self, now: Instant) -> Option<Instant> {
-        let heartbeat = (!self.heartbeat.is_under_way).then_some(self.heartbeat.at);
-        let looks = self.is_stale || self.is_leader_missing;
-        let look = (looks && !self.look.is_under_way).then_some(self.look.at);
-        let sessions = self.sessions.values().flat_map(Session::timeouts);
-        sessions.chain([heartbeat, look].into_iter().flatten()).filter(|at| *at > now).min()
+        let heartbeat = (!self.heartbeat.is_in_flight).then_some(self.heartbeat.due_at);
+        let needs_lookup = self.has_stale_leaders || self.is_leader_missing;
+        let leader_lookup =
+            (needs_lookup && !self.leader_lookup.is_in_flight).then_some(self.leader_lookup.due_at);
+        let sessions = self.sessions.values().flat_map(ClientShareSession::timeouts);
+        sessions.chain([heartbeat, leader_lookup].into_iter().flatten()).filter(|at| *at > now).min()
     }
 }
 
 /// Returns a response's top-level error, or `None` on success. A missing response counts as a network error.
-fn refusal(answer: Option<(ErrorCode, &Option<String>)>) -> Option<ApiError> {
-    match answer {
+fn top_level_error(response: Option<(ErrorCode, &Option<String>)>) -> Option<ApiError> {
+    match response {
         None => Some((ErrorCode::NetworkException, None)),
         Some((ErrorCode::None, _)) => None,
         Some((code, message)) => Some((code, message.clone())),
@@ -498,7 +523,7 @@ fn refusal(answer: Option<(ErrorCode, &Option<String>)>) -> Option<ApiError> {
 }
 
 /// Whether `code` is an error that retries cannot fix, such as a missing permission.
-const fn is_final(code: ErrorCode) -> bool {
+const fn is_fatal(code: ErrorCode) -> bool {
     matches!(
         code,
         ErrorCode::TopicAuthorizationFailed
@@ -509,48 +534,59 @@ const fn is_final(code: ErrorCode) -> bool {
     )
 }
 
-impl Machine for Member {
-    type Input = Input;
-    type Effect = Effect;
+impl Machine for ClientShareMember {
+    type Input = ShareMemberInput;
+    type Effect = ShareMemberEffect;
 
-    fn handle(&mut self, now: Now, input: Input, out: &mut Outbox<Effect>) {
+    fn handle(&mut self, now: Now, input: ShareMemberInput, out: &mut Outbox<ShareMemberEffect>) {
         let now = now.mono;
-        if self.stage == Stage::Over {
-            if let Input::Commit(token) = input {
-                out.push(Effect::Committed(token));
+        if self.state == ShareMemberState::Closed {
+            if let ShareMemberInput::Commit(token) = input {
+                out.push(ShareMemberEffect::Committed(token));
             }
             return;
         }
         match input {
-            Input::Want(wanted) => self.wanted = wanted,
-            Input::Acknowledge(delivery, kind) => self.acknowledge(now, delivery, (kind as i8, None), out),
-            Input::Return(delivery) => self.acknowledge(now, delivery, (RETURN, None), out),
-            Input::Fail(delivery, kind, reason) => {
+            ShareMemberInput::Demand(total_demand) => self.total_demand = total_demand,
+            ShareMemberInput::Acknowledge(delivery, kind) => {
+                self.acknowledge(now, delivery, (kind as i8, None), out)
+            }
+            ShareMemberInput::Return(delivery) => self.acknowledge(now, delivery, (RETURN, None), out),
+            ShareMemberInput::Fail(delivery, kind, reason) => {
                 self.acknowledge(now, delivery, (kind as i8, Some(reason)), out);
             }
-            Input::Commit(token) => self.commit(now, token, out),
-            Input::Close if self.stage == Stage::Open => self.stage = Stage::Closing,
-            Input::Close => {}
-            Input::Heartbeat(answer) => self.heard_heartbeat(now, answer, out),
-            Input::Found(topics) => self.found(now, topics),
-            Input::Fetched(broker, answer) => self.fetched(now, broker, answer, out),
-            Input::Acknowledged(broker, answer) => self.acknowledged(now, broker, answer, out),
+            ShareMemberInput::Commit(token) => self.commit(now, token, out),
+            ShareMemberInput::Close if self.state == ShareMemberState::Open => {
+                self.state = ShareMemberState::Closing
+            }
+            ShareMemberInput::Close => {}
+            ShareMemberInput::Heartbeat(response) => self.handle_heartbeat_response(now, response, out),
+            ShareMemberInput::LeadersFound(topics) => self.update_leaders(now, topics),
+            ShareMemberInput::Fetched(broker, response) => {
+                self.handle_fetch_response(now, broker, response, out)
+            }
+            ShareMemberInput::Acknowledged(broker, response) => {
+                self.handle_acknowledge_response(now, broker, response, out)
+            }
         }
-        self.settle(now, out);
+        self.advance(now, out);
     }
 
-    fn handle_timeout(&mut self, now: Now, out: &mut Outbox<Effect>) {
-        self.settle(now.mono, out);
+    fn handle_timeout(&mut self, now: Now, out: &mut Outbox<ShareMemberEffect>) {
+        self.advance(now.mono, out);
     }
 
     fn next_timeout(&self) -> Option<Instant> {
-        self.wake_at.filter(|_| self.stage != Stage::Over)
+        self.wake_at.filter(|_| self.state != ShareMemberState::Closed)
     }
 
     fn assert_invariants(&self) {
         for (broker, session) in &self.sessions {
             session.assert_invariants(*broker);
         }
-        assert!(self.commits.iter().all(|(_, waits)| !waits.is_empty()), "every pending commit awaits a response");
+        assert!(
+            self.pending_commits.iter().all(|(_, outstanding)| !outstanding.is_empty()),
+            "every pending commit awaits a response"
+        );
     }
 }

@@ -32,11 +32,11 @@ use crate::share::FailureReason;
 use crate::sorted::SortedMap;
 use crate::time::Timestamp;
 
-pub use member::Member;
+pub use member::ClientShareMember;
 
 /// The settings of a share group member.
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub struct ShareMemberSettings {
     /// The share group's id (`group.id`).
     pub group_id: String,
     /// The member's id, which must be unique within the group.
@@ -49,7 +49,7 @@ pub struct Settings {
     /// The maximum size of a fetch response, in bytes (`fetch.max.bytes`).
     pub fetch_bytes_max: i32,
     /// Whether the member automatically renews a record's acquisition lock until the record is acknowledged.
-    pub renews_locks: bool,
+    pub renew_locks: bool,
     /// The delay before a failed request is retried (`retry.backoff.ms`).
     pub retry_backoff: Duration,
 }
@@ -120,7 +120,7 @@ pub struct LostAcknowledgement {
 
 /// A topic's id and partition leaders, as reported in the cluster's metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FoundTopic {
+pub struct TopicLeaders {
     /// The topic's name.
     pub name: Arc<str>,
     /// The topic's id.
@@ -131,9 +131,9 @@ pub struct FoundTopic {
 
 /// An event that a share group member handles. A response is `None` if the request failed without one.
 #[derive(Debug)]
-pub enum Input {
+pub enum ShareMemberInput {
     /// Sets the total number of records that the application will accept, counted from the member's start.
-    Want(u64),
+    Demand(u64),
     /// The application acknowledges a delivered record.
     Acknowledge(Delivery, AcknowledgeType),
     /// Like [`ShareMemberInput::Acknowledge`], for a record whose processing failed, with the reason.
@@ -148,7 +148,7 @@ pub enum Input {
     /// The response to [`ShareMemberEffect::Heartbeat`].
     Heartbeat(Option<ShareGroupHeartbeatResponse>),
     /// The result of [`ShareMemberEffect::FindLeaders`].
-    Found(Vec<FoundTopic>),
+    LeadersFound(Vec<TopicLeaders>),
     /// A broker's response to [`ShareMemberEffect::Fetch`].
     Fetched(BrokerId, Option<ShareFetchResponse>),
     /// A broker's response to [`ShareMemberEffect::Acknowledge`].
@@ -157,7 +157,7 @@ pub enum Input {
 
 /// An action that a share group member asks its shell to execute.
 #[derive(Debug, PartialEq)]
-pub enum Effect {
+pub enum ShareMemberEffect {
     /// Send this heartbeat to the group coordinator.
     Heartbeat(ShareGroupHeartbeatRequest),
     /// Look up the partition leaders of the subscribed topics.
@@ -172,7 +172,7 @@ pub enum Effect {
     /// Deliver these records to the application.
     Records(Vec<SharedRecord>),
     /// Report to the application that these acknowledgements failed or have an unknown outcome.
-    Lost(Vec<LostAcknowledgement>),
+    AcknowledgementsLost(Vec<LostAcknowledgement>),
     /// All acknowledgements made before the [`ShareMemberInput::Commit`] with this token are persisted or lost.
     Committed(Token),
     /// The member has failed with a non-retriable error, such as an authorization failure, and closes.

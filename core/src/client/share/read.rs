@@ -10,7 +10,7 @@ use crate::sorted::SortedMap;
 /// The acquired offsets of one partition in a ShareFetch response, split into records, gaps and unreadable
 /// ranges.
 #[derive(Debug, Default)]
-pub(super) struct Acquired {
+pub(super) struct DecodedAcquisition {
     /// The acquired records with their delivery counts, in offset order.
     pub(super) records: Vec<(Record, u16)>,
     /// The inclusive offset ranges that contain no data record, because of compaction or control batches.
@@ -21,16 +21,16 @@ pub(super) struct Acquired {
 
 /// Decodes the records that the member acquired in one partition. The batches can also contain records that the
 /// member did not acquire, which are skipped.
-pub(super) fn acquired(data: &ShareFetchResponsePartitionData) -> Acquired {
+pub(super) fn decode_acquired(data: &ShareFetchResponsePartitionData) -> DecodedAcquisition {
     let mut records = SortedMap::new();
     let mut end = Offset(-1);
-    for (header, batch) in batch::whole_batches(data.records.clone()) {
-        let read = records_of(&batch, header.attributes.is_control(), header.crc);
+    for (header, batch) in batch::complete_batches(data.records.clone()) {
+        let read = decode_batch(&batch, header.attributes.is_control(), header.crc);
         let Ok(read) = read else { break };
         records.extend(read.into_iter().map(|record| (record.offset, record)));
         end = header.next_offset();
     }
-    let mut acquired = Acquired::default();
+    let mut decoded = DecodedAcquisition::default();
     for run in &data.acquired_records {
         let (mut next, last) = (Offset(run.first_offset), Offset(run.last_offset));
         if next < Offset::ZERO || next > last || last.0 == i64::MAX {
@@ -39,26 +39,26 @@ pub(super) fn acquired(data: &ShareFetchResponsePartitionData) -> Acquired {
         while let Some((&offset, _)) = records.range(next..=last).next() {
             let record = records.remove(&offset).expect("the offset was just found");
             if next < offset {
-                acquired.gaps.push((next, offset.plus(-1)));
+                decoded.gaps.push((next, offset.plus(-1)));
             }
             next = offset.plus(1);
-            acquired.records.push((record, u16::try_from(run.delivery_count).unwrap_or_default()));
+            decoded.records.push((record, u16::try_from(run.delivery_count).unwrap_or_default()));
         }
-        let read_to = last.min(end.plus(-1));
-        if next <= read_to {
-            acquired.gaps.push((next, read_to));
-            next = read_to.plus(1);
+        let last_decoded = last.min(end.plus(-1));
+        if next <= last_decoded {
+            decoded.gaps.push((next, last_decoded));
+            next = last_decoded.plus(1);
         }
         if next <= last {
-            acquired.unreadable.push((next, last));
+            decoded.unreadable.push((next, last));
         }
     }
-    acquired
+    decoded
 }
 
 /// Decodes all records of a batch, and fails if any part is corrupt. Returns no records for a control batch.
-fn records_of(batch: &bytes::Bytes, is_control: bool, stated: u32) -> Result<Vec<Record>, BatchError> {
-    if !batch::crc_holds(batch) {
+fn decode_batch(batch: &bytes::Bytes, is_control: bool, stated: u32) -> Result<Vec<Record>, BatchError> {
+    if !batch::is_crc_valid(batch) {
         return Err(BatchError::Crc { stated });
     }
     if is_control {

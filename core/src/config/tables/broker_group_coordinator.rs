@@ -1,252 +1,252 @@
 //! Definitions of the broker settings for the group and share coordinators, based on Apache Kafka 4.3.
 
-use crate::config::definition::{Valid, definitions};
+use crate::config::definition::{ValidValues, definitions};
 
 definitions! {
     /// The definitions of the broker settings for the group and share coordinators.
     GROUP_COORDINATOR:
 
-    "errors.deadletterqueue.auto.create.topics.enable", Boolean, Some("true"), Valid::Any, Medium, ReadOnly, Implemented,
+    "errors.deadletterqueue.auto.create.topics.enable", Boolean, Some("true"), ValidValues::Any, Medium, ReadOnly, Implemented,
         "Whether the broker creates the dead-letter topic of a share group when it is needed.";
-    "errors.deadletterqueue.topic.name.prefix", String, Some("dlq."), Valid::Any, Medium, ReadOnly, Implemented,
+    "errors.deadletterqueue.topic.name.prefix", String, Some("dlq."), ValidValues::Any, Medium, ReadOnly, Implemented,
         "How the names of dead-letter topics begin. Empty allows any name.";
     "group.consumer.assignment.interval.ms", Int, Some("1000"),
-        Valid::AtLeast(0), Medium, ClusterWide, Implemented,
+        ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds that pass between two new assignments of partitions in a KIP-848 consumer group. \
          Groups override it with consumer.assignment.interval.ms.";
-    "group.consumer.assignors", List, Some("uniform,range"), Valid::Any, Medium, ReadOnly, Implemented,
+    "group.consumer.assignors", List, Some("uniform,range"), ValidValues::Any, Medium, ReadOnly, Implemented,
         "Ways to spread partitions over the members of a KIP-848 consumer group; the first one applies \
          if the members name none.";
-    "group.consumer.heartbeat.interval.ms", Int, Some("5000"), Valid::AtLeast(1), Medium, ReadOnly, Implemented,
+    "group.consumer.heartbeat.interval.ms", Int, Some("5000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "Milliseconds between two heartbeats of a member of a KIP-848 consumer group. Groups override \
          it with consumer.heartbeat.interval.ms.";
     "group.consumer.max.assignment.interval.ms", Int, Some("15000"),
-        Valid::AtLeast(0), Medium, ReadOnly, Implemented,
+        ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
         "Highest value that a group may have for consumer.assignment.interval.ms.";
     "group.consumer.max.heartbeat.interval.ms", Int, Some("15000"),
-        Valid::AtLeast(1), Medium, ReadOnly, Implemented,
+        ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "Highest value that a group may have for consumer.heartbeat.interval.ms.";
     "group.consumer.max.session.timeout.ms", Int, Some("60000"),
-        Valid::AtLeast(1), Medium, ReadOnly, Implemented,
+        ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "Highest value that a group may have for consumer.session.timeout.ms.";
-    "group.consumer.max.size", Int, Some("2147483647"), Valid::AtLeast(1), Medium, ReadOnly, Implemented,
+    "group.consumer.max.size", Int, Some("2147483647"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "Members that a KIP-848 consumer group may have.";
     "group.consumer.migration.policy", String, Some("bidirectional"),
-        Valid::OneOfIgnoringCase(&["DISABLED", "DOWNGRADE", "UPGRADE", "BIDIRECTIONAL"]), Medium, ReadOnly, Implemented,
+        ValidValues::OneOfIgnoringCase(&["DISABLED", "DOWNGRADE", "UPGRADE", "BIDIRECTIONAL"]), Medium, ReadOnly, Implemented,
         "Whether a consumer group with members can change between the classic protocol and KIP-848, \
          and in which direction.";
     "group.consumer.min.assignment.interval.ms", Int, Some("0"),
-        Valid::AtLeast(0), Medium, ReadOnly, Implemented,
+        ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
         "Lowest value that a group may have for consumer.assignment.interval.ms.";
     "group.consumer.min.heartbeat.interval.ms", Int, Some("5000"),
-        Valid::AtLeast(1), Medium, ReadOnly, Implemented,
+        ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "Lowest value that a group may have for consumer.heartbeat.interval.ms.";
     "group.consumer.min.session.timeout.ms", Int, Some("45000"),
-        Valid::AtLeast(1), Medium, ReadOnly, Implemented,
+        ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "Lowest value that a group may have for consumer.session.timeout.ms.";
     "group.consumer.regex.refresh.interval.ms", Int, Some("600000"),
-        Valid::AtLeast(10000), Medium, ReadOnly, Accepted,
+        ValidValues::AtLeast(10000), Medium, ReadOnly, Accepted,
         "Milliseconds between two checks for new topics that fit the patterns of a KIP-848 consumer \
          group.";
-    "group.consumer.session.timeout.ms", Int, Some("45000"), Valid::AtLeast(1), Medium, ReadOnly, Implemented,
+    "group.consumer.session.timeout.ms", Int, Some("45000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "Milliseconds without a heartbeat after which a KIP-848 consumer group removes a member. \
          Groups override it with consumer.session.timeout.ms.";
-    "group.coordinator.append.linger.ms", Int, Some("-1"), Valid::AtLeast(-1), Medium, ReadOnly, Accepted,
+    "group.coordinator.append.linger.ms", Int, Some("-1"), ValidValues::AtLeast(-1), Medium, ReadOnly, Accepted,
         "Milliseconds for which Kafka's group coordinator gathers records before it writes them; -1 \
          lets it choose.";
-    "group.coordinator.background.threads", Int, Some("2"), Valid::AtLeast(1), High, ReadOnly, Accepted,
+    "group.coordinator.background.threads", Int, Some("2"), ValidValues::AtLeast(1), High, ReadOnly, Accepted,
         "Threads for the longer computations of Kafka's group coordinator.";
     "group.coordinator.cached.buffer.max.bytes", Int, Some("1048588"),
-        Valid::AtLeast(524288), Medium, ClusterWide, Accepted,
+        ValidValues::AtLeast(524288), Medium, ClusterWide, Accepted,
         "Bytes of the largest write buffer that Kafka's group coordinator keeps for the next write.";
     "group.coordinator.rebalance.protocols", List, Some("classic,consumer,streams"),
-        Valid::OneOf(&["consumer", "classic", "share", "streams"]), Medium, ReadOnly, Accepted,
+        ValidValues::OneOf(&["consumer", "classic", "share", "streams"]), Medium, ReadOnly, Accepted,
         "Group protocols that Kafka's coordinator offers to clients. Here the features \
          group.version, share.version and streams.version decide.";
-    "group.coordinator.threads", Int, Some("4"), Valid::AtLeast(1), High, ReadOnly, Accepted,
+    "group.coordinator.threads", Int, Some("4"), ValidValues::AtLeast(1), High, ReadOnly, Accepted,
         "Threads with which Kafka's group coordinator answers requests.";
-    "group.initial.rebalance.delay.ms", Int, Some("3000"), Valid::Any, Medium, ReadOnly, Implemented,
+    "group.initial.rebalance.delay.ms", Int, Some("3000"), ValidValues::Any, Medium, ReadOnly, Implemented,
         "Milliseconds for which a new consumer group waits for more members before it shares out \
          partitions. 0 makes tests faster; in production the wait avoids extra rebalances.";
-    "group.max.session.timeout.ms", Int, Some("1800000"), Valid::Any, Medium, ReadOnly, Implemented,
+    "group.max.session.timeout.ms", Int, Some("1800000"), ValidValues::Any, Medium, ReadOnly, Implemented,
         "Longest session.timeout.ms that a consumer may ask for, in milliseconds.";
-    "group.max.size", Int, Some("2147483647"), Valid::AtLeast(1), Medium, ReadOnly, Implemented,
+    "group.max.size", Int, Some("2147483647"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "Members that a consumer group may have; others are refused.";
-    "group.min.session.timeout.ms", Int, Some("6000"), Valid::Any, Medium, ReadOnly, Implemented,
+    "group.min.session.timeout.ms", Int, Some("6000"), ValidValues::Any, Medium, ReadOnly, Implemented,
         "Shortest session.timeout.ms that a consumer may ask for, in milliseconds. Shorter sessions \
          notice dead consumers sooner and cost more heartbeats.";
-    "group.share.assignment.interval.ms", Int, Some("1000"), Valid::AtLeast(0), Medium, ClusterWide, Accepted,
+    "group.share.assignment.interval.ms", Int, Some("1000"), ValidValues::AtLeast(0), Medium, ClusterWide, Accepted,
         "Milliseconds that pass between two new assignments of partitions in a share group. Groups \
          override it with share.assignment.interval.ms.";
-    "group.share.assignors", List, Some("simple"), Valid::Any, Medium, ReadOnly, Accepted,
+    "group.share.assignors", List, Some("simple"), ValidValues::Any, Medium, ReadOnly, Accepted,
         "Ways to spread partitions over the members of a share group.";
-    "group.share.delivery.count.limit", Int, Some("5"), Valid::Between(2, 10), Medium, ReadOnly, Implemented,
+    "group.share.delivery.count.limit", Int, Some("5"), ValidValues::Between(2, 10), Medium, ReadOnly, Implemented,
         "Number of times that a share group hands out a record before it gives up on it. Groups \
          override it with share.delivery.count.limit.";
-    "group.share.heartbeat.interval.ms", Int, Some("5000"), Valid::AtLeast(1), Medium, ReadOnly, Implemented,
+    "group.share.heartbeat.interval.ms", Int, Some("5000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "Milliseconds between two heartbeats of a member of a share group. Groups override it with \
          share.heartbeat.interval.ms.";
     "group.share.initialize.retry.interval.ms", Int, Some("30000"),
-        Valid::AtLeast(1), Low, ReadOnly, Accepted,
+        ValidValues::AtLeast(1), Low, ReadOnly, Accepted,
         "Milliseconds after which Kafka tries again to set up the state of a share group.";
     "group.share.max.assignment.interval.ms", Int, Some("15000"),
-        Valid::AtLeast(0), Medium, ReadOnly, Accepted,
+        ValidValues::AtLeast(0), Medium, ReadOnly, Accepted,
         "Highest value that a group may have for share.assignment.interval.ms.";
     "group.share.max.delivery.count.limit", Int, Some("10"),
-        Valid::Between(5, 25), Medium, ReadOnly, Implemented,
+        ValidValues::Between(5, 25), Medium, ReadOnly, Implemented,
         "Highest value that a group may have for share.delivery.count.limit.";
     "group.share.max.heartbeat.interval.ms", Int, Some("15000"),
-        Valid::AtLeast(1), Medium, ReadOnly, Implemented,
+        ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "Highest value that a group may have for share.heartbeat.interval.ms.";
     "group.share.max.partition.max.record.locks", Int, Some("4000"),
-        Valid::Between(2000, 10000), Medium, ReadOnly, Implemented,
+        ValidValues::Between(2000, 10000), Medium, ReadOnly, Implemented,
         "Highest value that a group may have for share.partition.max.record.locks.";
     "group.share.max.record.lock.duration.ms", Int, Some("60000"),
-        Valid::Between(30000, 3600000), Medium, ReadOnly, Implemented,
+        ValidValues::Between(30000, 3600000), Medium, ReadOnly, Implemented,
         "Highest value that a group may have for share.record.lock.duration.ms.";
-    "group.share.max.session.timeout.ms", Int, Some("60000"), Valid::AtLeast(1), Medium, ReadOnly, Implemented,
+    "group.share.max.session.timeout.ms", Int, Some("60000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "Highest value that a group may have for share.session.timeout.ms.";
-    "group.share.max.share.sessions", Int, Some("2000"), Valid::AtLeast(1), Medium, ReadOnly, Implemented,
+    "group.share.max.share.sessions", Int, Some("2000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "Members of share groups that a broker serves at once; others are refused until one leaves.";
-    "group.share.max.size", Int, Some("200"), Valid::Between(1, 1000), Medium, ReadOnly, Implemented,
+    "group.share.max.size", Int, Some("200"), ValidValues::Between(1, 1000), Medium, ReadOnly, Implemented,
         "Members that a share group may have; others are refused.";
-    "group.share.min.assignment.interval.ms", Int, Some("0"), Valid::AtLeast(0), Medium, ReadOnly, Accepted,
+    "group.share.min.assignment.interval.ms", Int, Some("0"), ValidValues::AtLeast(0), Medium, ReadOnly, Accepted,
         "Lowest value that a group may have for share.assignment.interval.ms.";
-    "group.share.min.delivery.count.limit", Int, Some("2"), Valid::Between(2, 5), Medium, ReadOnly, Implemented,
+    "group.share.min.delivery.count.limit", Int, Some("2"), ValidValues::Between(2, 5), Medium, ReadOnly, Implemented,
         "Lowest value that a group may have for share.delivery.count.limit.";
-    "group.share.min.heartbeat.interval.ms", Int, Some("5000"), Valid::AtLeast(1), Medium, ReadOnly, Implemented,
+    "group.share.min.heartbeat.interval.ms", Int, Some("5000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "Lowest value that a group may have for share.heartbeat.interval.ms.";
     "group.share.min.partition.max.record.locks", Int, Some("100"),
-        Valid::Between(100, 2000), Medium, ReadOnly, Implemented,
+        ValidValues::Between(100, 2000), Medium, ReadOnly, Implemented,
         "Lowest value that a group may have for share.partition.max.record.locks.";
     "group.share.min.record.lock.duration.ms", Int, Some("15000"),
-        Valid::Between(1000, 30000), Medium, ReadOnly, Implemented,
+        ValidValues::Between(1000, 30000), Medium, ReadOnly, Implemented,
         "Lowest value that a group may have for share.record.lock.duration.ms.";
-    "group.share.min.session.timeout.ms", Int, Some("45000"), Valid::AtLeast(1), Medium, ReadOnly, Implemented,
+    "group.share.min.session.timeout.ms", Int, Some("45000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "Lowest value that a group may have for share.session.timeout.ms.";
     "group.share.partition.max.record.locks", Int, Some("2000"),
-        Valid::Between(100, 10000), Medium, ReadOnly, Implemented,
+        ValidValues::Between(100, 10000), Medium, ReadOnly, Implemented,
         "Records of one partition that the members of a share group can be working on at once. Groups \
          override it with share.partition.max.record.locks.";
-    "group.share.persister.class.name", String, Some(""), Valid::Any, Medium, ReadOnly, Accepted,
+    "group.share.persister.class.name", String, Some(""), ValidValues::Any, Medium, ReadOnly, Accepted,
         "Java class that stores the state of share groups.";
     "group.share.record.lock.duration.ms", Int, Some("30000"),
-        Valid::Between(1000, 3600000), Medium, ReadOnly, Implemented,
+        ValidValues::Between(1000, 3600000), Medium, ReadOnly, Implemented,
         "Milliseconds that a member of a share group has for a record before another one gets it. \
          Groups override it with share.record.lock.duration.ms.";
-    "group.share.session.timeout.ms", Int, Some("45000"), Valid::AtLeast(1), Medium, ReadOnly, Implemented,
+    "group.share.session.timeout.ms", Int, Some("45000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "Milliseconds without a heartbeat after which a share group removes a member. Groups override \
          it with share.session.timeout.ms.";
-    "group.streams.acceptable.recovery.lag", Long, Some("10000"), Valid::AtLeast(0), Medium, ReadOnly, Implemented,
+    "group.streams.acceptable.recovery.lag", Long, Some("10000"), ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
         "Records that a copy of a task's state may lack when the task moves to it.";
     "group.streams.assignment.interval.ms", Int, Some("1000"),
-        Valid::AtLeast(0), Medium, ClusterWide, Implemented,
+        ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds that pass between two new assignments of tasks in a streams group. Groups \
          override it with streams.assignment.interval.ms.";
-    "group.streams.heartbeat.interval.ms", Int, Some("5000"), Valid::AtLeast(1), Medium, ReadOnly, Implemented,
+    "group.streams.heartbeat.interval.ms", Int, Some("5000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "Milliseconds between two heartbeats of a member of a streams group. Groups override it with \
          streams.heartbeat.interval.ms.";
     "group.streams.initial.rebalance.delay.ms", Int, Some("3000"),
-        Valid::AtLeast(0), Medium, ReadOnly, Implemented,
+        ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
         "Milliseconds for which a new streams group waits for more members before it assigns tasks. \
          Groups override it with streams.initial.rebalance.delay.ms.";
     "group.streams.max.assignment.interval.ms", Int, Some("15000"),
-        Valid::AtLeast(0), Medium, ReadOnly, Implemented,
+        ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
         "Highest value that a group may have for streams.assignment.interval.ms.";
     "group.streams.max.heartbeat.interval.ms", Int, Some("15000"),
-        Valid::AtLeast(1), Medium, ReadOnly, Implemented,
+        ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "Highest value that a group may have for streams.heartbeat.interval.ms.";
-    "group.streams.max.session.timeout.ms", Int, Some("60000"), Valid::AtLeast(1), Medium, ReadOnly, Implemented,
+    "group.streams.max.session.timeout.ms", Int, Some("60000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "Highest value that a group may have for streams.session.timeout.ms.";
-    "group.streams.max.size", Int, Some("2147483647"), Valid::AtLeast(1), Medium, ReadOnly, Implemented,
+    "group.streams.max.size", Int, Some("2147483647"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "Members that a streams group may have.";
-    "group.streams.max.standby.replicas", Int, Some("2"), Valid::AtLeast(0), Medium, ReadOnly, Implemented,
+    "group.streams.max.standby.replicas", Int, Some("2"), ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
         "Highest value that a group may have for streams.num.standby.replicas.";
-    "group.streams.max.warmup.replicas", Int, Some("20"), Valid::AtLeast(0), Medium, ReadOnly, Implemented,
+    "group.streams.max.warmup.replicas", Int, Some("20"), ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
         "The highest streams.num.warmup.replicas that a group may set.";
-    "group.streams.min.assignment.interval.ms", Int, Some("0"), Valid::AtLeast(0), Medium, ReadOnly, Implemented,
+    "group.streams.min.assignment.interval.ms", Int, Some("0"), ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
         "Lowest value that a group may have for streams.assignment.interval.ms.";
     "group.streams.min.heartbeat.interval.ms", Int, Some("5000"),
-        Valid::AtLeast(1), Medium, ReadOnly, Implemented,
+        ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "Lowest value that a group may have for streams.heartbeat.interval.ms.";
-    "group.streams.min.session.timeout.ms", Int, Some("45000"), Valid::AtLeast(1), Medium, ReadOnly, Implemented,
+    "group.streams.min.session.timeout.ms", Int, Some("45000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "Lowest value that a group may have for streams.session.timeout.ms.";
-    "group.streams.min.task.offset.interval.ms", Int, Some("15000"), Valid::AtLeast(1), Medium, ReadOnly, Implemented,
+    "group.streams.min.task.offset.interval.ms", Int, Some("15000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "The lowest streams.task.offset.interval.ms that a group may set.";
-    "group.streams.num.standby.replicas", Int, Some("0"), Valid::AtLeast(0), Medium, ReadOnly, Implemented,
+    "group.streams.num.standby.replicas", Int, Some("0"), ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
         "Further members of a streams group that keep a copy of each task's state. Groups override it \
          with streams.num.standby.replicas.";
-    "group.streams.num.warmup.replicas", Int, Some("2"), Valid::AtLeast(0), Medium, ReadOnly, Implemented,
+    "group.streams.num.warmup.replicas", Int, Some("2"), ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
         "Tasks of a streams group that are copied ahead of a move at one time; 0 moves them at once.";
-    "group.streams.session.timeout.ms", Int, Some("45000"), Valid::AtLeast(1), Medium, ReadOnly, Implemented,
+    "group.streams.session.timeout.ms", Int, Some("45000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "Milliseconds without a heartbeat after which a streams group removes a member. Groups \
          override it with streams.session.timeout.ms.";
-    "group.streams.task.offset.interval.ms", Int, Some("60000"), Valid::AtLeast(1), Medium, ReadOnly, Implemented,
+    "group.streams.task.offset.interval.ms", Int, Some("60000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "Milliseconds between two reports of how far a member's copies of tasks are.";
-    "offset.metadata.max.bytes", Int, Some("4096"), Valid::Any, High, ReadOnly, Implemented,
+    "offset.metadata.max.bytes", Int, Some("4096"), ValidValues::Any, High, ReadOnly, Implemented,
         "Length of the note that a client may store with a committed offset, in characters.";
-    "offsets.commit.timeout.ms", Int, Some("5000"), Valid::AtLeast(1), High, ReadOnly, Implemented,
+    "offsets.commit.timeout.ms", Int, Some("5000"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Milliseconds for which a commit of offsets waits for the replicas of __consumer_offsets \
          before the client gets an error.";
-    "offsets.load.buffer.size", Int, Some("5242880"), Valid::AtLeast(1), High, ReadOnly, Accepted,
+    "offsets.load.buffer.size", Int, Some("5242880"), ValidValues::AtLeast(1), High, ReadOnly, Accepted,
         "Bytes that Kafka reads at a time when it loads committed offsets.";
     "offsets.retention.check.interval.ms", Long, Some("600000"),
-        Valid::AtLeast(1), High, ReadOnly, Implemented,
+        ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Milliseconds between two checks for committed offsets that have expired.";
-    "offsets.retention.minutes", Int, Some("10080"), Valid::AtLeast(1), High, ReadOnly, Implemented,
+    "offsets.retention.minutes", Int, Some("10080"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Minutes for which committed offsets outlive the last member of their group. Raise it if \
          consumers may be switched off for longer: without offsets they start like a new group.";
-    "offsets.topic.compression.codec", Int, Some("0"), Valid::Any, High, ReadOnly, Accepted,
+    "offsets.topic.compression.codec", Int, Some("0"), ValidValues::Any, High, ReadOnly, Accepted,
         "Codec in which Kafka stores committed offsets, as a number.";
-    "offsets.topic.num.partitions", Int, Some("50"), Valid::AtLeast(1), High, ReadOnly, Implemented,
+    "offsets.topic.num.partitions", Int, Some("50"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Partitions of the topic __consumer_offsets. The broker creates that topic for the first \
          consumer group, so set it before.";
-    "offsets.topic.replication.factor", Short, Some("3"), Valid::AtLeast(1), High, ReadOnly, Implemented,
+    "offsets.topic.replication.factor", Short, Some("3"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Replicas of the topic __consumer_offsets, which the broker creates for the first consumer \
          group. A smaller cluster gets one on each broker.";
-    "offsets.topic.segment.bytes", Int, Some("104857600"), Valid::AtLeast(1), High, ReadOnly, Implemented,
+    "offsets.topic.segment.bytes", Int, Some("104857600"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Bytes of a segment of the topic __consumer_offsets. Smaller ones are compacted sooner, so \
          that another broker can take over groups faster.";
-    "share.coordinator.append.linger.ms", Int, Some("-1"), Valid::AtLeast(-1), Medium, ReadOnly, Accepted,
+    "share.coordinator.append.linger.ms", Int, Some("-1"), ValidValues::AtLeast(-1), Medium, ReadOnly, Accepted,
         "Milliseconds for which Kafka's share coordinator gathers records before it writes them; -1 \
          lets it choose.";
     "share.coordinator.cached.buffer.max.bytes", Int, Some("1048588"),
-        Valid::AtLeast(524288), Medium, ClusterWide, Accepted,
+        ValidValues::AtLeast(524288), Medium, ClusterWide, Accepted,
         "Bytes of the largest write buffer that Kafka's share coordinator keeps for the next write.";
     "share.coordinator.cold.partition.snapshot.interval.ms", Int, Some("300000"),
-        Valid::AtLeast(1), Low, ReadOnly, Accepted,
+        ValidValues::AtLeast(1), Low, ReadOnly, Accepted,
         "Milliseconds after which Kafka writes the state of an idle share group in full again.";
-    "share.coordinator.load.buffer.size", Int, Some("5242880"), Valid::AtLeast(1), High, ReadOnly, Accepted,
+    "share.coordinator.load.buffer.size", Int, Some("5242880"), ValidValues::AtLeast(1), High, ReadOnly, Accepted,
         "Bytes that Kafka reads at a time when it loads the state of share groups.";
     "share.coordinator.snapshot.update.records.per.snapshot", Int, Some("500"),
-        Valid::Between(0, 500), Medium, ReadOnly, Accepted,
+        ValidValues::Between(0, 500), Medium, ReadOnly, Accepted,
         "Changes to the state of a share group after which Kafka writes it in full.";
-    "share.coordinator.state.topic.compression.codec", Int, Some("0"), Valid::Any, High, ReadOnly, Accepted,
+    "share.coordinator.state.topic.compression.codec", Int, Some("0"), ValidValues::Any, High, ReadOnly, Accepted,
         "Codec in which Kafka stores the state of share groups, as a number.";
-    "share.coordinator.state.topic.min.isr", Short, Some("2"), Valid::AtLeast(1), High, ReadOnly, Implemented,
+    "share.coordinator.state.topic.min.isr", Short, Some("2"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Replicas of the topic __share_group_state that must be in sync for share groups to make \
          progress. A smaller cluster needs no more than it has.";
     "share.coordinator.state.topic.num.partitions", Int, Some("50"),
-        Valid::AtLeast(1), High, ReadOnly, Implemented,
+        ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Partitions of the topic __share_group_state, which keeps what share groups have read. The broker \
          creates it for the first share group, so set it before.";
     "share.coordinator.state.topic.prune.interval.ms", Int, Some("300000"),
-        Valid::AtLeast(1), Low, ReadOnly, Accepted,
+        ValidValues::AtLeast(1), Low, ReadOnly, Accepted,
         "Milliseconds between two removals of outdated state of share groups.";
     "share.coordinator.state.topic.replication.factor", Short, Some("3"),
-        Valid::AtLeast(1), High, ReadOnly, Implemented,
+        ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Replicas of the topic __share_group_state, which the broker creates for the first share group. A \
          smaller cluster gets one on each broker.";
     "share.coordinator.state.topic.segment.bytes", Int, Some("104857600"),
-        Valid::AtLeast(1), High, ReadOnly, Implemented,
+        ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Bytes of a segment of the topic __share_group_state. Smaller ones are compacted sooner, so that \
          another broker can take over share groups faster.";
-    "share.coordinator.threads", Int, Some("1"), Valid::AtLeast(1), Medium, ReadOnly, Accepted,
+    "share.coordinator.threads", Int, Some("1"), ValidValues::AtLeast(1), Medium, ReadOnly, Accepted,
         "Threads with which Kafka's share coordinator answers requests.";
-    "share.coordinator.write.timeout.ms", Int, Some("5000"), Valid::AtLeast(1), High, ReadOnly, Implemented,
+    "share.coordinator.write.timeout.ms", Int, Some("5000"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Milliseconds for which a member of a share group waits for the replicas of __share_group_state \
          before it gets an error.";
     "share.fetch.purgatory.purge.interval.requests", Int, Some("1000"),
-        Valid::Any, Medium, ReadOnly, Accepted,
+        ValidValues::Any, Medium, ReadOnly, Accepted,
         "Number of fetches by share groups after which Kafka clears its list of waiting ones.";
 }

@@ -1,229 +1,229 @@
 //! Definitions of the broker settings for partition logs, based on Apache Kafka 4.3.
 
-use crate::config::definition::{Valid, definitions};
+use crate::config::definition::{ValidValues, definitions};
 use crate::config::value::SEGMENT_BYTES_FLOOR;
 
 definitions! {
     /// The definitions of the broker settings for partition logs.
     LOG:
 
-    "compression.gzip.level", Int, Some("-1"), Valid::GzipLevel, Medium, ClusterWide, Implemented,
+    "compression.gzip.level", Int, Some("-1"), ValidValues::GzipLevel, Medium, ClusterWide, Implemented,
         "Level for batches that compression.type makes the broker compress with gzip: 1 is fast, 9 is \
          small, -1 is gzip's own default.";
-    "compression.lz4.level", Int, Some("9"), Valid::Between(1, 17), Medium, ClusterWide, Accepted,
+    "compression.lz4.level", Int, Some("9"), ValidValues::Between(1, 17), Medium, ClusterWide, Accepted,
         "Level at which Kafka compresses with lz4. This broker's lz4 knows only one.";
     "compression.type", String, Some("producer"),
-        Valid::OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]), High, ClusterWide, Implemented,
+        ValidValues::OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]), High, ClusterWide, Implemented,
         "Codec in which records are stored. 'producer' keeps what each producer sent; any other value \
          makes the broker compress batches again that arrive in a different codec, which costs \
          processor time.";
-    "compression.zstd.level", Int, Some("3"), Valid::Between(-131072, 22), Medium, ClusterWide, Implemented,
+    "compression.zstd.level", Int, Some("3"), ValidValues::Between(-131072, 22), Medium, ClusterWide, Implemented,
         "Level for batches that compression.type makes the broker compress with zstd. Higher is \
          smaller and slower; negative levels are the fastest.";
-    "cordoned.log.dirs", List, Some(""), Valid::Any, Medium, PerBroker, Accepted,
+    "cordoned.log.dirs", List, Some(""), ValidValues::Any, Medium, PerBroker, Accepted,
         "Data directories in which Kafka places no new replicas.";
     "delete.records.purgatory.purge.interval.requests", Int, Some("1"),
-        Valid::Any, Medium, ReadOnly, Accepted,
+        ValidValues::Any, Medium, ReadOnly, Accepted,
         "Number of DeleteRecords requests after which Kafka clears its list of waiting ones.";
-    "highwater.acks.durable", Boolean, Some("false"), Valid::Any, Medium, ClusterWide, Implemented,
+    "highwater.acks.durable", Boolean, Some("false"), ValidValues::Any, Medium, ClusterWide, Implemented,
         "Whether a producer with acks=all gets its answer only once the records are on the disks of \
          the in-sync replicas. Turn it on if records must survive a power cut of every replica at \
          once. Topics can override it.";
-    "highwater.checkpoint.grown.bytes", Long, Some("1048576"), Valid::AtLeast(1024), Low, ReadOnly, Implemented,
+    "highwater.checkpoint.grown.bytes", Long, Some("1048576"), ValidValues::AtLeast(1024), Low, ReadOnly, Implemented,
         "A log that has grown by so many bytes is flushed once it is quiet, and a busy one after 64 times \
          as many. A start after a crash then reads only what was written since.";
-    "highwater.checkpoint.rolled.interval.ms", Long, Some("1000"), Valid::AtLeast(1), Low, ClusterWide, Implemented,
+    "highwater.checkpoint.rolled.interval.ms", Long, Some("1000"), ValidValues::AtLeast(1), Low, ClusterWide, Implemented,
         "The least milliseconds between two writes of the checkpoints of finished segments or grown \
          logs, so that they do not keep the disk busy. A log without an append for so long is quiet.";
-    "highwater.cleaner.step.bytes", Int, Some("1048576"), Valid::AtLeast(1024), Low, ClusterWide, Implemented,
+    "highwater.cleaner.step.bytes", Int, Some("1048576"), ValidValues::AtLeast(1024), Low, ClusterWide, Implemented,
         "Bytes that compaction reads in one step.";
-    "highwater.cleaner.steps.per.turn", Int, Some("32"), Valid::Between(1, 1024), Low, ClusterWide, Implemented,
+    "highwater.cleaner.steps.per.turn", Int, Some("32"), ValidValues::Between(1, 1024), Low, ClusterWide, Implemented,
         "Steps of compaction after which the broker does other work that is due, such as retention. \
          A broker that stops waits for so many steps at most.";
-    "highwater.clock.jump.wait.ms", Long, Some("3600000"), Valid::AtLeast(0), Low, ClusterWide, Implemented,
+    "highwater.clock.jump.wait.ms", Long, Some("3600000"), ValidValues::AtLeast(0), Low, ClusterWide, Implemented,
         "Milliseconds for which a node waits after its wall clock has jumped by more than a minute, before \
          records, tombstones, producers and offsets expire by the new time. A stop of more than about ten \
          minutes counts as a jump. 0 turns the wait off.";
     "highwater.disk.free.bytes.min", Long, Some("1073741824"),
-        Valid::AtLeast(0), Medium, ReadOnly, Implemented,
+        ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
         "Bytes of free disk space below which the broker logs a warning; 0 turns the warning off.";
-    "highwater.disk.full.check.interval.ms", Long, Some("1000"), Valid::AtLeast(1), Low, ClusterWide, Implemented,
+    "highwater.disk.full.check.interval.ms", Long, Some("1000"), ValidValues::AtLeast(1), Low, ClusterWide, Implemented,
         "Milliseconds between two checks whether a disk that was full has room again.";
-    "highwater.disk.spare.bytes", Long, Some("4194304"), Valid::AtLeast(4096), Low, ReadOnly, Implemented,
+    "highwater.disk.spare.bytes", Long, Some("4194304"), ValidValues::AtLeast(4096), Low, ReadOnly, Implemented,
         "Bytes that the broker reserves for the batches that are being written when the disk becomes \
          full. It never reserves more than a 32nd of the disk.";
-    "highwater.disk.stall.ms", Long, Some("10000"), Valid::AtLeast(1000), Low, ClusterWide, Implemented,
+    "highwater.disk.stall.ms", Long, Some("10000"), ValidValues::AtLeast(1000), Low, ClusterWide, Implemented,
         "Milliseconds after which a write or a sync that has not returned makes the broker hand over its \
          leaders. It counts as well again once its disk has answered promptly for as long.";
-    "highwater.log.step.bytes", Int, Some("1048576"), Valid::Between(1024, 1_048_576), Low, ReadOnly, Implemented,
+    "highwater.log.step.bytes", Int, Some("1048576"), ValidValues::Between(1024, 1_048_576), Low, ReadOnly, Implemented,
         "Bytes of a log that the broker handles in one step when it loads a coordinator, recovers, writes \
          a compacted segment, counts a lag or reads dead-letter records. Lower it only to test such steps.";
-    "highwater.metadata.spare.bytes", Int, Some("262144"), Valid::AtLeast(1024), Low, ReadOnly, Implemented,
+    "highwater.metadata.spare.bytes", Int, Some("262144"), ValidValues::AtLeast(1024), Low, ReadOnly, Implemented,
         "Bytes that are reserved for the metadata log, so that topics can be deleted on a full disk.";
     "highwater.scrub.bytes.per.second", Long, Some("4194304"),
-        Valid::AtLeast(0), Low, ClusterWide, Implemented,
+        ValidValues::AtLeast(0), Low, ClusterWide, Implemented,
         "Bytes per second at which the broker reads finished segments again, to find damaged records \
          while another replica still has them. 0 turns it off.";
-    "highwater.scrub.initial.delay.ms", Long, Some("300000"), Valid::AtLeast(0), Low, ReadOnly, Implemented,
+    "highwater.scrub.initial.delay.ms", Long, Some("300000"), ValidValues::AtLeast(0), Low, ReadOnly, Implemented,
         "Milliseconds after a start before the broker first reads its finished segments again.";
-    "highwater.scrub.interval.ms", Long, Some("86400000"), Valid::AtLeast(1000), Low, ReadOnly, Implemented,
+    "highwater.scrub.interval.ms", Long, Some("86400000"), ValidValues::AtLeast(1000), Low, ReadOnly, Implemented,
         "The least milliseconds between the beginnings of two passes over the finished segments.";
-    "highwater.scrub.read.bytes.max", Int, Some("1048576"), Valid::AtLeast(1024), Low, ClusterWide, Implemented,
+    "highwater.scrub.read.bytes.max", Int, Some("1048576"), ValidValues::AtLeast(1024), Low, ClusterWide, Implemented,
         "The most bytes that a pass over the finished segments reads at once.";
     "highwater.segment.bytes.min", Int, Some("1048576"),
-        Valid::AtLeast(SEGMENT_BYTES_FLOOR), Low, ReadOnly, Implemented,
+        ValidValues::AtLeast(SEGMENT_BYTES_FLOOR), Low, ReadOnly, Implemented,
         "The smallest value that segment.bytes and log.segment.bytes may be set to. The default is \
          Kafka's limit. Lower it on every node for a test in which a few records must fill a segment.";
-    "log.cleaner.backoff.ms", Long, Some("15000"), Valid::AtLeast(0), Medium, ClusterWide, Implemented,
+    "log.cleaner.backoff.ms", Long, Some("15000"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds between two rounds of compaction. Lower it if compacted topics shrink too late.";
-    "log.cleaner.dedupe.buffer.size", Long, Some("134217728"), Valid::Any, Medium, ClusterWide, Implemented,
+    "log.cleaner.dedupe.buffer.size", Long, Some("134217728"), ValidValues::Any, Medium, ClusterWide, Implemented,
         "Bytes of memory in which compaction remembers keys. With more of it, a large log needs fewer \
          passes.";
     "log.cleaner.delete.retention.ms", Long, Some("86400000"),
-        Valid::AtLeast(0), Medium, ClusterWide, Implemented,
+        ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds for which a compacted topic still shows that a key was deleted. Raise it if \
          consumers may be away for longer. Topics override it with delete.retention.ms.";
-    "log.cleaner.enable", Boolean, Some("true"), Valid::Any, Medium, ReadOnly, Implemented,
+    "log.cleaner.enable", Boolean, Some("true"), ValidValues::Any, Medium, ReadOnly, Implemented,
         "Whether the broker compacts topics whose cleanup.policy has 'compact'. Without compaction \
          they grow without end, and __consumer_offsets with them.";
-    "log.cleaner.io.buffer.load.factor", Double, Some("0.9"), Valid::Any, Medium, ClusterWide, Accepted,
+    "log.cleaner.io.buffer.load.factor", Double, Some("0.9"), ValidValues::Any, Medium, ClusterWide, Accepted,
         "Share of the cleaner's key memory that Kafka fills before it starts another pass.";
-    "log.cleaner.io.buffer.size", Int, Some("524288"), Valid::AtLeast(0), Medium, ClusterWide, Accepted,
+    "log.cleaner.io.buffer.size", Int, Some("524288"), ValidValues::AtLeast(0), Medium, ClusterWide, Accepted,
         "Bytes of the buffers through which Kafka's log cleaner reads and writes.";
     "log.cleaner.io.max.bytes.per.second", Double, Some("1.7976931348623157E308"),
-        Valid::Any, Medium, ClusterWide, Accepted,
+        ValidValues::Any, Medium, ClusterWide, Accepted,
         "Bytes per second that Kafka's log cleaner may read and write.";
     "log.cleaner.max.compaction.lag.ms", Long, Some("9223372036854775807"),
-        Valid::AtLeast(1), Medium, ClusterWide, Implemented,
+        ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
         "Milliseconds after which a record is compacted even if little else has changed. Set it where \
          deleted data must be gone by a deadline. Topics override it with max.compaction.lag.ms.";
     "log.cleaner.min.cleanable.ratio", Double, Some("0.5"),
-        Valid::Fraction(1.0), Medium, ClusterWide, Implemented,
+        ValidValues::Fraction(1.0), Medium, ClusterWide, Implemented,
         "Share of a log, from 0 to 1, that must be new since the last compaction before the next one \
          starts. Lower values save disk space and cost more reading and writing. Topics override it \
          with min.cleanable.dirty.ratio.";
-    "log.cleaner.min.compaction.lag.ms", Long, Some("0"), Valid::AtLeast(0), Medium, ClusterWide, Implemented,
+    "log.cleaner.min.compaction.lag.ms", Long, Some("0"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds for which compaction leaves a new record alone, so that consumers can see every \
          value of a key. Topics override it with min.compaction.lag.ms.";
-    "log.cleaner.threads", Int, Some("1"), Valid::AtLeast(0), Medium, ClusterWide, Accepted,
+    "log.cleaner.threads", Int, Some("1"), ValidValues::AtLeast(0), Medium, ClusterWide, Accepted,
         "Threads with which Kafka compacts logs. Here it is always one.";
     "log.cleanup.policy", List, Some("delete"),
-        Valid::OneOf(&["compact", "delete"]), Medium, ClusterWide, Implemented,
+        ValidValues::OneOf(&["compact", "delete"]), Medium, ClusterWide, Implemented,
         "What happens to old records: 'delete' removes them by age and size, 'compact' keeps the \
          newest of each key. Both can be given; an empty list keeps everything. Topics override it \
          with cleanup.policy.";
-    "log.dir", List, Some("./highwater-data"), Valid::Any, High, ReadOnly, Implemented,
+    "log.dir", List, Some("./highwater-data"), ValidValues::Any, High, ReadOnly, Implemented,
         "Data directory of the broker, used if log.dirs is not set.";
-    "log.dir.failure.timeout.ms", Long, Some("30000"), Valid::AtLeast(1), Low, ReadOnly, Accepted,
+    "log.dir.failure.timeout.ms", Long, Some("30000"), ValidValues::AtLeast(1), Low, ReadOnly, Accepted,
         "Milliseconds after which a Kafka broker stops if it cannot report a failed data directory.";
-    "log.dirs", List, None, Valid::Any, High, ReadOnly, Implemented,
+    "log.dirs", List, None, ValidValues::Any, High, ReadOnly, Implemented,
         "Data directory of the broker. Kafka takes a list; here it must be one directory.";
     "log.flush.interval.messages", Long, Some("9223372036854775807"),
-        Valid::AtLeast(1), High, ClusterWide, Implemented,
+        ValidValues::AtLeast(1), High, ClusterWide, Implemented,
         "Records that a partition may take before it is flushed to the disk. The default leaves the \
          moment to the operating system. Topics override it with flush.messages.";
-    "log.flush.interval.ms", Long, None, Valid::Any, High, ClusterWide, Implemented,
+    "log.flush.interval.ms", Long, None, ValidValues::Any, High, ClusterWide, Implemented,
         "Milliseconds after which new records are flushed to the disk. If it is not set, \
          log.flush.scheduler.interval.ms applies. Topics override it with flush.ms.";
     "log.flush.offset.checkpoint.interval.ms", Int, Some("60000"),
-        Valid::AtLeast(0), High, ReadOnly, Implemented,
+        ValidValues::AtLeast(0), High, ReadOnly, Implemented,
         "Milliseconds after which the broker saves again how far its logs are flushed. After a crash \
          it checks the records after that point, so a shorter interval makes the next start faster.";
     "log.flush.scheduler.interval.ms", Long, Some("9223372036854775807"),
-        Valid::Any, High, ReadOnly, Implemented,
+        ValidValues::Any, High, ReadOnly, Implemented,
         "Flush interval in milliseconds where log.flush.interval.ms is not set. Here it is a deadline \
          for each log; Kafka checks all logs at this interval.";
     "log.flush.start.offset.checkpoint.interval.ms", Int, Some("60000"),
-        Valid::AtLeast(0), High, ReadOnly, Accepted,
+        ValidValues::AtLeast(0), High, ReadOnly, Accepted,
         "Milliseconds after which Kafka saves again where its logs begin.";
-    "log.index.interval.bytes", Int, Some("4096"), Valid::AtLeast(0), Medium, ClusterWide, Implemented,
+    "log.index.interval.bytes", Int, Some("4096"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Bytes of a log between two entries of its index. Less makes the first read at an offset \
          faster and the index larger. Topics override it with index.interval.bytes.";
-    "log.index.size.max.bytes", Int, Some("10485760"), Valid::AtLeast(4), Medium, ClusterWide, Implemented,
+    "log.index.size.max.bytes", Int, Some("10485760"), ValidValues::AtLeast(4), Medium, ClusterWide, Implemented,
         "Bytes of index at which a new segment begins, even if the current one has room. Topics \
          override it with segment.index.bytes.";
-    "log.initial.task.delay.ms", Long, Some("30000"), Valid::AtLeast(0), Low, ReadOnly, Implemented,
+    "log.initial.task.delay.ms", Long, Some("30000"), ValidValues::AtLeast(0), Low, ReadOnly, Implemented,
         "Milliseconds from the start of the broker until it first deletes or compacts old records.";
-    "log.local.retention.bytes", Long, Some("-2"), Valid::AtLeast(-2), Medium, ClusterWide, Implemented,
+    "log.local.retention.bytes", Long, Some("-2"), ValidValues::AtLeast(-2), Medium, ClusterWide, Implemented,
         "Bytes of a tiered partition that stay on the disk; -2 takes retention.bytes, and -1 sets no limit. \
          Whole segments go, and only after their upload. Topics override it with local.retention.bytes.";
-    "log.local.retention.ms", Long, Some("-2"), Valid::AtLeast(-2), Medium, ClusterWide, Implemented,
+    "log.local.retention.ms", Long, Some("-2"), ValidValues::AtLeast(-2), Medium, ClusterWide, Implemented,
         "Milliseconds for which the records of a tiered topic stay on the disk; -2 takes retention.ms, and \
          -1 sets no limit. Whole segments go, and only after their upload. Topics override it with \
          local.retention.ms.";
     "log.message.timestamp.after.max.ms", Long, Some("3600000"),
-        Valid::AtLeast(0), Medium, ClusterWide, Implemented,
+        ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds by which a record's timestamp may be ahead of the broker's clock; the broker \
          refuses records beyond that. Topics override it with message.timestamp.after.max.ms.";
     "log.message.timestamp.before.max.ms", Long, Some("9223372036854775807"),
-        Valid::AtLeast(0), Medium, ClusterWide, Implemented,
+        ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds by which a record's timestamp may be behind the broker's clock; the broker \
          refuses older records. Topics override it with message.timestamp.before.max.ms.";
     "log.message.timestamp.type", String, Some("CreateTime"),
-        Valid::OneOf(&["CreateTime", "LogAppendTime"]), Medium, ClusterWide, Implemented,
+        ValidValues::OneOf(&["CreateTime", "LogAppendTime"]), Medium, ClusterWide, Implemented,
         "Whose clock dates a record: the producer's with 'CreateTime', the broker's with \
          'LogAppendTime'. Topics override it with message.timestamp.type.";
-    "log.preallocate", Boolean, Some("false"), Valid::Any, Medium, ClusterWide, Implemented,
+    "log.preallocate", Boolean, Some("false"), ValidValues::Any, Medium, ClusterWide, Implemented,
         "Whether a segment reserves disk space before records fill it. Flushes get faster, and \
          partitions with little data take more disk than they need. Topics override it with \
          preallocate.";
-    "log.remote.copy.lag.bytes", Long, Some("-1"), Valid::AtLeast(-1), Medium, ClusterWide, Implemented,
+    "log.remote.copy.lag.bytes", Long, Some("-1"), ValidValues::AtLeast(-1), Medium, ClusterWide, Implemented,
         "Bytes of newer records after which a finished segment is uploaded; -1 takes \
          local.retention.bytes, and 0 uploads at once. Topics override it with remote.copy.lag.bytes.";
-    "log.remote.copy.lag.ms", Long, Some("0"), Valid::AtLeast(-1), Medium, ClusterWide, Implemented,
+    "log.remote.copy.lag.ms", Long, Some("0"), ValidValues::AtLeast(-1), Medium, ClusterWide, Implemented,
         "Milliseconds for which a finished segment waits for its upload; -1 takes local.retention.ms, \
          and 0 uploads at once. Topics override it with remote.copy.lag.ms.";
-    "log.retention.bytes", Long, Some("-1"), Valid::Any, High, ClusterWide, Implemented,
+    "log.retention.bytes", Long, Some("-1"), ValidValues::Any, High, ClusterWide, Implemented,
         "Bytes that each partition may hold before its oldest segments are deleted; -1 sets no limit. \
          Topics override it with retention.bytes.";
-    "log.retention.check.interval.ms", Long, Some("300000"), Valid::AtLeast(1), Medium, ReadOnly, Implemented,
+    "log.retention.check.interval.ms", Long, Some("300000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "Milliseconds between two checks for old segments to delete and for free disk space.";
-    "log.retention.hours", Int, Some("168"), Valid::Any, High, ReadOnly, Implemented,
+    "log.retention.hours", Int, Some("168"), ValidValues::Any, High, ReadOnly, Implemented,
         "Hours for which records are kept if neither log.retention.ms nor log.retention.minutes is \
          set; -1 keeps them for ever.";
-    "log.retention.minutes", Int, None, Valid::Any, High, ReadOnly, Implemented,
+    "log.retention.minutes", Int, None, ValidValues::Any, High, ReadOnly, Implemented,
         "Minutes for which records are kept if log.retention.ms is not set; -1 keeps them for ever.";
-    "log.retention.ms", Long, None, Valid::Any, High, ClusterWide, Implemented,
+    "log.retention.ms", Long, None, ValidValues::Any, High, ClusterWide, Implemented,
         "Milliseconds for which records are kept; -1 keeps them for ever. If it is not set, \
          log.retention.minutes applies, then log.retention.hours. Topics override it with \
          retention.ms.";
-    "log.roll.hours", Int, Some("168"), Valid::AtLeast(1), High, ReadOnly, Implemented,
+    "log.roll.hours", Int, Some("168"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Age of a segment, in hours, from which the next record begins a new one, if log.roll.ms is \
          not set.";
-    "log.roll.jitter.hours", Int, Some("0"), Valid::AtLeast(0), High, ReadOnly, Implemented,
+    "log.roll.jitter.hours", Int, Some("0"), ValidValues::AtLeast(0), High, ReadOnly, Implemented,
         "Hours by which a partition may begin a new segment early, if log.roll.jitter.ms is not set.";
-    "log.roll.jitter.ms", Long, None, Valid::Any, High, ClusterWide, Implemented,
+    "log.roll.jitter.ms", Long, None, ValidValues::Any, High, ClusterWide, Implemented,
         "Milliseconds by which a partition may begin a new segment early, so that not all of them do \
          it at once. If it is not set, log.roll.jitter.hours applies. Topics override it with \
          segment.jitter.ms.";
-    "log.roll.ms", Long, None, Valid::Any, High, ClusterWide, Implemented,
+    "log.roll.ms", Long, None, ValidValues::Any, High, ClusterWide, Implemented,
         "Age of a segment, in milliseconds, from which the next record begins a new one, even if there \
          is room. If it is not set, log.roll.hours applies. Topics override it with segment.ms.";
-    "log.segment.bytes", Int, Some("1073741824"), Valid::SegmentBytes, High, ClusterWide, Implemented,
+    "log.segment.bytes", Int, Some("1073741824"), ValidValues::SegmentBytes, High, ClusterWide, Implemented,
         "Bytes at which a partition begins a new segment file. Records are deleted by whole segments, \
          so smaller ones free disk space sooner. Topics override it with segment.bytes.";
-    "log.segment.delete.delay.ms", Long, Some("60000"), Valid::AtLeast(0), High, ClusterWide, Implemented,
+    "log.segment.delete.delay.ms", Long, Some("60000"), ValidValues::AtLeast(0), High, ClusterWide, Implemented,
         "Milliseconds for which the files of deleted segments and topics stay on the disk, so that \
          running reads can finish. Topics override it for their segments with file.delete.delay.ms.";
-    "message.max.bytes", Int, Some("1048588"), Valid::AtLeast(0), High, ClusterWide, Implemented,
+    "message.max.bytes", Int, Some("1048588"), ValidValues::AtLeast(0), High, ClusterWide, Implemented,
         "Bytes of the largest record batch that the broker accepts, compressed as it is sent. Topics \
          override it with max.message.bytes.";
-    "min.insync.replicas", Int, Some("1"), Valid::AtLeast(1), High, ClusterWide, Implemented,
+    "min.insync.replicas", Int, Some("1"), ValidValues::AtLeast(1), High, ClusterWide, Implemented,
         "Replicas that must be in sync for a write with acks=all to succeed. With three replicas, 2 \
          lets one fail without losing records or refusing writes. Topics can override it.";
-    "num.recovery.threads.per.data.dir", Int, Some("2"), Valid::AtLeast(1), High, ClusterWide, Accepted,
+    "num.recovery.threads.per.data.dir", Int, Some("2"), ValidValues::AtLeast(1), High, ClusterWide, Accepted,
         "Threads with which Kafka recovers the logs of a data directory at its start.";
     "producer.id.expiration.check.interval.ms", Int, Some("600000"),
-        Valid::AtLeast(1), Low, ReadOnly, Implemented,
+        ValidValues::AtLeast(1), Low, ReadOnly, Implemented,
         "Milliseconds between two checks for producers that were silent for producer.id.expiration.ms.";
-    "producer.id.expiration.ms", Int, Some("86400000"), Valid::AtLeast(1), Low, ClusterWide, Implemented,
+    "producer.id.expiration.ms", Int, Some("86400000"), ValidValues::AtLeast(1), Low, ClusterWide, Implemented,
         "Milliseconds for which a partition remembers an idempotent producer that sends nothing. After \
          that it no longer recognises a batch that the producer sends again.";
-    "unclean.leader.election.enable", Boolean, Some("false"), Valid::Any, High, ClusterWide, Implemented,
+    "unclean.leader.election.enable", Boolean, Some("false"), ValidValues::Any, High, ClusterWide, Implemented,
         "Whether an incomplete replica may lead when no complete one is left. The partition is back \
          sooner, and records that were acknowledged are lost. Topics can override it.";
     "unclean.leader.election.interval.ms", Long, Some("300000"),
-        Valid::AtLeast(1), Medium, ReadOnly, Accepted,
+        ValidValues::AtLeast(1), Medium, ReadOnly, Accepted,
         "Milliseconds between two checks for partitions in which Kafka lets an incomplete replica \
          lead.";
 }

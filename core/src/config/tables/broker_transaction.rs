@@ -1,56 +1,56 @@
 //! Definitions of the broker settings for the transaction coordinator, based on Apache Kafka 4.3.
 
-use crate::config::definition::{Valid, definitions};
+use crate::config::definition::{ValidValues, definitions};
 
 definitions! {
     /// The definitions of the broker settings for the transaction coordinator.
     TRANSACTION:
 
     "add.partitions.to.txn.retry.backoff.max.ms", Int, Some("100"),
-        Valid::AtLeast(0), High, ReadOnly, Accepted,
+        ValidValues::AtLeast(0), High, ReadOnly, Accepted,
         "Milliseconds for which a Kafka broker goes on trying to add a partition to a transaction.";
-    "add.partitions.to.txn.retry.backoff.ms", Int, Some("20"), Valid::AtLeast(1), High, ReadOnly, Accepted,
+    "add.partitions.to.txn.retry.backoff.ms", Int, Some("20"), ValidValues::AtLeast(1), High, ReadOnly, Accepted,
         "Milliseconds between two tries of a Kafka broker to add a partition to a transaction.";
-    "highwater.transaction.aborted.per.read.max", Int, Some("500"), Valid::Between(1, 10_000), Low, ReadOnly, Implemented,
+    "highwater.transaction.aborted.per.read.max", Int, Some("500"), ValidValues::Between(1, 10_000), Low, ReadOnly, Implemented,
         "A read of committed records ends after this many aborted transactions of a partition, so that \
          their list in the response stays short.";
-    "highwater.transaction.epoch.max", Short, Some("32766"), Valid::Between(1, 32_766), Low, ReadOnly, Implemented,
+    "highwater.transaction.epoch.max", Short, Some("32766"), ValidValues::Between(1, 32_766), Low, ReadOnly, Implemented,
         "The last epoch that a transactional producer gets before it is given a new producer id. Lower \
          it only to test that change.";
-    "highwater.transaction.large.partitions.min", Int, Some("16"), Valid::AtLeast(1), Low, ReadOnly, Implemented,
+    "highwater.transaction.large.partitions.min", Int, Some("16"), ValidValues::AtLeast(1), Low, ReadOnly, Implemented,
         "Once a transaction has this many partitions, further ones wait a few milliseconds for each other \
          and join it with one record.";
     "transaction.abort.timed.out.transaction.cleanup.interval.ms", Int, Some("10000"),
-        Valid::AtLeast(1), Low, ReadOnly, Accepted,
+        ValidValues::AtLeast(1), Low, ReadOnly, Accepted,
         "Milliseconds between two of Kafka's checks for transactions that took too long. Highwater \
          aborts each one at its time-out.";
-    "transaction.max.timeout.ms", Int, Some("900000"), Valid::AtLeast(1), High, ReadOnly, Implemented,
+    "transaction.max.timeout.ms", Int, Some("900000"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "The longest transaction.timeout.ms that a producer may ask for.";
     "transaction.partition.verification.enable", Boolean, Some("true"),
-        Valid::Any, Low, ClusterWide, Accepted,
+        ValidValues::Any, Low, ClusterWide, Accepted,
         "Whether Kafka refuses transactional records for a partition that their transaction does not \
          include. Highwater always does.";
     "transaction.remove.expired.transaction.cleanup.interval.ms", Int, Some("3600000"),
-        Valid::AtLeast(1), Low, ReadOnly, Implemented,
+        ValidValues::AtLeast(1), Low, ReadOnly, Implemented,
         "Milliseconds between two checks for transactional ids that nobody uses; see \
          transactional.id.expiration.ms.";
     "transaction.state.log.load.buffer.size", Int, Some("5242880"),
-        Valid::AtLeast(1), High, ReadOnly, Accepted,
+        ValidValues::AtLeast(1), High, ReadOnly, Accepted,
         "Bytes that Kafka reads at a time when it loads the state of transactions.";
-    "transaction.state.log.min.isr", Int, Some("2"), Valid::AtLeast(1), High, ReadOnly, Implemented,
+    "transaction.state.log.min.isr", Int, Some("2"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Replicas of the topic __transaction_state that must be in sync for transactions to begin and \
          end. Where it has fewer replicas, all of them are enough.";
-    "transaction.state.log.num.partitions", Int, Some("50"), Valid::AtLeast(1), High, ReadOnly, Implemented,
+    "transaction.state.log.num.partitions", Int, Some("50"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Partitions of the topic __transaction_state. The broker creates that topic for the first \
          transactional producer.";
-    "transaction.state.log.replication.factor", Short, Some("3"), Valid::AtLeast(1), High, ReadOnly, Implemented,
+    "transaction.state.log.replication.factor", Short, Some("3"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Replicas of each partition of the topic __transaction_state, as far as there are brokers.";
     "transaction.state.log.segment.bytes", Int, Some("104857600"),
-        Valid::AtLeast(1), High, ReadOnly, Implemented,
+        ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Bytes of a segment of the topic __transaction_state.";
-    "transaction.two.phase.commit.enable", Boolean, Some("false"), Valid::Any, Low, ReadOnly, Accepted,
+    "transaction.two.phase.commit.enable", Boolean, Some("false"), ValidValues::Any, Low, ReadOnly, Accepted,
         "Whether Kafka leaves the end of a transaction to a coordinator outside of it (two-phase \
          commit).";
-    "transactional.id.expiration.ms", Int, Some("604800000"), Valid::AtLeast(1), High, ReadOnly, Implemented,
+    "transactional.id.expiration.ms", Int, Some("604800000"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Milliseconds after which the cluster forgets a transactional id that nobody uses.";
 }

@@ -1,18 +1,18 @@
 //! Definitions of Apache Kafka 4.3's settings for client metrics subscriptions (KIP-714).
 
-use crate::config::definition::{Valid, definitions};
+use crate::config::definition::{ValidValues, definitions};
 
 definitions! {
     /// The definitions of all settings of a client metrics subscription.
     CLIENT_METRICS:
 
-    "interval.ms", Int, Some("300000"), Valid::Between(100, 3_600_000), Medium, ClusterWide, Accepted,
+    "interval.ms", Int, Some("300000"), ValidValues::Between(100, 3_600_000), Medium, ClusterWide, Accepted,
         "Milliseconds after which a client sends its metrics again. The broker keeps the subscription, \
          but asks no client for metrics yet.";
-    "match", List, Some(""), Valid::ClientMatch, Medium, ClusterWide, Accepted,
+    "match", List, Some(""), ValidValues::ClientMatch, Medium, ClusterWide, Accepted,
         "Clients that the subscription is for, as PARAMETER=PATTERN with a regular expression, for \
          example client_id=rider-.*. Empty is all of them.";
-    "metrics", List, Some(""), Valid::Any, Medium, ClusterWide, Accepted,
+    "metrics", List, Some(""), ValidValues::Any, Medium, ClusterWide, Accepted,
         "Names of the metrics that clients send, or how they begin, separated by commas. '*' is all of \
          them.";
 }

@@ -1,67 +1,67 @@
 //! Definitions of the group settings (KIP-848, KIP-932, KIP-1071): Apache Kafka 4.3's settings, Kafka 4.4's
 //! dead-letter settings (KIP-1191), and a few of Highwater's own.
 
-use crate::config::definition::{Valid, definitions};
+use crate::config::definition::{ValidValues, definitions};
 
 definitions! {
     /// The definitions of all group settings.
     GROUP:
 
-    "consumer.assignment.interval.ms", Int, Some("1000"), Valid::AtLeast(0), Medium, ClusterWide, Implemented,
+    "consumer.assignment.interval.ms", Int, Some("1000"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds that pass between two new assignments of partitions in a KIP-848 consumer group.";
-    "consumer.heartbeat.interval.ms", Int, Some("5000"), Valid::AtLeast(1), Medium, ClusterWide, Implemented,
+    "consumer.heartbeat.interval.ms", Int, Some("5000"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
         "Milliseconds between two heartbeats of a member of a KIP-848 consumer group.";
-    "consumer.session.timeout.ms", Int, Some("45000"), Valid::AtLeast(1), Medium, ClusterWide, Implemented,
+    "consumer.session.timeout.ms", Int, Some("45000"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
         "Milliseconds without a heartbeat after which a KIP-848 consumer group removes a member.";
-    "errors.deadletterqueue.copy.record.enable", Boolean, Some("true"), Valid::Any, Medium, ClusterWide, Implemented,
+    "errors.deadletterqueue.copy.record.enable", Boolean, Some("true"), ValidValues::Any, Medium, ClusterWide, Implemented,
         "Whether a dead-letter record of a share group holds the original record, with its key, headers and \
          time. Otherwise it only says which record it was.";
-    "errors.deadletterqueue.topic.name", String, Some(""), Valid::Any, Medium, ClusterWide, Implemented,
+    "errors.deadletterqueue.topic.name", String, Some(""), ValidValues::Any, Medium, ClusterWide, Implemented,
         "Topic for the records that a share group gives up on. Empty drops them.";
-    "highwater.deadletterqueue.rate.max", Int, Some("0"), Valid::AtLeast(0), Medium, ClusterWide, Implemented,
+    "highwater.deadletterqueue.rate.max", Int, Some("0"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Dead-letter records per minute and partition at which a share group pauses that partition, so \
          that a broken database does not send a whole topic to the dead-letter queue. 0 never pauses.";
-    "highwater.retry.delay.factor", Double, Some("2.0"), Valid::Any, Medium, ClusterWide, Implemented,
+    "highwater.retry.delay.factor", Double, Some("2.0"), ValidValues::Any, Medium, ClusterWide, Implemented,
         "By how much each pause between two deliveries of a record grows to the next, from 1 on.";
-    "highwater.retry.delay.max.ms", Long, Some("3600000"), Valid::AtLeast(0), Medium, ClusterWide, Implemented,
+    "highwater.retry.delay.max.ms", Long, Some("3600000"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds of the longest pause between two deliveries of a record.";
-    "highwater.retry.delay.ms", Long, Some("0"), Valid::AtLeast(0), Medium, ClusterWide, Implemented,
+    "highwater.retry.delay.ms", Long, Some("0"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds for which a record pauses after its first delivery failed, while others flow past \
          it. 0 hands it out again at once.";
-    "share.assignment.interval.ms", Int, Some("1000"), Valid::AtLeast(0), Medium, ClusterWide, Accepted,
+    "share.assignment.interval.ms", Int, Some("1000"), ValidValues::AtLeast(0), Medium, ClusterWide, Accepted,
         "Milliseconds that pass between two new assignments of partitions in a share group.";
-    "share.auto.offset.reset", String, Some("latest"), Valid::OffsetReset, Medium, ClusterWide, Implemented,
+    "share.auto.offset.reset", String, Some("latest"), ValidValues::OffsetReset, Medium, ClusterWide, Implemented,
         "Where a new share group begins to read: 'earliest', 'latest', or 'by_duration:' and how long \
          ago, as in by_duration:PT1H.";
-    "share.delivery.count.limit", Int, Some("5"), Valid::AtLeast(2), Medium, ClusterWide, Implemented,
+    "share.delivery.count.limit", Int, Some("5"), ValidValues::AtLeast(2), Medium, ClusterWide, Implemented,
         "Number of times that a share group hands out a record before it gives up on it.";
-    "share.heartbeat.interval.ms", Int, Some("5000"), Valid::AtLeast(1), Medium, ClusterWide, Implemented,
+    "share.heartbeat.interval.ms", Int, Some("5000"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
         "Milliseconds between two heartbeats of a member of a share group.";
     "share.isolation.level", String, Some("read_uncommitted"),
-        Valid::OneOf(&["read_committed", "read_uncommitted"]), Medium, ClusterWide, Implemented,
+        ValidValues::OneOf(&["read_committed", "read_uncommitted"]), Medium, ClusterWide, Implemented,
         "Whether a share group sees records of transactions that are not committed.";
-    "share.partition.max.record.locks", Int, Some("2000"), Valid::AtLeast(100), Medium, ClusterWide, Implemented,
+    "share.partition.max.record.locks", Int, Some("2000"), ValidValues::AtLeast(100), Medium, ClusterWide, Implemented,
         "Records of one partition that the members of a share group can be working on at once.";
-    "share.record.lock.duration.ms", Int, Some("30000"), Valid::AtLeast(1000), Medium, ClusterWide, Implemented,
+    "share.record.lock.duration.ms", Int, Some("30000"), ValidValues::AtLeast(1000), Medium, ClusterWide, Implemented,
         "Milliseconds that a member of a share group has for a record before another one gets it.";
-    "share.renew.acknowledge.enable", Boolean, Some("true"), Valid::Any, Medium, ClusterWide, Implemented,
+    "share.renew.acknowledge.enable", Boolean, Some("true"), ValidValues::Any, Medium, ClusterWide, Implemented,
         "Whether a member of a share group can ask for more time with a record.";
-    "share.session.timeout.ms", Int, Some("45000"), Valid::AtLeast(1), Medium, ClusterWide, Implemented,
+    "share.session.timeout.ms", Int, Some("45000"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
         "Milliseconds without a heartbeat after which a share group removes a member.";
-    "streams.acceptable.recovery.lag", Long, Some("10000"), Valid::AtLeast(0), Medium, ClusterWide, Implemented,
+    "streams.acceptable.recovery.lag", Long, Some("10000"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Records that a copy of a task's state may lack when the task moves to it.";
-    "streams.assignment.interval.ms", Int, Some("1000"), Valid::AtLeast(0), Medium, ClusterWide, Implemented,
+    "streams.assignment.interval.ms", Int, Some("1000"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds that pass between two new assignments of tasks in a streams group.";
-    "streams.heartbeat.interval.ms", Int, Some("5000"), Valid::AtLeast(1), Medium, ClusterWide, Implemented,
+    "streams.heartbeat.interval.ms", Int, Some("5000"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
         "Milliseconds between two heartbeats of a member of a streams group.";
-    "streams.initial.rebalance.delay.ms", Int, Some("3000"), Valid::AtLeast(0), Medium, ClusterWide, Implemented,
+    "streams.initial.rebalance.delay.ms", Int, Some("3000"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds for which a new streams group waits for more members before it assigns tasks.";
-    "streams.num.standby.replicas", Int, Some("0"), Valid::AtLeast(0), Medium, ClusterWide, Implemented,
+    "streams.num.standby.replicas", Int, Some("0"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Further members of a streams group that keep a copy of each task's state.";
-    "streams.num.warmup.replicas", Int, Some("2"), Valid::AtLeast(0), Medium, ClusterWide, Implemented,
+    "streams.num.warmup.replicas", Int, Some("2"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Tasks of a streams group that are copied ahead of a move at one time; 0 moves them at once.";
-    "streams.session.timeout.ms", Int, Some("45000"), Valid::AtLeast(1), Medium, ClusterWide, Implemented,
+    "streams.session.timeout.ms", Int, Some("45000"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
         "Milliseconds without a heartbeat after which a streams group removes a member.";
-    "streams.task.offset.interval.ms", Int, Some("60000"), Valid::AtLeast(1), Medium, ClusterWide, Implemented,
+    "streams.task.offset.interval.ms", Int, Some("60000"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
         "Milliseconds between two reports of how far a member's copies of tasks are.";
 }

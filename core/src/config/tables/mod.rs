@@ -20,19 +20,19 @@ mod client_metrics;
 mod group;
 mod topic;
 
-use super::Definition;
+use super::SettingDefinition;
 
 /// The definition tables of topic settings.
-pub(super) const TOPIC: &[&[Definition]] = &[topic::TOPIC];
+pub(super) const TOPIC: &[&[SettingDefinition]] = &[topic::TOPIC];
 
 /// The definition tables of group settings.
-pub(super) const GROUP: &[&[Definition]] = &[group::GROUP];
+pub(super) const GROUP: &[&[SettingDefinition]] = &[group::GROUP];
 
 /// The definition tables of the settings of client metrics subscriptions.
-pub(super) const CLIENT_METRICS: &[&[Definition]] = &[client_metrics::CLIENT_METRICS];
+pub(super) const CLIENT_METRICS: &[&[SettingDefinition]] = &[client_metrics::CLIENT_METRICS];
 
 /// The definition tables of broker settings, one table per area.
-pub(super) const BROKER: &[&[Definition]] = &[
+pub(super) const BROKER: &[&[SettingDefinition]] = &[
     broker_server::SERVER,
     broker_log::LOG,
     broker_group_coordinator::GROUP_COORDINATOR,

@@ -8,51 +8,52 @@ use std::fmt::Debug;
 
 use super::GroupTimer;
 use super::classic::ClassicGroup;
-use super::groups::{Group, Groups};
+use super::groups::{Group, GroupTable};
 
 /// Compares the `live` groups with the groups `reloaded` from the log, and checks their timers. The error
 /// describes the first discrepancy.
-pub(super) fn groups(
-    held: &Groups,
-    reloaded: &Groups,
+pub(super) fn audit_groups(
+    live: &GroupTable,
+    reloaded: &GroupTable,
     is_armed: &dyn Fn(&GroupTimer) -> bool,
 ) -> Result<(), String> {
-    let mut needed = vec![GroupTimer::OffsetExpiry];
-    for (group_id, group) in held.iter() {
-        let compared = match group {
+    let mut required_timers = vec![GroupTimer::OffsetExpiry];
+    for (group_id, group) in live.iter() {
+        let comparison = match group {
             Group::Classic(group) => {
-                needed.extend(group.deadlines());
+                required_timers.extend(group.required_timers());
                 group.compare(reloaded.get(group_id).unwrap_or(&ClassicGroup::new(group_id)))
             }
             Group::Assigned(group) => {
-                needed.extend(group.deadlines());
+                required_timers.extend(group.required_timers());
                 group.compare(reloaded.get(group_id).unwrap_or(&Default::default()))
             }
             Group::Share(group) => {
-                needed.extend(group.member_ids().map(|member_id| session(group_id, member_id)));
+                required_timers
+                    .extend(group.member_ids().map(|member_id| session_timer(group_id, member_id)));
                 group.compare(reloaded.get(group_id).unwrap_or(&Default::default()))
             }
         };
-        compared.map_err(|what| format!("group {group_id}: {what}"))?;
+        comparison.map_err(|difference| format!("group {group_id}: {difference}"))?;
     }
-    if let Some((group_id, _)) = reloaded.iter().find(|(id, _)| held.iter().all(|(held, _)| held != *id)) {
+    if let Some((group_id, _)) = reloaded.iter().find(|(id, _)| live.iter().all(|(live, _)| live != *id)) {
         return Err(format!("group {group_id} is gone, and a reload would bring it back"));
     }
-    match needed.iter().find(|timer| !is_armed(timer)) {
+    match required_timers.iter().find(|timer| !is_armed(timer)) {
         Some(timer) => Err(format!("no deadline is armed for {timer:?}")),
         None => Ok(()),
     }
 }
 
-pub(super) fn session(group_id: &str, member_id: &str) -> GroupTimer {
+pub(super) fn session_timer(group_id: &str, member_id: &str) -> GroupTimer {
     GroupTimer::Session { group_id: group_id.to_owned(), member_id: member_id.to_owned() }
 }
 
 /// Returns an error that describes the difference if the live and the reloaded value of the field `name`
 /// differ.
-pub(super) fn same<T: PartialEq + Debug>(name: &str, held: &T, reloaded: &T) -> Result<(), String> {
-    if held == reloaded {
+pub(super) fn check_equal<T: PartialEq + Debug>(name: &str, live: &T, reloaded: &T) -> Result<(), String> {
+    if live == reloaded {
         return Ok(());
     }
-    Err(format!("{name} is {held:?}, and a reload would give {reloaded:?}"))
+    Err(format!("{name} is {live:?}, and a reload would give {reloaded:?}"))
 }

@@ -8,10 +8,10 @@ use highwater_protocol::messages::{
 };
 
 use super::assigned::AssignedGroup;
-use super::classic::{ClassicGroup, ClassicGroupState, Member};
-use super::questions::Described;
+use super::classic::{ClassicGroup, ClassicGroupState, ClassicMember};
+use super::requests::GroupDescriptions;
 use super::share::ShareGroup;
-use super::{Group, GroupEvent, GroupPlanner, GroupReply, Groups, records};
+use super::{Group, GroupEvent, GroupPlanner, GroupReply, GroupTable, records};
 use crate::ids::Token;
 use crate::metadata::MetadataImage;
 use crate::sorted::SortedSet;
@@ -28,9 +28,9 @@ const CLASSIC: &str = "classic";
 
 impl GroupPlanner<'_> {
     /// Plans a DescribeGroups request.
-    pub(super) fn describe(
+    pub(super) fn describe_groups(
         &mut self,
-        groups: &Groups,
+        groups: &GroupTable,
         token: Token,
         api_version: i16,
         image: &MetadataImage,
@@ -40,92 +40,94 @@ impl GroupPlanner<'_> {
         let with_rebalances = request.include_rebalances;
         let described = request.groups.into_iter().map(|group_id| {
             let mut described = match groups.get::<ClassicGroup>(&group_id) {
-                Some(group) if with_rebalances => explained(group, self.now.wall),
-                Some(group) => described(group),
+                Some(group) if with_rebalances => describe_with_rebalances(group, self.now.wall),
+                Some(group) => describe_classic_group(group),
                 None if with_rebalances => match groups.get::<AssignedGroup>(&group_id) {
-                    Some(group) => group.described(image, self.now.mono),
+                    Some(group) => group.describe(image, self.now.mono),
                     None => DescribedGroup {
                         rebalances: groups
                             .get::<ShareGroup>(&group_id)
-                            .map(|group| group.history.described())
+                            .map(|group| group.history.describe())
                             .unwrap_or_default(),
-                        ..not_found(group_id, api_version)
+                        ..describe_missing_group(group_id, api_version)
                     },
                 },
-                None => not_found(group_id, api_version),
+                None => describe_missing_group(group_id, api_version),
             };
             if with_operations && described.error_code == ErrorCode::None {
                 described.authorized_operations = GROUP_OPERATIONS;
             }
             described
         });
-        let answer =
+        let response =
             DescribeGroupsResponse { groups: described.collect(), ..DescribeGroupsResponse::default() };
-        self.plan.reply_committed(token, GroupReply::DescribeGroups(answer));
+        self.plan.reply_after_commit(token, GroupReply::DescribeGroups(response));
     }
 
     /// Plans a ConsumerGroupDescribe request.
     pub(super) fn describe_consumer_groups(
         &mut self,
-        groups: &Groups,
+        groups: &GroupTable,
         token: Token,
         image: &MetadataImage,
         ids: &[String],
     ) {
-        let answer = each_assigned(groups, ids, |group| group.as_consumer_group(image));
-        self.plan.reply_committed(token, GroupReply::ConsumerDescribe(answer));
+        let response = describe_assigned_groups(groups, ids, |group| group.as_consumer_group(image));
+        self.plan.reply_after_commit(token, GroupReply::ConsumerDescribe(response));
     }
 
     /// Plans a StreamsGroupDescribe request.
-    pub(super) fn describe_streams_groups(&mut self, groups: &Groups, token: Token, ids: &[String]) {
-        let answer = each_assigned(groups, ids, AssignedGroup::as_streams_group);
-        self.plan.reply_committed(token, GroupReply::StreamsDescribe(answer));
+    pub(super) fn describe_streams_groups(&mut self, groups: &GroupTable, token: Token, ids: &[String]) {
+        let response = describe_assigned_groups(groups, ids, AssignedGroup::as_streams_group);
+        self.plan.reply_after_commit(token, GroupReply::StreamsDescribe(response));
     }
 
     /// Plans a ListGroups request. The response lists the groups of this partition that match both the state
     /// filter (KIP-518) and the type filter (KIP-848).
-    pub(super) fn list(&mut self, groups: &Groups, token: Token, request: &ListGroupsRequest) {
-        let lower = |names: &[String]| names.iter().map(|name| name.to_lowercase()).collect::<SortedSet<_>>();
-        let (states, types) = (lower(&request.states_filter), lower(&request.types_filter));
+    pub(super) fn list_groups(&mut self, groups: &GroupTable, token: Token, request: &ListGroupsRequest) {
+        let to_lowercase_set =
+            |names: &[String]| names.iter().map(|name| name.to_lowercase()).collect::<SortedSet<_>>();
+        let (states, types) =
+            (to_lowercase_set(&request.states_filter), to_lowercase_set(&request.types_filter));
         let passes = |filter: &SortedSet<String>, name: &str| {
             filter.is_empty() || filter.contains(&name.to_lowercase())
         };
         let passes = |state: &str, kind: &str| passes(&states, state) && passes(&types, kind);
         let classic = groups.of_type::<ClassicGroup>().map(|(_, group)| group);
-        let classic = classic.filter(|group| passes(group.state.name(), CLASSIC)).map(listed);
-        let shares = groups.of_type::<ShareGroup>().filter_map(|(id, group)| group.listed(id, passes));
-        let assigned = groups.of_type::<AssignedGroup>().map(|(_, group)| group.listed());
+        let classic = classic.filter(|group| passes(group.state.name(), CLASSIC)).map(to_listed_group);
+        let shares = groups.of_type::<ShareGroup>().filter_map(|(id, group)| group.list_entry(id, passes));
+        let assigned = groups.of_type::<AssignedGroup>().map(|(_, group)| group.to_listed_group());
         let assigned = assigned.filter(|group| passes(&group.group_state, &group.group_type));
         let groups = classic.chain(shares).chain(assigned).collect();
-        let answer = ListGroupsResponse { groups, ..ListGroupsResponse::default() };
-        self.plan.reply_committed(token, GroupReply::ListGroups(answer));
+        let response = ListGroupsResponse { groups, ..ListGroupsResponse::default() };
+        self.plan.reply_after_commit(token, GroupReply::ListGroups(response));
     }
 
     /// Plans a DeleteGroups request (KIP-229).
-    pub(super) fn delete(&mut self, groups: &mut Groups, token: Token, asked: Vec<String>) {
-        let results = asked
+    pub(super) fn delete_groups(&mut self, groups: &mut GroupTable, token: Token, group_ids: Vec<String>) {
+        let results = group_ids
             .into_iter()
             .map(|group_id| {
-                let error_code = self.delete_one(groups, &group_id).err().unwrap_or_default();
+                let error_code = self.delete_group(groups, &group_id).err().unwrap_or_default();
                 DeletableGroupResult { group_id, error_code }
             })
             .collect();
-        let answer = DeleteGroupsResponse { results, ..DeleteGroupsResponse::default() };
-        self.plan.reply_committed(token, GroupReply::DeleteGroups(answer));
+        let response = DeleteGroupsResponse { results, ..DeleteGroupsResponse::default() };
+        self.plan.reply_after_commit(token, GroupReply::DeleteGroups(response));
     }
 
-    fn delete_one(&mut self, groups: &mut Groups, group_id: &str) -> Result<(), ErrorCode> {
-        match groups.any_mut(group_id).ok_or(ErrorCode::GroupIdNotFound)? {
+    fn delete_group(&mut self, groups: &mut GroupTable, group_id: &str) -> Result<(), ErrorCode> {
+        match groups.find_mut(group_id).ok_or(ErrorCode::GroupIdNotFound)? {
             Group::Classic(group) => self.delete_classic_group(group, group_id)?,
             Group::Assigned(group) if !group.is_empty() => return Err(ErrorCode::NonEmptyGroup),
             Group::Assigned(_) => {
                 self.delete_all_offsets(group_id);
-                self.erase(group_id, []);
+                self.delete_group_records(group_id, []);
             }
             Group::Share(group) => self.delete_share_group(group, group_id)?,
         }
         groups.remove(group_id);
-        self.plan.event(GroupEvent::Deleted { group_id: group_id.to_owned() });
+        self.plan.log_event(GroupEvent::Deleted { group_id: group_id.to_owned() });
         Ok(())
     }
 
@@ -144,43 +146,44 @@ impl GroupPlanner<'_> {
     }
 }
 
-fn each_assigned<G>(
-    groups: &Groups,
+fn describe_assigned_groups<G>(
+    groups: &GroupTable,
     ids: &[String],
     describe: impl Fn(&AssignedGroup) -> Result<G, ErrorCode>,
-) -> Described<G> {
+) -> GroupDescriptions<G> {
     ids.iter()
         .map(|id| (id.clone(), groups.get(id).ok_or(ErrorCode::GroupIdNotFound).and_then(&describe)))
         .collect()
 }
 
-fn described(group: &ClassicGroup) -> DescribedGroup {
+fn describe_classic_group(group: &ClassicGroup) -> DescribedGroup {
     let protocol = group.protocol.as_deref().filter(|_| group.state == ClassicGroupState::Stable);
     DescribedGroup {
         group_id: group.group_id.clone(),
         group_state: group.state.name().to_owned(),
         protocol_type: group.protocol_type.clone().unwrap_or_default(),
         protocol_data: protocol.unwrap_or_default().to_owned(),
-        members: group.members.values().map(|member| described_member(member, protocol)).collect(),
+        members: group.members.values().map(|member| describe_member(member, protocol)).collect(),
         ..DescribedGroup::default()
     }
 }
 
 /// Describes a classic group with the extensions that only Highwater's own commands request: the recent
 /// rebalances, and how long the current rebalance has waited for each member.
-fn explained(group: &ClassicGroup, now: Timestamp) -> DescribedGroup {
-    let mut explained = DescribedGroup { rebalances: group.rebalances.described(), ..described(group) };
-    for (told, member) in explained.members.iter_mut().zip(group.members.values()) {
-        if group.waits_for(member) {
-            told.awaited_ms = now.0.saturating_sub(group.state_timestamp.0).max(0);
+fn describe_with_rebalances(group: &ClassicGroup, now: Timestamp) -> DescribedGroup {
+    let mut description =
+        DescribedGroup { rebalances: group.rebalances.describe(), ..describe_classic_group(group) };
+    for (described_member, member) in description.members.iter_mut().zip(group.members.values()) {
+        if group.is_waiting_for(member) {
+            described_member.awaited_ms = now.0.saturating_sub(group.state_timestamp.0).max(0);
         }
     }
-    explained
+    description
 }
 
 /// Describes a member of a classic group with its assignment. The member's metadata is included only if
 /// `protocol` is set, which is the case in a stable group.
-fn described_member(member: &Member, protocol: Option<&str>) -> DescribedGroupMember {
+fn describe_member(member: &ClassicMember, protocol: Option<&str>) -> DescribedGroupMember {
     DescribedGroupMember {
         member_id: member.member_id.clone(),
         group_instance_id: member.group_instance_id.clone(),
@@ -192,7 +195,7 @@ fn described_member(member: &Member, protocol: Option<&str>) -> DescribedGroupMe
     }
 }
 
-fn not_found(group_id: String, api_version: i16) -> DescribedGroup {
+fn describe_missing_group(group_id: String, api_version: i16) -> DescribedGroup {
     let dead = DescribedGroup { group_state: "Dead".to_owned(), ..DescribedGroup::default() };
     if api_version < GROUP_ID_NOT_FOUND_VERSION {
         return DescribedGroup { group_id, ..dead };
@@ -205,7 +208,7 @@ fn not_found(group_id: String, api_version: i16) -> DescribedGroup {
     }
 }
 
-fn listed(group: &ClassicGroup) -> ListedGroup {
+fn to_listed_group(group: &ClassicGroup) -> ListedGroup {
     ListedGroup {
         group_id: group.group_id.clone(),
         protocol_type: group.protocol_type.clone().unwrap_or_default(),

@@ -30,17 +30,17 @@ impl Group {
 /// Converts between a concrete group type and [`Group`], so that the requests of a protocol look up only groups
 /// of their own type.
 pub(super) trait GroupType: 'static {
-    fn of(group: &Group) -> Option<&Self>;
-    fn of_mut(group: &mut Group) -> Option<&mut Self>;
+    fn downcast(group: &Group) -> Option<&Self>;
+    fn downcast_mut(group: &mut Group) -> Option<&mut Self>;
     fn into_group(self) -> Group;
 }
 
 impl GroupType for ClassicGroup {
-    fn of(group: &Group) -> Option<&Self> {
+    fn downcast(group: &Group) -> Option<&Self> {
         if let Group::Classic(group) = group { Some(group) } else { None }
     }
 
-    fn of_mut(group: &mut Group) -> Option<&mut Self> {
+    fn downcast_mut(group: &mut Group) -> Option<&mut Self> {
         if let Group::Classic(group) = group { Some(group) } else { None }
     }
 
@@ -50,11 +50,11 @@ impl GroupType for ClassicGroup {
 }
 
 impl GroupType for AssignedGroup {
-    fn of(group: &Group) -> Option<&Self> {
+    fn downcast(group: &Group) -> Option<&Self> {
         if let Group::Assigned(group) = group { Some(group) } else { None }
     }
 
-    fn of_mut(group: &mut Group) -> Option<&mut Self> {
+    fn downcast_mut(group: &mut Group) -> Option<&mut Self> {
         if let Group::Assigned(group) = group { Some(group) } else { None }
     }
 
@@ -64,11 +64,11 @@ impl GroupType for AssignedGroup {
 }
 
 impl GroupType for ShareGroup {
-    fn of(group: &Group) -> Option<&Self> {
+    fn downcast(group: &Group) -> Option<&Self> {
         if let Group::Share(group) = group { Some(group) } else { None }
     }
 
-    fn of_mut(group: &mut Group) -> Option<&mut Self> {
+    fn downcast_mut(group: &mut Group) -> Option<&mut Self> {
         if let Group::Share(group) = group { Some(group) } else { None }
     }
 
@@ -79,29 +79,29 @@ impl GroupType for ShareGroup {
 
 /// The in-memory groups of one partition of `__consumer_offsets`, keyed by group id.
 #[derive(Debug, Default)]
-pub(super) struct Groups(SortedMap<String, Group>);
+pub(super) struct GroupTable(SortedMap<String, Group>);
 
-impl Groups {
+impl GroupTable {
     /// Returns the group with this id, regardless of its type.
-    pub(super) fn any(&self, group_id: &str) -> Option<&Group> {
+    pub(super) fn find(&self, group_id: &str) -> Option<&Group> {
         self.0.get(group_id)
     }
 
-    pub(super) fn any_mut(&mut self, group_id: &str) -> Option<&mut Group> {
+    pub(super) fn find_mut(&mut self, group_id: &str) -> Option<&mut Group> {
         self.0.get_mut(group_id)
     }
 
     pub(super) fn get<G: GroupType>(&self, group_id: &str) -> Option<&G> {
-        self.0.get(group_id).and_then(G::of)
+        self.0.get(group_id).and_then(G::downcast)
     }
 
     pub(super) fn get_mut<G: GroupType>(&mut self, group_id: &str) -> Option<&mut G> {
-        self.0.get_mut(group_id).and_then(G::of_mut)
+        self.0.get_mut(group_id).and_then(G::downcast_mut)
     }
 
     /// Returns whether this id belongs to a group whose type is not `G`.
-    pub(super) fn is_other_than<G: GroupType>(&self, group_id: &str) -> bool {
-        self.0.get(group_id).is_some_and(|group| G::of(group).is_none())
+    pub(super) fn has_other_type<G: GroupType>(&self, group_id: &str) -> bool {
+        self.0.get(group_id).is_some_and(|group| G::downcast(group).is_none())
     }
 
     /// Returns the group with this id, and creates it first if the id is unused. Returns `None` if the id
@@ -109,9 +109,9 @@ impl Groups {
     pub(super) fn get_or_create<G: GroupType>(
         &mut self,
         group_id: &str,
-        new: impl FnOnce() -> G,
+        create: impl FnOnce() -> G,
     ) -> Option<&mut G> {
-        G::of_mut(self.0.entry(group_id.to_owned()).or_insert_with(|| new().into_group()))
+        G::downcast_mut(self.0.entry(group_id.to_owned()).or_insert_with(|| create().into_group()))
     }
 
     /// Inserts `group` under this id, replacing any existing group of any type.
@@ -129,7 +129,7 @@ impl Groups {
     }
 
     pub(super) fn of_type<G: GroupType>(&self) -> impl Iterator<Item = (&str, &G)> {
-        self.iter().filter_map(|(group_id, group)| Some((group_id, G::of(group)?)))
+        self.iter().filter_map(|(group_id, group)| Some((group_id, G::downcast(group)?)))
     }
 
     pub(super) fn into_groups(self) -> impl Iterator<Item = Group> {
@@ -143,10 +143,10 @@ mod tests {
 
     #[test]
     fn an_id_belongs_to_one_type_until_its_group_is_removed() {
-        let mut groups = Groups::default();
-        assert!(!groups.is_other_than::<ClassicGroup>("g"), "an unused id is available to any type");
+        let mut groups = GroupTable::default();
+        assert!(!groups.has_other_type::<ClassicGroup>("g"), "an unused id is available to any type");
         groups.get_or_create("g", ShareGroup::default);
-        assert!(groups.is_other_than::<ClassicGroup>("g"));
+        assert!(groups.has_other_type::<ClassicGroup>("g"));
         assert!(groups.get_or_create("g", || ClassicGroup::new("g")).is_none());
         assert!(groups.get::<ShareGroup>("g").is_some(), "the first group is not replaced");
         groups.remove("g");

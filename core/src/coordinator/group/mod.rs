@@ -20,9 +20,9 @@ mod describe;
 mod groups;
 mod history;
 mod offsets;
-pub mod questions;
 mod records;
 mod reply;
+pub mod requests;
 mod restore;
 pub mod share;
 mod state;
@@ -30,19 +30,19 @@ mod testing;
 
 use highwater_protocol::{ErrorCode, Uuid};
 
-use super::{Coordinator, Logged, Plan, Record, ReplayError};
+use super::{Coordinator, CoordinatorLogEntry, CoordinatorPlan, CoordinatorRecord, ReplayError};
 use crate::guard;
 use crate::ids::Token;
 use crate::time::Now;
 use assigned::AssignedGroup;
 use classic::ClassicGroup;
-use groups::{Group, Groups};
+use groups::{Group, GroupTable};
 use share::ShareGroup;
 
 pub use config::GroupConfig;
-pub use offsets::copied::{HeldGroup, HeldTopic, OffsetsCopied, REMOVED_OFFSET};
+pub use offsets::copied::{CopyOffsetsOutcome, MirroredGroupStatus, MirroredGroupTopic, REMOVED_OFFSET};
 pub use offsets::pending::PendingOffsets;
-pub use questions::{GroupReply, GroupRequest};
+pub use requests::{GroupReply, GroupRequest};
 pub use restore::LoweredOffset;
 pub use state::{GroupDurable, TopicOffsets};
 
@@ -56,7 +56,7 @@ pub struct GroupCoordinator {
 /// progress and pending members.
 #[derive(Debug, Default)]
 pub struct GroupVolatile {
-    groups: Groups,
+    groups: GroupTable,
 }
 
 /// Information about the client and the connection that sent a JoinGroup request.
@@ -72,7 +72,7 @@ pub struct JoinContext {
     pub member_uuid: Uuid,
     /// The cluster metadata and group settings. If this is `None`, a classic member cannot join a consumer
     /// group (KIP-848).
-    pub environment: Option<std::sync::Arc<assigned::Environment>>,
+    pub environment: Option<std::sync::Arc<assigned::GroupEnvironment>>,
 }
 
 /// A deleted topic whose committed offsets the coordinator must remove.
@@ -87,8 +87,8 @@ pub struct DeletedTopic {
 /// Returns whether a coordinator may serve committed offsets, which requires that its broker has a valid lease.
 /// A broker that was paused or partitioned from the cluster has lost its lease, and may be unaware of commits
 /// that its successor accepted.
-pub fn may_tell_offsets(holds_lease: bool) -> bool {
-    guard!(CoordinatorLease, holds_lease)
+pub fn can_serve_offsets(has_lease: bool) -> bool {
+    guard!(CoordinatorLease, has_lease)
 }
 
 /// The timers that the group coordinator arms.
@@ -104,7 +104,7 @@ pub enum GroupTimer {
     OffsetExpiry,
     /// The rebalance timeout of a member of a consumer or streams group: the deadline to give up revoked
     /// partitions or, for a classic member, to rejoin.
-    Release { group_id: String, member_id: String },
+    Reconcile { group_id: String, member_id: String },
 }
 
 /// A change in a group that the broker logs for operators.
@@ -157,7 +157,7 @@ pub enum GroupEvent {
     /// A share group was created without members, because a request set its start offsets.
     ShareCreated { group_id: String },
     /// A consumer or streams group started a new epoch, because its members or topics changed.
-    Changed {
+    EpochStarted {
         group_id: String,
         /// The new group epoch.
         epoch: i32,
@@ -167,7 +167,7 @@ pub enum GroupEvent {
         cause: String,
     },
     /// Every member of a consumer or streams group reached its target assignment.
-    Settled {
+    Reconciled {
         group_id: String,
         /// The group epoch in which the group became stable.
         epoch: i32,
@@ -185,30 +185,30 @@ impl std::fmt::Display for GroupEvent {
                 f,
                 "group {group_id} rebalances from {state}, generation {generation}, {}: \
                  {member_id} {cause}",
-                Members(*members)
+                MemberCount(*members)
             ),
             Self::Stabilized { group_id, generation, members, leader } => {
                 write!(
                     f,
                     "group {group_id} is stable, generation {generation}, {}, leader {leader}",
-                    Members(*members)
+                    MemberCount(*members)
                 )
             }
             Self::Emptied { group_id, generation } => {
                 write!(f, "group {group_id} is empty, generation {generation}")
             }
-            Self::Changed { group_id, epoch, members, cause } => {
-                write!(f, "group {group_id} has {}, epoch {epoch}: {cause}", Members(*members))
+            Self::EpochStarted { group_id, epoch, members, cause } => {
+                write!(f, "group {group_id} has {}, epoch {epoch}: {cause}", MemberCount(*members))
             }
-            Self::Settled { group_id, epoch, members } => {
-                write!(f, "group {group_id} is stable, epoch {epoch}, {}", Members(*members))
+            Self::Reconciled { group_id, epoch, members } => {
+                write!(f, "group {group_id} is stable, epoch {epoch}, {}", MemberCount(*members))
             }
             Self::Deleted { group_id } => write!(f, "group {group_id} was deleted"),
             Self::ShareChanged { group_id, epoch, members, member_id, cause } => {
                 write!(
                     f,
                     "share group {group_id} has {}, epoch {epoch}: {member_id} {cause}",
-                    Members(*members)
+                    MemberCount(*members)
                 )
             }
             Self::ShareCreated { group_id } => {
@@ -220,9 +220,9 @@ impl std::fmt::Display for GroupEvent {
 }
 
 /// Displays a number of members, such as `1 member` or `3 members`.
-struct Members(usize);
+struct MemberCount(usize);
 
-impl std::fmt::Display for Members {
+impl std::fmt::Display for MemberCount {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{} {}", self.0, if self.0 == 1 { "member" } else { "members" })
     }
@@ -234,15 +234,15 @@ pub(crate) struct GroupPlanner<'a> {
     config: &'a GroupConfig,
     now: Now,
     durable: &'a GroupDurable,
-    plan: &'a mut Plan<GroupCoordinator>,
+    plan: &'a mut CoordinatorPlan<GroupCoordinator>,
 }
 
 impl GroupPlanner<'_> {
     /// Removes a classic group from memory if it has no members, no pending members and no state in the log,
     /// and the current plan appends no records.
-    fn forget_unused(&self, groups: &mut Groups, group_id: &str) {
+    fn remove_if_unused(&self, groups: &mut GroupTable, group_id: &str) {
         let unused = groups.get(group_id).is_some_and(ClassicGroup::is_unused);
-        if unused && !self.durable.knows(group_id) && self.plan.records().is_empty() {
+        if unused && !self.durable.contains_group(group_id) && self.plan.records().is_empty() {
             groups.remove(group_id);
         }
     }
@@ -276,20 +276,23 @@ impl Coordinator for GroupCoordinator {
     type Timer = GroupTimer;
     type Event = GroupEvent;
 
-    fn is_own(record_type: i16) -> bool {
-        records::is_own(record_type)
+    fn owns_record_type(record_type: i16) -> bool {
+        records::is_group_record_type(record_type)
     }
 
-    fn follow_retention(&mut self, config: &super::CoordinatorConfig) {
+    fn update_retention(&mut self, config: &super::CoordinatorConfig) {
         self.config.offsets_retention = config.group.offsets_retention;
     }
 
-    fn replay(durable: &mut GroupDurable, logged: Logged<&Record>) -> Result<(), ReplayError> {
+    fn replay(
+        durable: &mut GroupDurable,
+        logged: CoordinatorLogEntry<&CoordinatorRecord>,
+    ) -> Result<(), ReplayError> {
         durable.replay(logged)
     }
 
-    fn start(&self, now: Now, durable: &GroupDurable, plan: &mut Plan<Self>) -> GroupVolatile {
-        let mut groups = Groups::default();
+    fn start(&self, now: Now, durable: &GroupDurable, plan: &mut CoordinatorPlan<Self>) -> GroupVolatile {
+        let mut groups = GroupTable::default();
         // Compaction can leave member records of a deleted group behind. Skip the groups that have no group
         // record.
         for (group_id, share) in durable.shares.iter().filter(|(_, share)| share.metadata.is_some()) {
@@ -308,7 +311,7 @@ impl Coordinator for GroupCoordinator {
         planner.resume_assigned(&mut groups);
         for (group_id, logged) in &durable.groups {
             if let Some(group) = groups.get_mut(group_id) {
-                planner.resume(group, logged);
+                planner.resume_classic_group(group, logged);
             }
         }
         groups.of_type().for_each(|(group_id, group)| planner.resume_share_group(group_id, group));
@@ -322,13 +325,13 @@ impl Coordinator for GroupCoordinator {
         durable: &GroupDurable,
         token: Token,
         request: GroupRequest,
-        plan: &mut Plan<Self>,
+        plan: &mut CoordinatorPlan<Self>,
     ) {
         let groups = &mut volatile.groups;
-        if let Some((group_id, error)) = not_for_share_groups(&request)
+        if let Some((group_id, error)) = share_group_rejection(&request)
             && groups.get::<ShareGroup>(group_id).is_some()
         {
-            return plan.reply_now(token, reply::refusal(request, error));
+            return plan.reply_now(token, reply::rejection(request, error));
         }
         let mut planner = GroupPlanner { config: &self.config, now, durable, plan };
         match request {
@@ -341,15 +344,15 @@ impl Coordinator for GroupCoordinator {
             }
             GroupRequest::OffsetFetch(request) => planner.fetch_offsets(groups, token, request),
             GroupRequest::TxnOffsetCommit(producer, version, request) => {
-                planner.hold_offsets(groups, token, producer, version, &request);
+                planner.commit_transactional_offsets(groups, token, producer, version, &request);
             }
             GroupRequest::StableOffsetFetch(request) => planner.fetch_stable_offsets(groups, token, request),
             GroupRequest::OffsetDelete(request) => planner.delete_offsets(groups, token, &request),
             GroupRequest::DescribeGroups(version, image, request) => {
-                planner.describe(groups, token, version, &image, request);
+                planner.describe_groups(groups, token, version, &image, request);
             }
-            GroupRequest::ListGroups(request) => planner.list(groups, token, &request),
-            GroupRequest::DeleteGroups(asked) => planner.delete(groups, token, asked),
+            GroupRequest::ListGroups(request) => planner.list_groups(groups, token, &request),
+            GroupRequest::DeleteGroups(group_ids) => planner.delete_groups(groups, token, group_ids),
             GroupRequest::TopicsDeleted(topics) => planner.delete_offsets_of_topics(token, &topics),
             GroupRequest::ShareHeartbeat(context, request) => {
                 planner.share_heartbeat(groups, token, &context, request);
@@ -371,9 +374,11 @@ impl Coordinator for GroupCoordinator {
             GroupRequest::ShareCreate(group_id) => planner.create_share_group(groups, token, &group_id),
             GroupRequest::CopyOffsets(request) => planner.copy_offsets(groups, token, &request),
             GroupRequest::AttachOffsets(request) => planner.attach_offsets(groups, token, &request),
-            GroupRequest::MirroredOffsets(topics) => planner.tell_mirrored_offsets(groups, token, &topics),
-            GroupRequest::Skip(time) => planner.skip(token, time),
-            GroupRequest::Expire(group_id, member_id) => planner.expire(groups, token, &group_id, &member_id),
+            GroupRequest::MirroredOffsets(topics) => planner.report_mirrored_offsets(groups, token, &topics),
+            GroupRequest::Skip(time) => planner.skip_time(token, time),
+            GroupRequest::Expire(group_id, member_id) => {
+                planner.force_session_expiry(groups, token, &group_id, &member_id)
+            }
         }
     }
 
@@ -383,66 +388,66 @@ impl Coordinator for GroupCoordinator {
         volatile: &mut GroupVolatile,
         durable: &GroupDurable,
         timer: GroupTimer,
-        plan: &mut Plan<Self>,
+        plan: &mut CoordinatorPlan<Self>,
     ) {
         let groups = &mut volatile.groups;
         let mut planner = GroupPlanner { config: &self.config, now, durable, plan };
         let group_id = match &timer {
             GroupTimer::OffsetExpiry => return planner.expire_offsets(groups),
             GroupTimer::Session { group_id, .. }
-            | GroupTimer::Release { group_id, .. }
+            | GroupTimer::Reconcile { group_id, .. }
             | GroupTimer::Join { group_id }
             | GroupTimer::Sync { group_id } => group_id,
         };
-        let Some(group) = groups.any_mut(group_id) else { return };
+        let Some(group) = groups.find_mut(group_id) else { return };
         match (group, &timer) {
-            (Group::Assigned(group), timer) => planner.assigned_timeout(group, timer),
+            (Group::Assigned(group), timer) => planner.handle_member_timeout(group, timer),
             (Group::Classic(group), GroupTimer::Session { member_id, .. }) => {
                 planner.session_expired(group, member_id);
             }
             (Group::Classic(group), GroupTimer::Join { .. }) => planner.join_expired(group),
             (Group::Classic(group), GroupTimer::Sync { .. }) => planner.sync_expired(group),
             (Group::Share(group), GroupTimer::Session { member_id, .. }) => {
-                planner.share_session_expired(group, group_id, member_id);
+                planner.expire_share_session(group, group_id, member_id);
             }
             // A stale timer of an earlier group that had this id and another type.
             (Group::Share(_), GroupTimer::Join { .. } | GroupTimer::Sync { .. })
-            | (_, GroupTimer::Release { .. }) => {}
+            | (_, GroupTimer::Reconcile { .. }) => {}
             (_, GroupTimer::OffsetExpiry) => unreachable!("returned above"),
         }
-        planner.forget_unused(groups, group_id);
+        planner.remove_if_unused(groups, group_id);
     }
 
-    fn expires(timer: &GroupTimer) -> bool {
+    fn is_expiration_timer(timer: &GroupTimer) -> bool {
         *timer == GroupTimer::OffsetExpiry
     }
 
     fn abandon(volatile: GroupVolatile, error: ErrorCode) -> Vec<(Token, GroupReply)> {
-        let waiting = volatile.groups.into_groups().filter_map(|group| match group {
-            Group::Classic(group) => Some(group.into_waiting()),
+        let parked_requests = volatile.groups.into_groups().filter_map(|group| match group {
+            Group::Classic(group) => Some(group.into_parked_requests()),
             Group::Share(_) | Group::Assigned(_) => None,
         });
-        waiting
+        parked_requests
             .flatten()
-            .flat_map(|(member_id, join, sync)| reply::abandoned(&member_id, join, sync, error))
+            .flat_map(|(member_id, join, sync)| reply::abandoned_replies(&member_id, join, sync, error))
             .collect()
     }
 
-    fn refuse(request: GroupRequest, error: ErrorCode) -> GroupReply {
-        reply::refusal(request, error)
+    fn reject(request: GroupRequest, error: ErrorCode) -> GroupReply {
+        reply::rejection(request, error)
     }
 
     fn fail(reply: GroupReply, error: ErrorCode) -> GroupReply {
-        reply.failed(error)
+        reply.into_error(error)
     }
 
     fn audit(
         _durable: &GroupDurable,
-        held: &GroupVolatile,
+        live: &GroupVolatile,
         reloaded: &GroupVolatile,
         is_armed: &dyn Fn(&GroupTimer) -> bool,
     ) -> Result<(), String> {
-        audit::groups(&held.groups, &reloaded.groups, is_armed)
+        audit::audit_groups(&live.groups, &reloaded.groups, is_armed)
     }
 
     fn assert_invariants(&self, volatile: &GroupVolatile, durable: &GroupDurable) {
@@ -469,7 +474,7 @@ impl Coordinator for GroupCoordinator {
 
 /// For a request that share groups do not support, returns its group id and the error to reply with if that id
 /// names a share group. Returns `None` for all other requests.
-const fn not_for_share_groups(request: &GroupRequest) -> Option<(&String, ErrorCode)> {
+const fn share_group_rejection(request: &GroupRequest) -> Option<(&String, ErrorCode)> {
     match request {
         GroupRequest::JoinGroup(_, request) => {
             Some((&request.group_id, ErrorCode::InconsistentGroupProtocol))

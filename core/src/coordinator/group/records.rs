@@ -15,7 +15,7 @@ use highwater_protocol::messages::{
     ShareGroupMemberMetadataValue, ShareGroupMetadataKey, ShareGroupMetadataValue,
 };
 
-use crate::coordinator::{Record, ReplayError};
+use crate::coordinator::{CoordinatorRecord, ReplayError};
 use crate::ids::PartitionIndex;
 use crate::time::Timestamp;
 
@@ -23,21 +23,27 @@ use crate::time::Timestamp;
 /// longer names before it encodes any record.
 pub(super) const STRING_BYTES_MAX: usize = i16::MAX as usize;
 
-const OFFSET_KEY: i16 = 1;
-const GROUP_KEY: i16 = 2;
-const SHARE_MEMBER_KEY: i16 = 10;
-const SHARE_GROUP_KEY: i16 = 11;
+const OFFSET_KEY_TYPE: i16 = 1;
+const GROUP_KEY_TYPE: i16 = 2;
+const SHARE_MEMBER_KEY_TYPE: i16 = 10;
+const SHARE_GROUP_KEY_TYPE: i16 = 11;
 
 /// Returns whether the group coordinator replays records of this type.
-pub(super) const fn is_own(record_type: i16) -> bool {
-    matches!(record_type, 0..=GROUP_KEY | SHARE_MEMBER_KEY | SHARE_GROUP_KEY | super::assigned::records::TYPE)
+pub(super) const fn is_group_record_type(record_type: i16) -> bool {
+    matches!(
+        record_type,
+        0..=GROUP_KEY_TYPE
+            | SHARE_MEMBER_KEY_TYPE
+            | SHARE_GROUP_KEY_TYPE
+            | super::assigned::records::RECORD_TYPE
+    )
 }
 
 /// The value version of both share group records and share member records.
-const SHARE_VALUE: i16 = 0;
-const OFFSET_VALUE_WITH_EXPIRY: i16 = 1;
-const OFFSET_VALUE: i16 = 4;
-const GROUP_VALUE: i16 = 3;
+const SHARE_VALUE_VERSION: i16 = 0;
+const OFFSET_VALUE_WITH_EXPIRY_VERSION: i16 = 1;
+const OFFSET_VALUE_VERSION: i16 = 4;
+const GROUP_VALUE_VERSION: i16 = 3;
 
 /// A decoded record of `__consumer_offsets`.
 #[derive(Debug)]
@@ -53,38 +59,38 @@ pub(super) enum GroupRecord {
 }
 
 /// Decodes a record of `__consumer_offsets`. Fails if the record is malformed or has an unknown type.
-pub(super) fn parse(record: &Record) -> Result<GroupRecord, ReplayError> {
-    let kind = record.key.first_chunk().map(|bytes| i16::from_be_bytes(*bytes));
-    match kind.ok_or(ReplayError::Malformed("a key without a type"))? {
-        0..=OFFSET_KEY => {
-            let key: OffsetCommitKey = value(&record.key)?;
+pub(super) fn parse(record: &CoordinatorRecord) -> Result<GroupRecord, ReplayError> {
+    let record_type = record.key.first_chunk().map(|bytes| i16::from_be_bytes(*bytes));
+    match record_type.ok_or(ReplayError::Malformed("a key without a type"))? {
+        0..=OFFSET_KEY_TYPE => {
+            let key: OffsetCommitKey = decode_versioned(&record.key)?;
             Ok(GroupRecord::Offset {
                 group_id: key.group,
                 topic: key.topic,
                 partition: PartitionIndex(key.partition),
-                offset: record.value.as_ref().map(value).transpose()?,
+                offset: record.value.as_ref().map(decode_versioned).transpose()?,
             })
         }
-        GROUP_KEY => {
-            let key: GroupMetadataKey = value(&record.key)?;
-            let metadata = record.value.as_ref().map(value).transpose()?;
+        GROUP_KEY_TYPE => {
+            let key: GroupMetadataKey = decode_versioned(&record.key)?;
+            let metadata = record.value.as_ref().map(decode_versioned).transpose()?;
             Ok(GroupRecord::Group { group_id: key.group, metadata })
         }
-        SHARE_MEMBER_KEY => {
-            let ShareGroupMemberMetadataKey { group_id, member_id } = value(&record.key)?;
-            let member = record.value.as_ref().map(value).transpose()?;
+        SHARE_MEMBER_KEY_TYPE => {
+            let ShareGroupMemberMetadataKey { group_id, member_id } = decode_versioned(&record.key)?;
+            let member = record.value.as_ref().map(decode_versioned).transpose()?;
             Ok(GroupRecord::ShareMember { group_id, member_id, member })
         }
-        SHARE_GROUP_KEY => {
-            let ShareGroupMetadataKey { group_id } = value(&record.key)?;
-            let metadata = record.value.as_ref().map(value).transpose()?;
+        SHARE_GROUP_KEY_TYPE => {
+            let ShareGroupMetadataKey { group_id } = decode_versioned(&record.key)?;
+            let metadata = record.value.as_ref().map(decode_versioned).transpose()?;
             Ok(GroupRecord::ShareGroup { group_id, metadata })
         }
         other => Err(ReplayError::UnknownType(other)),
     }
 }
 
-fn value<M: Message>(bytes: &Bytes) -> Result<M, ReplayError> {
+fn decode_versioned<M: Message>(bytes: &Bytes) -> Result<M, ReplayError> {
     match M::from_versioned_bytes(bytes) {
         Ok((message, _)) => Ok(message),
         Err(_) => Err(ReplayError::Malformed("bytes that are not what their type and version say")),
@@ -92,13 +98,16 @@ fn value<M: Message>(bytes: &Bytes) -> Result<M, ReplayError> {
 }
 
 /// Builds the record that stores a classic group's metadata.
-pub(super) fn group_record(group_id: &str, metadata: &GroupMetadataValue) -> Record {
-    Record { key: group_key(group_id), value: Some(bytes(metadata, GROUP_VALUE)) }
+pub(super) fn group_record(group_id: &str, metadata: &GroupMetadataValue) -> CoordinatorRecord {
+    CoordinatorRecord {
+        key: group_key(group_id),
+        value: Some(encode_versioned(metadata, GROUP_VALUE_VERSION)),
+    }
 }
 
 /// Builds the tombstone that deletes a classic group.
-pub(super) fn group_tombstone(group_id: &str) -> Record {
-    Record { key: group_key(group_id), value: None }
+pub(super) fn group_tombstone(group_id: &str) -> CoordinatorRecord {
+    CoordinatorRecord { key: group_key(group_id), value: None }
 }
 
 /// Builds the record that stores a committed offset.
@@ -107,25 +116,31 @@ pub(super) fn offset_record(
     topic: &str,
     partition: PartitionIndex,
     offset: &OffsetCommitValue,
-) -> Record {
-    let carries_expiry = offset.expire_timestamp != Timestamp::NONE.0;
-    let version = if carries_expiry { OFFSET_VALUE_WITH_EXPIRY } else { OFFSET_VALUE };
-    Record { key: offset_key(group_id, topic, partition), value: Some(bytes(offset, version)) }
+) -> CoordinatorRecord {
+    let has_expiry = offset.expire_timestamp != Timestamp::NONE.0;
+    let version = if has_expiry { OFFSET_VALUE_WITH_EXPIRY_VERSION } else { OFFSET_VALUE_VERSION };
+    CoordinatorRecord {
+        key: offset_key(group_id, topic, partition),
+        value: Some(encode_versioned(offset, version)),
+    }
 }
 
 /// Builds the tombstone that deletes a committed offset.
-pub(super) fn offset_tombstone(group_id: &str, topic: &str, partition: PartitionIndex) -> Record {
-    Record { key: offset_key(group_id, topic, partition), value: None }
+pub(super) fn offset_tombstone(group_id: &str, topic: &str, partition: PartitionIndex) -> CoordinatorRecord {
+    CoordinatorRecord { key: offset_key(group_id, topic, partition), value: None }
 }
 
 /// Builds the record that stores a share group's epoch.
-pub(super) fn share_group_record(group_id: &str, metadata: &ShareGroupMetadataValue) -> Record {
-    Record { key: share_group_key(group_id), value: Some(bytes(metadata, SHARE_VALUE)) }
+pub(super) fn share_group_record(group_id: &str, metadata: &ShareGroupMetadataValue) -> CoordinatorRecord {
+    CoordinatorRecord {
+        key: share_group_key(group_id),
+        value: Some(encode_versioned(metadata, SHARE_VALUE_VERSION)),
+    }
 }
 
 /// Builds the tombstone that deletes a share group.
-pub(super) fn share_group_tombstone(group_id: &str) -> Record {
-    Record { key: share_group_key(group_id), value: None }
+pub(super) fn share_group_tombstone(group_id: &str) -> CoordinatorRecord {
+    CoordinatorRecord { key: share_group_key(group_id), value: None }
 }
 
 /// Builds the record that stores a member of a share group.
@@ -133,34 +148,37 @@ pub(super) fn share_member_record(
     group_id: &str,
     member_id: &str,
     member: &ShareGroupMemberMetadataValue,
-) -> Record {
-    Record { key: share_member_key(group_id, member_id), value: Some(bytes(member, SHARE_VALUE)) }
+) -> CoordinatorRecord {
+    CoordinatorRecord {
+        key: share_member_key(group_id, member_id),
+        value: Some(encode_versioned(member, SHARE_VALUE_VERSION)),
+    }
 }
 
 /// Builds the tombstone that removes a member from a share group.
-pub(super) fn share_member_tombstone(group_id: &str, member_id: &str) -> Record {
-    Record { key: share_member_key(group_id, member_id), value: None }
+pub(super) fn share_member_tombstone(group_id: &str, member_id: &str) -> CoordinatorRecord {
+    CoordinatorRecord { key: share_member_key(group_id, member_id), value: None }
 }
 
 fn share_group_key(group_id: &str) -> Bytes {
-    bytes(&ShareGroupMetadataKey { group_id: group_id.to_owned() }, SHARE_GROUP_KEY)
+    encode_versioned(&ShareGroupMetadataKey { group_id: group_id.to_owned() }, SHARE_GROUP_KEY_TYPE)
 }
 
 fn share_member_key(group_id: &str, member_id: &str) -> Bytes {
     let key = ShareGroupMemberMetadataKey { group_id: group_id.to_owned(), member_id: member_id.to_owned() };
-    bytes(&key, SHARE_MEMBER_KEY)
+    encode_versioned(&key, SHARE_MEMBER_KEY_TYPE)
 }
 
 fn group_key(group_id: &str) -> Bytes {
-    bytes(&GroupMetadataKey { group: group_id.to_owned() }, GROUP_KEY)
+    encode_versioned(&GroupMetadataKey { group: group_id.to_owned() }, GROUP_KEY_TYPE)
 }
 
 fn offset_key(group_id: &str, topic: &str, partition: PartitionIndex) -> Bytes {
     let key = OffsetCommitKey { group: group_id.to_owned(), topic: topic.to_owned(), partition: partition.0 };
-    bytes(&key, OFFSET_KEY)
+    encode_versioned(&key, OFFSET_KEY_TYPE)
 }
 
-fn bytes(message: &impl Message, version: i16) -> Bytes {
+fn encode_versioned(message: &impl Message, version: i16) -> Bytes {
     message.to_versioned_bytes(version).expect("requests with strings too long for a record are rejected")
 }
 
@@ -206,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn an_offset_with_its_own_expiry_keeps_to_version_1() {
+    fn an_offset_with_an_expiry_is_written_in_version_1() {
         let record = offset_record(
             "g",
             "t",
@@ -289,8 +307,8 @@ mod tests {
     }
 
     #[test]
-    fn other_types_are_told_apart_from_damage() {
-        let record = |key: &'static [u8], value: Option<&'static [u8]>| Record {
+    fn unknown_types_are_distinguished_from_malformed_records() {
+        let record = |key: &'static [u8], value: Option<&'static [u8]>| CoordinatorRecord {
             key: Bytes::from_static(key),
             value: value.map(Bytes::from_static),
         };

@@ -7,8 +7,8 @@ use highwater_protocol::messages::{
     OffsetFetchResponseGroup, ShareGroupDescribeResponse, SyncGroupResponse,
 };
 
-use super::assigned::{ConsumerAnswer, StreamsAnswer};
-use super::offsets::commit_refusal;
+use super::assigned::{ConsumerHeartbeatReply, StreamsHeartbeatReply};
+use super::offsets::commit_error_response;
 use super::share;
 use super::{GroupReply, GroupRequest};
 use crate::ids::Token;
@@ -16,7 +16,7 @@ use crate::ids::Token;
 impl GroupReply {
     /// Converts this reply into one that reports `error_code` for the same request. Used when the request's
     /// records were not committed.
-    pub(super) fn failed(self, error_code: ErrorCode) -> Self {
+    pub(super) fn into_error(self, error_code: ErrorCode) -> Self {
         match self {
             Self::JoinGroup(_) => Self::JoinGroup(JoinGroupResponse { error_code, ..Default::default() }),
             Self::SyncGroup(_) => Self::SyncGroup(SyncGroupResponse { error_code, ..Default::default() }),
@@ -25,32 +25,38 @@ impl GroupReply {
             Self::CopyOffsets(_) => Self::CopyOffsets(Err(error_code)),
             Self::AttachOffsets(_) => Self::AttachOffsets(Err(error_code)),
             Self::MirroredOffsets(_) => Self::MirroredOffsets(Err(error_code)),
-            Self::OffsetCommit(answer) => Self::OffsetCommit(failed_commit(answer, error_code)),
-            Self::TxnOffsetCommit(answer) => Self::TxnOffsetCommit(failed_commit(answer, error_code)),
-            Self::OffsetFetch(answer) => Self::OffsetFetch(fetch_refusal(answer.group_id, error_code)),
-            Self::StableOffsetFetch(answer) => {
-                Self::StableOffsetFetch(fetch_refusal(answer.group_id, error_code))
+            Self::OffsetCommit(response) => Self::OffsetCommit(fail_commit_response(response, error_code)),
+            Self::TxnOffsetCommit(response) => {
+                Self::TxnOffsetCommit(fail_commit_response(response, error_code))
+            }
+            Self::OffsetFetch(response) => Self::OffsetFetch(fetch_rejection(response.group_id, error_code)),
+            Self::StableOffsetFetch(response) => {
+                Self::StableOffsetFetch(fetch_rejection(response.group_id, error_code))
             }
             Self::OffsetDelete(_) => {
                 Self::OffsetDelete(OffsetDeleteResponse { error_code, ..Default::default() })
             }
-            Self::DescribeGroups(answer) => {
-                describe_refusal(answer.groups.into_iter().map(|group| group.group_id), error_code)
+            Self::DescribeGroups(response) => {
+                describe_rejection(response.groups.into_iter().map(|group| group.group_id), error_code)
             }
             Self::ListGroups(_) => Self::ListGroups(ListGroupsResponse { error_code, ..Default::default() }),
-            Self::DeleteGroups(answer) => {
-                delete_refusal(answer.results.into_iter().map(|result| result.group_id), error_code)
+            Self::DeleteGroups(response) => {
+                delete_rejection(response.results.into_iter().map(|result| result.group_id), error_code)
             }
             Self::TopicsDeleted(()) | Self::Skip(()) | Self::Expire(_) => self,
-            Self::ShareHeartbeat(_) => share::refusal(error_code, None),
-            Self::ShareGroupDescribe(answer) => {
-                describe_share_refusal(answer.groups.into_iter().map(|group| group.group_id), error_code)
+            Self::ShareHeartbeat(_) => share::heartbeat_error(error_code, None),
+            Self::ShareGroupDescribe(response) => {
+                describe_share_rejection(response.groups.into_iter().map(|group| group.group_id), error_code)
             }
-            Self::ConsumerHeartbeat(_) => Self::ConsumerHeartbeat(ConsumerAnswer::refusal(error_code, None)),
+            Self::ConsumerHeartbeat(_) => {
+                Self::ConsumerHeartbeat(ConsumerHeartbeatReply::rejection(error_code, None))
+            }
             Self::ConsumerDescribe(groups) => {
                 Self::ConsumerDescribe(groups.into_iter().map(|(id, _)| (id, Err(error_code))).collect())
             }
-            Self::StreamsHeartbeat(_) => Self::StreamsHeartbeat(StreamsAnswer::refusal(error_code, None)),
+            Self::StreamsHeartbeat(_) => {
+                Self::StreamsHeartbeat(StreamsHeartbeatReply::rejection(error_code, None))
+            }
             Self::StreamsDescribe(groups) => {
                 Self::StreamsDescribe(groups.into_iter().map(|(id, _)| (id, Err(error_code))).collect())
             }
@@ -61,63 +67,65 @@ impl GroupReply {
 }
 
 /// Builds the reply that rejects `request` with `error_code`, without planning the request.
-pub(super) fn refusal(request: GroupRequest, error_code: ErrorCode) -> GroupReply {
+pub(super) fn rejection(request: GroupRequest, error_code: ErrorCode) -> GroupReply {
     match request {
         GroupRequest::JoinGroup(_, request) => {
             let member_id = request.member_id;
             GroupReply::JoinGroup(JoinGroupResponse { error_code, member_id, ..Default::default() })
         }
-        GroupRequest::SyncGroup(..) => GroupReply::SyncGroup(SyncGroupResponse::default()).failed(error_code),
+        GroupRequest::SyncGroup(..) => {
+            GroupReply::SyncGroup(SyncGroupResponse::default()).into_error(error_code)
+        }
         GroupRequest::Heartbeat(..) => {
             // Like Kafka, return no error while the coordinator is loading, so that the member continues to
             // consume.
-            let loading = error_code == ErrorCode::CoordinatorLoadInProgress;
-            let error_code = if loading { ErrorCode::None } else { error_code };
+            let is_loading = error_code == ErrorCode::CoordinatorLoadInProgress;
+            let error_code = if is_loading { ErrorCode::None } else { error_code };
             GroupReply::Heartbeat(HeartbeatResponse { error_code, ..Default::default() })
         }
         GroupRequest::LeaveGroup(..) => {
-            GroupReply::LeaveGroup(LeaveGroupResponse::default()).failed(error_code)
+            GroupReply::LeaveGroup(LeaveGroupResponse::default()).into_error(error_code)
         }
         GroupRequest::CopyOffsets(_) => GroupReply::CopyOffsets(Err(error_code)),
         GroupRequest::AttachOffsets(_) => GroupReply::AttachOffsets(Err(error_code)),
         GroupRequest::MirroredOffsets(_) => GroupReply::MirroredOffsets(Err(error_code)),
         GroupRequest::OffsetCommit(_, request) => {
-            GroupReply::OffsetCommit(commit_refusal(&request, error_code))
+            GroupReply::OffsetCommit(commit_error_response(&request, error_code))
         }
         GroupRequest::TxnOffsetCommit(.., request) => {
-            GroupReply::TxnOffsetCommit(commit_refusal(&request, error_code))
+            GroupReply::TxnOffsetCommit(commit_error_response(&request, error_code))
         }
         GroupRequest::OffsetFetch(request) => {
-            GroupReply::OffsetFetch(fetch_refusal(request.group_id, error_code))
+            GroupReply::OffsetFetch(fetch_rejection(request.group_id, error_code))
         }
         GroupRequest::StableOffsetFetch(request) => {
-            GroupReply::StableOffsetFetch(fetch_refusal(request.group_id, error_code))
+            GroupReply::StableOffsetFetch(fetch_rejection(request.group_id, error_code))
         }
         GroupRequest::OffsetDelete(_) => {
             GroupReply::OffsetDelete(OffsetDeleteResponse { error_code, ..Default::default() })
         }
         GroupRequest::DescribeGroups(_, _, request) => {
-            describe_refusal(request.groups.into_iter(), error_code)
+            describe_rejection(request.groups.into_iter(), error_code)
         }
         GroupRequest::ListGroups(_) => {
             GroupReply::ListGroups(ListGroupsResponse { error_code, ..Default::default() })
         }
-        GroupRequest::DeleteGroups(asked) => delete_refusal(asked.into_iter(), error_code),
+        GroupRequest::DeleteGroups(group_ids) => delete_rejection(group_ids.into_iter(), error_code),
         GroupRequest::TopicsDeleted(_) => GroupReply::TopicsDeleted(()),
         GroupRequest::Skip(_) => GroupReply::Skip(()),
         GroupRequest::Expire(..) => GroupReply::Expire(false),
-        GroupRequest::ShareHeartbeat(..) => share::refusal(error_code, None),
+        GroupRequest::ShareHeartbeat(..) => share::heartbeat_error(error_code, None),
         GroupRequest::ShareGroupDescribe(request) => {
-            describe_share_refusal(request.group_ids.into_iter(), error_code)
+            describe_share_rejection(request.group_ids.into_iter(), error_code)
         }
         GroupRequest::ConsumerHeartbeat(..) => {
-            GroupReply::ConsumerHeartbeat(ConsumerAnswer::refusal(error_code, None))
+            GroupReply::ConsumerHeartbeat(ConsumerHeartbeatReply::rejection(error_code, None))
         }
         GroupRequest::ConsumerDescribe(_, ids) => {
             GroupReply::ConsumerDescribe(ids.into_iter().map(|id| (id, Err(error_code))).collect())
         }
         GroupRequest::StreamsHeartbeat(..) => {
-            GroupReply::StreamsHeartbeat(StreamsAnswer::refusal(error_code, None))
+            GroupReply::StreamsHeartbeat(StreamsHeartbeatReply::rejection(error_code, None))
         }
         GroupRequest::StreamsDescribe(ids) => {
             GroupReply::StreamsDescribe(ids.into_iter().map(|id| (id, Err(error_code))).collect())
@@ -129,43 +137,43 @@ pub(super) fn refusal(request: GroupRequest, error_code: ErrorCode) -> GroupRepl
 
 /// Builds the error replies to a member's parked JoinGroup and SyncGroup requests, when the coordinator unloads
 /// the member's group.
-pub(super) fn abandoned(
+pub(super) fn abandoned_replies(
     member_id: &str,
     join: Option<Token>,
     sync: Option<Token>,
     error: ErrorCode,
 ) -> impl Iterator<Item = (Token, GroupReply)> + use<> {
-    let joined = JoinGroupResponse {
+    let join_response = JoinGroupResponse {
         error_code: error,
         member_id: member_id.to_owned(),
         ..JoinGroupResponse::default()
     };
-    let synced = SyncGroupResponse { error_code: error, ..SyncGroupResponse::default() };
-    let join = join.map(|token| (token, GroupReply::JoinGroup(joined)));
-    join.into_iter().chain(sync.map(|token| (token, GroupReply::SyncGroup(synced))))
+    let sync_response = SyncGroupResponse { error_code: error, ..SyncGroupResponse::default() };
+    let join = join.map(|token| (token, GroupReply::JoinGroup(join_response)));
+    join.into_iter().chain(sync.map(|token| (token, GroupReply::SyncGroup(sync_response))))
 }
 
-fn failed_commit(mut answer: OffsetCommitResponse, error_code: ErrorCode) -> OffsetCommitResponse {
-    let partitions = answer.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+fn fail_commit_response(mut response: OffsetCommitResponse, error_code: ErrorCode) -> OffsetCommitResponse {
+    let partitions = response.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
     partitions.for_each(|partition| partition.error_code = error_code);
-    answer
+    response
 }
 
-fn fetch_refusal(group_id: String, error_code: ErrorCode) -> OffsetFetchResponseGroup {
+fn fetch_rejection(group_id: String, error_code: ErrorCode) -> OffsetFetchResponseGroup {
     OffsetFetchResponseGroup { group_id, error_code, ..Default::default() }
 }
 
-fn describe_refusal(groups: impl Iterator<Item = String>, error_code: ErrorCode) -> GroupReply {
+fn describe_rejection(groups: impl Iterator<Item = String>, error_code: ErrorCode) -> GroupReply {
     let described = groups.map(|group_id| DescribedGroup { group_id, error_code, ..Default::default() });
     GroupReply::DescribeGroups(DescribeGroupsResponse { groups: described.collect(), ..Default::default() })
 }
 
-fn describe_share_refusal(groups: impl Iterator<Item = String>, error_code: ErrorCode) -> GroupReply {
-    let groups = groups.map(|group_id| share::refused(group_id, error_code)).collect();
+fn describe_share_rejection(groups: impl Iterator<Item = String>, error_code: ErrorCode) -> GroupReply {
+    let groups = groups.map(|group_id| share::describe_error(group_id, error_code)).collect();
     GroupReply::ShareGroupDescribe(ShareGroupDescribeResponse { groups, ..Default::default() })
 }
 
-fn delete_refusal(groups: impl Iterator<Item = String>, error_code: ErrorCode) -> GroupReply {
+fn delete_rejection(groups: impl Iterator<Item = String>, error_code: ErrorCode) -> GroupReply {
     let results = groups.map(|group_id| DeletableGroupResult { group_id, error_code });
     GroupReply::DeleteGroups(DeleteGroupsResponse { results: results.collect(), ..Default::default() })
 }

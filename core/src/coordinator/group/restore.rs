@@ -10,7 +10,7 @@
 use highwater_protocol::messages::{GroupMetadataValue, OffsetCommitValue};
 
 use super::{GroupDurable, records};
-use crate::coordinator::Record;
+use crate::coordinator::CoordinatorRecord;
 use crate::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use crate::time::Timestamp;
 
@@ -36,15 +36,15 @@ impl GroupDurable {
     /// returns the partition's end offset, or `None` if the topic is not restored.
     pub fn lower_offsets(
         &self,
-        end_of: impl Fn(&str, Option<TopicId>, PartitionIndex) -> Option<Offset>,
-    ) -> Vec<(Record, LoweredOffset)> {
+        end_offset_of: impl Fn(&str, Option<TopicId>, PartitionIndex) -> Option<Offset>,
+    ) -> Vec<(CoordinatorRecord, LoweredOffset)> {
         let mut lowered = Vec::new();
         for (group_id, topics) in &self.offsets {
             for (topic, partitions) in topics {
                 for (&partition, committed) in partitions {
                     let topic_id = (!committed.topic_id.is_zero()).then_some(TopicId(committed.topic_id.0));
                     let from = Offset(committed.offset);
-                    let Some(to) = end_of(topic, topic_id, partition).filter(|end| *end < from) else {
+                    let Some(to) = end_offset_of(topic, topic_id, partition).filter(|end| *end < from) else {
                         continue;
                     };
                     // The committed leader epoch belongs to a lost record. A consumer that validated it would
@@ -72,7 +72,7 @@ impl GroupDurable {
 
     /// Returns the records that remove all members from all groups. The groups count as empty since `now`, so
     /// the retention period of their offsets starts again.
-    pub fn remove_members(&self, now: Timestamp) -> Vec<Record> {
+    pub fn remove_members(&self, now: Timestamp) -> Vec<CoordinatorRecord> {
         let mut removals = Vec::new();
         for (group_id, group) in self.groups.iter().filter(|(_, group)| !group.members.is_empty()) {
             let emptied = GroupMetadataValue {

@@ -6,7 +6,7 @@ use super::assigned::{self, AssignedDurable};
 use super::offsets::pending::{OffsetKey, PendingOffsets};
 use super::records::{GroupRecord, parse};
 use super::share::ShareGroupDurable;
-use crate::coordinator::{Logged, Record, ReplayError};
+use crate::coordinator::{CoordinatorLogEntry, CoordinatorRecord, ReplayError};
 use crate::ids::PartitionIndex;
 use crate::sorted::SortedMap;
 
@@ -32,17 +32,20 @@ pub struct GroupDurable {
 impl GroupDurable {
     /// Applies one record or transaction marker. A later record always overrides an earlier one, regardless of
     /// the previous state.
-    pub(super) fn replay(&mut self, logged: Logged<&Record>) -> Result<(), ReplayError> {
+    pub(super) fn replay(
+        &mut self,
+        logged: CoordinatorLogEntry<&CoordinatorRecord>,
+    ) -> Result<(), ReplayError> {
         let (record, producer) = match logged {
-            Logged::Record(record, producer) => (record, producer),
-            Logged::Marker(marker, producer) => {
-                for (key, offset) in self.pending.end(producer.id, marker) {
+            CoordinatorLogEntry::Record(record, producer) => (record, producer),
+            CoordinatorLogEntry::Marker(marker, producer) => {
+                for (key, offset) in self.pending.end_transaction(producer.id, marker) {
                     self.set_offset(key, offset);
                 }
                 return Ok(());
             }
         };
-        if record.key.starts_with(&assigned::records::TYPE.to_be_bytes()) {
+        if record.key.starts_with(&assigned::records::RECORD_TYPE.to_be_bytes()) {
             return assigned::records::replay(&mut self.assigned, record);
         }
         match parse(record)? {
@@ -57,25 +60,25 @@ impl GroupDurable {
                 match producer {
                     Some(producer) => self.pending.add(producer.id, key, offset),
                     None => {
-                        self.pending.overtake(&key);
+                        self.pending.supersede(&key);
                         self.set_offset(key, offset);
                     }
                 }
             }
             GroupRecord::Offset { group_id, topic, partition, offset: None } => {
                 self.remove_offset(&group_id, &topic, partition);
-                self.pending.overtake(&(group_id, topic, partition));
+                self.pending.supersede(&(group_id, topic, partition));
             }
             GroupRecord::ShareGroup { group_id, metadata } => {
-                self.change_share(group_id, |share| share.metadata = metadata);
+                self.update_share_group(group_id, |share| share.metadata = metadata);
             }
             GroupRecord::ShareMember { group_id, member_id, member: Some(member) } => {
-                self.change_share(group_id, |share| {
+                self.update_share_group(group_id, |share| {
                     share.members.insert(member_id, member);
                 });
             }
             GroupRecord::ShareMember { group_id, member_id, member: None } => {
-                self.change_share(group_id, |share| {
+                self.update_share_group(group_id, |share| {
                     share.members.remove(&member_id);
                 });
             }
@@ -87,9 +90,9 @@ impl GroupDurable {
         self.offsets.entry(group_id).or_default().entry(topic).or_default().insert(partition, offset);
     }
 
-    fn change_share(&mut self, group_id: String, change: impl FnOnce(&mut ShareGroupDurable)) {
+    fn update_share_group(&mut self, group_id: String, update: impl FnOnce(&mut ShareGroupDurable)) {
         let mut share = self.shares.remove(&group_id).unwrap_or_default();
-        change(&mut share);
+        update(&mut share);
         if share != ShareGroupDurable::default() {
             self.shares.insert(group_id, share);
         }
@@ -121,10 +124,10 @@ impl GroupDurable {
 
     /// Returns whether the log contains classic group metadata, committed offsets or pending transactional
     /// offsets for this group id.
-    pub fn knows(&self, group_id: &str) -> bool {
+    pub fn contains_group(&self, group_id: &str) -> bool {
         self.groups.contains_key(group_id)
             || self.offsets.contains_key(group_id)
-            || self.pending.of_group(group_id).next().is_some()
+            || self.pending.partitions_for_group(group_id).next().is_some()
     }
 }
 
@@ -134,14 +137,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_compaction_leaves_is_accepted() {
+    fn replay_accepts_tombstones_left_by_compaction() {
         let mut durable = GroupDurable::default();
-        durable.replay(Logged::plain(&group_tombstone("never seen"))).unwrap();
-        durable.replay(Logged::plain(&offset_tombstone("never seen", "t", PartitionIndex(0)))).unwrap();
+        durable.replay(CoordinatorLogEntry::non_transactional(&group_tombstone("never seen"))).unwrap();
+        durable
+            .replay(CoordinatorLogEntry::non_transactional(&offset_tombstone(
+                "never seen",
+                "t",
+                PartitionIndex(0),
+            )))
+            .unwrap();
         let offset = OffsetCommitValue { offset: 1, ..OffsetCommitValue::default() };
-        durable.replay(Logged::plain(&offset_record("g", "t", PartitionIndex(0), &offset))).unwrap();
-        assert!(durable.knows("g"));
-        durable.replay(Logged::plain(&offset_tombstone("g", "t", PartitionIndex(0)))).unwrap();
+        durable
+            .replay(CoordinatorLogEntry::non_transactional(&offset_record(
+                "g",
+                "t",
+                PartitionIndex(0),
+                &offset,
+            )))
+            .unwrap();
+        assert!(durable.contains_group("g"));
+        durable
+            .replay(CoordinatorLogEntry::non_transactional(&offset_tombstone("g", "t", PartitionIndex(0))))
+            .unwrap();
         assert_eq!(durable, GroupDurable::default());
     }
 }

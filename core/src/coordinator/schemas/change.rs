@@ -9,20 +9,21 @@ use std::sync::Arc;
 
 use highwater_protocol::ErrorCode;
 
-use super::catalog::{Fingerprint, Meaning};
+use super::catalog::{IdBinding, SchemaFingerprint};
 use super::{
-    Basis, Catalog, InvalidSubject, Mode, SchemaId, Settings, StoredSchema, Subject, Version, records,
+    Catalog, InvalidSubject, RegistrationBasis, RegistryMode, SchemaId, StoredSchema, Subject,
+    SubjectSettings, SubjectVersion, records,
 };
-use crate::coordinator::Record;
+use crate::coordinator::CoordinatorRecord;
 use crate::guard;
 use crate::sorted::SortedSet;
 use crate::time::Timestamp;
 
 /// A change to the schema registry that a client requests.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Change {
+pub enum SchemaChange {
     /// Adds a version to a subject, unless the subject already has the schema.
-    Register(Box<Registration>),
+    Register(Box<SchemaRegistration>),
     /// Soft-deletes a version, or permanently deletes a version that is already soft-deleted.
     DeleteVersion {
         subject: Subject,
@@ -40,7 +41,7 @@ pub enum Change {
     /// Updates some settings of a subject or context, and leaves the other settings unchanged.
     UpdateSettings {
         scope: Subject,
-        update: Settings,
+        update: SubjectSettings,
         /// The names of the settings to remove.
         cleared: Vec<&'static str>,
     },
@@ -50,7 +51,7 @@ pub enum Change {
     SetMode {
         /// The subject or context whose mode is set.
         scope: Subject,
-        mode: Mode,
+        mode: RegistryMode,
         /// Whether to enter import mode even if the scope already has live versions.
         is_forced: bool,
     },
@@ -62,7 +63,7 @@ pub enum Change {
 /// A request to register a schema as a new version of a subject, after the broker has checked its
 /// compatibility.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Registration {
+pub struct SchemaRegistration {
     pub subject: Subject,
     pub schema: Arc<StoredSchema>,
     /// The schema id that the client requests during an import; `None` lets the registry choose.
@@ -72,12 +73,12 @@ pub struct Registration {
     pub version: Option<i32>,
     /// The state against which the broker checked the schema: [`Catalog::basis`] of the catalog that the broker
     /// read.
-    pub basis: Basis,
+    pub basis: RegistrationBasis,
 }
 
 /// The result of a successful change to the schema registry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Changed {
+pub enum SchemaChangeOutcome {
     /// The subject has the schema, either newly registered or from an earlier registration.
     Registered {
         /// The id of the registered schema.
@@ -88,16 +89,16 @@ pub enum Changed {
     /// The numbers of the versions that were deleted.
     Deleted(Vec<i32>),
     /// The settings set directly on the subject or context after the update.
-    Settings(Settings),
+    Settings(SubjectSettings),
     /// The mode that was set.
-    Mode(Mode),
+    Mode(RegistryMode),
     /// The settings or modes were removed.
     Cleared,
 }
 
 /// The reason why a change to the schema registry was rejected or could not be confirmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SchemaRefusal {
+pub enum SchemaRejection {
     /// No coordinator was available to process the change. Nothing was written.
     Unavailable(ErrorCode),
     /// The coordinator accepted the change but did not see it commit. The change may or may not take effect.
@@ -135,18 +136,18 @@ pub enum SchemaRefusal {
     /// The requested version number is not the subject's next number, which the variant contains.
     NotNextVersion(i32),
     /// No schema id or version number is left, because an import used the highest value.
-    NumbersUsedUp,
+    NumbersExhausted,
     /// A record would exceed the topic's batch size limit, which the variant contains in bytes.
     TooLarge(usize),
 }
 
 /// The records that apply a change and the outcome to reply with, or the reason to reject the change.
-type Decision = Result<(Vec<Record>, Changed), SchemaRefusal>;
+type ChangePlan = Result<(Vec<CoordinatorRecord>, SchemaChangeOutcome), SchemaRejection>;
 
-impl Change {
+impl SchemaChange {
     /// Validates the change and returns the records that apply it, with the outcome for the reply. An id that
     /// the registry assigns to a new schema is at least `first_id`.
-    pub(super) fn decide(self, catalog: &Catalog, now: Timestamp, first_id: i64) -> Decision {
+    pub(super) fn decide(self, catalog: &Catalog, now: Timestamp, first_id: i64) -> ChangePlan {
         match self {
             Self::Register(registration) => registration.decide(catalog, now, first_id),
             Self::DeleteVersion { subject, version, is_permanent } => {
@@ -154,15 +155,15 @@ impl Change {
             }
             Self::DeleteSubject { subject, is_permanent } => delete_subject(catalog, &subject, is_permanent),
             Self::UpdateSettings { scope, update, cleared } => {
-                scope.validate_scope().map_err(SchemaRefusal::InvalidSubject)?;
+                scope.validate_scope().map_err(SchemaRejection::InvalidSubject)?;
                 check_writable(catalog, &scope)?;
                 let mut settings = catalog.own_settings(&scope).cloned().unwrap_or_default();
                 settings.update(&update);
                 for name in cleared {
                     settings.clear(name);
                 }
-                let remaining = (settings != Settings::default()).then_some(&settings);
-                Ok((vec![records::settings(&scope, remaining)], Changed::Settings(settings)))
+                let remaining = (settings != SubjectSettings::default()).then_some(&settings);
+                Ok((vec![records::settings(&scope, remaining)], SchemaChangeOutcome::Settings(settings)))
             }
             Self::DeleteSettings(scope, subjects) => {
                 let mut records = Vec::new();
@@ -170,66 +171,71 @@ impl Change {
                     check_writable(catalog, scope)?;
                     records.extend(catalog.own_settings(scope).map(|_| records::settings(scope, None)));
                 }
-                Ok((records, Changed::Cleared))
+                Ok((records, SchemaChangeOutcome::Cleared))
             }
             Self::SetMode { scope, mode, is_forced } => {
-                scope.validate_scope().map_err(SchemaRefusal::InvalidSubject)?;
-                let begins_import = mode == Mode::Import && catalog.mode(&scope) != Mode::Import;
-                if begins_import && !is_forced && has_live_versions(catalog, &scope) {
-                    return Err(SchemaRefusal::HasVersions);
+                scope.validate_scope().map_err(SchemaRejection::InvalidSubject)?;
+                let starts_import =
+                    mode == RegistryMode::Import && catalog.mode(&scope) != RegistryMode::Import;
+                if starts_import && !is_forced && has_live_versions(catalog, &scope) {
+                    return Err(SchemaRejection::HasVersions);
                 }
-                Ok((vec![records::mode(&scope, Some(mode))], Changed::Mode(mode)))
+                Ok((vec![records::mode(&scope, Some(mode))], SchemaChangeOutcome::Mode(mode)))
             }
             Self::DeleteMode(scope, subjects) => {
-                let set = subjects.iter().chain([&scope]).filter(|scope| catalog.own_mode(scope).is_some());
-                Ok((set.map(|scope| records::mode(scope, None)).collect(), Changed::Cleared))
+                let scopes_with_mode =
+                    subjects.iter().chain([&scope]).filter(|scope| catalog.own_mode(scope).is_some());
+                Ok((
+                    scopes_with_mode.map(|scope| records::mode(scope, None)).collect(),
+                    SchemaChangeOutcome::Cleared,
+                ))
             }
         }
     }
 
     /// Returns the result of this change on an empty registry, or `None` if the change would write records. A
     /// change that writes nothing can complete without creating `__schemas`.
-    pub fn without_effect_on_empty(&self) -> Option<Result<Changed, SchemaRefusal>> {
+    pub fn result_on_empty_registry(&self) -> Option<Result<SchemaChangeOutcome, SchemaRejection>> {
         match self.clone().decide(&Catalog::default(), Timestamp(0), 1) {
-            Ok((records, changed)) => records.is_empty().then_some(Ok(changed)),
-            Err(refusal) => Some(Err(refusal)),
+            Ok((records, outcome)) => records.is_empty().then_some(Ok(outcome)),
+            Err(rejection) => Some(Err(rejection)),
         }
     }
 }
 
-impl Registration {
+impl SchemaRegistration {
     /// Checks that `mode` allows a registration. `has_id` indicates whether the client specified a schema id.
-    pub const fn check_mode(mode: Mode, has_id: bool) -> Result<(), SchemaRefusal> {
+    pub const fn check_mode(mode: RegistryMode, has_id: bool) -> Result<(), SchemaRejection> {
         match (mode, has_id) {
-            (Mode::ReadOnly | Mode::ReadOnlyOverride, _) => Err(SchemaRefusal::ReadOnly),
-            (Mode::ReadWrite, true) => Err(SchemaRefusal::NotImporting),
-            (Mode::Import | Mode::Forward, false) => Err(SchemaRefusal::Importing),
-            (Mode::ReadWrite, false) | (Mode::Import | Mode::Forward, true) => Ok(()),
+            (RegistryMode::ReadOnly | RegistryMode::ReadOnlyOverride, _) => Err(SchemaRejection::ReadOnly),
+            (RegistryMode::ReadWrite, true) => Err(SchemaRejection::NotImporting),
+            (RegistryMode::Import | RegistryMode::Forward, false) => Err(SchemaRejection::Importing),
+            (RegistryMode::ReadWrite, false) | (RegistryMode::Import | RegistryMode::Forward, true) => Ok(()),
         }
     }
 
     /// Returns the schema id and version number of a live version that already satisfies this registration, if
     /// the subject has one.
     pub fn existing(&self, catalog: &Catalog) -> Option<(i32, i32)> {
-        let (number, found) = match self.version {
+        let (number, version) = match self.version {
             Some(number) => (number, catalog.version(&self.subject, number)?),
             None => catalog.find(&self.subject, &self.schema)?,
         };
-        let is_same_schema = catalog.schema(&self.subject.id(found.id)) == Some(&self.schema);
-        let is_same_id = self.id.is_none_or(|id| id == found.id);
-        (is_same_schema && is_same_id && !found.is_deleted).then_some((found.id, number))
+        let is_same_schema = catalog.schema(&self.subject.id(version.id)) == Some(&self.schema);
+        let is_same_id = self.id.is_none_or(|id| id == version.id);
+        (is_same_schema && is_same_id && !version.is_deleted).then_some((version.id, number))
     }
 
-    fn decide(&self, catalog: &Catalog, now: Timestamp, first_id: i64) -> Decision {
+    fn decide(&self, catalog: &Catalog, now: Timestamp, first_id: i64) -> ChangePlan {
         let Self { subject, schema, .. } = self;
-        subject.validate().map_err(SchemaRefusal::InvalidSubject)?;
+        subject.validate().map_err(SchemaRejection::InvalidSubject)?;
         if let Some((id, version)) = self.existing(catalog) {
-            return Ok((Vec::new(), Changed::Registered { id, version }));
+            return Ok((Vec::new(), SchemaChangeOutcome::Registered { id, version }));
         }
         let basis = catalog.basis(subject, &schema.references);
         Self::check_mode(basis.mode, self.id.is_some())?;
         if !guard!(SchemaPlanCurrent, basis == self.basis) {
-            return Err(SchemaRefusal::Stale);
+            return Err(SchemaRejection::Stale);
         }
         let id = subject.id(self.choose_id(catalog, first_id)?);
         let number = self.choose_version(catalog, &basis, id.number)?;
@@ -241,7 +247,7 @@ impl Registration {
         if catalog.schema(&id).is_none() {
             records.push(records::schema(&id, schema));
         }
-        let version = Version { id: id.number, is_deleted: false, registered: now };
+        let version = SubjectVersion { id: id.number, is_deleted: false, registered: now };
         records.push(records::version(subject, number, Some(version)));
         // As in Confluent's registry, registering a schema again replaces its soft-deleted versions. An import
         // preserves all versions.
@@ -252,62 +258,68 @@ impl Registration {
                 }
             }
         }
-        Ok((records, Changed::Registered { id: id.number, version: number }))
+        Ok((records, SchemaChangeOutcome::Registered { id: id.number, version: number }))
     }
 
-    fn choose_id(&self, catalog: &Catalog, first_id: i64) -> Result<i32, SchemaRefusal> {
-        if let Some(wanted) = self.id {
-            let means_no_other = match catalog.meaning(&self.subject.id(wanted)) {
+    fn choose_id(&self, catalog: &Catalog, first_id: i64) -> Result<i32, SchemaRejection> {
+        if let Some(requested) = self.id {
+            let is_same_or_unused = match catalog.binding(&self.subject.id(requested)) {
                 None => true,
-                Some(Meaning::Stored(stored)) => *stored == self.schema,
-                Some(Meaning::Retired(retired)) => {
-                    let of_earlier_releases = records::fingerprint(&self.schema, &[]);
-                    [fingerprint(catalog, &self.subject.context, &self.schema), of_earlier_releases]
+                Some(IdBinding::Stored(stored)) => *stored == self.schema,
+                Some(IdBinding::Retired(retired)) => {
+                    let legacy_fingerprint = records::fingerprint(&self.schema, &[]);
+                    [fingerprint(catalog, &self.subject.context, &self.schema), legacy_fingerprint]
                         .contains(retired)
                 }
             };
-            if !guard!(SchemaIdMeansOne, means_no_other) {
-                return Err(SchemaRefusal::IdTaken(wanted));
+            if !guard!(SchemaIdMeansOne, is_same_or_unused) {
+                return Err(SchemaRejection::IdTaken(requested));
             }
-            return Ok(wanted);
+            return Ok(requested);
         }
-        if let Some(known) = catalog.ids_of(&self.subject.context, &self.schema).first() {
-            return Ok(known.number);
+        if let Some(existing_id) = catalog.ids_of(&self.subject.context, &self.schema).first() {
+            return Ok(existing_id.number);
         }
         let next = i32::try_from(catalog.next_id(&self.subject.context).max(first_id))
-            .map_err(|_| SchemaRefusal::NumbersUsedUp)?;
+            .map_err(|_| SchemaRejection::NumbersExhausted)?;
         // The next id is free, unless disk damage lost the record that advanced the counter.
-        let is_free = |id: SchemaId| catalog.meaning(&id).is_none() && catalog.uses(&id).next().is_none();
-        (next..=i32::MAX).find(|number| is_free(self.subject.id(*number))).ok_or(SchemaRefusal::NumbersUsedUp)
+        let is_free = |id: SchemaId| catalog.binding(&id).is_none() && catalog.uses(&id).next().is_none();
+        (next..=i32::MAX)
+            .find(|number| is_free(self.subject.id(*number)))
+            .ok_or(SchemaRejection::NumbersExhausted)
     }
 
-    fn choose_version(&self, catalog: &Catalog, basis: &Basis, id: i32) -> Result<i32, SchemaRefusal> {
-        if let Some(wanted) = self.version
+    fn choose_version(
+        &self,
+        catalog: &Catalog,
+        basis: &RegistrationBasis,
+        id: i32,
+    ) -> Result<i32, SchemaRejection> {
+        if let Some(requested) = self.version
             && basis.mode.is_import()
         {
-            return match catalog.version(&self.subject, wanted) {
-                Some(taken) if taken.id != id => Err(SchemaRefusal::VersionTaken(wanted)),
-                _ => Ok(wanted),
+            return match catalog.version(&self.subject, requested) {
+                Some(existing) if existing.id != id => Err(SchemaRejection::VersionTaken(requested)),
+                _ => Ok(requested),
             };
         }
-        let next = basis.next_version.ok_or(SchemaRefusal::NumbersUsedUp)?;
-        if self.version.is_some_and(|wanted| wanted != next) {
-            return Err(SchemaRefusal::NotNextVersion(next));
+        let next = basis.next_version.ok_or(SchemaRejection::NumbersExhausted)?;
+        if self.version.is_some_and(|requested| requested != next) {
+            return Err(SchemaRejection::NotNextVersion(next));
         }
         Ok(next)
     }
 }
 
-fn fingerprint(catalog: &Catalog, context: &str, schema: &StoredSchema) -> Fingerprint {
-    let referenced = schema
-        .references
-        .iter()
-        .filter_map(|to| catalog.version(&Subject::parse_in(context, &to.subject), to.version));
+fn fingerprint(catalog: &Catalog, context: &str, schema: &StoredSchema) -> SchemaFingerprint {
+    let referenced = schema.references.iter().filter_map(|reference| {
+        catalog.version(&Subject::parse_in(context, &reference.subject), reference.version)
+    });
     records::fingerprint(schema, &Vec::from_iter(referenced.map(|version| version.id)))
 }
 
-fn check_writable(catalog: &Catalog, scope: &Subject) -> Result<(), SchemaRefusal> {
-    if catalog.mode(scope).is_read_only() { Err(SchemaRefusal::ReadOnly) } else { Ok(()) }
+fn check_writable(catalog: &Catalog, scope: &Subject) -> Result<(), SchemaRejection> {
+    if catalog.mode(scope).is_read_only() { Err(SchemaRejection::ReadOnly) } else { Ok(()) }
 }
 
 fn has_live_versions(catalog: &Catalog, scope: &Subject) -> bool {
@@ -322,75 +334,86 @@ fn has_live_versions(catalog: &Catalog, scope: &Subject) -> bool {
     }
 }
 
-fn delete_version(catalog: &Catalog, subject: &Subject, number: Option<i32>, is_permanent: bool) -> Decision {
-    let versions = catalog.versions(subject).ok_or(SchemaRefusal::SubjectNotFound)?;
+fn delete_version(
+    catalog: &Catalog,
+    subject: &Subject,
+    number: Option<i32>,
+    is_permanent: bool,
+) -> ChangePlan {
+    let versions = catalog.versions(subject).ok_or(SchemaRejection::SubjectNotFound)?;
     let (number, version) = match number {
-        Some(number) => (number, versions.get(number).ok_or(SchemaRefusal::VersionNotFound)?),
-        None => versions.latest(is_permanent).ok_or(SchemaRefusal::SubjectNotFound)?,
+        Some(number) => (number, versions.get(number).ok_or(SchemaRejection::VersionNotFound)?),
+        None => versions.latest(is_permanent).ok_or(SchemaRejection::SubjectNotFound)?,
     };
     match (version.is_deleted, is_permanent) {
-        (true, false) => Err(SchemaRefusal::VersionDeleted(number)),
-        (false, true) => Err(SchemaRefusal::VersionNotDeleted(number)),
+        (true, false) => Err(SchemaRejection::VersionDeleted(number)),
+        (false, true) => Err(SchemaRejection::VersionNotDeleted(number)),
         _ => delete(catalog, subject, &[(number, version)], is_permanent),
     }
 }
 
-fn delete_subject(catalog: &Catalog, subject: &Subject, is_permanent: bool) -> Decision {
-    let versions = catalog.versions(subject).ok_or(SchemaRefusal::SubjectNotFound)?;
+fn delete_subject(catalog: &Catalog, subject: &Subject, is_permanent: bool) -> ChangePlan {
+    let versions = catalog.versions(subject).ok_or(SchemaRejection::SubjectNotFound)?;
     match (versions.has_live(), is_permanent) {
-        (false, false) => Err(SchemaRefusal::SubjectDeleted),
-        (true, true) => Err(SchemaRefusal::SubjectNotDeleted),
+        (false, false) => Err(SchemaRejection::SubjectDeleted),
+        (true, true) => Err(SchemaRejection::SubjectNotDeleted),
         _ => delete(catalog, subject, &versions.list(is_permanent), is_permanent),
     }
 }
 
 /// Plans the soft or permanent deletion of a subject's versions, which must be sorted oldest first. Fails if a
 /// remaining schema references any of them.
-fn delete(catalog: &Catalog, subject: &Subject, going: &[(i32, Version)], is_permanent: bool) -> Decision {
+fn delete(
+    catalog: &Catalog,
+    subject: &Subject,
+    targets: &[(i32, SubjectVersion)],
+    is_permanent: bool,
+) -> ChangePlan {
     check_writable(catalog, subject)?;
-    let numbers: Vec<i32> = going.iter().map(|(number, _)| *number).collect();
+    let numbers: Vec<i32> = targets.iter().map(|(number, _)| *number).collect();
     assert!(numbers.is_sorted(), "binary search needs sorted version numbers");
     // The id of a soft-deleted version can still be used to read records, so the versions that it references
     // must also remain.
-    let has_lasting_use = |id: &SchemaId| {
-        catalog.uses(id).any(|found| {
-            let is_going = found.subject == *subject && numbers.binary_search(&found.version).is_ok();
-            !is_going && (is_permanent || !found.is_deleted)
+    let has_remaining_use = |id: &SchemaId| {
+        catalog.uses(id).any(|schema_use| {
+            let is_target =
+                schema_use.subject == *subject && numbers.binary_search(&schema_use.version).is_ok();
+            !is_target && (is_permanent || !schema_use.is_deleted)
         })
     };
     if let Some(number) =
-        numbers.iter().find(|number| catalog.referrers(subject, **number).any(has_lasting_use))
+        numbers.iter().find(|number| catalog.referrers(subject, **number).any(has_remaining_use))
     {
-        return Err(SchemaRefusal::Referenced(*number));
+        return Err(SchemaRejection::Referenced(*number));
     }
     let records = if is_permanent {
-        let ids: SortedSet<SchemaId> = going.iter().map(|(_, version)| subject.id(version.id)).collect();
-        let unused = ids.iter().filter(|id| !has_lasting_use(id));
+        let ids: SortedSet<SchemaId> = targets.iter().map(|(_, version)| subject.id(version.id)).collect();
+        let unused = ids.iter().filter(|id| !has_remaining_use(id));
         let retired = unused.filter_map(|id| {
             Some(records::retired(id, fingerprint(catalog, &id.context, catalog.schema(id)?)))
         });
-        removals(catalog, subject, &numbers).into_iter().chain(retired).collect()
+        removal_records(catalog, subject, &numbers).into_iter().chain(retired).collect()
     } else {
-        let hide = |(number, version): &(i32, Version)| {
-            records::version(subject, *number, Some(Version { is_deleted: true, ..*version }))
+        let soft_delete = |(number, version): &(i32, SubjectVersion)| {
+            records::version(subject, *number, Some(SubjectVersion { is_deleted: true, ..*version }))
         };
-        going.iter().map(hide).collect()
+        targets.iter().map(soft_delete).collect()
     };
-    Ok((records, Changed::Deleted(numbers)))
+    Ok((records, SchemaChangeOutcome::Deleted(numbers)))
 }
 
 /// Returns the records that permanently delete versions. Deleting a subject's last version also deletes its
 /// settings and mode.
-fn removals(catalog: &Catalog, subject: &Subject, numbers: &[i32]) -> Vec<Record> {
+fn removal_records(catalog: &Catalog, subject: &Subject, numbers: &[i32]) -> Vec<CoordinatorRecord> {
     let versions = catalog.versions(subject).expect("the caller found the versions in this subject");
-    let is_subject_gone = numbers.len() == versions.count();
+    let removes_subject = numbers.len() == versions.count();
     let highest = versions.latest(true).map(|(number, _)| number);
     let mut records = Vec::new();
-    if !is_subject_gone && numbers.last().copied() == highest && highest > versions.highest_removed {
+    if !removes_subject && numbers.last().copied() == highest && highest > versions.highest_removed {
         records.push(records::highest_version(subject, highest));
     }
     records.extend(numbers.iter().map(|number| records::version(subject, *number, None)));
-    if is_subject_gone {
+    if removes_subject {
         records.extend(versions.highest_removed.map(|_| records::highest_version(subject, None)));
         records.extend(catalog.own_settings(subject).map(|_| records::settings(subject, None)));
         records.extend(catalog.own_mode(subject).map(|_| records::mode(subject, None)));

@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_loss_has_its_own_ids_until_none_are_left() {
+    fn each_loss_starts_a_new_id_range_until_ids_are_exhausted() {
         assert_eq!([LeaderEpoch::NONE, LeaderEpoch(0), LeaderEpoch(300_000)].map(first_id), [1; 3]);
         let epochs =
             std::iter::successors(epoch_after_loss(LeaderEpoch(7)), |epoch| epoch_after_loss(epoch.next()));

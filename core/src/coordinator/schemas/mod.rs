@@ -14,31 +14,33 @@
 
 mod catalog;
 mod change;
-mod likeness;
 mod losses;
 mod records;
+mod similarity;
 mod subject;
 mod values;
 
-pub use catalog::{Basis, Catalog, Counts, Use, Versions};
-pub use change::{Change, Changed, Registration, SchemaRefusal};
+pub use catalog::{Catalog, CatalogCounts, RegistrationBasis, SchemaUse, SubjectVersions};
+pub use change::{SchemaChange, SchemaChangeOutcome, SchemaRegistration, SchemaRejection};
 pub use losses::{IDS_PER_LOSS, epoch_after_loss};
 pub use subject::{InvalidSubject, SUBJECT_BYTES_MAX, SchemaId, Subject};
-pub use values::{Compatibility, Mode, Reference, Settings, StoredSchema, Version};
+pub use values::{
+    Compatibility, RegistryMode, SchemaReference, StoredSchema, SubjectSettings, SubjectVersion,
+};
 
 use std::convert::Infallible;
 
 use highwater_protocol::ErrorCode;
 
-use super::question::questions;
-use super::{Coordinator, Logged, Plan, Record, ReplayError, batch_bytes};
+use super::request::coordinator_requests;
+use super::{Coordinator, CoordinatorLogEntry, CoordinatorPlan, CoordinatorRecord, ReplayError, batch_bytes};
 use crate::guard;
 use crate::ids::Token;
 use crate::time::Now;
 
 /// A snapshot of the schema registry's committed state.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Snapshot {
+pub struct CatalogSnapshot {
     /// The schemas, subjects, settings and modes at the time of the read.
     pub catalog: Catalog,
     /// Whether the snapshot is known to include every acknowledged change. If not, it can still resolve schema
@@ -46,13 +48,13 @@ pub struct Snapshot {
     pub is_current: bool,
 }
 
-questions! {
+coordinator_requests! {
     SchemaCoordinator: SchemaRequest -> SchemaReply;
     /// Reads the registry's committed state. The argument indicates whether the coordinator's broker holds its
     /// lease.
-    Read(holds_lease: bool) -> Result<Snapshot, ErrorCode>;
+    Read(holds_lease: bool) -> Result<CatalogSnapshot, ErrorCode>;
     /// Applies a change to the registry. The reply is sent once the change is committed.
-    Write(change: Change) -> Result<Changed, SchemaRefusal>;
+    Write(change: SchemaChange) -> Result<SchemaChangeOutcome, SchemaRejection>;
 }
 
 /// The coordinator that stores the schema registry's state in `__schemas`.
@@ -71,17 +73,17 @@ impl SchemaCoordinator {
         &self,
         now: Now,
         catalog: &Catalog,
-        change: Change,
-        plan: &mut Plan<Self>,
-    ) -> Result<Changed, SchemaRefusal> {
-        let (records, changed) = change.decide(catalog, now.wall, losses::first_id(plan.epoch()))?;
+        change: SchemaChange,
+        plan: &mut CoordinatorPlan<Self>,
+    ) -> Result<SchemaChangeOutcome, SchemaRejection> {
+        let (records, outcome) = change.decide(catalog, now.wall, losses::first_id(plan.epoch()))?;
         if records.iter().any(|record| batch_bytes([record]) > self.append_bytes_max) {
-            return Err(SchemaRefusal::TooLarge(self.append_bytes_max));
+            return Err(SchemaRejection::TooLarge(self.append_bytes_max));
         }
         for record in records {
             plan.append(record);
         }
-        Ok(changed)
+        Ok(outcome)
     }
 }
 
@@ -93,18 +95,21 @@ impl Coordinator for SchemaCoordinator {
     type Timer = Infallible;
     type Event = Infallible;
 
-    fn is_own(record_type: i16) -> bool {
+    fn owns_record_type(record_type: i16) -> bool {
         records::TYPES.contains(&record_type)
     }
 
-    fn replay(catalog: &mut Catalog, logged: Logged<&Record>) -> Result<(), ReplayError> {
+    fn replay(
+        catalog: &mut Catalog,
+        logged: CoordinatorLogEntry<&CoordinatorRecord>,
+    ) -> Result<(), ReplayError> {
         match logged {
-            Logged::Record(record, _) => records::replay(catalog, record),
-            Logged::Marker(..) => Ok(()),
+            CoordinatorLogEntry::Record(record, _) => records::replay(catalog, record),
+            CoordinatorLogEntry::Marker(..) => Ok(()),
         }
     }
 
-    fn start(&self, _: Now, _: &Catalog, _: &mut Plan<Self>) {}
+    fn start(&self, _: Now, _: &Catalog, _: &mut CoordinatorPlan<Self>) {}
 
     fn plan(
         &self,
@@ -113,22 +118,29 @@ impl Coordinator for SchemaCoordinator {
         catalog: &Catalog,
         token: Token,
         request: SchemaRequest,
-        plan: &mut Plan<Self>,
+        plan: &mut CoordinatorPlan<Self>,
     ) {
         let reply = match request {
             SchemaRequest::Read(holds_lease) => {
                 // Without its lease, this leader may have been replaced, and may lack changes that its
                 // successor acknowledged.
                 let is_current = guard!(SchemaLease, holds_lease);
-                SchemaReply::Read(Ok(Snapshot { catalog: catalog.clone(), is_current }))
+                SchemaReply::Read(Ok(CatalogSnapshot { catalog: catalog.clone(), is_current }))
             }
             SchemaRequest::Write(change) => SchemaReply::Write(self.write(now, catalog, change, plan)),
         };
         // Rejections also wait for the commit, because they may depend on a change that never commits.
-        plan.reply_committed(token, reply);
+        plan.reply_after_commit(token, reply);
     }
 
-    fn plan_timeout(&self, _: Now, (): &mut (), _: &Catalog, timer: Infallible, _: &mut Plan<Self>) {
+    fn plan_timeout(
+        &self,
+        _: Now,
+        (): &mut (),
+        _: &Catalog,
+        timer: Infallible,
+        _: &mut CoordinatorPlan<Self>,
+    ) {
         match timer {}
     }
 
@@ -136,18 +148,18 @@ impl Coordinator for SchemaCoordinator {
         Vec::new()
     }
 
-    fn refuse(request: SchemaRequest, error: ErrorCode) -> SchemaReply {
+    fn reject(request: SchemaRequest, error: ErrorCode) -> SchemaReply {
         match request {
             SchemaRequest::Read(_) => SchemaReply::Read(Err(error)),
-            SchemaRequest::Write(_) => SchemaReply::Write(Err(SchemaRefusal::Unavailable(error))),
+            SchemaRequest::Write(_) => SchemaReply::Write(Err(SchemaRejection::Unavailable(error))),
         }
     }
 
     fn fail(reply: SchemaReply, error: ErrorCode) -> SchemaReply {
         match reply {
             SchemaReply::Read(_) => SchemaReply::Read(Err(error)),
-            SchemaReply::Write(Ok(_)) => SchemaReply::Write(Err(SchemaRefusal::Unconfirmed(error))),
-            SchemaReply::Write(Err(_)) => SchemaReply::Write(Err(SchemaRefusal::Unavailable(error))),
+            SchemaReply::Write(Ok(_)) => SchemaReply::Write(Err(SchemaRejection::Unconfirmed(error))),
+            SchemaReply::Write(Err(_)) => SchemaReply::Write(Err(SchemaRejection::Unavailable(error))),
         }
     }
 

@@ -19,9 +19,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::catalog::{Fingerprint, Meaning};
-use super::{Catalog, Mode, SchemaId, Settings, StoredSchema, Subject, Version};
-use crate::coordinator::{Record, ReplayError};
+use super::catalog::{IdBinding, SchemaFingerprint};
+use super::{Catalog, RegistryMode, SchemaId, StoredSchema, Subject, SubjectSettings, SubjectVersion};
+use crate::coordinator::{CoordinatorRecord, ReplayError};
 
 const NEXT_ID: i16 = 1;
 const SCHEMA: i16 = 2;
@@ -40,40 +40,41 @@ const RETIRED: u8 = 1;
 
 /// The encoding of [`RegistryMode::Forward`]: [`RegistryMode::Import`] followed by one extra byte. Older nodes
 /// ignore that byte and use import mode, which accepts the same changes.
-const FORWARD: &[u8] = &[PLAIN, Mode::Import as u8, 1];
+const FORWARD: &[u8] = &[PLAIN, RegistryMode::Import as u8, 1];
 
 const MALFORMED: ReplayError = ReplayError::Malformed("bytes that are not what their type says");
 
-pub(super) fn next_id(context: &str, next: i64) -> Record {
-    Record { key: key(NEXT_ID, &context), value: Some(value(&next)) }
+pub(super) fn next_id(context: &str, next: i64) -> CoordinatorRecord {
+    CoordinatorRecord { key: key(NEXT_ID, &context), value: Some(value(&next)) }
 }
 
-pub(super) fn schema(id: &SchemaId, schema: &StoredSchema) -> Record {
-    Record { key: key(SCHEMA, &(&*id.context, id.number)), value: Some(value(schema)) }
+pub(super) fn schema(id: &SchemaId, schema: &StoredSchema) -> CoordinatorRecord {
+    CoordinatorRecord { key: key(SCHEMA, &(&*id.context, id.number)), value: Some(value(schema)) }
 }
 
 /// Builds the record that replaces a permanently deleted schema with its fingerprint, so that no import can
 /// bind the id to another schema.
-pub(super) fn retired(id: &SchemaId, fingerprint: Fingerprint) -> Record {
+pub(super) fn retired(id: &SchemaId, fingerprint: SchemaFingerprint) -> CoordinatorRecord {
     let value = [&[RETIRED], &fingerprint[..]].concat();
-    Record { key: key(SCHEMA, &(&*id.context, id.number)), value: Some(value.into()) }
+    CoordinatorRecord { key: key(SCHEMA, &(&*id.context, id.number)), value: Some(value.into()) }
 }
 
-pub(super) fn version(subject: &Subject, number: i32, version: Option<Version>) -> Record {
-    Record { key: key(VERSION, &(names(subject), number)), value: version.as_ref().map(value) }
+pub(super) fn version(subject: &Subject, number: i32, version: Option<SubjectVersion>) -> CoordinatorRecord {
+    CoordinatorRecord { key: key(VERSION, &(names(subject), number)), value: version.as_ref().map(value) }
 }
 
-pub(super) fn highest_version(subject: &Subject, number: Option<i32>) -> Record {
-    Record { key: key(HIGHEST_VERSION, &names(subject)), value: number.as_ref().map(value) }
+pub(super) fn highest_version(subject: &Subject, number: Option<i32>) -> CoordinatorRecord {
+    CoordinatorRecord { key: key(HIGHEST_VERSION, &names(subject)), value: number.as_ref().map(value) }
 }
 
-pub(super) fn settings(scope: &Subject, settings: Option<&Settings>) -> Record {
-    Record { key: key(SETTINGS, &names(scope)), value: settings.map(value) }
+pub(super) fn settings(scope: &Subject, settings: Option<&SubjectSettings>) -> CoordinatorRecord {
+    CoordinatorRecord { key: key(SETTINGS, &names(scope)), value: settings.map(value) }
 }
 
-pub(super) fn mode(scope: &Subject, mode: Option<Mode>) -> Record {
-    let written = |mode| if mode == Mode::Forward { Bytes::from_static(FORWARD) } else { value(&mode) };
-    Record { key: key(MODE, &names(scope)), value: mode.map(written) }
+pub(super) fn mode(scope: &Subject, mode: Option<RegistryMode>) -> CoordinatorRecord {
+    let encode =
+        |mode| if mode == RegistryMode::Forward { Bytes::from_static(FORWARD) } else { value(&mode) };
+    CoordinatorRecord { key: key(MODE, &names(scope)), value: mode.map(encode) }
 }
 
 /// Returns the first half of the SHA-256 digest of a schema's content. The GUID is unsuitable, because it is an
@@ -81,14 +82,14 @@ pub(super) fn mode(scope: &Subject, mode: Option<Mode>) -> Record {
 ///
 /// `referenced` contains the ids to which the schema's references resolve. They are included because a
 /// permanently deleted subject can be recreated with different schemas.
-pub(super) fn fingerprint(schema: &StoredSchema, referenced: &[i32]) -> Fingerprint {
+pub(super) fn fingerprint(schema: &StoredSchema, referenced: &[i32]) -> SchemaFingerprint {
     let mut bytes = value(schema).to_vec();
     bytes.extend(referenced.iter().flat_map(|id| id.to_be_bytes()));
     let digest = ring::digest::digest(&ring::digest::SHA256, &bytes);
     *digest.as_ref().first_chunk().expect("SHA-256 has 32 bytes")
 }
 
-pub(super) fn replay(catalog: &mut Catalog, record: &Record) -> Result<(), ReplayError> {
+pub(super) fn replay(catalog: &mut Catalog, record: &CoordinatorRecord) -> Result<(), ReplayError> {
     let (kind, key) = record.key.split_first_chunk().ok_or(ReplayError::Malformed("a key without a type"))?;
     let value = record.value.as_deref();
     let subject = |(context, name)| Subject::new(context, name);
@@ -96,7 +97,7 @@ pub(super) fn replay(catalog: &mut Catalog, record: &Record) -> Result<(), Repla
         NEXT_ID => catalog.set_next_id(read(key)?, read_value(value)?),
         SCHEMA => {
             let (context, number): (&str, i32) = read(key)?;
-            catalog.set_meaning(SchemaId { context: context.into(), number }, read_meaning(value)?);
+            catalog.set_binding(SchemaId { context: context.into(), number }, read_binding(value)?);
         }
         VERSION => {
             let (names, number) = read(key)?;
@@ -104,7 +105,7 @@ pub(super) fn replay(catalog: &mut Catalog, record: &Record) -> Result<(), Repla
         }
         HIGHEST_VERSION => catalog.set_highest_version(subject(read(key)?), read_value(value)?),
         SETTINGS => catalog.set_settings(subject(read(key)?), read_value(value)?),
-        MODE if value == Some(FORWARD) => catalog.set_mode(subject(read(key)?), Some(Mode::Forward)),
+        MODE if value == Some(FORWARD) => catalog.set_mode(subject(read(key)?), Some(RegistryMode::Forward)),
         MODE => catalog.set_mode(subject(read(key)?), read_value(value)?),
         other => return Err(ReplayError::UnknownType(other)),
     }
@@ -136,9 +137,9 @@ fn read_value<'a, T: Deserialize<'a>>(bytes: Option<&'a [u8]>) -> Result<Option<
     }
 }
 
-fn read_meaning(bytes: Option<&[u8]>) -> Result<Option<Meaning>, ReplayError> {
+fn read_binding(bytes: Option<&[u8]>) -> Result<Option<IdBinding>, ReplayError> {
     if let Some([RETIRED, fingerprint @ ..]) = bytes {
-        return Ok(Some(Meaning::Retired(fingerprint.try_into().map_err(|_| MALFORMED)?)));
+        return Ok(Some(IdBinding::Retired(fingerprint.try_into().map_err(|_| MALFORMED)?)));
     }
-    Ok(read_value(bytes)?.map(|schema| Meaning::Stored(Arc::new(schema))))
+    Ok(read_value(bytes)?.map(|schema| IdBinding::Stored(Arc::new(schema))))
 }

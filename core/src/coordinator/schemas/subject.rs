@@ -82,7 +82,7 @@ impl Subject {
     }
 
     /// Returns the value that denotes this subject's context: the same context with an empty name.
-    pub fn whole_context(&self) -> Self {
+    pub fn context_scope(&self) -> Self {
         Self { context: self.context.clone(), name: "".into() }
     }
 

@@ -15,7 +15,7 @@ pub struct StoredSchema {
     /// The schema's text, in the form in which the registry stores it.
     pub text: String,
     /// The other schemas that this schema references.
-    pub references: Vec<Reference>,
+    pub references: Vec<SchemaReference>,
     /// The schema's metadata, as canonical JSON.
     pub metadata: Option<String>,
     /// The schema's rule set, as canonical JSON.
@@ -32,7 +32,7 @@ impl StoredSchema {
 
 /// A reference from one schema to another, by subject and version.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Reference {
+pub struct SchemaReference {
     /// The name by which the referencing schema's text refers to the referenced schema.
     pub name: String,
     /// The referenced subject, as the client wrote it. An unqualified name resolves in the referencing schema's
@@ -44,7 +44,7 @@ pub struct Reference {
 
 /// One version of a subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Version {
+pub struct SubjectVersion {
     /// The id of the version's schema, in the subject's context.
     pub id: i32,
     /// Whether the version is soft-deleted: it is hidden, but its schema id still resolves so that old records
@@ -106,7 +106,7 @@ impl Compatibility {
 
 /// The settings of a subject or a context.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Settings {
+pub struct SubjectSettings {
     /// The compatibility level; `None` if it is not set.
     pub level: Option<Compatibility>,
     /// All settings other than the compatibility level, as JSON values keyed by their REST API names. Only the
@@ -114,7 +114,7 @@ pub struct Settings {
     pub others: SortedMap<String, String>,
 }
 
-impl Settings {
+impl SubjectSettings {
     /// The name of the setting that limits compatibility checks to versions with the same value for a given
     /// metadata property.
     pub const GROUP: &'static str = "compatibilityGroup";
@@ -141,7 +141,7 @@ impl Settings {
 
 /// The mode of a subject or context, which determines the changes that it accepts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Mode {
+pub enum RegistryMode {
     /// Accepts all changes. The registry assigns the schema ids.
     #[default]
     ReadWrite,
@@ -156,7 +156,7 @@ pub enum Mode {
     Forward,
 }
 
-impl Mode {
+impl RegistryMode {
     /// All modes of the schema registry.
     pub const ALL: [Self; 5] =
         [Self::ReadWrite, Self::ReadOnly, Self::ReadOnlyOverride, Self::Import, Self::Forward];

@@ -9,8 +9,8 @@
 //! that are still in flight.
 
 pub mod peer;
-pub mod questions;
 mod records;
+pub mod requests;
 mod restore;
 
 use std::convert::Infallible;
@@ -19,10 +19,10 @@ use std::sync::Arc;
 use highwater_protocol::ErrorCode;
 use serde::{Deserialize, Serialize};
 
-use super::{Coordinator, Logged, Plan, Record, ReplayError};
+use super::{Coordinator, CoordinatorLogEntry, CoordinatorPlan, CoordinatorRecord, ReplayError};
 use crate::ids::{LeaderEpoch, Offset, PartitionIndex, Token, TopicId, TopicPartition};
 use crate::metadata::MetadataImage;
-use crate::share::{Revision, Store, StoredState, Window};
+use crate::share::{ShareStateWrite, StateRevision, StateWindow, StoredSharePartition};
 use crate::sorted::SortedMap;
 use crate::time::Now;
 use crate::{guard, planted};
@@ -36,81 +36,86 @@ pub struct ShareKey {
 
 /// The fencing token for writes to a share partition's state. Every claim, reset or deletion increments it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Owner(pub u64);
+pub struct OwnerEpoch(pub u64);
 
 /// The state that the share coordinator persists for one share partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Kept {
+pub struct PersistedShareState {
     /// The owner epoch that a write must carry to be accepted.
-    pub owner: Owner,
+    pub owner: OwnerEpoch,
     /// The leader epoch of the partition leader that last claimed the share partition.
     pub leader_epoch: LeaderEpoch,
     /// The revision of the state and the share partition's start offset. `None` before the first write.
-    pub at: Option<(Revision, Offset)>,
+    pub revision_and_start: Option<(StateRevision, Offset)>,
     /// The windows that contain the record states, sorted by window index.
-    pub windows: Vec<Window>,
+    pub windows: Vec<StateWindow>,
     /// Whether the partition already existed when the group started to consume its topic. Until state is
     /// written, the group's settings then determine the start offset. Only the coordinator uses this flag; it
     /// is not sent to leaders.
     #[serde(skip)]
-    pub is_expected: bool,
+    pub is_initial_partition: bool,
 }
 
-impl Kept {
+impl PersistedShareState {
     /// Returns the revision, start offset and windows, or `None` if no state has been written.
-    pub fn state(&self) -> Option<StoredState> {
-        let (revision, start) = self.at?;
-        Some(StoredState { revision, start, windows: self.windows.clone() })
+    pub fn state(&self) -> Option<StoredSharePartition> {
+        let (revision, start) = self.revision_and_start?;
+        Some(StoredSharePartition { revision, start, windows: self.windows.clone() })
     }
 
     /// Whether this entry shows that the group has started to consume the topic, and that its state has not
     /// been deleted since.
-    const fn is_begun(&self) -> bool {
-        self.at.is_some() || self.is_expected
+    const fn is_started(&self) -> bool {
+        self.revision_and_start.is_some() || self.is_initial_partition
     }
 
-    fn revision(&self) -> Revision {
-        self.at.map_or(Revision::default(), |(revision, _)| revision)
+    fn revision(&self) -> StateRevision {
+        self.revision_and_start.map_or(StateRevision::default(), |(revision, _)| revision)
     }
 }
 
 /// Whether the group in `key` has started to consume any partition of the topic, and its state has not been
 /// deleted since.
-fn works_on_topic(durable: &SortedMap<ShareKey, Kept>, key: &ShareKey) -> bool {
-    let at = |partition| ShareKey {
+fn has_started_topic(durable: &SortedMap<ShareKey, PersistedShareState>, key: &ShareKey) -> bool {
+    let key_for = |partition| ShareKey {
         group_id: key.group_id.clone(),
         partition: TopicPartition { partition, ..key.partition },
     };
-    let mut of_topic = durable.range(at(PartitionIndex(0))..=at(PartitionIndex(i32::MAX)));
-    of_topic.any(|(_, kept)| kept.is_begun())
+    let mut topic_states = durable.range(key_for(PartitionIndex(0))..=key_for(PartitionIndex(i32::MAX)));
+    topic_states.any(|(_, state)| state.is_started())
 }
 
 /// Returns the progress of share groups: every written state, plus a state that starts at offset zero for each
 /// partition that was added after the group started on the topic and has not been claimed yet.
 pub fn progress<'a>(
-    durable: impl Iterator<Item = (&'a ShareKey, &'a Kept)>,
+    durable: impl Iterator<Item = (&'a ShareKey, &'a PersistedShareState)>,
     image: &MetadataImage,
-) -> Vec<(ShareKey, Kept)> {
-    let mut topics: SortedMap<(&str, TopicId), SortedMap<PartitionIndex, &Kept>> = SortedMap::new();
-    for (ShareKey { group_id, partition }, kept) in durable {
-        let of_topic = topics.entry((group_id, partition.topic_id)).or_default();
-        of_topic.insert(partition.partition, kept);
+) -> Vec<(ShareKey, PersistedShareState)> {
+    let mut topics: SortedMap<(&str, TopicId), SortedMap<PartitionIndex, &PersistedShareState>> =
+        SortedMap::new();
+    for (ShareKey { group_id, partition }, states) in durable {
+        let topic_states = topics.entry((group_id, partition.topic_id)).or_default();
+        topic_states.insert(partition.partition, states);
     }
-    let mut found = Vec::new();
-    for ((group_id, topic_id), kept) in topics {
+    let mut progress = Vec::new();
+    for ((group_id, topic_id), states) in topics {
         let key = |partition| ShareKey {
             group_id: group_id.to_owned(),
             partition: TopicPartition { topic_id, partition },
         };
-        let is_begun = kept.values().any(|kept| kept.is_begun());
+        let is_started = states.values().any(|states| states.is_started());
         let count = image.topic_by_id(topic_id).map_or(0, |topic| topic.partition_count());
-        let later = (0..count).map(PartitionIndex).filter(|index| is_begun && !kept.contains_key(index));
-        let first = Kept { at: Some((Revision::default(), Offset::ZERO)), ..Kept::default() };
-        found.extend(later.map(|index| (key(index), first.clone())));
-        let stored = kept.iter().filter(|(_, kept)| kept.at.is_some());
-        found.extend(stored.map(|(index, kept)| (key(*index), (*kept).clone())));
+        let added_partitions =
+            (0..count).map(PartitionIndex).filter(|index| is_started && !states.contains_key(index));
+        let initial_state = PersistedShareState {
+            revision_and_start: Some((StateRevision::default(), Offset::ZERO)),
+            ..PersistedShareState::default()
+        };
+        progress.extend(added_partitions.map(|index| (key(index), initial_state.clone())));
+        let stored = states.iter().filter(|(_, states)| states.revision_and_start.is_some());
+        progress.extend(stored.map(|(index, states)| (key(*index), (*states).clone())));
     }
-    found
+    progress
 }
 
 /// The share coordinator for one partition of `__share_group_state`.
@@ -133,9 +138,9 @@ pub enum ShareStateRequest {
         /// The share partition to update.
         key: ShareKey,
         /// The owner epoch that the leader received from its claim.
-        owner: Owner,
+        owner: OwnerEpoch,
         /// The changes since the previous revision of the state.
-        store: Store,
+        store: ShareStateWrite,
     },
     /// Reads the persisted state of the listed share partitions.
     Read(Vec<ShareKey>),
@@ -159,7 +164,7 @@ pub enum ShareStateRequest {
     ReadGroup(String),
     /// A [`ShareStateRequest::Claim`] to which [`ShareStateRequest::resolve`] has added the topic's partition
     /// count. It is never sent between brokers.
-    ClaimKnown {
+    ClaimResolved {
         /// The share partition to claim.
         key: ShareKey,
         /// The leader epoch of the claiming leader.
@@ -170,7 +175,7 @@ pub enum ShareStateRequest {
     /// A [`ShareStateRequest::ReadGroup`] to which [`ShareStateRequest::resolve`] has added the metadata image.
     /// It is never sent between brokers.
     #[serde(skip)]
-    ReadGroupKnown(String, Arc<MetadataImage>),
+    ReadGroupResolved(String, Arc<MetadataImage>),
 }
 
 impl ShareStateRequest {
@@ -179,13 +184,13 @@ impl ShareStateRequest {
     pub fn group_id(&self) -> Option<&str> {
         match self {
             Self::Claim { key, .. }
-            | Self::ClaimKnown { key, .. }
+            | Self::ClaimResolved { key, .. }
             | Self::Write { key, .. }
             | Self::Reset { key, .. } => Some(&key.group_id),
             Self::Read(keys) => keys.first().map(|key| key.group_id.as_str()),
-            Self::Delete { group_id, .. } | Self::ReadGroup(group_id) | Self::ReadGroupKnown(group_id, _) => {
-                Some(group_id)
-            }
+            Self::Delete { group_id, .. }
+            | Self::ReadGroup(group_id)
+            | Self::ReadGroupResolved(group_id, _) => Some(group_id),
             Self::TopicsDeleted(_) => None,
         }
     }
@@ -196,24 +201,24 @@ impl ShareStateRequest {
     /// # Errors
     /// Returns an `UnknownTopicOrPartition` reply for a claim of a partition that the image does not contain,
     /// or not yet. The requester retries.
-    pub fn known(self, image: &Arc<MetadataImage>) -> Result<Self, ShareStateReply> {
+    pub fn resolve(self, image: &Arc<MetadataImage>) -> Result<Self, ShareStateReply> {
         let (key, leader_epoch) = match self {
-            Self::Claim { key, leader_epoch } | Self::ClaimKnown { key, leader_epoch, .. } => {
+            Self::Claim { key, leader_epoch } | Self::ClaimResolved { key, leader_epoch, .. } => {
                 (key, leader_epoch)
             }
-            Self::ReadGroup(group_id) => return Ok(Self::ReadGroupKnown(group_id, image.clone())),
+            Self::ReadGroup(group_id) => return Ok(Self::ReadGroupResolved(group_id, image.clone())),
             other => return Ok(other),
         };
         let topic = image.topic_by_id(key.partition.topic_id);
         match topic.filter(|topic| topic.partitions.contains_key(&key.partition.partition)) {
-            Some(topic) => Ok(Self::ClaimKnown { key, leader_epoch, partitions: topic.partition_count() }),
+            Some(topic) => Ok(Self::ClaimResolved { key, leader_epoch, partitions: topic.partition_count() }),
             None => Err(ShareStateReply::Claimed(Err(ErrorCode::UnknownTopicOrPartition))),
         }
     }
 
     /// Builds the reply that rejects this request with `error`, for example when no coordinator is available.
-    pub fn refused(self, error: ErrorCode) -> ShareStateReply {
-        <ShareStateCoordinator as Coordinator>::refuse(self, error)
+    pub fn rejected(self, error: ErrorCode) -> ShareStateReply {
+        <ShareStateCoordinator as Coordinator>::reject(self, error)
     }
 }
 
@@ -221,131 +226,157 @@ impl ShareStateRequest {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ShareStateReply {
     /// The reply to a claim: the share partition's state, including the leader's new owner epoch.
-    Claimed(Result<Kept, ErrorCode>),
+    Claimed(Result<PersistedShareState, ErrorCode>),
     /// The reply to a write: the revision that is now persisted.
-    Written(Result<Revision, ErrorCode>),
+    Written(Result<StateRevision, ErrorCode>),
     /// The reply to a read: the state of each share partition. Share partitions without state are omitted.
-    Read(Result<Vec<(ShareKey, Kept)>, ErrorCode>),
+    Read(Result<Vec<(ShareKey, PersistedShareState)>, ErrorCode>),
     /// The reply to a reset or deletion, which returns no data.
     Done(Result<(), ErrorCode>),
 }
 
 impl ShareStateCoordinator {
     fn claim(
-        durable: &SortedMap<ShareKey, Kept>,
+        durable: &SortedMap<ShareKey, PersistedShareState>,
         token: Token,
         (key, leader_epoch, partitions): (ShareKey, LeaderEpoch, i32),
-        plan: &mut Plan<Self>,
+        plan: &mut CoordinatorPlan<Self>,
     ) {
-        let known = durable.get(&key).cloned().unwrap_or_default();
+        let existing = durable.get(&key).cloned().unwrap_or_default();
         // SH-03: a deposed leader must not reclaim the share partition.
-        if !guard!(ShareClaimNotOlder, leader_epoch >= known.leader_epoch) {
-            let refused = ShareStateReply::Claimed(Err(ErrorCode::FencedLeaderEpoch));
-            return plan.reply_now(token, refused);
+        if !guard!(ShareClaimNotOlder, leader_epoch >= existing.leader_epoch) {
+            let rejection = ShareStateReply::Claimed(Err(ErrorCode::FencedLeaderEpoch));
+            return plan.reply_now(token, rejection);
         }
-        let mut kept = Kept { owner: Owner(known.owner.0 + 1), leader_epoch, ..known };
-        if kept.at.is_none() && !kept.is_expected {
+        let mut state =
+            PersistedShareState { owner: OwnerEpoch(existing.owner.0 + 1), leader_epoch, ..existing };
+        if state.revision_and_start.is_none() && !state.is_initial_partition {
             // SH-06
-            if planted!(ShareLaterPartitionWhole, false, works_on_topic(durable, &key)) {
+            if planted!(ShareLaterPartitionWhole, false, has_started_topic(durable, &key)) {
                 // A group that already consumes the topic must read a newly added partition from its first
                 // record.
-                kept.at = Some((kept.revision().next(), Offset::ZERO));
+                state.revision_and_start = Some((state.revision().next(), Offset::ZERO));
             } else {
-                kept.is_expected = true;
-                Self::expect_others(durable, &key, partitions, plan);
+                state.is_initial_partition = true;
+                Self::mark_initial_partitions(durable, &key, partitions, plan);
             }
         }
-        plan.append(records::head(&key, &kept));
-        plan.reply_committed(token, ShareStateReply::Claimed(Ok(kept)));
+        plan.append(records::head(&key, &state));
+        plan.reply_after_commit(token, ShareStateReply::Claimed(Ok(state)));
     }
 
     /// Records which other partitions exist when a group starts to consume a topic, so that partitions added
     /// later can be recognised.
-    fn expect_others(
-        durable: &SortedMap<ShareKey, Kept>,
-        first: &ShareKey,
+    fn mark_initial_partitions(
+        durable: &SortedMap<ShareKey, PersistedShareState>,
+        claimed: &ShareKey,
         partitions: i32,
-        plan: &mut Plan<Self>,
+        plan: &mut CoordinatorPlan<Self>,
     ) {
-        for index in (0..partitions).map(PartitionIndex).filter(|index| *index != first.partition.partition) {
-            let partition = TopicPartition { partition: index, ..first.partition };
-            let key = ShareKey { group_id: first.group_id.clone(), partition };
-            let known = durable.get(&key).cloned().unwrap_or_default();
-            plan.append(records::head(&key, &Kept { is_expected: true, ..known }));
+        for index in (0..partitions).map(PartitionIndex).filter(|index| *index != claimed.partition.partition)
+        {
+            let partition = TopicPartition { partition: index, ..claimed.partition };
+            let key = ShareKey { group_id: claimed.group_id.clone(), partition };
+            let existing = durable.get(&key).cloned().unwrap_or_default();
+            plan.append(records::head(&key, &PersistedShareState { is_initial_partition: true, ..existing }));
         }
     }
 
     fn write(
-        durable: &SortedMap<ShareKey, Kept>,
+        durable: &SortedMap<ShareKey, PersistedShareState>,
         token: Token,
-        (key, owner, store): (ShareKey, Owner, Store),
-        plan: &mut Plan<Self>,
+        (key, owner, store): (ShareKey, OwnerEpoch, ShareStateWrite),
+        plan: &mut CoordinatorPlan<Self>,
     ) {
-        let refuse = |plan: &mut Plan<Self>, code| plan.reply_now(token, ShareStateReply::Written(Err(code)));
-        let Some(kept) = durable.get(&key) else { return refuse(plan, ErrorCode::FencedStateEpoch) };
+        let reject = |plan: &mut CoordinatorPlan<Self>, code| {
+            plan.reply_now(token, ShareStateReply::Written(Err(code)))
+        };
+        let Some(state) = durable.get(&key) else { return reject(plan, ErrorCode::FencedStateEpoch) };
         // SH-03
-        if !guard!(ShareWriteByOwner, owner == kept.owner) {
-            return refuse(plan, ErrorCode::FencedStateEpoch);
+        if !guard!(ShareWriteByOwner, owner == state.owner) {
+            return reject(plan, ErrorCode::FencedStateEpoch);
         }
-        let revision = kept.revision();
+        let revision = state.revision();
         if store.revision == revision {
             // A retry after a lost reply: this revision is already written.
-            return plan.reply_committed(token, ShareStateReply::Written(Ok(revision)));
+            return plan.reply_after_commit(token, ShareStateReply::Written(Ok(revision)));
         }
         if store.revision != revision.next() {
-            return refuse(plan, ErrorCode::InvalidRequest);
+            return reject(plan, ErrorCode::InvalidRequest);
         }
-        records::write(&key, kept, &store).into_iter().for_each(|record| plan.append(record));
-        plan.reply_committed(token, ShareStateReply::Written(Ok(store.revision)));
+        records::write(&key, state, &store).into_iter().for_each(|record| plan.append(record));
+        plan.reply_after_commit(token, ShareStateReply::Written(Ok(store.revision)));
     }
 
-    fn read(durable: &SortedMap<ShareKey, Kept>, keys: Vec<ShareKey>) -> Vec<(ShareKey, Kept)> {
-        let found = keys.into_iter().filter_map(|key| {
-            let kept = durable.get(&key).filter(|kept| kept.at.is_some())?.clone();
-            Some((key, kept))
+    fn read(
+        durable: &SortedMap<ShareKey, PersistedShareState>,
+        keys: Vec<ShareKey>,
+    ) -> Vec<(ShareKey, PersistedShareState)> {
+        let states = keys.into_iter().filter_map(|key| {
+            let state = durable.get(&key).filter(|state| state.revision_and_start.is_some())?.clone();
+            Some((key, state))
         });
-        found.collect()
+        states.collect()
     }
 
-    fn reset(durable: &SortedMap<ShareKey, Kept>, (key, start): (ShareKey, Offset), plan: &mut Plan<Self>) {
-        let known = durable.get(&key).cloned().unwrap_or_default();
-        records::windows(&key, &known).for_each(|record| plan.append(record));
-        let at = Some((known.revision().next(), start));
-        let kept = Kept { owner: Owner(known.owner.0 + 1), at, is_expected: false, ..known };
-        plan.append(records::head(&key, &kept));
+    fn reset(
+        durable: &SortedMap<ShareKey, PersistedShareState>,
+        (key, start): (ShareKey, Offset),
+        plan: &mut CoordinatorPlan<Self>,
+    ) {
+        let existing = durable.get(&key).cloned().unwrap_or_default();
+        records::window_tombstones(&key, &existing).for_each(|record| plan.append(record));
+        let revision_and_start = Some((existing.revision().next(), start));
+        let state = PersistedShareState {
+            owner: OwnerEpoch(existing.owner.0 + 1),
+            revision_and_start,
+            is_initial_partition: false,
+            ..existing
+        };
+        plan.append(records::head(&key, &state));
     }
 
     /// Deletes the state of share partitions, but retains and increments each owner epoch so that late writes
     /// are fenced.
-    fn forget<'a>(gone: impl Iterator<Item = (&'a ShareKey, &'a Kept)>, plan: &mut Plan<Self>) {
-        for (key, kept) in gone.filter(|(_, kept)| kept.is_begun()) {
-            records::windows(key, kept).for_each(|record| plan.append(record));
-            let owner = Owner(kept.owner.0 + 1);
+    fn clear_states<'a>(
+        states: impl Iterator<Item = (&'a ShareKey, &'a PersistedShareState)>,
+        plan: &mut CoordinatorPlan<Self>,
+    ) {
+        for (key, state) in states.filter(|(_, state)| state.is_started()) {
+            records::window_tombstones(key, state).for_each(|record| plan.append(record));
+            let owner = OwnerEpoch(state.owner.0 + 1);
             plan.append(records::head(
                 key,
-                &Kept { owner, leader_epoch: kept.leader_epoch, ..Kept::default() },
+                &PersistedShareState {
+                    owner,
+                    leader_epoch: state.leader_epoch,
+                    ..PersistedShareState::default()
+                },
             ));
         }
     }
 }
 
 impl Coordinator for ShareStateCoordinator {
-    type Durable = SortedMap<ShareKey, Kept>;
+    type Durable = SortedMap<ShareKey, PersistedShareState>;
     type Volatile = ();
     type Request = ShareStateRequest;
     type Reply = ShareStateReply;
     type Timer = ();
     type Event = Infallible;
 
-    fn is_own(record_type: i16) -> bool {
+    fn owns_record_type(record_type: i16) -> bool {
         records::TYPES.contains(&record_type)
     }
 
-    fn replay(durable: &mut Self::Durable, logged: Logged<&Record>) -> Result<(), ReplayError> {
+    fn replay(
+        durable: &mut Self::Durable,
+        logged: CoordinatorLogEntry<&CoordinatorRecord>,
+    ) -> Result<(), ReplayError> {
         logged.record().map_or(Ok(()), |record| records::replay(durable, record))
     }
 
-    fn start(&self, _now: Now, _durable: &Self::Durable, _plan: &mut Plan<Self>) {}
+    fn start(&self, _now: Now, _durable: &Self::Durable, _plan: &mut CoordinatorPlan<Self>) {}
 
     fn plan(
         &self,
@@ -354,14 +385,14 @@ impl Coordinator for ShareStateCoordinator {
         durable: &Self::Durable,
         token: Token,
         request: ShareStateRequest,
-        plan: &mut Plan<Self>,
+        plan: &mut CoordinatorPlan<Self>,
     ) {
         match request {
             // The coordinator's broker must call `resolve` first, so these unresolved requests are rejected.
             ShareStateRequest::Claim { .. } | ShareStateRequest::ReadGroup(_) => {
-                return plan.reply_now(token, request.refused(ErrorCode::UnknownTopicOrPartition));
+                return plan.reply_now(token, request.rejected(ErrorCode::UnknownTopicOrPartition));
             }
-            ShareStateRequest::ClaimKnown { key, leader_epoch, partitions } => {
+            ShareStateRequest::ClaimResolved { key, leader_epoch, partitions } => {
                 return Self::claim(durable, token, (key, leader_epoch, partitions), plan);
             }
             ShareStateRequest::Write { key, owner, store } => {
@@ -369,34 +400,41 @@ impl Coordinator for ShareStateCoordinator {
             }
             ShareStateRequest::Read(keys) => {
                 let reply = ShareStateReply::Read(Ok(Self::read(durable, keys)));
-                return plan.reply_committed(token, reply);
+                return plan.reply_after_commit(token, reply);
             }
-            ShareStateRequest::ReadGroupKnown(group_id, image) => {
-                let of_group = durable.iter().filter(|(key, _)| key.group_id == group_id);
-                let found = progress(of_group, &image);
-                return plan.reply_committed(token, ShareStateReply::Read(Ok(found)));
+            ShareStateRequest::ReadGroupResolved(group_id, image) => {
+                let group_states = durable.iter().filter(|(key, _)| key.group_id == group_id);
+                let group_progress = progress(group_states, &image);
+                return plan.reply_after_commit(token, ShareStateReply::Read(Ok(group_progress)));
             }
             ShareStateRequest::Reset { key, start } => Self::reset(durable, (key, start), plan),
             ShareStateRequest::Delete { group_id, topics } => {
-                let is_gone = |key: &ShareKey| {
-                    let is_topic = |topics: &Vec<TopicId>| topics.contains(&key.partition.topic_id);
-                    key.group_id == group_id && topics.as_ref().is_none_or(is_topic)
+                let should_delete = |key: &ShareKey| {
+                    let contains_topic = |topics: &Vec<TopicId>| topics.contains(&key.partition.topic_id);
+                    key.group_id == group_id && topics.as_ref().is_none_or(contains_topic)
                 };
-                Self::forget(durable.iter().filter(|(key, _)| is_gone(key)), plan);
+                Self::clear_states(durable.iter().filter(|(key, _)| should_delete(key)), plan);
             }
             ShareStateRequest::TopicsDeleted(topics) => {
                 // Topic ids are never reused, so not even the owner epochs need to be retained.
-                for (key, kept) in durable.iter().filter(|(key, _)| topics.contains(&key.partition.topic_id))
+                for (key, state) in durable.iter().filter(|(key, _)| topics.contains(&key.partition.topic_id))
                 {
-                    records::windows(key, kept).for_each(|record| plan.append(record));
+                    records::window_tombstones(key, state).for_each(|record| plan.append(record));
                     plan.append(records::head_tombstone(key));
                 }
             }
         }
-        plan.reply_committed(token, ShareStateReply::Done(Ok(())));
+        plan.reply_after_commit(token, ShareStateReply::Done(Ok(())));
     }
 
-    fn plan_timeout(&self, _now: Now, (): &mut (), _durable: &Self::Durable, (): (), _plan: &mut Plan<Self>) {
+    fn plan_timeout(
+        &self,
+        _now: Now,
+        (): &mut (),
+        _durable: &Self::Durable,
+        (): (),
+        _plan: &mut CoordinatorPlan<Self>,
+    ) {
         unreachable!("the share coordinator arms no timers");
     }
 
@@ -404,15 +442,15 @@ impl Coordinator for ShareStateCoordinator {
         Vec::new()
     }
 
-    fn refuse(request: ShareStateRequest, error: ErrorCode) -> ShareStateReply {
+    fn reject(request: ShareStateRequest, error: ErrorCode) -> ShareStateReply {
         match request {
-            ShareStateRequest::Claim { .. } | ShareStateRequest::ClaimKnown { .. } => {
+            ShareStateRequest::Claim { .. } | ShareStateRequest::ClaimResolved { .. } => {
                 ShareStateReply::Claimed(Err(error))
             }
             ShareStateRequest::Write { .. } => ShareStateReply::Written(Err(error)),
             ShareStateRequest::Read(_)
             | ShareStateRequest::ReadGroup(_)
-            | ShareStateRequest::ReadGroupKnown(..) => ShareStateReply::Read(Err(error)),
+            | ShareStateRequest::ReadGroupResolved(..) => ShareStateReply::Read(Err(error)),
             ShareStateRequest::Reset { .. }
             | ShareStateRequest::Delete { .. }
             | ShareStateRequest::TopicsDeleted(_) => ShareStateReply::Done(Err(error)),
@@ -429,8 +467,11 @@ impl Coordinator for ShareStateCoordinator {
     }
 
     fn assert_invariants(&self, (): &(), durable: &Self::Durable) {
-        for (key, kept) in durable {
-            assert!(kept.windows.is_sorted_by_key(|window| window.index), "{key:?}: windows must be sorted by index");
+        for (key, state) in durable {
+            assert!(
+                state.windows.is_sorted_by_key(|window| window.index),
+                "{key:?}: windows must be sorted by index"
+            );
         }
     }
 }

@@ -14,10 +14,10 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::{Kept, Owner, ShareKey};
-use crate::coordinator::{Record, ReplayError};
+use super::{OwnerEpoch, PersistedShareState, ShareKey};
+use crate::coordinator::{CoordinatorRecord, ReplayError};
 use crate::ids::{LeaderEpoch, Offset};
-use crate::share::{Revision, Store, Window};
+use crate::share::{ShareStateWrite, StateRevision, StateWindow};
 use crate::sorted::SortedMap;
 
 const HEAD: i16 = 1;
@@ -31,59 +31,76 @@ const VERSION: u8 = 0;
 
 /// The value of a head record, which stores everything about a share partition except its windows.
 #[derive(Serialize, Deserialize)]
-struct Head {
-    owner: Owner,
+struct HeadValue {
+    owner: OwnerEpoch,
     leader_epoch: LeaderEpoch,
     /// The revision of the state and the share partition's start offset; `None` before the first write.
-    at: Option<(u64, Offset)>,
+    revision_and_start: Option<(u64, Offset)>,
 }
 
 /// Optional fields that follow a [`HeadValue`] in a head record. The first release with share groups neither
 /// writes nor reads them.
 #[derive(Default, Serialize, Deserialize)]
-struct Tail {
-    is_expected: bool,
+struct HeadExtension {
+    is_initial_partition: bool,
 }
 
 /// Builds a share partition's head record, which stores its owner epoch, leader epoch, revision and start
 /// offset.
-pub(super) fn head(key: &ShareKey, kept: &Kept) -> Record {
-    let at = kept.at.map(|(revision, start)| (revision.0, start));
-    let head = Head { owner: kept.owner, leader_epoch: kept.leader_epoch, at };
-    let value = match kept.is_expected {
-        true => value_bytes(&(head, Tail { is_expected: true })),
+pub(super) fn head(key: &ShareKey, state: &PersistedShareState) -> CoordinatorRecord {
+    let revision_and_start = state.revision_and_start.map(|(revision, start)| (revision.0, start));
+    let head = HeadValue { owner: state.owner, leader_epoch: state.leader_epoch, revision_and_start };
+    let value = match state.is_initial_partition {
+        true => value_bytes(&(head, HeadExtension { is_initial_partition: true })),
         false => value_bytes(&head),
     };
-    Record { key: key_bytes(HEAD, key), value: Some(value) }
+    CoordinatorRecord { key: key_bytes(HEAD, key), value: Some(value) }
 }
 
 /// Builds the tombstone that removes a share partition's head record, including its owner epoch.
-pub(super) fn head_tombstone(key: &ShareKey) -> Record {
-    Record { key: key_bytes(HEAD, key), value: None }
+pub(super) fn head_tombstone(key: &ShareKey) -> CoordinatorRecord {
+    CoordinatorRecord { key: key_bytes(HEAD, key), value: None }
 }
 
 /// Builds tombstones for all windows of a share partition.
-pub(super) fn windows<'a>(key: &'a ShareKey, kept: &'a Kept) -> impl Iterator<Item = Record> + 'a {
-    kept.windows
+pub(super) fn window_tombstones<'a>(
+    key: &'a ShareKey,
+    state: &'a PersistedShareState,
+) -> impl Iterator<Item = CoordinatorRecord> + 'a {
+    state
+        .windows
         .iter()
-        .map(move |window| Record { key: key_bytes(WINDOW, &(key, window.index)), value: None })
+        .map(move |window| CoordinatorRecord { key: key_bytes(WINDOW, &(key, window.index)), value: None })
 }
 
 /// Builds the records that persist a leader's update: the new head record, and a record or tombstone for each
 /// changed window.
-pub(super) fn write(key: &ShareKey, kept: &Kept, store: &Store) -> Vec<Record> {
-    let at = Some((store.revision, store.start));
-    let kept = Kept { owner: kept.owner, leader_epoch: kept.leader_epoch, at, ..Kept::default() };
+pub(super) fn write(
+    key: &ShareKey,
+    state: &PersistedShareState,
+    store: &ShareStateWrite,
+) -> Vec<CoordinatorRecord> {
+    let revision_and_start = Some((store.revision, store.start));
+    let state = PersistedShareState {
+        owner: state.owner,
+        leader_epoch: state.leader_epoch,
+        revision_and_start,
+        ..PersistedShareState::default()
+    };
     let removed = store.removed.iter().map(|index| (index, None));
     let written = store.windows.iter().map(|window| (&window.index, Some(value_bytes(window))));
     let windows = removed.chain(written);
-    let windows = windows.map(|(index, value)| Record { key: key_bytes(WINDOW, &(key, index)), value });
-    std::iter::once(head(key, &kept)).chain(windows).collect()
+    let windows =
+        windows.map(|(index, value)| CoordinatorRecord { key: key_bytes(WINDOW, &(key, index)), value });
+    std::iter::once(head(key, &state)).chain(windows).collect()
 }
 
 /// Applies a record to the state. After compaction a window may precede its head record, which is rewritten
 /// more often.
-pub(super) fn replay(durable: &mut SortedMap<ShareKey, Kept>, record: &Record) -> Result<(), ReplayError> {
+pub(super) fn replay(
+    durable: &mut SortedMap<ShareKey, PersistedShareState>,
+    record: &CoordinatorRecord,
+) -> Result<(), ReplayError> {
     let kind = record.key.first_chunk().map(|kind| i16::from_be_bytes(*kind));
     let key = record.key.get(2..).unwrap_or_default();
     match kind.ok_or(ReplayError::Malformed("a key without a type"))? {
@@ -97,7 +114,7 @@ pub(super) fn replay(durable: &mut SortedMap<ShareKey, Kept>, record: &Record) -
 }
 
 fn replay_head(
-    durable: &mut SortedMap<ShareKey, Kept>,
+    durable: &mut SortedMap<ShareKey, PersistedShareState>,
     key: ShareKey,
     value: Option<&Bytes>,
 ) -> Result<(), ReplayError> {
@@ -105,35 +122,36 @@ fn replay_head(
         durable.remove(&key);
         return Ok(());
     };
-    let (head, tail): (Head, &[u8]) = read_beginning(value)?;
-    let tail = if tail.is_empty() { Tail::default() } else { read(tail)? };
-    let kept = durable.entry(key).or_default();
-    (kept.owner, kept.leader_epoch) = (head.owner, head.leader_epoch);
-    kept.at = head.at.map(|(revision, start)| (Revision(revision), start));
-    kept.is_expected = tail.is_expected;
+    let (head, extension): (HeadValue, &[u8]) = read_value_prefix(value)?;
+    let extension = if extension.is_empty() { HeadExtension::default() } else { read(extension)? };
+    let state = durable.entry(key).or_default();
+    (state.owner, state.leader_epoch) = (head.owner, head.leader_epoch);
+    state.revision_and_start =
+        head.revision_and_start.map(|(revision, start)| (StateRevision(revision), start));
+    state.is_initial_partition = extension.is_initial_partition;
     Ok(())
 }
 
 fn replay_window(
-    durable: &mut SortedMap<ShareKey, Kept>,
+    durable: &mut SortedMap<ShareKey, PersistedShareState>,
     key: ShareKey,
     index: i64,
     value: Option<&Bytes>,
 ) -> Result<(), ReplayError> {
     let Some(value) = value else {
-        if let Some(kept) = durable.get_mut(&key) {
-            kept.windows.retain(|window| window.index != index);
-            if *kept == Kept::default() {
+        if let Some(state) = durable.get_mut(&key) {
+            state.windows.retain(|window| window.index != index);
+            if *state == PersistedShareState::default() {
                 durable.remove(&key);
             }
         }
         return Ok(());
     };
-    let window: Window = read_value(value)?;
+    let window: StateWindow = read_value(value)?;
     let windows = &mut durable.entry(key).or_default().windows;
-    match windows.binary_search_by_key(&index, |known| known.index) {
-        Ok(at) => windows[at] = window,
-        Err(at) => windows.insert(at, window),
+    match windows.binary_search_by_key(&index, |existing| existing.index) {
+        Ok(position) => windows[position] = window,
+        Err(position) => windows.insert(position, window),
     }
     Ok(())
 }
@@ -157,11 +175,11 @@ fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ReplayError> {
 }
 
 fn read_value<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ReplayError> {
-    read_beginning(bytes).map(|(value, _)| value)
+    read_value_prefix(bytes).map(|(value, _)| value)
 }
 
 /// Decodes a versioned value from the start of `bytes`, and returns it with the remaining bytes.
-fn read_beginning<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), ReplayError> {
+fn read_value_prefix<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), ReplayError> {
     match bytes.split_first() {
         Some((&VERSION, value)) => postcard::take_from_bytes(value).map_err(|_| MALFORMED),
         _ => Err(ReplayError::Malformed("a value of another version")),

@@ -8,7 +8,7 @@ use highwater_protocol::messages::{
     ListTransactionsRequest, ListTransactionsResponseTransactionState,
 };
 
-use super::{Status, Transaction, TransactionDurable, TransactionVolatile};
+use super::{Transaction, TransactionDurable, TransactionState, TransactionVolatile};
 use crate::ids::TopicPartition;
 use crate::pattern::{Pattern, PatternLimits};
 use crate::sorted::SortedSet;
@@ -16,7 +16,7 @@ use crate::time::Timestamp;
 
 /// Transaction states that exist in Kafka but not in Highwater. A ListTransactions filter may name them without
 /// an error.
-const OTHER_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
+const KAFKA_ONLY_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
 /// Describes the transaction of one transactional id. For a decided transaction, lists only the partitions that
 /// still lack their marker.
@@ -26,12 +26,15 @@ pub(super) fn describe(
     volatile: &TransactionVolatile,
 ) -> Result<DescribeTransactionsResponseTransactionState, ErrorCode> {
     let transaction = durable.transactions.get(id).ok_or(ErrorCode::TransactionalIdNotFound)?;
-    let waits = |at| volatile.ending.get(id).is_none_or(|ending| ending.unmarked.contains(&at));
+    let lacks_marker = |topic_partition| {
+        volatile.ending.get(id).is_none_or(|ending| ending.unmarked.contains(&topic_partition))
+    };
     let topics = transaction.topics.iter().map(|(&topic_id, (name, indexes))| {
-        let waiting = indexes.iter().filter(|&&partition| waits(TopicPartition { topic_id, partition }));
+        let unmarked =
+            indexes.iter().filter(|&&partition| lacks_marker(TopicPartition { topic_id, partition }));
         DescribeTransactionsResponseTopicData {
             topic: name.clone(),
-            partitions: waiting.map(|index| index.0).collect(),
+            partitions: unmarked.map(|index| index.0).collect(),
         }
     });
     Ok(DescribeTransactionsResponseTransactionState {
@@ -39,7 +42,7 @@ pub(super) fn describe(
         transactional_id: id.to_owned(),
         transaction_state: transaction.status.name().to_owned(),
         transaction_timeout_ms: transaction.timeout_ms,
-        transaction_start_time_ms: if transaction.status == Status::Empty {
+        transaction_start_time_ms: if transaction.status == TransactionState::Empty {
             -1
         } else {
             transaction.started.0
@@ -53,23 +56,26 @@ pub(super) fn describe(
 
 /// The filter of a ListTransactions request: states, producer ids and minimum duration.
 #[derive(Clone, Debug)]
-pub struct ListFilter {
-    states: Vec<Status>,
+pub struct TransactionListFilter {
+    states: Vec<TransactionState>,
     /// The producer ids to list; empty to list all.
     producer_ids: Arc<SortedSet<i64>>,
     older_than_ms: i64,
 }
 
-impl ListFilter {
+impl TransactionListFilter {
     /// Builds the filter for a ListTransactions request. Also returns the requested state names that are
     /// unknown.
-    pub fn of(request: &ListTransactionsRequest) -> (Self, Vec<String>) {
+    pub fn from_request(request: &ListTransactionsRequest) -> (Self, Vec<String>) {
         let names = &request.state_filters;
-        let is_wanted = |status: &Status| names.is_empty() || names.iter().any(|name| name == status.name());
-        let is_known =
-            |name: &str| Status::ALL.map(Status::name).contains(&name) || OTHER_STATES.contains(&name);
+        let is_requested =
+            |status: &TransactionState| names.is_empty() || names.iter().any(|name| name == status.name());
+        let is_known = |name: &str| {
+            TransactionState::ALL.map(TransactionState::name).contains(&name)
+                || KAFKA_ONLY_STATES.contains(&name)
+        };
         let filter = Self {
-            states: Status::ALL.into_iter().filter(is_wanted).collect(),
+            states: TransactionState::ALL.into_iter().filter(is_requested).collect(),
             producer_ids: Arc::new(request.producer_id_filters.iter().copied().collect()),
             older_than_ms: request.duration_filter,
         };
@@ -81,19 +87,19 @@ impl ListFilter {
         now: Timestamp,
         durable: &TransactionDurable,
     ) -> Vec<ListTransactionsResponseTransactionState> {
-        let listed = |(id, transaction): (&String, &Transaction)| {
-            let passes = self.states.contains(&transaction.status)
+        let list_entry = |(id, transaction): (&String, &Transaction)| {
+            let is_match = self.states.contains(&transaction.status)
                 && (self.producer_ids.is_empty() || self.producer_ids.contains(&transaction.producer.id.0))
                 && (self.older_than_ms < 0 || now.ms_since(transaction.started) > self.older_than_ms);
-            passes.then(|| ListTransactionsResponseTransactionState {
+            is_match.then(|| ListTransactionsResponseTransactionState {
                 transactional_id: id.clone(),
                 producer_id: transaction.producer.id.0,
                 transaction_state: transaction.status.name().to_owned(),
             })
         };
         match self.states.iter().all(|status| status.is_open()) {
-            true => durable.open().filter_map(listed).collect(),
-            false => durable.transactions.iter().filter_map(listed).collect(),
+            true => durable.open().filter_map(list_entry).collect(),
+            false => durable.transactions.iter().filter_map(list_entry).collect(),
         }
     }
 }
@@ -101,6 +107,6 @@ impl ListFilter {
 /// Compiles the pattern that a transactional id must match in full (KIP-1152), for ids of up to
 /// `longest_id_bytes` bytes. Both compiling and matching may be slow.
 pub fn id_pattern(text: &str, longest_id_bytes: usize) -> Result<Pattern, ErrorCode> {
-    Pattern::compile(text, PatternLimits::for_ids_of(longest_id_bytes))
+    Pattern::compile(text, PatternLimits::for_transactional_ids(longest_id_bytes))
         .map_err(|_| ErrorCode::InvalidRegularExpression)
 }

@@ -20,10 +20,10 @@
 
 mod describe;
 mod event;
-mod joining;
 mod message;
+mod pending_additions;
 mod planner;
-pub mod questions;
+pub mod requests;
 mod state;
 
 use std::collections::VecDeque;
@@ -31,18 +31,18 @@ use std::time::Duration;
 
 use highwater_protocol::ErrorCode;
 
-use super::{Coordinator, Logged, Plan, Record, ReplayError};
+use super::{Coordinator, CoordinatorLogEntry, CoordinatorPlan, CoordinatorRecord, ReplayError};
 use crate::ids::{ProducerEpoch, Token, TopicPartition};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::{Instant, Now};
-use joining::Joining;
+use pending_additions::PendingAdditions;
 use planner::TransactionPlanner;
 
-pub use describe::{ListFilter, id_pattern};
+pub use describe::{TransactionListFilter, id_pattern};
 pub use event::TransactionEvent;
-pub use message::{AddPartition, Asking, Decision, Route, TxnMessage};
-pub use questions::{TransactionReply, TransactionRequest};
-pub use state::{Status, Transaction, TransactionDurable};
+pub use message::{AddPartition, AddPartitionOrigin, RoutedTxnMessage, TransactionDecision, TxnMessage};
+pub use requests::{TransactionReply, TransactionRequest};
+pub use state::{Transaction, TransactionDurable, TransactionState};
 
 /// The settings of the transaction coordinator.
 #[derive(Clone, Copy, Debug)]
@@ -56,7 +56,7 @@ pub struct TransactionConfig {
     pub expiration_check_interval: Duration,
     /// The highest producer epoch that a client receives. One higher epoch must remain available for the
     /// markers that fence it.
-    pub epoch_last: ProducerEpoch,
+    pub producer_epoch_max: ProducerEpoch,
     /// The partition count from which a transaction batches the addition of further partitions. Smaller
     /// transactions have short records, so they add each partition immediately. Must be at least 1.
     pub large_partitions_min: usize,
@@ -68,7 +68,7 @@ impl Default for TransactionConfig {
             timeout_ms_max: 900_000,
             id_expiration_ms: 604_800_000,
             expiration_check_interval: Duration::from_secs(3600),
-            epoch_last: ProducerEpoch(i16::MAX - 1),
+            producer_epoch_max: ProducerEpoch(i16::MAX - 1),
             large_partitions_min: 16,
         }
     }
@@ -85,27 +85,27 @@ pub struct TransactionCoordinator {
 /// in flight, and partitions that wait to be added in one record.
 #[derive(Debug, Default)]
 pub struct TransactionVolatile {
-    ending: SortedMap<String, Ending>,
-    joining: SortedMap<String, Joining>,
+    ending: SortedMap<String, EndingTransaction>,
+    pending_additions: SortedMap<String, PendingAdditions>,
 }
 
 /// The progress of a decided transaction whose markers are not all committed yet.
 #[derive(Debug)]
-struct Ending {
+struct EndingTransaction {
     /// The partitions that have not confirmed their marker yet.
     unmarked: SortedSet<TopicPartition>,
     /// The number of times that the coordinator has sent the markers.
     rounds: u32,
     /// Requests that wait for the transaction to complete, oldest first.
-    held: VecDeque<Held>,
+    queued: VecDeque<QueuedRequest>,
 }
 
 /// A request that waits until the previous transaction of its transactional id has completed.
 #[derive(Debug)]
-struct Held {
+struct QueuedRequest {
     token: Token,
     request: TransactionRequest,
-    until: Instant,
+    deadline: Instant,
     /// Whether this InitProducerId request aborted the open transaction and bumped the epoch. If so, it
     /// receives that epoch when it is handled again, without a second bump.
     has_fenced: bool,
@@ -115,9 +115,9 @@ struct Held {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TransactionTimer {
     /// The timeout of this transactional id's ongoing transaction, or the next retry of its markers.
-    Of(String),
+    Transaction(String),
     /// The deadline for adding the batched partitions to this transactional id's transaction.
-    Joining(String),
+    PendingAdditions(String),
     /// The next periodic check for expired transactional ids.
     Expiry,
 }
@@ -128,7 +128,7 @@ impl TransactionCoordinator {
         Self { config, append_bytes_max }
     }
 
-    fn expire(&self, now: Now, durable: &TransactionDurable, plan: &mut Plan<Self>) {
+    fn expire(&self, now: Now, durable: &TransactionDurable, plan: &mut CoordinatorPlan<Self>) {
         for (id, transaction) in &durable.transactions {
             if !transaction.status.is_open()
                 && now.wall.ms_since(transaction.updated) >= self.config.id_expiration_ms
@@ -148,19 +148,27 @@ impl Coordinator for TransactionCoordinator {
     type Timer = TransactionTimer;
     type Event = TransactionEvent;
 
-    fn is_own(record_type: i16) -> bool {
+    fn owns_record_type(record_type: i16) -> bool {
         record_type == state::KEY_VERSION
     }
 
-    fn follow_retention(&mut self, config: &super::CoordinatorConfig) {
+    fn update_retention(&mut self, config: &super::CoordinatorConfig) {
         self.config.id_expiration_ms = config.transaction.id_expiration_ms;
     }
 
-    fn replay(durable: &mut TransactionDurable, logged: Logged<&Record>) -> Result<(), ReplayError> {
+    fn replay(
+        durable: &mut TransactionDurable,
+        logged: CoordinatorLogEntry<&CoordinatorRecord>,
+    ) -> Result<(), ReplayError> {
         logged.record().map_or(Ok(()), |record| durable.replay(record))
     }
 
-    fn start(&self, now: Now, durable: &TransactionDurable, plan: &mut Plan<Self>) -> TransactionVolatile {
+    fn start(
+        &self,
+        now: Now,
+        durable: &TransactionDurable,
+        plan: &mut CoordinatorPlan<Self>,
+    ) -> TransactionVolatile {
         let mut volatile = TransactionVolatile::default();
         for (id, _) in durable.open() {
             TransactionPlanner::new(self, now, id, durable, &mut volatile, plan).inherit();
@@ -176,28 +184,29 @@ impl Coordinator for TransactionCoordinator {
         durable: &TransactionDurable,
         token: Token,
         request: TransactionRequest,
-        plan: &mut Plan<Self>,
+        plan: &mut CoordinatorPlan<Self>,
     ) {
         let id = match &request {
             TransactionRequest::Describe(id) => {
-                return plan.reply_committed(
+                return plan.reply_after_commit(
                     token,
                     TransactionReply::Describe(describe::describe(id, durable, volatile)),
                 );
             }
             TransactionRequest::List(filter) => {
                 return plan
-                    .reply_committed(token, TransactionReply::List(Ok(filter.list(now.wall, durable))));
+                    .reply_after_commit(token, TransactionReply::List(Ok(filter.list(now.wall, durable))));
             }
             TransactionRequest::Marked(decision, _) => decision.transactional_id.clone(),
             TransactionRequest::Init(id, ..)
             | TransactionRequest::Add(id, _)
             | TransactionRequest::End(id, ..) => id.clone(),
         };
-        if !state::is_id(&id) {
-            return plan.reply_now(token, Self::refuse(request, ErrorCode::InvalidRequest));
+        if !state::is_valid_id(&id) {
+            return plan.reply_now(token, Self::reject(request, ErrorCode::InvalidRequest));
         }
-        TransactionPlanner::new(self, now, &id, durable, volatile, plan).request(token, request, false);
+        TransactionPlanner::new(self, now, &id, durable, volatile, plan)
+            .handle_request(token, request, false);
     }
 
     fn plan_timeout(
@@ -206,14 +215,14 @@ impl Coordinator for TransactionCoordinator {
         volatile: &mut TransactionVolatile,
         durable: &TransactionDurable,
         timer: TransactionTimer,
-        plan: &mut Plan<Self>,
+        plan: &mut CoordinatorPlan<Self>,
     ) {
         match timer {
-            TransactionTimer::Of(id) => {
-                TransactionPlanner::new(self, now, &id, durable, volatile, plan).due();
+            TransactionTimer::Transaction(id) => {
+                TransactionPlanner::new(self, now, &id, durable, volatile, plan).handle_timeout();
             }
-            TransactionTimer::Joining(id) => {
-                TransactionPlanner::new(self, now, &id, durable, volatile, plan).add_joining();
+            TransactionTimer::PendingAdditions(id) => {
+                TransactionPlanner::new(self, now, &id, durable, volatile, plan).flush_pending_additions();
             }
             TransactionTimer::Expiry => self.expire(now, durable, plan),
         }
@@ -221,43 +230,48 @@ impl Coordinator for TransactionCoordinator {
 
     fn audit(
         durable: &TransactionDurable,
-        held: &TransactionVolatile,
+        volatile: &TransactionVolatile,
         reloaded: &TransactionVolatile,
         is_armed: &dyn Fn(&TransactionTimer) -> bool,
     ) -> Result<(), String> {
         if !is_armed(&TransactionTimer::Expiry) {
             return Err("nobody would remove the ids that are not used".to_owned());
         }
-        if let Some((id, _)) = durable.open().find(|(id, _)| !is_armed(&TransactionTimer::Of((*id).clone())))
+        if let Some((id, _)) =
+            durable.open().find(|(id, _)| !is_armed(&TransactionTimer::Transaction((*id).clone())))
         {
             return Err(format!("nobody would end the transaction of {id} if its producer died"));
         }
-        let is_sound = |id: &String, ending: &Ending| {
-            reloaded.ending.get(id).is_some_and(|all| ending.unmarked.is_subset(&all.unmarked))
+        let is_recoverable = |id: &String, ending: &EndingTransaction| {
+            reloaded.ending.get(id).is_some_and(|recovered| ending.unmarked.is_subset(&recovered.unmarked))
         };
-        if let Some(id) = held.joining.keys().find(|id| !is_armed(&TransactionTimer::Joining((*id).clone())))
+        if let Some(id) = volatile
+            .pending_additions
+            .keys()
+            .find(|id| !is_armed(&TransactionTimer::PendingAdditions((*id).clone())))
         {
             return Err(format!("nobody would add the partitions that wait to join {id}"));
         }
-        match held.ending.iter().find(|(id, ending)| !is_sound(id, ending)) {
+        match volatile.ending.iter().find(|(id, ending)| !is_recoverable(id, ending)) {
             Some((id, ending)) => Err(format!("nobody would send the markers of {id} again: {ending:?}")),
             None => Ok(()),
         }
     }
 
-    fn expires(timer: &TransactionTimer) -> bool {
+    fn is_expiration_timer(timer: &TransactionTimer) -> bool {
         *timer == TransactionTimer::Expiry
     }
 
     fn abandon(volatile: TransactionVolatile, error: ErrorCode) -> Vec<(Token, TransactionReply)> {
-        let held = volatile.ending.into_values().flat_map(|ending| ending.held);
-        let joining = volatile.joining.into_values().flat_map(|joining| joining.tokens);
-        held.map(|held| (held.token, Self::refuse(held.request, error)))
-            .chain(joining.map(|token| (token, TransactionReply::Add(Err(error)))))
+        let queued = volatile.ending.into_values().flat_map(|ending| ending.queued);
+        let pending = volatile.pending_additions.into_values().flat_map(|pending| pending.tokens);
+        queued
+            .map(|queued| (queued.token, Self::reject(queued.request, error)))
+            .chain(pending.map(|token| (token, TransactionReply::Add(Err(error)))))
             .collect()
     }
 
-    fn refuse(request: TransactionRequest, error: ErrorCode) -> TransactionReply {
+    fn reject(request: TransactionRequest, error: ErrorCode) -> TransactionReply {
         match request {
             TransactionRequest::Init(..) => TransactionReply::Init(Err(error)),
             TransactionRequest::Add(..) => TransactionReply::Add(Err(error)),
@@ -280,7 +294,8 @@ impl Coordinator for TransactionCoordinator {
     }
 
     fn assert_invariants(&self, volatile: &TransactionVolatile, durable: &TransactionDurable) {
-        let decided = durable.open().filter(|(_, transaction)| transaction.status != Status::Ongoing);
+        let decided =
+            durable.open().filter(|(_, transaction)| transaction.status != TransactionState::Ongoing);
         assert!(
             decided.map(|(id, _)| id).eq(volatile.ending.keys()),
             "exactly the decided transactions must have markers in flight"

@@ -6,30 +6,31 @@ use std::time::Duration;
 
 use highwater_protocol::ErrorCode;
 
-use super::joining::Joining;
-use super::questions::{Addition, AdditionKind, Applicant, NEEDS_PRODUCER_ID, TransactionResult};
-use super::state::{Cause, record};
+use super::pending_additions::PendingAdditions;
+use super::requests::{AdditionKind, EndTxnParams, InitProducerParams, NEEDS_PRODUCER_ID, PartitionAddition};
+use super::state::{EpochBumpCause, record};
 use super::{
-    Decision, Ending, Held, Status, Transaction, TransactionCoordinator, TransactionDurable,
-    TransactionEvent, TransactionReply, TransactionRequest, TransactionTimer, TransactionVolatile,
+    EndingTransaction, QueuedRequest, Transaction, TransactionCoordinator, TransactionDecision,
+    TransactionDurable, TransactionEvent, TransactionReply, TransactionRequest, TransactionState,
+    TransactionTimer, TransactionVolatile,
 };
-use crate::batch::{Marker, TransactionNumber};
-use crate::coordinator::{Coordinator, Plan, Producer, batch_bytes};
+use crate::batch::{TransactionMarker, TransactionNumber};
+use crate::coordinator::{Coordinator, CoordinatorPlan, ProducerIdAndEpoch, batch_bytes};
 use crate::ids::{ProducerId, Token, TopicPartition};
 use crate::time::Now;
 use crate::{guard, planted};
 
 /// The base delay before markers are sent again. The delay grows linearly during the first `BACKOFF_ROUNDS_MAX`
 /// rounds.
-const ROUND_PAUSE: Duration = Duration::from_millis(100);
-const ROUNDS_GROWING: u32 = 5;
+const MARKER_RETRY_BACKOFF: Duration = Duration::from_millis(100);
+const BACKOFF_ROUNDS_MAX: u32 = 5;
 /// The round of marker retries in which the coordinator logs the transaction as stuck. It is reached after
 /// about ten seconds.
-const ROUND_REPORTED: u32 = 23;
+const STUCK_REPORT_ROUND: u32 = 23;
 /// How long a request waits for the previous transaction to complete before it is rejected.
-const HELD_TIME_MAX: Duration = Duration::from_secs(1);
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum number of requests that wait for one transaction to complete.
-const HELD_MAX: usize = 10_000;
+const QUEUED_REQUESTS_MAX: usize = 10_000;
 /// The maximum length of a persisted client description, in characters.
 const CLIENT_CHARS_MAX: usize = 200;
 /// The bytes reserved for fields that later records of a transaction add to the record that lists its
@@ -50,7 +51,7 @@ pub(super) struct TransactionPlanner<'a> {
     /// The latest state that this plan has appended, which supersedes `logged`.
     stored: Option<Transaction>,
     volatile: &'a mut TransactionVolatile,
-    plan: &'a mut Plan<TransactionCoordinator>,
+    plan: &'a mut CoordinatorPlan<TransactionCoordinator>,
 }
 
 impl<'a> TransactionPlanner<'a> {
@@ -60,7 +61,7 @@ impl<'a> TransactionPlanner<'a> {
         id: &'a str,
         durable: &'a TransactionDurable,
         volatile: &'a mut TransactionVolatile,
-        plan: &'a mut Plan<TransactionCoordinator>,
+        plan: &'a mut CoordinatorPlan<TransactionCoordinator>,
     ) -> Self {
         Self { coordinator, now, id, logged: durable.transactions.get(id), stored: None, volatile, plan }
     }
@@ -75,32 +76,34 @@ impl<'a> TransactionPlanner<'a> {
         self.stored = Some(transaction);
     }
 
-    fn arm(&mut self, after: Duration) {
-        self.plan.arm(TransactionTimer::Of(self.id.to_owned()), self.now.mono + after);
+    fn arm(&mut self, delay: Duration) {
+        self.plan.arm(TransactionTimer::Transaction(self.id.to_owned()), self.now.mono + delay);
     }
 
     fn transaction_number(&self, transaction: &Transaction) -> TransactionNumber {
         TransactionNumber { coordinator_epoch: self.plan.epoch(), number: transaction.number }
     }
 
-    pub(super) fn request(&mut self, token: Token, request: TransactionRequest, has_fenced: bool) {
+    pub(super) fn handle_request(&mut self, token: Token, request: TransactionRequest, has_fenced: bool) {
         match &request {
-            TransactionRequest::Add(_, addition) if self.may_wait(addition) => {
-                return self.join(token, addition);
+            TransactionRequest::Add(_, addition) if self.should_batch(addition) => {
+                return self.batch_addition(token, addition);
             }
             // Pending additions arrived first, and these requests may end their transaction.
-            TransactionRequest::Init(..) | TransactionRequest::End(..) => self.add_joining(),
+            TransactionRequest::Init(..) | TransactionRequest::End(..) => self.flush_pending_additions(),
             _ => {}
         }
         let was_ending = self.volatile.ending.contains_key(self.id);
         let reply = match &request {
-            TransactionRequest::Init(_, applicant, unused) => {
-                TransactionReply::Init(self.init(applicant, *unused, has_fenced))
+            TransactionRequest::Init(_, params, unused_producer_id) => {
+                TransactionReply::Init(self.init(params, *unused_producer_id, has_fenced))
             }
             TransactionRequest::Add(_, addition) => TransactionReply::Add(self.add(addition)),
-            TransactionRequest::End(_, outcome, unused) => TransactionReply::End(self.end(*outcome, *unused)),
+            TransactionRequest::End(_, outcome, unused_producer_id) => {
+                TransactionReply::End(self.end(*outcome, *unused_producer_id))
+            }
             TransactionRequest::Marked(decision, partition) => {
-                self.marked(decision, *partition);
+                self.handle_marker_written(decision, *partition);
                 return self.plan.reply_now(token, TransactionReply::Marked(()));
             }
             TransactionRequest::Describe(_) | TransactionRequest::List(_) => {
@@ -114,10 +117,20 @@ impl<'a> TransactionPlanner<'a> {
                 | TransactionReply::Add(Err(BUSY))
                 | TransactionReply::End(Err(BUSY)),
             ) => {
-                let until = self.now.mono + HELD_TIME_MAX;
-                match self.volatile.ending.get_mut(self.id).filter(|ending| ending.held.len() < HELD_MAX) {
+                let deadline = self.now.mono + QUEUE_TIMEOUT;
+                match self
+                    .volatile
+                    .ending
+                    .get_mut(self.id)
+                    .filter(|ending| ending.queued.len() < QUEUED_REQUESTS_MAX)
+                {
                     Some(ending) => {
-                        ending.held.push_back(Held { token, request, until, has_fenced: !was_ending });
+                        ending.queued.push_back(QueuedRequest {
+                            token,
+                            request,
+                            deadline,
+                            has_fenced: !was_ending,
+                        });
                     }
                     None => self.plan.reply_now(token, reply),
                 }
@@ -135,7 +148,7 @@ impl<'a> TransactionPlanner<'a> {
             (TransactionRequest::Add(_, addition), TransactionReply::Add(Ok(_)))
                 if addition.kind != AdditionKind::Announced =>
             {
-                self.plan.reply_committed(token, reply);
+                self.plan.reply_after_commit(token, reply);
             }
             _ => self.reply_confirmed(token, reply),
         }
@@ -143,33 +156,47 @@ impl<'a> TransactionPlanner<'a> {
 
     /// Whether `addition` should be batched: it comes from a leader and adds a new partition to a large ongoing
     /// transaction.
-    fn may_wait(&self, addition: &Addition) -> bool {
-        let Ok(current) = self.held_by(addition.producer) else { return false };
+    fn should_batch(&self, addition: &PartitionAddition) -> bool {
+        let Ok(current) = self.check_owner(addition.producer) else { return false };
         addition.kind == AdditionKind::Implied
-            && current.status == Status::Ongoing
+            && current.status == TransactionState::Ongoing
             && current.partitions().nth(self.coordinator.config.large_partitions_min - 1).is_some()
-            && addition.partitions.iter().any(|(at, _)| !current.includes(*at))
+            && addition.partitions.iter().any(|(partition, _)| !current.includes(*partition))
     }
 
     /// Adds a leader's request to the batch of pending additions, and flushes the batch if it is due.
-    fn join(&mut self, token: Token, addition: &Addition) {
+    fn batch_addition(&mut self, token: Token, addition: &PartitionAddition) {
         let (now, current) = (self.now.mono, self.stored.as_ref().or(self.logged));
-        let begin = || Joining::begin(now, addition, current.map_or(0, |it| it.partitions().count()));
-        match self.volatile.joining.entry(self.id.to_owned()).or_insert_with(begin).take(now, token, addition)
+        let new_batch = || {
+            PendingAdditions::new(
+                now,
+                addition,
+                current.map_or(0, |transaction| transaction.partitions().count()),
+            )
+        };
+        match self
+            .volatile
+            .pending_additions
+            .entry(self.id.to_owned())
+            .or_insert_with(new_batch)
+            .push(now, token, addition)
         {
-            Some(until) => self.plan.arm(TransactionTimer::Joining(self.id.to_owned()), until),
-            None => self.add_joining(),
+            Some(deadline) => self.plan.arm(TransactionTimer::PendingAdditions(self.id.to_owned()), deadline),
+            None => self.flush_pending_additions(),
         }
     }
 
     /// Adds all pending partitions to the transaction with one record, and replies to their leaders.
-    pub(super) fn add_joining(&mut self) {
-        let Some(Joining { addition, tokens, .. }) = self.volatile.joining.remove(self.id) else { return };
-        self.plan.cancel(TransactionTimer::Joining(self.id.to_owned()));
+    pub(super) fn flush_pending_additions(&mut self) {
+        let Some(PendingAdditions { addition, tokens, .. }) = self.volatile.pending_additions.remove(self.id)
+        else {
+            return;
+        };
+        self.plan.cancel(TransactionTimer::PendingAdditions(self.id.to_owned()));
         let added = self.add(&addition);
         for token in tokens {
             match added {
-                Ok(_) => self.plan.reply_committed(token, TransactionReply::Add(added)),
+                Ok(_) => self.plan.reply_after_commit(token, TransactionReply::Add(added)),
                 Err(_) => self.reply_confirmed(token, TransactionReply::Add(added)),
             }
         }
@@ -182,63 +209,68 @@ impl<'a> TransactionPlanner<'a> {
         if !guard!(TransactionAnswerConfirmed, !self.plan.records().is_empty()) {
             self.plan.append(record(self.id, self.logged));
         }
-        self.plan.reply_committed(token, reply);
+        self.plan.reply_after_commit(token, reply);
     }
 
     /// Returns the transactional id's state if `producer` is its current owner. Fails with `ProducerFenced` or
     /// `InvalidProducerIdMapping` otherwise.
-    fn held_by(&self, producer: Producer) -> Result<&Transaction, ErrorCode> {
+    fn check_owner(&self, producer: ProducerIdAndEpoch) -> Result<&Transaction, ErrorCode> {
         let transaction = self.current().ok_or(ErrorCode::InvalidProducerIdMapping)?;
-        let holder = transaction.holder();
-        if producer.id != holder.id {
-            let was_holder =
+        let owner = transaction.owner();
+        if producer.id != owner.id {
+            let was_owner =
                 producer.id == transaction.producer.id || Some(producer.id) == transaction.previous_id;
-            return Err(if was_holder {
+            return Err(if was_owner {
                 ErrorCode::ProducerFenced
             } else {
                 ErrorCode::InvalidProducerIdMapping
             });
         }
-        let is_current = guard!(TransactionEpoch, producer.epoch == holder.epoch)
-            && holder.epoch <= self.coordinator.config.epoch_last;
+        let is_current = guard!(TransactionEpoch, producer.epoch == owner.epoch)
+            && owner.epoch <= self.coordinator.config.producer_epoch_max;
         if is_current { Ok(transaction) } else { Err(ErrorCode::ProducerFenced) }
     }
 
     /// Switches to an unused producer id if the current producer id's epochs are exhausted. Fails with
     /// `NEEDS_PRODUCER_ID` if the request supplied none.
-    fn renew_id(&self, transaction: &mut Transaction, unused: Option<ProducerId>) -> Result<(), ErrorCode> {
-        if transaction.holder().epoch > self.coordinator.config.epoch_last {
-            transaction.next_id = Some(unused.ok_or(NEEDS_PRODUCER_ID)?);
+    fn renew_id(
+        &self,
+        transaction: &mut Transaction,
+        unused_producer_id: Option<ProducerId>,
+    ) -> Result<(), ErrorCode> {
+        if transaction.owner().epoch > self.coordinator.config.producer_epoch_max {
+            transaction.next_id = Some(unused_producer_id.ok_or(NEEDS_PRODUCER_ID)?);
         }
         Ok(())
     }
 
     fn init(
         &mut self,
-        applicant: &Applicant,
-        unused: Option<ProducerId>,
+        params: &InitProducerParams,
+        unused_producer_id: Option<ProducerId>,
         has_fenced: bool,
-    ) -> Result<Producer, ErrorCode> {
-        if !(1..=self.coordinator.config.timeout_ms_max).contains(&applicant.timeout_ms) {
+    ) -> Result<ProducerIdAndEpoch, ErrorCode> {
+        if !(1..=self.coordinator.config.timeout_ms_max).contains(&params.timeout_ms) {
             return Err(ErrorCode::InvalidTransactionTimeout);
         }
         let mut next = match self.current().cloned() {
-            None => Transaction::new(unused.ok_or(NEEDS_PRODUCER_ID)?),
+            None => Transaction::new(unused_producer_id.ok_or(NEEDS_PRODUCER_ID)?),
             Some(current) if has_fenced => current,
-            Some(current) => self.take_over(current, applicant.was)?,
+            Some(current) => self.take_over(current, params.previous_producer)?,
         };
-        self.renew_id(&mut next, unused)?;
-        let client: String = applicant.client.chars().take(CLIENT_CHARS_MAX).collect();
+        self.renew_id(&mut next, unused_producer_id)?;
+        let client: String = params.client.chars().take(CLIENT_CHARS_MAX).collect();
         // An operator's tool uses the producer's id and epoch, so only the client description distinguishes it
         // from the producer.
-        let is_other_client = applicant.was.is_some() && !next.client.is_empty() && next.client != client;
-        if is_other_client && next.status == Status::Complete(Marker::Abort) {
+        let is_other_client =
+            params.previous_producer.is_some() && !next.client.is_empty() && next.client != client;
+        if is_other_client && next.status == TransactionState::Complete(TransactionMarker::Abort) {
             let (id, by) = (self.id.to_owned(), client.clone());
-            self.plan.event(TransactionEvent::AbortedBy { id, client: next.client.clone(), by });
+            self.plan.log_event(TransactionEvent::AbortedBy { id, client: next.client.clone(), by });
         }
-        next.close(Status::Empty);
-        next.former = applicant.was.map(|was| (was, Cause::InitProducerId));
-        (next.timeout_ms, next.client) = (applicant.timeout_ms, client);
+        next.close(TransactionState::Empty);
+        next.former = params.previous_producer.map(|previous| (previous, EpochBumpCause::InitProducerId));
+        (next.timeout_ms, next.client) = (params.timeout_ms, client);
         let producer = next.producer;
         self.store(next);
         Ok(producer)
@@ -247,45 +279,50 @@ impl<'a> TransactionPlanner<'a> {
     /// Bumps the producer epoch for an InitProducerId, unless the caller had the previous epoch and the current
     /// epoch is still unused. Aborts an ongoing transaction, and fails with `BUSY` until its markers are
     /// committed.
-    fn take_over(&mut self, mut next: Transaction, was: Option<Producer>) -> Result<Transaction, ErrorCode> {
-        let is_behind = was.is_some_and(|was| next.cause_for(was).is_some());
-        if !is_behind && was.is_some_and(|was| self.held_by(was).is_err()) {
+    fn take_over(
+        &mut self,
+        mut next: Transaction,
+        previous: Option<ProducerIdAndEpoch>,
+    ) -> Result<Transaction, ErrorCode> {
+        let has_previous_epoch = previous.is_some_and(|previous| next.bump_cause_for(previous).is_some());
+        if !has_previous_epoch && previous.is_some_and(|previous| self.check_owner(previous).is_err()) {
             return Err(ErrorCode::ProducerFenced);
         }
-        if let Status::Prepare(_) = next.status {
+        if let TransactionState::Prepare(_) = next.status {
             return Err(BUSY);
         }
-        if !is_behind {
-            next.end_epoch(was.map(|_| Cause::InitProducerId));
+        if !has_previous_epoch {
+            next.bump_epoch(previous.map(|_| EpochBumpCause::InitProducerId));
         }
-        if next.status != Status::Ongoing {
+        if next.status != TransactionState::Ongoing {
             return Ok(next);
         }
-        if was.is_none() {
-            self.plan.event(TransactionEvent::Fenced { id: self.id.to_owned(), client: next.client.clone() });
+        if previous.is_none() {
+            self.plan
+                .log_event(TransactionEvent::Fenced { id: self.id.to_owned(), client: next.client.clone() });
         }
-        self.decide(next, Marker::Abort);
+        self.decide(next, TransactionMarker::Abort);
         Err(BUSY)
     }
 
-    fn add(&mut self, addition: &Addition) -> Result<TransactionNumber, ErrorCode> {
-        let current = self.held_by(addition.producer)?;
-        if let Status::Prepare(_) = current.status {
+    fn add(&mut self, addition: &PartitionAddition) -> Result<TransactionNumber, ErrorCode> {
+        let current = self.check_owner(addition.producer)?;
+        if let TransactionState::Prepare(_) = current.status {
             return Err(BUSY);
         }
-        if addition.partitions.iter().all(|(at, _)| current.includes(*at)) {
+        if addition.partitions.iter().all(|(partition, _)| current.includes(*partition)) {
             return Ok(self.transaction_number(current));
         }
         if addition.kind == AdditionKind::Verified {
             return Err(ErrorCode::TransactionAbortable);
         }
         let mut next = current.clone();
-        for (at, name) in &addition.partitions {
+        for (partition, name) in &addition.partitions {
             next.topics
-                .entry(at.topic_id)
+                .entry(partition.topic_id)
                 .or_insert_with(|| (name.clone(), [].into()))
                 .1
-                .insert(at.partition);
+                .insert(partition.partition);
         }
         if batch_bytes([&record(self.id, Some(&next))]) + RECORD_GROWTH_BYTES
             > self.coordinator.append_bytes_max
@@ -293,8 +330,8 @@ impl<'a> TransactionPlanner<'a> {
             return Err(ErrorCode::RecordListTooLarge);
         }
         next.metadata_offset = next.metadata_offset.max(addition.metadata_offset);
-        if next.status != Status::Ongoing {
-            (next.status, next.started, next.former) = (Status::Ongoing, self.now.wall, None);
+        if next.status != TransactionState::Ongoing {
+            (next.status, next.started, next.former) = (TransactionState::Ongoing, self.now.wall, None);
             next.number = next.number.plus(1);
             self.arm(self.time_left(&next));
         }
@@ -305,46 +342,46 @@ impl<'a> TransactionPlanner<'a> {
 
     fn end(
         &mut self,
-        TransactionResult { producer, marker, ends_epoch }: TransactionResult,
-        unused: Option<ProducerId>,
-    ) -> Result<Producer, ErrorCode> {
+        EndTxnParams { producer, marker, should_bump_epoch }: EndTxnParams,
+        unused_producer_id: Option<ProducerId>,
+    ) -> Result<ProducerIdAndEpoch, ErrorCode> {
         let mut next = self.current().ok_or(ErrorCode::InvalidProducerIdMapping)?.clone();
-        let as_decided = if next.status.marker() == Some(marker) {
-            Ok(next.holder())
+        let retry_result = if next.status.marker() == Some(marker) {
+            Ok(next.owner())
         } else {
             Err(ErrorCode::InvalidTxnState)
         };
-        match next.cause_for(producer).filter(|_| ends_epoch) {
-            Some(Cause::EndTxn) => return as_decided,
+        match next.bump_cause_for(producer).filter(|_| should_bump_epoch) {
+            Some(EpochBumpCause::EndTxn) => return retry_result,
             // The producer's abort agrees with the timeout, and no other producer has taken over, so the
             // producer may continue.
-            Some(Cause::Timeout) if marker == Marker::Abort => {}
+            Some(EpochBumpCause::Timeout) if marker == TransactionMarker::Abort => {}
             _ => {
-                self.held_by(producer)?;
+                self.check_owner(producer)?;
                 match next.status {
-                    Status::Ongoing => {}
-                    _ if !ends_epoch => return as_decided,
+                    TransactionState::Ongoing => {}
+                    _ if !should_bump_epoch => return retry_result,
                     // A first write may be in flight, so an abort bumps the epoch even though no transaction is
                     // open.
-                    _ if marker == Marker::Abort => {}
+                    _ if marker == TransactionMarker::Abort => {}
                     _ => return Err(ErrorCode::InvalidTxnState),
                 }
-                if planted!(TransactionEndsEpoch, false, ends_epoch) {
-                    next.end_epoch(Some(Cause::EndTxn));
+                if planted!(TransactionEndsEpoch, false, should_bump_epoch) {
+                    next.bump_epoch(Some(EpochBumpCause::EndTxn));
                 }
             }
         }
-        if let Status::Prepare(_) = next.status {
+        if let TransactionState::Prepare(_) = next.status {
             return Err(BUSY);
         }
-        self.renew_id(&mut next, unused)?;
-        let holder = next.holder();
+        self.renew_id(&mut next, unused_producer_id)?;
+        let owner = next.owner();
         self.decide(next, marker);
-        Ok(holder)
+        Ok(owner)
     }
 
-    fn decide(&mut self, mut next: Transaction, marker: Marker) {
-        next.status = Status::Prepare(marker);
+    fn decide(&mut self, mut next: Transaction, marker: TransactionMarker) {
+        next.status = TransactionState::Prepare(marker);
         self.store(next);
         self.resume();
     }
@@ -352,8 +389,9 @@ impl<'a> TransactionPlanner<'a> {
     /// Returns the time until the transaction times out. The result never exceeds the transaction's timeout,
     /// even if the wall clock was set back.
     fn time_left(&self, transaction: &Transaction) -> Duration {
-        let left = i64::from(transaction.timeout_ms) - self.now.wall.ms_since(transaction.started).max(0);
-        Duration::from_millis(u64::try_from(left).unwrap_or(0))
+        let remaining_ms =
+            i64::from(transaction.timeout_ms) - self.now.wall.ms_since(transaction.started).max(0);
+        Duration::from_millis(u64::try_from(remaining_ms).unwrap_or(0))
     }
 
     /// Resumes an open transaction inherited from the previous coordinator.
@@ -363,7 +401,7 @@ impl<'a> TransactionPlanner<'a> {
     /// transaction. The decision is therefore appended again, so that the markers wait until this epoch has
     /// committed a record.
     pub(super) fn inherit(&mut self) {
-        if self.logged.is_some_and(|logged| matches!(logged.status, Status::Prepare(_))) {
+        if self.logged.is_some_and(|logged| matches!(logged.status, TransactionState::Prepare(_))) {
             self.plan.append(record(self.id, self.logged));
         } else if planted!(InheritedTransactionTimed, true, false) {
             return;
@@ -374,13 +412,13 @@ impl<'a> TransactionPlanner<'a> {
     /// Arms the timeout of an ongoing transaction, or starts sending the markers of a decided transaction.
     fn resume(&mut self) {
         let Some(current) = self.current() else { return };
-        if current.status == Status::Ongoing {
+        if current.status == TransactionState::Ongoing {
             return self.arm(self.time_left(current));
         }
-        let ending = Ending {
-            unmarked: current.partitions().map(|(at, _)| at).collect(),
+        let ending = EndingTransaction {
+            unmarked: current.partitions().map(|(partition, _)| partition).collect(),
             rounds: 0,
-            held: VecDeque::new(),
+            queued: VecDeque::new(),
         };
         if ending.unmarked.is_empty() {
             return self.complete();
@@ -389,18 +427,19 @@ impl<'a> TransactionPlanner<'a> {
         self.send_markers();
     }
 
-    pub(super) fn due(&mut self) {
-        self.add_joining();
-        let Some(mut next) = self.current().filter(|current| current.status == Status::Ongoing).cloned()
+    pub(super) fn handle_timeout(&mut self) {
+        self.flush_pending_additions();
+        let Some(mut next) =
+            self.current().filter(|current| current.status == TransactionState::Ongoing).cloned()
         else {
             return self.send_markers();
         };
         let (id, client) = (self.id.to_owned(), next.client.clone());
-        self.plan.event(TransactionEvent::TimedOut { id, client, timeout_ms: next.timeout_ms });
+        self.plan.log_event(TransactionEvent::TimedOut { id, client, timeout_ms: next.timeout_ms });
         if planted!(TimeoutEndsEpoch, false, true) {
-            next.end_epoch(Some(Cause::Timeout));
+            next.bump_epoch(Some(EpochBumpCause::Timeout));
         }
-        self.decide(next, Marker::Abort);
+        self.decide(next, TransactionMarker::Abort);
     }
 
     /// Runs one round of marker delivery: sends markers to the partitions that have not confirmed theirs,
@@ -408,12 +447,13 @@ impl<'a> TransactionPlanner<'a> {
     fn send_markers(&mut self) {
         let Some(current) = self.stored.as_ref().or(self.logged) else { return };
         let transaction_number = self.transaction_number(current);
-        let (Status::Prepare(marker), Some(ending)) = (current.status, self.volatile.ending.get_mut(self.id))
+        let (TransactionState::Prepare(marker), Some(ending)) =
+            (current.status, self.volatile.ending.get_mut(self.id))
         else {
             return;
         };
         let Transaction { producer, metadata_offset, .. } = *current;
-        let decision = Decision {
+        let decision = TransactionDecision {
             producer,
             transaction_number,
             marker,
@@ -421,23 +461,24 @@ impl<'a> TransactionPlanner<'a> {
             transactional_id: self.id.to_owned(),
         };
         self.plan.send_markers(decision, ending.unmarked.iter().copied().collect());
-        while let Some(held) = ending.held.pop_front_if(|held| held.until <= self.now.mono) {
-            self.plan.reply_now(held.token, TransactionCoordinator::refuse(held.request, BUSY));
+        while let Some(queued) = ending.queued.pop_front_if(|queued| queued.deadline <= self.now.mono) {
+            self.plan.reply_now(queued.token, TransactionCoordinator::reject(queued.request, BUSY));
         }
         ending.rounds = ending.rounds.saturating_add(1);
-        if ending.rounds == ROUND_REPORTED
-            && let Some((at, topic)) = current.partitions().find(|(at, _)| ending.unmarked.contains(at))
+        if ending.rounds == STUCK_REPORT_ROUND
+            && let Some((partition, topic)) =
+                current.partitions().find(|(partition, _)| ending.unmarked.contains(partition))
         {
-            self.plan.event(TransactionEvent::Stuck {
+            self.plan.log_event(TransactionEvent::Stuck {
                 id: self.id.to_owned(),
-                partition: format!("{topic}-{}", at.partition),
+                partition: format!("{topic}-{}", partition.partition),
             });
         }
-        let pause = ROUND_PAUSE * ending.rounds.min(ROUNDS_GROWING);
-        self.arm(pause);
+        let backoff = MARKER_RETRY_BACKOFF * ending.rounds.min(BACKOFF_ROUNDS_MAX);
+        self.arm(backoff);
     }
 
-    fn marked(&mut self, decision: &Decision, partition: TopicPartition) {
+    fn handle_marker_written(&mut self, decision: &TransactionDecision, partition: TopicPartition) {
         let is_awaited = self.current().is_some_and(|current| {
             guard!(
                 MarkedThisTransaction,
@@ -456,11 +497,11 @@ impl<'a> TransactionPlanner<'a> {
     fn complete(&mut self) {
         let Some(mut next) = self.current().cloned() else { return };
         let marker = next.status.marker().expect("only a decided transaction completes");
-        next.close(Status::Complete(marker));
+        next.close(TransactionState::Complete(marker));
         self.store(next);
-        self.plan.cancel(TransactionTimer::Of(self.id.to_owned()));
-        for held in self.volatile.ending.remove(self.id).into_iter().flat_map(|ending| ending.held) {
-            self.request(held.token, held.request, held.has_fenced);
+        self.plan.cancel(TransactionTimer::Transaction(self.id.to_owned()));
+        for queued in self.volatile.ending.remove(self.id).into_iter().flat_map(|ending| ending.queued) {
+            self.handle_request(queued.token, queued.request, queued.has_fenced);
         }
     }
 }

@@ -4,8 +4,8 @@
 use highwater_protocol::messages::{PartitionsSchema, TransactionLogKey, TransactionLogValue};
 use highwater_protocol::{Message, Uuid};
 
-use crate::batch::Marker;
-use crate::coordinator::{Producer, Record, ReplayError};
+use crate::batch::TransactionMarker;
+use crate::coordinator::{CoordinatorRecord, ProducerIdAndEpoch, ReplayError};
 use crate::ids::{Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence, TopicId, TopicPartition};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Timestamp;
@@ -15,26 +15,26 @@ const VALUE_VERSION: i16 = 1;
 
 /// The state of a transactional id's latest transaction. The parent module lists the transitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Status {
+pub enum TransactionState {
     /// The producer has not begun a transaction since InitProducerId.
     Empty,
     /// The transaction is open and accepts records.
     Ongoing,
     /// The coordinator has decided to commit or abort, and the markers are in flight.
-    Prepare(Marker),
+    Prepare(TransactionMarker),
     /// All partitions of the transaction have committed their marker.
-    Complete(Marker),
+    Complete(TransactionMarker),
 }
 
-impl Status {
+impl TransactionState {
     /// All transaction states, indexed by their numeric value in the log.
     pub const ALL: [Self; 6] = [
         Self::Empty,
         Self::Ongoing,
-        Self::Prepare(Marker::Commit),
-        Self::Prepare(Marker::Abort),
-        Self::Complete(Marker::Commit),
-        Self::Complete(Marker::Abort),
+        Self::Prepare(TransactionMarker::Commit),
+        Self::Prepare(TransactionMarker::Abort),
+        Self::Complete(TransactionMarker::Commit),
+        Self::Complete(TransactionMarker::Abort),
     ];
 
     /// Returns Kafka's name for the transaction state.
@@ -42,10 +42,10 @@ impl Status {
         match self {
             Self::Empty => "Empty",
             Self::Ongoing => "Ongoing",
-            Self::Prepare(Marker::Commit) => "PrepareCommit",
-            Self::Prepare(Marker::Abort) => "PrepareAbort",
-            Self::Complete(Marker::Commit) => "CompleteCommit",
-            Self::Complete(Marker::Abort) => "CompleteAbort",
+            Self::Prepare(TransactionMarker::Commit) => "PrepareCommit",
+            Self::Prepare(TransactionMarker::Abort) => "PrepareAbort",
+            Self::Complete(TransactionMarker::Commit) => "CompleteCommit",
+            Self::Complete(TransactionMarker::Abort) => "CompleteAbort",
         }
     }
 
@@ -56,7 +56,7 @@ impl Status {
     }
 
     /// Returns whether the transaction commits or aborts, or `None` if that is not decided.
-    pub const fn marker(self) -> Option<Marker> {
+    pub const fn marker(self) -> Option<TransactionMarker> {
         match self {
             Self::Prepare(marker) | Self::Complete(marker) => Some(marker),
             Self::Empty | Self::Ongoing => None,
@@ -66,7 +66,7 @@ impl Status {
 
 /// The reason why a producer epoch was bumped without another producer taking over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Cause {
+pub(super) enum EpochBumpCause {
     EndTxn = 1,
     InitProducerId = 2,
     Timeout = 3,
@@ -77,9 +77,9 @@ pub(super) enum Cause {
 pub struct Transaction {
     /// The producer id and epoch of the transaction. While the transaction is ending, the markers carry these
     /// values.
-    pub producer: Producer,
+    pub producer: ProducerIdAndEpoch,
     /// The state of the latest transaction.
-    pub status: Status,
+    pub status: TransactionState,
     /// The time at which the latest transaction began.
     pub started: Timestamp,
     pub(super) updated: Timestamp,
@@ -94,15 +94,15 @@ pub struct Transaction {
     pub(super) previous_id: Option<ProducerId>,
     /// The producer's id and epoch before the last epoch bump, and the cause of the bump. The producer may not
     /// have learned its new epoch yet, and may retry with these values.
-    pub(super) former: Option<(Producer, Cause)>,
+    pub(super) former: Option<(ProducerIdAndEpoch, EpochBumpCause)>,
     pub(super) client: String,
 }
 
 impl Transaction {
     pub(super) const fn new(id: ProducerId) -> Self {
         Self {
-            producer: Producer { id, epoch: ProducerEpoch(0) },
-            status: Status::Empty,
+            producer: ProducerIdAndEpoch { id, epoch: ProducerEpoch(0) },
+            status: TransactionState::Empty,
             started: Timestamp::NONE,
             updated: Timestamp::NONE,
             timeout_ms: 0,
@@ -117,33 +117,35 @@ impl Transaction {
     }
 
     /// Returns the producer id and epoch that may begin the next transaction.
-    pub(super) fn holder(&self) -> Producer {
-        self.next_id.map_or(self.producer, |id| Producer { id, epoch: ProducerEpoch(0) })
+    pub(super) fn owner(&self) -> ProducerIdAndEpoch {
+        self.next_id.map_or(self.producer, |id| ProducerIdAndEpoch { id, epoch: ProducerEpoch(0) })
     }
 
     /// Returns the cause of the last epoch bump if `producer` had the previous epoch and may continue in the
     /// current epoch; otherwise `None`.
-    pub(super) fn cause_for(&self, producer: Producer) -> Option<Cause> {
+    pub(super) fn bump_cause_for(&self, producer: ProducerIdAndEpoch) -> Option<EpochBumpCause> {
         self.former.filter(|(former, _)| *former == producer).map(|(_, cause)| cause)
     }
 
     /// Increments the producer epoch, which fences all requests sent so far. With a `cause`, the same producer
     /// may continue in the new epoch; with `None`, the producer itself is fenced.
-    pub(super) fn end_epoch(&mut self, cause: Option<Cause>) {
+    pub(super) fn bump_epoch(&mut self, cause: Option<EpochBumpCause>) {
         self.former = cause.map(|cause| (self.producer, cause));
         self.producer.epoch.0 = self.producer.epoch.0.saturating_add(1);
     }
 
     /// Sets `status`, clears the partitions and switches to the next producer id, if there is one. Call this
     /// only when no markers are outstanding for the current producer id.
-    pub(super) fn close(&mut self, status: Status) {
+    pub(super) fn close(&mut self, status: TransactionState) {
         self.previous_id = self.next_id.map(|_| self.producer.id).or(self.previous_id);
-        (self.producer, self.next_id, self.status) = (self.holder(), None, status);
+        (self.producer, self.next_id, self.status) = (self.owner(), None, status);
         self.topics.clear();
     }
 
-    pub(super) fn includes(&self, at: TopicPartition) -> bool {
-        self.topics.get(&at.topic_id).is_some_and(|(_, indexes)| indexes.contains(&at.partition))
+    pub(super) fn includes(&self, partition: TopicPartition) -> bool {
+        self.topics
+            .get(&partition.topic_id)
+            .is_some_and(|(_, indexes)| indexes.contains(&partition.partition))
     }
 
     /// Returns the transaction's partitions, each with its topic name.
@@ -165,7 +167,10 @@ impl Transaction {
             previous_producer_id: self.previous_id.unwrap_or(ProducerId::NONE).0,
             next_producer_id: self.next_id.unwrap_or(ProducerId::NONE).0,
             transaction_timeout_ms: self.timeout_ms,
-            transaction_status: Status::ALL.iter().take_while(|status| **status != self.status).count() as i8,
+            transaction_status: TransactionState::ALL
+                .iter()
+                .take_while(|status| **status != self.status)
+                .count() as i8,
             transaction_partitions: Some(topics.collect()),
             transaction_last_update_timestamp_ms: self.updated.0,
             transaction_start_timestamp_ms: self.started.0,
@@ -187,14 +192,18 @@ impl Transaction {
                 (topic.topic, topic.partition_ids.into_iter().map(PartitionIndex).collect()),
             )
         };
-        let former = Producer {
+        let former = ProducerIdAndEpoch {
             id: ProducerId(value.former_producer_id),
             epoch: ProducerEpoch(value.former_producer_epoch),
         };
-        let mut causes = [Cause::EndTxn, Cause::InitProducerId, Cause::Timeout].into_iter();
+        let mut causes =
+            [EpochBumpCause::EndTxn, EpochBumpCause::InitProducerId, EpochBumpCause::Timeout].into_iter();
         Some(Self {
-            producer: Producer { id: id(value.producer_id)?, epoch: ProducerEpoch(value.producer_epoch) },
-            status: *Status::ALL.get(usize::try_from(value.transaction_status).ok()?)?,
+            producer: ProducerIdAndEpoch {
+                id: id(value.producer_id)?,
+                epoch: ProducerEpoch(value.producer_epoch),
+            },
+            status: *TransactionState::ALL.get(usize::try_from(value.transaction_status).ok()?)?,
             started: Timestamp(value.transaction_start_timestamp_ms),
             updated: Timestamp(value.transaction_last_update_timestamp_ms),
             timeout_ms: value.transaction_timeout_ms,
@@ -219,7 +228,7 @@ pub struct TransactionDurable {
 }
 
 impl TransactionDurable {
-    pub(super) fn replay(&mut self, record: &Record) -> Result<(), ReplayError> {
+    pub(super) fn replay(&mut self, record: &CoordinatorRecord) -> Result<(), ReplayError> {
         const MALFORMED: ReplayError = ReplayError::Malformed("bytes that are no state of a transaction");
         let id =
             TransactionLogKey::from_versioned_bytes(&record.key).map_err(|_| MALFORMED)?.0.transactional_id;
@@ -242,15 +251,15 @@ impl TransactionDurable {
 }
 
 /// Whether `id` is a valid transactional id: not empty, and short enough for a record key.
-pub(super) const fn is_id(id: &str) -> bool {
+pub(super) const fn is_valid_id(id: &str) -> bool {
     !id.is_empty() && id.len() <= i16::MAX as usize
 }
 
 /// Builds the record that stores a transactional id's state, or a tombstone if `transaction` is `None`.
-pub(super) fn record(id: &str, transaction: Option<&Transaction>) -> Record {
+pub(super) fn record(id: &str, transaction: Option<&Transaction>) -> CoordinatorRecord {
     let key = TransactionLogKey { transactional_id: id.to_owned() }.to_versioned_bytes(KEY_VERSION);
     let value = transaction.map(|transaction| transaction.to_value().to_versioned_bytes(VALUE_VERSION));
-    Record {
+    CoordinatorRecord {
         key: key.expect("overlong transactional ids are rejected earlier"),
         value: value.transpose().expect("topic and client names are short enough to encode"),
     }

@@ -20,7 +20,7 @@ const COMPARISONS_MAX: usize = 5_000_000;
 impl Controller {
     /// Rejects changes to ACLs, credentials and delegation tokens while the metadata level is so low that some
     /// node might be unable to read their records.
-    pub(super) fn check_takes_security(&self) -> Result<(), ApiError> {
+    pub(super) fn check_security_supported(&self) -> Result<(), ApiError> {
         if self.latest.level(FORMAT_FEATURE) >= FORMAT_SECURITY {
             return Ok(());
         }
@@ -35,11 +35,12 @@ impl Controller {
     pub fn plan_create_acls(&self, request: CreateAclsRequest) -> Plan<CreateAclsResponse> {
         let mut created = SortedSet::new();
         let results = Vec::from_iter(request.creations.into_iter().map(|creation| {
-            let acl = Acl::of(creation).map_err(|why| ApiError::new(ErrorCode::InvalidRequest, why));
-            match self.check_takes_security().and(acl).map(|acl| created.insert(acl)) {
+            let acl = Acl::from_creation(creation)
+                .map_err(|reason| ApiError::new(ErrorCode::InvalidRequest, reason));
+            match self.check_security_supported().and(acl).map(|acl| created.insert(acl)) {
                 Ok(_) => AclCreationResult::default(),
-                Err(refusal) => {
-                    AclCreationResult { error_code: refusal.code, error_message: Some(refusal.message) }
+                Err(rejection) => {
+                    AclCreationResult { error_code: rejection.code, error_message: Some(rejection.message) }
                 }
             }
         }));
@@ -53,10 +54,10 @@ impl Controller {
     pub fn plan_delete_acls(&self, request: DeleteAclsRequest) -> Plan<DeleteAclsResponse> {
         let acls = &self.latest.security().acls;
         let mut deleted = SortedSet::new();
-        let mut room = DELETED_MAX;
+        let mut remaining = DELETED_MAX;
         let mut comparisons = 0;
         let mut delete = |filter| {
-            let filter = AclFilter::of_deletion(filter)?;
+            let filter = AclFilter::from_delete_filter(filter)?;
             if comparisons >= COMPARISONS_MAX {
                 return Err(
                     "The filters before this one have searched too many rules. Send it again in another \
@@ -64,24 +65,24 @@ impl Controller {
                         .to_owned(),
                 );
             }
-            let mut found = Vec::new();
+            let mut matched = Vec::new();
             for acl in acls.candidates(&filter) {
                 comparisons += 1;
                 if filter.matches(acl) {
-                    found.push(acl);
+                    matched.push(acl);
                 }
             }
-            room = room.checked_sub(found.len()).ok_or_else(|| {
+            remaining = remaining.checked_sub(matched.len()).ok_or_else(|| {
                 format!("One request may delete at most {DELETED_MAX} rules. Use narrower filters.")
             })?;
-            deleted.extend(found.iter().copied().cloned());
-            Ok(found.into_iter().map(matching).collect())
+            deleted.extend(matched.iter().copied().cloned());
+            Ok(matched.into_iter().map(to_matching_acl).collect())
         };
         let filter_results = Vec::from_iter(request.filters.into_iter().map(|filter| match delete(filter) {
             Ok(matching_acls) => DeleteAclsFilterResult { matching_acls, ..Default::default() },
-            Err(why) => DeleteAclsFilterResult {
+            Err(reason) => DeleteAclsFilterResult {
                 error_code: ErrorCode::InvalidRequest,
-                error_message: Some(why),
+                error_message: Some(reason),
                 ..Default::default()
             },
         }));
@@ -91,7 +92,7 @@ impl Controller {
     }
 }
 
-fn matching(acl: &Acl) -> DeleteAclsMatchingAcl {
+fn to_matching_acl(acl: &Acl) -> DeleteAclsMatchingAcl {
     DeleteAclsMatchingAcl {
         resource_type: acl.resource_type as i8,
         resource_name: acl.name.clone(),

@@ -5,19 +5,21 @@
 //! ([`super::liveness`]). The partitions that it may still lead depend on how the previous incarnation ended:
 //! see [`BrokerDataLoss`].
 
-use super::changes::{BrokersAfter, DRAINED};
-use super::election::Lost;
+use super::changes::{BrokerAvailability, DRAINED_SETTING};
+use super::election::BrokerDataLoss;
 use super::{Controller, Plan, PlanContext};
 use crate::ids::{BrokerEpoch, BrokerId, ProducerId};
 use crate::metadata::image::MetadataImage;
-use crate::metadata::peer::{BrokerRefusal, RegisterBroker};
-use crate::metadata::records::{BrokerRegistration, BrokerState, ConfigResource, PartitionState, Record, at};
-use crate::registration::remembered_by;
+use crate::metadata::peer::{BrokerRejection, RegisterBroker};
+use crate::metadata::records::{
+    BrokerRegistration, BrokerState, ConfigResource, PartitionState, Record, topic_partition,
+};
+use crate::registration::persisted_epoch_of;
 use crate::sorted::SortedSet;
 use crate::{guard, planted};
 
 /// The number of producer ids that the controller allocates to a broker at a time, as in Kafka (KIP-730).
-const PRODUCER_ID_BLOCK: i64 = 1000;
+const PRODUCER_ID_BLOCK_SIZE: i64 = 1000;
 
 /// The maximum number of endpoints in a broker's registration.
 const ENDPOINTS_MAX: usize = 100;
@@ -27,13 +29,13 @@ const NO_DIRECTORY: [u8; 16] = [0; 16];
 
 /// A broker's registration request, together with the identity of the process that sent it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Registration {
+pub struct BrokerRegistrationAttempt {
     /// The id of the registering broker.
     pub id: BrokerId,
     /// The incarnation id, which each broker process generates when it starts.
     pub incarnation: [u8; 16],
     /// The request as the broker sent it, with its endpoints, rack, directory id and features.
-    pub announced: RegisterBroker,
+    pub request: RegisterBroker,
 }
 
 /// A range of consecutive producer ids that is allocated exclusively to one broker.
@@ -45,23 +47,23 @@ pub struct ProducerIdBlock {
     pub len: i64,
 }
 
-impl Registration {
+impl BrokerRegistrationAttempt {
     fn record(&self, epoch: BrokerEpoch, state: BrokerState) -> Record {
-        let announced = &self.announced;
+        let request = &self.request;
         let registration = BrokerRegistration {
             incarnation: self.incarnation,
             epoch,
-            endpoints: announced.endpoints.clone(),
-            rack: announced.rack.clone(),
+            endpoints: request.endpoints.clone(),
+            rack: request.rack.clone(),
             state,
-            directory_id: announced.directory_id,
-            features: announced.features.clone(),
+            directory_id: request.directory_id,
+            features: request.features.clone(),
         };
         Record::RegisterBroker { id: self.id, registration }
     }
 
-    fn is_sound(&self) -> bool {
-        let endpoints = &self.announced.endpoints;
+    fn is_valid(&self) -> bool {
+        let endpoints = &self.request.endpoints;
         let mut names = SortedSet::new();
         self.id.0 >= 0
             && endpoints.len() <= ENDPOINTS_MAX
@@ -75,16 +77,16 @@ impl Registration {
     ///
     /// Registrations that were never unfenced are skipped: the broker may not have received their replies, and
     /// the cluster relied only on the data that the broker held before them.
-    fn lost(&self, latest: &MetadataImage) -> Option<Lost> {
-        let (before, served) = (latest.broker(self.id)?, latest.served_epoch(self.id)?);
+    fn data_loss(&self, latest: &MetadataImage) -> Option<BrokerDataLoss> {
+        let (before, served) = (latest.broker(self.id)?, latest.last_active_epoch(self.id)?);
         let is_other_directory =
-            before.directory_id != NO_DIRECTORY && before.directory_id != self.announced.directory_id;
+            before.directory_id != NO_DIRECTORY && before.directory_id != self.request.directory_id;
         let is_complete = |since: BrokerEpoch| (served..=before.epoch).contains(&since);
-        let was_clean = self.announced.clean_stop_of.is_some_and(is_complete) && !is_other_directory;
+        let was_clean = self.request.clean_shutdown_epoch.is_some_and(is_complete) && !is_other_directory;
         if guard!(UncleanRestartLeaves, was_clean) {
             return None;
         }
-        Some(Lost { broker: self.id, is_everything: is_other_directory })
+        Some(BrokerDataLoss { broker: self.id, is_total: is_other_directory })
     }
 }
 
@@ -107,16 +109,16 @@ impl Controller {
     pub fn plan_register_broker(
         &self,
         context: PlanContext<'_>,
-        registration: &Registration,
+        registration: &BrokerRegistrationAttempt,
         is_alive: bool,
-    ) -> Plan<Result<BrokerEpoch, BrokerRefusal>> {
+    ) -> Plan<Result<BrokerEpoch, BrokerRejection>> {
         let id = registration.id;
-        let refuse = |why| Plan { records: Vec::new(), response: Err(why) };
-        if !registration.is_sound() {
-            return refuse(BrokerRefusal::InvalidRegistration);
+        let reject = |reason| Plan { records: Vec::new(), response: Err(reason) };
+        if !registration.is_valid() {
+            return reject(BrokerRejection::InvalidRegistration);
         }
-        if !self.serves_finalized_features(registration) {
-            return refuse(BrokerRefusal::UnsupportedVersion);
+        if !self.supports_finalized_features(registration) {
+            return reject(BrokerRejection::UnsupportedVersion);
         }
         let Some(before) = self.latest.broker(id) else {
             let epoch = self.next_broker_epoch();
@@ -134,26 +136,27 @@ impl Controller {
         }
         // Only one process at a time can lock a directory. A new process with the same directory therefore
         // proves that the previous process has exited, however recent its last heartbeat is.
-        let is_same_directory = before.directory_id == registration.announced.directory_id;
-        let is_held = is_alive && before.is_active() && !is_same_directory;
-        if !guard!(RegistrationNotDuplicate, !is_held) {
-            return refuse(BrokerRefusal::DuplicateRegistration);
+        let is_same_directory = before.directory_id == registration.request.directory_id;
+        let is_id_in_use = is_alive && before.is_active() && !is_same_directory;
+        if !guard!(RegistrationNotDuplicate, !is_id_in_use) {
+            return reject(BrokerRejection::DuplicateRegistration);
         }
-        let is_late = is_alive && is_same_directory && self.is_late(registration, before);
-        if !guard!(RegistrationNotLate, !is_late) {
-            return refuse(BrokerRefusal::DuplicateRegistration);
+        let is_delayed_request =
+            is_alive && is_same_directory && self.is_delayed_request(registration, before);
+        if !guard!(RegistrationNotLate, !is_delayed_request) {
+            return reject(BrokerRejection::DuplicateRegistration);
         }
         let epoch = self.next_broker_epoch();
         let mut records = vec![registration.record(epoch, BrokerState::Fenced)];
-        let lost = registration.lost(&self.latest);
+        let data_loss = registration.data_loss(&self.latest);
         records.extend(self.change_partitions(
             context,
-            &BrokersAfter::without(&self.latest, &[id]),
-            |state| counts_on(state, id),
+            &BrokerAvailability::without(&self.latest, &[id]),
+            |state| is_leader_or_eligible(state, id),
             |change| {
                 let change = change.without_inactive();
-                match lost {
-                    Some(lost) => change.lost(lost),
+                match data_loss {
+                    Some(data_loss) => change.with_data_loss(data_loss),
                     None => change,
                 }
             },
@@ -167,16 +170,22 @@ impl Controller {
     /// A data directory that is out of date looks the same: the broker may have failed to persist its
     /// registration, its machine may have crashed twice, or an operator may have restored a copy. The caller
     /// therefore rejects the request only while the registered process still has a session.
-    fn is_late(&self, registration: &Registration, before: &BrokerRegistration) -> bool {
-        let known = remembered_by(&registration.incarnation);
-        let is_older = known.is_some_and(|known| Some(known) < self.latest.served_epoch(registration.id));
+    fn is_delayed_request(
+        &self,
+        registration: &BrokerRegistrationAttempt,
+        before: &BrokerRegistration,
+    ) -> bool {
+        let remembered_epoch = persisted_epoch_of(&registration.incarnation);
+        let is_older = remembered_epoch.is_some_and(|remembered_epoch| {
+            Some(remembered_epoch) < self.latest.last_active_epoch(registration.id)
+        });
         before.is_active() && is_older
     }
 
     /// Plans the registration of the broker of a single-node cluster, and replies with its broker epoch. The
     /// broker becomes active immediately, because it is its own controller and has no metadata to catch up
     /// with.
-    pub fn plan_register_only_broker(&self, registration: &Registration) -> Plan<BrokerEpoch> {
+    pub fn plan_register_only_broker(&self, registration: &BrokerRegistrationAttempt) -> Plan<BrokerEpoch> {
         let id = registration.id;
         let epoch = self.next_broker_epoch();
         let mut records = vec![
@@ -184,9 +193,9 @@ impl Controller {
             Record::BrokerChange { id, epoch, state: BrokerState::Active },
         ];
         let is_unclean_restart = self.latest.broker(id).is_some_and(|before| {
-            before.incarnation != registration.incarnation && registration.lost(&self.latest).is_some()
+            before.incarnation != registration.incarnation && registration.data_loss(&self.latest).is_some()
         });
-        records.extend(self.elections_of(id, is_unclean_restart));
+        records.extend(self.elect_only_broker(id, is_unclean_restart));
         Plan { records, response: epoch }
     }
 
@@ -195,20 +204,20 @@ impl Controller {
         &self,
         context: PlanContext<'_>,
         id: BrokerId,
-    ) -> Plan<Result<(), BrokerRefusal>> {
+    ) -> Plan<Result<(), BrokerRejection>> {
         let Some(registration) = self.latest.broker(id) else {
-            return Plan { records: Vec::new(), response: Err(BrokerRefusal::NotRegistered) };
+            return Plan { records: Vec::new(), response: Err(BrokerRejection::NotRegistered) };
         };
-        let lost = Lost { broker: id, is_everything: true };
+        let data_loss = BrokerDataLoss { broker: id, is_total: true };
         let mut records = self.change_partitions(
             context,
-            &BrokersAfter::without(&self.latest, &[id]),
-            |state| counts_on(state, id),
-            |change| change.without_inactive().lost(lost),
+            &BrokerAvailability::without(&self.latest, &[id]),
+            |state| is_leader_or_eligible(state, id),
+            |change| change.without_inactive().with_data_loss(data_loss),
         );
         let resource = ConfigResource::Broker(id);
-        if self.latest.config(&resource).contains_key(DRAINED) {
-            records.push(Record::Config { resource, name: DRAINED.to_owned(), value: None });
+        if self.latest.config(&resource).contains_key(DRAINED_SETTING) {
+            records.push(Record::Config { resource, name: DRAINED_SETTING.to_owned(), value: None });
         }
         records.push(Record::UnregisterBroker { id, epoch: registration.epoch });
         Plan { records, response: Ok(()) }
@@ -219,29 +228,30 @@ impl Controller {
         &self,
         id: BrokerId,
         epoch: BrokerEpoch,
-    ) -> Plan<Result<ProducerIdBlock, BrokerRefusal>> {
+    ) -> Plan<Result<ProducerIdBlock, BrokerRejection>> {
         let first = self.latest.next_producer_id().max(self.latest.producer_id_floor());
         match self.check_epoch(id, epoch) {
-            Ok(()) if first.0 <= i64::MAX - PRODUCER_ID_BLOCK => {
-                let records = vec![Record::ProducerIds { next: ProducerId(first.0 + PRODUCER_ID_BLOCK) }];
-                let len = PRODUCER_ID_BLOCK + planted!(ProducerIdBlocksApart, 1, 0);
+            Ok(()) if first.0 <= i64::MAX - PRODUCER_ID_BLOCK_SIZE => {
+                let records =
+                    vec![Record::ProducerIds { next: ProducerId(first.0 + PRODUCER_ID_BLOCK_SIZE) }];
+                let len = PRODUCER_ID_BLOCK_SIZE + planted!(ProducerIdBlocksApart, 1, 0);
                 Plan { records, response: Ok(ProducerIdBlock { first, len }) }
             }
-            Ok(()) => Plan { records: Vec::new(), response: Err(BrokerRefusal::NoProducerIds) },
-            Err(why) => Plan { records: Vec::new(), response: Err(why) },
+            Ok(()) => Plan { records: Vec::new(), response: Err(BrokerRejection::NoProducerIds) },
+            Err(reason) => Plan { records: Vec::new(), response: Err(reason) },
         }
     }
 
     /// Checks that broker `id` is registered with `epoch`, so that requests from its earlier incarnations are
     /// rejected (KIP-380).
-    pub(super) fn check_epoch(&self, id: BrokerId, epoch: BrokerEpoch) -> Result<(), BrokerRefusal> {
+    pub(super) fn check_epoch(&self, id: BrokerId, epoch: BrokerEpoch) -> Result<(), BrokerRejection> {
         let Some(registration) = self.latest.broker(id) else {
-            return Err(BrokerRefusal::NotRegistered);
+            return Err(BrokerRejection::NotRegistered);
         };
         if guard!(ControllerBrokerEpoch, registration.epoch == epoch) {
             Ok(())
         } else {
-            Err(BrokerRefusal::StaleBrokerEpoch)
+            Err(BrokerRejection::StaleBrokerEpoch)
         }
     }
 
@@ -252,12 +262,12 @@ impl Controller {
         BrokerEpoch(self.latest.offset().0 + 1)
     }
 
-    fn serves_finalized_features(&self, registration: &Registration) -> bool {
-        let serves = |name: &str, level: i16| {
-            let mut ranges = registration.announced.features.iter();
+    fn supports_finalized_features(&self, registration: &BrokerRegistrationAttempt) -> bool {
+        let supports = |name: &str, level: i16| {
+            let mut ranges = registration.request.features.iter();
             ranges.any(|range| range.name == name && (range.min..=range.max).contains(&level))
         };
-        self.latest.features().all(|(name, level)| serves(name, level))
+        self.latest.features().all(|(name, level)| supports(name, level))
     }
 
     /// Returns the records that elect the cluster's only broker as leader of the leaderless partitions for
@@ -265,7 +275,7 @@ impl Controller {
     ///
     /// After an unclean restart the broker may have lost unflushed records, so it is also re-elected for the
     /// partitions that it leads. The new leader epoch lets clients detect the truncation (KIP-320).
-    fn elections_of(&self, id: BrokerId, is_unclean_restart: bool) -> impl Iterator<Item = Record> {
+    fn elect_only_broker(&self, id: BrokerId, is_unclean_restart: bool) -> impl Iterator<Item = Record> {
         let wins = move |state: &PartitionState| match state.leader {
             Some(leader) => leader == id && is_unclean_restart,
             None => state.isr.contains(&id) || state.elr.contains(&id),
@@ -281,13 +291,16 @@ impl Controller {
         };
         self.latest.topics().flat_map(move |topic| {
             topic.partitions.iter().filter(move |(_, state)| wins(state)).map(move |(index, state)| {
-                Record::PartitionChange { partition: at(topic.id, index.0), state: elected(state) }
+                Record::PartitionChange {
+                    partition: topic_partition(topic.id, index.0),
+                    state: elected(state),
+                }
             })
         })
     }
 }
 
 /// Whether broker `id` is the partition's leader, or a member of its ISR or ELR.
-pub(super) fn counts_on(state: &PartitionState, id: BrokerId) -> bool {
+pub(super) fn is_leader_or_eligible(state: &PartitionState, id: BrokerId) -> bool {
     state.leader == Some(id) || state.isr.contains(&id) || state.elr.contains(&id)
 }

@@ -1,70 +1,70 @@
 //! Applies one change to many partitions and collects the results in one batch of records, for example when a
 //! broker is fenced or unfenced.
 
-use super::election::{Candidates, PartitionChange};
+use super::election::{LeaderCandidates, PartitionChange};
 use super::{Controller, PlanContext};
 use crate::config::TopicConfig;
 use crate::guard;
 use crate::ids::{BrokerId, PartitionIndex, TopicPartition};
 use crate::metadata::image::{MetadataImage, Topic};
-use crate::metadata::records::{ConfigResource, PartitionState, Record, at};
+use crate::metadata::records::{ConfigResource, PartitionState, Record, topic_partition};
 use crate::sorted::SortedSet;
 
 /// The broker setting that marks a broker as drained. A drained broker receives no new replicas, and leads a
 /// partition only if no other replica can.
-pub(super) const DRAINED: &str = "highwater.broker.drained";
+pub(super) const DRAINED_SETTING: &str = "highwater.broker.drained";
 
 /// The availability of the brokers as it will be after the plan that is being built has been applied.
-pub(super) struct BrokersAfter<'a> {
+pub(super) struct BrokerAvailability<'a> {
     image: &'a MetadataImage,
     /// The brokers that the plan makes inactive.
-    pub(super) gone: Vec<BrokerId>,
+    pub(super) deactivated: Vec<BrokerId>,
     /// The broker that the plan makes active, if any.
-    pub(super) come: Option<BrokerId>,
+    pub(super) activated: Option<BrokerId>,
     /// The brokers that are being drained.
     pub(super) drained: SortedSet<BrokerId>,
     /// The brokers whose disks are full or stalled.
-    pub(super) sick: Vec<BrokerId>,
+    pub(super) faulty: Vec<BrokerId>,
 }
 
-impl<'a> BrokersAfter<'a> {
+impl<'a> BrokerAvailability<'a> {
     /// Returns the brokers' current availability according to `image`.
     pub(super) fn new(image: &'a MetadataImage) -> Self {
         Self {
             image,
-            gone: Vec::new(),
-            come: None,
-            drained: drained(image),
-            sick: image.sick_brokers().collect(),
+            deactivated: Vec::new(),
+            activated: None,
+            drained: drained_brokers(image),
+            faulty: image.brokers_with_disk_fault().collect(),
         }
     }
 
     /// Returns the availability in `image`, with the `deactivated` brokers treated as inactive.
-    pub(super) fn without(image: &'a MetadataImage, gone: &[BrokerId]) -> Self {
-        Self { gone: gone.to_vec(), ..Self::new(image) }
+    pub(super) fn without(image: &'a MetadataImage, deactivated: &[BrokerId]) -> Self {
+        Self { deactivated: deactivated.to_vec(), ..Self::new(image) }
     }
 
     /// Returns the availability in `image`, with the `activated` broker treated as active.
-    pub(super) fn with(image: &'a MetadataImage, come: BrokerId) -> Self {
-        Self { come: Some(come), ..Self::new(image) }
+    pub(super) fn with(image: &'a MetadataImage, activated: BrokerId) -> Self {
+        Self { activated: Some(activated), ..Self::new(image) }
     }
 
     pub(super) fn is_active(&self, id: BrokerId) -> bool {
         let was_active = self.image.broker(id).is_some_and(|registration| registration.is_active());
-        !self.gone.contains(&id) && (was_active || self.come == Some(id))
+        !self.deactivated.contains(&id) && (was_active || self.activated == Some(id))
     }
 
     /// Whether broker `id` may lead `partition` and be in its ISR: the broker is active and its replica has not
     /// failed.
-    fn serves(&self, partition: TopicPartition, id: BrokerId) -> bool {
+    fn can_serve(&self, partition: TopicPartition, id: BrokerId) -> bool {
         self.is_active(id) && guard!(FailedReplicaLeadsNothing, !self.image.is_failed(partition, id))
     }
 }
 
 /// Returns the registered brokers that are being drained.
-pub(in crate::metadata) fn drained(image: &MetadataImage) -> SortedSet<BrokerId> {
+pub(in crate::metadata) fn drained_brokers(image: &MetadataImage) -> SortedSet<BrokerId> {
     let is_drained = |id: &BrokerId| {
-        let value = image.config(&ConfigResource::Broker(*id)).get(DRAINED);
+        let value = image.config(&ConfigResource::Broker(*id)).get(DRAINED_SETTING);
         value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
     };
     image.brokers().map(|(id, _)| id).filter(is_drained).collect()
@@ -76,17 +76,17 @@ impl Controller {
     pub(super) fn change_partitions(
         &self,
         context: PlanContext<'_>,
-        brokers: &BrokersAfter<'_>,
-        concerns: impl Fn(&PartitionState) -> bool,
+        brokers: &BrokerAvailability<'_>,
+        is_affected: impl Fn(&PartitionState) -> bool,
         change: impl for<'c> Fn(PartitionChange<'c>) -> PartitionChange<'c>,
     ) -> Vec<Record> {
         let mut records = Vec::new();
         for topic in self.latest.topics() {
             let mut config = None;
-            for (index, before) in topic.partitions.iter().filter(|(_, state)| concerns(state)) {
+            for (index, before) in topic.partitions.iter().filter(|(_, state)| is_affected(state)) {
                 let config = config.get_or_insert_with(|| self.topic_config(context, topic));
-                let partition = at(topic.id, index.0);
-                if let Some(state) = changed(partition, before, config, brokers, &change) {
+                let partition = topic_partition(topic.id, index.0);
+                if let Some(state) = apply_change(partition, before, config, brokers, &change) {
                     records.push(Record::PartitionChange { partition, state });
                 }
             }
@@ -98,32 +98,38 @@ impl Controller {
     pub(super) fn change_partition(
         &self,
         context: PlanContext<'_>,
-        brokers: &BrokersAfter<'_>,
+        brokers: &BrokerAvailability<'_>,
         (topic, index): (&Topic, PartitionIndex),
         before: &PartitionState,
         change: impl for<'c> Fn(PartitionChange<'c>) -> PartitionChange<'c>,
     ) -> Option<PartitionState> {
-        changed(at(topic.id, index.0), before, &self.topic_config(context, topic), brokers, &change)
+        apply_change(
+            topic_partition(topic.id, index.0),
+            before,
+            &self.topic_config(context, topic),
+            brokers,
+            &change,
+        )
     }
 
     fn topic_config(&self, context: PlanContext<'_>, topic: &Topic) -> TopicConfig {
-        self.latest.topic_config(context.node, context.fixed, topic.id)
+        self.latest.topic_config(context.node, context.static_config, topic.id)
     }
 }
 
-fn changed(
+fn apply_change(
     partition: TopicPartition,
     before: &PartitionState,
     config: &TopicConfig,
-    brokers: &BrokersAfter<'_>,
+    brokers: &BrokerAvailability<'_>,
     change: &impl for<'c> Fn(PartitionChange<'c>) -> PartitionChange<'c>,
 ) -> Option<PartitionState> {
-    let candidates = Candidates {
-        is_active: &|id| brokers.serves(partition, id),
+    let candidates = LeaderCandidates {
+        is_active: &|id| brokers.can_serve(partition, id),
         is_drained: &|id| brokers.drained.contains(&id),
     };
-    let isr_min_of = |leader| brokers.image.insync_replicas_min_of(leader, partition.topic_id);
-    let blank =
+    let isr_min_of = |leader| brokers.image.effective_insync_replicas_min(leader, partition.topic_id);
+    let unchanged =
         PartitionChange::new(before, config.insync_replicas_min, config.unclean_leader_election, &candidates);
-    change(blank.sparing(&brokers.sick).leaders_need(&isr_min_of)).build()
+    change(unchanged.with_faulty_brokers(&brokers.faulty).with_isr_min_of(&isr_min_of)).build()
 }

@@ -1,15 +1,15 @@
 //! Validates the settings of client metrics subscriptions (KIP-714).
 
 use super::{ApiError, Controller};
-use crate::config::{CLIENT_METRICS, ConfigMap, Kind};
+use crate::config::{CLIENT_METRICS, ConfigMap, SettingType};
 use crate::metadata::features::{FORMAT_CLIENT_METRICS, FORMAT_FEATURE};
 use highwater_protocol::ErrorCode;
 
 impl Controller {
     /// Rejects client metrics subscriptions while the metadata level is so low that some node might be unable
     /// to read their records.
-    pub(super) fn check_takes_client_metrics(&self) -> Result<(), ApiError> {
-        if self.latest.takes_client_metrics() {
+    pub(super) fn check_client_metrics_supported(&self) -> Result<(), ApiError> {
+        if self.latest.supports_client_metrics() {
             return Ok(());
         }
         let message = format!(
@@ -31,7 +31,7 @@ pub(super) fn validate(settings: &ConfigMap) -> Result<(), ApiError> {
             ApiError::new(ErrorCode::InvalidRequest, message)
         })?;
         definition.validate(value).map_err(|error| {
-            let is_number = definition.kind == Kind::Int && value.trim().parse::<i32>().is_ok();
+            let is_number = definition.kind == SettingType::Int && value.trim().parse::<i32>().is_ok();
             let code = if is_number { ErrorCode::InvalidRequest } else { ErrorCode::InvalidConfig };
             ApiError::new(code, error.0)
         })?;

@@ -1,18 +1,18 @@
 //! Plans the changes for AlterConfigs and IncrementalAlterConfigs (KIP-339) requests.
 
-use super::changes::DRAINED;
+use super::changes::DRAINED_SETTING;
 use super::topics::unknown_topic;
 use super::{ApiError, Controller, Plan, PlanContext, client_metrics, duplicates, group_settings};
 use crate::config::{
-    self, BROKER, BrokerConfig, CLIENT_METRICS, ConfigMap, Definition, GROUP, Kind, Layers, TOPIC, Update,
-    list, validate_topic,
+    self, BROKER, BrokerConfig, CLIENT_METRICS, ConfigLayers, ConfigMap, GROUP, SettingDefinition,
+    SettingType, TOPIC, UpdateMode, split_list, validate_topic,
 };
 use crate::ids::BrokerId;
 use crate::metadata::records::{ConfigResource, Record};
-use crate::metadata::{MirrorRole, SettingRule, keeps_less};
+use crate::metadata::{MirrorRole, SettingRule, is_lower_limit};
 use crate::planted;
 use crate::security::sasl::Mechanism;
-use crate::security::{is_for_listeners, jaas};
+use crate::security::{is_per_listener, jaas};
 use crate::sorted::SortedSet;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
@@ -25,7 +25,7 @@ use highwater_protocol::messages::{
 const VALUE_BYTES_MAX: usize = 32767;
 
 /// The settings that affect which replicas of a topic may be elected leader.
-const ELECTORAL: [&str; 2] = ["min.insync.replicas", "unclean.leader.election.enable"];
+const ELECTION_SETTINGS: [&str; 2] = ["min.insync.replicas", "unclean.leader.election.enable"];
 
 /// Kafka's wire values for the types of config resources.
 pub mod resource_type {
@@ -47,8 +47,8 @@ impl Controller {
         let names: Vec<_> =
             request.resources.iter().map(|r| (r.resource_type, r.resource_name.clone())).collect();
         let (records, responses) =
-            self.plan_resources(context, &names, request.validate_only, |at, before| {
-                self.unless_mirrored(before, replaced(&request.resources[at], before)?)
+            self.plan_resources(context, &names, request.validate_only, |index, before| {
+                self.check_mirrored_settings(before, replace_settings(&request.resources[index], before)?)
             });
         Plan { records, response: AlterConfigsResponse { throttle_time_ms: 0, responses } }
     }
@@ -62,8 +62,8 @@ impl Controller {
         let names: Vec<_> =
             request.resources.iter().map(|r| (r.resource_type, r.resource_name.clone())).collect();
         let (records, responses) =
-            self.plan_resources(context, &names, request.validate_only, |at, before| {
-                self.unless_mirrored(before, incremented(&request.resources[at], before)?)
+            self.plan_resources(context, &names, request.validate_only, |index, before| {
+                self.check_mirrored_settings(before, apply_operations(&request.resources[index], before)?)
             });
         Plan { records, response: IncrementalAlterConfigsResponse { throttle_time_ms: 0, responses } }
     }
@@ -77,27 +77,37 @@ impl Controller {
         settings: &ConfigMap,
     ) -> Result<Vec<Record>, String> {
         let planned = self.plan_resource(context, &resource, |_| Ok(settings.clone()));
-        let mut records = planned.map_err(|refusal| refusal.message)?;
-        records.extend(self.consequences(context, &records));
+        let mut records = planned.map_err(|rejection| rejection.message)?;
+        records.extend(self.plan_resulting_elections(context, &records));
         Ok(records)
     }
 
     /// Rejects a change to a mirror topic's settings that the mirror would revert within seconds. Otherwise
     /// returns `after` unchanged.
-    fn unless_mirrored(&self, before: &Before<'_>, after: ConfigMap) -> Result<ConfigMap, ApiError> {
+    fn check_mirrored_settings(
+        &self,
+        before: &ResourceSettings<'_>,
+        after: ConfigMap,
+    ) -> Result<ConfigMap, ApiError> {
         let ConfigResource::Topic(id) = before.resource else { return Ok(after) };
-        let Some(MirrorRole { name: mirror, keeps_longer, .. }) = self.latest.mirrors().role_of(*id) else {
+        let Some(MirrorRole { name: mirror, has_local_retention: keeps_longer, .. }) =
+            self.latest.mirrors().role_of(*id)
+        else {
             return Ok(after);
         };
         let options = self.latest.mirrors().options(&mirror);
-        for name in
-            before.set.keys().chain(after.keys()).filter(|name| before.set.get(*name) != after.get(*name))
+        for name in before
+            .overrides
+            .keys()
+            .chain(after.keys())
+            .filter(|name| before.overrides.get(*name) != after.get(*name))
         {
             let Some(definition) = before.definition(name) else { continue };
-            let value = |set| before.layers.topic(set, definition).text.unwrap_or_default().into_owned();
-            let rule = match SettingRule::of(name, keeps_longer, &options) {
+            let value =
+                |overrides| before.layers.topic(overrides, definition).text.unwrap_or_default().into_owned();
+            let rule = match SettingRule::for_setting(name, keeps_longer, &options) {
                 SettingRule::Follows => "follows its source. Change it there",
-                SettingRule::OnlyRises if keeps_less(&value(&after), &value(before.set)) => {
+                SettingRule::IncreaseOnly if is_lower_limit(&value(&after), &value(before.overrides)) => {
                     "only rises, because of --keep-longer. Give it a higher value"
                 }
                 _ => continue,
@@ -116,19 +126,19 @@ impl Controller {
         context: PlanContext<'_>,
         names: &[(i8, String)],
         validate_only: bool,
-        change: impl Fn(usize, &Before<'_>) -> Result<ConfigMap, ApiError>,
+        change: impl Fn(usize, &ResourceSettings<'_>) -> Result<ConfigMap, ApiError>,
     ) -> (Vec<Record>, Vec<AlterConfigsResourceResponse>) {
         let repeated = duplicates(names.iter());
         let mut records = Vec::new();
         let mut responses = Vec::new();
-        for (at, name) in names.iter().enumerate() {
+        for (index, name) in names.iter().enumerate() {
             let planned = if repeated.contains(name) {
                 Err(ApiError::new(
                     ErrorCode::InvalidRequest,
                     "The request names this resource more than once.",
                 ))
             } else {
-                self.plan_resource(context, name, |before| change(at, before))
+                self.plan_resource(context, name, |before| change(index, before))
             };
             let mut response = AlterConfigsResourceResponse {
                 resource_type: name.0,
@@ -137,9 +147,9 @@ impl Controller {
             };
             match planned {
                 Ok(planned) => records.extend(planned),
-                Err(refusal) => {
-                    response.error_code = refusal.code;
-                    response.error_message = Some(refusal.message);
+                Err(rejection) => {
+                    response.error_code = rejection.code;
+                    response.error_message = Some(rejection.message);
                 }
             }
             responses.push(response);
@@ -149,28 +159,28 @@ impl Controller {
         }
         let pins = self.pin_mirror_defaults(context, &records);
         records.splice(0..0, pins);
-        records.extend(self.consequences(context, &records));
+        records.extend(self.plan_resulting_elections(context, &records));
         (records, responses)
     }
 
     /// Returns the changes of leaders and eligible leaders that follow from the new `settings`. They belong in
     /// the same batch as the settings.
-    fn consequences(&self, context: PlanContext<'_>, settings: &[Record]) -> Vec<Record> {
+    fn plan_resulting_elections(&self, context: PlanContext<'_>, settings: &[Record]) -> Vec<Record> {
         let mut topics = SortedSet::new();
-        let mut are_all_topics = false;
+        let mut affects_all_topics = false;
         let mut drained = Vec::new();
         for record in settings {
             let Record::Config { resource, name, value } = record else { continue };
             match resource {
-                ConfigResource::Topic(id) if ELECTORAL.contains(&name.as_str()) => {
+                ConfigResource::Topic(id) if ELECTION_SETTINGS.contains(&name.as_str()) => {
                     topics.insert(*id);
                 }
                 ConfigResource::Broker(_) | ConfigResource::BrokerDefault
-                    if ELECTORAL.contains(&name.as_str()) =>
+                    if ELECTION_SETTINGS.contains(&name.as_str()) =>
                 {
-                    are_all_topics = true;
+                    affects_all_topics = true;
                 }
-                ConfigResource::Broker(id) if name == DRAINED => {
+                ConfigResource::Broker(id) if name == DRAINED_SETTING => {
                     let is_drained = value.as_deref().is_some_and(|v| v.trim().eq_ignore_ascii_case("true"));
                     drained.extend(is_drained.then_some(*id));
                 }
@@ -178,13 +188,13 @@ impl Controller {
             }
         }
         let mut records: Vec<_> = drained.into_iter().flat_map(|id| self.drain(context, id)).collect();
-        if topics.is_empty() && !are_all_topics {
+        if topics.is_empty() && !affects_all_topics {
             return records;
         }
         // Plan against an image that already contains the new settings and the leader changes above.
         let after = Self::new(self.latest.replayed(settings.iter().chain(&records)));
-        let concerned = after.latest.topics().filter(|topic| are_all_topics || topics.contains(&topic.id));
-        records.extend(concerned.flat_map(|topic| after.reconsider_topic(context, topic)));
+        let affected = after.latest.topics().filter(|topic| affects_all_topics || topics.contains(&topic.id));
+        records.extend(affected.flat_map(|topic| after.reconsider_topic(context, topic)));
         records
     }
 
@@ -192,35 +202,35 @@ impl Controller {
         &self,
         context: PlanContext<'_>,
         (kind, name): &(i8, String),
-        change: impl Fn(&Before<'_>) -> Result<ConfigMap, ApiError>,
+        change: impl Fn(&ResourceSettings<'_>) -> Result<ConfigMap, ApiError>,
     ) -> Result<Vec<Record>, ApiError> {
         let resource = self.config_resource(*kind, name)?;
-        let set = self.latest.config(&resource);
+        let overrides = self.latest.config(&resource);
         let layers = self.layers(context);
-        let after = change(&Before { resource: &resource, set, layers: &layers })?;
+        let after = change(&ResourceSettings { resource: &resource, overrides, layers: &layers })?;
         check_sizes(&after)?;
         match &resource {
             ConfigResource::Topic(id) => {
-                super::schemas_topic::check_settings(*id, set, &after)?;
+                super::schemas_topic::check_settings(*id, overrides, &after)?;
                 validate_topic(&layers, &after)
                     .map_err(|error| ApiError::new(ErrorCode::InvalidConfig, error.to_string()))?;
                 self.check_tiering_of_topic(&layers, *id, &after)?;
             }
             ConfigResource::Group(_) => group_settings::validate(&layers, &after)
-                .map_err(|why| ApiError::new(ErrorCode::InvalidConfig, why))?,
+                .map_err(|reason| ApiError::new(ErrorCode::InvalidConfig, reason))?,
             ConfigResource::ClientMetrics(_) => client_metrics::validate(&after)?,
             ConfigResource::Broker(_) | ConfigResource::BrokerDefault => {
-                check_broker(&after, set, matches!(resource, ConfigResource::Broker(_)))?;
+                check_broker(&after, overrides, matches!(resource, ConfigResource::Broker(_)))?;
                 let changed = match resource {
-                    ConfigResource::BrokerDefault => Layers { dynamic_default: &after, ..layers },
-                    _ => Layers { dynamic: &after, ..layers },
+                    ConfigResource::BrokerDefault => ConfigLayers { dynamic_default: &after, ..layers },
+                    _ => ConfigLayers { dynamic: &after, ..layers },
                 };
                 BrokerConfig::validate(&changed)
                     .map_err(|e| ApiError::new(ErrorCode::InvalidRequest, e.0))?;
                 self.check_tiering_of_brokers(&resource, &after, &layers, &changed)?;
             }
         }
-        Ok(difference(&resource, set, &after))
+        Ok(difference(&resource, overrides, &after))
     }
 
     fn config_resource(&self, kind: i8, name: &str) -> Result<ConfigResource, ApiError> {
@@ -241,7 +251,9 @@ impl Controller {
                 Ok(id) if id < 0 => invalid("The id of a broker is never negative."),
                 // A controller-only node does not register as a broker, but an operator must be able to cancel
                 // its pending return as a voter.
-                Ok(id) if self.latest.is_owed_vote(BrokerId(id)) => Ok(ConfigResource::Broker(BrokerId(id))),
+                Ok(id) if self.latest.is_pending_voter(BrokerId(id)) => {
+                    Ok(ConfigResource::Broker(BrokerId(id)))
+                }
                 Ok(id) if self.latest.broker(BrokerId(id)).is_none() => {
                     Err(ApiError::new(ErrorCode::BrokerIdNotRegistered, "There is no broker with this id."))
                 }
@@ -255,7 +267,7 @@ impl Controller {
                 invalid("The name of the subscription is missing.")
             }
             resource_type::CLIENT_METRICS => {
-                self.check_takes_client_metrics()?;
+                self.check_client_metrics_supported()?;
                 Ok(ConfigResource::ClientMetrics(name.to_owned()))
             }
             resource_type::BROKER_LOGGER => {
@@ -267,14 +279,14 @@ impl Controller {
 }
 
 /// A config resource and its settings before a requested change.
-struct Before<'a> {
+struct ResourceSettings<'a> {
     resource: &'a ConfigResource,
-    set: &'a ConfigMap,
-    layers: &'a Layers<'a>,
+    overrides: &'a ConfigMap,
+    layers: &'a ConfigLayers<'a>,
 }
 
-impl Before<'_> {
-    fn definition(&self, name: &str) -> Option<&'static Definition> {
+impl ResourceSettings<'_> {
+    fn definition(&self, name: &str) -> Option<&'static SettingDefinition> {
         match self.resource {
             ConfigResource::Topic(_) => TOPIC.definition(name),
             ConfigResource::Broker(_) | ConfigResource::BrokerDefault => BROKER.definition(name),
@@ -285,35 +297,38 @@ impl Before<'_> {
 
     /// Returns the value that the resource inherits if it does not override the setting. APPEND and SUBTRACT
     /// start from this value.
-    fn inherited(&self, definition: &Definition) -> String {
-        const NOTHING: &ConfigMap = &ConfigMap::new();
+    fn inherited(&self, definition: &SettingDefinition) -> String {
+        const NO_OVERRIDES: &ConfigMap = &ConfigMap::new();
         let value = match self.resource {
-            ConfigResource::Topic(_) => self.layers.topic(NOTHING, definition),
-            ConfigResource::Group(_) => self.layers.group(NOTHING, definition),
-            ConfigResource::ClientMetrics(_) => config::client_metrics(NOTHING, definition),
+            ConfigResource::Topic(_) => self.layers.topic(NO_OVERRIDES, definition),
+            ConfigResource::Group(_) => self.layers.group(NO_OVERRIDES, definition),
+            ConfigResource::ClientMetrics(_) => config::client_metrics(NO_OVERRIDES, definition),
             ConfigResource::Broker(_) | ConfigResource::BrokerDefault => self.layers.broker(definition),
         };
         value.text.unwrap_or_default().into_owned()
     }
 }
 
-fn replaced(wanted: &AlterConfigsResource, _: &Before<'_>) -> Result<ConfigMap, ApiError> {
-    check_names(wanted.configs.iter().map(|config| &config.name))?;
-    check_nulls(wanted.configs.iter().filter(|c| c.value.is_none()).map(|c| c.name.as_str()))?;
-    Ok(wanted.configs.iter().map(|c| (c.name.clone(), c.value.clone().unwrap_or_default())).collect())
+fn replace_settings(
+    requested: &AlterConfigsResource,
+    _: &ResourceSettings<'_>,
+) -> Result<ConfigMap, ApiError> {
+    check_names(requested.configs.iter().map(|config| &config.name))?;
+    check_nulls(requested.configs.iter().filter(|c| c.value.is_none()).map(|c| c.name.as_str()))?;
+    Ok(requested.configs.iter().map(|c| (c.name.clone(), c.value.clone().unwrap_or_default())).collect())
 }
 
-fn incremented(
-    wanted: &IncrementalAlterConfigsRequestResource,
-    before: &Before<'_>,
+fn apply_operations(
+    requested: &IncrementalAlterConfigsRequestResource,
+    before: &ResourceSettings<'_>,
 ) -> Result<ConfigMap, ApiError> {
     const DELETE: i8 = 1;
-    check_names(wanted.configs.iter().map(|config| &config.name))?;
+    check_names(requested.configs.iter().map(|config| &config.name))?;
     let needs_value = |operation: i8| planted!(DeletionNeedsNoValue, true, operation != DELETE);
-    let null = wanted.configs.iter().filter(|c| c.value.is_none() && needs_value(c.config_operation));
+    let null = requested.configs.iter().filter(|c| c.value.is_none() && needs_value(c.config_operation));
     check_nulls(null.map(|c| c.name.as_str()))?;
-    let mut after = before.set.clone();
-    for config in &wanted.configs {
+    let mut after = before.overrides.clone();
+    for config in &requested.configs {
         let value = config.value.as_deref().unwrap_or_default();
         match config.config_operation {
             0 => {
@@ -339,28 +354,29 @@ fn incremented(
 fn edited_list(
     config: &IncrementalAlterConfigsRequestAlterableConfig,
     value: &str,
-    before: &Before<'_>,
+    before: &ResourceSettings<'_>,
 ) -> Result<String, ApiError> {
-    let (name, appends) = (&config.name, config.config_operation == 2);
-    let Some(definition) = before.definition(name).filter(|definition| definition.kind == Kind::List) else {
-        let operation = if appends { "APPEND" } else { "SUBTRACT" };
+    let (name, is_append) = (&config.name, config.config_operation == 2);
+    let Some(definition) = before.definition(name).filter(|definition| definition.kind == SettingType::List)
+    else {
+        let operation = if is_append { "APPEND" } else { "SUBTRACT" };
         let message = format!("{operation} is for lists, and {name} is not one.");
         return Err(ApiError::new(ErrorCode::InvalidConfig, message));
     };
-    if list(value).next().is_none() {
+    if split_list(value).next().is_none() {
         let message = format!("The request has nothing to add to {name} or to take from it.");
         return Err(ApiError::new(ErrorCode::InvalidConfig, message));
     }
     let inherited = before.inherited(definition);
-    let mut words: Vec<&str> = list(before.set.get(name).unwrap_or(&inherited)).collect();
-    for word in list(value) {
-        if !appends {
-            words.retain(|known| *known != word);
-        } else if planted!(WordAppendedOnce, true, !words.contains(&word)) {
-            words.push(word);
+    let mut elements: Vec<&str> = split_list(before.overrides.get(name).unwrap_or(&inherited)).collect();
+    for element in split_list(value) {
+        if !is_append {
+            elements.retain(|existing| *existing != element);
+        } else if planted!(WordAppendedOnce, true, !elements.contains(&element)) {
+            elements.push(element);
         }
     }
-    Ok(words.join(","))
+    Ok(elements.join(","))
 }
 
 fn check_names<'a>(names: impl Iterator<Item = &'a String>) -> Result<(), ApiError> {
@@ -393,7 +409,7 @@ pub(super) fn check_sizes(configs: &ConfigMap) -> Result<(), ApiError> {
 ///
 /// Like Kafka, it rejects an invalid setting with INVALID_REQUEST, although INVALID_CONFIG would be expected
 /// (KAFKA-13609). Only an unknown name, which Kafka accepts, yields INVALID_CONFIG.
-fn check_broker(after: &ConfigMap, before: &ConfigMap, one_broker: bool) -> Result<(), ApiError> {
+fn check_broker(after: &ConfigMap, before: &ConfigMap, is_single_broker: bool) -> Result<(), ApiError> {
     let mut changed = Vec::new();
     for (name, value) in after {
         let definition = BROKER
@@ -402,22 +418,22 @@ fn check_broker(after: &ConfigMap, before: &ConfigMap, one_broker: bool) -> Resu
         if before.get(name) != Some(value) {
             changed.push((name.as_str(), definition));
             check_security(name, definition, value)
-                .map_err(|why| ApiError::new(ErrorCode::InvalidRequest, format!("{name}: {why}")))?;
+                .map_err(|reason| ApiError::new(ErrorCode::InvalidRequest, format!("{name}: {reason}")))?;
         }
         definition.validate(value).map_err(|error| ApiError::new(ErrorCode::InvalidRequest, error.0))?;
     }
-    let named = |update: Update| {
+    let names_with_mode = |update: UpdateMode| {
         let names =
             changed.iter().filter(|(_, definition)| definition.update == update).map(|(name, _)| *name);
         names.collect::<Vec<_>>().join(", ")
     };
-    let read_only = named(Update::ReadOnly);
+    let read_only = names_with_mode(UpdateMode::ReadOnly);
     if !read_only.is_empty() {
         let message = format!("A broker reads these settings only when it starts: {read_only}");
         return Err(ApiError::new(ErrorCode::InvalidRequest, message));
     }
-    let per_broker = named(Update::PerBroker);
-    if !one_broker && !per_broker.is_empty() {
+    let per_broker = names_with_mode(UpdateMode::PerBroker);
+    if !is_single_broker && !per_broker.is_empty() {
         let message =
             format!("These settings can be changed only for one broker at a time, by its id: {per_broker}");
         return Err(ApiError::new(ErrorCode::InvalidRequest, message));
@@ -427,13 +443,15 @@ fn check_broker(after: &ConfigMap, before: &ConfigMap, one_broker: bool) -> Resu
 
 /// Rejects a security setting that would lock out every user, or that would not take effect on the listener
 /// that it names.
-fn check_security(name: &str, definition: &Definition, value: &str) -> Result<(), String> {
+fn check_security(name: &str, definition: &SettingDefinition, value: &str) -> Result<(), String> {
     match definition.name {
-        setting if is_for_listeners(setting) && name.chars().any(char::is_uppercase) => {
+        setting if is_per_listener(setting) && name.chars().any(char::is_uppercase) => {
             Err("write the name in small letters".to_owned())
         }
         "sasl.jaas.config" => jaas::options(value).map(drop),
-        "sasl.enabled.mechanisms" => list(value).try_for_each(|name| Mechanism::of(name).map(drop)),
+        "sasl.enabled.mechanisms" => {
+            split_list(value).try_for_each(|name| Mechanism::from_name(name).map(drop))
+        }
         _ => Ok(()),
     }
 }
@@ -445,7 +463,7 @@ fn difference(resource: &ConfigResource, before: &ConfigMap, after: &ConfigMap) 
         name: name.clone(),
         value: value.cloned(),
     };
-    let gone = before.keys().filter(|name| !after.contains_key(*name)).map(|name| record(name, None));
-    let made = after.iter().filter(|(name, value)| before.get(*name) != Some(*value));
-    gone.chain(made.map(|(name, value)| record(name, Some(value)))).collect()
+    let removed = before.keys().filter(|name| !after.contains_key(*name)).map(|name| record(name, None));
+    let updated = after.iter().filter(|(name, value)| before.get(*name) != Some(*value));
+    removed.chain(updated.map(|(name, value)| record(name, Some(value)))).collect()
 }

@@ -4,11 +4,11 @@
 //! A broker repeats its report until the metadata agrees with it. A delayed duplicate therefore needs no
 //! fencing: it only moves leadership between in-sync replicas, and the next report corrects it.
 
-use super::changes::BrokersAfter;
+use super::changes::BrokerAvailability;
 use super::{Controller, Plan, PlanContext};
 use crate::ids::{BrokerEpoch, BrokerId};
 use crate::metadata::DiskFault;
-use crate::metadata::peer::{BrokerRefusal, DiskReport, ReplicaHealth};
+use crate::metadata::peer::{BrokerRejection, DiskReport, ReplicaHealth};
 use crate::metadata::records::Record;
 use crate::sorted::SortedSet;
 
@@ -20,36 +20,36 @@ impl Controller {
         context: PlanContext<'_>,
         sender: BrokerId,
         report: &DiskReport,
-    ) -> Plan<Result<(), BrokerRefusal>> {
+    ) -> Plan<Result<(), BrokerRejection>> {
         let epoch = report.broker_epoch;
-        if let Err(why) = self.check_epoch(sender, epoch) {
-            return Plan { records: Vec::new(), response: Err(why) };
+        if let Err(reason) = self.check_epoch(sender, epoch) {
+            return Plan { records: Vec::new(), response: Err(reason) };
         }
-        if !self.latest.takes_disk_health() {
-            return Plan { records: Vec::new(), response: Err(BrokerRefusal::UnsupportedVersion) };
+        if !self.latest.supports_disk_health() {
+            return Plan { records: Vec::new(), response: Err(BrokerRejection::UnsupportedVersion) };
         }
         // Handle either the fault or the reopened logs, so that no partition changes twice in a batch. The next
         // report repeats the other part.
         let records = if report.fault == self.latest.disk_fault(sender) {
-            self.logs_are_reopened(context, sender, epoch, &report.reopened)
+            self.plan_reopened_logs(context, sender, epoch, &report.reopened)
         } else {
-            self.disk_is(context, sender, epoch, report.fault)
+            self.plan_disk_fault_change(context, sender, epoch, report.fault)
         };
         Plan { records, response: Ok(()) }
     }
 
     /// Returns the records for a change of a broker's disk fault. A broker with a fault hands leadership to
     /// healthy replicas, and a recovered broker takes over from leaders that still have a fault.
-    fn disk_is(
+    fn plan_disk_fault_change(
         &self,
         context: PlanContext<'_>,
         broker: BrokerId,
         epoch: BrokerEpoch,
         fault: Option<DiskFault>,
     ) -> Vec<Record> {
-        let mut brokers = BrokersAfter::new(&self.latest);
-        brokers.sick.retain(|sick| *sick != broker);
-        brokers.sick.extend(fault.map(|_| broker));
+        let mut brokers = BrokerAvailability::new(&self.latest);
+        brokers.faulty.retain(|id| *id != broker);
+        brokers.faulty.extend(fault.map(|_| broker));
         let mut records = vec![Record::DiskHealth { broker, epoch, fault }];
         records.extend(self.change_partitions(
             context,
@@ -62,7 +62,7 @@ impl Controller {
 
     /// Returns the records that clear the failure of reopened logs. Unlike a recreated log, a reopened log
     /// still has all its records, so its replica may lead if it was the last complete replica.
-    fn logs_are_reopened(
+    fn plan_reopened_logs(
         &self,
         context: PlanContext<'_>,
         broker: BrokerId,
@@ -72,22 +72,31 @@ impl Controller {
         let mut seen = SortedSet::new();
         let mut reopened = Vec::new();
         let mut records = Vec::new();
-        for &ReplicaHealth { partition, change, .. } in items {
+        for &ReplicaHealth { partition, sequence, .. } in items {
             // The log may have failed again since the report was sent.
-            let ends_failure =
-                self.latest.reopening(partition, broker).is_some_and(|due| due.change == change);
+            let ends_failure = self
+                .latest
+                .reopened_report(partition, broker)
+                .is_some_and(|expected| expected.sequence == sequence);
             if ends_failure && seen.insert(partition) {
                 reopened.push(partition);
-                records.push(Record::ReplicaHealth { partition, broker, epoch, is_failed: false, change });
+                records.push(Record::ReplicaHealth {
+                    partition,
+                    broker,
+                    epoch,
+                    is_failed: false,
+                    change: sequence,
+                });
             }
         }
         let after = self.latest.replayed(&records);
-        let brokers = BrokersAfter::new(&after);
+        let brokers = BrokerAvailability::new(&after);
         for partition in reopened {
             let Some(topic) = after.topic_by_id(partition.topic_id) else { continue };
             let Some(before) = after.partition(partition) else { continue };
-            let which = (&**topic, partition.partition);
-            let state = self.change_partition(context, &brokers, which, before, |change| change);
+            let topic_and_index = (&**topic, partition.partition);
+            let state =
+                self.change_partition(context, &brokers, topic_and_index, before, |sequence| sequence);
             records.extend(state.map(|state| Record::PartitionChange { partition, state }));
         }
         records

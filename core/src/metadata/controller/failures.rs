@@ -9,13 +9,13 @@
 //! The controller writes none of these records while the cluster may contain nodes of releases that cannot read
 //! them: see [`FORMAT_FEATURE`](crate::metadata::FORMAT_FEATURE).
 
-use super::brokers::counts_on;
-use super::changes::BrokersAfter;
-use super::election::Lost;
+use super::brokers::is_leader_or_eligible;
+use super::changes::BrokerAvailability;
+use super::election::BrokerDataLoss;
 use super::{Controller, Plan, PlanContext};
 use crate::guard;
 use crate::ids::{BrokerEpoch, BrokerId};
-use crate::metadata::peer::{BrokerRefusal, ReplicaHealth};
+use crate::metadata::peer::{BrokerRejection, ReplicaHealth};
 use crate::metadata::records::Record;
 use crate::sorted::SortedMap;
 
@@ -28,34 +28,36 @@ impl Controller {
         sender: BrokerId,
         broker_epoch: BrokerEpoch,
         items: &[ReplicaHealth],
-    ) -> Plan<Result<(), BrokerRefusal>> {
-        if let Err(why) = self.check_epoch(sender, broker_epoch) {
-            return Plan { records: Vec::new(), response: Err(why) };
+    ) -> Plan<Result<(), BrokerRejection>> {
+        if let Err(reason) = self.check_epoch(sender, broker_epoch) {
+            return Plan { records: Vec::new(), response: Err(reason) };
         }
-        if !self.latest.takes_replica_health() {
-            return Plan { records: Vec::new(), response: Err(BrokerRefusal::UnsupportedVersion) };
+        if !self.latest.supports_replica_health() {
+            return Plan { records: Vec::new(), response: Err(BrokerRejection::UnsupportedVersion) };
         }
-        let mut news: SortedMap<_, ReplicaHealth> = SortedMap::new();
+        let mut latest_reports: SortedMap<_, ReplicaHealth> = SortedMap::new();
         for item in items {
-            let newest = news.entry(item.partition).or_insert(*item);
-            if newest.change < item.change {
+            let newest = latest_reports.entry(item.partition).or_insert(*item);
+            if newest.sequence < item.sequence {
                 *newest = *item;
             }
         }
-        let brokers = BrokersAfter::without(&self.latest, &[sender]);
+        let brokers = BrokerAvailability::without(&self.latest, &[sender]);
         let mut records = Vec::new();
-        for (partition, ReplicaHealth { is_failed, change, .. }) in news {
+        for (partition, ReplicaHealth { is_failed, sequence, .. }) in latest_reports {
             let Some(topic) = self.latest.topic_by_id(partition.topic_id) else { continue };
             let Some(before) = topic.partitions.get(&partition.partition) else { continue };
             // Skip a delayed duplicate of an earlier report, and a recreated replica whose failure was never
             // recorded.
-            let is_late =
-                !guard!(HealthReportInOrder, change > self.latest.failures.change(partition, sender));
-            let is_news = !is_late && (is_failed || self.latest.is_failed(partition, sender));
-            if !before.replicas.contains(&sender) || !is_news {
+            let is_stale = !guard!(
+                HealthReportInOrder,
+                sequence > self.latest.failures.last_sequence(partition, sender)
+            );
+            let is_update = !is_stale && (is_failed || self.latest.is_failed(partition, sender));
+            if !before.replicas.contains(&sender) || !is_update {
                 continue;
             }
-            if !is_failed && !guard!(MendedOutsideIsr, !counts_on(before, sender)) {
+            if !is_failed && !guard!(MendedOutsideIsr, !is_leader_or_eligible(before, sender)) {
                 continue;
             }
             records.push(Record::ReplicaHealth {
@@ -63,15 +65,15 @@ impl Controller {
                 broker: sender,
                 epoch: broker_epoch,
                 is_failed,
-                change,
+                change: sequence,
             });
             if is_failed {
                 // Force a new leader epoch even if the leader stays. Otherwise the leader's record of the
                 // failed log's progress would let the empty replacement log join the ISR.
-                let lost = Lost { broker: sender, is_everything: false };
-                let which = (&**topic, partition.partition);
-                let state = self.change_partition(context, &brokers, which, before, |change| {
-                    change.without_inactive().lost(lost).renewed()
+                let data_loss = BrokerDataLoss { broker: sender, is_total: false };
+                let topic_and_index = (&**topic, partition.partition);
+                let state = self.change_partition(context, &brokers, topic_and_index, before, |sequence| {
+                    sequence.without_inactive().with_data_loss(data_loss).with_new_leader_epoch()
                 });
                 records.extend(state.map(|state| Record::PartitionChange { partition, state }));
             }

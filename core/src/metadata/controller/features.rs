@@ -31,8 +31,8 @@ impl Controller {
                     }
                 }
             });
-            if let Err(refusal) = planned {
-                return Plan { records: Vec::new(), response: refused(request, &refusal) };
+            if let Err(rejection) = planned {
+                return Plan { records: Vec::new(), response: rejection_response(request, &rejection) };
             }
         }
         let results = request
@@ -50,8 +50,8 @@ impl Controller {
 
     fn check_update(&self, update: &FeatureUpdateKey) -> Result<i16, ApiError> {
         let (name, level) = (&update.feature, update.max_version_level);
-        let invalid = |why: String| {
-            let message = format!("The feature {name} cannot have level {level}. {why}");
+        let invalid = |reason: String| {
+            let message = format!("The feature {name} cannot have level {level}. {reason}");
             Err(ApiError::new(ErrorCode::InvalidUpdateVersion, message))
         };
         if level < 0 {
@@ -101,15 +101,15 @@ impl Controller {
 
 /// Builds the response that rejects an entire UpdateFeatures request because one update is invalid (KIP-1022).
 /// The error is repeated for each feature, for clients that predate that KIP.
-fn refused(request: &UpdateFeaturesRequest, refusal: &ApiError) -> UpdateFeaturesResponse {
+fn rejection_response(request: &UpdateFeaturesRequest, rejection: &ApiError) -> UpdateFeaturesResponse {
     let results = request.feature_updates.iter().map(|update| UpdatableFeatureResult {
         feature: update.feature.clone(),
-        error_code: refusal.code,
-        error_message: Some(refusal.message.clone()),
+        error_code: rejection.code,
+        error_message: Some(rejection.message.clone()),
     });
-    let message = format!("No feature was changed. {}", refusal.message);
+    let message = format!("No feature was changed. {}", rejection.message);
     UpdateFeaturesResponse {
-        error_code: refusal.code,
+        error_code: rejection.code,
         error_message: Some(message),
         results: results.collect(),
         ..Default::default()

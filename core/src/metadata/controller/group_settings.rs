@@ -1,14 +1,14 @@
 //! Validates group-level settings: individually, against the broker's limits, and against each other.
 
-use crate::config::{BROKER, ConfigMap, GROUP, Layers};
+use crate::config::{BROKER, ConfigLayers, ConfigMap, GROUP};
 use crate::metadata::topic_name;
 
 /// The group types whose session timeout must exceed their heartbeat interval. Each is the prefix of that
 /// type's settings.
-const FAMILIES: [&str; 3] = ["consumer", "share", "streams"];
+const GROUP_TYPES: [&str; 3] = ["consumer", "share", "streams"];
 
 /// Validates all settings of a group, as Kafka's `GroupConfig` does.
-pub(super) fn validate(layers: &Layers<'_>, settings: &ConfigMap) -> Result<(), String> {
+pub(super) fn validate(layers: &ConfigLayers<'_>, settings: &ConfigMap) -> Result<(), String> {
     for (name, value) in settings {
         let definition = GROUP.lookup(name).map_err(|error| error.to_string())?;
         definition.validate(value).map_err(|error| error.0)?;
@@ -17,12 +17,12 @@ pub(super) fn validate(layers: &Layers<'_>, settings: &ConfigMap) -> Result<(), 
         }
     }
     check_dead_letters(layers, settings)?;
-    FAMILIES.into_iter().try_for_each(|family| check_session(layers, settings, family))
+    GROUP_TYPES.into_iter().try_for_each(|group_type| check_session(layers, settings, group_type))
 }
 
 /// Checks that the group's dead-letter topic, if set, has a valid topic name with the prefix that the brokers
 /// require.
-fn check_dead_letters(layers: &Layers<'_>, settings: &ConfigMap) -> Result<(), String> {
+fn check_dead_letters(layers: &ConfigLayers<'_>, settings: &ConfigMap) -> Result<(), String> {
     const NAME: &str = "errors.deadletterqueue.topic.name";
     const PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
     let Some(topic) = settings.get(NAME).map(|name| name.trim()).filter(|name| !name.is_empty()) else {
@@ -44,14 +44,14 @@ fn check_dead_letters(layers: &Layers<'_>, settings: &ConfigMap) -> Result<(), S
 /// Checks a numeric group setting against the broker's bounds for it. For example,
 /// `group.consumer.min.session.timeout.ms` and `group.consumer.max.session.timeout.ms` bound
 /// `consumer.session.timeout.ms`.
-fn check_bounds(layers: &Layers<'_>, name: &str, value: i64) -> Result<(), String> {
-    let bound = |which: &str| {
-        let (family, setting) = match name {
+fn check_bounds(layers: &ConfigLayers<'_>, name: &str, value: i64) -> Result<(), String> {
+    let bound = |min_or_max: &str| {
+        let (group_type, setting) = match name {
             "streams.num.standby.replicas" => ("streams", "standby.replicas"),
             "streams.num.warmup.replicas" => ("streams", "warmup.replicas"),
             _ => name.split_once('.')?,
         };
-        let bound = format!("group.{family}.{which}.{setting}");
+        let bound = format!("group.{group_type}.{min_or_max}.{setting}");
         let limit = layers.broker(BROKER.definition(&bound)?).text?.parse::<i64>().ok()?;
         Some((bound, limit))
     };
@@ -69,9 +69,9 @@ fn check_bounds(layers: &Layers<'_>, name: &str, value: i64) -> Result<(), Strin
 }
 
 /// Checks that the group's session timeout is longer than its heartbeat interval.
-fn check_session(layers: &Layers<'_>, settings: &ConfigMap, family: &str) -> Result<(), String> {
+fn check_session(layers: &ConfigLayers<'_>, settings: &ConfigMap, group_type: &str) -> Result<(), String> {
     let [session, heartbeat] =
-        ["session.timeout.ms", "heartbeat.interval.ms"].map(|name| format!("{family}.{name}"));
+        ["session.timeout.ms", "heartbeat.interval.ms"].map(|name| format!("{group_type}.{name}"));
     // If the group overrides neither value, any conflict comes from the broker's settings, so the group's
     // settings are accepted.
     if !settings.contains_key(&session) && !settings.contains_key(&heartbeat) {

@@ -4,19 +4,19 @@
 //! current epochs, and each member is still the incarnation that caught up. Otherwise a former leader, a
 //! delayed request or a restarted follower could undo a later decision.
 
-use super::changes::BrokersAfter;
+use super::changes::BrokerAvailability;
 use super::{Controller, Plan, PlanContext};
 use crate::guard;
 use crate::ids::{BrokerEpoch, BrokerId, TopicPartition};
 use crate::metadata::image::Topic;
 use crate::metadata::peer::{
-    AlterPartition, AlterPartitionRefusal, AlteredPartition, BrokerRefusal, IsrMember,
+    AlterPartition, AlterPartitionRejection, AlteredPartition, BrokerRejection, IsrMember,
 };
 use crate::metadata::records::{PartitionState, Record};
 use crate::sorted::SortedSet;
 
 /// The result for each partition of an AlterPartition request, in request order.
-pub type AlteredPartitions = Vec<Result<AlteredPartition, AlterPartitionRefusal>>;
+pub type AlteredPartitions = Vec<Result<AlteredPartition, AlterPartitionRejection>>;
 
 impl Controller {
     /// Plans the ISR changes of a leader's AlterPartition request. Each partition succeeds or fails
@@ -27,9 +27,9 @@ impl Controller {
         sender: BrokerId,
         broker_epoch: BrokerEpoch,
         items: &[AlterPartition],
-    ) -> Plan<Result<AlteredPartitions, BrokerRefusal>> {
-        if let Err(why) = self.check_epoch(sender, broker_epoch) {
-            return Plan { records: Vec::new(), response: Err(why) };
+    ) -> Plan<Result<AlteredPartitions, BrokerRejection>> {
+        if let Err(reason) = self.check_epoch(sender, broker_epoch) {
+            return Plan { records: Vec::new(), response: Err(reason) };
         }
         let mut seen = SortedSet::new();
         let mut records = Vec::new();
@@ -38,7 +38,7 @@ impl Controller {
             let planned = if seen.insert(item.partition) {
                 self.plan_alter_partition(context, sender, item)
             } else {
-                Err(AlterPartitionRefusal::StalePartitionEpoch)
+                Err(AlterPartitionRejection::StalePartitionEpoch)
             };
             results.push(planned.map(|state| {
                 let altered = AlteredPartition {
@@ -59,22 +59,24 @@ impl Controller {
         context: PlanContext<'_>,
         sender: BrokerId,
         item: &AlterPartition,
-    ) -> Result<PartitionState, AlterPartitionRefusal> {
-        let (topic, before) = self.known_partition(item.partition)?;
+    ) -> Result<PartitionState, AlterPartitionRejection> {
+        let (topic, before) = self.find_partition(item.partition)?;
         check_epochs(sender, item, before)?;
         check_members(sender, item, before)?;
         if !item.isr.iter().all(|member| self.is_eligible(item.partition, *member)) {
-            return Err(AlterPartitionRefusal::IneligibleReplica);
+            return Err(AlterPartitionRejection::IneligibleReplica);
         }
-        if item.isr.iter().any(|member| self.latest.is_kept_out(before, member.id)) {
-            return Err(AlterPartitionRefusal::IneligibleReplica);
+        if item.isr.iter().any(|member| self.latest.is_barred_by_disk_fault(before, member.id)) {
+            return Err(AlterPartitionRejection::IneligibleReplica);
         }
         // The controller always lists the ISR in replica order.
         let in_isr = |replica: &BrokerId| item.isr.iter().any(|member| member.id == *replica);
         let isr: Vec<_> = before.replicas.iter().copied().filter(in_isr).collect();
-        let brokers = BrokersAfter::new(&self.latest);
-        let which = (topic, item.partition.partition);
-        let after = self.change_partition(context, &brokers, which, before, |change| change.isr(isr.clone()));
+        let brokers = BrokerAvailability::new(&self.latest);
+        let topic_and_index = (topic, item.partition.partition);
+        let after = self.change_partition(context, &brokers, topic_and_index, before, |change| {
+            change.with_isr(isr.clone())
+        });
         // Bump the partition epoch even if nothing changes, because the sender waits for an epoch above its
         // own.
         Ok(after.unwrap_or_else(|| PartitionState {
@@ -83,14 +85,14 @@ impl Controller {
         }))
     }
 
-    fn known_partition(
+    fn find_partition(
         &self,
         partition: TopicPartition,
-    ) -> Result<(&Topic, &PartitionState), AlterPartitionRefusal> {
+    ) -> Result<(&Topic, &PartitionState), AlterPartitionRejection> {
         let topic =
-            self.latest.topic_by_id(partition.topic_id).ok_or(AlterPartitionRefusal::UnknownTopicId)?;
+            self.latest.topic_by_id(partition.topic_id).ok_or(AlterPartitionRejection::UnknownTopicId)?;
         let state =
-            topic.partitions.get(&partition.partition).ok_or(AlterPartitionRefusal::UnknownPartition)?;
+            topic.partitions.get(&partition.partition).ok_or(AlterPartitionRejection::UnknownPartition)?;
         Ok((topic, state))
     }
 
@@ -106,18 +108,18 @@ fn check_epochs(
     sender: BrokerId,
     item: &AlterPartition,
     before: &PartitionState,
-) -> Result<(), AlterPartitionRefusal> {
+) -> Result<(), AlterPartitionRejection> {
     if item.leader_epoch > before.leader_epoch || item.partition_epoch > before.partition_epoch {
-        return Err(AlterPartitionRefusal::NewerEpochs);
+        return Err(AlterPartitionRejection::NewerEpochs);
     }
     if !guard!(AlterPartitionLeaderEpoch, item.leader_epoch == before.leader_epoch) {
-        return Err(AlterPartitionRefusal::FencedLeaderEpoch);
+        return Err(AlterPartitionRejection::FencedLeaderEpoch);
     }
     if !guard!(AlterPartitionLeader, before.leader == Some(sender)) {
-        return Err(AlterPartitionRefusal::InvalidRequest);
+        return Err(AlterPartitionRejection::InvalidRequest);
     }
     if !guard!(AlterPartitionEpoch, item.partition_epoch == before.partition_epoch) {
-        return Err(AlterPartitionRefusal::StalePartitionEpoch);
+        return Err(AlterPartitionRejection::StalePartitionEpoch);
     }
     Ok(())
 }
@@ -126,9 +128,9 @@ fn check_members(
     sender: BrokerId,
     item: &AlterPartition,
     before: &PartitionState,
-) -> Result<(), AlterPartitionRefusal> {
+) -> Result<(), AlterPartitionRejection> {
     let mut seen = SortedSet::new();
     let are_replicas =
         item.isr.iter().all(|member| before.replicas.contains(&member.id) && seen.insert(member.id));
-    if are_replicas && seen.contains(&sender) { Ok(()) } else { Err(AlterPartitionRefusal::InvalidRequest) }
+    if are_replicas && seen.contains(&sender) { Ok(()) } else { Err(AlterPartitionRejection::InvalidRequest) }
 }

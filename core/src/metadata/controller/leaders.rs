@@ -1,15 +1,15 @@
 //! Plans requested leader elections: ElectLeaders (KIP-183, KIP-460), automatic rebalancing to preferred
 //! leaders, draining a broker, and re-evaluation after settings change.
 
-use super::changes::BrokersAfter;
-use super::election::Election;
+use super::changes::BrokerAvailability;
+use super::election::ElectionMode;
 use super::{Controller, Plan, PlanContext};
 use crate::coordinator::internal_topics::SCHEMAS_TOPIC_ID;
 use crate::coordinator::schemas::epoch_after_loss;
 use crate::ids::{BrokerId, PartitionIndex};
 use crate::metadata::features::{FORMAT_FEATURE, FORMAT_SCHEMA_LOSSES};
 use crate::metadata::image::{MetadataImage, Topic};
-use crate::metadata::records::{PartitionState, Record, at};
+use crate::metadata::records::{PartitionState, Record, topic_partition};
 use crate::sorted::{SortedMap, SortedSet};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
@@ -17,7 +17,7 @@ use highwater_protocol::messages::{
 };
 
 /// The maximum number of partitions that one rebalance moves to their preferred leaders, as in Kafka.
-const REBALANCED_PER_TURN_MAX: usize = 1000;
+const PARTITIONS_PER_REBALANCE_MAX: usize = 1000;
 
 /// Counts, for each broker, the partitions that have it as preferred leader but are not led by it. Brokers with
 /// a count of zero are omitted.
@@ -41,46 +41,52 @@ impl Controller {
         request: &ElectLeadersRequest,
     ) -> Plan<ElectLeadersResponse> {
         let election = match request.election_type {
-            0 => Election::Preferred,
-            1 => Election::Unclean,
+            0 => ElectionMode::Preferred,
+            1 => ElectionMode::Unclean,
             _ => {
                 let error_code = ErrorCode::InvalidRequest;
                 let response = ElectLeadersResponse { error_code, ..Default::default() };
                 return Plan { records: Vec::new(), response };
             }
         };
-        let mut asked: SortedMap<&str, SortedSet<i32>> = SortedMap::new();
+        let mut requested: SortedMap<&str, SortedSet<i32>> = SortedMap::new();
         match &request.topic_partitions {
             Some(topics) => {
                 for topic in topics {
-                    asked.entry(&topic.topic).or_default().extend(&topic.partitions);
+                    requested.entry(&topic.topic).or_default().extend(&topic.partitions);
                 }
             }
             None => {
-                asked.extend(self.latest.topics().map(|t| (&*t.name, (0..t.partition_count()).collect())));
+                requested
+                    .extend(self.latest.topics().map(|t| (&*t.name, (0..t.partition_count()).collect())));
             }
         }
-        let is_all = request.topic_partitions.is_none();
-        let brokers = BrokersAfter::new(&self.latest);
+        let is_all_partitions = request.topic_partitions.is_none();
+        let brokers = BrokerAvailability::new(&self.latest);
         let mut records = Vec::new();
         let mut results = Vec::new();
-        for (name, indexes) in asked {
+        for (name, indexes) in requested {
             let mut partition_result = Vec::new();
             for partition_id in indexes {
-                let error_code =
-                    match self.plan_election(context, &brokers, (name, partition_id), election, is_all) {
-                        Ok(planned) => {
-                            records.extend(planned);
-                            ErrorCode::None
-                        }
-                        // A request for all partitions omits the partitions that need no election from its
-                        // response.
-                        Err(ErrorCode::ElectionNotNeeded) if is_all => continue,
-                        Err(code) => code,
-                    };
+                let error_code = match self.plan_election(
+                    context,
+                    &brokers,
+                    (name, partition_id),
+                    election,
+                    is_all_partitions,
+                ) {
+                    Ok(planned) => {
+                        records.extend(planned);
+                        ErrorCode::None
+                    }
+                    // A request for all partitions omits the partitions that need no election from its
+                    // response.
+                    Err(ErrorCode::ElectionNotNeeded) if is_all_partitions => continue,
+                    Err(code) => code,
+                };
                 let error_message = match self.latest.topic(name) {
                     None => Some(format!("There is no topic named {name}.")),
-                    Some(_) => message_of(error_code, name, partition_id),
+                    Some(_) => election_error_message(error_code, name, partition_id),
                 };
                 partition_result.push(PartitionResult { partition_id, error_code, error_message });
             }
@@ -95,72 +101,74 @@ impl Controller {
     fn plan_election(
         &self,
         context: PlanContext<'_>,
-        brokers: &BrokersAfter<'_>,
+        brokers: &BrokerAvailability<'_>,
         (name, index): (&str, i32),
-        election: Election,
-        is_one_of_all: bool,
+        election: ElectionMode,
+        is_all_partitions: bool,
     ) -> Result<Vec<Record>, ErrorCode> {
         let topic = self.latest.topic(name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
         let before =
             topic.partitions.get(&PartitionIndex(index)).ok_or(ErrorCode::UnknownTopicOrPartition)?;
         let is_needed = match election {
-            Election::Preferred => before.leader != before.preferred_leader(),
-            Election::Online | Election::Unclean => before.leader.is_none(),
+            ElectionMode::Preferred => before.leader != before.preferred_leader(),
+            ElectionMode::Online | ElectionMode::Unclean => before.leader.is_none(),
         };
         if !is_needed {
             return Err(ErrorCode::ElectionNotNeeded);
         }
-        let loses_schemas = election == Election::Unclean && topic.id == SCHEMAS_TOPIC_ID;
+        let loses_schemas = election == ElectionMode::Unclean && topic.id == SCHEMAS_TOPIC_ID;
         // Below this metadata level, a node would assign the lost schema ids again.
-        if loses_schemas && (is_one_of_all || self.latest.level(FORMAT_FEATURE) < FORMAT_SCHEMA_LOSSES) {
+        if loses_schemas && (is_all_partitions || self.latest.level(FORMAT_FEATURE) < FORMAT_SCHEMA_LOSSES) {
             return Err(ErrorCode::PolicyViolation);
         }
-        let which = (&**topic, PartitionIndex(index));
-        let after = self.change_partition(context, brokers, which, before, |c| c.election(election));
+        let topic_and_index = (&**topic, PartitionIndex(index));
+        let after =
+            self.change_partition(context, brokers, topic_and_index, before, |c| c.with_election(election));
         let is_done = |after: &PartitionState| match election {
-            Election::Preferred => after.leader == after.preferred_leader(),
-            Election::Online | Election::Unclean => after.leader.is_some(),
+            ElectionMode::Preferred => after.leader == after.preferred_leader(),
+            ElectionMode::Online | ElectionMode::Unclean => after.leader.is_some(),
         };
         let mut state = after.filter(is_done).ok_or(match election {
-            Election::Preferred => ErrorCode::PreferredLeaderNotAvailable,
-            Election::Online | Election::Unclean => ErrorCode::EligibleLeadersNotAvailable,
+            ElectionMode::Preferred => ErrorCode::PreferredLeaderNotAvailable,
+            ElectionMode::Online | ElectionMode::Unclean => ErrorCode::EligibleLeadersNotAvailable,
         })?;
         if loses_schemas {
             state.leader_epoch = epoch_after_loss(before.leader_epoch).ok_or(ErrorCode::PolicyViolation)?;
         }
         // A reassignment away from lost brokers may have been waiting only for a leader. Complete it now,
         // because no ISR change will follow.
-        let moved = self.change_partition(context, brokers, which, &state, |change| change);
-        let record = |state| Record::PartitionChange { partition: at(topic.id, index), state };
-        Ok(std::iter::once(state).chain(moved).map(record).collect())
+        let reassigned = self.change_partition(context, brokers, topic_and_index, &state, |change| change);
+        let record = |state| Record::PartitionChange { partition: topic_partition(topic.id, index), state };
+        Ok(std::iter::once(state).chain(reassigned).map(record).collect())
     }
 
     /// Plans to move leadership back to the preferred leaders where possible (`auto.leader.rebalance.enable`).
     /// Replies with the number of changed partitions.
     pub fn plan_rebalance_leaders(&self, context: PlanContext<'_>) -> Plan<usize> {
-        let brokers = BrokersAfter::new(&self.latest);
-        let lacking: SortedSet<BrokerId> = leader_imbalance(&self.latest)
+        let brokers = BrokerAvailability::new(&self.latest);
+        let imbalanced: SortedSet<BrokerId> = leader_imbalance(&self.latest)
             .keys()
             .copied()
             .filter(|id| brokers.is_active(*id) && !brokers.drained.contains(id))
             .collect();
-        if lacking.is_empty() {
+        if imbalanced.is_empty() {
             return Plan { records: Vec::new(), response: 0 };
         }
-        let moves = |state: &PartitionState| {
+        let should_move = |state: &PartitionState| {
             let preferred = state.preferred_leader();
-            state.leader != preferred && preferred.is_some_and(|id| lacking.contains(&id))
+            state.leader != preferred && preferred.is_some_and(|id| imbalanced.contains(&id))
         };
-        let mut records =
-            self.change_partitions(context, &brokers, moves, |change| change.election(Election::Preferred));
-        records.truncate(REBALANCED_PER_TURN_MAX);
+        let mut records = self.change_partitions(context, &brokers, should_move, |change| {
+            change.with_election(ElectionMode::Preferred)
+        });
+        records.truncate(PARTITIONS_PER_REBALANCE_MAX);
         Plan { response: records.len(), records }
     }
 
     /// Returns the records that move leadership away from the newly drained broker `id`, for each partition
     /// that another replica can lead.
     pub(super) fn drain(&self, context: PlanContext<'_>, id: BrokerId) -> Vec<Record> {
-        let mut brokers = BrokersAfter::new(&self.latest);
+        let mut brokers = BrokerAvailability::new(&self.latest);
         brokers.drained.insert(id);
         self.change_partitions(context, &brokers, |state| state.leader == Some(id), |change| change)
     }
@@ -178,10 +186,10 @@ impl Controller {
     /// A lower `min.insync.replicas` can clear the ELR, because the leader again acknowledges records that the
     /// ELR members lack. If unclean elections are enabled, a leaderless partition can get a leader.
     pub(super) fn reconsider_topic(&self, context: PlanContext<'_>, topic: &Topic) -> Vec<Record> {
-        let brokers = BrokersAfter::new(&self.latest);
+        let brokers = BrokerAvailability::new(&self.latest);
         let change = |(index, before): (&PartitionIndex, &PartitionState)| {
             let state = self.change_partition(context, &brokers, (topic, *index), before, |change| change)?;
-            Some(Record::PartitionChange { partition: at(topic.id, index.0), state })
+            Some(Record::PartitionChange { partition: topic_partition(topic.id, index.0), state })
         };
         topic
             .partitions
@@ -192,7 +200,7 @@ impl Controller {
     }
 }
 
-fn message_of(code: ErrorCode, topic: &str, partition: i32) -> Option<String> {
+fn election_error_message(code: ErrorCode, topic: &str, partition: i32) -> Option<String> {
     let message = match code {
         ErrorCode::None => return None,
         ErrorCode::UnknownTopicOrPartition => format!("Topic {topic} has no partition {partition}."),

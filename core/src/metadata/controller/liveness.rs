@@ -5,16 +5,16 @@
 //! every ISR, and other replicas take over its partitions. Each transition is one batch of records, so that no
 //! node sees a fenced broker without the leaders that replace it.
 
-use super::brokers::counts_on;
-use super::changes::BrokersAfter;
+use super::brokers::is_leader_or_eligible;
+use super::changes::BrokerAvailability;
 use super::{Controller, Plan, PlanContext};
 use crate::guard;
 use crate::ids::{BrokerEpoch, BrokerId};
-use crate::metadata::peer::{BrokerHeartbeat, BrokerRefusal, HeartbeatReply};
+use crate::metadata::peer::{BrokerHeartbeat, BrokerRejection, HeartbeatReply};
 use crate::metadata::records::{BrokerState, Record};
 
 impl Controller {
-    /// Plans the state change, if any, that follows from a broker's heartbeat. `may_stop` in the reply means
+    /// Plans the state change, if any, that follows from a broker's heartbeat. `can_stop` in the reply means
     /// only that the broker leads no partition; the caller must also check that the other brokers know the new
     /// leaders.
     pub fn plan_heartbeat(
@@ -22,9 +22,9 @@ impl Controller {
         context: PlanContext<'_>,
         id: BrokerId,
         heartbeat: &BrokerHeartbeat,
-    ) -> Plan<Result<HeartbeatReply, BrokerRefusal>> {
-        if let Err(why) = self.check_epoch(id, heartbeat.broker_epoch) {
-            return Plan { records: Vec::new(), response: Err(why) };
+    ) -> Plan<Result<HeartbeatReply, BrokerRejection>> {
+        if let Err(reason) = self.check_epoch(id, heartbeat.broker_epoch) {
+            return Plan { records: Vec::new(), response: Err(reason) };
         }
         let epoch = heartbeat.broker_epoch;
         let state = self.latest.broker(id).map_or(BrokerState::Fenced, |registration| registration.state);
@@ -41,20 +41,21 @@ impl Controller {
             }
             same => same,
         };
-        let records = if next == state { Vec::new() } else { self.records_of(context, id, epoch, next) };
+        let records =
+            if next == state { Vec::new() } else { self.plan_state_change(context, id, epoch, next) };
         let reply = HeartbeatReply {
             is_caught_up,
             is_fenced: next == BrokerState::Fenced,
-            may_stop: heartbeat.wants_shutdown && next != BrokerState::Active,
+            can_stop: heartbeat.wants_shutdown && next != BrokerState::Active,
         };
         Plan { records, response: Ok(reply) }
     }
 
     /// Plans to fence the brokers whose sessions have expired. Replies with those that were not already fenced.
-    pub fn plan_fence_brokers(&self, context: PlanContext<'_>, silent: &[BrokerId]) -> Plan<Vec<BrokerId>> {
+    pub fn plan_fence_brokers(&self, context: PlanContext<'_>, expired: &[BrokerId]) -> Plan<Vec<BrokerId>> {
         let mut fenced = Vec::new();
         let mut records = Vec::new();
-        for id in silent {
+        for id in expired {
             let Some(registration) = self.latest.broker(*id) else { continue };
             if registration.state != BrokerState::Fenced {
                 fenced.push(*id);
@@ -62,12 +63,12 @@ impl Controller {
                 records.push(Record::BrokerChange { id, epoch, state: BrokerState::Fenced });
             }
         }
-        records.extend(self.leave(context, &fenced));
+        records.extend(self.remove_from_partitions(context, &fenced));
         Plan { records, response: fenced }
     }
 
     /// Returns the record of a broker's new state, followed by the resulting partition changes.
-    fn records_of(
+    fn plan_state_change(
         &self,
         context: PlanContext<'_>,
         id: BrokerId,
@@ -78,22 +79,22 @@ impl Controller {
         records.extend(match state {
             BrokerState::Active => self.change_partitions(
                 context,
-                &BrokersAfter::with(&self.latest, id),
+                &BrokerAvailability::with(&self.latest, id),
                 |state| state.leader.is_none() && state.replicas.contains(&id),
                 |change| change,
             ),
-            BrokerState::Fenced | BrokerState::Stopping => self.leave(context, &[id]),
+            BrokerState::Fenced | BrokerState::Stopping => self.remove_from_partitions(context, &[id]),
         });
         records
     }
 
     /// Returns the records that remove the `deactivated` brokers from every ISR and elect new leaders for their
     /// partitions.
-    fn leave(&self, context: PlanContext<'_>, gone: &[BrokerId]) -> Vec<Record> {
+    fn remove_from_partitions(&self, context: PlanContext<'_>, deactivated: &[BrokerId]) -> Vec<Record> {
         self.change_partitions(
             context,
-            &BrokersAfter::without(&self.latest, gone),
-            |state| gone.iter().any(|id| counts_on(state, *id)),
+            &BrokerAvailability::without(&self.latest, deactivated),
+            |state| deactivated.iter().any(|id| is_leader_or_eligible(state, *id)),
             |change| change.without_inactive(),
         )
     }

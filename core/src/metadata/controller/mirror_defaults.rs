@@ -27,21 +27,22 @@ impl Controller {
         for topic in self.latest.topics() {
             let Some(role) = mirrors.role_of(topic.id) else { continue };
             let resource = ConfigResource::Topic(topic.id);
-            let own = self.latest.config(&resource);
-            for name in SettingRule::DELETING {
+            let overrides = self.latest.config(&resource);
+            for name in SettingRule::DELETION_SETTINGS {
                 let definition = TOPIC.definition(name).expect("the name is a topic setting");
                 let value = |image: &MetadataImage, broker| {
                     image
-                        .layers(broker, context.fixed)
-                        .topic(own, definition)
+                        .layers(broker, context.static_config)
+                        .topic(overrides, definition)
                         .text
                         .unwrap_or_default()
                         .into_owned()
                 };
-                let rule = SettingRule::of(name, role.keeps_longer, &mirrors.options(&role.name));
+                let rule =
+                    SettingRule::for_setting(name, role.has_local_retention, &mirrors.options(&role.name));
                 let mut values =
                     brokers.iter().map(|broker| (value(&self.latest, *broker), value(&after, *broker)));
-                let replaced = values.find(|(old, new)| rule.resists_default(old, new));
+                let replaced = values.find(|(old, new)| rule.should_retain_old_default(old, new));
                 records.extend(replaced.map(|(old, _)| Record::Config {
                     resource: resource.clone(),
                     name: name.to_owned(),

@@ -31,7 +31,7 @@ mod pointers;
 mod quotas;
 mod reassignment;
 mod restore;
-mod restore_terms;
+mod restore_conditions;
 mod schemas_topic;
 mod sessions;
 mod store_mark;
@@ -42,21 +42,21 @@ mod users;
 
 use super::image::MetadataImage;
 use super::records::{BrokerState, Record};
-use crate::config::{BrokerConfig, ConfigMap, Layers};
+use crate::config::{BrokerConfig, ConfigLayers, ConfigMap};
 use crate::ids::{BrokerId, Offset};
 use crate::sorted::SortedMap;
 use highwater_protocol::ErrorCode;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-pub use brokers::{ProducerIdBlock, Registration};
-pub(super) use changes::drained;
+pub use brokers::{BrokerRegistrationAttempt, ProducerIdBlock};
+pub(super) use changes::drained_brokers;
 pub use configs::resource_type;
 pub use isr::AlteredPartitions;
 pub use leaders::leader_imbalance;
-pub use reassignment::answer_reassignments;
-pub use sessions::{Expired, SessionLimits, Sessions};
-pub use tokens::{TokenChange, TokenContext};
+pub use reassignment::describe_reassignments;
+pub use sessions::{BrokerSessions, ExpiredSession, SessionLimits};
+pub use tokens::{TokenContext, TokenExpiryChange};
 
 /// The controller's decision on a request: records to append to the metadata log, and the response to send once
 /// they are committed.
@@ -73,8 +73,8 @@ pub struct Plan<R> {
 
 impl<R> Plan<R> {
     /// Transforms the plan's response and leaves its records unchanged.
-    pub fn map<T>(self, answer: impl FnOnce(R) -> T) -> Plan<T> {
-        Plan { records: self.records, response: answer(self.response) }
+    pub fn map<T>(self, map_response: impl FnOnce(R) -> T) -> Plan<T> {
+        Plan { records: self.records, response: map_response(self.response) }
     }
 }
 
@@ -84,7 +84,7 @@ pub struct PlanContext<'a> {
     /// The id of the node that runs the controller.
     pub node: BrokerId,
     /// The node's static settings, from its configuration file, environment and command line.
-    pub fixed: &'a ConfigMap,
+    pub static_config: &'a ConfigMap,
 }
 
 /// The error code and message with which the controller rejects one item of a request.
@@ -103,7 +103,7 @@ impl ApiError {
 /// A newly committed metadata image and the records that led to it, as returned by
 /// [`Controller::on_committed`].
 #[derive(Clone, Debug)]
-pub struct Committed {
+pub struct CommittedMetadata {
     /// The new committed image, which replaces the previous one for all readers.
     pub image: Arc<MetadataImage>,
     /// The records committed since the previous image, for components that react to changes, such as by opening
@@ -113,10 +113,10 @@ pub struct Committed {
 
 /// A batch that was appended to the metadata log and is not committed yet.
 #[derive(Clone, Debug)]
-struct Pending {
+struct PendingMetadataBatch {
     records: Vec<Record>,
     /// The number of quorum control records in the batch. They occupy offsets but do not change the metadata.
-    passed: i64,
+    control_records: i64,
     /// The metadata image after this batch.
     image: MetadataImage,
 }
@@ -130,7 +130,7 @@ pub struct Controller {
     /// The image of all committed records. Read-only requests are served from this image.
     committed: Arc<MetadataImage>,
     /// The batches that are appended but not yet committed, oldest first.
-    pending: VecDeque<Pending>,
+    pending: VecDeque<PendingMetadataBatch>,
     /// For each broker, the end offset of the batch that last fenced it. A broker without an entry was last
     /// fenced at or before `replayed_from`.
     fenced_at: SortedMap<BrokerId, Offset>,
@@ -161,40 +161,48 @@ impl Controller {
 
     /// Applies `records`, which were appended to the log as one batch, to the latest image. Returns the batch's
     /// end offset, which must be committed before the plan's response is sent.
-    pub fn appended(&mut self, records: Vec<Record>) -> Offset {
+    pub fn on_appended(&mut self, records: Vec<Record>) -> Offset {
         self.latest = self.latest.replayed(&records);
         for record in &records {
             if let Record::BrokerChange { id, state: BrokerState::Fenced, .. } = record {
                 self.fenced_at.insert(*id, self.latest.offset());
             }
         }
-        self.pending.push_back(Pending { records, passed: 0, image: self.latest.clone() });
+        self.pending.push_back(PendingMetadataBatch {
+            records,
+            control_records: 0,
+            image: self.latest.clone(),
+        });
         self.latest.offset()
     }
 
     /// Advances the latest image's offset past an appended batch of quorum control records. `records` is their
     /// count.
-    pub(crate) fn passed(&mut self, records: i64) {
-        self.latest.pass(records);
-        self.pending.push_back(Pending { records: Vec::new(), passed: records, image: self.latest.clone() });
+    pub(crate) fn on_control_batch_appended(&mut self, records: i64) {
+        self.latest.skip_records(records);
+        self.pending.push_back(PendingMetadataBatch {
+            records: Vec::new(),
+            control_records: records,
+            image: self.latest.clone(),
+        });
     }
 
     /// Replaces the controller's entire state with a snapshot, when the log no longer connects the current
     /// state to it. Returns the new image and records that describe its differences from the previous committed
     /// image.
-    pub fn restore(&mut self, image: MetadataImage) -> Committed {
+    pub fn restore(&mut self, image: MetadataImage) -> CommittedMetadata {
         let records = image.changes_since(&self.committed);
         self.pending.clear();
         self.fenced_at.clear();
         self.replayed_from = image.offset();
         self.committed = Arc::new(image.clone());
         self.latest = image;
-        Committed { image: Arc::clone(&self.committed), records }
+        CommittedMetadata { image: Arc::clone(&self.committed), records }
     }
 
     /// Commits the pending batches that end at or before `through`. Returns the new image and its records, or
     /// `None` if no batch was committed.
-    pub fn committed(&mut self, through: Offset) -> Option<Committed> {
+    pub fn on_committed(&mut self, through: Offset) -> Option<CommittedMetadata> {
         let mut records = Vec::new();
         let mut image = None;
         while self.pending.front().is_some_and(|batch| batch.image.offset() <= through) {
@@ -203,33 +211,36 @@ impl Controller {
             image = Some(batch.image);
         }
         self.committed = Arc::new(image?);
-        Some(Committed { image: Arc::clone(&self.committed), records })
+        Some(CommittedMetadata { image: Arc::clone(&self.committed), records })
     }
 
     /// Discards all uncommitted batches. Called when an append failed or another controller was elected.
-    pub fn abandon(&mut self) {
+    pub fn discard_pending(&mut self) {
         self.pending.clear();
         self.latest = (*self.committed).clone();
         // The log may not grow for a long time, so a fenced broker must not wait for an offset beyond its end.
-        for at in self.fenced_at.values_mut() {
-            *at = self.latest.offset().min(*at);
+        for fence_offset in self.fenced_at.values_mut() {
+            *fence_offset = self.latest.offset().min(*fence_offset);
         }
     }
 
     /// Panics if the controller's state is inconsistent.
     pub fn assert_invariants(&self) {
         self.latest.assert_invariants();
-        assert!(self.committed.offset() <= self.latest.offset(), "the committed offset must not exceed the appended offset");
+        assert!(
+            self.committed.offset() <= self.latest.offset(),
+            "the committed offset must not exceed the appended offset"
+        );
         let mut replayed = (*self.committed).clone();
         for batch in &self.pending {
             replayed = replayed.replayed(&batch.records);
-            replayed.pass(batch.passed);
+            replayed.skip_records(batch.control_records);
         }
         assert_eq!(replayed, self.latest, "the image is the replay of the log");
     }
 
-    fn layers<'a>(&'a self, context: PlanContext<'a>) -> Layers<'a> {
-        self.latest.layers(context.node, context.fixed)
+    fn layers<'a>(&'a self, context: PlanContext<'a>) -> ConfigLayers<'a> {
+        self.latest.layers(context.node, context.static_config)
     }
 
     fn broker_config(&self, context: PlanContext<'_>) -> BrokerConfig {

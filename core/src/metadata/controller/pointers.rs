@@ -6,10 +6,10 @@
 use super::{Controller, Plan, PlanContext};
 use crate::guard;
 use crate::ids::{BrokerEpoch, BrokerId};
-use crate::metadata::peer::BrokerRefusal;
+use crate::metadata::peer::BrokerRejection;
 use crate::metadata::records::Record;
 use crate::sorted::SortedSet;
-use crate::tier::{Pointer, PointerProposal};
+use crate::tier::{ManifestPointer, PointerProposal};
 
 impl Controller {
     /// Plans the manifest pointer updates that a leader proposes, each independently. The reply does not list
@@ -20,21 +20,21 @@ impl Controller {
         sender: BrokerId,
         broker_epoch: BrokerEpoch,
         proposals: &[PointerProposal],
-    ) -> Plan<Result<(), BrokerRefusal>> {
-        if let Err(why) = self.check_epoch(sender, broker_epoch) {
-            return Plan { records: Vec::new(), response: Err(why) };
+    ) -> Plan<Result<(), BrokerRejection>> {
+        if let Err(reason) = self.check_epoch(sender, broker_epoch) {
+            return Plan { records: Vec::new(), response: Err(reason) };
         }
         let mut seen = SortedSet::new();
         let mut records = Vec::new();
         for proposal in proposals {
-            if self.accepts_pointer(context, sender, proposal) && seen.insert(proposal.partition) {
+            if self.should_accept_pointer(context, sender, proposal) && seen.insert(proposal.partition) {
                 records.push(Record::Pointer { partition: proposal.partition, pointer: proposal.pointer });
             }
         }
         Plan { records, response: Ok(()) }
     }
 
-    fn accepts_pointer(
+    fn should_accept_pointer(
         &self,
         context: PlanContext<'_>,
         sender: BrokerId,
@@ -42,26 +42,26 @@ impl Controller {
     ) -> bool {
         let PointerProposal { partition, leader_epoch, pointer } = proposal;
         let Some(state) = self.latest.partition(*partition) else { return false };
-        if !self.latest.takes_pointers() || !pointer.is_consistent() {
+        if !self.latest.supports_pointers() || !pointer.is_consistent() {
             return false;
         }
-        let before = self.latest.pointer(*partition).unwrap_or(&Pointer::NONE);
+        let before = self.latest.pointer(*partition).unwrap_or(&ManifestPointer::NONE);
         if pointer.is_tiered() && !before.is_tiered() {
             // The leader may not know yet that the topic's settings have changed.
-            let config = self.latest.topic_config(context.node, context.fixed, partition.topic_id);
+            let config = self.latest.topic_config(context.node, context.static_config, partition.topic_id);
             if !config.is_tiered() {
                 return false;
             }
         }
         // Garbage collection assumes that no more objects of an earlier ownership generation will be
         // referenced.
-        let new_list = pointer.list.filter(|_| pointer.list != before.list);
-        if new_list
+        let new_manifest = pointer.manifest.filter(|_| pointer.manifest != before.manifest);
+        if new_manifest
             .is_some_and(|id| !guard!(SweepHoldsClaim, id.generation >= self.latest.restored_generation()))
         {
             return false;
         }
-        let leads = state.leader == Some(sender) && state.leader_epoch == *leader_epoch;
-        guard!(PointerLeaderEpoch, leads) && guard!(PointerVersion, pointer.version == before.version + 1)
+        let is_leader = state.leader == Some(sender) && state.leader_epoch == *leader_epoch;
+        guard!(PointerLeaderEpoch, is_leader) && guard!(PointerVersion, pointer.version == before.version + 1)
     }
 }

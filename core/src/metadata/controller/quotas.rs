@@ -21,7 +21,7 @@ impl Controller {
         let mut entries = Vec::new();
         let mut seen = SortedSet::new();
         for entry in &request.entries {
-            let mut answer =
+            let mut result =
                 AlterClientQuotasResponseEntryData { entity: entry.entity.clone(), ..Default::default() };
             let planned = check_entity(&entry.entity).and_then(|entity| {
                 if !seen.insert(entity.clone()) {
@@ -31,12 +31,12 @@ impl Controller {
             });
             match planned {
                 Ok(planned) => records.extend(planned),
-                Err(refusal) => {
-                    answer.error_code = refusal.code;
-                    answer.error_message = Some(refusal.message);
+                Err(rejection) => {
+                    result.error_code = rejection.code;
+                    result.error_message = Some(rejection.message);
                 }
             }
-            entries.push(answer);
+            entries.push(result);
         }
         if request.validate_only {
             records.clear();

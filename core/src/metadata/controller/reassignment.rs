@@ -3,12 +3,12 @@
 //! During a reassignment, a partition has both its old and its new replicas. The reassignment completes when
 //! the new replicas are in the ISR; every change of the partition checks for that ([`super::election`]).
 
-use super::changes::BrokersAfter;
+use super::changes::BrokerAvailability;
 use super::topics::unknown_topic;
 use super::{ApiError, Controller, Plan, PlanContext};
 use crate::ids::{BrokerId, PartitionIndex};
 use crate::metadata::image::{MetadataImage, Topic};
-use crate::metadata::records::{PartitionState, Record, at};
+use crate::metadata::records::{PartitionState, Record, topic_partition};
 use crate::sorted::SortedSet;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
@@ -29,11 +29,11 @@ impl Controller {
         let mut seen = SortedSet::new();
         let mut records = Vec::new();
         let mut responses = Vec::new();
-        for asked in &request.topics {
-            let topic = self.latest.topic(&asked.name);
+        for requested in &request.topics {
+            let topic = self.latest.topic(&requested.name);
             let mut partitions = Vec::new();
-            for partition in &asked.partitions {
-                let is_first = seen.insert((&asked.name, partition.partition_index));
+            for partition in &requested.partitions {
+                let is_first = seen.insert((&requested.name, partition.partition_index));
                 let planned = match topic {
                     _ if !is_first => Err(ApiError::new(
                         ErrorCode::InvalidRequest,
@@ -46,7 +46,7 @@ impl Controller {
                         request.allow_replication_factor_change,
                     ),
                     None => Err(ApiError {
-                        message: format!("There is no topic named {}.", asked.name),
+                        message: format!("There is no topic named {}.", requested.name),
                         ..unknown_topic()
                     }),
                 };
@@ -56,14 +56,14 @@ impl Controller {
                 };
                 match planned {
                     Ok(record) => records.extend(record),
-                    Err(refusal) => {
-                        response.error_code = refusal.code;
-                        response.error_message = Some(refusal.message);
+                    Err(rejection) => {
+                        response.error_code = rejection.code;
+                        response.error_message = Some(rejection.message);
                     }
                 }
                 partitions.push(response);
             }
-            responses.push(ReassignableTopicResponse { name: asked.name.clone(), partitions });
+            responses.push(ReassignableTopicResponse { name: requested.name.clone(), partitions });
         }
         let response = AlterPartitionReassignmentsResponse {
             allow_replication_factor_change: request.allow_replication_factor_change,
@@ -77,28 +77,29 @@ impl Controller {
         &self,
         context: PlanContext<'_>,
         topic: &Topic,
-        asked: &ReassignablePartition,
+        requested: &ReassignablePartition,
         may_change_factor: bool,
     ) -> Result<Option<Record>, ApiError> {
-        let index = PartitionIndex(asked.partition_index);
+        let index = PartitionIndex(requested.partition_index);
         let before = topic.partitions.get(&index).ok_or_else(|| ApiError {
             message: format!("Topic {} has no partition {index}.", topic.name),
             ..unknown_topic()
         })?;
-        let (replicas, adding, removing) = match &asked.replicas {
-            Some(target) => self.target(before, target, may_change_factor)?,
-            None => cancelled(before)?,
+        let (replicas, adding, removing) = match &requested.replicas {
+            Some(target) => self.replicas_for_target(before, target, may_change_factor)?,
+            None => replicas_after_cancel(before)?,
         };
-        let brokers = BrokersAfter::new(&self.latest);
+        let brokers = BrokerAvailability::new(&self.latest);
         let after = self.change_partition(context, &brokers, (topic, index), before, |change| {
-            change.replicas(replicas.clone(), adding.clone(), removing.clone())
+            change.with_replicas(replicas.clone(), adding.clone(), removing.clone())
         });
-        Ok(after.map(|state| Record::PartitionChange { partition: at(topic.id, index.0), state }))
+        Ok(after
+            .map(|state| Record::PartitionChange { partition: topic_partition(topic.id, index.0), state }))
     }
 
     /// Validates `target`, and returns the partition's full, adding and removing replica lists for a
     /// reassignment to it.
-    fn target(
+    fn replicas_for_target(
         &self,
         before: &PartitionState,
         target: &[i32],
@@ -133,9 +134,9 @@ impl Controller {
         }
         let mut replicas: Vec<_> = target.iter().copied().map(BrokerId).collect();
         let adding = replicas.iter().copied().filter(|id| !stable.contains(id)).collect();
-        let gone = |id: &BrokerId| !replicas.contains(id);
+        let is_removed = |id: &BrokerId| !replicas.contains(id);
         // Replicas that a superseded reassignment added and that are not in `target` are dropped immediately.
-        let removing: Vec<_> = stable.iter().copied().filter(gone).collect();
+        let removing: Vec<_> = stable.iter().copied().filter(is_removed).collect();
         replicas.extend(&removing);
         Ok((replicas, adding, removing))
     }
@@ -147,38 +148,38 @@ type ReplicaLists = (Vec<BrokerId>, Vec<BrokerId>, Vec<BrokerId>);
 
 /// Returns the replica lists that cancel the ongoing reassignment and restore the original replicas. Fails if
 /// there is no reassignment, or if no original replica is in the ISR or ELR.
-fn cancelled(before: &PartitionState) -> Result<ReplicaLists, ApiError> {
-    if !before.is_reassigned() {
+fn replicas_after_cancel(before: &PartitionState) -> Result<ReplicaLists, ApiError> {
+    if !before.is_reassigning() {
         return Err(ApiError::new(
             ErrorCode::NoReassignmentInProgress,
             "This partition is not being reassigned.",
         ));
     }
-    let stays = |id: &BrokerId| !before.adding.contains(id);
-    if !before.isr.iter().chain(&before.elr).any(stays) {
+    let is_original = |id: &BrokerId| !before.adding.contains(id);
+    if !before.isr.iter().chain(&before.elr).any(is_original) {
         return Err(ApiError::new(
             ErrorCode::InvalidReplicaAssignment,
             "The reassignment cannot be cancelled: none of the earlier replicas is in sync.",
         ));
     }
-    Ok((before.replicas.iter().copied().filter(stays).collect(), Vec::new(), Vec::new()))
+    Ok((before.replicas.iter().copied().filter(is_original).collect(), Vec::new(), Vec::new()))
 }
 
 /// Builds the response to ListPartitionReassignments: the ongoing reassignments of the requested partitions, or
 /// of all partitions.
-pub fn answer_reassignments(
+pub fn describe_reassignments(
     image: &MetadataImage,
     request: &ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {
-    let ongoing = |topic: &Topic, wanted: &dyn Fn(i32) -> bool| {
+    let ongoing = |topic: &Topic, is_requested: &dyn Fn(i32) -> bool| {
         let partitions =
-            topic.partitions.iter().filter(|(index, state)| state.is_reassigned() && wanted(index.0));
+            topic.partitions.iter().filter(|(index, state)| state.is_reassigning() && is_requested(index.0));
         let partitions: Vec<_> = partitions
             .map(|(index, state)| OngoingPartitionReassignment {
                 partition_index: index.0,
-                replicas: numbers(&state.replicas),
-                adding_replicas: numbers(&state.adding),
-                removing_replicas: numbers(&state.removing),
+                replicas: raw_ids(&state.replicas),
+                adding_replicas: raw_ids(&state.adding),
+                removing_replicas: raw_ids(&state.removing),
             })
             .collect();
         let name = topic.name.to_string();
@@ -186,17 +187,17 @@ pub fn answer_reassignments(
     };
     let topics = match &request.topics {
         None => image.topics().filter_map(|topic| ongoing(topic, &|_| true)).collect(),
-        Some(asked) => asked
+        Some(requested) => requested
             .iter()
-            .filter_map(|asked| {
-                let indexes: SortedSet<i32> = asked.partition_indexes.iter().copied().collect();
-                ongoing(image.topic(&asked.name)?, &|index| indexes.contains(&index))
+            .filter_map(|requested| {
+                let indexes: SortedSet<i32> = requested.partition_indexes.iter().copied().collect();
+                ongoing(image.topic(&requested.name)?, &|index| indexes.contains(&index))
             })
             .collect(),
     };
     ListPartitionReassignmentsResponse { topics, ..Default::default() }
 }
 
-fn numbers(ids: &[BrokerId]) -> Vec<i32> {
+fn raw_ids(ids: &[BrokerId]) -> Vec<i32> {
     ids.iter().map(|id| id.0).collect()
 }

@@ -7,15 +7,16 @@
 //! Everything that is already configured in the new cluster stays. A restore only adds metadata, except that it
 //! replaces the internal topics that early clients caused the cluster to create.
 
-use super::restore_terms::{Compared, Retained, retained};
-use super::{ApiError, Controller, Plan, PlanContext, configs, drained, resource_type};
+use super::restore_conditions::{RetentionOutcome, SettingsComparison, retention_outcome};
+use super::{ApiError, Controller, Plan, PlanContext, configs, drained_brokers, resource_type};
 use crate::config::{BrokerConfig, ConfigMap, TopicConfig, validate_topic};
 use crate::coordinator::internal_topics::{SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID};
 use crate::ids::{PartitionIndex, TopicId};
-use crate::metadata::placement::Placement;
-use crate::metadata::records::{ConfigResource, PartitionState, Record, at};
+use crate::metadata::placement::ReplicaPlacer;
+use crate::metadata::records::{ConfigResource, PartitionState, Record, topic_partition};
 use crate::metadata::restoration::{
-    PresentTopic, RESTORATION_BYTES_MAX, Restoration, RestoredTopic, Survey, Terms, is_restored,
+    ExistingTopic, RESTORATION_BYTES_MAX, Restoration, RestoreConditions, RestoreTargetSummary,
+    RestoredTopic, is_restorable,
 };
 use crate::metadata::topic_name::{self, METADATA_TOPIC};
 use crate::metadata::{FORMAT_FEATURE, FORMAT_TIERING};
@@ -48,27 +49,27 @@ const PRODUCER_ID_MAX: i64 = i64::MAX / 2;
 impl Controller {
     /// Returns the summary of this cluster that `highwater restore` needs. The caller adds the parts that are
     /// not in the metadata, such as the ownership marker.
-    pub fn survey(&self, context: PlanContext<'_>) -> Survey {
+    pub fn restore_target_summary(&self, context: PlanContext<'_>) -> RestoreTargetSummary {
         let image = &self.latest;
         let layers = self.layers(context);
         let tiering = BrokerConfig::resolve(&layers).tiering;
-        let absent = image.brokers().filter(|(_, registration)| !registration.is_active());
-        let topics = image.topics().map(|topic| PresentTopic {
+        let offline = image.brokers().filter(|(_, registration)| !registration.is_active());
+        let topics = image.topics().map(|topic| ExistingTopic {
             id: topic.id,
             name: topic.name.to_string(),
             is_internal: topic.is_internal(),
         });
-        Survey {
+        RestoreTargetSummary {
             cluster_id: image.cluster_id().unwrap_or_default().to_owned(),
             store_mark: image.store_mark(),
             restored_generation: image.restored_generation(),
             metadata_offset: image.offset(),
             store_url: tiering.store.map(|store| store.url),
-            claim: None,
+            ownership_marker: None,
             backup_interval_ms: u64::try_from(tiering.backup_interval.as_millis()).unwrap_or(u64::MAX),
             delete_delay_ms: u64::try_from(tiering.delete_delay.as_millis()).unwrap_or(u64::MAX),
-            compacts_by_default: TopicConfig::resolve(&layers, &ConfigMap::new()).cleanup_policy.compact,
-            absent_nodes: absent.map(|(id, _)| id).collect(),
+            is_compacted_by_default: TopicConfig::resolve(&layers, &ConfigMap::new()).cleanup_policy.compact,
+            offline_nodes: offline.map(|(id, _)| id).collect(),
             topics: topics.collect(),
         }
     }
@@ -84,13 +85,13 @@ impl Controller {
             return Plan { records: Vec::new(), response: RestoreResponse::default() };
         }
         let controller = Self::new(self.latest.clone());
-        let mut draft = Draft { controller, context, records: Vec::new(), notes: Vec::new() };
-        match draft.restore(restoration) {
+        let mut planner = RestorePlanner { controller, context, records: Vec::new(), notes: Vec::new() };
+        match planner.restore(restoration) {
             Ok(()) => {
-                let Draft { records, mut notes, .. } = draft;
+                let RestorePlanner { records, mut notes, .. } = planner;
                 if notes.len() > NOTES_MAX {
-                    let more = notes.split_off(NOTES_MAX).len();
-                    notes.push(format!("There are {more} more such notes."));
+                    let omitted = notes.split_off(NOTES_MAX).len();
+                    notes.push(format!("There are {omitted} more such notes."));
                 }
                 Plan { records, response: RestoreResponse { notes, ..RestoreResponse::default() } }
             }
@@ -102,17 +103,17 @@ impl Controller {
 
     /// Whether the `requested` topic has already been restored. An original topic that was never deleted has
     /// the same id, but lower leader epochs.
-    fn has_restored(&self, wanted: &RestoredTopic) -> bool {
-        let Some(topic) = self.latest.topic(&wanted.name).filter(|topic| topic.id == wanted.id) else {
+    fn has_restored(&self, requested: &RestoredTopic) -> bool {
+        let Some(topic) = self.latest.topic(&requested.name).filter(|topic| topic.id == requested.id) else {
             return false;
         };
-        let first = topic.partitions.get(&PartitionIndex(0)).zip(wanted.partitions.first());
-        first.is_some_and(|(state, wanted)| state.leader_epoch >= wanted.leader_epoch)
+        let first = topic.partitions.get(&PartitionIndex(0)).zip(requested.partitions.first());
+        first.is_some_and(|(state, requested)| state.leader_epoch >= requested.leader_epoch)
     }
 }
 
 /// Accumulates the records and operator notes of one restore while it is validated.
-struct Draft<'a> {
+struct RestorePlanner<'a> {
     /// A copy of the controller that has replayed `records`, so that each step is validated against the
     /// preceding steps.
     controller: Controller,
@@ -121,11 +122,11 @@ struct Draft<'a> {
     notes: Vec<String>,
 }
 
-impl Draft<'_> {
+impl RestorePlanner<'_> {
     fn restore(&mut self, restoration: &Restoration) -> Result<(), ApiError> {
         self.check_request(restoration)?;
         if restoration.generation.is_some() {
-            self.make_room(restoration)?;
+            self.prepare_empty_cluster(restoration)?;
             // The defaults come first: the settings of topics are checked against them.
             self.add_settings(&restoration.records)?;
             self.add_quotas(&restoration.records);
@@ -135,9 +136,9 @@ impl Draft<'_> {
                 self.add([Record::ProducerIds { next: restoration.next_producer_id }]);
             }
         }
-        let mut compared = self.controller.compare_with_old(self.context, restoration)?;
-        self.notes.append(&mut compared.notes);
-        let topics = self.keep_records(&restoration.topics, &compared, &restoration.terms)?;
+        let mut comparison = self.controller.compare_with_backup(self.context, restoration)?;
+        self.notes.append(&mut comparison.notes);
+        let topics = self.preserve_retention(&restoration.topics, &comparison, &restoration.conditions)?;
         self.add_topics(&topics)?;
         self.add(restoration.generation.map(|generation| Record::Restored { generation }));
 
@@ -172,7 +173,8 @@ impl Draft<'_> {
                 "This cluster has no object store: set highwater.tiering.url on every node.",
             ));
         }
-        if !restoration.records.iter().all(is_restored) || restoration.next_producer_id.0 > PRODUCER_ID_MAX {
+        if !restoration.records.iter().all(is_restorable) || restoration.next_producer_id.0 > PRODUCER_ID_MAX
+        {
             return Err(invalid("The request has metadata that no restore brings."));
         }
         let has_internal_topic = restoration.topics.iter().any(|topic| topic_name::is_internal(&topic.name));
@@ -184,15 +186,15 @@ impl Draft<'_> {
 
     /// Prepares for a full-cluster restore: rejects it if the cluster has user topics, or schemas that would
     /// conflict, and removes the internal topics that the backup replaces.
-    fn make_room(&mut self, restoration: &Restoration) -> Result<(), ApiError> {
+    fn prepare_empty_cluster(&mut self, restoration: &Restoration) -> Result<(), ApiError> {
         let image = self.controller.latest.clone();
-        let in_the_way =
+        let user_topics =
             Vec::from_iter(image.topics().filter(|topic| !topic.is_internal()).map(|topic| &*topic.name));
-        if !in_the_way.is_empty() {
+        if !user_topics.is_empty() {
             let message = format!(
                 "Only a cluster without topics can take a whole backup, and this one has {}. Stop the clients and \
                  delete these topics, or start the nodes with empty data directories.",
-                shown_names(&in_the_way)
+                format_names(&user_topics)
             );
             return Err(ApiError::new(ErrorCode::TopicAlreadyExists, message));
         }
@@ -215,26 +217,30 @@ impl Draft<'_> {
     /// Adds the backup's broker defaults, group settings and client metrics subscriptions, validated as in
     /// IncrementalAlterConfigs. Values that the cluster already has are not overwritten.
     fn add_settings(&mut self, records: &[Record]) -> Result<(), ApiError> {
-        let mut wanted: SortedMap<&ConfigResource, Vec<_>> = SortedMap::new();
+        let mut requested: SortedMap<&ConfigResource, Vec<_>> = SortedMap::new();
         for record in records {
             let Record::Config { resource, name, value } = record else { continue };
             match self.controller.latest.config(resource).get(name) {
                 None => {
-                    wanted.entry(resource).or_default().push(IncrementalAlterConfigsRequestAlterableConfig {
-                        name: name.clone(),
-                        config_operation: 0,
-                        value: value.clone(),
-                    });
+                    requested.entry(resource).or_default().push(
+                        IncrementalAlterConfigsRequestAlterableConfig {
+                            name: name.clone(),
+                            config_operation: 0,
+                            value: value.clone(),
+                        },
+                    );
                 }
-                Some(own) if Some(own) == value.as_ref() => {}
+                Some(existing) if Some(existing) == value.as_ref() => {}
                 Some(_) => {
-                    self.notes
-                        .push(format!("{name} of {} keeps the value of this cluster.", whose(resource)));
+                    self.notes.push(format!(
+                        "{name} of {} keeps the value of this cluster.",
+                        resource_description(resource)
+                    ));
                 }
             }
         }
         // The map yields the broker defaults before the group settings that they limit.
-        for (resource, configs) in wanted {
+        for (resource, configs) in requested {
             let (resource_type, resource_name) = match resource {
                 ConfigResource::Group(id) => (resource_type::GROUP, id.clone()),
                 ConfigResource::ClientMetrics(name) => (resource_type::CLIENT_METRICS, name.clone()),
@@ -245,11 +251,12 @@ impl Draft<'_> {
             let request = IncrementalAlterConfigsRequest { resources, validate_only: false };
             let plan = self.controller.plan_incremental_alter_configs(self.context, &request);
             self.add(plan.records);
-            let Some(why) = plan.response.responses.into_iter().find_map(|answer| answer.error_message)
+            let Some(reason) = plan.response.responses.into_iter().find_map(|result| result.error_message)
             else {
                 continue;
             };
-            let message = format!("The settings of {} cannot be restored: {why}", whose(resource));
+            let message =
+                format!("The settings of {} cannot be restored: {reason}", resource_description(resource));
             // Without the old defaults, the cluster might delete records that the old cluster retained.
             if *resource == ConfigResource::BrokerDefault {
                 return Err(ApiError::new(ErrorCode::InvalidConfig, message));
@@ -262,7 +269,7 @@ impl Draft<'_> {
     fn add_quotas(&mut self, records: &[Record]) {
         for record in records {
             let Record::ClientQuota { entity, key, value: Some(value) } = record else { continue };
-            if self.controller.latest.quota(entity).is_some_and(|own| own.contains_key(key)) {
+            if self.controller.latest.quota(entity).is_some_and(|existing| existing.contains_key(key)) {
                 continue;
             }
             let part = |(kind, name): &(String, Option<String>)| EntityData {
@@ -276,16 +283,16 @@ impl Draft<'_> {
             let request = AlterClientQuotasRequest { entries: vec![entry], validate_only: false };
             let plan = self.controller.plan_alter_client_quotas(&request);
             self.add(plan.records);
-            let refusals = plan.response.entries.into_iter().filter_map(|answer| answer.error_message);
-            self.notes.extend(refusals.map(|why| format!("A quota cannot be restored: {why}")));
+            let rejections = plan.response.entries.into_iter().filter_map(|result| result.error_message);
+            self.notes.extend(rejections.map(|reason| format!("A quota cannot be restored: {reason}")));
         }
     }
 
     /// Adds the backup's SCRAM users that the cluster lacks. An existing user retains its current password, and
     /// gets none of the backup's credentials.
     fn add_users(&mut self, records: &[Record]) -> Result<(), ApiError> {
-        let own = self.controller.latest.security().clone();
-        let mut kept = SortedSet::new();
+        let existing = self.controller.latest.security().clone();
+        let mut existing_users = SortedSet::new();
         for record in records {
             match record {
                 Record::Security(SecurityRecord::Credential(user, _, Some(credential))) => {
@@ -295,20 +302,21 @@ impl Draft<'_> {
                             "The password of {user} has a wrong number of iterations."
                         )));
                     }
-                    if Hash::ALL.iter().any(|hash| own.credentials.contains_key(&(*hash, user.clone()))) {
-                        kept.insert(user.as_str());
+                    if Hash::ALL.iter().any(|hash| existing.credentials.contains_key(&(*hash, user.clone())))
+                    {
+                        existing_users.insert(user.as_str());
                     } else {
                         self.add([record.clone()]);
                     }
                 }
-                Record::Security(SecurityRecord::DecoyKey(_)) if own.decoy_key.is_none() => {
+                Record::Security(SecurityRecord::DecoyKey(_)) if existing.decoy_key.is_none() => {
                     self.add([record.clone()]);
                 }
                 _ => {}
             }
         }
-        if !kept.is_empty() {
-            let users = shown_names(&Vec::from_iter(kept));
+        if !existing_users.is_empty() {
+            let users = format_names(&Vec::from_iter(existing_users));
             self.notes
                 .push(format!("These users keep the passwords that they have in this cluster: {users}."));
         }
@@ -317,13 +325,13 @@ impl Draft<'_> {
 
     fn add_acls(&mut self, records: &[Record]) -> Result<(), ApiError> {
         let creations = records.iter().filter_map(|record| match record {
-            Record::Security(SecurityRecord::Acl(acl, true)) => Some(acl.creation()),
+            Record::Security(SecurityRecord::Acl(acl, true)) => Some(acl.to_creation()),
             _ => None,
         });
         let plan = self.controller.plan_create_acls(CreateAclsRequest { creations: creations.collect() });
         // Fail the restore, because a skipped ACL might be a DENY rule.
-        if let Some(why) = plan.response.results.into_iter().find_map(|result| result.error_message) {
-            return Err(invalid(format!("An ACL cannot be restored: {why}")));
+        if let Some(reason) = plan.response.results.into_iter().find_map(|result| result.error_message) {
+            return Err(invalid(format!("An ACL cannot be restored: {reason}")));
         }
         self.add(plan.records);
         Ok(())
@@ -332,42 +340,47 @@ impl Draft<'_> {
     /// Returns `topics` with the settings added that make this cluster retain the same records as the old
     /// cluster. Fails if a default of this cluster would delete restored records and the old default is
     /// unknown.
-    fn keep_records(
+    fn preserve_retention(
         &mut self,
         topics: &[RestoredTopic],
-        compared: &Compared,
-        terms: &Terms,
+        comparison: &SettingsComparison,
+        conditions: &RestoreConditions,
     ) -> Result<Vec<RestoredTopic>, ApiError> {
         let image = self.controller.latest.clone();
-        let fixed = image.agreed_instead_of(self.context.fixed);
-        let layers = image.layers(self.context.node, &fixed);
+        let static_config = image.with_agreed_values(self.context.static_config);
+        let layers = image.layers(self.context.node, &static_config);
         let mut added: SortedMap<String, Vec<&str>> = SortedMap::new();
-        let (mut expiring, mut in_doubt, mut kept) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut expiring, mut unknown_retention, mut adjusted) = (Vec::new(), Vec::new(), Vec::new());
         for topic in topics {
             let mut settings = topic.settings.clone();
-            for setting in compared.keep_old_defaults(topic, &mut settings) {
+            for setting in comparison.pin_old_defaults(topic, &mut settings) {
                 added.entry(setting).or_default().push(&topic.name);
             }
             // Invalid settings are rejected later, when the topic is added.
             if validate_topic(&layers, &settings).is_ok() {
-                match retained(topic, &settings, &TopicConfig::resolve(&layers, &settings), terms) {
-                    Retained::All => {}
-                    Retained::AsBefore => expiring.push(topic.name.as_str()),
-                    Retained::Unknown => in_doubt.push(topic.name.as_str()),
+                match retention_outcome(
+                    topic,
+                    &settings,
+                    &TopicConfig::resolve(&layers, &settings),
+                    conditions,
+                ) {
+                    RetentionOutcome::NothingExpires => {}
+                    RetentionOutcome::ExpiresAsBefore => expiring.push(topic.name.as_str()),
+                    RetentionOutcome::ExpiresByNewDefault => unknown_retention.push(topic.name.as_str()),
                 }
             }
-            kept.push(RestoredTopic { settings, ..topic.clone() });
+            adjusted.push(RestoredTopic { settings, ..topic.clone() });
         }
-        if !in_doubt.is_empty() {
+        if !unknown_retention.is_empty() {
             let message = format!(
                 "The default retention of this cluster would delete restored records of {}, and the backup does not \
                  tell the old default. Name it, for example with --set retention.ms=-1 --set retention.bytes=-1.",
-                shown_names(&in_doubt)
+                format_names(&unknown_retention)
             );
             return Err(ApiError::new(ErrorCode::PolicyViolation, message));
         }
         for (setting, names) in &added {
-            let names = shown_names(names);
+            let names = format_names(names);
             self.notes.push(format!(
                 "These topics keep the old cluster's default {setting} as their own: {names}."
             ));
@@ -375,14 +388,14 @@ impl Draft<'_> {
         if !expiring.is_empty() {
             self.notes.push(format!(
                 "These topics have records beyond their retention, which are deleted as in the old cluster: {}.",
-                shown_names(&expiring)
+                format_names(&expiring)
             ));
         }
-        Ok(kept)
+        Ok(adjusted)
     }
 
     fn add_topics(&mut self, topics: &[RestoredTopic]) -> Result<(), ApiError> {
-        let drained = drained(&self.controller.latest);
+        let drained = drained_brokers(&self.controller.latest);
         let brokers = self.controller.latest.brokers().filter(|(id, _)| !drained.contains(id)).count();
         let factor_max = i16::try_from(brokers).unwrap_or(i16::MAX).max(1);
         let mut fewer_replicas = Vec::new();
@@ -403,19 +416,22 @@ impl Draft<'_> {
                 }
             }
             self.add_topic(topic, factor, settings).map_err(|ApiError { code, message }| {
-                ApiError::new(code, format!("The topic {} cannot be restored. {message}", shown(&topic.name)))
+                ApiError::new(
+                    code,
+                    format!("The topic {} cannot be restored. {message}", truncate_name(&topic.name)),
+                )
             })?;
         }
         if !fewer_replicas.is_empty() {
             self.notes.push(format!(
                 "The replication factor is lowered to {factor_max}, as the cluster has no more brokers: {}.",
-                shown_names(&fewer_replicas)
+                format_names(&fewer_replicas)
             ));
         }
         if !fewer_in_sync.is_empty() {
             self.notes.push(format!(
                 "{MIN_INSYNC_REPLICAS} is lowered to {factor_max}: {}.",
-                shown_names(&fewer_in_sync)
+                format_names(&fewer_in_sync)
             ));
         }
         Ok(())
@@ -439,9 +455,10 @@ impl Draft<'_> {
             value: Some(value),
         }));
         let [a, b, c, d, e, f, g, h, ..] = topic.id.0;
-        let placement = Placement::new(&self.controller.latest, u64::from_be_bytes([a, b, c, d, e, f, g, h]));
+        let placement =
+            ReplicaPlacer::new(&self.controller.latest, u64::from_be_bytes([a, b, c, d, e, f, g, h]));
         for (index, restored) in (0..).zip(&topic.partitions) {
-            let (partition, leader_epoch) = (at(topic.id, index), restored.leader_epoch);
+            let (partition, leader_epoch) = (topic_partition(topic.id, index), restored.leader_epoch);
             if !(0..=LEADER_EPOCH_MAX).contains(&leader_epoch.0) {
                 return Err(invalid(format!("Partition {index} has the leader epoch {leader_epoch}.")));
             }
@@ -449,16 +466,16 @@ impl Draft<'_> {
             records.push(Record::Partition { partition, state: PartitionState { leader_epoch, ..placed } });
 
             let Some(pointer) = restored.pointer else { continue };
-            let is_in_order = pointer.is_consistent()
+            let is_valid = pointer.is_consistent()
                 && pointer.last_epoch <= leader_epoch
                 && pointer.version <= VERSION_MAX;
-            let kind_fits = match pointer.kind {
+            let is_kind_allowed = match pointer.kind {
                 PointerKind::Tiered => !is_compacted,
                 PointerKind::Restoring => true,
                 // The empty local log would take precedence over the data in the store.
                 PointerKind::Saved => false,
             };
-            if !is_in_order || !kind_fits {
+            if !is_valid || !is_kind_allowed {
                 return Err(invalid(format!(
                     "The pointer of partition {index} does not fit it: {pointer:?}"
                 )));
@@ -474,8 +491,8 @@ impl Draft<'_> {
         let exists = |message: String| Err(ApiError::new(ErrorCode::TopicAlreadyExists, message));
         topic_name::validate(name)
             .map_err(|error| ApiError::new(ErrorCode::InvalidTopicException, error.to_string()))?;
-        let has_id_of_registry = *id == SCHEMAS_TOPIC_ID && name != SCHEMAS_TOPIC;
-        if name == METADATA_TOPIC || *id == TopicId::ZERO || has_id_of_registry {
+        let has_registry_id = *id == SCHEMAS_TOPIC_ID && name != SCHEMAS_TOPIC;
+        if name == METADATA_TOPIC || *id == TopicId::ZERO || has_registry_id {
             return Err(invalid("Its name or its id is reserved."));
         }
         if image.topic(name).is_some() {
@@ -495,19 +512,19 @@ fn invalid(message: impl Into<String>) -> ApiError {
     ApiError::new(ErrorCode::InvalidRequest, message)
 }
 
-fn whose(resource: &ConfigResource) -> String {
+fn resource_description(resource: &ConfigResource) -> String {
     match resource {
-        ConfigResource::Group(id) => format!("the group {}", shown(id)),
-        ConfigResource::ClientMetrics(name) => format!("the metrics subscription {}", shown(name)),
+        ConfigResource::Group(id) => format!("the group {}", truncate_name(id)),
+        ConfigResource::ClientMetrics(name) => format!("the metrics subscription {}", truncate_name(name)),
         _ => "all brokers".to_owned(),
     }
 }
 
 /// Truncates a name so that a message that contains it fits into a response.
-fn shown(name: &str) -> &str {
+fn truncate_name(name: &str) -> &str {
     &name[..name.floor_char_boundary(topic_name::TOPIC_NAME_BYTES_MAX)]
 }
 
-fn shown_names(names: &[&str]) -> String {
-    crate::text::listed(&Vec::from_iter(names.iter().map(|name| shown(name))))
+fn format_names(names: &[&str]) -> String {
+    crate::text::format_name_list(&Vec::from_iter(names.iter().map(|name| truncate_name(name))))
 }

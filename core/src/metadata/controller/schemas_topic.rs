@@ -10,8 +10,8 @@ use highwater_protocol::ErrorCode;
 
 /// Rejects a client's attempt to create a topic with the schema registry's topic name, once the metadata level
 /// supports the registry.
-pub(super) fn check_name_is_free(image: &MetadataImage, name: &str) -> Result<(), ApiError> {
-    if name != SCHEMAS_TOPIC || !image.takes_schemas() || image.topic(name).is_some() {
+pub(super) fn check_name_not_reserved(image: &MetadataImage, name: &str) -> Result<(), ApiError> {
+    if name != SCHEMAS_TOPIC || !image.supports_schemas() || image.topic(name).is_some() {
         return Ok(());
     }
     let message = format!(
@@ -31,7 +31,7 @@ pub(super) fn check_deletion(topic: TopicId) -> Result<(), ApiError> {
     Err(ApiError::new(ErrorCode::InvalidRequest, message))
 }
 
-pub(super) fn check_more_partitions(topic: TopicId) -> Result<(), ApiError> {
+pub(super) fn check_add_partitions(topic: TopicId) -> Result<(), ApiError> {
     if topic != SCHEMAS_TOPIC_ID {
         return Ok(());
     }

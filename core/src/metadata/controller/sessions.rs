@@ -17,10 +17,10 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionLimits {
     /// The time without a heartbeat after which a broker's session expires (`broker.session.timeout.ms`).
-    pub silence_max: Duration,
+    pub session_timeout: Duration,
     /// The shorter session timeout that applies once a broker's peer address has reset a connection and refuses
     /// new ones.
-    pub refused_silence_max: Duration,
+    pub refused_session_timeout: Duration,
     /// The interval between a broker's heartbeats (`broker.heartbeat.interval.ms`). A controller that notices a
     /// deadline more than two intervals late assumes that it was stalled itself.
     pub heartbeat_interval: Duration,
@@ -29,8 +29,8 @@ pub struct SessionLimits {
 impl Default for SessionLimits {
     fn default() -> Self {
         Self {
-            silence_max: Duration::from_millis(1800),
-            refused_silence_max: Duration::from_millis(600),
+            session_timeout: Duration::from_millis(1800),
+            refused_session_timeout: Duration::from_millis(600),
             heartbeat_interval: Duration::from_millis(300),
         }
     }
@@ -38,43 +38,43 @@ impl Default for SessionLimits {
 
 /// A broker session that has timed out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Expired {
+pub struct ExpiredSession {
     pub id: BrokerId,
     /// The time since the broker's last heartbeat.
-    pub silence: Duration,
+    pub idle_time: Duration,
     /// Whether the broker's peer address was refusing connections, so that the shorter timeout applied.
     pub is_refused: bool,
 }
 
 /// The active controller's liveness state for one broker incarnation.
 #[derive(Clone, Copy, Debug)]
-struct Session {
+struct BrokerSession {
     epoch: BrokerEpoch,
-    heard: Instant,
+    last_heartbeat: Instant,
     /// The offset up to which the broker has applied the metadata log.
     applied: Offset,
     /// During a controlled shutdown, the metadata offset after the broker's `Stopping` record. The other
     /// brokers must apply the log up to it before the broker may exit.
-    stops_behind: Option<Offset>,
+    shutdown_offset: Option<Offset>,
 }
 
 /// Tracks the sessions of all brokers on the active controller. On other nodes it has no sessions, and tracks
 /// only connection failures.
 #[derive(Debug, Default)]
-pub struct Sessions {
+pub struct BrokerSessions {
     limits: SessionLimits,
     is_active: bool,
-    brokers: SortedMap<BrokerId, Session>,
+    brokers: SortedMap<BrokerId, BrokerSession>,
     /// The brokers that refuse new connections after a reset, each with the time of the reset. Every node
     /// tracks this, in case it becomes the active controller.
-    refused: SortedMap<BrokerId, Instant>,
+    refused_since: SortedMap<BrokerId, Instant>,
     /// The time of the first reset of a connection to each broker since it was last reachable.
-    reset: SortedMap<BrokerId, Instant>,
+    reset_at: SortedMap<BrokerId, Instant>,
     /// For each broker, the epoch of the registration that `refused_since` and `reset_at` refer to.
     epochs: SortedMap<BrokerId, BrokerEpoch>,
 }
 
-impl Sessions {
+impl BrokerSessions {
     /// Creates an inactive tracker without sessions.
     pub fn new(limits: SessionLimits) -> Self {
         Self { limits, ..Self::default() }
@@ -92,8 +92,8 @@ impl Sessions {
     /// - A broker that already refuses connections gets the short timeout, counted from the reset.
     /// - `timed_out_controller`, the previous controller whose timeout caused this election, gets only the
     ///   short timeout. If it is alive, it learns of its successor immediately.
-    pub fn begin(&mut self, now: Instant, image: &MetadataImage, silent: Option<BrokerId>) {
-        self.note_registrations(image);
+    pub fn activate(&mut self, now: Instant, image: &MetadataImage, timed_out_controller: Option<BrokerId>) {
+        self.sync_registrations(image);
         self.is_active = true;
         self.brokers.clear();
         for (id, registration) in image.brokers() {
@@ -102,27 +102,27 @@ impl Sessions {
             }
             // Backdate the session no further than to expire now, because this controller could not have
             // expired it earlier.
-            let earliest = now - self.limits.refused_silence_max;
-            let heard = match self.refused.get(&id) {
+            let earliest = now - self.limits.refused_session_timeout;
+            let last_heartbeat = match self.refused_since.get(&id) {
                 Some(since) => now.min(*since).max(earliest),
-                None if silent == Some(id) => {
-                    now - (self.limits.silence_max - self.limits.refused_silence_max)
+                None if timed_out_controller == Some(id) => {
+                    now - (self.limits.session_timeout - self.limits.refused_session_timeout)
                 }
                 None => now,
             };
-            let stops = registration.state == BrokerState::Stopping;
-            let session = Session {
+            let is_stopping = registration.state == BrokerState::Stopping;
+            let session = BrokerSession {
                 epoch: registration.epoch,
-                heard,
+                last_heartbeat,
                 applied: Offset::ZERO,
-                stops_behind: stops.then(|| image.offset()),
+                shutdown_offset: is_stopping.then(|| image.offset()),
             };
             self.brokers.insert(id, session);
         }
     }
 
     /// Drops all sessions, when this node stops being the active controller.
-    pub fn end(&mut self) {
+    pub fn deactivate(&mut self) {
         self.is_active = false;
         self.brokers.clear();
     }
@@ -134,71 +134,76 @@ impl Sessions {
 
     /// Records a heartbeat from a broker that has applied the metadata log up to `applied`. A heartbeat with an
     /// outdated `epoch` does not extend the session.
-    pub fn heard(&mut self, now: Instant, id: BrokerId, epoch: BrokerEpoch, applied: Offset) {
-        self.refused.remove(&id);
-        self.reset.remove(&id);
+    pub fn record_heartbeat(&mut self, now: Instant, id: BrokerId, epoch: BrokerEpoch, applied: Offset) {
+        self.refused_since.remove(&id);
+        self.reset_at.remove(&id);
         if !self.is_active {
             return;
         }
-        let session =
-            self.brokers.entry(id).or_insert(Session { epoch, heard: now, applied, stops_behind: None });
+        let session = self.brokers.entry(id).or_insert(BrokerSession {
+            epoch,
+            last_heartbeat: now,
+            applied,
+            shutdown_offset: None,
+        });
         if session.epoch < epoch {
-            *session = Session { epoch, heard: now, applied, stops_behind: None };
+            *session = BrokerSession { epoch, last_heartbeat: now, applied, shutdown_offset: None };
         } else if session.epoch == epoch {
-            session.heard = session.heard.max(now);
+            session.last_heartbeat = session.last_heartbeat.max(now);
             session.applied = session.applied.max(applied);
         }
     }
 
     /// Records that a broker has started a controlled shutdown. It may exit once all other active brokers have
     /// applied the metadata log up to `offset`.
-    pub(crate) fn stops_behind(&mut self, id: BrokerId, offset: Offset) {
+    pub(crate) fn start_shutdown(&mut self, id: BrokerId, offset: Offset) {
         if let Some(session) = self.brokers.get_mut(&id) {
-            session.stops_behind.get_or_insert(offset);
+            session.shutdown_offset.get_or_insert(offset);
         }
     }
 
     /// Whether a broker in controlled shutdown may exit, because all other active brokers have applied the
     /// metadata that names the new leaders.
-    pub(crate) fn may_stop(&self, id: BrokerId, image: &MetadataImage) -> bool {
-        let Some(behind) = self.brokers.get(&id).and_then(|session| session.stops_behind) else {
+    pub(crate) fn can_stop(&self, id: BrokerId, image: &MetadataImage) -> bool {
+        let Some(shutdown_offset) = self.brokers.get(&id).and_then(|session| session.shutdown_offset) else {
             return false;
         };
-        image.offset() >= behind
-            && image
-                .brokers()
-                .filter(|(other, registration)| *other != id && registration.is_active())
-                .all(|(other, _)| self.brokers.get(&other).is_some_and(|session| session.applied >= behind))
+        image.offset() >= shutdown_offset
+            && image.brokers().filter(|(other, registration)| *other != id && registration.is_active()).all(
+                |(other, _)| {
+                    self.brokers.get(&other).is_some_and(|session| session.applied >= shutdown_offset)
+                },
+            )
     }
 
     /// Clears the connection failures of each broker that has a newer registration in `image`. The new process
     /// may hold a lease from another controller, although this node has never connected to it. Call this before
     /// reporting a link event.
-    pub fn note_registrations(&mut self, image: &MetadataImage) {
+    pub fn sync_registrations(&mut self, image: &MetadataImage) {
         for (id, registration) in image.brokers() {
             if self.epochs.get(&id) < Some(&registration.epoch) {
                 self.epochs.insert(id, registration.epoch);
-                self.link_up(id);
+                self.on_link_up(id);
             }
         }
     }
 
     /// Records that a connection to a broker's peer address is established, which clears earlier failures.
-    pub fn link_up(&mut self, id: BrokerId) {
-        self.refused.remove(&id);
-        self.reset.remove(&id);
+    pub fn on_link_up(&mut self, id: BrokerId) {
+        self.refused_since.remove(&id);
+        self.reset_at.remove(&id);
     }
 
     /// Records that a connection to a broker's peer address was reset.
-    pub fn link_reset(&mut self, now: Instant, id: BrokerId) {
-        self.reset.entry(id).or_insert(now);
+    pub fn on_link_reset(&mut self, now: Instant, id: BrokerId) {
+        self.reset_at.entry(id).or_insert(now);
     }
 
     /// Records that a connection attempt to a broker's peer address was refused. After a reset, this shows that
     /// the process has exited. Without a reset it is ignored, because the process may not be listening yet.
-    pub fn link_refused(&mut self, id: BrokerId) {
-        if let Some(since) = self.reset.get(&id) {
-            self.refused.entry(id).or_insert(*since);
+    pub fn on_link_refused(&mut self, id: BrokerId) {
+        if let Some(since) = self.reset_at.get(&id) {
+            self.refused_since.entry(id).or_insert(*since);
         }
     }
 
@@ -209,7 +214,7 @@ impl Sessions {
 
     /// Removes and returns the expired sessions. If the controller itself was stalled well past the earliest
     /// deadline, it returns none and gives live brokers a moment to send a heartbeat.
-    pub(crate) fn expired(&mut self, now: Instant) -> Vec<Expired> {
+    pub(crate) fn take_expired(&mut self, now: Instant) -> Vec<ExpiredSession> {
         let due: Vec<BrokerId> = self
             .brokers
             .iter()
@@ -219,15 +224,17 @@ impl Sessions {
         let first = due.iter().filter_map(|id| Some(self.deadline(*id, self.brokers.get(id)?))).min();
         if first.is_some_and(|first| now.since(first) > self.limits.heartbeat_interval * 2) {
             for session in self.brokers.values_mut() {
-                session.heard = session.heard.max(now - self.limits.refused_silence_max / 2);
+                session.last_heartbeat =
+                    session.last_heartbeat.max(now - self.limits.refused_session_timeout / 2);
             }
             return Vec::new();
         }
         let mut expired = Vec::new();
         for id in due {
             let Some(session) = self.brokers.remove(&id) else { continue };
-            let (silence, is_refused) = (now.since(session.heard), self.refused.contains_key(&id));
-            expired.push(Expired { id, silence, is_refused });
+            let (idle_time, is_refused) =
+                (now.since(session.last_heartbeat), self.refused_since.contains_key(&id));
+            expired.push(ExpiredSession { id, idle_time, is_refused });
         }
         expired
     }
@@ -237,9 +244,10 @@ impl Sessions {
         self.brokers.iter().map(|(id, session)| self.deadline(*id, session)).min()
     }
 
-    fn deadline(&self, id: BrokerId, session: &Session) -> Instant {
-        let refused = self.refused.contains_key(&id);
-        session.heard + if refused { self.limits.refused_silence_max } else { self.limits.silence_max }
+    fn deadline(&self, id: BrokerId, session: &BrokerSession) -> Instant {
+        let is_refused = self.refused_since.contains_key(&id);
+        session.last_heartbeat
+            + if is_refused { self.limits.refused_session_timeout } else { self.limits.session_timeout }
     }
 }
 
@@ -271,27 +279,27 @@ mod tests {
         MetadataImage::default().replayed(&records)
     }
 
-    fn active(brokers: &[i32]) -> (Sessions, MetadataImage) {
+    fn active_sessions(brokers: &[i32]) -> (BrokerSessions, MetadataImage) {
         let brokers: Vec<_> = brokers.iter().map(|id| (*id, BrokerState::Active)).collect();
         let image = image(&brokers);
-        let mut sessions = Sessions::new(SessionLimits::default());
-        sessions.begin(at(1000), &image, None);
+        let mut sessions = BrokerSessions::new(SessionLimits::default());
+        sessions.activate(at(1000), &image, None);
         (sessions, image)
     }
 
-    fn beat(sessions: &mut Sessions, ms: u64, id: i32) {
-        sessions.heard(at(ms), BrokerId(id), BrokerEpoch(1), Offset(5));
+    fn heartbeat(sessions: &mut BrokerSessions, ms: u64, id: i32) {
+        sessions.record_heartbeat(at(ms), BrokerId(id), BrokerEpoch(1), Offset(5));
     }
 
-    fn expired(sessions: &mut Sessions, ms: u64) -> Vec<i32> {
-        sessions.expired(at(ms)).iter().map(|expired| expired.id.0).collect()
+    fn expired(sessions: &mut BrokerSessions, ms: u64) -> Vec<i32> {
+        sessions.take_expired(at(ms)).iter().map(|expired| expired.id.0).collect()
     }
 
     #[test]
-    fn silence_ends_a_session_and_heartbeats_carry_it_on() {
-        let (mut sessions, _) = active(&[1, 2]);
+    fn a_session_expires_without_heartbeats_and_heartbeats_extend_it() {
+        let (mut sessions, _) = active_sessions(&[1, 2]);
         assert_eq!(sessions.next_timeout(), Some(at(2800)), "all sessions start with the full timeout");
-        beat(&mut sessions, 2000, 1);
+        heartbeat(&mut sessions, 2000, 1);
         assert_eq!(expired(&mut sessions, 2799), []);
         assert_eq!(expired(&mut sessions, 2800), [2]);
         assert!(sessions.is_alive(at(2800), BrokerId(1)) && !sessions.is_alive(at(2800), BrokerId(2)));
@@ -300,96 +308,100 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_of_three_quarters_of_a_second_ends_nothing() {
-        let (mut sessions, _) = active(&[1]);
+    fn a_pause_of_three_quarters_of_a_second_expires_no_session() {
+        let (mut sessions, _) = active_sessions(&[1]);
         for start in (1000..20_000).step_by(1050) {
-            beat(&mut sessions, start, 1);
+            heartbeat(&mut sessions, start, 1);
             assert_eq!(expired(&mut sessions, start + 1050), []);
         }
     }
 
     #[test]
-    fn a_machine_that_refuses_connections_shortens_the_session() {
-        let (mut sessions, _) = active(&[1, 2]);
-        beat(&mut sessions, 2000, 1);
-        sessions.link_refused(BrokerId(1));
-        assert_eq!(sessions.next_timeout(), Some(at(2800)), "a refused connection without a reset is ignored");
-        sessions.link_reset(at(2100), BrokerId(1));
-        sessions.link_refused(BrokerId(1));
+    fn a_reset_and_a_refused_connection_shorten_the_session() {
+        let (mut sessions, _) = active_sessions(&[1, 2]);
+        heartbeat(&mut sessions, 2000, 1);
+        sessions.on_link_refused(BrokerId(1));
+        assert_eq!(
+            sessions.next_timeout(),
+            Some(at(2800)),
+            "a refused connection without a reset is ignored"
+        );
+        sessions.on_link_reset(at(2100), BrokerId(1));
+        sessions.on_link_refused(BrokerId(1));
         assert_eq!(sessions.next_timeout(), Some(at(2600)));
-        beat(&mut sessions, 2500, 1);
+        heartbeat(&mut sessions, 2500, 1);
         assert_eq!(sessions.next_timeout(), Some(at(2800)), "a heartbeat restores the full timeout");
-        sessions.link_reset(at(2510), BrokerId(1));
-        sessions.link_refused(BrokerId(1));
-        sessions.link_up(BrokerId(1));
+        sessions.on_link_reset(at(2510), BrokerId(1));
+        sessions.on_link_refused(BrokerId(1));
+        sessions.on_link_up(BrokerId(1));
         assert_eq!(expired(&mut sessions, 2800), [2], "an accepted connection restores the full timeout");
     }
 
     #[test]
-    fn a_new_controller_knows_who_was_gone_before_it() {
-        let (mut sessions, image) = active(&[1, 2]);
-        sessions.end();
+    fn a_new_controller_uses_connection_failures_from_before_its_election() {
+        let (mut sessions, image) = active_sessions(&[1, 2]);
+        sessions.deactivate();
         assert_eq!(sessions.next_timeout(), None);
-        sessions.link_reset(at(5000), BrokerId(2));
-        sessions.link_refused(BrokerId(2));
-        sessions.begin(at(5500), &image, None);
+        sessions.on_link_reset(at(5000), BrokerId(2));
+        sessions.on_link_refused(BrokerId(2));
+        sessions.activate(at(5500), &image, None);
         assert_eq!(expired(&mut sessions, 5650), [2]);
         assert_eq!(sessions.next_timeout(), Some(at(7300)));
     }
 
     #[test]
-    fn the_death_of_a_process_does_not_count_against_the_next_one() {
-        let (mut sessions, image) = active(&[2]);
+    fn a_new_registration_clears_earlier_connection_failures() {
+        let (mut sessions, image) = active_sessions(&[2]);
         let id = BrokerId(2);
-        sessions.end();
-        sessions.link_reset(at(5000), id);
-        sessions.link_refused(id);
+        sessions.deactivate();
+        sessions.on_link_reset(at(5000), id);
+        sessions.on_link_refused(id);
         let mut registration = BrokerRegistration::clone(image.broker(id).unwrap());
         registration.epoch = BrokerEpoch(2);
-        sessions.begin(at(9000), &image.replayed(&[Record::RegisterBroker { id, registration }]), None);
+        sessions.activate(at(9000), &image.replayed(&[Record::RegisterBroker { id, registration }]), None);
         assert_eq!(sessions.next_timeout(), Some(at(10_800)));
     }
 
     #[test]
-    fn a_controller_made_by_silence_does_not_wait_for_the_same_silence_again() {
-        let (mut sessions, image) = active(&[1, 2]);
-        sessions.end();
-        sessions.begin(at(5000), &image, Some(BrokerId(2)));
+    fn a_timed_out_controller_gets_a_short_session_from_its_successor() {
+        let (mut sessions, image) = active_sessions(&[1, 2]);
+        sessions.deactivate();
+        sessions.activate(at(5000), &image, Some(BrokerId(2)));
         assert_eq!(sessions.next_timeout(), Some(at(5600)));
-        beat(&mut sessions, 5500, 2);
+        heartbeat(&mut sessions, 5500, 2);
         assert_eq!(sessions.next_timeout(), Some(at(6800)), "the previous controller was only slow");
-        sessions.begin(at(6000), &image, Some(BrokerId(2)));
+        sessions.activate(at(6000), &image, Some(BrokerId(2)));
         assert_eq!(expired(&mut sessions, 6600), [2]);
     }
 
     #[test]
-    fn a_controller_that_slept_blames_nobody() {
-        let (mut sessions, _) = active(&[1, 2]);
+    fn a_stalled_controller_expires_no_sessions() {
+        let (mut sessions, _) = active_sessions(&[1, 2]);
         assert_eq!(expired(&mut sessions, 60_000), []);
-        beat(&mut sessions, 60_100, 1);
+        heartbeat(&mut sessions, 60_100, 1);
         let next = sessions.next_timeout().expect("broker 2 has sent no heartbeat");
         assert!(next > at(60_000) && next < at(62_000), "{next:?}");
-        assert_eq!(sessions.expired(next).len(), 1);
+        assert_eq!(sessions.take_expired(next).len(), 1);
     }
 
     #[test]
-    fn an_older_life_does_not_keep_a_newer_one_alive() {
-        let (mut sessions, _) = active(&[1]);
-        sessions.heard(at(2000), BrokerId(1), BrokerEpoch(7), Offset(9));
-        beat(&mut sessions, 3000, 1);
+    fn a_heartbeat_of_an_older_epoch_does_not_extend_the_session() {
+        let (mut sessions, _) = active_sessions(&[1]);
+        sessions.record_heartbeat(at(2000), BrokerId(1), BrokerEpoch(7), Offset(9));
+        heartbeat(&mut sessions, 3000, 1);
         assert_eq!(sessions.next_timeout(), Some(at(3800)));
     }
 
     #[test]
-    fn a_broker_may_stop_when_the_others_know_its_successors() {
-        let (mut sessions, _) = active(&[1, 2, 3]);
+    fn a_broker_can_stop_once_the_others_know_the_new_leaders() {
+        let (mut sessions, _) = active_sessions(&[1, 2, 3]);
         let image = image(&[(1, BrokerState::Stopping), (2, BrokerState::Active), (3, BrokerState::Fenced)]);
-        assert!(!sessions.may_stop(BrokerId(1), &image), "the broker has not requested a shutdown");
-        sessions.stops_behind(BrokerId(1), Offset(3));
-        assert!(!sessions.may_stop(BrokerId(1), &image));
-        sessions.heard(at(2000), BrokerId(2), BrokerEpoch(1), Offset(2));
-        assert!(!sessions.may_stop(BrokerId(1), &image), "broker 2 lags");
-        sessions.heard(at(2000), BrokerId(2), BrokerEpoch(1), Offset(3));
-        assert!(sessions.may_stop(BrokerId(1), &image), "fenced brokers do not count");
+        assert!(!sessions.can_stop(BrokerId(1), &image), "the broker has not requested a shutdown");
+        sessions.start_shutdown(BrokerId(1), Offset(3));
+        assert!(!sessions.can_stop(BrokerId(1), &image));
+        sessions.record_heartbeat(at(2000), BrokerId(2), BrokerEpoch(1), Offset(2));
+        assert!(!sessions.can_stop(BrokerId(1), &image), "broker 2 lags");
+        sessions.record_heartbeat(at(2000), BrokerId(2), BrokerEpoch(1), Offset(3));
+        assert!(sessions.can_stop(BrokerId(1), &image), "fenced brokers do not count");
     }
 }

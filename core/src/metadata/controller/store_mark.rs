@@ -8,8 +8,8 @@ impl Controller {
     /// Plans to record `random` as the cluster's store mark. Plans nothing if the cluster already has a mark,
     /// or if its metadata level does not support tiering.
     pub fn plan_store_mark(&self, random: u64) -> Plan<()> {
-        let is_wanted = self.latest.takes_pointers() && self.latest.store_mark().is_none();
-        let records = if is_wanted { vec![Record::StoreMark { mark: random }] } else { Vec::new() };
+        let is_needed = self.latest.supports_pointers() && self.latest.store_mark().is_none();
+        let records = if is_needed { vec![Record::StoreMark { mark: random }] } else { Vec::new() };
         Plan { records, response: () }
     }
 }

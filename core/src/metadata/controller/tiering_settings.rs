@@ -3,39 +3,39 @@
 
 use super::{ApiError, Controller};
 use crate::config::{
-    BROKER, BrokerConfig, ConfigMap, Layers, TopicConfig, parse_boolean, validate_topic_tiering,
+    BROKER, BrokerConfig, ConfigLayers, ConfigMap, TopicConfig, parse_boolean, validate_topic_tiering,
 };
 use crate::ids::{TopicId, TopicPartition};
 use crate::metadata::features::{FORMAT_FEATURE, FORMAT_TIERING};
 use crate::metadata::image::Topic;
 use crate::metadata::records::ConfigResource;
-use crate::tier::{Pointer, PointerKind};
+use crate::tier::{ManifestPointer, PointerKind};
 use highwater_protocol::ErrorCode;
 
-const ENABLE: &str = "remote.storage.enable";
-const URL: &str = "highwater.tiering.url";
+const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
+const TIERING_URL: &str = "highwater.tiering.url";
 
 fn invalid(message: impl Into<String>) -> ApiError {
     ApiError::new(ErrorCode::InvalidConfig, message)
 }
 
 /// Whether releases that predate tiered storage would reject this topic or broker setting.
-fn is_new(name: &str, value: &str) -> bool {
+fn requires_tiering_level(name: &str, value: &str) -> bool {
     let name = BROKER.definition(name).map_or(name, |definition| definition.name);
     match name {
-        ENABLE | "remote.log.copy.disable" | "remote.log.delete.on.disable" => {
+        REMOTE_STORAGE_ENABLE | "remote.log.copy.disable" | "remote.log.delete.on.disable" => {
             parse_boolean(value.trim()) == Some(true)
         }
         _ => ["highwater.tiering.", "remote.copy.lag.", "log.remote.copy.lag."]
             .iter()
-            .any(|start| name.starts_with(start)),
+            .any(|prefix| name.starts_with(prefix)),
     }
 }
 
 impl Controller {
     pub(super) fn check_tiering_of_new_topic(
         &self,
-        layers: &Layers<'_>,
+        layers: &ConfigLayers<'_>,
         settings: &ConfigMap,
     ) -> Result<(), ApiError> {
         validate_topic_tiering(layers, &ConfigMap::new(), settings)
@@ -45,7 +45,7 @@ impl Controller {
 
     pub(super) fn check_tiering_of_topic(
         &self,
-        layers: &Layers<'_>,
+        layers: &ConfigLayers<'_>,
         id: TopicId,
         after: &ConfigMap,
     ) -> Result<(), ApiError> {
@@ -56,7 +56,7 @@ impl Controller {
         // A leader of an earlier release could not compare the mirrored log with its source once the last batch
         // is no longer on local disk.
         let is_mirror = self.latest.mirrors().role_of(id).is_some();
-        if is_mirror && is_enabled(after) && !self.latest.takes_mirror_options() {
+        if is_mirror && is_enabled(after) && !self.latest.supports_mirror_options() {
             return Err(invalid(format!(
                 "The mirror topic {} can be tiered once it is promoted, or from level 7 of {FORMAT_FEATURE} on. \
                  `highwater cluster features upgrade` raises that.",
@@ -66,10 +66,10 @@ impl Controller {
         let before = self.latest.config(&ConfigResource::Topic(id));
         validate_topic_tiering(layers, before, after).map_err(|error| invalid(error.to_string()))?;
         self.check_tiering_level(after)?;
-        if self.is_in_store(topic) && !is_compacted(layers, before) && is_compacted(layers, after) {
+        if self.has_tiered_data(topic) && !is_compacted(layers, before) && is_compacted(layers, after) {
             return Err(invalid(format!(
                 "The topic {} cannot be compacted while it is tiered: compaction needs all records on the disk. Copy \
-                 it to a new topic. Or set {ENABLE}=false and remote.log.delete.on.disable=true first, which \
+                 it to a new topic. Or set {REMOTE_STORAGE_ENABLE}=false and remote.log.delete.on.disable=true first, which \
                  deletes the records that only the object store has.",
                 topic.name
             )));
@@ -83,33 +83,35 @@ impl Controller {
         &self,
         resource: &ConfigResource,
         settings: &ConfigMap,
-        before: &Layers<'_>,
-        after: &Layers<'_>,
+        before: &ConfigLayers<'_>,
+        after: &ConfigLayers<'_>,
     ) -> Result<(), ApiError> {
-        let refused = |message: String| Err(ApiError::new(ErrorCode::InvalidRequest, message));
+        let reject = |message: String| Err(ApiError::new(ErrorCode::InvalidRequest, message));
         self.check_tiering_level(settings)?;
-        if matches!(resource, ConfigResource::Broker(_)) && settings.contains_key(URL) {
-            return refused(format!("All nodes have one object store: set {URL} for all brokers at once."));
+        if matches!(resource, ConfigResource::Broker(_)) && settings.contains_key(TIERING_URL) {
+            return reject(format!(
+                "All nodes have one object store: set {TIERING_URL} for all brokers at once."
+            ));
         }
         let has_store = |layers| BrokerConfig::resolve(layers).tiering.store.is_some();
         let removes_store = has_store(before) && !has_store(after);
         if removes_store
             && let Some(topic) = self.latest.topics().find(|topic| self.needs_store(before, topic))
         {
-            return refused(format!(
-                "The topic {} needs the object store. Delete it, or turn its {ENABLE} off, before you remove {URL}.",
+            return reject(format!(
+                "The topic {} needs the object store. Delete it, or turn its {REMOTE_STORAGE_ENABLE} off, before you remove {TIERING_URL}.",
                 topic.name
             ));
         }
-        let nothing = ConfigMap::new();
-        if is_compacted(before, &nothing) || !is_compacted(after, &nothing) {
+        let no_overrides = ConfigMap::new();
+        if is_compacted(before, &no_overrides) || !is_compacted(after, &no_overrides) {
             return Ok(());
         }
         let inherits = |topic: &Topic| {
             !self.latest.config(&ConfigResource::Topic(topic.id)).contains_key("cleanup.policy")
         };
-        match self.latest.topics().find(|topic| inherits(topic) && self.is_in_store(topic)) {
-            Some(topic) => refused(format!(
+        match self.latest.topics().find(|topic| inherits(topic) && self.has_tiered_data(topic)) {
+            Some(topic) => reject(format!(
                 "This log.cleanup.policy would compact the tiered topic {}. Give it cleanup.policy=delete first.",
                 topic.name
             )),
@@ -120,10 +122,11 @@ impl Controller {
     /// Rejects tiering settings while the metadata level does not support tiering. An older node would reject
     /// every later change to a resource that has such a setting.
     fn check_tiering_level(&self, settings: &ConfigMap) -> Result<(), ApiError> {
-        if self.latest.takes_pointers() {
+        if self.latest.supports_pointers() {
             return Ok(());
         }
-        let Some((name, _)) = settings.iter().find(|(name, value)| is_new(name, value)) else {
+        let Some((name, _)) = settings.iter().find(|(name, value)| requires_tiering_level(name, value))
+        else {
             return Ok(());
         };
         Err(invalid(format!(
@@ -135,30 +138,30 @@ impl Controller {
 
     /// Whether any partition of `topic` is tiered, so that some of its records may exist only in the object
     /// store.
-    fn is_in_store(&self, topic: &Topic) -> bool {
-        self.pointers_of(topic).any(Pointer::is_tiered)
+    fn has_tiered_data(&self, topic: &Topic) -> bool {
+        self.pointers_of(topic).any(ManifestPointer::is_tiered)
     }
 
-    fn needs_store(&self, layers: &Layers<'_>, topic: &Topic) -> bool {
+    fn needs_store(&self, layers: &ConfigLayers<'_>, topic: &Topic) -> bool {
         let settings = self.latest.config(&ConfigResource::Topic(topic.id));
-        let is_enabled =
-            settings.contains_key(ENABLE) && TopicConfig::resolve(layers, settings).tiering.is_enabled;
+        let is_enabled = settings.contains_key(REMOTE_STORAGE_ENABLE)
+            && TopicConfig::resolve(layers, settings).tiering.is_enabled;
         is_enabled || self.pointers_of(topic).any(|pointer| pointer.kind != PointerKind::Saved)
     }
 
-    fn pointers_of<'a>(&'a self, topic: &'a Topic) -> impl Iterator<Item = &'a Pointer> {
+    fn pointers_of<'a>(&'a self, topic: &'a Topic) -> impl Iterator<Item = &'a ManifestPointer> {
         topic.partitions.iter().filter_map(|(index, _)| {
             self.latest.pointer(TopicPartition { topic_id: topic.id, partition: *index })
         })
     }
 }
 
-fn is_compacted(layers: &Layers<'_>, settings: &ConfigMap) -> bool {
+fn is_compacted(layers: &ConfigLayers<'_>, settings: &ConfigMap) -> bool {
     TopicConfig::resolve(layers, settings).cleanup_policy.compact
 }
 
 fn is_enabled(settings: &ConfigMap) -> bool {
-    settings.get(ENABLE).is_some_and(|value| parse_boolean(value.trim()) == Some(true))
+    settings.get(REMOTE_STORAGE_ENABLE).is_some_and(|value| parse_boolean(value.trim()) == Some(true))
 }
 
 /// Rejects settings that enable tiered storage for the internal topic `name`.
@@ -166,7 +169,7 @@ pub(super) fn check_internal(name: &str, settings: &ConfigMap) -> Result<(), Api
     if is_enabled(settings) {
         return Err(invalid(format!(
             "The internal topic {name} cannot be tiered. It stays whole on the disks, and is saved in the object \
-             store without {ENABLE}."
+             store without {REMOTE_STORAGE_ENABLE}."
         )));
     }
     Ok(())

@@ -25,7 +25,7 @@ pub struct TokenContext<'a> {
 impl TokenContext<'_> {
     /// Returns the time `ms` milliseconds from now, capped at `ms_max` milliseconds. A zero or negative `ms`
     /// selects the maximum.
-    fn after(self, ms: i64, ms_max: i64) -> Timestamp {
+    fn expiry_after(self, ms: i64, ms_max: i64) -> Timestamp {
         Timestamp(self.now.0.saturating_add(if ms > 0 { ms.min(ms_max) } else { ms_max }))
     }
 }
@@ -33,7 +33,7 @@ impl TokenContext<'_> {
 /// A requested change of a delegation token's expiry time. Each variant holds the request's period in
 /// milliseconds.
 #[derive(Clone, Copy, Debug)]
-pub enum TokenChange {
+pub enum TokenExpiryChange {
     /// A RenewDelegationToken request: the token expires this many milliseconds from now, capped at the
     /// configured renewal period. A zero or negative value selects that period.
     Renew(i64),
@@ -46,7 +46,7 @@ fn record(id: &str, token: Option<DelegationToken>) -> Record {
     Record::Security(SecurityRecord::Token(id.to_owned(), token))
 }
 
-const fn refused<T>(code: ErrorCode) -> Plan<Result<T, ErrorCode>> {
+const fn rejected<T>(code: ErrorCode) -> Plan<Result<T, ErrorCode>> {
     Plan { records: Vec::new(), response: Err(code) }
 }
 
@@ -60,12 +60,12 @@ impl Controller {
         renewers: Vec<String>,
         lifetime_ms: i64,
     ) -> Plan<Result<DelegationToken, ErrorCode>> {
-        if let Err(refusal) = self.check_takes_security() {
-            return refused(refusal.code);
+        if let Err(rejection) = self.check_security_supported() {
+            return rejected(rejection.code);
         }
         let principals = || renewers.iter().chain([&owner]);
         if !principals().all(|principal| principal.starts_with("User:")) {
-            return refused(ErrorCode::InvalidPrincipalType);
+            return rejected(ErrorCode::InvalidPrincipalType);
         }
         let tokens = &self.latest.security().tokens;
         let expired = tokens.iter().filter(|(_, token)| token.expires <= context.now);
@@ -73,10 +73,10 @@ impl Controller {
         if tokens.len() - records.len() >= TOKENS_MAX
             || principals().map(String::len).sum::<usize>() > PRINCIPALS_BYTES_MAX
         {
-            return refused(ErrorCode::PolicyViolation);
+            return rejected(ErrorCode::PolicyViolation);
         }
-        let expires_max = context.after(lifetime_ms, context.settings.lifetime_ms);
-        let expires = context.after(0, context.settings.period_ms).min(expires_max);
+        let expires_max = context.expiry_after(lifetime_ms, context.settings.max_lifetime_ms);
+        let expires = context.expiry_after(0, context.settings.renew_period_ms).min(expires_max);
         let token = DelegationToken {
             owner,
             requester: context.requester.to_owned(),
@@ -94,23 +94,23 @@ impl Controller {
         &self,
         context: TokenContext<'_>,
         hmac: &Secret,
-        change: TokenChange,
+        change: TokenExpiryChange,
     ) -> Plan<Result<Timestamp, ErrorCode>> {
         let Some((id, token)) =
             self.latest.security().tokens.iter().find(|(id, _)| context.settings.hmac(id) == *hmac)
         else {
-            return refused(ErrorCode::DelegationTokenNotFound);
+            return rejected(ErrorCode::DelegationTokenNotFound);
         };
         let expires = match change {
             _ if !token.belongs_to(context.requester) => {
-                return refused(ErrorCode::DelegationTokenOwnerMismatch);
+                return rejected(ErrorCode::DelegationTokenOwnerMismatch);
             }
-            TokenChange::Expire(..0) => {
+            TokenExpiryChange::Expire(..0) => {
                 return Plan { records: vec![record(id, None)], response: Ok(context.now) };
             }
-            _ if token.expires <= context.now => return refused(ErrorCode::DelegationTokenExpired),
-            TokenChange::Expire(ms) => context.after(ms, ms),
-            TokenChange::Renew(ms) => context.after(ms, context.settings.period_ms),
+            _ if token.expires <= context.now => return rejected(ErrorCode::DelegationTokenExpired),
+            TokenExpiryChange::Expire(ms) => context.expiry_after(ms, ms),
+            TokenExpiryChange::Renew(ms) => context.expiry_after(ms, context.settings.renew_period_ms),
         };
         let expires = expires.min(token.expires_max);
         Plan {

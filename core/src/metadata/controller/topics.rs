@@ -2,11 +2,13 @@
 
 use super::{ApiError, Controller, Plan, PlanContext, duplicates, schemas_topic, tiering_settings};
 use crate::config::{
-    BROKER, BrokerConfig, ConfigMap, ConfigSource, Definition, Layers, TOPIC, validate_topic,
+    BROKER, BrokerConfig, ConfigLayers, ConfigMap, ConfigSource, SettingDefinition, TOPIC, validate_topic,
 };
 use crate::ids::{BrokerId, TopicId};
-use crate::metadata::placement::{Placement, USUAL_FACTOR, usual_factor};
-use crate::metadata::records::{ConfigResource, PartitionState, Record, at};
+use crate::metadata::placement::{
+    DEFAULT_REPLICATION_FACTOR_SETTING, ReplicaPlacer, auto_replication_factor,
+};
+use crate::metadata::records::{ConfigResource, PartitionState, Record, topic_partition};
 use crate::metadata::topic_name::{self, METADATA_TOPIC};
 use crate::sorted::SortedSet;
 use highwater_protocol::messages::{
@@ -30,23 +32,23 @@ impl Controller {
     ) -> Plan<CreateTopicsResponse> {
         assert!(topic_ids.len() >= request.topics.len(), "one id for each topic");
         let repeated = duplicates(request.topics.iter().map(|topic| &topic.name));
-        let mut planned = Planned::default();
-        let mut answered = SortedSet::new();
+        let mut planned = TopicCreationBatch::default();
+        let mut reported = SortedSet::new();
         let mut results = Vec::new();
         for (topic, id) in request.topics.iter().zip(topic_ids) {
             let result = if repeated.contains(&topic.name) {
-                if !answered.insert(&topic.name) {
+                if !reported.insert(&topic.name) {
                     continue;
                 }
                 Err(ApiError::new(ErrorCode::InvalidRequest, "The request names this topic more than once."))
             } else {
-                schemas_topic::check_name_is_free(&self.latest, &topic.name)
+                schemas_topic::check_name_not_reserved(&self.latest, &topic.name)
                     .and_then(|()| self.plan_topic(context, topic, *id, &mut planned))
             };
-            results.push(result.unwrap_or_else(|refusal| CreatableTopicResult {
+            results.push(result.unwrap_or_else(|rejection| CreatableTopicResult {
                 name: topic.name.clone(),
-                error_code: refusal.code,
-                error_message: Some(refusal.message),
+                error_code: rejection.code,
+                error_message: Some(rejection.message),
                 ..CreatableTopicResult::default()
             }));
         }
@@ -69,7 +71,7 @@ impl Controller {
         id: TopicId,
     ) -> Plan<Result<(), ErrorCode>> {
         // Temporarily offline brokers count, because the topic outlasts their downtime.
-        let drained = super::drained(&self.latest);
+        let drained = super::drained_brokers(&self.latest);
         let brokers = self.latest.brokers().filter(|(id, _)| !drained.contains(id)).count();
         let topic = CreatableTopic {
             name: name.to_owned(),
@@ -87,9 +89,9 @@ impl Controller {
         if self.latest.topic(name).is_some() {
             return Plan { records: Vec::new(), response: Ok(()) };
         }
-        let mut planned = Planned::default();
+        let mut planned = TopicCreationBatch::default();
         let response =
-            self.plan_topic(context, &topic, id, &mut planned).map(drop).map_err(|refusal| refusal.code);
+            self.plan_topic(context, &topic, id, &mut planned).map(drop).map_err(|rejection| rejection.code);
         Plan { records: planned.records, response }
     }
 
@@ -106,13 +108,13 @@ impl Controller {
             .map(|name| DeleteTopicState { name: Some(name.clone()), topic_id: Uuid::ZERO });
         let topics: Vec<DeleteTopicState> = request.topics.iter().cloned().chain(by_name).collect();
         let may_delete = self.broker_config(context).delete_topic;
-        let mentions = Mentions::of(&topics);
-        let mut refused = SortedSet::new();
+        let targets = DeletionTargets::from_topics(&topics);
+        let mut rejected = SortedSet::new();
         let mut records = Vec::new();
         let mut responses = Vec::new();
         for topic in &topics {
             let planned = if may_delete {
-                self.plan_delete_topic(topic, &mentions)
+                self.plan_delete_topic(topic, &targets)
             } else {
                 Err(ApiError::new(
                     ErrorCode::TopicDeletionDisabled,
@@ -130,14 +132,14 @@ impl Controller {
                     });
                 }
                 // A topic that the request lists more than once gets a single error.
-                Err(refusal) if mentions.is_repeated(topic) && !refused.insert(mention(topic)) => {
-                    drop(refusal);
+                Err(rejection) if targets.is_repeated(topic) && !rejected.insert(deletion_key(topic)) => {
+                    drop(rejection);
                 }
-                Err(refusal) => responses.push(DeletableTopicResult {
+                Err(rejection) => responses.push(DeletableTopicResult {
                     name: topic.name.clone(),
                     topic_id: topic.topic_id,
-                    error_code: refusal.code,
-                    error_message: Some(refusal.message),
+                    error_code: rejection.code,
+                    error_message: Some(rejection.message),
                 }),
             }
         }
@@ -148,38 +150,38 @@ impl Controller {
     /// the request also lists that topic by name, because that item reports the error.
     fn plan_delete_topic(
         &self,
-        wanted: &DeleteTopicState,
-        mentions: &Mentions<'_>,
+        requested: &DeleteTopicState,
+        targets: &DeletionTargets<'_>,
     ) -> Result<Option<(TopicId, String)>, ApiError> {
         let invalid = |message: &str| Err(ApiError::new(ErrorCode::InvalidRequest, message));
-        match &wanted.name {
-            Some(_) if !wanted.topic_id.is_zero() => {
+        match &requested.name {
+            Some(_) if !requested.topic_id.is_zero() => {
                 invalid("A topic to delete is given by its name or by its id, not by both.")
             }
-            None if wanted.topic_id.is_zero() => invalid("A topic to delete needs a name or an id."),
-            Some(_) if mentions.is_repeated(wanted) => {
+            None if requested.topic_id.is_zero() => invalid("A topic to delete needs a name or an id."),
+            Some(_) if targets.is_repeated(requested) => {
                 invalid("The request names this topic more than once.")
             }
-            None if mentions.is_repeated(wanted) => {
+            None if targets.is_repeated(requested) => {
                 invalid("The request names this topic id more than once.")
             }
             Some(name) => {
                 let topic = self.latest.topic(name).ok_or_else(unknown_topic)?;
                 schemas_topic::check_deletion(topic.id)?;
-                if mentions.ids.contains(&Uuid(topic.id.0)) {
+                if targets.ids.contains(&Uuid(topic.id.0)) {
                     return invalid("The request names this topic by its id as well.");
                 }
                 Ok(Some((topic.id, topic.name.to_string())))
             }
             None => {
-                let topic = self.latest.topic_by_id(TopicId(wanted.topic_id.0)).ok_or_else(|| {
+                let topic = self.latest.topic_by_id(TopicId(requested.topic_id.0)).ok_or_else(|| {
                     ApiError::new(ErrorCode::UnknownTopicId, "There is no topic with this id.")
                 })?;
                 schemas_topic::check_deletion(topic.id)?;
-                if mentions.repeated.contains(&(Some(&*topic.name), Uuid::ZERO)) {
+                if targets.repeated.contains(&(Some(&*topic.name), Uuid::ZERO)) {
                     return invalid("The request also names this topic by its name, and more than once.");
                 }
-                let is_named = mentions.names.contains(&*topic.name);
+                let is_named = targets.names.contains(&*topic.name);
                 Ok((!is_named).then(|| (topic.id, topic.name.to_string())))
             }
         }
@@ -190,9 +192,9 @@ impl Controller {
         context: PlanContext<'_>,
         topic: &CreatableTopic,
         id: TopicId,
-        planned: &mut Planned,
+        planned: &mut TopicCreationBatch,
     ) -> Result<CreatableTopicResult, ApiError> {
-        self.check_new_name(&topic.name, &planned.collisions)?;
+        self.check_new_name(&topic.name, &planned.collision_keys)?;
         let configs = self.check_new_configs(context, topic, planned)?;
         if topic_name::is_internal(&topic.name) {
             tiering_settings::check_internal(&topic.name, &configs)?;
@@ -209,12 +211,14 @@ impl Controller {
                 format!("A request may create at most {PARTITIONS_PER_REQUEST_MAX} partitions."),
             ));
         }
-        planned.collisions.extend(topic_name::collision_key(&topic.name));
-        let result = new_topic_result(topic, id, &partitions, planned.described(&configs));
+        planned.collision_keys.extend(topic_name::collision_key(&topic.name));
+        let result = new_topic_result(topic, id, &partitions, planned.described_settings(&configs));
         let resource = ConfigResource::Topic(id);
         planned.records.push(Record::Topic { id, name: topic.name.clone() });
         planned.records.extend(
-            (0..).zip(partitions).map(|(index, state)| Record::Partition { partition: at(id, index), state }),
+            (0..)
+                .zip(partitions)
+                .map(|(index, state)| Record::Partition { partition: topic_partition(id, index), state }),
         );
         planned.records.extend(configs.into_iter().map(|(name, value)| Record::Config {
             resource: resource.clone(),
@@ -224,7 +228,7 @@ impl Controller {
         Ok(result)
     }
 
-    fn check_new_name(&self, name: &str, also_new: &SortedSet<String>) -> Result<(), ApiError> {
+    fn check_new_name(&self, name: &str, new_collision_keys: &SortedSet<String>) -> Result<(), ApiError> {
         let invalid = |message: String| Err(ApiError::new(ErrorCode::InvalidTopicException, message));
         if name == METADATA_TOPIC {
             let message = format!("The name {METADATA_TOPIC} is reserved for the metadata of the cluster.");
@@ -242,7 +246,7 @@ impl Controller {
                 "A topic '{name}' cannot exist beside {other}: metrics show '.' and '_' alike."
             ));
         }
-        if topic_name::collision_key(name).is_some_and(|key| also_new.contains(&key)) {
+        if topic_name::collision_key(name).is_some_and(|key| new_collision_keys.contains(&key)) {
             return invalid(format!(
                 "The request has two topics like '{name}': metrics show '.' and '_' alike."
             ));
@@ -254,7 +258,7 @@ impl Controller {
         &self,
         context: PlanContext<'_>,
         topic: &CreatableTopic,
-        planned: &mut Planned,
+        planned: &mut TopicCreationBatch,
     ) -> Result<ConfigMap, ApiError> {
         let invalid = |message: String| ApiError::new(ErrorCode::InvalidConfig, message);
         let null: Vec<_> =
@@ -264,14 +268,14 @@ impl Controller {
         }
         let configs: ConfigMap =
             topic.configs.iter().map(|c| (c.name.clone(), c.value.clone().unwrap_or_default())).collect();
-        if planned.settings.as_ref().is_some_and(|(known, _)| *known == configs) {
+        if planned.settings.as_ref().is_some_and(|(checked, _)| *checked == configs) {
             return Ok(configs);
         }
         super::configs::check_sizes(&configs)?;
         let layers = self.layers(context);
         validate_topic(&layers, &configs).map_err(|error| invalid(error.to_string()))?;
         self.check_tiering_of_new_topic(&layers, &configs)?;
-        planned.settings = Some((configs.clone(), described(&layers, &configs)));
+        planned.settings = Some((configs.clone(), describe_settings(&layers, &configs)));
         Ok(configs)
     }
 
@@ -280,46 +284,47 @@ impl Controller {
         context: PlanContext<'_>,
         topic: &CreatableTopic,
         id: TopicId,
-        planned: &mut Planned,
+        planned: &mut TopicCreationBatch,
     ) -> Result<Vec<PartitionState>, ApiError> {
-        let refuse = |code, message: &str| Err(ApiError::new(code, message));
+        let reject = |code, message: &str| Err(ApiError::new(code, message));
         let (count, factor) = match (topic.num_partitions, topic.replication_factor) {
             (_, factor) if factor < -1 || factor == 0 => {
-                return refuse(
+                return reject(
                     ErrorCode::InvalidReplicationFactor,
                     "The replication factor must be 1 or more, or -1 for the broker's default.",
                 );
             }
             (count, _) if count < -1 || count == 0 => {
-                return refuse(
+                return reject(
                     ErrorCode::InvalidPartitions,
                     "The number of partitions must be 1 or more, or -1 for the broker's default.",
                 );
             }
             (count, factor) => {
-                let (usual_count, usual_factor) = *planned.usual.get_or_insert_with(|| {
+                let (default_count, default_factor) = *planned.defaults.get_or_insert_with(|| {
                     let config = self.broker_config(context);
-                    (config.num_partitions, self.usual_factor(context, &config))
+                    (config.num_partitions, self.default_replication_factor(context, &config))
                 });
-                let count = if count == -1 { usual_count } else { count };
-                (count, if factor == -1 { usual_factor } else { factor })
+                let count = if count == -1 { default_count } else { count };
+                (count, if factor == -1 { default_factor } else { factor })
             }
         };
         if usize::try_from(count).is_ok_and(|count| count > PARTITIONS_PER_REQUEST_MAX) {
             let message = format!("A request may create at most {PARTITIONS_PER_REQUEST_MAX} partitions.");
-            return refuse(ErrorCode::InvalidPartitions, &message);
+            return reject(ErrorCode::InvalidPartitions, &message);
         }
         let [a, b, c, d, e, f, g, h, ..] = id.0;
-        let placement = Placement::new(&self.latest, u64::from_be_bytes([a, b, c, d, e, f, g, h]));
+        let placement = ReplicaPlacer::new(&self.latest, u64::from_be_bytes([a, b, c, d, e, f, g, h]));
         (0..count).map(|index| self.place_partition(&placement, index, factor)).collect()
     }
 
     /// Returns the replication factor for a topic that is created without one: `default.replication.factor` if
     /// it is set, and otherwise a value based on the number of brokers.
-    fn usual_factor(&self, context: PlanContext<'_>, config: &BrokerConfig) -> i16 {
-        let definition = BROKER.definition(USUAL_FACTOR).expect("the name is a broker setting");
+    fn default_replication_factor(&self, context: PlanContext<'_>, config: &BrokerConfig) -> i16 {
+        let definition =
+            BROKER.definition(DEFAULT_REPLICATION_FACTOR_SETTING).expect("the name is a broker setting");
         match self.layers(context).broker(definition).source {
-            ConfigSource::Default => usual_factor(&self.latest),
+            ConfigSource::Default => auto_replication_factor(&self.latest),
             _ => config.default_replication_factor,
         }
     }
@@ -327,15 +332,15 @@ impl Controller {
     /// Returns the state of a new partition on the brokers that `placement` chooses.
     pub(super) fn place_partition(
         &self,
-        placement: &Placement,
+        placement: &ReplicaPlacer,
         index: i32,
         replication_factor: i16,
     ) -> Result<PartitionState, ApiError> {
-        let replicas = placement.replicas(index, replication_factor).map_err(|why| {
-            let message = format!("A replication factor of {replication_factor} is not possible: {why}");
+        let replicas = placement.replicas(index, replication_factor).map_err(|reason| {
+            let message = format!("A replication factor of {replication_factor} is not possible: {reason}");
             ApiError::new(ErrorCode::InvalidReplicationFactor, message)
         })?;
-        let isr = self.active_of(&replicas);
+        let isr = self.initial_isr(&replicas);
         Ok(PartitionState::new(replicas, isr))
     }
 
@@ -400,7 +405,7 @@ impl Controller {
             ));
         }
         let replicas: Vec<BrokerId> = brokers.iter().copied().map(BrokerId).collect();
-        let isr = self.active_of(&replicas);
+        let isr = self.initial_isr(&replicas);
         if isr.is_empty() {
             return invalid(format!(
                 "Partition {index} needs a replica on a running broker: all its brokers are fenced or stopping."
@@ -411,21 +416,21 @@ impl Controller {
 
     /// Returns the ISR of a new partition: the `replicas` on active brokers. Brokers with a disk fault are
     /// excluded, unless every active replica has one.
-    fn active_of(&self, replicas: &[BrokerId]) -> Vec<BrokerId> {
+    fn initial_isr(&self, replicas: &[BrokerId]) -> Vec<BrokerId> {
         let is_active =
             |id: &BrokerId| self.latest.broker(*id).is_some_and(|registration| registration.is_active());
         let mut isr: Vec<BrokerId> = replicas.iter().copied().filter(is_active).collect();
-        let is_well = |id: &BrokerId| self.latest.disk_fault(*id).is_none();
-        if isr.iter().any(is_well) {
-            isr.retain(is_well);
+        let is_healthy = |id: &BrokerId| self.latest.disk_fault(*id).is_none();
+        if isr.iter().any(is_healthy) {
+            isr.retain(is_healthy);
         }
         isr
     }
 }
 
 /// Returns all effective settings of a new topic, for the CreateTopics response.
-fn described(layers: &Layers<'_>, configs: &ConfigMap) -> Vec<CreatableTopicConfigs> {
-    let config = |definition: &'static Definition| {
+fn describe_settings(layers: &ConfigLayers<'_>, configs: &ConfigMap) -> Vec<CreatableTopicConfigs> {
+    let config = |definition: &'static SettingDefinition| {
         let value = layers.topic(configs, definition);
         CreatableTopicConfigs {
             name: definition.name.to_owned(),
@@ -460,46 +465,46 @@ fn new_topic_result(
 /// It also caches the results that many topics share, because planning blocks the controller, including its
 /// messages to the other voters.
 #[derive(Default)]
-struct Planned {
+struct TopicCreationBatch {
     records: Vec<Record>,
-    collisions: SortedSet<String>,
+    collision_keys: SortedSet<String>,
     partitions: usize,
     /// The cluster's default partition count and replication factor, cached on first use.
-    usual: Option<(i32, i16)>,
+    defaults: Option<(i32, i16)>,
     /// A cache for the most recently validated topic: its requested settings, and all its effective settings
     /// for the response.
     settings: Option<(ConfigMap, Vec<CreatableTopicConfigs>)>,
 }
 
-impl Planned {
+impl TopicCreationBatch {
     /// Returns the cached effective settings of the most recently validated topic. Panics unless `configs` are
     /// that topic's requested settings.
-    fn described(&self, configs: &ConfigMap) -> Vec<CreatableTopicConfigs> {
-        let (known, described) = self.settings.as_ref().expect("the topic's settings were validated");
-        assert_eq!(known, configs, "the cached settings belong to this topic");
+    fn described_settings(&self, configs: &ConfigMap) -> Vec<CreatableTopicConfigs> {
+        let (checked, described) = self.settings.as_ref().expect("the topic's settings were validated");
+        assert_eq!(checked, configs, "the cached settings belong to this topic");
         described.clone()
     }
 }
 
 /// The topic names and ids that a DeleteTopics request lists, collected to detect duplicates. A topic that the
 /// request lists more than once is not deleted.
-struct Mentions<'a> {
+struct DeletionTargets<'a> {
     names: SortedSet<&'a str>,
     ids: SortedSet<Uuid>,
-    repeated: SortedSet<Mention<'a>>,
+    repeated: SortedSet<DeletionKey<'a>>,
 }
 
 /// The name and id by which one item of a DeleteTopics request identifies its topic.
-type Mention<'a> = (Option<&'a str>, Uuid);
+type DeletionKey<'a> = (Option<&'a str>, Uuid);
 
-fn mention(topic: &DeleteTopicState) -> Mention<'_> {
+fn deletion_key(topic: &DeleteTopicState) -> DeletionKey<'_> {
     (topic.name.as_deref(), topic.topic_id)
 }
 
-impl<'a> Mentions<'a> {
-    fn of(topics: &'a [DeleteTopicState]) -> Self {
+impl<'a> DeletionTargets<'a> {
+    fn from_topics(topics: &'a [DeleteTopicState]) -> Self {
         let by_name = topics.iter().filter(|topic| topic.topic_id.is_zero());
-        let all: Vec<_> = topics.iter().map(mention).collect();
+        let all: Vec<_> = topics.iter().map(deletion_key).collect();
         Self {
             names: by_name.filter_map(|topic| topic.name.as_deref()).collect(),
             ids: topics.iter().filter(|topic| topic.name.is_none()).map(|topic| topic.topic_id).collect(),
@@ -508,7 +513,7 @@ impl<'a> Mentions<'a> {
     }
 
     fn is_repeated(&self, topic: &DeleteTopicState) -> bool {
-        self.repeated.contains(&mention(topic))
+        self.repeated.contains(&deletion_key(topic))
     }
 }
 

@@ -5,7 +5,7 @@ use super::{ApiError, Controller, Plan};
 use crate::metadata::records::Record;
 use crate::security::first_users::FirstUser;
 use crate::security::sasl::Mechanism;
-use crate::security::scram::{Credential, Hash, ITERATIONS, check_user_name};
+use crate::security::scram::{Hash, ITERATIONS, ScramCredential, check_user_name};
 use crate::security::{Secret, SecurityRecord};
 use crate::sorted::{SortedMap, SortedSet};
 use highwater_protocol::ErrorCode;
@@ -18,7 +18,7 @@ const SALT_BYTES_MAX: usize = 512;
 
 /// One requested change to a user's credentials: the SCRAM mechanism code, and the new credential or `None` for
 /// a deletion.
-type Change<'a> = (i8, Option<&'a ScramCredentialUpsertion>);
+type CredentialChange<'a> = (i8, Option<&'a ScramCredentialUpsertion>);
 
 impl Controller {
     /// Plans an AlterUserScramCredentials request. The changes to each user are atomic: either all apply or
@@ -31,7 +31,7 @@ impl Controller {
         request: &AlterUserScramCredentialsRequest,
         random: Secret,
     ) -> Plan<AlterUserScramCredentialsResponse> {
-        let mut users: SortedMap<&str, Vec<Change<'_>>> = SortedMap::new();
+        let mut users: SortedMap<&str, Vec<CredentialChange<'_>>> = SortedMap::new();
         for deletion in &request.deletions {
             users.entry(&deletion.name).or_default().push((deletion.mechanism, None));
         }
@@ -41,10 +41,10 @@ impl Controller {
         let (mut records, mut results) = (Vec::new(), Vec::new());
         for (user, changes) in users {
             let mut result = AlterUserScramCredentialsResult { user: user.to_owned(), ..Default::default() };
-            match self.plan_user(user, changes) {
+            match self.plan_user_changes(user, changes) {
                 Ok(planned) => records.extend(planned),
-                Err(refusal) => {
-                    (result.error_code, result.error_message) = (refusal.code, Some(refusal.message));
+                Err(rejection) => {
+                    (result.error_code, result.error_message) = (rejection.code, Some(rejection.message));
                 }
             }
             results.push(result);
@@ -61,7 +61,7 @@ impl Controller {
         // The decoy key is written together with the first user and is never removed.
         let has_had_users = self.latest.security().decoy_key.is_some();
         let mut records = Vec::new();
-        if !has_had_users && self.check_takes_security().is_ok() {
+        if !has_had_users && self.check_security_supported().is_ok() {
             for FirstUser { name, hash, credential } in users() {
                 records.push(Record::Security(SecurityRecord::Credential(name, hash, Some(credential))));
             }
@@ -73,11 +73,15 @@ impl Controller {
     }
 
     /// Validates all changes to one user and returns their records. The first invalid change rejects them all.
-    fn plan_user(&self, user: &str, changes: Vec<Change<'_>>) -> Result<Vec<Record>, ApiError> {
-        self.check_takes_security()?;
-        check_user_name(user).map_err(|why| ApiError::new(ErrorCode::UnacceptableCredential, why))?;
+    fn plan_user_changes(
+        &self,
+        user: &str,
+        changes: Vec<CredentialChange<'_>>,
+    ) -> Result<Vec<Record>, ApiError> {
+        self.check_security_supported()?;
+        check_user_name(user).map_err(|reason| ApiError::new(ErrorCode::UnacceptableCredential, reason))?;
         let mut seen = SortedSet::new();
-        let plan = |(code, upsertion): Change<'_>| {
+        let plan = |(code, upsertion): CredentialChange<'_>| {
             let hash = Hash::of_code(code).ok_or_else(|| {
                 ApiError::new(
                     ErrorCode::UnsupportedSaslMechanism,
@@ -99,7 +103,7 @@ impl Controller {
                     format!("The user has no password for {mechanism}."),
                 ));
             }
-            let credential = upsertion.map(|upsertion| credential(hash, upsertion)).transpose()?;
+            let credential = upsertion.map(|upsertion| validate_credential(hash, upsertion)).transpose()?;
             Ok(Record::Security(SecurityRecord::Credential(user.to_owned(), hash, credential)))
         };
         changes.into_iter().map(plan).collect()
@@ -108,9 +112,12 @@ impl Controller {
 
 /// Checks the iteration count, the salt length and the salted password length of `upsertion`, and builds the
 /// credential to store.
-fn credential(hash: Hash, upsertion: &ScramCredentialUpsertion) -> Result<Credential, ApiError> {
+fn validate_credential(
+    hash: Hash,
+    upsertion: &ScramCredentialUpsertion,
+) -> Result<ScramCredential, ApiError> {
     let ScramCredentialUpsertion { iterations, salt, salted_password, .. } = upsertion;
-    let why = if !ITERATIONS.contains(&iterations.cast_unsigned()) {
+    let reason = if !ITERATIONS.contains(&iterations.cast_unsigned()) {
         format!(
             "A password needs {} to {} iterations, not {iterations}.",
             ITERATIONS.start(),
@@ -121,7 +128,7 @@ fn credential(hash: Hash, upsertion: &ScramCredentialUpsertion) -> Result<Creden
     } else if salted_password.len() != hash.bytes() {
         format!("A salted password of this mechanism has {} bytes.", hash.bytes())
     } else {
-        return Ok(Credential::new(hash, salt.to_vec(), iterations.cast_unsigned(), salted_password));
+        return Ok(ScramCredential::new(hash, salt.to_vec(), iterations.cast_unsigned(), salted_password));
     };
-    Err(ApiError::new(ErrorCode::UnacceptableCredential, why))
+    Err(ApiError::new(ErrorCode::UnacceptableCredential, reason))
 }

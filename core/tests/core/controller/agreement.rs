@@ -1,161 +1,166 @@
 //! Tests brokers whose configuration files differ. The safest value must apply, on both the leader and the
 //! controller.
 
-use super::cluster::{End, T, Trio};
+use super::cluster::{ClusterHarness, PreviousShutdown, TOPIC_ID};
 use super::*;
 use highwater_core::config::{BrokerConfig, CleanupPolicy, TopicConfig};
 use highwater_core::metadata::announce_settings;
 
-type File<'a> = &'a [(&'a str, &'a str)];
+type ConfigFile<'a> = &'a [(&'a str, &'a str)];
 
-const TWO: File<'static> = &[("min.insync.replicas", "2")];
-const UNCLEAN: File<'static> = &[("unclean.leader.election.enable", "true")];
+const MIN_ISR_TWO: ConfigFile<'static> = &[("min.insync.replicas", "2")];
+const UNCLEAN_ELECTION: ConfigFile<'static> = &[("unclean.leader.election.enable", "true")];
 
 /// How a broker process runs: as broker and controller or as broker only, each with its configuration file, or
 /// as an earlier release that announces no settings.
 #[derive(Clone, Copy)]
-enum Process<'a> {
-    Combined(File<'a>),
-    BrokerOnly(File<'a>),
-    OfEarlierRelease,
+enum BrokerProcess<'a> {
+    Combined(ConfigFile<'a>),
+    BrokerOnly(ConfigFile<'a>),
+    EarlierRelease,
 }
 
-fn map(file: File<'_>) -> ConfigMap {
+fn config_map(file: ConfigFile<'_>) -> ConfigMap {
     file.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
 }
 
-impl Trio {
+impl ClusterHarness {
     /// Creates a cluster whose controller and brokers 1 and 2 all use `file`, with one topic replicated on both
     /// brokers.
-    fn pair(file: File<'_>) -> Self {
-        let mut trio = Self::new(2, file);
-        assert_eq!(trio.solo.create_one(assigned("t", &[(0, &[1, 2])])).error_code, ErrorCode::None);
-        trio
+    fn with_two_brokers(file: ConfigFile<'_>) -> Self {
+        let mut cluster = Self::new(2, file);
+        assert_eq!(cluster.harness.create_one(assigned("t", &[(0, &[1, 2])])).error_code, ErrorCode::None);
+        cluster
     }
 
     /// Restarts broker `id` as `process` after a clean shutdown and unfences it. The controller then
     /// reconsiders elections, as its shell would make it do.
-    fn restart(&mut self, id: i32, life: u8, process: Process<'_>) {
-        let mut registration = self.registration(id, life, End::Clean);
-        registration.announced.features.truncate(1);
-        registration.announced.features.extend(match process {
-            Process::Combined(file) => announce_settings(&map(file), true),
-            Process::BrokerOnly(file) => announce_settings(&map(file), false),
-            Process::OfEarlierRelease => Vec::new(),
+    fn restart(&mut self, id: i32, incarnation: u8, process: BrokerProcess<'_>) {
+        let mut registration = self.registration(id, incarnation, PreviousShutdown::Clean);
+        registration.request.features.truncate(1);
+        registration.request.features.extend(match process {
+            BrokerProcess::Combined(file) => announce_settings(&config_map(file), true),
+            BrokerProcess::BrokerOnly(file) => announce_settings(&config_map(file), false),
+            BrokerProcess::EarlierRelease => Vec::new(),
         });
-        let plan = self.solo.controller.plan_register_broker(self.solo.context(), &registration, false);
-        self.solo.commit(plan).expect("the broker registers");
-        self.beat(id).expect("the heartbeat is accepted");
-        self.reconsider();
+        let plan = self.harness.controller.plan_register_broker(self.harness.context(), &registration, false);
+        self.harness.commit(plan).expect("the broker registers");
+        self.send_heartbeat(id).expect("the heartbeat is accepted");
+        self.reconsider_elections();
     }
 
-    fn reconsider(&mut self) {
-        let plan = self.solo.controller.plan_reconsider_elections(self.solo.context());
-        self.solo.commit(plan);
+    fn reconsider_elections(&mut self) {
+        let plan = self.harness.controller.plan_reconsider_elections(self.harness.context());
+        self.harness.commit(plan);
     }
 
     /// Restarts broker 1 as `process`, and makes it leader again with both brokers in the ISR.
-    fn restart_leader(&mut self, process: Process<'_>) {
+    fn restart_leader(&mut self, process: BrokerProcess<'_>) {
         self.restart(1, 2, process);
-        self.alter(2, self.item(&[1, 2])).expect("1 has caught up");
+        self.alter_isr(2, self.isr_proposal(&[1, 2])).expect("1 has caught up");
         assert_eq!(self.elect(0), ErrorCode::None);
-        assert_eq!(self.told(), "1 12 -");
+        assert_eq!(self.partition_summary(), "1 12 -");
     }
 
-    fn topic_with(&self, file: File<'_>) -> TopicConfig {
-        self.solo.image().topic_config(NODE, &map(file), T)
+    fn topic_config_with(&self, file: ConfigFile<'_>) -> TopicConfig {
+        self.harness.image().topic_config(NODE, &config_map(file), TOPIC_ID)
     }
 
-    fn broker_with(&self, file: File<'_>) -> BrokerConfig {
-        self.solo.image().broker_config(NODE, &map(file))
+    fn broker_config_with(&self, file: ConfigFile<'_>) -> BrokerConfig {
+        self.harness.image().broker_config(NODE, &config_map(file))
     }
 }
 
 #[test]
-fn a_leader_whose_file_lacks_the_minimum_has_it_from_the_others() {
-    let mut trio = Trio::pair(TWO);
-    trio.restart_leader(Process::Combined(&[]));
-    trio.fence(&[2]);
-    assert_eq!(trio.told(), "1 1 2");
-    assert_eq!(trio.topic_with(&[]).insync_replicas_min, 2, "a broker that is down counts");
-    let told = trio.solo.image().overruled(&map(&[]));
-    assert_eq!(Vec::from_iter(told.iter().map(|it| (it.name, it.by))), [(TWO[0].0, Some(BrokerId(2)))]);
+fn a_leader_whose_file_lacks_min_isr_uses_the_value_of_other_brokers() {
+    let mut cluster = ClusterHarness::with_two_brokers(MIN_ISR_TWO);
+    cluster.restart_leader(BrokerProcess::Combined(&[]));
+    cluster.fence(&[2]);
+    assert_eq!(cluster.partition_summary(), "1 1 2");
+    assert_eq!(cluster.topic_config_with(&[]).insync_replicas_min, 2, "a broker that is down counts");
+    let overridden = cluster.harness.image().overridden_settings(&config_map(&[]));
+    assert_eq!(
+        Vec::from_iter(overridden.iter().map(|setting| (setting.name, setting.announced_by))),
+        [(MIN_ISR_TWO[0].0, Some(BrokerId(2)))]
+    );
 }
 
 #[test]
-fn the_file_of_the_controller_has_no_part_in_who_is_eligible() {
-    for (of_brokers, of_controller, expect) in [(TWO, &[][..], "1 1 2"), (&[][..], TWO, "1 1 -")] {
-        let mut trio = Trio::pair(of_brokers);
-        trio.solo.fixed = map(of_controller);
-        trio.fence(&[2]);
-        assert_eq!(trio.told(), expect);
-        assert_eq!(trio.solo.image().overruled(&trio.solo.fixed).len(), 1);
+fn the_config_file_of_the_controller_does_not_affect_the_elr() {
+    for (broker_file, controller_file, expected) in
+        [(MIN_ISR_TWO, &[][..], "1 1 2"), (&[][..], MIN_ISR_TWO, "1 1 -")]
+    {
+        let mut cluster = ClusterHarness::with_two_brokers(broker_file);
+        cluster.harness.static_config = config_map(controller_file);
+        cluster.fence(&[2]);
+        assert_eq!(cluster.partition_summary(), expected);
+        assert_eq!(cluster.harness.image().overridden_settings(&cluster.harness.static_config).len(), 1);
     }
 }
 
 #[test]
 fn a_rolling_change_raises_the_minimum_with_the_first_broker_and_lowers_it_with_the_last() {
-    let mut trio = Trio::pair(&[]);
-    trio.restart(2, 2, Process::Combined(TWO));
-    assert_eq!(trio.topic_with(&[]).insync_replicas_min, 2);
-    trio.alter(1, trio.item(&[1, 2])).expect("2 has caught up");
-    trio.fence(&[2]);
-    assert_eq!(trio.told(), "1 1 2");
-    trio.restart(2, 3, Process::Combined(&[]));
-    assert_eq!(trio.topic_with(&[]).insync_replicas_min, 1);
-    assert_eq!(trio.told(), "1 1 -", "the leader commits alone from now on");
+    let mut cluster = ClusterHarness::with_two_brokers(&[]);
+    cluster.restart(2, 2, BrokerProcess::Combined(MIN_ISR_TWO));
+    assert_eq!(cluster.topic_config_with(&[]).insync_replicas_min, 2);
+    cluster.alter_isr(1, cluster.isr_proposal(&[1, 2])).expect("2 has caught up");
+    cluster.fence(&[2]);
+    assert_eq!(cluster.partition_summary(), "1 1 2");
+    cluster.restart(2, 3, BrokerProcess::Combined(&[]));
+    assert_eq!(cluster.topic_config_with(&[]).insync_replicas_min, 1);
+    assert_eq!(cluster.partition_summary(), "1 1 -", "the leader commits alone from now on");
 }
 
 #[test]
-fn a_broker_that_is_unregistered_counts_no_more() {
-    let mut trio = Trio::pair(&[]);
-    trio.restart(2, 2, Process::Combined(TWO));
-    let plan = trio.solo.controller.plan_unregister_broker(trio.solo.context(), BrokerId(2));
-    trio.solo.commit(plan).expect("the broker was registered");
-    assert_eq!(trio.topic_with(&[]).insync_replicas_min, 1);
+fn the_settings_of_an_unregistered_broker_no_longer_count() {
+    let mut cluster = ClusterHarness::with_two_brokers(&[]);
+    cluster.restart(2, 2, BrokerProcess::Combined(MIN_ISR_TWO));
+    let plan = cluster.harness.controller.plan_unregister_broker(cluster.harness.context(), BrokerId(2));
+    cluster.harness.commit(plan).expect("the broker was registered");
+    assert_eq!(cluster.topic_config_with(&[]).insync_replicas_min, 1);
 }
 
 #[test]
-fn nobody_is_eligible_beside_a_leader_of_an_earlier_release_unless_the_metadata_have_the_minimum() {
-    for (is_set_for_topic, expect) in [(false, "1 1 -"), (true, "1 1 2")] {
-        let mut trio = Trio::pair(TWO);
-        trio.restart_leader(Process::OfEarlierRelease);
+fn the_elr_stays_empty_under_a_leader_of_an_earlier_release_unless_min_isr_is_in_the_metadata() {
+    for (is_set_for_topic, expected) in [(false, "1 1 -"), (true, "1 1 2")] {
+        let mut cluster = ClusterHarness::with_two_brokers(MIN_ISR_TWO);
+        cluster.restart_leader(BrokerProcess::EarlierRelease);
         if is_set_for_topic {
-            trio.solo.alter(TOPIC, "t", &[("min.insync.replicas", 0, Some("2"))]);
+            cluster.harness.alter(TOPIC, "t", &[("min.insync.replicas", 0, Some("2"))]);
         }
-        trio.fence(&[2]);
-        assert_eq!(trio.told(), expect);
+        cluster.fence(&[2]);
+        assert_eq!(cluster.partition_summary(), expected);
     }
 }
 
 #[test]
 fn a_minimum_that_is_set_for_one_broker_counts_where_that_broker_leads() {
-    for (broker, expect) in [("1", "1 1 -"), ("2", "1 1 2")] {
-        let mut trio = Trio::pair(TWO);
-        trio.fence(&[2]);
-        trio.solo.alter(BROKER, broker, &[("min.insync.replicas", 0, Some("1"))]);
-        assert_eq!(trio.told(), expect, "set for broker {broker}");
+    for (broker, expected) in [("1", "1 1 -"), ("2", "1 1 2")] {
+        let mut cluster = ClusterHarness::with_two_brokers(MIN_ISR_TWO);
+        cluster.fence(&[2]);
+        cluster.harness.alter(BROKER, broker, &[("min.insync.replicas", 0, Some("1"))]);
+        assert_eq!(cluster.partition_summary(), expected, "set for broker {broker}");
     }
 }
 
 #[test]
-fn the_file_of_one_controller_allows_no_unclean_election() {
-    for (process, expect) in [
-        (Process::Combined(&[]), "0 - 1"),
-        (Process::BrokerOnly(&[("unclean.leader.election.enable", "false")]), "0 - 1"),
-        (Process::Combined(UNCLEAN), "2 2 -"),
-        (Process::BrokerOnly(&[]), "2 2 -"),
+fn one_config_file_alone_cannot_enable_unclean_elections() {
+    for (process, expected) in [
+        (BrokerProcess::Combined(&[]), "0 - 1"),
+        (BrokerProcess::BrokerOnly(&[("unclean.leader.election.enable", "false")]), "0 - 1"),
+        (BrokerProcess::Combined(UNCLEAN_ELECTION), "2 2 -"),
+        (BrokerProcess::BrokerOnly(&[]), "2 2 -"),
     ] {
-        let mut trio = Trio::pair(UNCLEAN);
-        trio.restart(2, 2, process);
-        trio.fence(&[1]);
-        assert_eq!(trio.told(), expect);
+        let mut cluster = ClusterHarness::with_two_brokers(UNCLEAN_ELECTION);
+        cluster.restart(2, 2, process);
+        cluster.fence(&[1]);
+        assert_eq!(cluster.partition_summary(), expected);
     }
 }
 
 #[test]
-fn one_file_deletes_and_forgets_nothing_that_another_keeps() {
-    let careful: File<'_> = &[
+fn the_safest_retention_and_expiry_of_all_config_files_apply() {
+    let careful: ConfigFile<'_> = &[
         ("log.retention.hours", "-1"),
         ("log.retention.bytes", "2000"),
         ("log.cleanup.policy", "delete, compact"),
@@ -167,11 +172,11 @@ fn one_file_deletes_and_forgets_nothing_that_another_keeps() {
         ("transactional.id.expiration.ms", "999999999"),
         ("broker.session.timeout.ms", "9000"),
     ];
-    let careless: File<'_> = &[("log.retention.bytes", "1000"), ("log.cleanup.policy", "compact")];
-    let mut trio = Trio::pair(careful);
-    trio.restart(2, 2, Process::Combined(careless));
+    let careless: ConfigFile<'_> = &[("log.retention.bytes", "1000"), ("log.cleanup.policy", "compact")];
+    let mut cluster = ClusterHarness::with_two_brokers(careful);
+    cluster.restart(2, 2, BrokerProcess::Combined(careless));
     for file in [careful, careless] {
-        let (topic, broker) = (trio.topic_with(file), trio.broker_with(file));
+        let (topic, broker) = (cluster.topic_config_with(file), cluster.broker_config_with(file));
         assert_eq!((topic.retention_ms, topic.retention_bytes), (None, Some(2000)));
         assert_eq!(topic.cleanup_policy, CleanupPolicy { compact: true, delete: false });
         assert_eq!((topic.delete_retention_ms, topic.compaction_lag_ms_min), (999_999_999, 5));
@@ -181,12 +186,16 @@ fn one_file_deletes_and_forgets_nothing_that_another_keeps() {
         assert_eq!(broker.transactions.id_expiration_ms, 999_999_999);
         assert_eq!(broker.broker_session_timeout_ms, 9000);
     }
-    let patient = trio.broker_with(&[("broker.session.timeout.ms", "20000")]);
-    assert_eq!(patient.broker_session_timeout_ms, 20_000, "a dedicated controller may wait longer");
+    let with_long_timeout = cluster.broker_config_with(&[("broker.session.timeout.ms", "20000")]);
+    assert_eq!(with_long_timeout.broker_session_timeout_ms, 20_000, "a dedicated controller may wait longer");
 
-    trio.solo.alter(BROKER, "", &[("log.retention.ms", 0, Some("7"))]);
-    assert_eq!(trio.topic_with(careful).retention_ms, Some(7), "a dynamic setting overrides all files");
-    let image = trio.solo.image();
+    cluster.harness.alter(BROKER, "", &[("log.retention.ms", 0, Some("7"))]);
+    assert_eq!(
+        cluster.topic_config_with(careful).retention_ms,
+        Some(7),
+        "a dynamic setting overrides all files"
+    );
+    let image = cluster.harness.image();
     let restored = MetadataImage::restore(&image.snapshot(), image.offset());
-    assert!(!restored.has_other_agreement(image));
+    assert!(!restored.has_agreed_settings_changed(image));
 }

@@ -5,9 +5,9 @@ use highwater_core::config::ConfigMap;
 use highwater_core::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionIndex, ProducerId, TopicId};
 use highwater_core::metadata::peer::RegisterBroker;
 use highwater_core::metadata::{
-    Asker, Controller, Endpoint, FORMAT_FEATURE, FORMAT_NEWEST, FeatureRange, MetadataImage, Plan,
-    PlanContext, Record, Registration, answer_client_quotas, answer_cluster, answer_config_resources,
-    answer_configs, answer_metadata, answer_topic_partitions,
+    BrokerRegistrationAttempt, Controller, DescribeContext, Endpoint, FORMAT_FEATURE, FORMAT_NEWEST,
+    FeatureRange, MetadataImage, Plan, PlanContext, Record, describe_client_quotas, describe_cluster,
+    describe_configs, describe_metadata, describe_partitions_page, list_config_resources,
 };
 use highwater_protocol::messages::*;
 use highwater_protocol::{ErrorCode, Uuid};
@@ -17,9 +17,9 @@ use proptest::prelude::*;
 // to.
 #[cfg(not(sim))]
 mod agreement;
-#[cfg(not(sim))]
-mod answers;
 pub(crate) mod cluster;
+#[cfg(not(sim))]
+mod describe;
 #[cfg(not(sim))]
 mod details;
 #[cfg(not(sim))]
@@ -42,28 +42,28 @@ mod topics;
 
 /// A controller under test, with the static settings of its node. Every plan is committed immediately. `new`
 /// also registers one broker.
-struct Solo {
+struct ControllerHarness {
     controller: Controller,
-    fixed: ConfigMap,
-    topics_made: u8,
+    static_config: ConfigMap,
+    topics_created: u8,
 }
 
 const NODE: BrokerId = BrokerId(1);
 
-impl Solo {
-    fn new(fixed: &[(&str, &str)]) -> Self {
-        let fixed = fixed.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
-        let mut solo = Self { controller: Controller::default(), fixed, topics_made: 0 };
-        let cluster = solo.controller.plan_cluster("cluster", &[(FORMAT_FEATURE, FORMAT_NEWEST)]);
-        solo.commit(cluster);
-        solo.register(1, [1; 16], false);
-        solo
+impl ControllerHarness {
+    fn new(static_config: &[(&str, &str)]) -> Self {
+        let static_config = static_config.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
+        let mut harness = Self { controller: Controller::default(), static_config, topics_created: 0 };
+        let cluster = harness.controller.plan_cluster("cluster", &[(FORMAT_FEATURE, FORMAT_NEWEST)]);
+        harness.commit(cluster);
+        harness.register(1, [1; 16], false);
+        harness
     }
 
     fn commit<R>(&mut self, plan: Plan<R>) -> R {
         if !plan.records.is_empty() {
-            let end = self.controller.appended(plan.records);
-            assert!(self.controller.committed(end).is_some());
+            let end = self.controller.on_appended(plan.records);
+            assert!(self.controller.on_committed(end).is_some());
         }
         self.controller.assert_invariants();
         plan.response
@@ -76,28 +76,28 @@ impl Solo {
         ];
         let id = BrokerId(id);
         let before = self.image().broker(id).map(|registration| registration.epoch);
-        let clean_stop_of = before.filter(|_| !after_unclean_stop);
-        let announced = RegisterBroker {
+        let clean_shutdown_epoch = before.filter(|_| !after_unclean_stop);
+        let request = RegisterBroker {
             directory_id: [1; 16],
             endpoints,
             rack: None,
             features: Vec::new(),
-            clean_stop_of,
+            clean_shutdown_epoch,
         };
-        let registration = Registration { id, incarnation, announced };
+        let registration = BrokerRegistrationAttempt { id, incarnation, request };
         let plan = self.controller.plan_register_only_broker(&registration);
         self.commit(plan)
     }
 
     fn context(&self) -> PlanContext<'_> {
-        PlanContext { node: NODE, fixed: &self.fixed }
+        PlanContext { node: NODE, static_config: &self.static_config }
     }
 
     fn create(&mut self, request: CreateTopicsRequest) -> Vec<CreatableTopicResult> {
         let ids: Vec<_> = (0..request.topics.len())
             .map(|_| {
-                self.topics_made += 1;
-                TopicId([self.topics_made; 16])
+                self.topics_created += 1;
+                TopicId([self.topics_created; 16])
             })
             .collect();
         let plan = self.controller.plan_create_topics(self.context(), &request, &ids);
@@ -130,16 +130,16 @@ impl Solo {
         let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
         let plan = self.controller.plan_incremental_alter_configs(self.context(), &request);
         let mut response = self.commit(plan);
-        let answer = response.responses.remove(0);
-        (answer.error_code, answer.error_message)
+        let result = response.responses.remove(0);
+        (result.error_code, result.error_message)
     }
 
     fn image(&self) -> &MetadataImage {
         self.controller.image()
     }
 
-    fn asker<'a>(&'a self, listener: &'a str) -> Asker<'a> {
-        Asker { listener, node: NODE, fixed: &self.fixed, controller: Some(NODE) }
+    fn describe_context<'a>(&'a self, listener: &'a str) -> DescribeContext<'a> {
+        DescribeContext { listener, node: NODE, static_config: &self.static_config, controller: Some(NODE) }
     }
 
     fn describe(&self, kind: i8, name: &str) -> DescribeConfigsResult {
@@ -153,7 +153,9 @@ impl Solo {
             include_synonyms: true,
             include_documentation: true,
         };
-        answer_configs(self.image(), self.asker("PLAINTEXT"), &ConfigMap::new(), &request).results.remove(0)
+        describe_configs(self.image(), self.describe_context("PLAINTEXT"), &ConfigMap::new(), &request)
+            .results
+            .remove(0)
     }
 
     /// Returns the value and the config source of one setting, as DescribeConfigs reports them.

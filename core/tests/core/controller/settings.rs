@@ -4,36 +4,39 @@ use super::*;
 
 #[test]
 fn settings_are_set_deleted_appended_and_subtracted() {
-    let mut solo = Solo::new(&[("log.retention.hours", "1")]);
-    solo.create_one(topic("t", 1, 1));
+    let mut harness = ControllerHarness::new(&[("log.retention.hours", "1")]);
+    harness.create_one(topic("t", 1, 1));
     let ok = (ErrorCode::None, None);
     let text = |text: &str| Some(text.to_owned());
-    assert_eq!(solo.setting(TOPIC, "t", "retention.ms"), (text("3600000"), 4));
-    assert_eq!(solo.alter(TOPIC, "t", &[("retention.ms", 0, Some("99"))]), ok);
-    assert_eq!(solo.setting(TOPIC, "t", "retention.ms"), (text("99"), 1));
-    assert_eq!(solo.alter(TOPIC, "t", &[("retention.ms", 1, None)]), ok);
-    assert_eq!(solo.setting(TOPIC, "t", "retention.ms"), (text("3600000"), 4));
-    assert_eq!(solo.alter(TOPIC, "t", &[("cleanup.policy", 2, Some("compact"))]), ok);
-    assert_eq!(solo.setting(TOPIC, "t", "cleanup.policy").0, text("delete,compact"));
-    assert_eq!(solo.alter(TOPIC, "t", &[("cleanup.policy", 3, Some("delete"))]), ok);
-    assert_eq!(solo.setting(TOPIC, "t", "cleanup.policy").0, text("compact"));
-    assert_eq!(solo.alter(GROUP, "g", &[("consumer.session.timeout.ms", 0, Some("50000"))]), ok);
-    assert_eq!(solo.setting(GROUP, "g", "consumer.session.timeout.ms"), (text("50000"), 8));
+    assert_eq!(harness.setting(TOPIC, "t", "retention.ms"), (text("3600000"), 4));
+    assert_eq!(harness.alter(TOPIC, "t", &[("retention.ms", 0, Some("99"))]), ok);
+    assert_eq!(harness.setting(TOPIC, "t", "retention.ms"), (text("99"), 1));
+    assert_eq!(harness.alter(TOPIC, "t", &[("retention.ms", 1, None)]), ok);
+    assert_eq!(harness.setting(TOPIC, "t", "retention.ms"), (text("3600000"), 4));
+    assert_eq!(harness.alter(TOPIC, "t", &[("cleanup.policy", 2, Some("compact"))]), ok);
+    assert_eq!(harness.setting(TOPIC, "t", "cleanup.policy").0, text("delete,compact"));
+    assert_eq!(harness.alter(TOPIC, "t", &[("cleanup.policy", 3, Some("delete"))]), ok);
+    assert_eq!(harness.setting(TOPIC, "t", "cleanup.policy").0, text("compact"));
+    assert_eq!(harness.alter(GROUP, "g", &[("consumer.session.timeout.ms", 0, Some("50000"))]), ok);
+    assert_eq!(harness.setting(GROUP, "g", "consumer.session.timeout.ms"), (text("50000"), 8));
     // A dynamic broker setting applies to the topics that do not override it.
-    assert_eq!(solo.alter(BROKER, "", &[("log.retention.ms", 0, Some("77"))]), ok);
-    assert_eq!(solo.setting(TOPIC, "t", "retention.ms"), (text("77"), 3));
-    assert_eq!(solo.alter(BROKER, "1", &[("log.retention.ms", 0, Some("66"))]), ok);
-    assert_eq!(solo.setting(TOPIC, "t", "retention.ms"), (text("66"), 2));
-    assert_eq!(solo.image().topic_config(NODE, &solo.fixed, TopicId([1; 16])).retention_ms, Some(66));
+    assert_eq!(harness.alter(BROKER, "", &[("log.retention.ms", 0, Some("77"))]), ok);
+    assert_eq!(harness.setting(TOPIC, "t", "retention.ms"), (text("77"), 3));
+    assert_eq!(harness.alter(BROKER, "1", &[("log.retention.ms", 0, Some("66"))]), ok);
+    assert_eq!(harness.setting(TOPIC, "t", "retention.ms"), (text("66"), 2));
+    assert_eq!(
+        harness.image().topic_config(NODE, &harness.static_config, TopicId([1; 16])).retention_ms,
+        Some(66)
+    );
 }
 
 #[test]
-fn bad_changes_of_settings_are_refused_and_change_nothing() {
-    let mut solo = Solo::new(&[]);
-    solo.create_one(topic("t", 1, 1));
+fn invalid_config_changes_are_rejected_and_change_nothing() {
+    let mut harness = ControllerHarness::new(&[]);
+    harness.create_one(topic("t", 1, 1));
     let long = "x".repeat(40_000);
-    type Change<'a> = (&'a str, i8, Option<&'a str>);
-    let cases: &[(i8, &str, &[Change<'_>], ErrorCode)] = &[
+    type ConfigChange<'a> = (&'a str, i8, Option<&'a str>);
+    let cases: &[(i8, &str, &[ConfigChange<'_>], ErrorCode)] = &[
         (TOPIC, "t", &[("segment.bytes", 0, Some("-4"))], ErrorCode::InvalidConfig),
         (TOPIC, "t", &[("no.such", 0, Some("1"))], ErrorCode::InvalidConfig),
         (TOPIC, "t", &[("retention.ms", 2, Some("1"))], ErrorCode::InvalidConfig),
@@ -59,17 +62,17 @@ fn bad_changes_of_settings_are_refused_and_change_nothing() {
         (CLIENT_METRICS, "m", &[("interval.ms", 2, Some("100"))], ErrorCode::InvalidConfig),
         (99, "g", &[], ErrorCode::InvalidRequest),
     ];
-    let offset = solo.image().offset();
+    let offset = harness.image().offset();
     for (kind, name, changes, code) in cases {
-        let (error, message) = solo.alter(*kind, name, changes);
+        let (error, message) = harness.alter(*kind, name, changes);
         assert_eq!(error, *code, "{changes:?}: {message:?}");
     }
-    assert_eq!(solo.image().offset(), offset);
+    assert_eq!(harness.image().offset(), offset);
 }
 
 #[test]
 fn groups_stay_within_the_brokers_bounds() {
-    let mut solo = Solo::new(&[("group.consumer.min.session.timeout.ms", "3000")]);
+    let mut harness = ControllerHarness::new(&[("group.consumer.min.session.timeout.ms", "3000")]);
     let cases = [
         (
             "consumer.session.timeout.ms",
@@ -90,13 +93,16 @@ fn groups_stay_within_the_brokers_bounds() {
         ("streams.num.standby.replicas", "2", None),
         ("share.auto.offset.reset", "earliest", None),
     ];
-    for (name, value, refusal) in cases {
-        let (code, message) = solo.alter(GROUP, "g", &[(name, 0, Some(value))]);
-        match refusal {
+    for (name, value, expected_error) in cases {
+        let (code, message) = harness.alter(GROUP, "g", &[(name, 0, Some(value))]);
+        match expected_error {
             None => assert_eq!((code, message), (ErrorCode::None, None), "{name}={value}"),
-            Some(why) => {
+            Some(expected_text) => {
                 assert_eq!(code, ErrorCode::InvalidConfig, "{name}={value}");
-                assert!(message.as_ref().is_some_and(|message| message.contains(why)), "{message:?}");
+                assert!(
+                    message.as_ref().is_some_and(|message| message.contains(expected_text)),
+                    "{message:?}"
+                );
             }
         }
     }
@@ -104,83 +110,83 @@ fn groups_stay_within_the_brokers_bounds() {
 
 /// A client metrics subscription exists as long as at least one of its settings is set.
 #[test]
-fn subscriptions_of_metrics_are_made_described_listed_and_removed() {
-    let mut solo = Solo::new(&[]);
+fn metrics_subscriptions_are_created_described_listed_and_removed() {
+    let mut harness = ControllerHarness::new(&[]);
     let ok = (ErrorCode::None, None);
-    let listed = |solo: &Solo| -> Vec<String> {
-        let answer = answer_config_resources(solo.image(), &ListConfigResourcesRequest::default(), 0);
-        assert!(answer.config_resources.iter().all(|resource| resource.resource_type == CLIENT_METRICS));
-        answer.config_resources.into_iter().map(|resource| resource.resource_name).collect()
+    let listed = |harness: &ControllerHarness| -> Vec<String> {
+        let response = list_config_resources(harness.image(), &ListConfigResourcesRequest::default(), 0);
+        assert!(response.config_resources.iter().all(|resource| resource.resource_type == CLIENT_METRICS));
+        response.config_resources.into_iter().map(|resource| resource.resource_name).collect()
     };
-    let described = |solo: &Solo| -> Vec<(String, Option<String>, i8)> {
-        let configs = solo.describe(CLIENT_METRICS, "m").configs.into_iter();
+    let described = |harness: &ControllerHarness| -> Vec<(String, Option<String>, i8)> {
+        let configs = harness.describe(CLIENT_METRICS, "m").configs.into_iter();
         configs.map(|config| (config.name, config.value, config.config_source)).collect()
     };
     let set = |name: &str, value: &str, source| (name.to_owned(), Some(value.to_owned()), source);
-    let nothing = [set("interval.ms", "300000", 5), set("match", "", 5), set("metrics", "", 5)];
-    assert_eq!((listed(&solo), described(&solo)), (vec![], nothing.to_vec()));
-    let made =
-        solo.alter(CLIENT_METRICS, "m", &[("metrics", 0, Some("a.,b.")), ("interval.ms", 0, Some("100"))]);
-    assert_eq!(made, ok);
-    assert_eq!(solo.alter(CLIENT_METRICS, "m", &[("match", 2, Some("client_id=rider-.*"))]), ok);
-    assert_eq!(listed(&solo), ["m"]);
+    let defaults = [set("interval.ms", "300000", 5), set("match", "", 5), set("metrics", "", 5)];
+    assert_eq!((listed(&harness), described(&harness)), (vec![], defaults.to_vec()));
+    let created =
+        harness.alter(CLIENT_METRICS, "m", &[("metrics", 0, Some("a.,b.")), ("interval.ms", 0, Some("100"))]);
+    assert_eq!(created, ok);
+    assert_eq!(harness.alter(CLIENT_METRICS, "m", &[("match", 2, Some("client_id=rider-.*"))]), ok);
+    assert_eq!(listed(&harness), ["m"]);
     let all =
         [set("interval.ms", "100", 7), set("match", "client_id=rider-.*", 7), set("metrics", "a.,b.", 7)];
-    assert_eq!(described(&solo), all);
-    let gone = ["interval.ms", "match", "metrics"].map(|name| (name, 1, None));
-    assert_eq!(solo.alter(CLIENT_METRICS, "m", &gone), ok);
-    assert_eq!((listed(&solo), described(&solo)), (vec![], nothing.to_vec()));
+    assert_eq!(described(&harness), all);
+    let deletions = ["interval.ms", "match", "metrics"].map(|name| (name, 1, None));
+    assert_eq!(harness.alter(CLIENT_METRICS, "m", &deletions), ok);
+    assert_eq!((listed(&harness), described(&harness)), (vec![], defaults.to_vec()));
 }
 
 #[test]
-fn synonyms_say_what_else_was_set() {
-    let mut solo = Solo::new(&[("log.cleaner.threads", "4")]);
+fn synonyms_list_the_overridden_values() {
+    let mut harness = ControllerHarness::new(&[("log.cleaner.threads", "4")]);
     let ok = (ErrorCode::None, None);
-    assert_eq!(solo.alter(BROKER, "", &[("log.cleaner.threads", 0, Some("2"))]), ok);
-    assert_eq!(solo.alter(CLIENT_METRICS, "m", &[("interval.ms", 0, Some("100"))]), ok);
+    assert_eq!(harness.alter(BROKER, "", &[("log.cleaner.threads", 0, Some("2"))]), ok);
+    assert_eq!(harness.alter(CLIENT_METRICS, "m", &[("interval.ms", 0, Some("100"))]), ok);
     let synonyms = |kind, name, setting: &str| -> Vec<(String, i8)> {
-        let described = solo.describe(kind, name);
+        let described = harness.describe(kind, name);
         let entry = described.configs.into_iter().find(|config| config.name == setting);
         let synonyms = entry.expect("the setting is described").synonyms;
         synonyms.into_iter().map(|s| (s.value.expect("the value is not sensitive"), s.source)).collect()
     };
-    let said = |synonyms: &[(&str, i8)]| -> Vec<(String, i8)> {
+    let expected = |synonyms: &[(&str, i8)]| -> Vec<(String, i8)> {
         synonyms.iter().map(|(value, source)| ((*value).to_owned(), *source)).collect()
     };
-    assert_eq!(synonyms(BROKER, "1", "log.cleaner.threads"), said(&[("2", 3), ("4", 4), ("1", 5)]));
+    assert_eq!(synonyms(BROKER, "1", "log.cleaner.threads"), expected(&[("2", 3), ("4", 4), ("1", 5)]));
     // The cluster-wide broker resource lists only the cluster-wide dynamic value.
-    assert_eq!(synonyms(BROKER, "", "log.cleaner.threads"), said(&[("2", 3)]));
+    assert_eq!(synonyms(BROKER, "", "log.cleaner.threads"), expected(&[("2", 3)]));
     // A group setting falls back to a broker setting, or to its own default.
-    assert_eq!(synonyms(GROUP, "g", "share.session.timeout.ms"), said(&[("45000", 5)]));
-    assert_eq!(synonyms(GROUP, "g", "share.auto.offset.reset"), said(&[("latest", 5)]));
-    assert_eq!(synonyms(CLIENT_METRICS, "m", "interval.ms"), said(&[("100", 7)]));
+    assert_eq!(synonyms(GROUP, "g", "share.session.timeout.ms"), expected(&[("45000", 5)]));
+    assert_eq!(synonyms(GROUP, "g", "share.auto.offset.reset"), expected(&[("latest", 5)]));
+    assert_eq!(synonyms(CLIENT_METRICS, "m", "interval.ms"), expected(&[("100", 7)]));
 }
 
 #[test]
 fn alter_configs_replaces_what_was_set() {
-    let mut solo = Solo::new(&[]);
+    let mut harness = ControllerHarness::new(&[]);
     let t = with_config(topic("t", 1, 1), "retention.ms", Some("5"));
-    solo.create_one(with_config(t, "segment.ms", Some("6")));
+    harness.create_one(with_config(t, "segment.ms", Some("6")));
     let config = AlterableConfig { name: "segment.ms".into(), value: Some("7".into()) };
     let resource =
         AlterConfigsResource { resource_type: TOPIC, resource_name: "t".into(), configs: vec![config] };
     let request = AlterConfigsRequest { resources: vec![resource.clone()], validate_only: false };
-    let plan = solo.controller.plan_alter_configs(solo.context(), &request);
+    let plan = harness.controller.plan_alter_configs(harness.context(), &request);
     assert_eq!(plan.records.len(), 2);
-    assert_eq!(solo.commit(plan).responses[0].error_code, ErrorCode::None);
+    assert_eq!(harness.commit(plan).responses[0].error_code, ErrorCode::None);
     assert_eq!(
-        (solo.setting(TOPIC, "t", "retention.ms").1, solo.setting(TOPIC, "t", "segment.ms").1),
+        (harness.setting(TOPIC, "t", "retention.ms").1, harness.setting(TOPIC, "t", "segment.ms").1),
         (5, 1)
     );
     let twice = AlterConfigsRequest { resources: vec![resource.clone(), resource], validate_only: false };
-    let plan = solo.controller.plan_alter_configs(solo.context(), &twice);
+    let plan = harness.controller.plan_alter_configs(harness.context(), &twice);
     assert!(plan.records.is_empty());
     assert!(plan.response.responses.iter().all(|response| response.error_code == ErrorCode::InvalidRequest));
 }
 
 #[test]
-fn quotas_are_kept_and_found() {
-    let mut solo = Solo::new(&[]);
+fn quotas_are_stored_and_described() {
+    let mut harness = ControllerHarness::new(&[]);
     let entity = |parts: &[(&str, Option<&str>)]| -> Vec<EntityData> {
         parts
             .iter()
@@ -191,8 +197,8 @@ fn quotas_are_kept_and_found() {
         let ops = vec![OpData { key: key.into(), value, remove }];
         let entries = vec![AlterClientQuotasRequestEntryData { entity: entity(parts), ops }];
         let request = AlterClientQuotasRequest { entries, validate_only: false };
-        let plan = solo.controller.plan_alter_client_quotas(&request);
-        solo.commit(plan).entries[0].error_code
+        let plan = harness.controller.plan_alter_client_quotas(&request);
+        harness.commit(plan).entries[0].error_code
     };
     let user = [("user", Some("u"))];
     assert_eq!(alter(&user, "producer_byte_rate", 12345678.0, false), ErrorCode::None);
@@ -220,7 +226,11 @@ fn quotas_are_kept_and_found() {
         assert_eq!(alter(parts, key, value, false), ErrorCode::InvalidRequest, "{parts:?} {key} {value}");
     }
     assert_eq!(alter(&user, "consumer_byte_rate", 0.0, true), ErrorCode::None, "there is nothing to remove");
-    assert_eq!(alter(&user, "no_such_rate", 0.0, true), ErrorCode::None, "removing an unknown quota succeeds");
+    assert_eq!(
+        alter(&user, "no_such_rate", 0.0, true),
+        ErrorCode::None,
+        "removing an unknown quota succeeds"
+    );
     let find = |components: &[(&str, i8, Option<&str>)], strict| {
         let components = components
             .iter()
@@ -231,7 +241,7 @@ fn quotas_are_kept_and_found() {
             })
             .collect();
         let request = DescribeClientQuotasRequest { components, strict };
-        answer_client_quotas(solo.image(), &request)
+        describe_client_quotas(harness.image(), &request)
     };
     let found = find(&[("user", 0, Some("u"))], true).entries.expect("no error");
     assert_eq!(found.len(), 1);
@@ -248,9 +258,10 @@ fn quotas_are_kept_and_found() {
 }
 
 #[test]
-fn configs_are_described_with_source_synonyms_type_and_words() {
-    let solo = Solo::new(&[("log.segment.bytes", "2000000"), ("ssl.keystore.password", "secret")]);
-    let described = solo.describe(BROKER, "1");
+fn configs_are_described_with_source_synonyms_type_and_documentation() {
+    let harness =
+        ControllerHarness::new(&[("log.segment.bytes", "2000000"), ("ssl.keystore.password", "secret")]);
+    let described = harness.describe(BROKER, "1");
     assert_eq!(described.error_code, ErrorCode::None);
     let entry = |name: &str| described.configs.iter().find(|config| config.name == name).expect("described");
     let segment = entry("log.segment.bytes");
@@ -264,7 +275,10 @@ fn configs_are_described_with_source_synonyms_type_and_words() {
     assert!(segment.documentation.as_ref().is_some_and(|doc| !doc.is_empty()));
     let password = entry("ssl.keystore.password");
     assert!(password.is_sensitive && password.value.is_none());
-    assert!(password.synonyms.iter().all(|synonym| synonym.value.is_none()), "synonyms do not reveal the password");
+    assert!(
+        password.synonyms.iter().all(|synonym| synonym.value.is_none()),
+        "synonyms do not reveal the password"
+    );
     for (kind, name, code) in [
         (BROKER, "2", ErrorCode::InvalidRequest),
         (BROKER, "x", ErrorCode::InvalidRequest),
@@ -275,7 +289,7 @@ fn configs_are_described_with_source_synonyms_type_and_words() {
         (8, "1", ErrorCode::None),
         (77, "1", ErrorCode::InvalidRequest),
     ] {
-        assert_eq!(solo.describe(kind, name).error_code, code, "{kind} {name}");
+        assert_eq!(harness.describe(kind, name).error_code, code, "{kind} {name}");
     }
-    assert!(solo.describe(BROKER, "").configs.is_empty(), "nothing is set for all brokers");
+    assert!(harness.describe(BROKER, "").configs.is_empty(), "nothing is set for all brokers");
 }

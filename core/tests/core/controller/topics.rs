@@ -3,25 +3,29 @@
 use super::*;
 
 #[test]
-fn a_topic_is_created_with_what_was_asked_for() {
-    let mut solo = Solo::new(&[("num.partitions", "3")]);
-    let made = solo.create_one(with_config(topic("t", 7, 1), "retention.ms", Some("5")));
-    assert_eq!((made.error_code, made.num_partitions, made.replication_factor), (ErrorCode::None, 7, 1));
-    let configs = made.configs.expect("version 5 and later");
-    let retention = configs.iter().find(|config| config.name == "retention.ms").expect("the response lists retention.ms");
+fn a_topic_is_created_with_the_requested_partitions_and_configs() {
+    let mut solo = ControllerHarness::new(&[("num.partitions", "3")]);
+    let created = solo.create_one(with_config(topic("t", 7, 1), "retention.ms", Some("5")));
+    assert_eq!(
+        (created.error_code, created.num_partitions, created.replication_factor),
+        (ErrorCode::None, 7, 1)
+    );
+    let configs = created.configs.expect("version 5 and later");
+    let retention =
+        configs.iter().find(|config| config.name == "retention.ms").expect("the response lists retention.ms");
     assert_eq!((retention.value.as_deref(), retention.config_source), (Some("5"), 1));
     assert!(configs.iter().any(|config| config.name == "max.message.bytes" && config.config_source == 5));
-    let kept = solo.image().topic("t").expect("the topic exists");
-    assert_eq!((kept.id, kept.partition_count()), (TopicId([1; 16]), 7));
-    assert!(kept.partitions.values().all(|state| state.leader == Some(NODE) && state.isr == [NODE]));
+    let stored = solo.image().topic("t").expect("the topic exists");
+    assert_eq!((stored.id, stored.partition_count()), (TopicId([1; 16]), 7));
+    assert!(stored.partitions.values().all(|state| state.leader == Some(NODE) && state.isr == [NODE]));
     assert_eq!(solo.create_one(topic("defaults", -1, -1)).num_partitions, 3);
-    let by_hand = solo.create_one(assigned("by-hand", &[(1, &[1]), (0, &[1])]));
-    assert_eq!((by_hand.error_code, by_hand.num_partitions), (ErrorCode::None, 2));
+    let manually_assigned = solo.create_one(assigned("by-hand", &[(1, &[1]), (0, &[1])]));
+    assert_eq!((manually_assigned.error_code, manually_assigned.num_partitions), (ErrorCode::None, 2));
 }
 
 #[test]
-fn topics_that_cannot_be_are_refused_one_by_one() {
-    let mut solo = Solo::new(&[]);
+fn invalid_topics_are_rejected_individually() {
+    let mut solo = ControllerHarness::new(&[]);
     solo.create_one(topic("old", 1, 1));
     solo.create_one(topic("with.dot", 1, 1));
     let cases = [
@@ -128,22 +132,23 @@ fn topics_that_cannot_be_are_refused_one_by_one() {
 
 #[test]
 fn validate_only_changes_nothing() {
-    let mut solo = Solo::new(&[]);
+    let mut solo = ControllerHarness::new(&[]);
     let request =
         CreateTopicsRequest { topics: vec![topic("t", 3, 1)], validate_only: true, ..Default::default() };
     let result = solo.create(request).remove(0);
     assert_eq!((result.error_code, result.topic_id), (ErrorCode::None, Uuid::ZERO));
     assert!(solo.image().topic("t").is_none());
     solo.create_one(topic("t", 1, 1));
-    let more = CreatePartitionsTopic { name: "t".into(), count: 5, assignments: None };
-    let request = CreatePartitionsRequest { topics: vec![more], validate_only: true, ..Default::default() };
+    let increase = CreatePartitionsTopic { name: "t".into(), count: 5, assignments: None };
+    let request =
+        CreatePartitionsRequest { topics: vec![increase], validate_only: true, ..Default::default() };
     assert!(solo.controller.plan_create_partitions(&request).records.is_empty());
 }
 
 #[test]
 fn topics_are_deleted_by_name_and_id() {
-    let mut solo = Solo::new(&[]);
-    let delete = |solo: &mut Solo, topics: Vec<DeleteTopicState>, names: &[&str]| {
+    let mut solo = ControllerHarness::new(&[]);
+    let delete = |solo: &mut ControllerHarness, topics: Vec<DeleteTopicState>, names: &[&str]| {
         let topic_names = names.iter().map(|name| (*name).to_owned()).collect();
         let request = DeleteTopicsRequest { topics, topic_names, ..Default::default() };
         let plan = solo.controller.plan_delete_topics(solo.context(), &request);
@@ -174,20 +179,20 @@ fn topics_are_deleted_by_name_and_id() {
     // A topic that is recreated under the same name inherits no configs from the deleted topic.
     solo.create_one(topic("a", 1, 1));
     assert_eq!(solo.setting(TOPIC, "a", "retention.ms").1, 5);
-    solo.fixed.insert("delete.topic.enable".into(), "false".into());
+    solo.static_config.insert("delete.topic.enable".into(), "false".into());
     assert_eq!(delete(&mut solo, Vec::new(), &["a"]), [(name("a"), ErrorCode::TopicDeletionDisabled)]);
 }
 
 /// As in Kafka, the request is rejected: a duplicate suggests a mistake, and a deletion cannot be undone.
 #[test]
-fn a_topic_that_is_named_twice_is_kept() {
-    let mut solo = Solo::new(&[]);
+fn a_topic_named_twice_in_a_request_is_not_deleted() {
+    let mut solo = ControllerHarness::new(&[]);
     let by_name = |name: &str| DeleteTopicState { name: Some(name.into()), topic_id: Uuid::ZERO };
     let by_id = |id: u8| DeleteTopicState { name: None, topic_id: Uuid([id; 16]) };
     for name in ["a", "b"] {
         solo.create_one(topic(name, 1, 1));
     }
-    for (topics, why, named) in [
+    for (topics, expected_message, expected_name) in [
         (vec![by_name("a"), by_name("a")], "The request names this topic more than once.", Some("a")),
         (
             vec![by_name("nope"), by_name("nope")],
@@ -202,9 +207,9 @@ fn a_topic_that_is_named_twice_is_kept() {
         let request = DeleteTopicsRequest { topics, ..Default::default() };
         let plan = solo.controller.plan_delete_topics(solo.context(), &request);
         let responses = solo.commit(plan).responses;
-        let said: Vec<_> =
+        let results: Vec<_> =
             responses.iter().map(|r| (r.name.as_deref(), r.error_code, r.error_message.as_deref())).collect();
-        assert_eq!(said, [(named, ErrorCode::InvalidRequest, Some(why))]);
+        assert_eq!(results, [(expected_name, ErrorCode::InvalidRequest, Some(expected_message))]);
         assert_eq!(solo.image().topic_count(), 2);
     }
     let topics = vec![by_name("a"), by_id(1), by_name("a")];
@@ -219,8 +224,8 @@ fn a_topic_that_is_named_twice_is_kept() {
 }
 
 #[test]
-fn partitions_are_added_never_taken() {
-    let mut solo = Solo::new(&[]);
+fn partition_count_can_only_increase() {
+    let mut solo = ControllerHarness::new(&[]);
     solo.create_one(topic("t", 3, 1));
     let mut grow = |name: &str, count, assignments: Option<&[i32]>| {
         let assignments = assignments.map(|brokers| {
@@ -232,19 +237,22 @@ fn partitions_are_added_never_taken() {
         let result = solo.commit(plan).results.remove(0);
         (result.error_code, result.error_message)
     };
-    let refused = |code, message: &str| (code, Some(message.to_owned()));
+    let rejection = |code, message: &str| (code, Some(message.to_owned()));
     assert_eq!(
         grow("t", 3, None),
-        refused(ErrorCode::InvalidPartitions, "The topic has this number of partitions already: 3.")
+        rejection(ErrorCode::InvalidPartitions, "The topic has this number of partitions already: 3.")
     );
     assert_eq!(
         grow("t", 2, None),
-        refused(ErrorCode::InvalidPartitions, "Topics only gain partitions: t has 3, and 2 is lower.")
+        rejection(ErrorCode::InvalidPartitions, "Topics only gain partitions: t has 3, and 2 is lower.")
     );
     assert_eq!(grow("nope", 2, None).0, ErrorCode::UnknownTopicOrPartition);
     assert_eq!(
         grow("t", 5, Some(&[1])),
-        refused(ErrorCode::InvalidReplicaAssignment, "The request adds 2 partitions and has replicas for 1.")
+        rejection(
+            ErrorCode::InvalidReplicaAssignment,
+            "The request adds 2 partitions and has replicas for 1."
+        )
     );
     assert_eq!(grow("t", 5, Some(&[1, 1])), (ErrorCode::None, None));
     assert_eq!(grow("t", 9, None), (ErrorCode::None, None));
@@ -252,22 +260,22 @@ fn partitions_are_added_never_taken() {
 }
 
 #[test]
-fn internal_topics_make_do_with_the_brokers_there_are() {
-    let mut solo = Solo::new(&[]);
-    let plan = |solo: &Solo| {
+fn replication_factor_of_internal_topics_is_capped_at_the_broker_count() {
+    let mut solo = ControllerHarness::new(&[]);
+    let plan = |solo: &ControllerHarness| {
         let configs = [("cleanup.policy", "compact"), ("compression.type", "producer")];
         let id = TopicId([9; 16]);
         solo.controller.plan_internal_topic(solo.context(), "__consumer_offsets", 50, 3, &configs, id)
     };
     let first = plan(&solo);
     assert_eq!(solo.commit(first), Ok(()));
-    let again = plan(&solo);
-    assert_eq!((again.records.len(), again.response), (0, Ok(())));
+    let second = plan(&solo);
+    assert_eq!((second.records.len(), second.response), (0, Ok(())));
     let request = MetadataRequest { topics: None, ..Default::default() };
-    let answer = answer_metadata(solo.image(), solo.asker("PLAINTEXT"), &request, 13).response;
-    assert!(answer.topics[0].is_internal);
+    let response = describe_metadata(solo.image(), solo.describe_context("PLAINTEXT"), &request, 13).response;
+    assert!(response.topics[0].is_internal);
     assert_eq!(
-        (answer.topics[0].partitions.len(), answer.topics[0].partitions[0].replica_nodes.len()),
+        (response.topics[0].partitions.len(), response.topics[0].partitions[0].replica_nodes.len()),
         (50, 1)
     );
 }

@@ -5,7 +5,8 @@ use highwater_core::coordinator::group::{
     GroupConfig, GroupCoordinator, GroupDurable, GroupReply, GroupRequest,
 };
 use highwater_core::coordinator::{
-    AppendId, Coordinator, CoordinatorShard, Effect, Input, LoadId, Logged, Record, ShardConfig,
+    AppendId, Coordinator, CoordinatorLogEntry, CoordinatorRecord, CoordinatorShard, LoadId, ShardConfig,
+    ShardEffect, ShardInput,
 };
 use highwater_core::ids::{LeaderEpoch, Offset, Token};
 use highwater_core::machine::{Machine, Outbox};
@@ -15,8 +16,8 @@ use std::time::Duration;
 
 /// An observable output of the shard under test: an appended record, a logged event, a reply or a replay error.
 #[derive(Debug)]
-pub(crate) enum Output {
-    Appended(Record),
+pub(crate) enum ShardOutput {
+    Appended(CoordinatorRecord),
     Event(String),
     Reply(Token, GroupReply),
     ReplayFailed(String),
@@ -24,12 +25,12 @@ pub(crate) enum Output {
 
 /// A group coordinator shard together with the in-memory log of its partition and a simulated clock.
 #[derive(Debug)]
-pub(crate) struct Cell {
+pub(crate) struct ShardHarness {
     pub(crate) shard: CoordinatorShard<GroupCoordinator>,
-    pub(crate) log: Vec<Record>,
+    pub(crate) log: Vec<CoordinatorRecord>,
     /// The log end offset. After compaction it exceeds the number of records in `log`.
-    end: i64,
-    pub(crate) outputs: Vec<Output>,
+    log_end: i64,
+    pub(crate) outputs: Vec<ShardOutput>,
     epoch: i32,
     now: Instant,
     wall_ms: i64,
@@ -41,16 +42,16 @@ pub(crate) struct Cell {
     pub(crate) hold_load: bool,
     /// If set, the next append fails with this error.
     pub(crate) fail_next_append: Option<ErrorCode>,
-    waiting_appends: Vec<(AppendId, Vec<Record>)>,
-    waiting_load: Option<LoadId>,
+    pending_appends: Vec<(AppendId, Vec<CoordinatorRecord>)>,
+    pending_load: Option<LoadId>,
 }
 
-impl Cell {
+impl ShardHarness {
     pub(crate) fn new(config: GroupConfig, shard: ShardConfig) -> Self {
         Self {
             shard: CoordinatorShard::new(GroupCoordinator::new(config), shard),
             log: Vec::new(),
-            end: 0,
+            log_end: 0,
             outputs: Vec::new(),
             epoch: 0,
             now: Instant::ZERO,
@@ -59,8 +60,8 @@ impl Cell {
             hold_appends: false,
             hold_load: false,
             fail_next_append: None,
-            waiting_appends: Vec::new(),
-            waiting_load: None,
+            pending_appends: Vec::new(),
+            pending_load: None,
         }
     }
 
@@ -69,19 +70,19 @@ impl Cell {
     }
 
     pub(crate) fn request(&mut self, token: Token, request: GroupRequest) {
-        self.hand_in(Input::Request { token, request });
+        self.handle_input(ShardInput::Request { token, request });
     }
 
     /// Makes the shard the partition leader in a new leader epoch, as if it had won an election.
-    pub(crate) fn lead(&mut self) {
+    pub(crate) fn become_leader(&mut self) {
         self.epoch += 1;
-        self.hand_in(Input::Leads(Some(LeaderEpoch(self.epoch))));
+        self.handle_input(ShardInput::Leadership(Some(LeaderEpoch(self.epoch))));
     }
 
     pub(crate) fn resign(&mut self) {
-        self.waiting_appends.clear();
-        self.waiting_load = None;
-        self.hand_in(Input::Leads(None));
+        self.pending_appends.clear();
+        self.pending_load = None;
+        self.handle_input(ShardInput::Leadership(None));
     }
 
     /// Shifts the wall clock by `ms` without changing the monotonic clock, as when an operator sets the system
@@ -92,17 +93,17 @@ impl Cell {
 
     /// Advances both clocks by `ms`, and fires each of the shard's timeouts at its deadline.
     pub(crate) fn advance_ms(&mut self, ms: u64) {
-        let to = self.now + Duration::from_millis(ms);
+        let target = self.now + Duration::from_millis(ms);
         loop {
-            let due = self.shard.next_timeout().filter(|due| *due <= to).unwrap_or(to);
-            let step = due.since(self.now);
-            self.now = self.now + step;
-            self.wall_ms += i64::try_from(step.as_millis()).expect("tests are short");
+            let deadline = self.shard.next_timeout().filter(|deadline| *deadline <= target).unwrap_or(target);
+            let elapsed = deadline.since(self.now);
+            self.now = self.now + elapsed;
+            self.wall_ms += i64::try_from(elapsed.as_millis()).expect("tests are short");
             let mut out = Outbox::new();
             self.shard.handle_timeout(self.now(), &mut out);
-            self.carry_out(&mut out);
-            self.check();
-            if self.now >= to {
+            self.apply_effects(&mut out);
+            self.check_invariants();
+            if self.now >= target {
                 return;
             }
         }
@@ -110,26 +111,26 @@ impl Cell {
 
     /// Compacts the log to the newest record of each key, as the log cleaner does. Tombstones are retained only
     /// if `retain_tombstones` is true.
-    pub(crate) fn compact(&mut self, tombstones: bool) {
-        let mut kept: Vec<Record> = Vec::new();
+    pub(crate) fn compact(&mut self, retain_tombstones: bool) {
+        let mut retained: Vec<CoordinatorRecord> = Vec::new();
         for (i, record) in self.log.iter().enumerate() {
-            let newest = !self.log[i + 1..].iter().any(|later| later.key == record.key);
-            if newest && (tombstones || record.value.is_some()) {
-                kept.push(record.clone());
+            let is_newest = !self.log[i + 1..].iter().any(|later| later.key == record.key);
+            if is_newest && (retain_tombstones || record.value.is_some()) {
+                retained.push(record.clone());
             }
         }
-        self.log = kept;
+        self.log = retained;
     }
 
     pub(crate) fn release_commits(&mut self) {
         self.hold_commits = false;
-        self.hand_in(Input::HighWatermark(Offset(self.end)));
+        self.handle_input(ShardInput::HighWatermark(Offset(self.log_end)));
     }
 
     pub(crate) fn release_appends(&mut self) {
         self.hold_appends = false;
         while let Some((id, records)) =
-            (!self.waiting_appends.is_empty()).then(|| self.waiting_appends.remove(0))
+            (!self.pending_appends.is_empty()).then(|| self.pending_appends.remove(0))
         {
             self.append(id, records);
         }
@@ -137,35 +138,35 @@ impl Cell {
 
     pub(crate) fn release_load(&mut self) {
         self.hold_load = false;
-        if let Some(load) = self.waiting_load.take() {
+        if let Some(load) = self.pending_load.take() {
             self.load(load);
         }
     }
 
     /// Replays the whole log into an empty state, and returns the resulting durable state.
-    pub(crate) fn replayed(&self) -> GroupDurable {
+    pub(crate) fn replay_log(&self) -> GroupDurable {
         let mut durable = GroupDurable::default();
         for record in &self.log {
-            GroupCoordinator::replay(&mut durable, Logged::plain(record))
+            GroupCoordinator::replay(&mut durable, CoordinatorLogEntry::non_transactional(record))
                 .expect("records that the shard wrote can be replayed");
         }
         durable
     }
 
-    fn hand_in(&mut self, input: Input<GroupCoordinator>) {
+    fn handle_input(&mut self, input: ShardInput<GroupCoordinator>) {
         let mut out = Outbox::new();
         self.shard.handle(self.now(), input, &mut out);
-        self.carry_out(&mut out);
-        self.check();
+        self.apply_effects(&mut out);
+        self.check_invariants();
     }
 
-    fn carry_out(&mut self, out: &mut Outbox<Effect<GroupCoordinator>>) {
+    fn apply_effects(&mut self, out: &mut Outbox<ShardEffect<GroupCoordinator>>) {
         for effect in out.drain().collect::<Vec<_>>() {
             match effect {
-                Effect::Load { load } if self.hold_load => self.waiting_load = Some(load),
-                Effect::Load { load } => self.load(load),
-                Effect::Markers(..) => panic!("the group coordinator writes no transaction markers"),
-                Effect::Append { id, epoch, records } => {
+                ShardEffect::Load { load } if self.hold_load => self.pending_load = Some(load),
+                ShardEffect::Load { load } => self.load(load),
+                ShardEffect::SendMarkers(..) => panic!("the group coordinator writes no transaction markers"),
+                ShardEffect::Append { id, epoch, records } => {
                     assert_eq!(
                         epoch,
                         LeaderEpoch(self.epoch),
@@ -173,53 +174,58 @@ impl Cell {
                     );
                     assert!(!records.is_empty(), "an append has records");
                     if self.hold_appends {
-                        self.waiting_appends.push((id, records));
+                        self.pending_appends.push((id, records));
                     } else {
                         self.append(id, records);
                     }
                 }
-                Effect::Reply { token, reply } => self.outputs.push(Output::Reply(token, reply)),
-                Effect::Event(event) => self.outputs.push(Output::Event(event.to_string())),
-                Effect::ReplayFailed(error) => self.outputs.push(Output::ReplayFailed(format!("{error:?}"))),
+                ShardEffect::Reply { token, reply } => self.outputs.push(ShardOutput::Reply(token, reply)),
+                ShardEffect::Event(event) => self.outputs.push(ShardOutput::Event(event.to_string())),
+                ShardEffect::ReplayFailed(error) => {
+                    self.outputs.push(ShardOutput::ReplayFailed(format!("{error:?}")))
+                }
             }
         }
     }
 
     fn load(&mut self, load: LoadId) {
         // Deliver the log in several chunks, as the real shell does.
-        for piece in self.log.chunks(2).map(<[Record]>::to_vec).collect::<Vec<_>>() {
-            self.hand_in(Input::Load { load, records: piece.into_iter().map(Logged::plain).collect() });
+        for chunk in self.log.chunks(2).map(<[CoordinatorRecord]>::to_vec).collect::<Vec<_>>() {
+            self.handle_input(ShardInput::Load {
+                load,
+                records: chunk.into_iter().map(CoordinatorLogEntry::non_transactional).collect(),
+            });
         }
-        self.hand_in(Input::LoadFinished { load, end: Offset(self.end) });
+        self.handle_input(ShardInput::LoadFinished { load, end: Offset(self.log_end) });
         if !self.hold_commits {
-            self.hand_in(Input::HighWatermark(Offset(self.end)));
+            self.handle_input(ShardInput::HighWatermark(Offset(self.log_end)));
         }
     }
 
-    fn append(&mut self, id: AppendId, records: Vec<Record>) {
+    fn append(&mut self, id: AppendId, records: Vec<CoordinatorRecord>) {
         if let Some(error) = self.fail_next_append.take() {
-            return self.hand_in(Input::AppendFailed { id, error });
+            return self.handle_input(ShardInput::AppendFailed { id, error });
         }
-        self.end += i64::try_from(records.len()).expect("the record count fits in i64");
+        self.log_end += i64::try_from(records.len()).expect("the record count fits in i64");
         for record in records {
             self.log.push(record.clone());
-            self.outputs.push(Output::Appended(record));
+            self.outputs.push(ShardOutput::Appended(record));
         }
-        self.hand_in(Input::Appended { id, end: Offset(self.end) });
+        self.handle_input(ShardInput::Appended { id, end: Offset(self.log_end) });
         if !self.hold_commits {
-            self.hand_in(Input::HighWatermark(Offset(self.end)));
+            self.handle_input(ShardInput::HighWatermark(Offset(self.log_end)));
         }
     }
 
     /// Asserts the shard's own invariants and, when no append is pending, that its durable state equals a
     /// replay of the log (O24). Runs after every step.
-    fn check(&self) {
+    fn check_invariants(&self) {
         self.shard.assert_invariants();
-        if self.waiting_appends.is_empty()
+        if self.pending_appends.is_empty()
             && self.shard.is_settled()
             && let Some(durable) = self.shard.durable()
         {
-            assert_eq!(durable, &self.replayed(), "durable state equals a replay of the log (O24)");
+            assert_eq!(durable, &self.replay_log(), "durable state equals a replay of the log (O24)");
         }
     }
 }

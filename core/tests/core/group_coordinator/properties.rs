@@ -19,8 +19,8 @@ use highwater_core::ids::Token;
 use highwater_protocol::ErrorCode;
 use proptest::prelude::*;
 
-use super::cell::{Cell, Output};
-use super::text::{self, Words};
+use super::cell::{ShardHarness, ShardOutput};
+use super::text::{self, ScriptArgs};
 
 const GROUPS: [&str; 2] = ["g", "h"];
 /// The names of the simulated clients. The last two are static members, which use their name as instance id.
@@ -29,71 +29,81 @@ const CLIENTS: [&str; 5] = ["a", "b", "c", "i-d", "i-e"];
 /// One randomly generated client request or fault. `client` and `group` are indexes into `CLIENTS` and
 /// `GROUPS`.
 #[derive(Clone, Copy, Debug)]
-enum Step {
-    Join { client: usize, group: usize, keep_id: bool, protocol: bool, version: i16, rebalance_ms: i32 },
+enum TestStep {
+    Join { client: usize, group: usize, reuse_id: bool, offer_sticky: bool, version: i16, rebalance_ms: i32 },
     Sync { client: usize, group: usize },
     Heartbeat { client: usize, group: usize },
     Leave { client: usize, group: usize },
-    Commit { client: usize, group: usize, member: bool },
+    Commit { client: usize, group: usize, as_member: bool },
     Fetch { group: usize },
-    Administer { group: usize, what: usize },
+    Administer { group: usize, operation: usize },
     Advance { ms: u64 },
     FailAppend { error: usize },
     FailOver,
-    Hold { what: usize, release: bool },
+    Hold { target: usize, release: bool },
     Compact { tombstones: bool },
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step_strategy() -> impl Strategy<Value = TestStep> {
     let (client, group) = (0..CLIENTS.len(), 0..GROUPS.len());
-    let both = (client, group.clone());
+    let client_and_group = (client, group.clone());
     prop_oneof![
-        12 => (both.clone(), prop::bool::weighted(0.8), prop::bool::weighted(0.1), prop_oneof![Just(3i16), Just(8), Just(9)], prop_oneof![4 => Just(30_000), 1 => Just(0)])
-            .prop_map(|((client, group), keep_id, protocol, version, rebalance_ms)| Step::Join { client, group, keep_id, protocol, version, rebalance_ms }),
-        10 => both.clone().prop_map(|(client, group)| Step::Sync { client, group }),
-        5 => both.clone().prop_map(|(client, group)| Step::Heartbeat { client, group }),
-        2 => both.clone().prop_map(|(client, group)| Step::Leave { client, group }),
-        6 => (both, prop::bool::weighted(0.8))
-            .prop_map(|((client, group), member)| Step::Commit { client, group, member }),
-        4 => group.clone().prop_map(|group| Step::Fetch { group }),
-        1 => (group, 0..5usize).prop_map(|(group, what)| Step::Administer { group, what }),
-        6 => prop_oneof![0..50u64, Just(3_000), Just(6_000), 10_000..70_000u64].prop_map(|ms| Step::Advance { ms }),
-        1 => (0..4usize).prop_map(|error| Step::FailAppend { error }),
-        1 => Just(Step::FailOver),
-        2 => (0..3usize, any::<bool>()).prop_map(|(what, release)| Step::Hold { what, release }),
-        1 => any::<bool>().prop_map(|tombstones| Step::Compact { tombstones }),
+        12 => (client_and_group.clone(), prop::bool::weighted(0.8), prop::bool::weighted(0.1), prop_oneof![Just(3i16), Just(8), Just(9)], prop_oneof![4 => Just(30_000), 1 => Just(0)])
+            .prop_map(|((client, group), reuse_id, offer_sticky, version, rebalance_ms)| TestStep::Join { client, group, reuse_id, offer_sticky, version, rebalance_ms }),
+        10 => client_and_group.clone().prop_map(|(client, group)| TestStep::Sync { client, group }),
+        5 => client_and_group.clone().prop_map(|(client, group)| TestStep::Heartbeat { client, group }),
+        2 => client_and_group.clone().prop_map(|(client, group)| TestStep::Leave { client, group }),
+        6 => (client_and_group, prop::bool::weighted(0.8))
+            .prop_map(|((client, group), as_member)| TestStep::Commit { client, group, as_member }),
+        4 => group.clone().prop_map(|group| TestStep::Fetch { group }),
+        1 => (group, 0..5usize).prop_map(|(group, operation)| TestStep::Administer { group, operation }),
+        6 => prop_oneof![0..50u64, Just(3_000), Just(6_000), 10_000..70_000u64].prop_map(|ms| TestStep::Advance { ms }),
+        1 => (0..4usize).prop_map(|error| TestStep::FailAppend { error }),
+        1 => Just(TestStep::FailOver),
+        2 => (0..3usize, any::<bool>()).prop_map(|(operation, release)| TestStep::Hold { target: operation, release }),
+        1 => any::<bool>().prop_map(|tombstones| TestStep::Compact { tombstones }),
     ]
 }
 
 /// A client's membership in one group, according to the last JoinGroup response that the client received.
 #[derive(Clone, Default)]
-struct Told {
+struct ClientMembership {
     member_id: String,
     generation: i32,
     members: Vec<String>,
 }
 
 /// The context of a request in flight, which the test needs to check the reply.
-enum Asked {
+enum PendingRequest {
     /// A JoinGroup, SyncGroup, Heartbeat or LeaveGroup request, with the generation that the client knew when
     /// it sent the request.
-    By { client: usize, group: usize, generation: i32 },
-    Commit { group: usize, offset: i64, deletions: u32 },
+    Member {
+        client: usize,
+        group: usize,
+        generation: i32,
+    },
+    Commit {
+        group: usize,
+        offset: i64,
+        deletions: u32,
+    },
     /// An OffsetFetch request. `min_offset` is the highest offset that had been acknowledged when the request
     /// was sent.
-    Fetch { at_least: Option<i64> },
+    Fetch {
+        min_offset: Option<i64>,
+    },
     Other,
 }
 
 /// The coordinator under test, together with a model of what its clients have sent and received.
-struct World {
-    cell: Cell,
-    steps: String,
-    told: SortedMap<(usize, usize), Told>,
-    asked: SortedMap<Token, Asked>,
-    token_last: u64,
-    uuid_last: u8,
-    offset_last: i64,
+struct PropertyHarness {
+    cell: ShardHarness,
+    script: String,
+    memberships: SortedMap<(usize, usize), ClientMembership>,
+    pending: SortedMap<Token, PendingRequest>,
+    last_token: u64,
+    last_uuid: u8,
+    last_offset: i64,
     /// The highest acknowledged offset of each group. A request that may delete the offset removes the entry.
     acknowledged: SortedMap<usize, i64>,
     /// The number of requests sent so far that may delete offsets.
@@ -102,159 +112,168 @@ struct World {
     assigned: SortedMap<(usize, i32, String), String>,
 }
 
-impl World {
+impl PropertyHarness {
     fn new(delay_ms: u64, members_max: usize) -> Self {
         let config = GroupConfig {
             initial_rebalance_delay: Duration::from_millis(delay_ms),
             members_max,
             ..GroupConfig::default()
         };
-        let mut cell = Cell::new(config, ShardConfig::default());
-        cell.lead();
+        let mut cell = ShardHarness::new(config, ShardConfig::default());
+        cell.become_leader();
         Self {
             cell,
-            steps: format!("config delay={delay_ms} members-max={members_max}\n"),
-            told: SortedMap::new(),
-            asked: SortedMap::new(),
-            token_last: 0,
-            uuid_last: 0,
-            offset_last: 0,
+            script: format!("config delay={delay_ms} members-max={members_max}\n"),
+            memberships: SortedMap::new(),
+            pending: SortedMap::new(),
+            last_token: 0,
+            last_uuid: 0,
+            last_offset: 0,
             acknowledged: SortedMap::new(),
             deletions: 0,
             assigned: SortedMap::new(),
         }
     }
 
-    fn ask(&mut self, line: &str, asked: Asked) {
-        self.note(line);
-        let mut words = line.split_whitespace();
-        let command = words.next().expect("a command");
-        self.uuid_last += 1;
-        let request = text::request(command, &Words::new(words), self.uuid_last).expect("a request");
+    fn send_request(&mut self, line: &str, pending: PendingRequest) {
+        self.append_to_script(line);
+        let mut tokens = line.split_whitespace();
+        let command = tokens.next().expect("a command");
+        self.last_uuid += 1;
+        let request =
+            text::parse_request(command, &ScriptArgs::new(tokens), self.last_uuid).expect("a request");
         if matches!(request, GroupRequest::JoinGroup(_, ref join) if !join.member_id.is_empty()) {
-            self.uuid_last -= 1;
+            self.last_uuid -= 1;
         }
-        self.token_last += 1;
-        self.asked.insert(Token(self.token_last), asked);
-        self.cell.request(Token(self.token_last), request);
+        self.last_token += 1;
+        self.pending.insert(Token(self.last_token), pending);
+        self.cell.request(Token(self.last_token), request);
     }
 
-    fn note(&mut self, line: &str) {
-        self.steps.push_str(line);
-        self.steps.push('\n');
+    fn append_to_script(&mut self, line: &str) {
+        self.script.push_str(line);
+        self.script.push('\n');
     }
 
-    fn take(&mut self, step: Step) {
+    fn run_step(&mut self, step: TestStep) {
         match step {
-            Step::Join { .. } | Step::Sync { .. } | Step::Heartbeat { .. } | Step::Leave { .. } => {
-                self.take_member_step(step);
+            TestStep::Join { .. }
+            | TestStep::Sync { .. }
+            | TestStep::Heartbeat { .. }
+            | TestStep::Leave { .. } => {
+                self.run_member_step(step);
             }
-            Step::Commit { client, group, member } => {
-                self.offset_last += 1;
-                let offset = self.offset_last;
-                let told = self.told.get(&(client, group)).cloned().unwrap_or_default();
-                let who = if member {
-                    format!(" member={} generation={}", told.member_id, told.generation)
+            TestStep::Commit { client, group, as_member } => {
+                self.last_offset += 1;
+                let offset = self.last_offset;
+                let membership = self.memberships.get(&(client, group)).cloned().unwrap_or_default();
+                let member_args = if as_member {
+                    format!(" member={} generation={}", membership.member_id, membership.generation)
                 } else {
                     String::new()
                 };
-                let line = format!("commit {} t:0:{offset}{who}", GROUPS[group]);
-                self.ask(&line, Asked::Commit { group, offset, deletions: self.deletions });
+                let line = format!("commit {} t:0:{offset}{member_args}", GROUPS[group]);
+                self.send_request(&line, PendingRequest::Commit { group, offset, deletions: self.deletions });
             }
-            Step::Fetch { group } => {
-                let at_least = self.acknowledged.get(&group).copied();
-                self.ask(&format!("fetch {} t:0", GROUPS[group]), Asked::Fetch { at_least });
+            TestStep::Fetch { group } => {
+                let min_offset = self.acknowledged.get(&group).copied();
+                self.send_request(
+                    &format!("fetch {} t:0", GROUPS[group]),
+                    PendingRequest::Fetch { min_offset },
+                );
             }
-            Step::Administer { group, what } => self.administer(group, what),
-            Step::Advance { ms } => {
-                self.note(&format!("advance {ms}"));
+            TestStep::Administer { group, operation } => self.send_admin_request(group, operation),
+            TestStep::Advance { ms } => {
+                self.append_to_script(&format!("advance {ms}"));
                 self.cell.advance_ms(ms);
             }
-            Step::FailAppend { error } => {
+            TestStep::FailAppend { error } => {
                 let errors = [
                     ErrorCode::NotEnoughReplicas,
                     ErrorCode::NotLeaderOrFollower,
                     ErrorCode::KafkaStorageError,
                     ErrorCode::RequestTimedOut,
                 ];
-                self.note(&format!("fail-append {}", errors[error].name()));
+                self.append_to_script(&format!("fail-append {}", errors[error].name()));
                 self.cell.fail_next_append = Some(errors[error]);
             }
-            Step::FailOver => {
-                self.note("fail-over");
+            TestStep::FailOver => {
+                self.append_to_script("fail-over");
                 self.cell.resign();
-                self.cell.lead();
+                self.cell.become_leader();
             }
-            Step::Hold { what, release } => self.hold(what, release),
-            Step::Compact { tombstones } => {
-                self.note(if tombstones { "compact tombstones" } else { "compact" });
+            TestStep::Hold { target: operation, release } => self.hold_or_release(operation, release),
+            TestStep::Compact { tombstones } => {
+                self.append_to_script(if tombstones { "compact tombstones" } else { "compact" });
                 self.cell.compact(tombstones);
             }
         }
-        self.hear();
+        self.process_outputs();
     }
 
-    fn take_member_step(&mut self, step: Step) {
-        let (Step::Join { client, group, .. }
-        | Step::Sync { client, group }
-        | Step::Heartbeat { client, group }
-        | Step::Leave { client, group }) = step
+    fn run_member_step(&mut self, step: TestStep) {
+        let (TestStep::Join { client, group, .. }
+        | TestStep::Sync { client, group }
+        | TestStep::Heartbeat { client, group }
+        | TestStep::Leave { client, group }) = step
         else {
             unreachable!("a step of a member");
         };
-        let told = self.told.get(&(client, group)).cloned().unwrap_or_default();
+        let membership = self.memberships.get(&(client, group)).cloned().unwrap_or_default();
         let name = CLIENTS[client];
         let instance = if name.starts_with("i-") { format!(" instance={name}") } else { String::new() };
-        let who = format!("member={} generation={}{instance}", told.member_id, told.generation);
+        let member_args =
+            format!("member={} generation={}{instance}", membership.member_id, membership.generation);
         let line = match step {
-            Step::Join { keep_id, protocol, version, rebalance_ms, .. } => {
-                let member = if keep_id && !told.member_id.is_empty() {
-                    format!(" member={}", told.member_id)
+            TestStep::Join { reuse_id, offer_sticky, version, rebalance_ms, .. } => {
+                let member = if reuse_id && !membership.member_id.is_empty() {
+                    format!(" member={}", membership.member_id)
                 } else {
                     String::new()
                 };
-                let protocols = if protocol { "sticky:t,range:t+u" } else { "range:t" };
+                let protocols = if offer_sticky { "sticky:t,range:t+u" } else { "range:t" };
                 format!(
                     "join {} client={name} v={version} session=10000 rebalance={rebalance_ms} protocols={protocols}{member}{instance}",
                     GROUPS[group]
                 )
             }
-            Step::Sync { .. } => {
+            TestStep::Sync { .. } => {
                 // The token makes each SyncGroup's assignments unique, so the test detects a second assignment
                 // in one generation.
-                let token = self.token_last;
-                let assignments: String = told.members.iter().map(|id| format!(" {id}:{token}")).collect();
-                format!("sync {} {who}{assignments} v=4", GROUPS[group])
+                let token = self.last_token;
+                let assignments: String =
+                    membership.members.iter().map(|id| format!(" {id}:{token}")).collect();
+                format!("sync {} {member_args}{assignments} v=4", GROUPS[group])
             }
-            Step::Heartbeat { .. } => format!("heartbeat {} {who}", GROUPS[group]),
-            _ if instance.is_empty() => format!("leave {} {}", GROUPS[group], told.member_id),
+            TestStep::Heartbeat { .. } => format!("heartbeat {} {member_args}", GROUPS[group]),
+            _ if instance.is_empty() => format!("leave {} {}", GROUPS[group], membership.member_id),
             _ => format!("leave {} /{name}", GROUPS[group]),
         };
-        self.ask(&line, Asked::By { client, group, generation: told.generation });
+        self.send_request(&line, PendingRequest::Member { client, group, generation: membership.generation });
     }
 
-    fn administer(&mut self, group: usize, what: usize) {
+    fn send_admin_request(&mut self, group: usize, operation: usize) {
         let name = GROUPS[group];
-        let line = match what {
+        let line = match operation {
             0 => format!("describe {name}"),
             1 => "list".to_owned(),
             2 => format!("delete {name}"),
             3 => format!("offset-delete {name} t:0"),
             _ => "topics-deleted t".to_owned(),
         };
-        match what {
+        match operation {
             2 | 3 => drop(self.acknowledged.remove(&group)),
             4 => self.acknowledged.clear(),
             _ => {}
         }
-        self.deletions += u32::from(what >= 2);
-        self.ask(&line, Asked::Other);
+        self.deletions += u32::from(operation >= 2);
+        self.send_request(&line, PendingRequest::Other);
     }
 
-    fn hold(&mut self, what: usize, release: bool) {
-        let name = ["commits", "appends", "load"][what];
-        self.note(&format!("{} {name}", if release { "release" } else { "hold" }));
-        match (what, release) {
+    fn hold_or_release(&mut self, target: usize, release: bool) {
+        let name = ["commits", "appends", "load"][target];
+        self.append_to_script(&format!("{} {name}", if release { "release" } else { "hold" }));
+        match (target, release) {
             (0, false) => self.cell.hold_commits = true,
             (1, false) => self.cell.hold_appends = true,
             (2, false) => self.cell.hold_load = true,
@@ -264,41 +283,43 @@ impl World {
         }
     }
 
-    fn hear(&mut self) {
+    fn process_outputs(&mut self) {
         for output in std::mem::take(&mut self.cell.outputs) {
             match output {
-                Output::Reply(token, reply) => {
-                    let asked = self.asked.remove(&token).expect("each request gets only one reply");
-                    self.hear_reply(asked, reply);
+                ShardOutput::Reply(token, reply) => {
+                    let pending = self.pending.remove(&token).expect("each request gets only one reply");
+                    self.check_reply(pending, reply);
                 }
-                Output::ReplayFailed(error) => panic!("cannot replay a record that the shard wrote: {error}"),
-                Output::Appended(_) | Output::Event(_) => {}
+                ShardOutput::ReplayFailed(error) => {
+                    panic!("cannot replay a record that the shard wrote: {error}")
+                }
+                ShardOutput::Appended(_) | ShardOutput::Event(_) => {}
             }
         }
     }
 
-    fn hear_reply(&mut self, asked: Asked, reply: GroupReply) {
-        match (asked, reply) {
-            (Asked::By { client, group, .. }, GroupReply::JoinGroup(answer)) => {
-                if answer.error_code == ErrorCode::UnknownMemberId {
-                    self.told.remove(&(client, group));
-                } else if matches!(answer.error_code, ErrorCode::None | ErrorCode::MemberIdRequired) {
-                    let members = answer.members.iter().map(|member| text::short_id(&member.member_id));
-                    let told = Told {
-                        member_id: text::short_id(&answer.member_id),
-                        generation: answer.generation_id,
+    fn check_reply(&mut self, pending: PendingRequest, reply: GroupReply) {
+        match (pending, reply) {
+            (PendingRequest::Member { client, group, .. }, GroupReply::JoinGroup(response)) => {
+                if response.error_code == ErrorCode::UnknownMemberId {
+                    self.memberships.remove(&(client, group));
+                } else if matches!(response.error_code, ErrorCode::None | ErrorCode::MemberIdRequired) {
+                    let members = response.members.iter().map(|member| text::short_id(&member.member_id));
+                    let membership = ClientMembership {
+                        member_id: text::short_id(&response.member_id),
+                        generation: response.generation_id,
                         members: members.collect(),
                     };
-                    self.told.insert((client, group), told);
+                    self.memberships.insert((client, group), membership);
                 }
             }
-            (Asked::By { client, group, generation }, GroupReply::SyncGroup(answer))
-                if answer.error_code == ErrorCode::None =>
+            (PendingRequest::Member { client, group, generation }, GroupReply::SyncGroup(response))
+                if response.error_code == ErrorCode::None =>
             {
-                let told = self.told.get(&(client, group)).cloned().unwrap_or_default();
-                let assignment = String::from_utf8_lossy(&answer.assignment).into_owned();
-                if told.generation == generation {
-                    let first = self.assigned.entry((group, generation, told.member_id));
+                let membership = self.memberships.get(&(client, group)).cloned().unwrap_or_default();
+                let assignment = String::from_utf8_lossy(&response.assignment).into_owned();
+                if membership.generation == generation {
+                    let first = self.assigned.entry((group, generation, membership.member_id));
                     assert_eq!(
                         *first.or_insert_with(|| assignment.clone()),
                         assignment,
@@ -306,18 +327,18 @@ impl World {
                     );
                 }
             }
-            (Asked::Commit { group, offset, deletions }, GroupReply::OffsetCommit(answer))
-                if answer.topics[0].partitions[0].error_code == ErrorCode::None
+            (PendingRequest::Commit { group, offset, deletions }, GroupReply::OffsetCommit(response))
+                if response.topics[0].partitions[0].error_code == ErrorCode::None
                     && deletions == self.deletions =>
             {
                 let acknowledged = self.acknowledged.entry(group).or_default();
                 *acknowledged = offset.max(*acknowledged);
             }
-            (Asked::Fetch { at_least: Some(at_least) }, GroupReply::OffsetFetch(answer))
-                if answer.error_code == ErrorCode::None =>
+            (PendingRequest::Fetch { min_offset: Some(min_offset) }, GroupReply::OffsetFetch(response))
+                if response.error_code == ErrorCode::None =>
             {
-                let read = answer.topics[0].partitions[0].committed_offset;
-                assert!(read >= at_least, "an acknowledged commit of {at_least} is read as {read} (O20)");
+                let read = response.topics[0].partitions[0].committed_offset;
+                assert!(read >= min_offset, "an acknowledged commit of {min_offset} is read as {read} (O20)");
             }
             _ => {}
         }
@@ -330,13 +351,13 @@ impl World {
         self.cell.release_load();
         self.cell.release_appends();
         self.cell.release_commits();
-        self.hear();
+        self.process_outputs();
         // Two hours exceed the sum of all timeouts.
         self.cell.advance_ms(2 * 3_600_000);
-        self.hear();
-        assert!(self.asked.is_empty(), "every request has received a reply");
-        assert_eq!(self.cell.shard.held_len(), 0);
-        assert_eq!(self.cell.shard.timers_len(), 1, "only the offset expiration timer remains");
+        self.process_outputs();
+        assert!(self.pending.is_empty(), "every request has received a reply");
+        assert_eq!(self.cell.shard.deferred_reply_count(), 0);
+        assert_eq!(self.cell.shard.timer_count(), 1, "only the offset expiration timer remains");
         let volatile = self.cell.shard.volatile().expect("active");
         for group_id in volatile.group_ids() {
             assert_eq!(volatile.group(group_id).expect("listed").state().name(), "Empty");
@@ -348,19 +369,19 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn any_mix_keeps_its_promises(
+    fn invariants_hold_for_random_request_sequences(
         delay_ms in prop_oneof![Just(0u64), Just(3_000)],
         members_max in 2..6usize,
-        steps in prop::collection::vec(step(), 1..120),
+        steps in prop::collection::vec(step_strategy(), 1..120),
     ) {
-        let mut world = World::new(delay_ms, members_max);
+        let mut harness = PropertyHarness::new(delay_ms, members_max);
         let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            steps.iter().for_each(|step| world.take(*step));
-            world.quiesce();
+            steps.iter().for_each(|step| harness.run_step(*step));
+            harness.quiesce();
         }));
         if let Err(panic) = outcome {
-            let why = panic.downcast_ref::<String>().cloned().unwrap_or_else(|| "see above".to_owned());
-            return Err(TestCaseError::fail(format!("{why}\n{}", world.steps)));
+            let message = panic.downcast_ref::<String>().cloned().unwrap_or_else(|| "see above".to_owned());
+            return Err(TestCaseError::fail(format!("{message}\n{}", harness.script)));
         }
     }
 }

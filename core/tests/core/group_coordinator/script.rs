@@ -19,67 +19,67 @@ use highwater_core::coordinator::group::GroupConfig;
 use highwater_core::ids::Token;
 use highwater_protocol::ErrorCode;
 
-use super::cell::{Cell, Output};
-use super::text::{self, Words};
+use super::cell::{ShardHarness, ShardOutput};
+use super::text::{self, ScriptArgs};
 
 /// Executes script commands against one coordinator shard, and labels the replies.
-struct Story {
-    cell: Cell,
+struct ScriptRunner {
+    cell: ShardHarness,
     labels: SortedMap<Token, String>,
-    token_last: u64,
-    uuid_last: u8,
+    last_token: u64,
+    last_uuid: u8,
 }
 
-fn config(words: &Words<'_>) -> GroupConfig {
+fn parse_config(args: &ScriptArgs<'_>) -> GroupConfig {
     let defaults = GroupConfig::default();
     let ms = |name, default: Duration| {
-        Duration::from_millis(words.number(name, u64::try_from(default.as_millis()).expect("short")))
+        Duration::from_millis(args.number(name, u64::try_from(default.as_millis()).expect("short")))
     };
     GroupConfig {
         initial_rebalance_delay: ms("delay", defaults.initial_rebalance_delay),
         offsets_retention: ms("retention", defaults.offsets_retention),
         offsets_retention_check_interval: ms("check", defaults.offsets_retention_check_interval),
-        members_max: words.number("members-max", defaults.members_max),
-        append_bytes_max: words.number("append-bytes-max", defaults.append_bytes_max),
+        members_max: args.number("members-max", defaults.members_max),
+        append_bytes_max: args.number("append-bytes-max", defaults.append_bytes_max),
         ..defaults
     }
 }
 
-impl Story {
+impl ScriptRunner {
     fn new(config: GroupConfig) -> Self {
         let shard = ShardConfig { append_bytes_max: config.append_bytes_max, ..ShardConfig::default() };
-        let mut cell = Cell::new(config, shard);
-        cell.lead();
-        Self { cell, labels: SortedMap::new(), token_last: 0, uuid_last: 0 }
+        let mut cell = ShardHarness::new(config, shard);
+        cell.become_leader();
+        Self { cell, labels: SortedMap::new(), last_token: 0, last_uuid: 0 }
     }
 
-    fn tell(&mut self, line: &str) {
+    fn execute(&mut self, line: &str) {
         let (label, line) = line.split_once(": ").unwrap_or(("", line));
         let mut words = line.split_whitespace();
         let command = words.next().expect("a line has a command");
-        let words = Words::new(words);
-        if let Some(request) = text::request(command, &words, self.uuid_last + 1) {
+        let words = ScriptArgs::new(words);
+        if let Some(request) = text::parse_request(command, &words, self.last_uuid + 1) {
             // Only a new member consumes a UUID, so member ids are numbered consecutively.
-            self.uuid_last += u8::from(command == "join" && !words.names("member"));
-            self.token_last += 1;
-            self.labels.insert(Token(self.token_last), label.to_owned());
-            return self.cell.request(Token(self.token_last), request);
+            self.last_uuid += u8::from(command == "join" && !words.has("member"));
+            self.last_token += 1;
+            self.labels.insert(Token(self.last_token), label.to_owned());
+            return self.cell.request(Token(self.last_token), request);
         }
-        let holds = command == "hold";
-        match (command, words.bare(0)) {
-            ("config", _) => *self = Self::new(config(&words)),
+        let is_hold = command == "hold";
+        match (command, words.positional(0)) {
+            ("config", _) => *self = Self::new(parse_config(&words)),
             ("advance", ms) => self.cell.advance_ms(ms.parse().expect("milliseconds")),
             ("jump-wall", ms) => self.cell.jump_wall_ms(ms.parse().expect("milliseconds")),
             ("lead" | "fail-over", _) => {
                 if command == "fail-over" {
                     self.cell.resign();
                 }
-                self.cell.lead();
+                self.cell.become_leader();
             }
             ("resign", _) => self.cell.resign(),
-            ("hold", "commits") => self.cell.hold_commits = holds,
-            ("hold", "appends") => self.cell.hold_appends = holds,
-            ("hold", "load") => self.cell.hold_load = holds,
+            ("hold", "commits") => self.cell.hold_commits = is_hold,
+            ("hold", "appends") => self.cell.hold_appends = is_hold,
+            ("hold", "load") => self.cell.hold_load = is_hold,
             ("release", "commits") => self.cell.release_commits(),
             ("release", "appends") => self.cell.release_appends(),
             ("release", "load") => self.cell.release_load(),
@@ -92,16 +92,16 @@ impl Story {
         }
     }
 
-    fn came_of_it(&mut self) -> String {
+    fn drain_output(&mut self) -> String {
         let mut text = String::new();
         for output in self.cell.outputs.drain(..) {
             let line = match output {
-                Output::Appended(record) => format!("append {}", text::record(&record)),
-                Output::Event(event) => format!("! {}", shorten(&event)),
-                Output::ReplayFailed(error) => format!("replay failed: {error}"),
-                Output::Reply(token, reply) => {
+                ShardOutput::Appended(record) => format!("append {}", text::format_record(&record)),
+                ShardOutput::Event(event) => format!("! {}", shorten_member_ids(&event)),
+                ShardOutput::ReplayFailed(error) => format!("replay failed: {error}"),
+                ShardOutput::Reply(token, reply) => {
                     let label = self.labels.remove(&token).expect("each request gets only one reply");
-                    format!("{label} <- {}", text::reply(&reply))
+                    format!("{label} <- {}", text::format_reply(&reply))
                 }
             };
             writeln!(text, "    {line}").expect("writing to a String cannot fail");
@@ -111,8 +111,8 @@ impl Story {
 }
 
 /// Replaces each full member id in an event message with its short form.
-fn shorten(sentence: &str) -> String {
-    sentence
+fn shorten_member_ids(message: &str) -> String {
+    message
         .split(' ')
         .map(|word| {
             let (word, comma) = word.strip_suffix(',').map_or((word, ""), |word| (word, ","));
@@ -125,17 +125,17 @@ fn shorten(sentence: &str) -> String {
 /// Executes the commands of `script`, and returns the script with the actual output in place of the expected
 /// output.
 fn run(script: &str) -> String {
-    let mut story = Story::new(GroupConfig::default());
-    let mut told = String::new();
+    let mut runner = ScriptRunner::new(GroupConfig::default());
+    let mut transcript = String::new();
     for line in script.lines().filter(|line| !line.starts_with("    ")) {
-        told.push_str(line);
-        told.push('\n');
+        transcript.push_str(line);
+        transcript.push('\n');
         if !line.is_empty() && !line.starts_with('#') {
-            story.tell(line);
-            told.push_str(&story.came_of_it());
+            runner.execute(line);
+            transcript.push_str(&runner.drain_output());
         }
     }
-    told
+    transcript
 }
 
 /// Runs the script file `name`, and asserts that the output matches the file. With `REWRITE` set, overwrites
@@ -144,16 +144,19 @@ fn check(name: &str) {
     let path =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../core/tests/core/group_coordinator/scripts").join(name);
     let script = std::fs::read_to_string(&path).expect("the script file is readable");
-    let told = run(&script);
+    let transcript = run(&script);
     // The simulation build runs the scripts with guards disabled, so it must not rewrite them.
     if std::env::var_os("REWRITE").is_some() && cfg!(not(sim)) {
-        std::fs::write(&path, told).expect("the script file is writable");
+        std::fs::write(&path, transcript).expect("the script file is writable");
     } else {
-        assert_eq!(told, script, "{name} produced different output; run with REWRITE=1 to see the diff");
+        assert_eq!(
+            transcript, script,
+            "{name} produced different output; run with REWRITE=1 to see the diff"
+        );
     }
 }
 
-macro_rules! stories {
+macro_rules! script_tests {
     ($($name:ident,)*) => {
         $(#[test]
         pub(crate) fn $name() {
@@ -175,7 +178,7 @@ macro_rules! stories {
     };
 }
 
-stories! {
+script_tests! {
     two_members,
     lost_responses,
     zombies,

@@ -1,7 +1,7 @@
 //! Parses share group requests from script lines, and formats share group replies and records as script output.
 
-use super::text::Words;
-use highwater_core::coordinator::Record;
+use super::text::ScriptArgs;
+use highwater_core::coordinator::CoordinatorRecord;
 use highwater_core::coordinator::group::GroupRequest;
 use highwater_core::coordinator::group::share::ShareContext;
 use highwater_core::ids::{BrokerId, LeaderEpoch, PartitionEpoch, PartitionIndex, TopicId, TopicPartition};
@@ -12,25 +12,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Parses the arguments of a script line such as `share g m epoch=0 reads=t+u topics=t:3,u:1` into a share
-/// group heartbeat. `reads` is the subscription, and `topics` lists the existing topics with their partition
+/// group heartbeat. `subscription` is the subscription, and `topics` lists the existing topics with their partition
 /// counts.
-pub(crate) fn heartbeat(words: &Words<'_>) -> GroupRequest {
-    let topics = words.text("topics").unwrap_or_else(|| "t:2".to_owned());
+pub(crate) fn parse_heartbeat(args: &ScriptArgs<'_>) -> GroupRequest {
+    let topics = args.text("topics").unwrap_or_else(|| "t:2".to_owned());
     let context = ShareContext {
         client_id: "c".to_owned(),
         client_host: "/10.0.0.1".to_owned(),
         heartbeat_interval_ms: 5000,
-        session_timeout: Duration::from_millis(words.number("session", 45_000)),
-        members_max: words.number("members-max", 200),
+        session_timeout: Duration::from_millis(args.number("session", 45_000)),
+        members_max: args.number("members-max", 200),
         image: Arc::new(image(&topics)),
     };
-    let reads = words.text("reads");
+    let subscription = args.text("reads");
     let request = ShareGroupHeartbeatRequest {
-        group_id: words.bare(0).to_owned(),
-        member_id: words.bare(1).to_owned(),
-        member_epoch: words.number("epoch", 0),
-        rack_id: words.text("rack"),
-        subscribed_topic_names: reads
+        group_id: args.positional(0).to_owned(),
+        member_id: args.positional(1).to_owned(),
+        member_epoch: args.number("epoch", 0),
+        rack_id: args.text("rack"),
+        subscribed_topic_names: subscription
             .map(|names| names.split('+').filter(|name| !name.is_empty()).map(str::to_owned).collect()),
     };
     GroupRequest::ShareHeartbeat(context, request)
@@ -40,8 +40,8 @@ pub(crate) fn heartbeat(words: &Words<'_>) -> GroupRequest {
 /// depends on the number of topics and partitions.
 pub(crate) fn image(topics: &str) -> MetadataImage {
     let mut image = MetadataImage::default();
-    for word in topics.split(',').filter(|word| !word.is_empty()) {
-        let (name, partitions) = word.split_once(':').expect("topic:partitions");
+    for spec in topics.split(',').filter(|spec| !spec.is_empty()) {
+        let (name, partitions) = spec.split_once(':').expect("topic:partitions");
         let id = TopicId([name.as_bytes()[0]; 16]);
         image.replay(&metadata::Record::Topic { id, name: name.to_owned() });
         for index in 0..partitions.parse().expect("a number") {
@@ -63,20 +63,24 @@ pub(crate) fn image(topics: &str) -> MetadataImage {
     image
 }
 
-pub(crate) fn reply(answer: &ShareGroupHeartbeatResponse) -> String {
-    if answer.error_code != ErrorCode::None {
-        return format!("{} {}", answer.error_code.name(), answer.error_message.as_deref().unwrap_or("-"));
+pub(crate) fn format_heartbeat_response(response: &ShareGroupHeartbeatResponse) -> String {
+    if response.error_code != ErrorCode::None {
+        return format!(
+            "{} {}",
+            response.error_code.name(),
+            response.error_message.as_deref().unwrap_or("-")
+        );
     }
     let topic =
         |topic: &TopicPartitions| format!(" {}:{:?}", char::from(topic.topic_id.0[0]), topic.partitions);
-    let assigned = answer.assignment.as_ref().map(|assigned| {
+    let assigned = response.assignment.as_ref().map(|assigned| {
         let topics: String = assigned.topic_partitions.iter().map(topic).collect();
         format!(" reads{topics}")
     });
-    format!("epoch={}{}", answer.member_epoch, assigned.unwrap_or_default())
+    format!("epoch={}{}", response.member_epoch, assigned.unwrap_or_default())
 }
 
-pub(crate) fn described(group: &ShareGroupDescribeResponseDescribedGroup) -> String {
+pub(crate) fn format_described_group(group: &ShareGroupDescribeResponseDescribedGroup) -> String {
     if group.error_code != ErrorCode::None {
         return format!("{} {}", group.error_code.name(), group.error_message.as_deref().unwrap_or("-"));
     }
@@ -90,23 +94,31 @@ pub(crate) fn described(group: &ShareGroupDescribeResponseDescribedGroup) -> Str
 }
 
 /// Formats a share group's metadata or member record as one line. Returns `None` for any other record.
-pub(crate) fn record(record: &Record) -> Option<String> {
+pub(crate) fn format_record(record: &CoordinatorRecord) -> Option<String> {
     if record.key.starts_with(&[0, 10]) {
-        let key = ShareGroupMemberMetadataKey::from_versioned_bytes(&record.key).expect("the coordinator wrote a valid key").0;
+        let key = ShareGroupMemberMetadataKey::from_versioned_bytes(&record.key)
+            .expect("the coordinator wrote a valid key")
+            .0;
         let (group, member) = (key.group_id, key.member_id);
         let Some(value) = &record.value else {
             return Some(format!("share member {group} {member} deleted"));
         };
-        let value = ShareGroupMemberMetadataValue::from_versioned_bytes(value).expect("the coordinator wrote a valid value").0;
+        let value = ShareGroupMemberMetadataValue::from_versioned_bytes(value)
+            .expect("the coordinator wrote a valid value")
+            .0;
         return Some(format!(
             "share member {group} {member} reads={}",
             value.subscribed_topic_names.join("+")
         ));
     }
     if record.key.starts_with(&[0, 11]) {
-        let key = ShareGroupMetadataKey::from_versioned_bytes(&record.key).expect("the coordinator wrote a valid key").0;
+        let key = ShareGroupMetadataKey::from_versioned_bytes(&record.key)
+            .expect("the coordinator wrote a valid key")
+            .0;
         let Some(value) = &record.value else { return Some(format!("share group {} deleted", key.group_id)) };
-        let value = ShareGroupMetadataValue::from_versioned_bytes(value).expect("the coordinator wrote a valid value").0;
+        let value = ShareGroupMetadataValue::from_versioned_bytes(value)
+            .expect("the coordinator wrote a valid value")
+            .0;
         return Some(format!("share group {} epoch={}", key.group_id, value.epoch));
     }
     None

@@ -3,38 +3,38 @@
 
 use super::share_text;
 use bytes::{BufMut, Bytes, BytesMut};
-use highwater_core::coordinator::Record;
+use highwater_core::coordinator::CoordinatorRecord;
 use highwater_core::coordinator::group::{DeletedTopic, GroupReply, GroupRequest, JoinContext};
 use highwater_core::sorted::SortedMap;
 use highwater_protocol::messages::*;
 use highwater_protocol::{ErrorCode, Message, Uuid};
 
-const UUID_HEAD: &str = "-00000000-0000-0000-0000-0000000000";
+const UUID_PREFIX: &str = "-00000000-0000-0000-0000-0000000000";
 
 /// The arguments that follow the command on a script line: named (`key=value`) and positional.
 #[derive(Debug)]
-pub(crate) struct Words<'a> {
-    bare: Vec<&'a str>,
+pub(crate) struct ScriptArgs<'a> {
+    positional: Vec<&'a str>,
     named: SortedMap<&'a str, &'a str>,
 }
 
-impl<'a> Words<'a> {
-    pub(crate) fn new(words: impl Iterator<Item = &'a str>) -> Self {
-        let mut parsed = Self { bare: Vec::new(), named: SortedMap::new() };
-        for word in words {
-            match word.split_once('=') {
+impl<'a> ScriptArgs<'a> {
+    pub(crate) fn new(tokens: impl Iterator<Item = &'a str>) -> Self {
+        let mut parsed = Self { positional: Vec::new(), named: SortedMap::new() };
+        for arg in tokens {
+            match arg.split_once('=') {
                 Some((name, value)) => drop(parsed.named.insert(name, value)),
-                None => parsed.bare.push(word),
+                None => parsed.positional.push(arg),
             }
         }
         parsed
     }
 
-    pub(crate) fn bare(&self, at: usize) -> &'a str {
-        self.bare.get(at).copied().unwrap_or_default()
+    pub(crate) fn positional(&self, index: usize) -> &'a str {
+        self.positional.get(index).copied().unwrap_or_default()
     }
 
-    pub(crate) fn names(&self, name: &str) -> bool {
+    pub(crate) fn has(&self, name: &str) -> bool {
         self.named.contains_key(name)
     }
 
@@ -53,14 +53,14 @@ impl<'a> Words<'a> {
 
     /// Returns the positional arguments after the first, which is the group id.
     fn rest(&self) -> impl Iterator<Item = &'a str> {
-        self.bare.iter().skip(1).copied()
+        self.positional.iter().skip(1).copied()
     }
 }
 
 /// Abbreviates a generated member id: `a-00000000-0000-0000-0000-000000000001` becomes `a-1`. Returns any other
 /// id unchanged.
 pub(crate) fn short_id(id: &str) -> String {
-    match id.split_once(UUID_HEAD) {
+    match id.split_once(UUID_PREFIX) {
         Some((name, digits)) => format!("{name}-{}", u8::from_str_radix(digits, 16).expect("two digits")),
         None => id.to_owned(),
     }
@@ -69,7 +69,7 @@ pub(crate) fn short_id(id: &str) -> String {
 fn long_id(id: &str) -> String {
     match id.rsplit_once('-') {
         Some((name, n)) if n.parse::<u8>().is_ok() => {
-            format!("{name}{UUID_HEAD}{:02x}", n.parse::<u8>().expect("checked"))
+            format!("{name}{UUID_PREFIX}{:02x}", n.parse::<u8>().expect("checked"))
         }
         _ => id.to_owned(),
     }
@@ -100,8 +100,8 @@ pub(crate) fn subscription(topics: &str) -> Bytes {
 
 /// Parses a list of JoinGroup protocols with their subscriptions, such as `range:t+u,roundrobin:t`. After
 /// `name:!`, the text is used as raw metadata.
-fn protocols(text: &str) -> Vec<JoinGroupRequestProtocol> {
-    let each = text.split(',').filter(|protocol| !protocol.is_empty()).map(|protocol| {
+fn parse_protocols(text: &str) -> Vec<JoinGroupRequestProtocol> {
+    let parsed = text.split(',').filter(|protocol| !protocol.is_empty()).map(|protocol| {
         let (name, topics) = protocol.split_once(':').unwrap_or((protocol, ""));
         let metadata = match topics.strip_prefix('!') {
             Some(raw) => Bytes::copy_from_slice(raw.as_bytes()),
@@ -109,115 +109,115 @@ fn protocols(text: &str) -> Vec<JoinGroupRequestProtocol> {
         };
         JoinGroupRequestProtocol { name: name.to_owned(), metadata }
     });
-    each.collect()
+    parsed.collect()
 }
 
 /// Parses a list of partitions (`t:0,u:1`), each with an optional offset (`t:0:5`), into
 /// `(topic, partition, offset)`. A missing number is 0.
-fn partitions(text: &str) -> Vec<(String, i32, i64)> {
-    let each = text.split(',').map(|word| {
-        let mut parts = word.split(':');
+fn parse_partitions(text: &str) -> Vec<(String, i32, i64)> {
+    let parsed = text.split(',').map(|arg| {
+        let mut parts = arg.split(':');
         let topic = parts.next().expect("a topic").to_owned();
         let number = |part: Option<&str>| part.map_or(0, |part| part.parse::<i64>().expect("a number"));
         let partition = i32::try_from(number(parts.next())).expect("small");
         (topic, partition, number(parts.next()))
     });
-    each.collect()
+    parsed.collect()
 }
 
 /// Builds the coordinator request for a script command, or returns `None` if the command is not a request.
 /// `uuid` is the last byte of the UUID for a new member's id, and must be unused.
-pub(crate) fn request(command: &str, words: &Words<'_>, uuid: u8) -> Option<GroupRequest> {
-    let group_id = words.bare(0).to_owned();
+pub(crate) fn parse_request(command: &str, args: &ScriptArgs<'_>, uuid: u8) -> Option<GroupRequest> {
+    let group_id = args.positional(0).to_owned();
     let mut id = [0; 16];
     id[15] = uuid;
     Some(match command {
         "join" => {
             let context = JoinContext {
                 environment: None,
-                api_version: words.number("v", 9),
-                client_id: words.text("client").unwrap_or_else(|| "c".to_owned()),
+                api_version: args.number("v", 9),
+                client_id: args.text("client").unwrap_or_else(|| "c".to_owned()),
                 client_host: "/10.0.0.1".to_owned(),
                 member_uuid: Uuid(id),
             };
             let request = JoinGroupRequest {
                 group_id,
-                session_timeout_ms: words.number("session", 10_000),
-                rebalance_timeout_ms: words.number("rebalance", 60_000),
-                member_id: words.member("member"),
-                group_instance_id: words.text("instance"),
-                protocol_type: words.text("type").unwrap_or_else(|| "consumer".to_owned()),
-                protocols: protocols(&words.text("protocols").unwrap_or_else(|| "range:t".to_owned())),
-                reason: words.text("reason"),
+                session_timeout_ms: args.number("session", 10_000),
+                rebalance_timeout_ms: args.number("rebalance", 60_000),
+                member_id: args.member("member"),
+                group_instance_id: args.text("instance"),
+                protocol_type: args.text("type").unwrap_or_else(|| "consumer".to_owned()),
+                protocols: parse_protocols(&args.text("protocols").unwrap_or_else(|| "range:t".to_owned())),
+                reason: args.text("reason"),
             };
             GroupRequest::JoinGroup(context, request)
         }
         "sync" => {
-            let assignment = |word: &str| {
-                let (member_id, text) = word.split_once(':').expect("member:assignment");
+            let assignment = |arg: &str| {
+                let (member_id, text) = arg.split_once(':').expect("member:assignment");
                 let assignment = Bytes::copy_from_slice(text.as_bytes());
                 SyncGroupRequestAssignment { member_id: long_id(member_id), assignment }
             };
             let request = SyncGroupRequest {
                 group_id,
-                generation_id: words.number("generation", -1),
-                member_id: words.member("member"),
-                group_instance_id: words.text("instance"),
-                protocol_type: Some(words.text("type").unwrap_or_else(|| "consumer".to_owned())),
-                protocol_name: Some(words.text("protocol").unwrap_or_else(|| "range".to_owned())),
-                assignments: words.rest().map(assignment).collect(),
+                generation_id: args.number("generation", -1),
+                member_id: args.member("member"),
+                group_instance_id: args.text("instance"),
+                protocol_type: Some(args.text("type").unwrap_or_else(|| "consumer".to_owned())),
+                protocol_name: Some(args.text("protocol").unwrap_or_else(|| "range".to_owned())),
+                assignments: args.rest().map(assignment).collect(),
             };
-            GroupRequest::SyncGroup(words.number("v", 5), request)
+            GroupRequest::SyncGroup(args.number("v", 5), request)
         }
         "heartbeat" => GroupRequest::Heartbeat(
             Default::default(),
             HeartbeatRequest {
                 group_id,
-                generation_id: words.number("generation", -1),
-                member_id: words.member("member"),
-                group_instance_id: words.text("instance"),
+                generation_id: args.number("generation", -1),
+                member_id: args.member("member"),
+                group_instance_id: args.text("instance"),
             },
         ),
         "leave" => {
-            let version = words.number("v", 5);
+            let version = args.number("v", 5);
             let mut request = LeaveGroupRequest { group_id, ..Default::default() };
-            let identity = |word: &str| {
-                let (member_id, instance) = word.split_once('/').unwrap_or((word, ""));
+            let identity = |arg: &str| {
+                let (member_id, instance) = arg.split_once('/').unwrap_or((arg, ""));
                 MemberIdentity {
                     member_id: long_id(member_id),
                     group_instance_id: Some(instance.to_owned()).filter(|name| !name.is_empty()),
-                    reason: words.text("reason"),
+                    reason: args.text("reason"),
                 }
             };
-            request.members = words.rest().map(identity).collect();
+            request.members = args.rest().map(identity).collect();
             if version < 3 {
                 request.member_id = request.members.remove(0).member_id;
             }
             GroupRequest::LeaveGroup(version, request)
         }
-        "commit" => GroupRequest::OffsetCommit(words.number("v", 9), commit(words, group_id)),
-        "copy-offsets" => GroupRequest::CopyOffsets(commit(words, group_id)),
-        "attach-offsets" => GroupRequest::AttachOffsets(commit(words, group_id)),
+        "commit" => GroupRequest::OffsetCommit(args.number("v", 9), parse_offset_commit(args, group_id)),
+        "copy-offsets" => GroupRequest::CopyOffsets(parse_offset_commit(args, group_id)),
+        "attach-offsets" => GroupRequest::AttachOffsets(parse_offset_commit(args, group_id)),
         "mirrored-offsets" => {
             let topic = |name: &&str| (topic_name(name), highwater_core::ids::TopicId(topic_id(name).0));
-            GroupRequest::MirroredOffsets(std::sync::Arc::new(words.bare.iter().map(topic).collect()))
+            GroupRequest::MirroredOffsets(std::sync::Arc::new(args.positional.iter().map(topic).collect()))
         }
-        "fetch" => GroupRequest::OffsetFetch(fetch(words, group_id)),
-        "offset-delete" => GroupRequest::OffsetDelete(offset_delete(words, group_id)),
+        "fetch" => GroupRequest::OffsetFetch(parse_offset_fetch(args, group_id)),
+        "offset-delete" => GroupRequest::OffsetDelete(parse_offset_delete(args, group_id)),
         "describe" => {
             let request = DescribeGroupsRequest { groups: vec![group_id], ..Default::default() };
-            GroupRequest::DescribeGroups(words.number("v", 6), Default::default(), request)
+            GroupRequest::DescribeGroups(args.number("v", 6), Default::default(), request)
         }
         "list" => GroupRequest::ListGroups(ListGroupsRequest {
-            states_filter: words.text("state").into_iter().collect(),
-            types_filter: words.text("type").into_iter().collect(),
+            states_filter: args.text("state").into_iter().collect(),
+            types_filter: args.text("type").into_iter().collect(),
         }),
-        "delete" => GroupRequest::DeleteGroups(words.bare.iter().map(|id| (*id).to_owned()).collect()),
+        "delete" => GroupRequest::DeleteGroups(args.positional.iter().map(|id| (*id).to_owned()).collect()),
         "topics-deleted" => {
             let topic = |name: &&str| DeletedTopic { name: topic_name(name), topic_id: topic_id(name) };
-            GroupRequest::TopicsDeleted(words.bare.iter().map(topic).collect())
+            GroupRequest::TopicsDeleted(args.positional.iter().map(topic).collect())
         }
-        "share" => share_text::heartbeat(words),
+        "share" => share_text::parse_heartbeat(args),
         "describe-share" => GroupRequest::ShareGroupDescribe(ShareGroupDescribeRequest {
             group_ids: vec![group_id],
             ..Default::default()
@@ -228,9 +228,9 @@ pub(crate) fn request(command: &str, words: &Words<'_>, uuid: u8) -> Option<Grou
     })
 }
 
-fn commit(words: &Words<'_>, group_id: String) -> OffsetCommitRequest {
-    let metadata = match words.number("metadata-length", 0usize) {
-        0 => words.text("metadata").unwrap_or_default(),
+fn parse_offset_commit(args: &ScriptArgs<'_>, group_id: String) -> OffsetCommitRequest {
+    let metadata = match args.number("metadata-length", 0usize) {
+        0 => args.text("metadata").unwrap_or_default(),
         length => "x".repeat(length),
     };
     let topic = |(topic, partition, offset): (String, i32, i64)| OffsetCommitRequestTopic {
@@ -239,65 +239,68 @@ fn commit(words: &Words<'_>, group_id: String) -> OffsetCommitRequest {
         partitions: vec![OffsetCommitRequestPartition {
             partition_index: partition,
             committed_offset: offset,
-            committed_leader_epoch: words.number("epoch", -1),
+            committed_leader_epoch: args.number("epoch", -1),
             committed_metadata: Some(metadata.clone()),
         }],
     };
     OffsetCommitRequest {
         group_id,
-        generation_id_or_member_epoch: words.number("generation", -1),
-        member_id: words.member("member"),
-        group_instance_id: words.text("instance"),
-        retention_time_ms: words.number("retention", -1),
-        topics: partitions(words.bare(1)).into_iter().map(topic).collect(),
+        generation_id_or_member_epoch: args.number("generation", -1),
+        member_id: args.member("member"),
+        group_instance_id: args.text("instance"),
+        retention_time_ms: args.number("retention", -1),
+        topics: parse_partitions(args.positional(1)).into_iter().map(topic).collect(),
     }
 }
 
-fn fetch(words: &Words<'_>, group_id: String) -> OffsetFetchRequestGroup {
+fn parse_offset_fetch(args: &ScriptArgs<'_>, group_id: String) -> OffsetFetchRequestGroup {
     let topic = |(topic, partition, _): (String, i32, i64)| OffsetFetchRequestTopics {
         name: topic_name(&topic),
         topic_id: topic_id(&topic),
         partition_indexes: vec![partition],
     };
-    let asked = Some(words.bare(1)).filter(|asked| !asked.is_empty());
+    let requested = Some(args.positional(1)).filter(|requested| !requested.is_empty());
     OffsetFetchRequestGroup {
         group_id,
-        topics: asked.map(|asked| partitions(asked).into_iter().map(topic).collect()),
+        topics: requested.map(|requested| parse_partitions(requested).into_iter().map(topic).collect()),
         ..Default::default()
     }
 }
 
-fn offset_delete(words: &Words<'_>, group_id: String) -> OffsetDeleteRequest {
+fn parse_offset_delete(args: &ScriptArgs<'_>, group_id: String) -> OffsetDeleteRequest {
     let topic = |(topic, partition, _): (String, i32, i64)| OffsetDeleteRequestTopic {
         name: topic_name(&topic),
         partitions: vec![OffsetDeleteRequestPartition { partition_index: partition }],
     };
-    OffsetDeleteRequest { group_id, topics: partitions(words.bare(1)).into_iter().map(topic).collect() }
+    OffsetDeleteRequest {
+        group_id,
+        topics: parse_partitions(args.positional(1)).into_iter().map(topic).collect(),
+    }
 }
 
 /// Formats a coordinator reply as one line of script output.
-pub(crate) fn reply(reply: &GroupReply) -> String {
+pub(crate) fn format_reply(reply: &GroupReply) -> String {
     match reply {
-        GroupReply::JoinGroup(answer) => join_reply(answer),
-        GroupReply::SyncGroup(answer) if answer.error_code == ErrorCode::None => {
+        GroupReply::JoinGroup(response) => format_join_response(response),
+        GroupReply::SyncGroup(response) if response.error_code == ErrorCode::None => {
             format!(
                 "assignment {:?} of {}",
-                text(&answer.assignment),
-                answer.protocol_name.as_deref().unwrap_or("-")
+                lossy_string(&response.assignment),
+                response.protocol_name.as_deref().unwrap_or("-")
             )
         }
-        GroupReply::SyncGroup(answer) => answer.error_code.name().to_owned(),
-        GroupReply::Heartbeat(answer) => answer.error_code.name().to_owned(),
-        GroupReply::LeaveGroup(answer) => {
+        GroupReply::SyncGroup(response) => response.error_code.name().to_owned(),
+        GroupReply::Heartbeat(response) => response.error_code.name().to_owned(),
+        GroupReply::LeaveGroup(response) => {
             let member = |m: &MemberResponse| {
                 let instance = m.group_instance_id.as_ref().map(|id| format!("/{id}")).unwrap_or_default();
                 format!(" {}{instance}: {}", short_id(&m.member_id), m.error_code.name())
             };
-            let members: String = answer.members.iter().map(member).collect();
-            format!("{}{members}", answer.error_code.name())
+            let members: String = response.members.iter().map(member).collect();
+            format!("{}{members}", response.error_code.name())
         }
-        GroupReply::OffsetCommit(answer) | GroupReply::TxnOffsetCommit(answer) => {
-            let topics = answer.topics.iter().flat_map(|topic| {
+        GroupReply::OffsetCommit(response) | GroupReply::TxnOffsetCommit(response) => {
+            let topics = response.topics.iter().flat_map(|topic| {
                 topic
                     .partitions
                     .iter()
@@ -305,26 +308,28 @@ pub(crate) fn reply(reply: &GroupReply) -> String {
             });
             topics.collect::<Vec<_>>().join(", ")
         }
-        GroupReply::OffsetFetch(answer) | GroupReply::StableOffsetFetch(answer) => fetch_reply(answer),
-        GroupReply::OffsetDelete(answer) => {
-            let topics = answer.topics.iter().flat_map(|topic| {
+        GroupReply::OffsetFetch(response) | GroupReply::StableOffsetFetch(response) => {
+            format_offset_fetch_response(response)
+        }
+        GroupReply::OffsetDelete(response) => {
+            let topics = response.topics.iter().flat_map(|topic| {
                 topic
                     .partitions
                     .iter()
                     .map(|p| format!(", {}:{} {}", topic.name, p.partition_index, p.error_code.name()))
             });
-            format!("{}{}", answer.error_code.name(), topics.collect::<String>())
+            format!("{}{}", response.error_code.name(), topics.collect::<String>())
         }
-        GroupReply::DescribeGroups(answer) => answer.groups.iter().map(described).collect(),
-        GroupReply::ListGroups(answer) => {
+        GroupReply::DescribeGroups(response) => response.groups.iter().map(format_described_group).collect(),
+        GroupReply::ListGroups(response) => {
             let group = |g: &ListedGroup| {
                 format!(" {}/{}/{}/{}", g.group_id, g.protocol_type, g.group_state, g.group_type)
             };
-            format!("{}{}", answer.error_code.name(), answer.groups.iter().map(group).collect::<String>())
+            format!("{}{}", response.error_code.name(), response.groups.iter().map(group).collect::<String>())
         }
-        GroupReply::DeleteGroups(answer) => {
+        GroupReply::DeleteGroups(response) => {
             let result = |r: &DeletableGroupResult| format!("{}: {}", r.group_id, r.error_code.name());
-            answer.results.iter().map(result).collect::<Vec<_>>().join(", ")
+            response.results.iter().map(result).collect::<Vec<_>>().join(", ")
         }
         GroupReply::TopicsDeleted(()) => "topics deleted".to_owned(),
         GroupReply::ConsumerHeartbeat(_)
@@ -333,70 +338,77 @@ pub(crate) fn reply(reply: &GroupReply) -> String {
         | GroupReply::Expire(_)
         | GroupReply::StreamsHeartbeat(_)
         | GroupReply::StreamsDescribe(_) => unreachable!("no script sends this request"),
-        GroupReply::ShareHeartbeat(answer) => share_text::reply(answer),
-        GroupReply::ShareGroupDescribe(answer) => answer.groups.iter().map(share_text::described).collect(),
+        GroupReply::ShareHeartbeat(response) => share_text::format_heartbeat_response(response),
+        GroupReply::ShareGroupDescribe(response) => {
+            response.groups.iter().map(share_text::format_described_group).collect()
+        }
         GroupReply::ShareMembers(Ok(members)) | GroupReply::ShareCreate(Ok(members)) => {
             format!("{members} members")
         }
         GroupReply::CopyOffsets(outcome) | GroupReply::AttachOffsets(outcome) => format!("{outcome:?}"),
         GroupReply::MirroredOffsets(Err(code)) => code.to_string(),
         GroupReply::MirroredOffsets(Ok(groups)) => {
-            let mut words = Vec::new();
+            let mut parts = Vec::new();
             for group in groups {
                 for topic in group.topics.values() {
                     let offsets = Vec::from_iter(topic.offsets.values().map(|(offset, _)| offset.0));
-                    let state = if topic.works_here { "works here" } else { "follows" };
-                    words.push(format!("{} {state} at {offsets:?}", group.id));
+                    let state = if topic.is_active_locally { "works here" } else { "follows" };
+                    parts.push(format!("{} {state} at {offsets:?}", group.id));
                 }
             }
-            words.join(", ")
+            parts.join(", ")
         }
         GroupReply::ShareMembers(Err(error)) | GroupReply::ShareCreate(Err(error)) => error.name().to_owned(),
     }
 }
 
-fn join_reply(answer: &JoinGroupResponse) -> String {
-    if answer.error_code != ErrorCode::None {
-        return format!("{} member={}", answer.error_code.name(), short_id(&answer.member_id));
+fn format_join_response(response: &JoinGroupResponse) -> String {
+    if response.error_code != ErrorCode::None {
+        return format!("{} member={}", response.error_code.name(), short_id(&response.member_id));
     }
-    let members = answer.members.iter().map(|member| short_id(&member.member_id)).collect::<Vec<_>>();
-    let told = if members.is_empty() { String::new() } else { format!(" members={}", members.join(",")) };
-    let skip = if answer.skip_assignment { " skip-assignment" } else { "" };
+    let members = response.members.iter().map(|member| short_id(&member.member_id)).collect::<Vec<_>>();
+    let member_list =
+        if members.is_empty() { String::new() } else { format!(" members={}", members.join(",")) };
+    let skip = if response.skip_assignment { " skip-assignment" } else { "" };
     format!(
-        "joined generation={} member={} leader={} protocol={}{told}{skip}",
-        answer.generation_id,
-        short_id(&answer.member_id),
-        short_id(&answer.leader),
-        answer.protocol_name.as_deref().unwrap_or("-"),
+        "joined generation={} member={} leader={} protocol={}{member_list}{skip}",
+        response.generation_id,
+        short_id(&response.member_id),
+        short_id(&response.leader),
+        response.protocol_name.as_deref().unwrap_or("-"),
     )
 }
 
-fn fetch_reply(answer: &OffsetFetchResponseGroup) -> String {
-    if answer.error_code != ErrorCode::None {
-        return answer.error_code.name().to_owned();
+fn format_offset_fetch_response(response: &OffsetFetchResponseGroup) -> String {
+    if response.error_code != ErrorCode::None {
+        return response.error_code.name().to_owned();
     }
-    let mut told = Vec::new();
-    for topic in &answer.topics {
+    let mut offsets = Vec::new();
+    for topic in &response.topics {
         for p in &topic.partitions {
             let epoch = if p.committed_leader_epoch == -1 {
                 String::new()
             } else {
                 format!(" epoch={}", p.committed_leader_epoch)
             };
-            let note = p.metadata.as_ref().filter(|note| !note.is_empty()).map(|note| format!(" {note:?}"));
-            told.push(format!(
+            let metadata = p
+                .metadata
+                .as_ref()
+                .filter(|metadata| !metadata.is_empty())
+                .map(|metadata| format!(" {metadata:?}"));
+            offsets.push(format!(
                 "{}:{} at {}{epoch}{}",
                 topic.name,
                 p.partition_index,
                 p.committed_offset,
-                note.unwrap_or_default()
+                metadata.unwrap_or_default()
             ));
         }
     }
-    if told.is_empty() { "no offsets".to_owned() } else { told.join(", ") }
+    if offsets.is_empty() { "no offsets".to_owned() } else { offsets.join(", ") }
 }
 
-fn described(group: &DescribedGroup) -> String {
+fn format_described_group(group: &DescribedGroup) -> String {
     let member = |m: &DescribedGroupMember| {
         let metadata = if m.member_metadata.is_empty() { "" } else { " with metadata" };
         format!(
@@ -404,7 +416,7 @@ fn described(group: &DescribedGroup) -> String {
             short_id(&m.member_id),
             m.client_id,
             m.client_host,
-            text(&m.member_assignment)
+            lossy_string(&m.member_assignment)
         )
     };
     let error = match group.error_code {
@@ -418,21 +430,24 @@ fn described(group: &DescribedGroup) -> String {
     )
 }
 
-fn text(bytes: &Bytes) -> String {
+fn lossy_string(bytes: &Bytes) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
 /// Formats a record that the coordinator appended as one line of script output.
-pub(crate) fn record(record: &Record) -> String {
-    if let Some(share) = share_text::record(record) {
+pub(crate) fn format_record(record: &CoordinatorRecord) -> String {
+    if let Some(share) = share_text::format_record(record) {
         return share;
     }
     let value = record.value.as_ref();
     if record.key.starts_with(&[0, 2]) {
-        let key = GroupMetadataKey::from_versioned_bytes(&record.key).expect("the coordinator wrote a valid key").0;
+        let key =
+            GroupMetadataKey::from_versioned_bytes(&record.key).expect("the coordinator wrote a valid key").0;
         let Some(value) = value else { return format!("group {} deleted", key.group) };
-        let group = GroupMetadataValue::from_versioned_bytes(value).expect("the coordinator wrote a valid value").0;
-        let member = |m: &MemberMetadata| format!(" {}:{:?}", short_id(&m.member_id), text(&m.assignment));
+        let group =
+            GroupMetadataValue::from_versioned_bytes(value).expect("the coordinator wrote a valid value").0;
+        let member =
+            |m: &MemberMetadata| format!(" {}:{:?}", short_id(&m.member_id), lossy_string(&m.assignment));
         let members: String = group.members.iter().map(member).collect();
         let leader = group.leader.as_deref().map_or("-".to_owned(), short_id);
         return format!(
@@ -442,12 +457,15 @@ pub(crate) fn record(record: &Record) -> String {
             group.protocol.as_deref().unwrap_or("-")
         );
     }
-    let key = OffsetCommitKey::from_versioned_bytes(&record.key).expect("the coordinator wrote a valid key").0;
+    let key =
+        OffsetCommitKey::from_versioned_bytes(&record.key).expect("the coordinator wrote a valid key").0;
     let name = format!("offset {} {}:{}", key.group, key.topic, key.partition);
     match value {
         None => format!("{name} deleted"),
         Some(value) => {
-            let offset = OffsetCommitValue::from_versioned_bytes(value).expect("the coordinator wrote a valid value").0;
+            let offset = OffsetCommitValue::from_versioned_bytes(value)
+                .expect("the coordinator wrote a valid value")
+                .0;
             format!("{name} at {}", offset.offset)
         }
     }

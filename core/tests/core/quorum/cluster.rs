@@ -7,15 +7,15 @@
 //! most one uncommitted voter change.
 
 use bytes::Bytes;
-use highwater_core::batch::{Builder, Codec, crc32c};
+use highwater_core::batch::{BatchBuilder, Codec, crc32c};
 use highwater_core::ids::{BrokerId, DirectoryId, LeaderEpoch, Offset, Token};
 use highwater_core::machine::{Machine, Outbox};
 use highwater_core::quorum::{
-    ControlRecord, Effect, Event, FetchOutcome, Input, LogBatch, Message, Quorum, QuorumConfig, Recovered,
-    ReplicaKey, Role, SnapshotId, VoteRecord, Voter, VoterChangeError, VoterHistory, VoterSet,
-    control_records,
+    ControlRecord, FetchOutcome, LogBatch, Quorum, QuorumConfig, QuorumEffect, QuorumEvent, QuorumInput,
+    QuorumMessage, QuorumRole, RecoveredQuorumState, ReplicaKey, SnapshotId, VoteRecord, Voter,
+    VoterChangeError, VoterHistory, VoterSet, control_records,
 };
-use highwater_core::replica::Epochs;
+use highwater_core::replica::LeaderEpochIndex;
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::{Instant, Now, Timestamp};
 use std::time::Duration;
@@ -25,31 +25,31 @@ const IN_FLIGHT_MAX: usize = 64;
 
 /// A batch in a test node's log, with a hash of the log up to and including this batch.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Stored {
+pub(crate) struct StoredBatch {
     pub(crate) batch: LogBatch,
-    pub(crate) prefix: u32,
+    pub(crate) prefix_hash: u32,
 }
 
 /// A test node's snapshot: its end offset and epoch, the hash of the log that it replaces, and the voter set at
 /// its end.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Snapshot {
+pub(crate) struct StoredSnapshot {
     pub(crate) id: SnapshotId,
-    pub(crate) prefix: u32,
+    pub(crate) prefix_hash: u32,
     pub(crate) voters: VoterSet,
 }
 
 /// A test node's persistent state. All of it survives a process crash; a power loss discards the unflushed part
 /// of the log.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Disk {
-    pub(crate) log: Vec<Stored>,
+pub(crate) struct QuorumDisk {
+    pub(crate) log: Vec<StoredBatch>,
     pub(crate) flushed: Offset,
     pub(crate) vote: Option<VoteRecord>,
-    pub(crate) snapshot: Option<Snapshot>,
+    pub(crate) snapshot: Option<StoredSnapshot>,
 }
 
-impl Disk {
+impl QuorumDisk {
     pub(crate) fn start(&self) -> SnapshotId {
         let blank = SnapshotId { end: Offset::ZERO, epoch: LeaderEpoch::NONE };
         self.snapshot.as_ref().map_or(blank, |snapshot| snapshot.id)
@@ -61,18 +61,21 @@ impl Disk {
 
     /// Returns the hash of the log before offset `end`, or `None` if `end` is neither the log start nor the end
     /// of a stored batch.
-    pub(crate) fn prefix_at(&self, end: Offset) -> Option<u32> {
+    pub(crate) fn prefix_hash_at(&self, end: Offset) -> Option<u32> {
         if end == self.start().end {
-            return Some(self.snapshot.as_ref().map_or(0, |snapshot| snapshot.prefix));
+            return Some(self.snapshot.as_ref().map_or(0, |snapshot| snapshot.prefix_hash));
         }
-        self.log.iter().find(|stored| stored.batch.header.next_offset() == end).map(|stored| stored.prefix)
+        self.log
+            .iter()
+            .find(|stored| stored.batch.header.next_offset() == end)
+            .map(|stored| stored.prefix_hash)
     }
 
     fn append(&mut self, batch: LogBatch) {
         assert_eq!(batch.header.base_offset, self.end(), "a log has no gaps");
-        let before = self.prefix_at(self.end()).expect("the log end has a hash");
-        let prefix = crc32c(&[&before.to_be_bytes()[..], &batch.bytes[..]].concat());
-        self.log.push(Stored { batch, prefix });
+        let previous_hash = self.prefix_hash_at(self.end()).expect("the log end has a hash");
+        let prefix_hash = crc32c(&[&previous_hash.to_be_bytes()[..], &batch.bytes[..]].concat());
+        self.log.push(StoredBatch { batch, prefix_hash });
     }
 
     fn truncate(&mut self, to: Offset) {
@@ -89,12 +92,14 @@ impl Disk {
 
     /// Rebuilds the voter history from the snapshot and the log. The flag is true if either of them contains a
     /// voter set.
-    fn voters(&self, bootstrap: &VoterSet) -> (VoterHistory, bool) {
+    fn voter_history(&self, bootstrap: &VoterSet) -> (VoterHistory, bool) {
         let base = self.snapshot.as_ref().map_or(bootstrap, |snapshot| &snapshot.voters);
         let mut history = VoterHistory::new(base.clone());
         let mut has_record = self.snapshot.is_some();
         for stored in self.log.iter().filter(|stored| stored.batch.header.attributes.is_control()) {
-            for (offset, record) in control_records(&stored.batch.bytes).expect("the quorum wrote valid control records") {
+            for (offset, record) in
+                control_records(&stored.batch.bytes).expect("the quorum wrote valid control records")
+            {
                 if let ControlRecord::Voters(voters) = record {
                     history.push(offset, voters);
                     has_record = true;
@@ -104,76 +109,76 @@ impl Disk {
         (history, has_record)
     }
 
-    fn recovered(&self, bootstrap: &VoterSet) -> Recovered {
-        let mut epochs = Epochs::new();
+    fn recover(&self, bootstrap: &VoterSet) -> RecoveredQuorumState {
+        let mut epochs = LeaderEpochIndex::new();
         for stored in &self.log {
             assert!(
                 epochs.assign(stored.batch.header.leader_epoch, stored.batch.header.base_offset),
                 "leader epochs increase along the log"
             );
         }
-        let (voters, has_voters_record) = self.voters(bootstrap);
+        let (voters, has_voters_record) = self.voter_history(bootstrap);
         let snapshot = self.snapshot.as_ref().map(|snapshot| snapshot.id);
         let (start, end) = (self.start(), self.end());
         let (vote, flushed) = (self.vote, self.flushed);
-        Recovered { vote, start, snapshot, end, flushed, epochs, voters, has_voters_record }
+        RecoveredQuorumState { vote, start, snapshot, end, flushed, epochs, voters, has_voters_record }
     }
 }
 
 /// One quorum replica in the test cluster: its state machine, its disk, and the state of its simulated shell.
 #[derive(Debug)]
-pub(crate) struct Node {
+pub(crate) struct QuorumNode {
     pub(crate) key: ReplicaKey,
-    pub(crate) disk: Disk,
+    pub(crate) disk: QuorumDisk,
     /// The state machine, or `None` while the node is down.
     pub(crate) machine: Option<Quorum>,
     /// The log end offset at the start of the flush in progress, or `None` if there is none. The flush covers
     /// only records before this offset.
-    pub(crate) flushing: Option<Offset>,
+    pub(crate) pending_flush: Option<Offset>,
     /// The vote record that is being written to disk, if any.
-    pub(crate) voting: Option<VoteRecord>,
+    pub(crate) pending_vote: Option<VoteRecord>,
     pub(crate) committed: Offset,
     /// The bytes received so far of the snapshot that this node is fetching.
-    part: Vec<u8>,
+    partial_snapshot: Vec<u8>,
     now: Now,
     pub(crate) bootstrap: VoterSet,
-    pub(crate) events: Vec<Event>,
-    pub(crate) answers: Vec<(Token, Result<(), VoterChangeError>)>,
+    pub(crate) events: Vec<QuorumEvent>,
+    pub(crate) voter_change_results: Vec<(Token, Result<(), VoterChangeError>)>,
 }
 
 /// A quorum message that has been sent but not yet delivered.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Packet {
+pub(crate) struct InFlightMessage {
     pub(crate) from: ReplicaKey,
     pub(crate) to: BrokerId,
-    pub(crate) message: Message,
+    pub(crate) message: QuorumMessage,
     pub(crate) payload: Bytes,
 }
 
 /// The history of leaders, votes and log contents across all nodes and restarts. The invariant checks compare
 /// each node with this history.
 #[derive(Debug, Default)]
-struct Truth {
+struct GroundTruth {
     leaders: SortedMap<LeaderEpoch, ReplicaKey>,
     votes: SortedMap<(ReplicaKey, LeaderEpoch), ReplicaKey>,
     /// The hash of the log up to and including each batch, keyed by the batch's end offset and leader epoch.
-    prefixes: SortedMap<(Offset, LeaderEpoch), u32>,
+    prefix_hashes: SortedMap<(Offset, LeaderEpoch), u32>,
     /// The hash of the log up to and including each committed batch, keyed by the batch's end offset.
     committed: SortedMap<Offset, u32>,
 }
 
 /// The nodes, network and clock of a simulated quorum, which a test drives one step at a time.
 #[derive(Debug)]
-pub(crate) struct Cluster {
-    pub(crate) nodes: SortedMap<BrokerId, Node>,
-    pub(crate) network: Vec<Packet>,
+pub(crate) struct QuorumCluster {
+    pub(crate) nodes: SortedMap<BrokerId, QuorumNode>,
+    pub(crate) network: Vec<InFlightMessage>,
     pub(crate) now: Instant,
     /// The directed links, as `(from, to)`, on which all messages are dropped.
-    pub(crate) cut: highwater_core::sorted::SortedSet<(BrokerId, BrokerId)>,
-    truth: Truth,
+    pub(crate) disconnected: highwater_core::sorted::SortedSet<(BrokerId, BrokerId)>,
+    ground_truth: GroundTruth,
     restarts: u64,
     seed: u64,
-    tokens: u64,
+    last_token: u64,
 }
 
 pub(crate) fn key(id: i32) -> ReplicaKey {
@@ -193,25 +198,25 @@ pub(crate) fn voters_by_id(ids: impl IntoIterator<Item = i32>) -> VoterSet {
     VoterSet::new(ids.into_iter().map(|id| (BrokerId(id), Voter::default())))
 }
 
-impl Cluster {
+impl QuorumCluster {
     /// Starts a cluster of `voter_count` voters and `observers` observers. Node ids start at 1, with the voters
     /// first.
     pub(crate) fn new(voter_count: i32, observers: i32, seed: u64) -> Self {
-        Self::with(voters(1..=voter_count), voter_count + observers, seed)
+        Self::with_voters(voters(1..=voter_count), voter_count + observers, seed)
     }
 
-    pub(crate) fn with(bootstrap: VoterSet, nodes: i32, seed: u64) -> Self {
+    pub(crate) fn with_voters(bootstrap: VoterSet, node_count: i32, seed: u64) -> Self {
         let mut cluster = Self {
             nodes: SortedMap::new(),
             network: Vec::new(),
             now: Instant::from_nanos(1_000_000_000),
-            cut: highwater_core::sorted::SortedSet::new(),
-            truth: Truth::default(),
+            disconnected: highwater_core::sorted::SortedSet::new(),
+            ground_truth: GroundTruth::default(),
             restarts: 0,
             seed,
-            tokens: 0,
+            last_token: 0,
         };
-        for id in 1..=nodes {
+        for id in 1..=node_count {
             cluster.add_node(key(id), bootstrap.clone());
         }
         cluster
@@ -219,18 +224,18 @@ impl Cluster {
 
     /// Adds a node with an empty disk, and starts it immediately.
     pub(crate) fn add_node(&mut self, key: ReplicaKey, bootstrap: VoterSet) {
-        let node = Node {
+        let node = QuorumNode {
             key,
-            disk: Disk::default(),
+            disk: QuorumDisk::default(),
             machine: None,
-            flushing: None,
-            voting: None,
+            pending_flush: None,
+            pending_vote: None,
             committed: Offset::ZERO,
-            part: Vec::new(),
+            partial_snapshot: Vec::new(),
             now: self.now(),
             bootstrap,
             events: Vec::new(),
-            answers: Vec::new(),
+            voter_change_results: Vec::new(),
         };
         self.nodes.insert(key.id, node);
         self.restart(key.id);
@@ -243,7 +248,7 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn node(&self, id: i32) -> &Node {
+    pub(crate) fn node(&self, id: i32) -> &QuorumNode {
         &self.nodes[&BrokerId(id)]
     }
 
@@ -255,94 +260,94 @@ impl Cluster {
     pub(crate) fn leader(&self) -> Option<i32> {
         let leaders = self.nodes.values().filter_map(|node| {
             let machine = node.machine.as_ref()?;
-            matches!(machine.role(), Role::Leader(_)).then(|| (machine.epoch(), node.key.id.0))
+            matches!(machine.role(), QuorumRole::Leader(_)).then(|| (machine.epoch(), node.key.id.0))
         });
         leaders.max().map(|(_, id)| id)
     }
 
-    pub(crate) fn input(&mut self, id: BrokerId, input: Input) {
+    pub(crate) fn input(&mut self, id: BrokerId, input: QuorumInput) {
         let now = self.now();
         self.step(id, |machine, out| machine.handle(now, input, out));
     }
 
     /// Advances the cluster's clock to the next deadline of node `id`, and fires that timeout.
     pub(crate) fn time_out(&mut self, id: BrokerId) {
-        let due = self.nodes[&id].machine.as_ref().and_then(Machine::next_timeout);
-        let Some(due) = due else { return };
-        self.now = self.now.max(due);
+        let deadline = self.nodes[&id].machine.as_ref().and_then(Machine::next_timeout);
+        let Some(deadline) = deadline else { return };
+        self.now = self.now.max(deadline);
         let now = self.now();
         self.step(id, |machine, out| machine.handle_timeout(now, out));
     }
 
-    fn step(&mut self, id: BrokerId, act: impl FnOnce(&mut Quorum, &mut Outbox<Effect>)) {
+    fn step(&mut self, id: BrokerId, action: impl FnOnce(&mut Quorum, &mut Outbox<QuorumEffect>)) {
         let now = self.now();
         let node = self.nodes.get_mut(&id).expect("the node exists");
         node.now = now;
         let Some(machine) = &mut node.machine else { return };
         let mut out = Outbox::new();
-        act(machine, &mut out);
+        action(machine, &mut out);
         let mut sent = Vec::new();
-        let effects: Vec<Effect> = out.drain().collect();
+        let effects: Vec<QuorumEffect> = out.drain().collect();
         for effect in effects {
-            node.carry_out(effect, &mut sent);
+            node.apply_effect(effect, &mut sent);
         }
         let key = node.key;
         for (to, message, payload) in sent {
-            self.note_sent(key, to, &message);
-            if self.cut.contains(&(id, to)) {
+            self.record_if_vote(key, to, &message);
+            if self.disconnected.contains(&(id, to)) {
                 continue;
             }
-            self.network.push(Packet { from: key, to, message, payload });
+            self.network.push(InFlightMessage { from: key, to, message, payload });
             if self.network.len() > IN_FLIGHT_MAX {
                 self.network.remove(0);
             }
         }
-        self.check(id);
+        self.check_invariants(id);
     }
 
     /// Delivers the in-flight message at `index`, and removes it from the network.
-    pub(crate) fn deliver(&mut self, at: usize) {
-        let packet = self.network.remove(at);
-        self.hand_in(packet);
+    pub(crate) fn deliver(&mut self, index: usize) {
+        let packet = self.network.remove(index);
+        self.receive(packet);
     }
 
     /// Delivers a copy of the in-flight message at `index`. The original remains in flight.
-    pub(crate) fn duplicate(&mut self, at: usize) {
-        let packet = self.network[at].clone();
-        self.hand_in(packet);
+    pub(crate) fn duplicate(&mut self, index: usize) {
+        let packet = self.network[index].clone();
+        self.receive(packet);
     }
 
-    fn hand_in(&mut self, packet: Packet) {
-        if self.nodes.contains_key(&packet.to) && !self.cut.contains(&(packet.from.id, packet.to)) {
-            let Packet { from, to, message, payload } = packet;
-            self.input(to, Input::Received { from, message, payload });
+    fn receive(&mut self, packet: InFlightMessage) {
+        if self.nodes.contains_key(&packet.to) && !self.disconnected.contains(&(packet.from.id, packet.to)) {
+            let InFlightMessage { from, to, message, payload } = packet;
+            self.input(to, QuorumInput::Received { from, message, payload });
         }
     }
 
     /// Completes the pending log flush of node `id`, if any, and notifies its state machine.
     pub(crate) fn finish_flush(&mut self, id: BrokerId) {
         let node = self.nodes.get_mut(&id).expect("the node exists");
-        let Some(through) = node.flushing.take() else { return };
+        let Some(through) = node.pending_flush.take() else { return };
         node.disk.flushed = node.disk.flushed.max(through.min(node.disk.end()));
         let through = node.disk.flushed;
-        self.input(id, Input::Flushed { through });
+        self.input(id, QuorumInput::Flushed { through });
     }
 
     /// Completes the pending vote write of node `id`, if any, and notifies its state machine.
     pub(crate) fn finish_vote(&mut self, id: BrokerId) {
         let node = self.nodes.get_mut(&id).expect("the node exists");
-        let Some(vote) = node.voting.take() else { return };
+        let Some(vote) = node.pending_vote.take() else { return };
         node.disk.vote = Some(vote);
-        self.input(id, Input::VoteStored(vote));
+        self.input(id, QuorumInput::VoteStored(vote));
     }
 
     /// Crashes node `id`. If `is_power_loss` is true, the node also loses its unflushed records.
-    pub(crate) fn crash(&mut self, id: BrokerId, is_power_cut: bool) {
+    pub(crate) fn crash(&mut self, id: BrokerId, is_power_loss: bool) {
         let node = self.nodes.get_mut(&id).expect("the node exists");
         node.machine = None;
-        node.flushing = None;
-        node.voting = None;
-        if is_power_cut {
+        node.pending_flush = None;
+        node.pending_vote = None;
+        if is_power_loss {
             node.disk.lose_unflushed();
         }
         node.committed = node.disk.start().end;
@@ -362,7 +367,7 @@ impl Cluster {
         let (seed, now) = (self.seed.wrapping_add(self.restarts), self.now());
         let node = self.nodes.get_mut(&id).expect("the node exists");
         if node.machine.is_none() {
-            let recovered = node.disk.recovered(&node.bootstrap);
+            let recovered = node.disk.recover(&node.bootstrap);
             node.committed = recovered.start.end;
             node.machine = Some(Quorum::new(node.key, QuorumConfig::default(), seed, recovered, now));
         }
@@ -373,36 +378,41 @@ impl Cluster {
     pub(crate) fn propose(&mut self, id: BrokerId, value: u64) -> bool {
         let is_active = self.nodes[&id].machine.as_ref().is_some_and(Quorum::is_active);
         if is_active {
-            let mut builder = Builder::new(Codec::None);
+            let mut builder = BatchBuilder::new(Codec::None);
             builder.push(self.now().wall, None, Some(&value.to_be_bytes()), &[]);
-            self.input(id, Input::Propose(builder.build()));
+            self.input(id, QuorumInput::Propose(builder.build()));
         }
         is_active
     }
 
-    pub(crate) fn token(&mut self) -> Token {
-        self.tokens += 1;
-        Token(self.tokens)
+    pub(crate) fn next_token(&mut self) -> Token {
+        self.last_token += 1;
+        Token(self.last_token)
     }
 
     /// Requests that node `target` adds `key` as a voter, which must have caught up already. Returns the token
     /// that identifies the result.
-    pub(crate) fn add_voter(&mut self, at: BrokerId, key: ReplicaKey) -> Token {
-        self.add_voter_within(at, key, Duration::ZERO)
+    pub(crate) fn add_voter(&mut self, target: BrokerId, key: ReplicaKey) -> Token {
+        self.add_voter_within(target, key, Duration::ZERO)
     }
 
-    /// Requests that node `target` adds `key` as a voter, and allows the new voter up to `wait` to catch up.
+    /// Requests that node `target` adds `key` as a voter, and allows the new voter up to `catch_up_timeout` to catch up.
     /// Returns the token that identifies the result.
-    pub(crate) fn add_voter_within(&mut self, at: BrokerId, key: ReplicaKey, wait: Duration) -> Token {
-        let token = self.token();
+    pub(crate) fn add_voter_within(
+        &mut self,
+        target: BrokerId,
+        key: ReplicaKey,
+        catch_up_timeout: Duration,
+    ) -> Token {
+        let token = self.next_token();
         let voter = Voter { directory_id: key.directory_id, endpoints: Vec::new() };
-        self.input(at, Input::AddVoter { token, id: key.id, voter, wait });
+        self.input(target, QuorumInput::AddVoter { token, id: key.id, voter, catch_up_timeout });
         token
     }
 
-    pub(crate) fn remove_voter(&mut self, at: BrokerId, voter: ReplicaKey) -> Token {
-        let token = self.token();
-        self.input(at, Input::RemoveVoter { token, voter });
+    pub(crate) fn remove_voter(&mut self, target: BrokerId, voter: ReplicaKey) -> Token {
+        let token = self.next_token();
+        self.input(target, QuorumInput::RemoveVoter { token, voter });
         token
     }
 
@@ -415,33 +425,37 @@ impl Cluster {
         if end <= node.disk.start().end {
             return;
         }
-        let id_of = SnapshotId { end, epoch: machine.epoch_before(end) };
-        let prefix = node.disk.prefix_at(end).expect("commits end at batch boundaries");
-        let snapshot = Snapshot { id: id_of, prefix, voters: machine.voters_at(end).clone() };
+        let snapshot_id = SnapshotId { end, epoch: machine.epoch_before(end) };
+        let prefix_hash = node.disk.prefix_hash_at(end).expect("commits end at batch boundaries");
+        let snapshot =
+            StoredSnapshot { id: snapshot_id, prefix_hash, voters: machine.voters_at(end).clone() };
         let node = self.nodes.get_mut(&id).expect("the node exists");
         node.disk.log.retain(|stored| stored.batch.header.base_offset >= end);
         node.disk.snapshot = Some(snapshot);
-        self.input(id, Input::SnapshotTaken(id_of));
+        self.input(id, QuorumInput::SnapshotTaken(snapshot_id));
     }
 
     /// Runs the cluster for `duration` of simulated time, without delays or new faults.
-    pub(crate) fn run(&mut self, time: Duration) {
-        let until = self.now + time;
+    pub(crate) fn run(&mut self, duration: Duration) {
+        let until = self.now + duration;
         for _ in 0..200_000 {
             self.settle();
             let next = self.nodes.values().filter_map(|node| {
-                let due = node.machine.as_ref()?.next_timeout()?;
-                Some((due, node.key.id))
+                let deadline = node.machine.as_ref()?.next_timeout()?;
+                Some((deadline, node.key.id))
             });
             match next.min() {
-                Some((due, id)) if due <= until => self.time_out(id),
+                Some((deadline, id)) if deadline <= until => self.time_out(id),
                 _ => {
                     self.now = until;
                     return;
                 }
             }
         }
-        panic!("the state machines are in a busy loop: {:?}", self.nodes.values().map(|n| &n.machine).collect::<Vec<_>>());
+        panic!(
+            "the state machines are in a busy loop: {:?}",
+            self.nodes.values().map(|n| &n.machine).collect::<Vec<_>>()
+        );
     }
 
     /// Delivers messages and completes log flushes and vote writes until nothing is pending. The clock does not
@@ -449,16 +463,16 @@ impl Cluster {
     pub(crate) fn settle(&mut self) {
         let ids: Vec<BrokerId> = self.nodes.keys().copied().collect();
         for _ in 0..100_000 {
-            let mut is_quiet = self.network.is_empty();
-            if !is_quiet {
+            let mut is_idle = self.network.is_empty();
+            if !is_idle {
                 self.deliver(0);
             }
             for id in &ids {
-                is_quiet &= self.nodes[id].voting.is_none() && self.nodes[id].flushing.is_none();
+                is_idle &= self.nodes[id].pending_vote.is_none() && self.nodes[id].pending_flush.is_none();
                 self.finish_vote(*id);
                 self.finish_flush(*id);
             }
-            if is_quiet {
+            if is_idle {
                 return;
             }
         }
@@ -469,8 +483,9 @@ impl Cluster {
     pub(crate) fn settle_unsynced(&mut self) {
         let ids: Vec<BrokerId> = self.nodes.keys().copied().collect();
         for _ in 0..100_000 {
-            let is_quiet = self.network.is_empty() && self.nodes.values().all(|node| node.voting.is_none());
-            if is_quiet {
+            let is_idle =
+                self.network.is_empty() && self.nodes.values().all(|node| node.pending_vote.is_none());
+            if is_idle {
                 return;
             }
             if !self.network.is_empty() {
@@ -484,38 +499,39 @@ impl Cluster {
     }
 
     /// Records the vote in the ground truth if `message` grants one. Pre-votes are ignored.
-    fn note_sent(&mut self, from: ReplicaKey, to: BrokerId, message: &Message) {
-        if let Message::VoteReply(reply) = message
+    fn record_if_vote(&mut self, from: ReplicaKey, to: BrokerId, message: &QuorumMessage) {
+        if let QuorumMessage::VoteReply(reply) = message
             && reply.is_granted
             && !reply.is_pre_vote
         {
             let to = self.nodes.get(&to).map_or(ReplicaKey { id: to, ..Default::default() }, |node| node.key);
-            self.note_vote(from, reply.epoch, to);
+            self.record_vote(from, reply.epoch, to);
         }
     }
 
-    fn note_vote(&mut self, from: ReplicaKey, epoch: LeaderEpoch, to: ReplicaKey) {
-        let given = *self.truth.votes.entry((from, epoch)).or_insert(to);
-        assert_eq!(given, to, "{from} votes once in epoch {epoch}");
+    fn record_vote(&mut self, from: ReplicaKey, epoch: LeaderEpoch, to: ReplicaKey) {
+        let first_vote = *self.ground_truth.votes.entry((from, epoch)).or_insert(to);
+        assert_eq!(first_vote, to, "{from} votes once in epoch {epoch}");
     }
 
     /// Asserts the invariants of O39 that the last step of node `id` could have violated.
-    fn check(&mut self, id: BrokerId) {
+    fn check_invariants(&mut self, id: BrokerId) {
         let node = &self.nodes[&id];
         let Some(machine) = &node.machine else { return };
         machine.assert_invariants();
         assert_eq!(machine.log_end(), node.disk.end(), "the state machine's log end matches the disk");
         // A sole voter exposes only flushed records, because after a power loss it may write different records
         // at the unflushed offsets.
-        let shown = if machine.voters().is_sole(node.key) { node.disk.flushed } else { node.disk.end() };
-        let is_shown = |stored: &&Stored| stored.batch.header.next_offset() <= shown;
-        for stored in node.disk.log.iter().filter(is_shown) {
-            let at = (stored.batch.header.next_offset(), stored.batch.header.leader_epoch);
-            let known = *self.truth.prefixes.entry(at).or_insert(stored.prefix);
-            assert_eq!(known, stored.prefix, "log matching at {at:?} on {id}");
+        let visible_end =
+            if machine.voters().is_sole(node.key) { node.disk.flushed } else { node.disk.end() };
+        let is_visible = |stored: &&StoredBatch| stored.batch.header.next_offset() <= visible_end;
+        for stored in node.disk.log.iter().filter(is_visible) {
+            let position = (stored.batch.header.next_offset(), stored.batch.header.leader_epoch);
+            let known = *self.ground_truth.prefix_hashes.entry(position).or_insert(stored.prefix_hash);
+            assert_eq!(known, stored.prefix_hash, "log matching at {position:?} on {id}");
         }
-        if matches!(machine.role(), Role::Leader(_)) {
-            let leader = *self.truth.leaders.entry(machine.epoch()).or_insert(node.key);
+        if matches!(machine.role(), QuorumRole::Leader(_)) {
+            let leader = *self.ground_truth.leaders.entry(machine.epoch()).or_insert(node.key);
             assert_eq!(leader, node.key, "one leader in epoch {}", machine.epoch());
             self.check_leader(id);
         }
@@ -525,23 +541,24 @@ impl Cluster {
     fn check_leader(&self, id: BrokerId) {
         let node = &self.nodes[&id];
         let machine = node.machine.as_ref().expect("the caller checked that the node is running");
-        let newest = self.truth.leaders.last_key_value().map(|(epoch, _)| *epoch);
+        let newest = self.ground_truth.leaders.last_key_value().map(|(epoch, _)| *epoch);
         if newest == Some(machine.epoch()) {
-            for (end, prefix) in self.truth.committed.range(node.disk.start().end..) {
+            for (end, prefix_hash) in self.ground_truth.committed.range(node.disk.start().end..) {
                 assert_eq!(
-                    node.disk.prefix_at(*end),
-                    Some(*prefix),
+                    node.disk.prefix_hash_at(*end),
+                    Some(*prefix_hash),
                     "leader {id} has the committed log up to {end}"
                 );
             }
         }
         // After a restart, a leader's high watermark can lag behind the true commit offset.
-        let known = self.truth.committed.last_key_value().map_or(Offset::ZERO, |(end, _)| *end);
-        let high_watermark = machine.high_watermark().max(known);
-        let (mut rest, _) = node.disk.voters(&node.bootstrap);
+        let committed_end =
+            self.ground_truth.committed.last_key_value().map_or(Offset::ZERO, |(end, _)| *end);
+        let high_watermark = machine.high_watermark().max(committed_end);
+        let (mut history, _) = node.disk.voter_history(&node.bootstrap);
         let mut changes = 0;
-        while rest.changed_at().is_some_and(|at| at >= high_watermark) {
-            rest.truncate(rest.changed_at().expect("the loop condition checked it"));
+        while history.changed_at().is_some_and(|at| at >= high_watermark) {
+            history.truncate(history.changed_at().expect("the loop condition checked it"));
             changes += 1;
         }
         assert!(changes <= 1, "at most one voter change is uncommitted on leader {id}");
@@ -552,116 +569,123 @@ impl Cluster {
         let machine = node.machine.as_ref().expect("the caller checked that the node is running");
         let through = machine.high_watermark();
         assert_eq!(node.committed, through, "every commit is reported as an effect");
-        let prefix = node.disk.prefix_at(through);
-        assert!(prefix.is_some(), "commits end at batch boundaries");
-        for (end, known) in self.truth.committed.range(node.disk.start().end..=through) {
+        let prefix_hash = node.disk.prefix_hash_at(through);
+        assert!(prefix_hash.is_some(), "commits end at batch boundaries");
+        for (end, known) in self.ground_truth.committed.range(node.disk.start().end..=through) {
             assert_eq!(
-                node.disk.prefix_at(*end),
+                node.disk.prefix_hash_at(*end),
                 Some(*known),
                 "node {id} has the committed log up to {end}"
             );
         }
-        let newest = self.truth.committed.last_key_value().map_or(Offset::ZERO, |(end, _)| *end);
+        let newest = self.ground_truth.committed.last_key_value().map_or(Offset::ZERO, |(end, _)| *end);
         if through <= newest {
             return;
         }
-        assert!(matches!(machine.role(), Role::Leader(_) | Role::Resigned { .. }), "a leader commits first");
+        assert!(
+            matches!(machine.role(), QuorumRole::Leader(_) | QuorumRole::Resigned { .. }),
+            "a leader commits first"
+        );
         // The latest voter set determines the majority, even if it is uncommitted and even for records that
         // precede it.
-        let applicable = machine.voters();
-        let holds = |key: &ReplicaKey| {
+        let current_voters = machine.voters();
+        let has_flushed = |key: &ReplicaKey| {
             let other = self.nodes.get(&key.id).filter(|other| other.key == *key);
-            other
-                .is_some_and(|other| other.disk.flushed >= through && other.disk.prefix_at(through) == prefix)
+            other.is_some_and(|other| {
+                other.disk.flushed >= through && other.disk.prefix_hash_at(through) == prefix_hash
+            })
         };
-        let holders = applicable.keys().filter(holds).count();
-        if holders < applicable.majority() {
-            let state = |n: &Node| {
-                let log = (n.disk.end(), n.disk.flushed, n.disk.prefix_at(through));
+        let flushed_count = current_voters.keys().filter(has_flushed).count();
+        if flushed_count < current_voters.majority() {
+            let state = |n: &QuorumNode| {
+                let log = (n.disk.end(), n.disk.flushed, n.disk.prefix_hash_at(through));
                 format!("{} {log:?} {:?}", n.key.id, n.machine)
             };
             let nodes: Vec<String> = self.nodes.values().map(state).collect();
-            panic!("{holders} of {applicable} have flushed up to {through}:\n{}", nodes.join("\n"));
+            panic!("{flushed_count} of {current_voters} have flushed up to {through}:\n{}", nodes.join("\n"));
         }
         for stored in &node.disk.log {
             let end = stored.batch.header.next_offset();
             if end <= through {
-                self.truth.committed.entry(end).or_insert(stored.prefix);
+                self.ground_truth.committed.entry(end).or_insert(stored.prefix_hash);
             }
         }
     }
 }
 
-impl Node {
-    fn carry_out(&mut self, effect: Effect, sent: &mut Vec<(BrokerId, Message, Bytes)>) {
+impl QuorumNode {
+    fn apply_effect(&mut self, effect: QuorumEffect, sent: &mut Vec<(BrokerId, QuorumMessage, Bytes)>) {
         match effect {
-            Effect::Send { to, message } => sent.push((to, message, Bytes::new())),
-            Effect::SendRecords { to, reply, from, until } => {
-                assert!(matches!(reply.outcome, FetchOutcome::Records { .. }), "records are sent only in a successful fetch reply");
+            QuorumEffect::Send { to, message } => sent.push((to, message, Bytes::new())),
+            QuorumEffect::SendRecords { to, reply, from, until } => {
+                assert!(
+                    matches!(reply.outcome, FetchOutcome::Records { .. }),
+                    "records are sent only in a successful fetch reply"
+                );
                 let batches = self.disk.log.iter().map(|stored| &stored.batch);
                 let batches =
                     batches.filter(|b| b.header.base_offset >= from && b.header.base_offset < until);
                 // Send at most two batches per reply, so that a follower needs several fetches.
                 let records: Vec<u8> = batches.take(2).flat_map(|batch| batch.bytes.to_vec()).collect();
-                sent.push((to, Message::FetchReply(reply), records.into()));
+                sent.push((to, QuorumMessage::FetchReply(reply), records.into()));
             }
-            Effect::SendChunk { to, mut chunk } => {
+            QuorumEffect::SendChunk { to, mut chunk } => {
                 let snapshot = self.disk.snapshot.as_ref().filter(|snapshot| snapshot.id == chunk.id);
                 let bytes = snapshot.map(encode_snapshot);
                 chunk.size = bytes.as_ref().map(|bytes| bytes.len() as u64);
                 let from = usize::try_from(chunk.position).expect("small");
-                let piece =
+                let payload =
                     bytes.map_or(Vec::new(), |b| b[from.min(b.len())..b.len().min(from + 40)].to_vec());
-                sent.push((to, Message::SnapshotChunk(chunk), piece.into()));
+                sent.push((to, QuorumMessage::SnapshotChunk(chunk), payload.into()));
             }
-            Effect::Append(batch) => self.disk.append(batch),
-            Effect::Truncate { to } => {
+            QuorumEffect::Append(batch) => self.disk.append(batch),
+            QuorumEffect::Truncate { to } => {
                 self.disk.truncate(to);
-                self.flushing = self.flushing.map(|through| through.min(to));
+                self.pending_flush = self.pending_flush.map(|through| through.min(to));
             }
-            Effect::Reset(_) | Effect::AdvanceLogStart(_) => {}
-            Effect::WriteSnapshot { position, bytes, .. } => {
-                self.part.truncate(usize::try_from(position).expect("small"));
-                self.part.extend_from_slice(&bytes);
+            QuorumEffect::Reset(_) | QuorumEffect::AdvanceLogStart(_) => {}
+            QuorumEffect::WriteSnapshot { position, bytes, .. } => {
+                self.partial_snapshot.truncate(usize::try_from(position).expect("small"));
+                self.partial_snapshot.extend_from_slice(&bytes);
             }
-            Effect::InstallSnapshot(id) => self.install(id, sent),
-            Effect::Flush => self.flushing = Some(self.disk.end()),
-            Effect::StoreVote(vote) => self.voting = Some(vote),
-            Effect::Committed { through } => {
+            QuorumEffect::InstallSnapshot(id) => self.install_snapshot(id, sent),
+            QuorumEffect::Flush => self.pending_flush = Some(self.disk.end()),
+            QuorumEffect::StoreVote(vote) => self.pending_vote = Some(vote),
+            QuorumEffect::Committed { through } => {
                 assert!(through > self.committed, "the commit offset increases");
                 self.committed = through;
             }
-            Effect::VoterChange { token, result } => self.answers.push((token, result)),
-            Effect::Log(event) => self.events.push(event),
-            Effect::Halt(why) => panic!("node {} halts: {why}", self.key),
+            QuorumEffect::VoterChange { token, result } => self.voter_change_results.push((token, result)),
+            QuorumEffect::Log(event) => self.events.push(event),
+            QuorumEffect::Halt(reason) => panic!("node {} halts: {reason}", self.key),
         }
     }
 
     /// Installs the fetched snapshot without delay, and applies the resulting effects within the same step.
-    fn install(&mut self, id: SnapshotId, sent: &mut Vec<(BrokerId, Message, Bytes)>) {
-        let snapshot = decode_snapshot(&self.part);
+    fn install_snapshot(&mut self, id: SnapshotId, sent: &mut Vec<(BrokerId, QuorumMessage, Bytes)>) {
+        let snapshot = decode_snapshot(&self.partial_snapshot);
         assert_eq!(snapshot.id, id, "the fetched snapshot is the requested one");
         let now = self.now;
         let mut out = Outbox::new();
-        let input = Input::SnapshotInstalled { id, voters: Some(snapshot.voters.clone()) };
+        let input = QuorumInput::SnapshotInstalled { id, voters: Some(snapshot.voters.clone()) };
         self.machine.as_mut().expect("the node is running").handle(now, input, &mut out);
-        let effects: Vec<Effect> = out.drain().collect();
-        if effects.contains(&Effect::Reset(id)) {
+        let effects: Vec<QuorumEffect> = out.drain().collect();
+        if effects.contains(&QuorumEffect::Reset(id)) {
             self.disk.log.clear();
             self.disk.flushed = id.end;
             self.disk.snapshot = Some(snapshot);
         }
         for effect in effects {
-            self.carry_out(effect, sent);
+            self.apply_effect(effect, sent);
         }
     }
 }
 
-fn encode_snapshot(snapshot: &Snapshot) -> Vec<u8> {
-    postcard::to_allocvec(&(snapshot.id, snapshot.prefix, &snapshot.voters)).expect("plain data")
+fn encode_snapshot(snapshot: &StoredSnapshot) -> Vec<u8> {
+    postcard::to_allocvec(&(snapshot.id, snapshot.prefix_hash, &snapshot.voters)).expect("plain data")
 }
 
-fn decode_snapshot(bytes: &[u8]) -> Snapshot {
-    let (id, prefix, voters) = postcard::from_bytes(bytes).expect("the snapshot is complete");
-    Snapshot { id, prefix, voters }
+fn decode_snapshot(bytes: &[u8]) -> StoredSnapshot {
+    let (id, prefix_hash, voters) = postcard::from_bytes(bytes).expect("the snapshot is complete");
+    StoredSnapshot { id, prefix_hash, voters }
 }

@@ -1,51 +1,52 @@
 //! Tests that pass individual messages to a quorum replica and check that it rejects the stale or invalid ones.
 //! Only a faulty peer would send some of these messages.
 
-use super::cluster::{Cluster, Packet, key, voters};
+use super::cluster::{InFlightMessage, QuorumCluster, key, voters};
 use bytes::Bytes;
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset};
 use highwater_core::machine::{Machine, Outbox};
 use highwater_core::quorum::{
-    BeginEpoch, Effect, Event, FetchOutcome, FetchReply, FetchRequest, Input, Message, Role, VoteReply,
-    VoteRequest, VoterHistory,
+    BeginEpoch, FetchOutcome, FetchReply, FetchRequest, QuorumEffect, QuorumEvent, QuorumInput,
+    QuorumMessage, QuorumRole, VoteReply, VoteRequest, VoterHistory,
 };
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 
 /// A quorum of three voters with an elected leader and identical logs.
-struct Led {
-    cluster: Cluster,
+struct FencingFixture {
+    cluster: QuorumCluster,
     leader: i32,
     follower: i32,
     /// The node id of the voter that is neither `leader` nor `follower`.
-    third: i32,
+    other_follower: i32,
     epoch: LeaderEpoch,
     end: Offset,
 }
 
-impl Led {
+impl FencingFixture {
     fn new() -> Self {
-        let mut cluster = Cluster::new(3, 0, 17);
+        let mut cluster = QuorumCluster::new(3, 0, 17);
         cluster.run(SECOND * 5);
         let leader = cluster.leader().expect("a leader is elected");
         let follower = leader % 3 + 1;
         let epoch = cluster.machine(leader).epoch();
         let end = cluster.machine(leader).log_end();
-        Self { cluster, leader, follower, third: follower % 3 + 1, epoch, end }
+        Self { cluster, leader, follower, other_follower: follower % 3 + 1, epoch, end }
     }
 
-    fn epoch_before(&self) -> LeaderEpoch {
+    fn previous_epoch(&self) -> LeaderEpoch {
         LeaderEpoch(self.epoch.0 - 1)
     }
 
-    fn send(&mut self, from: i32, to: i32, message: Message) {
-        self.cluster.input(BrokerId(to), Input::Received { from: key(from), message, payload: Bytes::new() });
+    fn send(&mut self, from: i32, to: i32, message: QuorumMessage) {
+        self.cluster
+            .input(BrokerId(to), QuorumInput::Received { from: key(from), message, payload: Bytes::new() });
     }
 
     /// Builds a request for the follower's vote in the next epoch, from a candidate whose log equals the
     /// follower's.
-    fn candidacy(&self) -> VoteRequest {
+    fn vote_request(&self) -> VoteRequest {
         let to = key(self.follower).directory_id;
         VoteRequest {
             epoch: self.epoch.next(),
@@ -57,184 +58,213 @@ impl Led {
     }
 
     /// Sends `request` from `candidate` to the follower, and returns whether the follower grants its vote.
-    fn is_granted(&mut self, candidate: i32, request: VoteRequest) -> bool {
+    fn request_vote(&mut self, candidate: i32, request: VoteRequest) -> bool {
         self.cluster.network.clear();
-        self.send(candidate, self.follower, Message::Vote(request));
+        self.send(candidate, self.follower, QuorumMessage::Vote(request));
         self.cluster.finish_vote(BrokerId(self.follower));
-        let verdict = |packet: &Packet| match &packet.message {
-            Message::VoteReply(reply) => Some(reply.is_granted),
+        let granted = |packet: &InFlightMessage| match &packet.message {
+            QuorumMessage::VoteReply(reply) => Some(reply.is_granted),
             _ => None,
         };
-        self.cluster.network.iter().find_map(verdict).expect("every vote request gets a reply")
+        self.cluster.network.iter().find_map(granted).expect("every vote request gets a reply")
     }
 
     /// Appends a record at the leader, and returns the resulting fetch reply and its payload without delivering
     /// them to the follower.
-    fn next_answer(&mut self) -> (FetchReply, Bytes) {
+    fn next_fetch_reply(&mut self) -> (FetchReply, Bytes) {
         assert!(self.cluster.propose(BrokerId(self.leader), 1));
-        let answer = |packet: &Packet| match &packet.message {
-            Message::FetchReply(reply) if packet.to.0 == self.follower => {
+        let reply_to_follower = |packet: &InFlightMessage| match &packet.message {
+            QuorumMessage::FetchReply(reply) if packet.to.0 == self.follower => {
                 Some((reply.clone(), packet.payload.clone()))
             }
             _ => None,
         };
-        self.cluster.network.iter().find_map(answer).expect("the follower's fetch was pending at the leader")
+        self.cluster
+            .network
+            .iter()
+            .find_map(reply_to_follower)
+            .expect("the follower's fetch was pending at the leader")
     }
 
     /// Passes a message from the leader to the follower, and returns the follower's effects without applying
     /// them.
-    fn effects_of(&mut self, message: Message, payload: Bytes) -> Vec<Effect> {
+    fn effects_of(&mut self, message: QuorumMessage, payload: Bytes) -> Vec<QuorumEffect> {
         let now = self.cluster.now();
         let node = self.cluster.nodes.get_mut(&BrokerId(self.follower)).expect("the follower exists");
-        let input = Input::Received { from: key(self.leader), message, payload };
+        let input = QuorumInput::Received { from: key(self.leader), message, payload };
         let mut out = Outbox::new();
         node.machine.as_mut().expect("the follower is running").handle(now, input, &mut out);
         out.drain().collect()
     }
 
-    fn appends(&mut self, reply: FetchReply, payload: Bytes) -> bool {
-        self.effects_of(Message::FetchReply(reply), payload).iter().any(|it| matches!(it, Effect::Append(_)))
+    fn causes_append(&mut self, reply: FetchReply, payload: Bytes) -> bool {
+        self.effects_of(QuorumMessage::FetchReply(reply), payload)
+            .iter()
+            .any(|it| matches!(it, QuorumEffect::Append(_)))
     }
 }
 
 #[test]
 pub(crate) fn a_voter_votes_for_one_candidate_in_an_epoch() {
-    let mut led = Led::new();
-    assert!(led.is_granted(led.third, led.candidacy()));
-    assert!(!led.is_granted(led.leader, led.candidacy()));
-    assert!(led.is_granted(led.third, led.candidacy()), "the first reply may have been lost");
+    let mut fixture = FencingFixture::new();
+    assert!(fixture.request_vote(fixture.other_follower, fixture.vote_request()));
+    assert!(!fixture.request_vote(fixture.leader, fixture.vote_request()));
+    assert!(
+        fixture.request_vote(fixture.other_follower, fixture.vote_request()),
+        "the first reply may have been lost"
+    );
 }
 
 #[test]
-pub(crate) fn a_candidate_that_lacks_records_gets_no_vote() {
-    let mut led = Led::new();
-    let shorter = VoteRequest { end: led.end.plus(-1), ..led.candidacy() };
-    assert!(!led.is_granted(led.third, shorter));
-    let longer_but_older =
-        VoteRequest { end: led.end.plus(9), last_epoch: led.epoch_before(), ..led.candidacy() };
-    assert!(!led.is_granted(led.third, longer_but_older));
-    assert!(led.is_granted(led.third, led.candidacy()));
+pub(crate) fn a_candidate_with_an_outdated_log_is_denied_the_vote() {
+    let mut fixture = FencingFixture::new();
+    let shorter = VoteRequest { end: fixture.end.plus(-1), ..fixture.vote_request() };
+    assert!(!fixture.request_vote(fixture.other_follower, shorter));
+    let longer_but_older = VoteRequest {
+        end: fixture.end.plus(9),
+        last_epoch: fixture.previous_epoch(),
+        ..fixture.vote_request()
+    };
+    assert!(!fixture.request_vote(fixture.other_follower, longer_but_older));
+    assert!(fixture.request_vote(fixture.other_follower, fixture.vote_request()));
 }
 
 #[test]
-pub(crate) fn a_pre_vote_is_granted_only_once_the_leader_is_gone() {
-    let mut led = Led::new();
-    let request = VoteRequest { epoch: led.epoch, is_pre_vote: true, ..led.candidacy() };
-    assert!(!led.is_granted(led.third, request.clone()), "KIP-996");
-    led.cluster.input(BrokerId(led.follower), Input::LinkDown(BrokerId(led.leader)));
-    assert!(led.is_granted(led.third, request));
+pub(crate) fn a_pre_vote_is_granted_only_after_the_leader_is_lost() {
+    let mut fixture = FencingFixture::new();
+    let request = VoteRequest { epoch: fixture.epoch, is_pre_vote: true, ..fixture.vote_request() };
+    assert!(!fixture.request_vote(fixture.other_follower, request.clone()), "KIP-996");
+    fixture.cluster.input(BrokerId(fixture.follower), QuorumInput::LinkDown(BrokerId(fixture.leader)));
+    assert!(fixture.request_vote(fixture.other_follower, request));
 }
 
 #[test]
-pub(crate) fn a_granted_vote_counts_only_in_the_poll_that_asked_for_it() {
-    let mut led = Led::new();
-    while !matches!(led.cluster.machine(led.follower).role(), Role::Prospective(_)) {
-        led.cluster.time_out(BrokerId(led.follower));
+pub(crate) fn a_granted_vote_counts_only_in_the_round_that_requested_it() {
+    let mut fixture = FencingFixture::new();
+    while !matches!(fixture.cluster.machine(fixture.follower).role(), QuorumRole::Prospective(_)) {
+        fixture.cluster.time_out(BrokerId(fixture.follower));
     }
     let pre_vote = |epoch| {
         let reply =
-            VoteReply { epoch, leader: None, asked_epoch: epoch, is_pre_vote: true, is_granted: true };
-        Message::VoteReply(reply)
+            VoteReply { epoch, leader: None, request_epoch: epoch, is_pre_vote: true, is_granted: true };
+        QuorumMessage::VoteReply(reply)
     };
-    led.send(led.third, led.follower, pre_vote(led.epoch_before()));
-    assert!(matches!(led.cluster.machine(led.follower).role(), Role::Prospective(_)));
-    led.send(led.third, led.follower, pre_vote(led.epoch));
-    led.cluster.finish_vote(BrokerId(led.follower));
-    assert!(matches!(led.cluster.machine(led.follower).role(), Role::Candidate(_)));
-    led.send(led.third, led.follower, pre_vote(led.epoch.next()));
+    fixture.send(fixture.other_follower, fixture.follower, pre_vote(fixture.previous_epoch()));
+    assert!(matches!(fixture.cluster.machine(fixture.follower).role(), QuorumRole::Prospective(_)));
+    fixture.send(fixture.other_follower, fixture.follower, pre_vote(fixture.epoch));
+    fixture.cluster.finish_vote(BrokerId(fixture.follower));
+    assert!(matches!(fixture.cluster.machine(fixture.follower).role(), QuorumRole::Candidate(_)));
+    fixture.send(fixture.other_follower, fixture.follower, pre_vote(fixture.epoch.next()));
     assert!(
-        matches!(led.cluster.machine(led.follower).role(), Role::Candidate(_)),
+        matches!(fixture.cluster.machine(fixture.follower).role(), QuorumRole::Candidate(_)),
         "a pre-vote cannot elect a leader"
     );
 }
 
 #[test]
 pub(crate) fn a_leader_of_an_older_epoch_is_not_followed() {
-    let mut led = Led::new();
-    let begin = BeginEpoch { epoch: led.epoch_before(), to: key(led.follower).directory_id };
-    led.send(led.third, led.follower, Message::BeginEpoch(begin));
-    assert_eq!(led.cluster.machine(led.follower).leader(), Some(key(led.leader)));
-    let (reply, records) = led.next_answer();
-    assert!(!led.appends(FetchReply { epoch: led.epoch_before(), ..reply }, records));
+    let mut fixture = FencingFixture::new();
+    let begin = BeginEpoch { epoch: fixture.previous_epoch(), to: key(fixture.follower).directory_id };
+    fixture.send(fixture.other_follower, fixture.follower, QuorumMessage::BeginEpoch(begin));
+    assert_eq!(fixture.cluster.machine(fixture.follower).leader(), Some(key(fixture.leader)));
+    let (reply, records) = fixture.next_fetch_reply();
+    assert!(!fixture.causes_append(FetchReply { epoch: fixture.previous_epoch(), ..reply }, records));
 }
 
 #[test]
-pub(crate) fn a_leader_that_hears_no_fetch_resigns_at_its_next_deadline() {
-    let mut led = Led::new();
-    led.cluster.now = led.cluster.now + SECOND * 10;
-    led.cluster.time_out(BrokerId(led.leader));
-    assert!(!led.cluster.machine(led.leader).is_active(), "KAFKA-15489");
+pub(crate) fn a_leader_that_receives_no_fetch_resigns_at_its_next_deadline() {
+    let mut fixture = FencingFixture::new();
+    fixture.cluster.now = fixture.cluster.now + SECOND * 10;
+    fixture.cluster.time_out(BrokerId(fixture.leader));
+    assert!(!fixture.cluster.machine(fixture.leader).is_active(), "KAFKA-15489");
 }
 
 #[test]
 pub(crate) fn a_fetch_of_an_older_epoch_commits_nothing() {
-    let mut led = Led::new();
-    assert!(led.cluster.propose(BrokerId(led.leader), 1));
-    led.cluster.finish_flush(BrokerId(led.leader));
+    let mut fixture = FencingFixture::new();
+    assert!(fixture.cluster.propose(BrokerId(fixture.leader), 1));
+    fixture.cluster.finish_flush(BrokerId(fixture.leader));
     let fetch = FetchRequest {
-        epoch: led.epoch_before(),
+        epoch: fixture.previous_epoch(),
         correlation: 1,
-        offset: led.end.plus(1),
-        last_epoch: led.epoch,
-        high_watermark: led.end,
+        offset: fixture.end.plus(1),
+        last_epoch: fixture.epoch,
+        high_watermark: fixture.end,
     };
-    led.send(led.follower, led.leader, Message::Fetch(fetch));
-    assert_eq!(led.cluster.node(led.leader).committed, led.end, "PR-03");
+    fixture.send(fixture.follower, fixture.leader, QuorumMessage::Fetch(fetch));
+    assert_eq!(fixture.cluster.node(fixture.leader).committed, fixture.end, "PR-03");
 }
 
 #[test]
-pub(crate) fn only_the_answer_to_the_fetch_in_flight_is_appended() {
-    let mut led = Led::new();
-    let (reply, records) = led.next_answer();
+pub(crate) fn only_the_reply_to_the_fetch_in_flight_is_appended() {
+    let mut fixture = FencingFixture::new();
+    let (reply, records) = fixture.next_fetch_reply();
     let late = FetchReply { correlation: reply.correlation - 1, ..reply.clone() };
-    assert!(!led.appends(late, records.clone()), "PR-11");
-    assert!(led.appends(reply, records));
+    assert!(!fixture.causes_append(late, records.clone()), "PR-11");
+    assert!(fixture.causes_append(reply, records));
 }
 
 #[test]
 pub(crate) fn a_batch_that_leaves_a_gap_is_not_appended() {
-    let mut led = Led::new();
-    let (reply, _) = led.next_answer();
-    assert!(led.cluster.propose(BrokerId(led.leader), 2));
-    let second = led.cluster.node(led.leader).disk.log.last().expect("the leader appended two batches").batch.bytes.clone();
-    let effects = led.effects_of(Message::FetchReply(reply), second);
-    assert_eq!(effects, [Effect::Log(Event::BadRecords(key(led.leader)))], "the invalid batch is logged");
+    let mut fixture = FencingFixture::new();
+    let (reply, _) = fixture.next_fetch_reply();
+    assert!(fixture.cluster.propose(BrokerId(fixture.leader), 2));
+    let second = fixture
+        .cluster
+        .node(fixture.leader)
+        .disk
+        .log
+        .last()
+        .expect("the leader appended two batches")
+        .batch
+        .bytes
+        .clone();
+    let effects = fixture.effects_of(QuorumMessage::FetchReply(reply), second);
+    assert_eq!(
+        effects,
+        [QuorumEffect::Log(QuorumEvent::BadRecords(key(fixture.leader)))],
+        "the invalid batch is logged"
+    );
 }
 
 #[test]
-pub(crate) fn a_follower_halts_rather_than_cut_what_is_committed() {
-    let mut led = Led::new();
-    let (reply, _) = led.next_answer();
-    let outcome = FetchOutcome::Diverging { epoch: led.epoch, end: Offset::ZERO };
-    let effects = led.effects_of(Message::FetchReply(FetchReply { outcome, ..reply }), Bytes::new());
-    assert!(matches!(effects[..], [Effect::Halt(_)]), "CQ-06: {effects:?}");
+pub(crate) fn a_follower_halts_instead_of_truncating_committed_records() {
+    let mut fixture = FencingFixture::new();
+    let (reply, _) = fixture.next_fetch_reply();
+    let outcome = FetchOutcome::Diverging { epoch: fixture.epoch, end: Offset::ZERO };
+    let effects =
+        fixture.effects_of(QuorumMessage::FetchReply(FetchReply { outcome, ..reply }), Bytes::new());
+    assert!(matches!(effects[..], [QuorumEffect::Halt(_)]), "CQ-06: {effects:?}");
 }
 
 #[test]
-pub(crate) fn a_piece_of_a_snapshot_for_another_position_is_not_written() {
-    let mut led = Led::new();
-    let follower = BrokerId(led.follower);
-    led.cluster.crash(follower, true);
-    assert!(led.cluster.propose(BrokerId(led.leader), 1));
-    led.cluster.settle();
-    led.cluster.take_snapshot(BrokerId(led.leader));
-    led.cluster.restart(follower);
-    let (mut chunk, piece) = loop {
-        match led.cluster.network.first() {
-            Some(Packet { message: Message::SnapshotChunk(chunk), payload, .. }) => {
+pub(crate) fn a_snapshot_chunk_for_the_wrong_position_is_not_written() {
+    let mut fixture = FencingFixture::new();
+    let follower = BrokerId(fixture.follower);
+    fixture.cluster.crash(follower, true);
+    assert!(fixture.cluster.propose(BrokerId(fixture.leader), 1));
+    fixture.cluster.settle();
+    fixture.cluster.take_snapshot(BrokerId(fixture.leader));
+    fixture.cluster.restart(follower);
+    let (mut chunk, chunk_bytes) = loop {
+        match fixture.cluster.network.first() {
+            Some(InFlightMessage { message: QuorumMessage::SnapshotChunk(chunk), payload, .. }) => {
                 break (chunk.clone(), payload.clone());
             }
-            Some(_) => led.cluster.deliver(0),
-            None => led.cluster.time_out(follower),
+            Some(_) => fixture.cluster.deliver(0),
+            None => fixture.cluster.time_out(follower),
         }
     };
     chunk.position += 1;
-    let effects = led.effects_of(Message::SnapshotChunk(chunk), piece);
-    assert!(!effects.iter().any(|effect| matches!(effect, Effect::WriteSnapshot { .. })), "{effects:?}");
+    let effects = fixture.effects_of(QuorumMessage::SnapshotChunk(chunk), chunk_bytes);
+    assert!(
+        !effects.iter().any(|effect| matches!(effect, QuorumEffect::WriteSnapshot { .. })),
+        "{effects:?}"
+    );
 }
 
 #[test]
-pub(crate) fn a_truncation_takes_back_every_change_of_voters_that_it_cuts() {
+pub(crate) fn a_truncation_reverts_every_voter_change_that_it_removes() {
     let mut history = VoterHistory::new(voters([1, 2, 3]));
     history.push(Offset(4), voters([1, 2, 3, 4]));
     history.push(Offset(6), voters([1, 2, 4]));
@@ -244,72 +274,82 @@ pub(crate) fn a_truncation_takes_back_every_change_of_voters_that_it_cuts() {
 }
 
 #[test]
-fn a_voter_that_knows_no_leader_asks_for_one_before_it_campaigns() {
-    let mut led = Led::new();
-    assert!(led.is_granted(led.third, led.candidacy()));
-    led.cluster.network.clear();
-    led.cluster.time_out(BrokerId(led.follower));
-    assert!(matches!(led.cluster.network[..], [Packet { message: Message::Fetch(_), .. }]));
+fn a_voter_without_a_leader_tries_a_fetch_before_it_campaigns() {
+    let mut fixture = FencingFixture::new();
+    assert!(fixture.request_vote(fixture.other_follower, fixture.vote_request()));
+    fixture.cluster.network.clear();
+    fixture.cluster.time_out(BrokerId(fixture.follower));
+    assert!(matches!(
+        fixture.cluster.network[..],
+        [InFlightMessage { message: QuorumMessage::Fetch(_), .. }]
+    ));
 }
 
 #[test]
-fn a_follower_that_has_cut_a_whole_epoch_fetches_at_once_and_forgets_that_epoch() {
-    let mut led = Led::new();
-    let (old, new) = (BrokerId(led.third), led.leader);
+fn a_follower_that_truncates_an_entire_epoch_fetches_immediately_and_drops_that_epoch() {
+    let mut fixture = FencingFixture::new();
+    let (old, new) = (BrokerId(fixture.other_follower), fixture.leader);
     // Make `other_follower` the leader of an epoch in which no record is committed.
-    led.cluster.input(BrokerId(led.follower), Input::LinkDown(BrokerId(new)));
-    led.cluster.crash(BrokerId(new), false);
-    while led.cluster.leader() != Some(old.0) {
-        if led.cluster.network.is_empty() {
-            led.cluster.time_out(old);
+    fixture.cluster.input(BrokerId(fixture.follower), QuorumInput::LinkDown(BrokerId(new)));
+    fixture.cluster.crash(BrokerId(new), false);
+    while fixture.cluster.leader() != Some(old.0) {
+        if fixture.cluster.network.is_empty() {
+            fixture.cluster.time_out(old);
         } else {
-            led.cluster.deliver(0);
+            fixture.cluster.deliver(0);
         }
-        led.cluster.finish_vote(old);
-        led.cluster.finish_vote(BrokerId(led.follower));
+        fixture.cluster.finish_vote(old);
+        fixture.cluster.finish_vote(BrokerId(fixture.follower));
     }
-    led.cluster.finish_flush(old);
-    led.cluster.network.clear();
-    let epoch = led.cluster.machine(old.0).epoch().next();
-    led.send(new, old.0, Message::BeginEpoch(BeginEpoch { epoch, to: key(old.0).directory_id }));
-    let next_fetch = |led: &mut Led| {
-        led.cluster.finish_vote(old);
-        led.cluster.finish_flush(old);
-        let fetch =
-            |packet: Packet| if let Message::Fetch(fetch) = packet.message { Some(fetch) } else { None };
-        led.cluster.network.drain(..).find_map(fetch).expect("the old leader sends a fetch")
+    fixture.cluster.finish_flush(old);
+    fixture.cluster.network.clear();
+    let epoch = fixture.cluster.machine(old.0).epoch().next();
+    fixture.send(new, old.0, QuorumMessage::BeginEpoch(BeginEpoch { epoch, to: key(old.0).directory_id }));
+    let next_fetch = |fixture: &mut FencingFixture| {
+        fixture.cluster.finish_vote(old);
+        fixture.cluster.finish_flush(old);
+        let fetch = |packet: InFlightMessage| {
+            if let QuorumMessage::Fetch(fetch) = packet.message { Some(fetch) } else { None }
+        };
+        fixture.cluster.network.drain(..).find_map(fetch).expect("the old leader sends a fetch")
     };
-    let correlation = next_fetch(&mut led).correlation;
-    let outcome = FetchOutcome::Diverging { epoch: led.epoch, end: led.end };
-    led.send(
+    let correlation = next_fetch(&mut fixture).correlation;
+    let outcome = FetchOutcome::Diverging { epoch: fixture.epoch, end: fixture.end };
+    fixture.send(
         new,
         old.0,
-        Message::FetchReply(FetchReply { epoch, leader: Some(key(new)), correlation, outcome }),
+        QuorumMessage::FetchReply(FetchReply { epoch, leader: Some(key(new)), correlation, outcome }),
     );
-    let fetch = next_fetch(&mut led);
-    assert_eq!((fetch.offset, fetch.last_epoch), (led.end, led.epoch));
+    let fetch = next_fetch(&mut fixture);
+    assert_eq!((fetch.offset, fetch.last_epoch), (fixture.end, fixture.epoch));
 
-    let candidate = std::mem::replace(&mut led.follower, old.0);
-    let request = VoteRequest { epoch: epoch.next(), ..led.candidacy() };
-    assert!(led.is_granted(candidate, request), "the truncated log is no longer newer than the candidate's");
+    let candidate = std::mem::replace(&mut fixture.follower, old.0);
+    let request = VoteRequest { epoch: epoch.next(), ..fixture.vote_request() };
+    assert!(
+        fixture.request_vote(candidate, request),
+        "the truncated log is no longer newer than the candidate's"
+    );
 }
 
 #[test]
-fn a_vote_that_is_asked_of_another_disk_is_refused_and_logged() {
-    let mut led = Led::new();
-    let request = VoteRequest { to: key(led.third).directory_id, ..led.candidacy() };
-    let effects = led.effects_of(Message::Vote(request.clone()), Bytes::new());
-    assert!(effects.iter().any(|it| matches!(it, Effect::Log(Event::VoteOfLostDisk(_)))));
-    assert!(!led.is_granted(led.third, request));
-    assert!(led.is_granted(led.third, led.candidacy()));
+fn a_vote_request_for_another_directory_is_rejected_and_logged() {
+    let mut fixture = FencingFixture::new();
+    let request = VoteRequest { to: key(fixture.other_follower).directory_id, ..fixture.vote_request() };
+    let effects = fixture.effects_of(QuorumMessage::Vote(request.clone()), Bytes::new());
+    assert!(effects.iter().any(|it| matches!(it, QuorumEffect::Log(QuorumEvent::VoteForReplacedDisk(_)))));
+    assert!(!fixture.request_vote(fixture.other_follower, request));
+    assert!(fixture.request_vote(fixture.other_follower, fixture.vote_request()));
 }
 
 #[test]
-fn only_a_leader_that_means_another_disk_is_logged() {
-    let mut led = Led::new();
-    for (meant, is_logged) in [(led.follower, false), (led.third, true)] {
-        let begin = BeginEpoch { epoch: led.epoch, to: key(meant).directory_id };
-        let effects = led.effects_of(Message::BeginEpoch(begin), Bytes::new());
-        assert_eq!(effects.iter().any(|it| matches!(it, Effect::Log(Event::ForeignDirectory(_)))), is_logged);
+fn begin_epoch_is_logged_only_if_it_addresses_another_directory() {
+    let mut fixture = FencingFixture::new();
+    for (addressee, is_logged) in [(fixture.follower, false), (fixture.other_follower, true)] {
+        let begin = BeginEpoch { epoch: fixture.epoch, to: key(addressee).directory_id };
+        let effects = fixture.effects_of(QuorumMessage::BeginEpoch(begin), Bytes::new());
+        assert_eq!(
+            effects.iter().any(|it| matches!(it, QuorumEffect::Log(QuorumEvent::ForeignDirectory(_)))),
+            is_logged
+        );
     }
 }

@@ -2,19 +2,19 @@
 //! and lost flushes to a quorum. O39 must hold after each step, and once the faults stop the quorum must elect
 //! a leader and commit.
 
-use super::acts::{Act, act, carry_out};
-use super::cluster::Cluster;
+use super::actions::{QuorumAction, action_strategy, apply_action};
+use super::cluster::QuorumCluster;
 use highwater_core::ids::BrokerId;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use std::time::Duration;
 
-fn run(mut cluster: Cluster, acts: &[Act]) {
-    for (value, act) in acts.iter().enumerate() {
-        carry_out(&mut cluster, *act, value as u64);
+fn run(mut cluster: QuorumCluster, actions: &[QuorumAction]) {
+    for (value, action) in actions.iter().enumerate() {
+        apply_action(&mut cluster, *action, value as u64);
     }
     // Stop all faults, and check that the quorum recovers.
-    cluster.cut.clear();
+    cluster.disconnected.clear();
     for id in cluster.nodes.keys().copied().collect::<Vec<_>>() {
         cluster.restart(id);
     }
@@ -28,27 +28,27 @@ fn run(mut cluster: Cluster, acts: &[Act]) {
     }
 }
 
-fn cases(default: u32) -> ProptestConfig {
+fn config_with_cases(default: u32) -> ProptestConfig {
     // To run more cases, set for example PROPTEST_CASES=20000.
     let cases = std::env::var("PROPTEST_CASES").ok().and_then(|n| n.parse().ok()).unwrap_or(default);
     ProptestConfig { cases, max_shrink_iters: 20_000, failure_persistence: None, ..ProptestConfig::default() }
 }
 
 proptest! {
-    #![proptest_config(cases(48))]
+    #![proptest_config(config_with_cases(48))]
 
     #[test]
-    fn three_voters(seed: u64, acts in vec(act(false), 0..600)) {
-        run(Cluster::new(3, 0, seed), &acts);
+    fn three_voters(seed: u64, actions in vec(action_strategy(false), 0..600)) {
+        run(QuorumCluster::new(3, 0, seed), &actions);
     }
 
     #[test]
-    fn five_voters(seed: u64, acts in vec(act(false), 0..800)) {
-        run(Cluster::new(5, 0, seed), &acts);
+    fn five_voters(seed: u64, actions in vec(action_strategy(false), 0..800)) {
+        run(QuorumCluster::new(5, 0, seed), &actions);
     }
 
     #[test]
-    fn voters_come_and_go(seed: u64, acts in vec(act(true), 0..700)) {
-        run(Cluster::new(2, 3, seed), &acts);
+    fn voters_are_added_and_removed(seed: u64, actions in vec(action_strategy(true), 0..700)) {
+        run(QuorumCluster::new(2, 3, seed), &actions);
     }
 }

@@ -3,7 +3,7 @@
 // The guard proofs (sim/tests/guards/) also compile this module. `cfg(not(sim))` excludes the submodules that
 // they do not use.
 #[cfg(not(sim))]
-pub(crate) mod acts;
+pub(crate) mod actions;
 pub(crate) mod cluster;
 pub(crate) mod elections;
 pub(crate) mod fencing;

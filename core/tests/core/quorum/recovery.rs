@@ -1,30 +1,32 @@
 //! Tests of a quorum that an operator has recovered from a single surviving replica, and of voters of the lost
 //! quorum that restart afterwards.
 
-use super::cluster::{Cluster, Disk, Snapshot, key, voters};
+use super::cluster::{QuorumCluster, QuorumDisk, StoredSnapshot, key, voters};
 use highwater_core::ids::{BrokerId, LeaderEpoch};
-use highwater_core::quorum::{BeginEpoch, Input, Message, Role, SnapshotId, recovery_epoch};
+use highwater_core::quorum::{
+    BeginEpoch, QuorumInput, QuorumMessage, QuorumRole, SnapshotId, recovery_epoch,
+};
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn epoch_of_survivor(id: i32) -> LeaderEpoch {
+fn survivor_epoch(id: i32) -> LeaderEpoch {
     recovery_epoch(LeaderEpoch(9), BrokerId(id)).expect("the epoch does not overflow")
 }
 
 /// Creates a cluster in which all three voters crashed, and node 1 was then recovered as the sole voter of a
 /// new quorum. Nodes 2 and 3 remain down.
-fn recovered() -> Cluster {
-    let mut cluster = Cluster::new(3, 0, 13);
+fn recovered_cluster() -> QuorumCluster {
+    let mut cluster = QuorumCluster::new(3, 0, 13);
     cluster.run(SECOND * 5);
     for id in 1..=3 {
         cluster.crash(BrokerId(id), false);
     }
     cluster.network.clear();
     let disk = &mut cluster.nodes.get_mut(&BrokerId(1)).expect("three nodes").disk;
-    let id = SnapshotId { end: disk.end().plus(1000), epoch: epoch_of_survivor(1) };
-    let snapshot = Some(Snapshot { id, prefix: 7, voters: voters([1]) });
-    *disk = Disk { log: Vec::new(), flushed: id.end, vote: None, snapshot };
+    let id = SnapshotId { end: disk.end().plus(1000), epoch: survivor_epoch(1) };
+    let snapshot = Some(StoredSnapshot { id, prefix_hash: 7, voters: voters([1]) });
+    *disk = QuorumDisk { log: Vec::new(), flushed: id.end, vote: None, snapshot };
     cluster.restart(BrokerId(1));
     cluster.run(SECOND);
     assert!(cluster.machine(1).is_active());
@@ -32,25 +34,25 @@ fn recovered() -> Cluster {
 }
 
 #[test]
-fn old_voters_that_come_back_follow_the_recovered_quorum() {
-    let mut cluster = recovered();
+fn restarted_old_voters_follow_the_recovered_quorum() {
+    let mut cluster = recovered_cluster();
     for id in [2, 3] {
         cluster.restart(BrokerId(id));
     }
     cluster.run(SECOND * 10);
     for id in [2, 3] {
-        assert!(matches!(cluster.machine(id).role(), Role::Observer(_)));
+        assert!(matches!(cluster.machine(id).role(), QuorumRole::Observer(_)));
         assert_eq!(cluster.machine(id).log_end(), cluster.machine(1).log_end());
         assert!(!cluster.machine(id).is_superseded());
     }
 }
 
 #[test]
-pub(crate) fn old_voters_that_have_heard_of_a_recovery_elect_nobody() {
-    let mut cluster = recovered();
+pub(crate) fn old_voters_that_know_of_a_recovery_elect_no_leader() {
+    let mut cluster = recovered_cluster();
     for id in [2, 3] {
         cluster.restart(BrokerId(id));
-        cluster.input(BrokerId(1), Input::LinkUp(BrokerId(id)));
+        cluster.input(BrokerId(1), QuorumInput::LinkUp(BrokerId(id)));
     }
     // The old voters learn the recovery epoch, but the survivor crashes before they replicate any of its log.
     cluster.crash(BrokerId(1), false);
@@ -65,8 +67,8 @@ pub(crate) fn old_voters_that_have_heard_of_a_recovery_elect_nobody() {
 }
 
 #[test]
-fn a_replica_whose_stored_vote_is_gone_follows_the_leader_of_its_last_epoch() {
-    let mut cluster = Cluster::new(3, 1, 13);
+fn a_replica_that_lost_its_stored_vote_follows_the_leader_of_its_last_epoch() {
+    let mut cluster = QuorumCluster::new(3, 1, 13);
     cluster.run(SECOND * 5);
     let leader = cluster.leader().expect("a leader is elected");
     cluster.crash(BrokerId(4), false);
@@ -79,15 +81,16 @@ fn a_replica_whose_stored_vote_is_gone_follows_the_leader_of_its_last_epoch() {
 
 #[test]
 pub(crate) fn a_second_recovery_of_the_same_quorum_does_not_supersede_the_first() {
-    let mut cluster = recovered();
+    let mut cluster = recovered_cluster();
     cluster.run(SECOND * 30);
     let announce = |epoch| {
-        let message = Message::BeginEpoch(BeginEpoch { epoch, to: key(1).directory_id });
-        Input::Received { from: key(2), message, payload: Default::default() }
+        let message = QuorumMessage::BeginEpoch(BeginEpoch { epoch, to: key(1).directory_id });
+        QuorumInput::Received { from: key(2), message, payload: Default::default() }
     };
-    cluster.input(BrokerId(1), announce(epoch_of_survivor(2)));
+    cluster.input(BrokerId(1), announce(survivor_epoch(2)));
     assert!(cluster.machine(1).is_active());
-    let descendant = recovery_epoch(cluster.machine(1).epoch(), BrokerId(2)).expect("the epoch does not overflow");
+    let descendant =
+        recovery_epoch(cluster.machine(1).epoch(), BrokerId(2)).expect("the epoch does not overflow");
     cluster.input(BrokerId(1), announce(descendant));
     assert!(cluster.machine(1).is_superseded(), "a later recovery supersedes the first");
 }

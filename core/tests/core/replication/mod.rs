@@ -4,28 +4,29 @@
 pub(crate) mod world;
 
 use proptest::prelude::*;
-use world::{Counts, World, op, run};
+use world::{EventCounts, ReplicationHarness, op_from_bytes, run};
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
     #[test]
-    fn what_was_promised_stays(ops in prop::collection::vec((any::<u8>(), any::<u8>()), 1..400)) {
-        let mut world = World::new();
+    fn acknowledged_records_are_never_lost(ops in prop::collection::vec((any::<u8>(), any::<u8>()), 1..400)) {
+        let mut harness = ReplicationHarness::new();
         for (kind, choice) in ops {
-            world.step(op(kind, choice));
+            harness.step(op_from_bytes(kind, choice));
         }
     }
 }
 
 #[test]
-fn runs_have_what_they_are_about() {
-    let mut sum = Counts::default();
+fn random_runs_cover_every_counted_event() {
+    let mut total = EventCounts::default();
     for seed in 0..20 {
         let counts = run(seed, 600);
-        sum.add(&counts);
+        total.add(&counts);
     }
-    let Counts { acked, elections, cuts, losses, isr_changes, refusals } = sum;
-    let least = [acked, elections, cuts, losses, isr_changes, refusals].into_iter().min();
-    assert!(least > Some(10), "an event occurs too rarely: {sum:?}");
+    let EventCounts { acked, elections, truncations, data_losses, isr_changes, isr_rejections } = total;
+    let min_count =
+        [acked, elections, truncations, data_losses, isr_changes, isr_rejections].into_iter().min();
+    assert!(min_count > Some(10), "an event occurs too rarely: {total:?}");
 }

@@ -4,11 +4,11 @@
 //! Each request of a broker or operator to the controller becomes a record, which the quorum either commits or
 //! loses. Committed decisions are applied in log order, and only then become visible to brokers. The test
 //! thereby combines quorum elections, lost flushes of voters, late replies and broker crashes. In every step,
-//! [`Cluster`] checks O39, and [`World`] checks O1, O5 to O7, O10, O11 and O15.
+//! [`QuorumCluster`] checks O39, and [`ReplicationHarness`] checks O1, O5 to O7, O10, O11 and O15.
 
-use crate::quorum::acts::{Act, act, carry_out};
-use crate::quorum::cluster::Cluster;
-use crate::replication::world::{Counts, Decision, World, op};
+use crate::quorum::actions::{QuorumAction, action_strategy, apply_action};
+use crate::quorum::cluster::QuorumCluster;
+use crate::replication::world::{ControllerDecision, EventCounts, ReplicationHarness, op_from_bytes};
 use highwater_core::batch;
 use highwater_core::ids::{BrokerId, Offset};
 use highwater_core::machine::Machine;
@@ -22,99 +22,103 @@ const STEPS_MIN: u64 = 1_000_000;
 
 /// The number of random actions in one proptest case; an action can consist of several steps. Cases are short
 /// because the cost of the checks grows with the length of the history.
-const CASE_ACTS: usize = 1000;
+const ACTIONS_PER_CASE: usize = 1000;
 
 /// The number of proptest cases, chosen so that the total number of steps slightly exceeds [`STEPS_MIN`].
 const CASES: u32 = 260;
 
 /// One random action on the quorum or on the partition.
 #[derive(Clone, Copy, Debug)]
-enum Step {
-    Quorum(Act),
+enum TestAction {
+    Quorum(QuorumAction),
     /// Runs the given number of fault-free quorum steps. Each step delivers a message, completes disk writes,
     /// or fires the next timeout.
-    Prompt(u8),
+    Progress(u8),
     /// Applies to the partition the operation that these two random bytes encode.
     Partition(u8, u8),
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn test_action_strategy() -> impl Strategy<Value = TestAction> {
     prop_oneof![
-        3 => act(false).prop_map(Step::Quorum),
-        3 => (1u8..24).prop_map(Step::Prompt),
-        4 => (any::<u8>(), any::<u8>()).prop_map(|(kind, choice)| Step::Partition(kind, choice)),
+        3 => action_strategy(false).prop_map(TestAction::Quorum),
+        3 => (1u8..24).prop_map(TestAction::Progress),
+        4 => (any::<u8>(), any::<u8>()).prop_map(|(kind, choice)| TestAction::Partition(kind, choice)),
     ]
 }
 
 /// Counters of steps and events, for one proptest case or summed over several.
 #[derive(Clone, Copy, Debug, Default)]
-struct Sum {
+struct RunStats {
     steps: u64,
     decisions: u64,
     lost_decisions: u64,
     quorum_epochs: i64,
-    partitions: Counts,
+    partitions: EventCounts,
 }
 
 /// The system under test: a quorum, and the partition whose controller decisions the quorum commits.
-struct Both {
-    quorum: Cluster,
-    partition: World,
+struct QuorumAndPartition {
+    quorum: QuorumCluster,
+    partition: ReplicationHarness,
     /// Every decision that was proposed to the quorum. A quorum record's value is an index into this list.
-    proposed: Vec<Decision>,
+    proposed: Vec<ControllerDecision>,
     /// The offset in the quorum's log before which all decisions have been applied to the partition.
-    carried_out: Offset,
-    sum: Sum,
+    applied_end: Offset,
+    stats: RunStats,
 }
 
-impl Both {
+impl QuorumAndPartition {
     fn new(seed: u64) -> Self {
         Self {
-            quorum: Cluster::new(5, 0, seed),
-            partition: World::governed(),
+            quorum: QuorumCluster::new(5, 0, seed),
+            partition: ReplicationHarness::with_external_commit(),
             proposed: Vec::new(),
-            carried_out: Offset::ZERO,
-            sum: Sum::default(),
+            applied_end: Offset::ZERO,
+            stats: RunStats::default(),
         }
     }
 
-    fn step(&mut self, step: Step) {
-        self.sum.steps += match step {
-            Step::Prompt(times) => u64::from(times),
-            Step::Quorum(_) | Step::Partition(..) => 1,
+    fn step(&mut self, step: TestAction) {
+        self.stats.steps += match step {
+            TestAction::Progress(times) => u64::from(times),
+            TestAction::Quorum(_) | TestAction::Partition(..) => 1,
         };
         match step {
             // Only controller decisions may be proposed in this test, so replace a random proposal with a
             // flush.
-            Step::Quorum(Act::Propose(n)) => carry_out(&mut self.quorum, Act::FinishFlush(n), 0),
+            TestAction::Quorum(QuorumAction::Propose(n)) => {
+                apply_action(&mut self.quorum, QuorumAction::FinishFlush(n), 0)
+            }
             // Forced timeouts skip ahead in time and would depose every leader, so allow only 1 in 16. The
             // quorum's own tests cover them.
-            Step::Quorum(Act::TimeOut(n)) if n % 16 != 0 => self.prompt(),
-            Step::Quorum(act) => carry_out(&mut self.quorum, act, 0),
-            Step::Prompt(times) => (0..times).for_each(|_| self.prompt()),
-            Step::Partition(kind, choice) => self.partition.step(op(kind, choice)),
+            TestAction::Quorum(QuorumAction::TimeOut(n)) if n % 16 != 0 => self.make_progress(),
+            TestAction::Quorum(action) => apply_action(&mut self.quorum, action, 0),
+            TestAction::Progress(times) => (0..times).for_each(|_| self.make_progress()),
+            TestAction::Partition(kind, choice) => self.partition.step(op_from_bytes(kind, choice)),
         }
-        for decision in self.partition.decisions() {
+        for decision in self.partition.take_decisions() {
             let leader = self.quorum.leader().map(BrokerId);
             let value = self.proposed.len() as u64;
-            let is_taken = leader.is_some_and(|leader| self.quorum.propose(leader, value));
-            self.sum.lost_decisions += u64::from(!is_taken);
-            if is_taken {
+            let is_proposed = leader.is_some_and(|leader| self.quorum.propose(leader, value));
+            self.stats.lost_decisions += u64::from(!is_proposed);
+            if is_proposed {
                 self.proposed.push(decision);
             }
         }
-        self.carry_out_committed();
+        self.apply_committed();
     }
 
-    fn prompt(&mut self) {
-        let packet = self.quorum.network.first().map(|packet| packet.to);
-        if let Some(to) = packet {
+    fn make_progress(&mut self) {
+        let recipient = self.quorum.network.first().map(|recipient| recipient.to);
+        if let Some(to) = recipient {
             self.quorum.deliver(0);
             self.quorum.finish_vote(to);
             self.quorum.finish_flush(to);
             return;
         }
-        let busy = |node: &&crate::quorum::cluster::Node| node.voting.is_some() || node.flushing.is_some();
+        let busy = |node: &&crate::quorum::cluster::QuorumNode| {
+            node.pending_vote.is_some() || node.pending_flush.is_some()
+        };
         let first_busy = self.quorum.nodes.values().find(busy).map(|node| node.key.id);
         if let Some(id) = first_busy {
             self.quorum.finish_vote(id);
@@ -122,8 +126,8 @@ impl Both {
             return;
         }
         let deadlines = self.quorum.nodes.values().filter_map(|node| {
-            let due = node.machine.as_ref()?.next_timeout()?;
-            Some((due, node.key.id))
+            let deadline = node.machine.as_ref()?.next_timeout()?;
+            Some((deadline, node.key.id))
         });
         if let Some((_, id)) = deadlines.min() {
             self.quorum.time_out(id);
@@ -132,70 +136,75 @@ impl Both {
 
     /// Applies newly committed decisions to the partition. Reads them from the node with the highest commit
     /// offset, as all nodes agree on committed records (O39).
-    fn carry_out_committed(&mut self) {
+    fn apply_committed(&mut self) {
         let newest = self.quorum.nodes.values().max_by_key(|node| node.committed);
-        let Some(node) = newest.filter(|node| node.committed > self.carried_out) else { return };
-        let is_new = |offset: Offset| offset >= self.carried_out && offset < node.committed;
+        let Some(node) = newest.filter(|node| node.committed > self.applied_end) else { return };
+        let is_new = |offset: Offset| offset >= self.applied_end && offset < node.committed;
         let mut values = Vec::new();
         for stored in node.disk.log.iter().filter(|stored| is_new(stored.batch.header.base_offset)) {
             if !stored.batch.header.attributes.is_control() {
-                values.push(value_of(&stored.batch.bytes));
+                values.push(decision_index(&stored.batch.bytes));
             }
         }
-        let is_whole = node.disk.start().end <= self.carried_out;
-        self.carried_out = node.committed;
-        assert!(is_whole, "the first node to commit a record still has it in its log");
+        let has_all_new_records = node.disk.start().end <= self.applied_end;
+        self.applied_end = node.committed;
+        assert!(has_all_new_records, "the first node to commit a record still has it in its log");
         for value in values {
-            self.sum.decisions += 1;
-            self.partition.decided(self.proposed[value].clone());
+            self.stats.decisions += 1;
+            self.partition.apply_decision(self.proposed[value].clone());
         }
     }
 }
 
-fn value_of(bytes: &bytes::Bytes) -> usize {
+fn decision_index(bytes: &bytes::Bytes) -> usize {
     let record = batch::records(bytes).expect("the test wrote a valid batch").next().expect("one record");
     let value = record.expect("the record is valid").value.expect("the record has a value");
     u64::from_be_bytes(value[..].try_into().expect("eight bytes")) as usize
 }
 
-fn run(cases: u32) -> Sum {
-    let sum = RefCell::new(Sum::default());
+fn run(cases: u32) -> RunStats {
+    let stats = RefCell::new(RunStats::default());
     let config = ProptestConfig { cases, failure_persistence: None, ..ProptestConfig::default() };
-    let steps = prop::collection::vec(step(), CASE_ACTS);
-    let ran = TestRunner::new(config).run(&(any::<u64>(), steps), |(seed, steps)| {
-        let mut both = Both::new(seed);
+    let steps = prop::collection::vec(test_action_strategy(), ACTIONS_PER_CASE);
+    let result = TestRunner::new(config).run(&(any::<u64>(), steps), |(seed, steps)| {
+        let mut system = QuorumAndPartition::new(seed);
         for step in steps {
-            both.step(step);
+            system.step(step);
         }
         let epochs =
-            both.quorum.nodes.values().filter_map(|node| Some(i64::from(node.disk.vote?.epoch.0))).max();
-        both.sum.quorum_epochs = epochs.unwrap_or_default();
-        both.sum.partitions = both.partition.counts;
-        sum.borrow_mut().add(&both.sum);
+            system.quorum.nodes.values().filter_map(|node| Some(i64::from(node.disk.vote?.epoch.0))).max();
+        system.stats.quorum_epochs = epochs.unwrap_or_default();
+        system.stats.partitions = system.partition.counts;
+        stats.borrow_mut().add(&system.stats);
         Ok(())
     });
-    ran.unwrap_or_else(|error| panic!("{error}"));
-    sum.into_inner()
+    result.unwrap_or_else(|error| panic!("{error}"));
+    stats.into_inner()
 }
 
 #[test]
-fn a_million_steps_break_nothing() {
+fn invariants_hold_for_a_million_steps() {
     // This is by far the longest test, so split it across threads to use the other cores.
     const PARTS: u32 = 4;
-    let (begun, mut sum) = (Instant::now(), Sum::default());
+    let (started, mut stats) = (Instant::now(), RunStats::default());
     let parts: Vec<_> = (0..PARTS).map(|_| std::thread::spawn(|| run(CASES / PARTS))).collect();
     for part in parts {
-        sum.add(&part.join().expect("see its panic above"));
+        stats.add(&part.join().expect("see its panic above"));
     }
-    println!("{} steps in {:.0} s: {sum:?}", sum.steps, begun.elapsed().as_secs_f64());
-    assert!(sum.steps >= STEPS_MIN, "the test must run at least {STEPS_MIN} steps");
-    let Counts { acked, elections, cuts, losses, isr_changes, refusals } = sum.partitions;
-    let least = [acked, elections, cuts, losses, isr_changes, refusals].into_iter().min();
-    assert!(least > Some(100), "an event occurs too rarely: {sum:?}");
-    assert!(sum.decisions > 3000 && sum.quorum_epochs > 400, "too few decisions or quorum epochs: {sum:?}");
+    println!("{} steps in {:.0} s: {stats:?}", stats.steps, started.elapsed().as_secs_f64());
+    assert!(stats.steps >= STEPS_MIN, "the test must run at least {STEPS_MIN} steps");
+    let EventCounts { acked, elections, truncations, data_losses, isr_changes, isr_rejections } =
+        stats.partitions;
+    let min_count =
+        [acked, elections, truncations, data_losses, isr_changes, isr_rejections].into_iter().min();
+    assert!(min_count > Some(100), "an event occurs too rarely: {stats:?}");
+    assert!(
+        stats.decisions > 3000 && stats.quorum_epochs > 400,
+        "too few decisions or quorum epochs: {stats:?}"
+    );
 }
 
-impl Sum {
+impl RunStats {
     fn add(&mut self, other: &Self) {
         self.steps += other.steps;
         self.decisions += other.decisions;

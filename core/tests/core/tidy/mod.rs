@@ -1,30 +1,30 @@
 //! Tests that scan the workspace's sources to enforce the rules of ARCHITECTURE.md that neither the compiler
 //! nor clippy can check.
 
-mod habits;
+mod discouraged_patterns;
 mod settings;
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-struct Source {
+struct SourceFile {
     path: String,
     text: String,
 }
 
 /// Reads all Rust files of the workspace, except for the tidy tests themselves. Paths are relative to the
 /// workspace root.
-fn sources() -> Vec<Source> {
+fn sources() -> Vec<SourceFile> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("core/ is inside the workspace");
-    let mut found = Vec::new();
+    let mut paths = Vec::new();
     for top in ["core", "net-tcp", "node", "sim"] {
-        walk(&root.join(top), &mut found);
+        collect_rust_files(&root.join(top), &mut paths);
     }
-    assert!(found.len() > 20, "found only {} files: the workspace root is wrong", found.len());
-    found
+    assert!(paths.len() > 20, "found only {} files: the workspace root is wrong", paths.len());
+    paths
         .into_iter()
-        .map(|file| Source {
+        .map(|file| SourceFile {
             path: file.strip_prefix(root).expect("found below the root").display().to_string(),
             text: fs::read_to_string(&file).expect("a source file is readable UTF-8"),
         })
@@ -32,42 +32,42 @@ fn sources() -> Vec<Source> {
         .collect()
 }
 
-fn walk(dir: &Path, found: &mut Vec<PathBuf>) {
+fn collect_rust_files(dir: &Path, paths: &mut Vec<PathBuf>) {
     let mut entries: Vec<_> =
         fs::read_dir(dir).expect("a source folder").flatten().map(|e| e.path()).collect();
     entries.sort();
     for path in entries {
         if path.is_dir() && !path.ends_with("target") {
-            walk(&path, found);
+            collect_rust_files(&path, paths);
         } else if path.extension().is_some_and(|e| e == "rs") {
-            found.push(path);
+            paths.push(path);
         }
     }
 }
 
-impl Source {
+impl SourceFile {
     /// Returns the file's lines with their numbers, except for items under `#[cfg(test)]`. Relies on rustfmt's
     /// layout, in which an item ends at the indentation at which it starts.
     fn production_lines(&self) -> Vec<(usize, &str)> {
-        let mut kept = Vec::new();
+        let mut retained = Vec::new();
         let mut lines = (1..).zip(self.text.lines());
         while let Some((number, line)) = lines.next() {
             let Some(indent) = line.strip_suffix("#[cfg(test)]").filter(|indent| indent.trim().is_empty())
             else {
-                kept.push((number, line));
+                retained.push((number, line));
                 continue;
             };
             let ends_item = |line: &str| !line.starts_with([' ', '/']) && line.ends_with(['}', ';', ',']);
             lines.find(|(_, line)| line.strip_prefix(indent).is_some_and(ends_item));
         }
-        kept
+        retained
     }
 }
 
 /// Returns `path:line: text` for each non-test line that contains one of `patterns` outside a comment, in the
 /// files that `filter` accepts.
-fn offences(of: impl Fn(&Source) -> bool, patterns: &[&str]) -> Vec<String> {
-    let sources: Vec<_> = sources().into_iter().filter(of).collect();
+fn find_violations(filter: impl Fn(&SourceFile) -> bool, patterns: &[&str]) -> Vec<String> {
+    let sources: Vec<_> = sources().into_iter().filter(filter).collect();
     assert!(!sources.is_empty(), "the rule matches no files: have they moved?");
     let mut lines = Vec::new();
     for source in &sources {
@@ -81,12 +81,12 @@ fn offences(of: impl Fn(&Source) -> bool, patterns: &[&str]) -> Vec<String> {
     lines
 }
 
-fn assert_none(rule: &str, found: &[String]) {
-    assert!(found.is_empty(), "{rule}\n{}", found.join("\n"));
+fn assert_none(rule: &str, violations: &[String]) {
+    assert!(violations.is_empty(), "{rule}\n{}", violations.join("\n"));
 }
 
 /// Returns whether `source` is a non-test source file below one of the directories in `crates`.
-fn production(source: &Source, crates: &[&str]) -> bool {
+fn is_production(source: &SourceFile, crates: &[&str]) -> bool {
     let path = &source.path;
     crates.iter().any(|c| path.starts_with(&format!("{c}/")))
         && path.contains("/src/")
@@ -95,43 +95,43 @@ fn production(source: &Source, crates: &[&str]) -> bool {
 
 /// Returns whether `source` is production code of the broker crate outside the `excluded` paths, which are
 /// relative to `node/broker/src/`.
-fn broker_but(source: &Source, but: &[&str]) -> bool {
-    let is_left_out = |place: &&str| source.path.starts_with(&format!("node/broker/src/{place}"));
-    production(source, &["node/broker"]) && !but.iter().any(is_left_out)
+fn is_broker_except(source: &SourceFile, excluded: &[&str]) -> bool {
+    let is_excluded = |prefix: &&str| source.path.starts_with(&format!("node/broker/src/{prefix}"));
+    is_production(source, &["node/broker"]) && !excluded.iter().any(is_excluded)
 }
 
 #[test]
-fn code_behind_a_test_item_is_checked_too() {
+fn code_after_a_test_item_is_checked_too() {
     let text =
         "one\n#[cfg(test)]\nmod tests;\ntwo\n    #[cfg(test)]\n    fn f() {\n        g();\n    }\nthree";
-    let source = Source { path: String::new(), text: text.to_owned() };
+    let source = SourceFile { path: String::new(), text: text.to_owned() };
     assert_eq!(source.production_lines(), [(1, "one"), (4, "two"), (9, "three")]);
 }
 
 #[test]
 fn every_select_is_biased() {
-    let mut found = Vec::new();
+    let mut violations = Vec::new();
     for source in sources() {
-        for (at, _) in source.text.match_indices("select! {") {
-            let body = source.text[at + "select! {".len()..].trim_start();
+        for (position, _) in source.text.match_indices("select! {") {
+            let body = source.text[position + "select! {".len()..].trim_start();
             if !body.starts_with("biased;") {
-                let line = source.text[..at].lines().count();
-                found.push(format!("{}:{line}", source.path));
+                let line = source.text[..position].lines().count();
+                violations.push(format!("{}:{line}", source.path));
             }
         }
     }
-    assert_none("an unbiased select! draws from a generator that a seed does not control", &found);
+    assert_none("an unbiased select! draws from a generator that a seed does not control", &violations);
 }
 
 #[test]
-fn nothing_is_shared_by_the_process() {
+fn shell_has_no_global_state() {
     let rule = "simulated nodes share one process: state hangs off Node";
-    let shell = |s: &Source| production(s, &["node", "net-tcp"]);
+    let shell = |s: &SourceFile| is_production(s, &["node", "net-tcp"]);
     assert_none(
         rule,
-        &offences(shell, &["OnceLock", "LazyLock", "lazy_static!", "once_cell", "static mut "]),
+        &find_violations(shell, &["OnceLock", "LazyLock", "lazy_static!", "once_cell", "static mut "]),
     );
-    let statics: Vec<_> = offences(shell, &["static "])
+    let statics: Vec<_> = find_violations(shell, &["static "])
         .into_iter()
         .filter(|l| !l.contains("'static ") && l.contains(": ") && l.contains(" = "))
         .filter(|l| !l.starts_with("node/broker/src/runtime/cell.rs"))
@@ -141,7 +141,7 @@ fn nothing_is_shared_by_the_process() {
 
 #[test]
 fn core_has_no_clock_thread_file_or_socket() {
-    let found = offences(
+    let violations = find_violations(
         |s| {
             ["core/src/", "core/batch/src/", "core/protocol/src/", "core/rest/src/"]
                 .iter()
@@ -160,24 +160,29 @@ fn core_has_no_clock_thread_file_or_socket() {
             "rand::",
         ],
     );
-    assert_none("core is sans-IO: these are inputs", &found);
+    assert_none("core is sans-IO: these are inputs", &violations);
 }
 
 #[test]
-fn what_a_node_owns_does_not_know_the_node() {
-    let is_part = |s: &Source| broker_but(s, &["api/", "node.rs", "broker.rs"]);
-    let found = offences(is_part, &["crate::node", "crate::api", "crate::broker"]);
-    assert_none("parts take the handles that they need, such as View and Shell", &found);
+fn components_do_not_depend_on_the_node() {
+    let is_component = |s: &SourceFile| is_broker_except(s, &["api/", "node.rs", "broker.rs"]);
+    let violations = find_violations(is_component, &["crate::node", "crate::api", "crate::broker"]);
+    assert_none("parts take the handles that they need, such as View and Shell", &violations);
 }
 
 #[test]
-fn handlers_do_not_know_the_node() {
-    let no_handlers =
-        ["api/mod.rs", "api/authorization.rs", "api/bounds.rs", "api/oversized.rs", "api/disk_usage.rs"];
-    let is_handler = |s: &Source| broker_but(s, &no_handlers) && s.path.contains("/api/");
+fn handlers_do_not_depend_on_the_node() {
+    let non_handlers = [
+        "api/mod.rs",
+        "api/authorization.rs",
+        "api/request_limits.rs",
+        "api/oversized.rs",
+        "api/disk_usage.rs",
+    ];
+    let is_handler = |s: &SourceFile| is_broker_except(s, &non_handlers) && s.path.contains("/api/");
     assert_none(
         "handlers use the authorization checks of their Call",
-        &offences(is_handler, &["crate::node", "&Node", "<Node>"]),
+        &find_violations(is_handler, &["crate::node", "&Node", "<Node>"]),
     );
 }
 
@@ -204,7 +209,10 @@ fn the_commands_do_not_depend_on_the_broker() {
     for name in ["cli-common", "cli-records", "host", "mirror", "registry-client", "report"] {
         let manifest = fs::read_to_string(node.join(name).join("Cargo.toml")).expect("a manifest");
         for heavy in ["highwater-broker", "highwater-platform", "highwater-admin"] {
-            assert!(!manifest.contains(heavy), "each change of the broker would rebuild {name}, through its dependency on {heavy}");
+            assert!(
+                !manifest.contains(heavy),
+                "each change of the broker would rebuild {name}, through its dependency on {heavy}"
+            );
         }
     }
 }
@@ -212,65 +220,70 @@ fn the_commands_do_not_depend_on_the_broker() {
 #[test]
 fn unsafe_lives_in_one_file() {
     let crates = ["core", "net-tcp", "node", "sim"];
-    let found: Vec<_> = offences(|s| production(s, &crates), &["unsafe {", "unsafe fn", "unsafe impl"])
-        .into_iter()
-        .filter(|l| !l.starts_with("node/host/src/os.rs"))
-        .collect();
-    assert_none("unsafe belongs into node/host/src/os.rs", &found);
+    let violations: Vec<_> =
+        find_violations(|s| is_production(s, &crates), &["unsafe {", "unsafe fn", "unsafe impl"])
+            .into_iter()
+            .filter(|l| !l.starts_with("node/host/src/os.rs"))
+            .collect();
+    assert_none("unsafe belongs into node/host/src/os.rs", &violations);
 }
 
 #[test]
-fn only_the_lock_of_a_cell_knows_poison() {
+fn only_the_lock_wrappers_handle_poisoning() {
     let owners = ["core/src/sync.rs", "node/broker/src/runtime/cell.rs"];
     let is_other =
-        |s: &Source| production(s, &["core", "net-tcp", "node", "sim"]) && !owners.contains(&&*s.path);
-    assert_none("use the locks of highwater_core::sync", &offences(is_other, &["PoisonError"]));
+        |s: &SourceFile| is_production(s, &["core", "net-tcp", "node", "sim"]) && !owners.contains(&&*s.path);
+    assert_none("use the locks of highwater_core::sync", &find_violations(is_other, &["PoisonError"]));
 }
 
 #[test]
 fn only_workers_start_threads() {
-    let is_simulated = |s: &Source| production(s, &["net-tcp"]) || broker_but(s, &["runtime/background.rs"]);
-    let found = offences(
+    let is_simulated =
+        |s: &SourceFile| is_production(s, &["net-tcp"]) || is_broker_except(s, &["runtime/background.rs"]);
+    let violations = find_violations(
         is_simulated,
         &["thread::spawn", "thread::Builder", "thread::scope", "background::start", "background::for_each"],
     );
-    assert_none("a thread inside the simulator panics: use Shell::workers", &found);
+    assert_none("a thread inside the simulator panics: use Shell::workers", &violations);
 }
 
 #[test]
 fn the_broker_is_the_same_in_both_builds() {
-    let found = offences(|s| broker_but(s, &[]), &["madsim"]);
-    assert_none("what differs comes in by Platform or Runtime", &found);
-    let found = offences(|s| production(s, &["core", "net-tcp", "node"]), &["cfg!(sim)"]);
-    assert_none("a value that the simulator changes is a setting: see sim/src/shared/small_scale.rs", &found);
+    let violations = find_violations(|s| is_broker_except(s, &[]), &["madsim"]);
+    assert_none("what differs comes in by Platform or Runtime", &violations);
+    let violations = find_violations(|s| is_production(s, &["core", "net-tcp", "node"]), &["cfg!(sim)"]);
+    assert_none(
+        "a value that the simulator changes is a setting: see sim/src/shared/small_scale.rs",
+        &violations,
+    );
 }
 
 #[test]
-fn only_the_clock_asks_the_time() {
+fn only_the_clock_reads_the_time() {
     // The real disk is exempt: it waits for the file system, which a test clock cannot speed up.
-    let is_timed = |s: &Source| broker_but(s, &["runtime/clock.rs", "storage/disk/real.rs"]);
-    let found = offences(
+    let is_timed = |s: &SourceFile| is_broker_except(s, &["runtime/clock.rs", "storage/disk/real.rs"]);
+    let violations = find_violations(
         is_timed,
         &["tokio::time", "Instant::now", "SystemTime", "thread::sleep", "Clock::wall", "wall_time"],
     );
-    assert_none("a test could not advance this time: ask the node's Clock", &found);
+    assert_none("a test could not advance this time: ask the node's Clock", &violations);
 }
 
 #[test]
 fn no_test_is_ignored() {
-    let found: Vec<_> =
+    let violations: Vec<_> =
         sources().iter().filter(|s| s.text.contains("#[ignore")).map(|s| s.path.clone()).collect();
-    assert_none("an ignored test is a test that cannot fail", &found);
+    assert_none("an ignored test is a test that cannot fail", &violations);
 }
 
 #[test]
-fn files_stay_readable() {
-    let found: Vec<_> = sources()
+fn files_do_not_exceed_the_line_limit() {
+    let violations: Vec<_> = sources()
         .iter()
         .filter(|s| s.text.lines().count() > 800)
         .map(|s| format!("{}: {} lines", s.path, s.text.lines().count()))
         .collect();
-    assert_none("split a file before it reaches 800 lines", &found);
+    assert_none("split a file before it reaches 800 lines", &violations);
 }
 
 #[test]
@@ -278,19 +291,19 @@ fn every_code_is_explained() {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/internals/codes.md");
     let page = fs::read_to_string(page).expect("codes.md is readable");
     let explained: BTreeSet<&str> = codes(&page).collect();
-    let mut found = Vec::new();
+    let mut violations = Vec::new();
     for source in sources() {
         let unknown: BTreeSet<&str> = codes(&source.text).filter(|code| !explained.contains(code)).collect();
-        found.extend(unknown.into_iter().map(|code| format!("{}: {code}", source.path)));
+        violations.extend(unknown.into_iter().map(|code| format!("{}: {code}", source.path)));
     }
-    assert_none("docs/internals/codes.md says what the codes of oracles and bugs mean", &found);
+    assert_none("docs/internals/codes.md says what the codes of oracles and bugs mean", &violations);
 }
 
 /// Returns the oracle codes (such as O7 and L2) and known-bug codes (such as CQ-11) that occur in `text`.
 fn codes(text: &str) -> impl Iterator<Item = &str> {
-    text.split(|c: char| !c.is_ascii_alphanumeric() && c != '-' && c != '_').filter(|word| {
-        let letters = word.bytes().take_while(u8::is_ascii_uppercase).count();
-        let (letters, number) = word.split_at(letters);
+    text.split(|c: char| !c.is_ascii_alphanumeric() && c != '-' && c != '_').filter(|token| {
+        let letters = token.bytes().take_while(u8::is_ascii_uppercase).count();
+        let (letters, number) = token.split_at(letters);
         let number = match letters {
             "O" | "L" => Some(number).filter(|number| (1..=2).contains(&number.len())),
             _ if letters.len() == 2 => number.strip_prefix('-').filter(|number| number.len() == 2),
@@ -301,7 +314,7 @@ fn codes(text: &str) -> impl Iterator<Item = &str> {
 }
 
 #[test]
-fn switches_for_removed_guards_are_not_a_feature() {
+fn guards_cannot_be_disabled_by_a_cargo_feature() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("core/ is inside the workspace");
     for manifest in ["core", "net-tcp", "net-tcp/client", "node", "node/broker", "sim"] {
         let text = fs::read_to_string(root.join(manifest).join("Cargo.toml")).expect("a manifest");

@@ -1,17 +1,17 @@
 //! Checks that every setting marked as implemented has an effect: production code must read the setting, and
 //! must use the parsed value.
 
-use super::{Source, assert_none, production, sources};
+use super::{SourceFile, assert_none, is_production, sources};
 use highwater_core::config::{
-    BROKER, Class, Definition, GROUP, Schema, TOPIC, group_synonym, topic_synonyms,
+    BROKER, ConfigSchema, GROUP, SettingDefinition, SupportLevel, TOPIC, group_synonym, topic_synonyms,
 };
 
 /// The paths that declare settings and their synonyms. A setting's name in these files does not count as a use.
-const DECLARATIONS: [&str; 2] = ["core/src/config/tables/", "core/src/config/synonyms.rs"];
+const DECLARATION_PATHS: [&str; 2] = ["core/src/config/tables/", "core/src/config/synonyms.rs"];
 
 /// The files that define typed config structs. Each field's doc comment names, in backticks, the settings that
 /// the field is parsed from.
-const TYPED: [&str; 5] = [
+const TYPED_CONFIG_PATHS: [&str; 5] = [
     "core/src/config/broker.rs",
     "core/src/config/share.rs",
     "core/src/config/tiering.rs",
@@ -19,26 +19,26 @@ const TYPED: [&str; 5] = [
     "core/src/config/topic_tiering.rs",
 ];
 
-fn implemented(schema: Schema) -> impl Iterator<Item = &'static Definition> {
-    schema.definitions().filter(|definition| definition.class == Class::Implemented)
+fn implemented(schema: ConfigSchema) -> impl Iterator<Item = &'static SettingDefinition> {
+    schema.definitions().filter(|definition| definition.class == SupportLevel::Implemented)
 }
 
 /// Returns the text of `source` without comment lines and test items.
-fn code(source: &Source) -> String {
+fn production_code(source: &SourceFile) -> String {
     let lines = source.production_lines().into_iter().map(|(_, line)| line);
     lines.filter(|line| !line.trim_start().starts_with("//")).collect::<Vec<_>>().join("\n")
 }
 
 #[test]
 fn every_implemented_setting_is_read() {
-    let is_reader = |source: &&Source| {
-        production(source, &["core", "net-tcp", "node"])
-            && !DECLARATIONS.iter().any(|path| source.path.starts_with(path))
+    let is_reader = |source: &&SourceFile| {
+        is_production(source, &["core", "net-tcp", "node"])
+            && !DECLARATION_PATHS.iter().any(|path| source.path.starts_with(path))
     };
-    let code: String = sources().iter().filter(is_reader).map(code).collect();
+    let code: String = sources().iter().filter(is_reader).map(production_code).collect();
     let is_named = |name: &str| code.contains(&format!("\"{name}\""));
     // A broker setting may serve as the default of a topic or group setting.
-    let stands_in = |name: &str| {
+    let is_synonym = |name: &str| {
         implemented(TOPIC).any(|topic| topic_synonyms(topic.name).iter().any(|other| other.name == name))
             || implemented(GROUP).any(|group| group_synonym(group.name) == Some(name))
     };
@@ -58,7 +58,7 @@ fn every_implemented_setting_is_read() {
         .into_iter()
         .flat_map(implemented)
         .map(|definition| definition.name)
-        .filter(|name| !is_named(name) && !stands_in(name) && !is_bound(name))
+        .filter(|name| !is_named(name) && !is_synonym(name) && !is_bound(name))
         .map(str::to_owned)
         .collect();
     assert_none("these settings are called implemented, and nothing reads them", &unread);
@@ -67,17 +67,17 @@ fn every_implemented_setting_is_read() {
 #[test]
 fn every_typed_setting_is_used() {
     let sources = sources();
-    let is_product = |source: &&Source| production(source, &["core", "net-tcp", "node"]);
-    let code: String = sources.iter().filter(is_product).map(code).collect();
+    let is_production_code = |source: &&SourceFile| is_production(source, &["core", "net-tcp", "node"]);
+    let code: String = sources.iter().filter(is_production_code).map(production_code).collect();
     let is_used = |field: &str| {
-        let use_of_it = format!(".{field}");
-        let uses = code.match_indices(&use_of_it).map(|(at, found)| &code[at + found.len()..]);
+        let field_access = format!(".{field}");
+        let uses = code.match_indices(&field_access).map(|(position, found)| &code[position + found.len()..]);
         let mut next = uses.map(|rest| rest.chars().next().unwrap_or(' '));
         next.any(|next| !next.is_alphanumeric() && !matches!(next, '_' | '('))
     };
     let mut unused = Vec::new();
     let mut fields = 0;
-    for source in sources.iter().filter(|source| TYPED.contains(&source.path.as_str())) {
+    for source in sources.iter().filter(|source| TYPED_CONFIG_PATHS.contains(&source.path.as_str())) {
         let mut comment = String::new();
         for line in source.text.lines().map(str::trim) {
             let field = line.strip_prefix("pub ").and_then(|line| line.split_once(": "));

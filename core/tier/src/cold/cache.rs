@@ -5,8 +5,8 @@
 //! footers are called index entries, because they locate blocks.
 
 use super::ReaderId;
-use super::block::Lease;
-use super::get::Content;
+use super::block::MemoryLease;
+use super::get::CachedContent;
 use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::time::Instant;
@@ -15,10 +15,10 @@ use std::time::Duration;
 
 /// How long a partially read block is protected from eviction, because its reader is expected to fetch the rest
 /// soon.
-const NEXT_READ_WITHIN: Duration = Duration::from_millis(500);
+const PARTIAL_READ_PROTECTION: Duration = Duration::from_millis(500);
 /// The time after loading at which a partially read block loses its protection from eviction, so that a slow
 /// reader cannot block others.
-const BLOCK_KEPT_MAX: Duration = Duration::from_secs(5);
+const BLOCK_PROTECTION_MAX: Duration = Duration::from_secs(5);
 /// A block that has not been used for this long is evicted.
 const BLOCK_IDLE_MAX: Duration = Duration::from_secs(30);
 /// A manifest, manifest page or footer that has not been used for this long is evicted. These entries are
@@ -26,12 +26,12 @@ const BLOCK_IDLE_MAX: Duration = Duration::from_secs(30);
 const INDEX_IDLE_MAX: Duration = Duration::from_secs(150);
 /// Manifests, manifest pages and footers are not evicted in favour of blocks while they use at most the memory
 /// limit divided by this number.
-const INDEX_SHARE: usize = 8;
+const INDEX_SHARE_DIVISOR: usize = 8;
 
 /// Identifies a node of a partition's tree (manifest, manifest page, chunk footer or block) by its level and
 /// the offset range that it covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Key {
+pub(super) struct CacheKey {
     pub(super) partition: TopicPartition,
     /// The level in the tree, in ascending order: [`CacheKey::BLOCK`], [`CacheKey::FOOTER`], one level for each
     /// height of manifest page, and [`CacheKey::MANIFEST`].
@@ -40,20 +40,20 @@ pub(super) struct Key {
     pub(super) start: Offset,
 }
 
-impl Key {
+impl CacheKey {
     pub(super) const BLOCK: u16 = 0;
     pub(super) const FOOTER: u16 = 1;
-    pub(super) const LIST: u16 = u16::MAX;
+    pub(super) const MANIFEST: u16 = u16::MAX;
 
     /// Returns a key that sorts before all keys of this partition and level that end at or after `end`.
-    pub(super) const fn first(partition: TopicPartition, level: u16, end: Offset) -> Self {
+    pub(super) const fn lower_bound(partition: TopicPartition, level: u16, end: Offset) -> Self {
         Self { partition, level, end, start: Offset(i64::MIN) }
     }
 }
 
 /// The eviction priority of a cache entry. Entries with an earlier variant are evicted first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Rank {
+pub(super) enum EvictionRank {
     /// A block that has been read to its end.
     Consumed,
     /// A block that has not been read to its end.
@@ -64,10 +64,10 @@ pub(super) enum Rank {
 
 /// A manifest, manifest page, chunk footer or block that is cached, or whose request is in flight.
 #[derive(Debug)]
-pub(super) struct Part {
+pub(super) struct CacheEntry {
     /// The decoded data, or `None` while the request is in flight.
-    pub(super) content: Option<Content>,
-    pub(super) lease: Lease,
+    pub(super) content: Option<CachedContent>,
+    pub(super) lease: MemoryLease,
     /// Whether the entry was requested by read-ahead, before any reader needed it.
     pub(super) is_read_ahead: bool,
     /// The number of completed reads that refer to this block and whose readers have not collected the result
@@ -77,64 +77,65 @@ pub(super) struct Part {
     /// or released.
     pub(super) holder: Option<ReaderId>,
     pub(super) bytes: usize,
-    rank: Rank,
+    rank: EvictionRank,
     used_at: Instant,
     loaded_at: Instant,
-    kept_until: Instant,
+    protected_until: Instant,
 }
 
-impl Part {
-    fn can_go(&self, now: Instant) -> bool {
-        self.pins == 0 && self.kept_until <= now && Arc::strong_count(&self.lease) == 1
+impl CacheEntry {
+    fn is_evictable(&self, now: Instant) -> bool {
+        self.pins == 0 && self.protected_until <= now && Arc::strong_count(&self.lease) == 1
     }
 }
 
 /// The cache of manifests, manifest pages, footers and blocks, with the memory that each reader holds. See the
 /// [module](self).
 #[derive(Debug, Default)]
-pub(super) struct Cache {
-    parts: SortedMap<Key, Part>,
+pub(super) struct ColdReadCache {
+    entries: SortedMap<CacheKey, CacheEntry>,
     /// The loaded entries, in the order in which they are evicted.
-    order: SortedSet<(Rank, Instant, Key)>,
+    eviction_order: SortedSet<(EvictionRank, Instant, CacheKey)>,
     /// The leases and sizes of removed entries that a request or a response still references.
-    lent: Vec<(Lease, usize)>,
+    removed_in_use: Vec<(MemoryLease, usize)>,
     /// The total size of `entries` and `removed_in_use`, which counts against the memory limit.
     bytes: usize,
     /// The total size of the index entries: manifests, manifest pages and footers.
     index_bytes: usize,
     /// For each reader, the keys and the total size of the blocks that are charged to it.
-    held: SortedMap<ReaderId, (SortedSet<Key>, usize)>,
+    blocks_by_reader: SortedMap<ReaderId, (SortedSet<CacheKey>, usize)>,
 }
 
-impl Cache {
+impl ColdReadCache {
     pub(super) const fn bytes(&self) -> usize {
         self.bytes
     }
 
     pub(super) const fn is_empty(&self) -> bool {
-        self.parts.is_empty() && self.lent.is_empty()
+        self.entries.is_empty() && self.removed_in_use.is_empty()
     }
 
-    pub(super) fn get(&self, key: &Key) -> Option<&Part> {
-        self.parts.get(key)
+    pub(super) fn get(&self, key: &CacheKey) -> Option<&CacheEntry> {
+        self.entries.get(key)
     }
 
-    pub(super) fn get_mut(&mut self, key: &Key) -> Option<&mut Part> {
-        self.parts.get_mut(key)
+    pub(super) fn get_mut(&mut self, key: &CacheKey) -> Option<&mut CacheEntry> {
+        self.entries.get_mut(key)
     }
 
     /// Returns the key of the loaded entry at the lowest level that covers `offset`. A walk starts there, so it
     /// needs no entry of a higher level.
-    pub(super) fn lowest(&self, partition: TopicPartition, offset: Offset) -> Option<Key> {
-        let mut level = Key::BLOCK;
+    pub(super) fn lowest_covering(&self, partition: TopicPartition, offset: Offset) -> Option<CacheKey> {
+        let mut level = CacheKey::BLOCK;
         loop {
-            let (key, part) = self.parts.range(Key::first(partition, level, offset.plus(1))..).next()?;
+            let (key, entry) =
+                self.entries.range(CacheKey::lower_bound(partition, level, offset.plus(1))..).next()?;
             if key.partition != partition {
                 return None;
             }
             if key.level > level {
                 level = key.level;
-            } else if key.start <= offset && part.content.is_some() {
+            } else if key.start <= offset && entry.content.is_some() {
                 return Some(*key);
             } else {
                 level = level.checked_add(1)?;
@@ -143,8 +144,11 @@ impl Cache {
     }
 
     /// Returns the keys of the partition's entries at `level` and above.
-    pub(super) fn keys_from(&self, partition: TopicPartition, level: u16) -> Vec<Key> {
-        let keys = self.parts.range(Key::first(partition, level, Offset(i64::MIN))..).map(|(key, _)| *key);
+    pub(super) fn keys_from(&self, partition: TopicPartition, level: u16) -> Vec<CacheKey> {
+        let keys = self
+            .entries
+            .range(CacheKey::lower_bound(partition, level, Offset(i64::MIN))..)
+            .map(|(key, _)| *key);
         keys.take_while(|key| key.partition == partition).collect()
     }
 
@@ -153,132 +157,142 @@ impl Cache {
     pub(super) fn reserve(
         &mut self,
         now: Instant,
-        key: Key,
+        key: CacheKey,
         bytes: usize,
         reader: ReaderId,
         is_read_ahead: bool,
-    ) -> Lease {
-        let lease = Lease::default();
-        let holder = Some(reader).filter(|reader| key.level == Key::BLOCK && *reader != ReaderId::Broker);
+    ) -> MemoryLease {
+        let lease = MemoryLease::default();
+        let holder =
+            Some(reader).filter(|reader| key.level == CacheKey::BLOCK && *reader != ReaderId::Broker);
         if let Some(holder) = holder {
-            let (keys, held) = self.held.entry(holder).or_default();
+            let (keys, reader_bytes) = self.blocks_by_reader.entry(holder).or_default();
             keys.insert(key);
-            *held += bytes;
+            *reader_bytes += bytes;
         }
-        let part = Part {
+        let entry = CacheEntry {
             content: None,
             lease: lease.clone(),
             is_read_ahead,
             pins: 0,
             holder,
             bytes,
-            rank: if key.level == Key::BLOCK { Rank::Unconsumed } else { Rank::Index },
+            rank: if key.level == CacheKey::BLOCK { EvictionRank::Unconsumed } else { EvictionRank::Index },
             used_at: now,
             loaded_at: now,
-            kept_until: now,
+            protected_until: now,
         };
         self.bytes += bytes;
-        if part.rank == Rank::Index {
+        if entry.rank == EvictionRank::Index {
             self.index_bytes += bytes;
         }
-        let before = self.parts.insert(key, part);
-        assert!(before.is_none(), "a cache entry is reserved only once");
+        let previous = self.entries.insert(key, entry);
+        assert!(previous.is_none(), "a cache entry is reserved only once");
         lease
     }
 
     /// Returns the total size of the blocks that are charged to `reader`.
-    pub(super) fn held_by(&self, reader: ReaderId) -> usize {
-        self.held.get(&reader).map_or(0, |(_, bytes)| *bytes)
+    pub(super) fn bytes_charged_to(&self, reader: ReaderId) -> usize {
+        self.blocks_by_reader.get(&reader).map_or(0, |(_, bytes)| *bytes)
     }
 
     /// Stops charging `reader` for each loaded block that `should_release` selects by its key and time of last
     /// use. The blocks stay cached.
-    pub(super) fn release(&mut self, reader: ReaderId, is_unwanted: impl Fn(&Key, Instant) -> bool) {
-        let Some((keys, _)) = self.held.get(&reader) else { return };
-        let is_released =
-            |key: &&Key| self.parts[*key].content.is_some() && is_unwanted(key, self.parts[*key].used_at);
+    pub(super) fn release(&mut self, reader: ReaderId, should_release: impl Fn(&CacheKey, Instant) -> bool) {
+        let Some((keys, _)) = self.blocks_by_reader.get(&reader) else { return };
+        let is_released = |key: &&CacheKey| {
+            self.entries[*key].content.is_some() && should_release(key, self.entries[*key].used_at)
+        };
         for key in Vec::from_iter(keys.iter().filter(is_released).copied()) {
-            self.take_from_holder(key);
+            self.clear_holder(key);
         }
     }
 
-    fn take_from_holder(&mut self, key: Key) {
-        let Some(part) = self.parts.get_mut(&key) else { return };
-        let Some(holder) = part.holder.take() else { return };
-        let (keys, held) = self.held.get_mut(&holder).expect("the holder of a block is tracked");
+    fn clear_holder(&mut self, key: CacheKey) {
+        let Some(entry) = self.entries.get_mut(&key) else { return };
+        let Some(holder) = entry.holder.take() else { return };
+        let (keys, reader_bytes) =
+            self.blocks_by_reader.get_mut(&holder).expect("the holder of a block is tracked");
         keys.remove(&key);
-        *held -= part.bytes;
+        *reader_bytes -= entry.bytes;
         if keys.is_empty() {
-            self.held.remove(&holder);
+            self.blocks_by_reader.remove(&holder);
         }
     }
 
     /// Stores the content of a reserved entry. If the content is larger than the reservation, the caller must
     /// evict other entries.
-    pub(super) fn fill(&mut self, now: Instant, key: Key, content: Content) {
-        let part = self.parts.get_mut(&key).expect("the entry was reserved");
+    pub(super) fn fill(&mut self, now: Instant, key: CacheKey, content: CachedContent) {
+        let entry = self.entries.get_mut(&key).expect("the entry was reserved");
         if let Some(bytes) = content.bytes() {
-            self.bytes = self.bytes - part.bytes + bytes;
-            self.index_bytes = self.index_bytes - part.bytes + bytes;
-            part.bytes = bytes;
+            self.bytes = self.bytes - entry.bytes + bytes;
+            self.index_bytes = self.index_bytes - entry.bytes + bytes;
+            entry.bytes = bytes;
         }
-        part.content = Some(content);
-        part.loaded_at = now;
-        part.used_at = now;
-        self.order.insert((part.rank, now, key));
+        entry.content = Some(content);
+        entry.loaded_at = now;
+        entry.used_at = now;
+        self.eviction_order.insert((entry.rank, now, key));
     }
 
     /// Records a use of a loaded entry, which postpones its eviction.
-    pub(super) fn touch(&mut self, now: Instant, key: Key) {
-        if let Some(rank) = self.parts.get(&key).map(|part| part.rank) {
-            self.place(now, key, rank);
+    pub(super) fn touch(&mut self, now: Instant, key: CacheKey) {
+        if let Some(rank) = self.entries.get(&key).map(|entry| entry.rank) {
+            self.requeue(now, key, rank);
         }
     }
 
     /// Records that a reader received batches from a block. A consumed block becomes evictable; a partially
     /// read block is briefly protected.
-    pub(super) fn note_read(&mut self, now: Instant, key: Key, is_consumed: bool) {
+    pub(super) fn record_read(&mut self, now: Instant, key: CacheKey, is_consumed: bool) {
         if is_consumed {
-            self.take_from_holder(key);
+            self.clear_holder(key);
         }
-        let part = self.place(now, key, if is_consumed { Rank::Consumed } else { Rank::Unconsumed });
-        part.kept_until =
-            if is_consumed { now } else { (now + NEXT_READ_WITHIN).min(part.loaded_at + BLOCK_KEPT_MAX) };
+        let entry = self.requeue(
+            now,
+            key,
+            if is_consumed { EvictionRank::Consumed } else { EvictionRank::Unconsumed },
+        );
+        entry.protected_until = if is_consumed {
+            now
+        } else {
+            (now + PARTIAL_READ_PROTECTION).min(entry.loaded_at + BLOCK_PROTECTION_MAX)
+        };
     }
 
     /// Moves a loaded entry to the end of the eviction order within `rank`.
-    fn place(&mut self, now: Instant, key: Key, rank: Rank) -> &mut Part {
-        let part = self.parts.get_mut(&key).expect("a used entry is in the cache");
-        let was_listed = self.order.remove(&(part.rank, part.used_at, key));
+    fn requeue(&mut self, now: Instant, key: CacheKey, rank: EvictionRank) -> &mut CacheEntry {
+        let entry = self.entries.get_mut(&key).expect("a used entry is in the cache");
+        let was_listed = self.eviction_order.remove(&(entry.rank, entry.used_at, key));
         assert!(was_listed, "a used entry is loaded");
-        part.rank = rank;
-        part.used_at = now;
-        self.order.insert((rank, now, key));
-        part
+        entry.rank = rank;
+        entry.used_at = now;
+        self.eviction_order.insert((rank, now, key));
+        entry
     }
 
     /// Removes an entry. Its memory counts against the limit until all clones of its lease are dropped.
-    pub(super) fn remove(&mut self, key: Key) {
-        self.take_from_holder(key);
-        let Some(part) = self.parts.remove(&key) else { return };
-        self.order.remove(&(part.rank, part.used_at, key));
-        if part.rank == Rank::Index {
-            self.index_bytes -= part.bytes;
+    pub(super) fn remove(&mut self, key: CacheKey) {
+        self.clear_holder(key);
+        let Some(entry) = self.entries.remove(&key) else { return };
+        self.eviction_order.remove(&(entry.rank, entry.used_at, key));
+        if entry.rank == EvictionRank::Index {
+            self.index_bytes -= entry.bytes;
         }
-        if Arc::strong_count(&part.lease) > 1 {
-            self.lent.push((part.lease, part.bytes));
+        if Arc::strong_count(&entry.lease) > 1 {
+            self.removed_in_use.push((entry.lease, entry.bytes));
         } else {
-            self.bytes -= part.bytes;
+            self.bytes -= entry.bytes;
         }
     }
 
-    fn take_back_lent(&mut self) {
-        self.lent.retain(|(lease, bytes)| {
-            let is_lent = Arc::strong_count(lease) > 1;
-            if !is_lent {
+    fn reclaim_unreferenced(&mut self) {
+        self.removed_in_use.retain(|(lease, bytes)| {
+            let is_referenced = Arc::strong_count(lease) > 1;
+            if !is_referenced {
                 self.bytes -= bytes;
             }
-            is_lent
+            is_referenced
         });
     }
 
@@ -287,43 +301,46 @@ impl Cache {
     ///
     /// If `reader` holds blocks, it does not evict a block of a reader that holds no more than `reader` would
     /// hold afterwards.
-    pub(super) fn make_room(
+    pub(super) fn evict_to_fit(
         &mut self,
         now: Instant,
         reader: ReaderId,
         bytes: usize,
         limit: usize,
-        rank_max: Rank,
+        rank_max: EvictionRank,
     ) -> bool {
-        self.take_back_lent();
-        let own = self.held_by(reader);
-        let is_fair =
-            |part: &Part| own == 0 || part.holder.is_none_or(|holder| self.held_by(holder) > own + bytes);
+        self.reclaim_unreferenced();
+        let own_bytes = self.bytes_charged_to(reader);
+        let is_fair = |entry: &CacheEntry| {
+            own_bytes == 0
+                || entry.holder.is_none_or(|holder| self.bytes_charged_to(holder) > own_bytes + bytes)
+        };
         let bytes_max = limit.saturating_sub(bytes);
-        let mut left = self.bytes;
-        let mut index_left = self.index_bytes;
-        let mut leaving = Vec::new();
-        for &(rank, _, key) in self.order.iter() {
-            if left <= bytes_max || rank > rank_max {
+        let mut remaining_bytes = self.bytes;
+        let mut remaining_index_bytes = self.index_bytes;
+        let mut evicted = Vec::new();
+        for &(rank, _, key) in self.eviction_order.iter() {
+            if remaining_bytes <= bytes_max || rank > rank_max {
                 break;
             }
-            let part = &self.parts[&key];
-            if rank == Rank::Index {
+            let entry = &self.entries[&key];
+            if rank == EvictionRank::Index {
                 // A block that is in use will free its memory soon. Without the index entries, each block would
                 // cost three requests.
-                let is_worth_waiting =
-                    left > index_left && index_left <= limit / INDEX_SHARE && left <= limit;
+                let is_worth_waiting = remaining_bytes > remaining_index_bytes
+                    && remaining_index_bytes <= limit / INDEX_SHARE_DIVISOR
+                    && remaining_bytes <= limit;
                 if is_worth_waiting {
                     break;
                 }
-                index_left -= part.bytes;
-            } else if !part.can_go(now) || !is_fair(part) {
+                remaining_index_bytes -= entry.bytes;
+            } else if !entry.is_evictable(now) || !is_fair(entry) {
                 continue;
             }
-            left -= part.bytes;
-            leaving.push(key);
+            remaining_bytes -= entry.bytes;
+            evicted.push(key);
         }
-        for key in leaving {
+        for key in evicted {
             self.remove(key);
         }
         self.bytes <= bytes_max
@@ -331,12 +348,13 @@ impl Cache {
 
     /// Evicts the entries that have been idle for too long.
     pub(super) fn remove_idle(&mut self, now: Instant) {
-        self.take_back_lent();
-        let is_idle = |&&(rank, used_at, key): &&(Rank, Instant, Key)| {
-            let idle_max = if rank == Rank::Index { INDEX_IDLE_MAX } else { BLOCK_IDLE_MAX };
-            now.since(used_at) >= idle_max && self.parts[&key].can_go(now)
+        self.reclaim_unreferenced();
+        let is_idle = |&&(rank, used_at, key): &&(EvictionRank, Instant, CacheKey)| {
+            let idle_max = if rank == EvictionRank::Index { INDEX_IDLE_MAX } else { BLOCK_IDLE_MAX };
+            now.since(used_at) >= idle_max && self.entries[&key].is_evictable(now)
         };
-        let idle: Vec<Key> = self.order.iter().filter(is_idle).map(|(_, _, key)| *key).collect();
+        let idle: Vec<CacheKey> =
+            self.eviction_order.iter().filter(is_idle).map(|(_, _, key)| *key).collect();
         for key in idle {
             self.remove(key);
         }
@@ -344,36 +362,40 @@ impl Cache {
 
     /// Returns the number of entries that occupy memory, including removed entries that are still referenced.
     pub(super) fn count(&self) -> usize {
-        self.parts.values().filter(|part| part.bytes > 0).count() + self.lent.len()
+        self.entries.values().filter(|entry| entry.bytes > 0).count() + self.removed_in_use.len()
     }
 
     /// Panics if the byte totals or the eviction order are inconsistent with the entries. `pins` holds the
     /// expected pin count of each entry.
-    pub(super) fn assert_invariants(&self, pins: &SortedMap<Key, usize>) {
-        let lent: usize = self.lent.iter().map(|(_, bytes)| bytes).sum();
+    pub(super) fn assert_invariants(&self, pins: &SortedMap<CacheKey, usize>) {
+        let removed_in_use: usize = self.removed_in_use.iter().map(|(_, bytes)| bytes).sum();
         assert_eq!(
             self.bytes,
-            lent + self.parts.values().map(|part| part.bytes).sum::<usize>(),
+            removed_in_use + self.entries.values().map(|entry| entry.bytes).sum::<usize>(),
             "all memory is counted"
         );
-        let index = self.parts.values().filter(|part| part.rank == Rank::Index);
-        assert_eq!(self.index_bytes, index.map(|part| part.bytes).sum::<usize>(), "the index is counted");
-        for (key, part) in self.parts.iter() {
-            let is_listed = self.order.contains(&(part.rank, part.used_at, *key));
-            assert_eq!(is_listed, part.content.is_some(), "{key:?} is in the eviction order exactly if it is loaded");
-            assert_eq!(part.pins, pins.get(key).copied().unwrap_or(0), "{key:?} is pinned by its reads");
+        let index = self.entries.values().filter(|entry| entry.rank == EvictionRank::Index);
+        assert_eq!(self.index_bytes, index.map(|entry| entry.bytes).sum::<usize>(), "the index is counted");
+        for (key, entry) in self.entries.iter() {
+            let is_listed = self.eviction_order.contains(&(entry.rank, entry.used_at, *key));
+            assert_eq!(
+                is_listed,
+                entry.content.is_some(),
+                "{key:?} is in the eviction order exactly if it is loaded"
+            );
+            assert_eq!(entry.pins, pins.get(key).copied().unwrap_or(0), "{key:?} is pinned by its reads");
         }
-        for (reader, (keys, bytes)) in self.held.iter() {
+        for (reader, (keys, bytes)) in self.blocks_by_reader.iter() {
             assert!(
-                keys.iter().all(|key| self.parts[key].holder == Some(*reader)),
+                keys.iter().all(|key| self.entries[key].holder == Some(*reader)),
                 "{reader:?} holds its blocks"
             );
             assert_eq!(
                 *bytes,
-                keys.iter().map(|key| self.parts[key].bytes).sum::<usize>(),
+                keys.iter().map(|key| self.entries[key].bytes).sum::<usize>(),
                 "a reader's total matches its blocks"
             );
         }
-        assert!(pins.keys().all(|key| self.parts.contains_key(key)), "a pinned block stays cached");
+        assert!(pins.keys().all(|key| self.entries.contains_key(key)), "a pinned block stays cached");
     }
 }

@@ -11,7 +11,7 @@
 //!    [`ColdReads::fetch`], [`ColdReads::read`] or a method of [`TimeSearch`].
 //! 2. If the read is pending, register a watch (`Input::WatchStore`) and then call [`ColdReads::is_waiting`].
 //!    If the read no longer waits, it completed before the watch was registered, and the host itself must pass
-//!    `Input::StoreAnswered` to the replica.
+//!    `Input::ColdReadReady` to the replica.
 //! 3. After each call, execute the effects from [`ColdReads::take_effects`] and set a timer for
 //!    [`ColdReads::next_timeout`].
 //! 4. Call [`ColdReads::remove_partition`] when a replica is removed or its pointer is no longer a tiered
@@ -36,17 +36,17 @@ mod reads;
 mod search;
 mod walk;
 
-pub use get::{Get, Loaded};
+pub use get::{ColdGetRequest, ColdGetResponse};
 pub use reads::ColdReads;
-pub use search::{Found, TimeSearch, TimedRecord};
+pub use search::{ColdFindResult, TimeSearch, TimedRecord};
 
 use crate::names::ObjectName;
 use bytes::Bytes;
 use highwater_core::config::TieringConfig;
 use highwater_core::fetch::ReadLimit;
 use highwater_core::ids::{Offset, TopicPartition};
-use highwater_core::replica::{Aborted, Isolation, Replica};
-use highwater_core::tier::Pointer;
+use highwater_core::replica::{AbortedTxn, Isolation, Replica};
+use highwater_core::tier::ManifestPointer;
 use highwater_core::time::Timestamp;
 
 /// Limits on the memory, concurrency and bandwidth that cold reads may use.
@@ -76,7 +76,7 @@ pub enum ReaderId {
 
 impl ColdSettings {
     /// Extracts the cold read settings from a broker's tiering configuration.
-    pub const fn of(config: &TieringConfig) -> Self {
+    pub const fn from_config(config: &TieringConfig) -> Self {
         Self {
             memory_bytes: config.read_memory_bytes,
             gets_max: config.reads_max,
@@ -92,7 +92,7 @@ pub struct ColdLog {
     /// The partition to which the log belongs.
     pub partition: TopicPartition,
     /// The pointer to the manifest that lists the log's chunks.
-    pub pointer: Pointer,
+    pub pointer: ManifestPointer,
     /// The log start offset.
     pub start: Offset,
     /// The exclusive end of the cold range, which is the first offset on the local disk.
@@ -101,7 +101,7 @@ pub struct ColdLog {
 
 impl ColdLog {
     /// Returns the cold range of the replica's log, or `None` if the entire log is on the local disk.
-    pub fn of(replica: &Replica) -> Option<Self> {
+    pub fn from_replica(replica: &Replica) -> Option<Self> {
         let start = replica.log_start();
         let pointer = replica.cold_pointer(start)?;
         Some(Self { partition: replica.partition(), pointer, start, end: replica.local_start() })
@@ -111,25 +111,25 @@ impl ColdLog {
 /// The batch or timestamp that a cold read searches for. Readers with the same goal in the same partition share
 /// one read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Goal {
+pub enum ColdReadGoal {
     /// Find the batch that contains this offset or, if no batch does, the next batch.
     Offset(Offset),
     /// Find the first batch at or after this offset that has a timestamp of at least the given one.
     Time(Offset, Timestamp),
     /// Find the largest timestamp between the first offset and the second, which is the end of the cold log.
     /// Records after the second offset may be included.
-    LargestTime(Offset, Offset),
+    MaxTimestamp(Offset, Offset),
     /// Find an upper bound for the time at which the record at this offset was written. This goal never
     /// downloads a chunk.
     WrittenAt(Offset),
 }
 
-impl Goal {
+impl ColdReadGoal {
     /// Returns the offset at which the search starts.
     const fn offset(self) -> Offset {
         let (Self::Offset(offset)
         | Self::Time(offset, _)
-        | Self::LargestTime(offset, _)
+        | Self::MaxTimestamp(offset, _)
         | Self::WrittenAt(offset)) = self;
         offset
     }
@@ -137,7 +137,7 @@ impl Goal {
 
 /// The offset range and size limit of a cold read. A read returns batches from a single block only.
 #[derive(Clone, Copy, Debug)]
-pub struct Wanted {
+pub struct ColdReadRange {
     /// The start offset. The read starts at the batch that contains it or, if no batch does, at the next batch.
     pub offset: Offset,
     /// The exclusive upper bound on the base offsets of the returned batches.
@@ -153,21 +153,21 @@ pub struct Wanted {
 
 /// The result of a cold read: complete record batches from one block.
 #[derive(Clone, Debug, Default)]
-pub struct Batches {
+pub struct ColdBatches {
     /// The batches, as a slice of their block. The block counts against the memory limit until the last clone
     /// of this slice is dropped.
     pub bytes: Bytes,
     /// The size of the block that contains the batches; 0 if there are no batches.
     pub block_bytes: usize,
     /// The aborted transactions that overlap the batches, which a `read_committed` consumer must skip.
-    pub aborted: Vec<Aborted>,
+    pub aborted: Vec<AbortedTxn>,
 }
 
 /// The reason why a cold read returned no result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unread {
+pub enum ColdReadError {
     /// The read is waiting for the object store. Retry after [`ColdReadEffect::ReadsCompleted`].
-    Later(Goal),
+    Pending(ColdReadGoal),
     /// The read cannot be served now, typically because a request to the object store failed.
     Unavailable,
     /// An object is damaged or missing. An operator may restore it, so it is requested again later.
@@ -184,21 +184,21 @@ pub enum Unread {
 
 /// An action that [`ColdReads`] requests from its host.
 #[derive(Debug)]
-pub enum Effect {
+pub enum ColdReadEffect {
     /// Send this request to the store, call [`ColdGetRequest::decode_response`] without holding a lock, and
     /// pass the result to [`ColdReads::handle_response`]. The host must complete every request in this way,
     /// even a failed one.
-    Get(Get),
-    /// Pending reads of this partition have stopped waiting. Pass `Input::StoreAnswered` to its replica.
-    Answered(TopicPartition),
+    Get(ColdGetRequest),
+    /// Pending reads of this partition have stopped waiting. Pass `Input::ColdReadReady` to its replica.
+    ReadsCompleted(TopicPartition),
     /// Report damaged data to the operator. Emitted once for each damaged range.
-    Damaged(Damage),
+    Damaged(ColdReadDamage),
 }
 
 /// Describes stored data that was corrupt or missing in several consecutive attempts to read it, although the
 /// store responded.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Damage {
+pub struct ColdReadDamage {
     pub object: ObjectName,
     /// The first offset that cannot be read.
     pub first: Offset,
@@ -210,7 +210,7 @@ pub struct Damage {
 
 /// Statistics of a node's cold reads, for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ColdFigures {
+pub struct ColdReadStats {
     /// The bytes of memory that cold reads currently use.
     pub memory_bytes: usize,
     /// The total number of bytes read from the store.

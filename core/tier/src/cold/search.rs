@@ -1,7 +1,7 @@
 //! Timestamp searches in the cold range of a log. A search decompresses batches, so it runs outside the lock of
 //! `ColdReads`.
 
-use super::{ColdLog, Goal, Unread};
+use super::{ColdLog, ColdReadError, ColdReadGoal};
 use bytes::Bytes;
 use highwater_core::batch::{BatchHeader, records};
 use highwater_core::ids::{LeaderEpoch, Offset};
@@ -9,11 +9,11 @@ use highwater_core::time::Timestamp;
 
 /// The result of [`ColdReads::find`](super::ColdReads::find).
 #[derive(Clone, Debug)]
-pub enum Found {
+pub enum ColdFindResult {
     /// The batch that matches [`ColdReadGoal::Offset`] or [`ColdReadGoal::Time`].
     Batch(Bytes),
     /// No batch before this offset matches [`ColdReadGoal::Time`].
-    NoneBefore(Offset),
+    NoMatchBefore(Offset),
     /// The timestamp for [`ColdReadGoal::MaxTimestamp`] or [`ColdReadGoal::WrittenAt`]; −1 if there is none.
     Time(Timestamp),
 }
@@ -37,30 +37,30 @@ pub struct TimeSearch {
     /// The offset at which the search resumes. No earlier record matches.
     from: Offset,
     /// The largest timestamp of the cold log, with the start and end offsets for which it was computed.
-    largest: Option<((Offset, Offset), Timestamp)>,
+    cached_max_timestamp: Option<((Offset, Offset), Timestamp)>,
 }
 
 impl TimeSearch {
     /// Returns the first cold record whose timestamp is at least `time`. On `None`, the caller continues the
     /// search in the local log.
-    pub fn first_at(
+    pub fn first_at_or_after(
         &mut self,
         log: &ColdLog,
         time: Timestamp,
-        mut find: impl FnMut(Goal) -> Result<Found, Unread>,
-    ) -> Result<Option<TimedRecord>, Unread> {
+        mut find: impl FnMut(ColdReadGoal) -> Result<ColdFindResult, ColdReadError>,
+    ) -> Result<Option<TimedRecord>, ColdReadError> {
         self.from = self.from.max(log.start);
         while self.from < log.end && time <= log.pointer.max_timestamp {
-            self.from = match find(Goal::Time(self.from, time))? {
-                Found::NoneBefore(next) => next,
-                Found::Batch(batch) => {
+            self.from = match find(ColdReadGoal::Time(self.from, time))? {
+                ColdFindResult::NoMatchBefore(next) => next,
+                ColdFindResult::Batch(batch) => {
                     let header = BatchHeader::parse(&batch).expect("the headers of a block were checked");
-                    if let found @ Some(_) = self.record_in(&header, &batch, time)? {
-                        return Ok(found);
+                    if let matched @ Some(_) = self.find_record_in_batch(&header, &batch, time)? {
+                        return Ok(matched);
                     }
                     header.next_offset()
                 }
-                Found::Time(_) => unreachable!("a timestamp search returns a batch or no match"),
+                ColdFindResult::Time(_) => unreachable!("a timestamp search returns a batch or no match"),
             };
         }
         Ok(None)
@@ -68,39 +68,40 @@ impl TimeSearch {
 
     /// Returns the first record with the largest timestamp of the entire log (KIP-734), or `None` if that
     /// record is not in the cold range. `local_max_timestamp` is the largest timestamp of the local log.
-    pub fn largest(
+    pub fn max_timestamp_record(
         &mut self,
         log: &ColdLog,
-        of_disk: Timestamp,
-        mut find: impl FnMut(Goal) -> Result<Found, Unread>,
-    ) -> Result<Option<TimedRecord>, Unread> {
-        if log.pointer.max_timestamp < of_disk {
+        local_max_timestamp: Timestamp,
+        mut find: impl FnMut(ColdReadGoal) -> Result<ColdFindResult, ColdReadError>,
+    ) -> Result<Option<TimedRecord>, ColdReadError> {
+        if log.pointer.max_timestamp < local_max_timestamp {
             return Ok(None);
         }
-        let ends = (log.start, log.end);
-        let largest = match self.largest {
-            Some((known, largest)) if known == ends => largest,
+        let bounds = (log.start, log.end);
+        let largest = match self.cached_max_timestamp {
+            Some((cached_bounds, largest)) if cached_bounds == bounds => largest,
             _ => {
-                let Found::Time(largest) = find(Goal::LargestTime(log.start, log.end))? else {
+                let ColdFindResult::Time(largest) = find(ColdReadGoal::MaxTimestamp(log.start, log.end))?
+                else {
                     unreachable!("a search for the largest timestamp finds a timestamp")
                 };
-                *self = Self { from: log.start, largest: Some((ends, largest)) };
+                *self = Self { from: log.start, cached_max_timestamp: Some((bounds, largest)) };
                 largest
             }
         };
-        if largest < of_disk || largest == Timestamp::NONE {
+        if largest < local_max_timestamp || largest == Timestamp::NONE {
             return Ok(None);
         }
-        self.first_at(log, largest, find)
+        self.first_at_or_after(log, largest, find)
     }
 
-    fn record_in(
+    fn find_record_in_batch(
         &self,
         header: &BatchHeader,
         batch: &Bytes,
         time: Timestamp,
-    ) -> Result<Option<TimedRecord>, Unread> {
-        let damaged = Unread::Damaged { next: header.next_offset() };
+    ) -> Result<Option<TimedRecord>, ColdReadError> {
+        let damaged = ColdReadError::Damaged { next: header.next_offset() };
         for record in records(batch).map_err(|_| damaged)? {
             let record = record.map_err(|_| damaged)?;
             if record.offset >= self.from && record.timestamp >= time {

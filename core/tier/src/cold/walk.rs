@@ -5,11 +5,11 @@
 //! cursor's offset. A read therefore needs only one entry in memory at a time, and makes progress under any
 //! memory limit.
 
-use super::cache::{Cache, Key};
-use super::get::{Content, Source};
-use super::{ColdLog, Goal, Unread};
-use crate::list::Entry;
-use crate::piece::Footer;
+use super::cache::{CacheKey, ColdReadCache};
+use super::get::{CachedContent, GetTarget};
+use super::{ColdLog, ColdReadError, ColdReadGoal};
+use crate::chunk::ChunkFooter;
+use crate::manifest::ManifestEntry;
 use highwater_core::batch::{BatchHeader, TimestampType};
 use highwater_core::ids::Offset;
 use highwater_core::tier::ObjectId;
@@ -20,204 +20,224 @@ const ANY_TIME: Timestamp = Timestamp(i64::MIN);
 
 /// The progress of a read's walk through the partition's tree.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Cursor {
+pub(super) struct WalkCursor {
     /// The offset at which the walk resumes. The goal is not before this offset.
     from: Offset,
     /// The largest timestamp that the walk has seen so far.
-    largest: Timestamp,
+    max_timestamp: Timestamp,
 }
 
-impl Cursor {
-    pub(super) const fn of(goal: Goal) -> Self {
-        Self { from: goal.offset(), largest: Timestamp::NONE }
+impl WalkCursor {
+    pub(super) const fn new(goal: ColdReadGoal) -> Self {
+        Self { from: goal.offset(), max_timestamp: Timestamp::NONE }
     }
 }
 
 /// The result of a successful walk: a batch location, a timestamp, or no match.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Outcome {
+pub(super) enum ReadOutcome {
     /// The matching batch is in the block with this key, at this byte position.
-    Batch(Key, usize),
+    Batch(CacheKey, usize),
     /// The timestamp found for a `MaxTimestamp` or `WrittenAt` goal.
     Time(Timestamp),
     /// The cold range of the log has no matching batch before this offset.
-    NoneBefore(Offset),
+    NoMatchBefore(Offset),
 }
 
 /// The result of walking the cached entries: the read is either finished or blocked by a cache miss.
 #[derive(Debug)]
-pub(super) enum Walked {
-    Done(Result<Outcome, Unread>),
+pub(super) enum WalkResult {
+    Done(Result<ReadOutcome, ColdReadError>),
     /// The walk needs the entry with this key, which is not loaded.
-    Needs(Key, Source),
+    CacheMiss(CacheKey, GetTarget),
 }
 
 /// The next action of a walk after it has examined one cache entry.
-enum Step {
+enum WalkStep {
     /// The entry contains no match, so the walk continues at the entry's end offset.
-    Pass,
-    Descend(Key, Source),
-    Done(Result<Outcome, Unread>),
+    Skip,
+    Descend(CacheKey, GetTarget),
+    Done(Result<ReadOutcome, ColdReadError>),
 }
 
 /// Continues the walk from `cursor` until it finishes or misses the cache. A chunk of at most `block_bytes` is
 /// treated as one block.
 pub(super) fn walk(
-    cache: &mut Cache,
+    cache: &mut ColdReadCache,
     now: Instant,
     log: &ColdLog,
-    goal: Goal,
-    cursor: &mut Cursor,
+    goal: ColdReadGoal,
+    cursor: &mut WalkCursor,
     block_bytes: usize,
-) -> Walked {
+) -> WalkResult {
     let mut child = None;
     loop {
         if child.is_none() && cursor.from >= log.end {
             match goal {
-                Goal::Time(..) => return Walked::Done(Ok(Outcome::NoneBefore(cursor.from))),
-                Goal::LargestTime(..) => return Walked::Done(Ok(Outcome::Time(cursor.largest))),
-                Goal::Offset(_) | Goal::WrittenAt(_) => {}
+                ColdReadGoal::Time(..) => {
+                    return WalkResult::Done(Ok(ReadOutcome::NoMatchBefore(cursor.from)));
+                }
+                ColdReadGoal::MaxTimestamp(..) => {
+                    return WalkResult::Done(Ok(ReadOutcome::Time(cursor.max_timestamp)));
+                }
+                ColdReadGoal::Offset(_) | ColdReadGoal::WrittenAt(_) => {}
             }
         }
-        let key = match child.take().or_else(|| cache.lowest(log.partition, cursor.from)) {
+        let key = match child.take().or_else(|| cache.lowest_covering(log.partition, cursor.from)) {
             Some(key) => key,
-            None => match list(log, goal, cursor) {
-                Walked::Needs(key, _) if is_loaded(cache, &key) => key,
-                walked => return walked,
+            None => match start_at_manifest(log, goal, cursor) {
+                WalkResult::CacheMiss(key, _) if is_loaded(cache, &key) => key,
+                result => return result,
             },
         };
-        let step = match cache.get(&key).and_then(|part| part.content.as_ref()).expect("the entry is loaded") {
-            Content::Entries(entries) => in_entries(log, entries, goal, cursor, block_bytes),
-            Content::Footer(id, footer) => in_footer(key, *id, footer, goal, cursor),
-            Content::Block(block) => match goal {
-                Goal::LargestTime(..) => {
-                    cursor.largest = cursor.largest.max(block.largest_time(cursor.from).unwrap_or(ANY_TIME));
-                    Step::Pass
-                }
-                _ => in_block(key, block.find(cursor.from, least_time(goal)), goal),
-            },
-        };
-        if key.level != Key::BLOCK {
+        let step =
+            match cache.get(&key).and_then(|cached| cached.content.as_ref()).expect("the entry is loaded") {
+                CachedContent::Entries(entries) => step_in_entries(log, entries, goal, cursor, block_bytes),
+                CachedContent::Footer(id, footer) => step_in_footer(key, *id, footer, goal, cursor),
+                CachedContent::Block(block) => match goal {
+                    ColdReadGoal::MaxTimestamp(..) => {
+                        cursor.max_timestamp = cursor
+                            .max_timestamp
+                            .max(block.max_timestamp_from(cursor.from).unwrap_or(ANY_TIME));
+                        WalkStep::Skip
+                    }
+                    _ => step_in_block(key, block.find(cursor.from, min_timestamp(goal)), goal),
+                },
+            };
+        if key.level != CacheKey::BLOCK {
             cache.touch(now, key);
         }
         match step {
-            Step::Pass => {
+            WalkStep::Skip => {
                 assert!(cursor.from < key.end, "a walk always advances");
                 cursor.from = key.end;
             }
-            Step::Descend(key, source) => {
+            WalkStep::Descend(key, target) => {
                 cursor.from = cursor.from.max(key.start);
-                if matches!(goal, Goal::Time(..)) && cursor.from >= log.end {
+                if matches!(goal, ColdReadGoal::Time(..)) && cursor.from >= log.end {
                     continue; // these records are on the local disk
                 }
                 if !is_loaded(cache, &key) {
-                    return Walked::Needs(key, source);
+                    return WalkResult::CacheMiss(key, target);
                 }
                 child = Some(key);
             }
-            Step::Done(outcome) => return Walked::Done(outcome),
+            WalkStep::Done(outcome) => return WalkResult::Done(outcome),
         }
     }
 }
 
-fn is_loaded(cache: &Cache, key: &Key) -> bool {
-    cache.get(key).is_some_and(|part| part.content.is_some())
+fn is_loaded(cache: &ColdReadCache, key: &CacheKey) -> bool {
+    cache.get(key).is_some_and(|cached| cached.content.is_some())
 }
 
 /// Starts the walk at the manifest pointer, because no cached entry covers the cursor.
-fn list(log: &ColdLog, goal: Goal, cursor: &Cursor) -> Walked {
+fn start_at_manifest(log: &ColdLog, goal: ColdReadGoal, cursor: &WalkCursor) -> WalkResult {
     let pointer = log.pointer;
     // The key has no version, so a cached manifest stays usable until more records are deleted from the local
     // disk.
-    let key = Key {
+    let key = CacheKey {
         partition: log.partition,
-        level: Key::LIST,
+        level: CacheKey::MANIFEST,
         start: pointer.start,
         end: log.end.min(pointer.end),
     };
-    let Some(id) = pointer.list.filter(|_| (key.start..key.end).contains(&cursor.from)) else {
+    let Some(id) = pointer.manifest.filter(|_| (key.start..key.end).contains(&cursor.from)) else {
         // The replica is about to apply its pointer. A retry will show what happened to the offset.
-        return Walked::Done(Err(Unread::Unavailable));
+        return WalkResult::Done(Err(ColdReadError::Unavailable));
     };
-    if matches!(goal, Goal::WrittenAt(_)) && cursor.from < pointer.oldest.end {
-        return Walked::Done(Ok(Outcome::Time(pointer.oldest.ages_from)));
+    if matches!(goal, ColdReadGoal::WrittenAt(_)) && cursor.from < pointer.oldest.end {
+        return WalkResult::Done(Ok(ReadOutcome::Time(pointer.oldest.retention_timestamp)));
     }
-    Walked::Needs(key, Source::List(id, pointer))
+    WalkResult::CacheMiss(key, GetTarget::Manifest(id, pointer))
 }
 
-const fn least_time(goal: Goal) -> Timestamp {
+const fn min_timestamp(goal: ColdReadGoal) -> Timestamp {
     match goal {
-        Goal::Time(_, time) => time,
-        Goal::Offset(_) | Goal::LargestTime(..) | Goal::WrittenAt(_) => ANY_TIME,
+        ColdReadGoal::Time(_, time) => time,
+        ColdReadGoal::Offset(_) | ColdReadGoal::MaxTimestamp(..) | ColdReadGoal::WrittenAt(_) => ANY_TIME,
     }
 }
 
 /// Returns the index of the child to descend into, or `None` to skip all. `children` yields the start offset
 /// and largest timestamp of each child that ends after the cursor.
-fn choose(
+fn choose_child(
     mut children: impl Iterator<Item = (Offset, Timestamp)>,
-    goal: Goal,
-    cursor: &mut Cursor,
+    goal: ColdReadGoal,
+    cursor: &mut WalkCursor,
 ) -> Option<usize> {
-    if !matches!(goal, Goal::LargestTime(..)) {
-        return children.position(|(_, largest)| largest >= least_time(goal));
+    if !matches!(goal, ColdReadGoal::MaxTimestamp(..)) {
+        return children.position(|(_, largest)| largest >= min_timestamp(goal));
     }
-    let (start, of_first) = children.next()?;
-    cursor.largest = children.fold(cursor.largest, |largest, (_, time)| largest.max(time));
-    if start < cursor.from && of_first > cursor.largest {
+    let (start, first_max_timestamp) = children.next()?;
+    cursor.max_timestamp = children.fold(cursor.max_timestamp, |largest, (_, time)| largest.max(time));
+    if start < cursor.from && first_max_timestamp > cursor.max_timestamp {
         // The first child's largest timestamp may belong to a record before the cursor.
         return Some(0);
     }
-    cursor.largest = cursor.largest.max(of_first);
+    cursor.max_timestamp = cursor.max_timestamp.max(first_max_timestamp);
     None
 }
 
-fn in_entries(log: &ColdLog, entries: &[Entry], goal: Goal, cursor: &mut Cursor, block_bytes: usize) -> Step {
+fn step_in_entries(
+    log: &ColdLog,
+    entries: &[ManifestEntry],
+    goal: ColdReadGoal,
+    cursor: &mut WalkCursor,
+    block_bytes: usize,
+) -> WalkStep {
     let entries = &entries[entries.partition_point(|entry| entry.end <= cursor.from)..];
-    let Some(chosen) = choose(entries.iter().map(|entry| (entry.start, entry.max_timestamp)), goal, cursor)
+    let Some(chosen) =
+        choose_child(entries.iter().map(|entry| (entry.start, entry.max_timestamp)), goal, cursor)
     else {
-        return Step::Pass;
+        return WalkStep::Skip;
     };
     let entry = entries[chosen];
-    let level = Key::FOOTER + u16::from(entry.height);
-    let key = Key { partition: log.partition, level, start: entry.start, end: entry.end };
+    let level = CacheKey::FOOTER + u16::from(entry.height);
+    let key = CacheKey { partition: log.partition, level, start: entry.start, end: entry.end };
     match goal {
-        _ if !entry.is_piece() => Step::Descend(key, Source::Page(entry)),
-        Goal::WrittenAt(_) => Step::Done(Ok(Outcome::Time(entry.ages_from))),
+        _ if !entry.is_chunk() => WalkStep::Descend(key, GetTarget::Page(entry)),
+        ColdReadGoal::WrittenAt(_) => WalkStep::Done(Ok(ReadOutcome::Time(entry.retention_timestamp))),
         _ if (1..=block_bytes as u64).contains(&entry.bytes) => {
-            Step::Descend(Key { level: Key::BLOCK, ..key }, Source::SmallPiece(entry))
+            WalkStep::Descend(CacheKey { level: CacheKey::BLOCK, ..key }, GetTarget::SmallChunk(entry))
         }
-        _ => Step::Descend(key, Source::Footer(entry)),
+        _ => WalkStep::Descend(key, GetTarget::Footer(entry)),
     }
 }
 
-fn in_footer(key: Key, id: ObjectId, footer: &Footer, goal: Goal, cursor: &mut Cursor) -> Step {
+fn step_in_footer(
+    key: CacheKey,
+    id: ObjectId,
+    footer: &ChunkFooter,
+    goal: ColdReadGoal,
+    cursor: &mut WalkCursor,
+) -> WalkStep {
     let Some(first) = footer.block_at(cursor.from) else {
         return match goal {
-            Goal::Offset(_) => Step::Done(Err(Unread::Lost { next: footer.end })),
-            Goal::WrittenAt(_) => Step::Done(Ok(Outcome::Time(Timestamp::NONE))),
-            Goal::Time(..) | Goal::LargestTime(..) => Step::Pass,
+            ColdReadGoal::Offset(_) => WalkStep::Done(Err(ColdReadError::Lost { next: footer.end })),
+            ColdReadGoal::WrittenAt(_) => WalkStep::Done(Ok(ReadOutcome::Time(Timestamp::NONE))),
+            ColdReadGoal::Time(..) | ColdReadGoal::MaxTimestamp(..) => WalkStep::Skip,
         };
     };
     // A block also covers the offsets directly before it that compaction has removed.
     let start_of =
-        |number: usize| number.checked_sub(1).map_or(footer.start, |before| footer.blocks[before].end);
+        |number: usize| number.checked_sub(1).map_or(footer.start, |previous| footer.blocks[previous].end);
     let children =
         (first..footer.blocks.len()).map(|number| (start_of(number), footer.blocks[number].max_timestamp));
-    let Some(chosen) = choose(children, goal, cursor) else { return Step::Pass };
+    let Some(chosen) = choose_child(children, goal, cursor) else { return WalkStep::Skip };
     let block = footer.blocks[first + chosen];
-    if matches!(goal, Goal::WrittenAt(_)) {
-        return Step::Done(Ok(Outcome::Time(block.max_timestamp)));
+    if matches!(goal, ColdReadGoal::WrittenAt(_)) {
+        return WalkStep::Done(Ok(ReadOutcome::Time(block.max_timestamp)));
     }
-    let key = Key { level: Key::BLOCK, start: start_of(first + chosen), end: block.end, ..key };
-    Step::Descend(key, Source::Block(id, block, footer.aborted_within(key.start, key.end)))
+    let key = CacheKey { level: CacheKey::BLOCK, start: start_of(first + chosen), end: block.end, ..key };
+    WalkStep::Descend(key, GetTarget::Block(id, block, footer.aborted_within(key.start, key.end)))
 }
 
-fn in_block(key: Key, found: Option<(usize, BatchHeader)>, goal: Goal) -> Step {
-    let Some((position, batch)) = found else { return Step::Pass };
-    Step::Done(Ok(match (goal, batch.attributes.timestamp_type()) {
-        (Goal::WrittenAt(_), TimestampType::CreateTime) => Outcome::Time(batch.base_timestamp),
-        (Goal::WrittenAt(_), TimestampType::LogAppendTime) => Outcome::Time(batch.max_timestamp),
-        _ => Outcome::Batch(key, position),
+fn step_in_block(key: CacheKey, matched: Option<(usize, BatchHeader)>, goal: ColdReadGoal) -> WalkStep {
+    let Some((position, batch)) = matched else { return WalkStep::Skip };
+    WalkStep::Done(Ok(match (goal, batch.attributes.timestamp_type()) {
+        (ColdReadGoal::WrittenAt(_), TimestampType::CreateTime) => ReadOutcome::Time(batch.base_timestamp),
+        (ColdReadGoal::WrittenAt(_), TimestampType::LogAppendTime) => ReadOutcome::Time(batch.max_timestamp),
+        _ => ReadOutcome::Batch(key, position),
     }))
 }

@@ -1,34 +1,34 @@
 //! Audits the store for partitions that have lost an object. An idle partition would not otherwise detect the
 //! loss.
 
-use super::named::{Named, NamedError};
-use crate::names::{ObjectName, TOPICS, partition_prefix};
+use super::referenced::{ManifestLoadError, ReferencedObjects};
+use crate::names::{ObjectName, TOPICS_PREFIX, partition_prefix};
 use crate::store::{Store, StoreError, StoreErrorKind};
 use highwater_core::ids::TopicPartition;
 use highwater_core::metadata::MetadataImage;
 use highwater_core::sorted::SortedSet;
-use highwater_core::tier::Pointer;
+use highwater_core::tier::ManifestPointer;
 
 /// A manifest pointer that references a missing object or a damaged manifest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Broken {
+pub struct BrokenPointer {
     /// The first missing or damaged object that the audit found.
     pub object: ObjectName,
-    pub pointer: Pointer,
+    pub pointer: ManifestPointer,
 }
 
 /// Returns the pointers in `image` that reference a missing object or a damaged manifest. Lists the store once
 /// and reads each partition's manifest, but downloads no chunk.
-pub async fn audit(store: &dyn Store, image: &MetadataImage) -> Result<Vec<Broken>, StoreError> {
-    let mut audit = Audit { store, image, done: SortedSet::new(), broken: Vec::new() };
+pub async fn audit(store: &dyn Store, image: &MetadataImage) -> Result<Vec<BrokenPointer>, StoreError> {
+    let mut audit = StoreAudit { store, image, checked: SortedSet::new(), broken: Vec::new() };
     // The objects of a partition are adjacent in a listing.
     let mut listed: Vec<ObjectName> = Vec::new();
     let mut after: Option<String> = None;
     loop {
-        let mut page = store.list(TOPICS, after.as_deref()).await?;
+        let mut page = store.list(TOPICS_PREFIX, after.as_deref()).await?;
         for object in page.iter().filter_map(|listed| ObjectName::parse(&listed.name)) {
-            if let Some(before) = listed.first().filter(|before| before.partition != object.partition) {
-                audit.check(before.partition, &listed).await?;
+            if let Some(previous) = listed.first().filter(|previous| previous.partition != object.partition) {
+                audit.check(previous.partition, &listed).await?;
                 listed.clear();
             }
             listed.push(object);
@@ -45,20 +45,20 @@ pub async fn audit(store: &dyn Store, image: &MetadataImage) -> Result<Vec<Broke
     Ok(audit.broken)
 }
 
-struct Audit<'a> {
+struct StoreAudit<'a> {
     store: &'a dyn Store,
     image: &'a MetadataImage,
-    done: SortedSet<TopicPartition>,
-    broken: Vec<Broken>,
+    checked: SortedSet<TopicPartition>,
+    broken: Vec<BrokenPointer>,
 }
 
-impl Audit<'_> {
+impl StoreAudit<'_> {
     async fn check(&mut self, partition: TopicPartition, listed: &[ObjectName]) -> Result<(), StoreError> {
-        let Some(pointer) = self.image.pointer(partition).filter(|_| self.done.insert(partition)) else {
+        let Some(pointer) = self.image.pointer(partition).filter(|_| self.checked.insert(partition)) else {
             return Ok(());
         };
         let object = first_lost(self.store, partition, pointer, listed).await?;
-        self.broken.extend(object.map(|object| Broken { object, pointer: *pointer }));
+        self.broken.extend(object.map(|object| BrokenPointer { object, pointer: *pointer }));
         Ok(())
     }
 }
@@ -68,7 +68,7 @@ impl Audit<'_> {
 pub(crate) async fn has_lost_object(
     store: &dyn Store,
     partition: TopicPartition,
-    pointer: &Pointer,
+    pointer: &ManifestPointer,
 ) -> Result<bool, StoreError> {
     let (prefix, mut listed, mut after) = (partition_prefix(partition), Vec::new(), None::<String>);
     loop {
@@ -83,19 +83,19 @@ pub(crate) async fn has_lost_object(
 async fn first_lost(
     store: &dyn Store,
     partition: TopicPartition,
-    pointer: &Pointer,
+    pointer: &ManifestPointer,
     listed: &[ObjectName],
 ) -> Result<Option<ObjectName>, StoreError> {
-    let load = || Named::load(store, partition, [Some(pointer), None]);
+    let load = || ReferencedObjects::load(store, partition, [Some(pointer), None]);
     let loaded = match load().await {
         // The bytes may have been corrupted in transit, so retry once.
-        Err(NamedError::Format(..)) => load().await,
+        Err(ManifestLoadError::Format(..)) => load().await,
         loaded => loaded,
     };
     match loaded {
-        Ok(named) => first_missing(store, named.without(partition, listed)).await,
-        Err(NamedError::Store(_, error)) if error.kind != StoreErrorKind::NotFound => Err(error),
-        Err(NamedError::Store(object, _) | NamedError::Format(object, _)) => Ok(Some(object)),
+        Ok(referenced) => first_missing(store, referenced.without(partition, listed)).await,
+        Err(ManifestLoadError::Store(_, error)) if error.kind != StoreErrorKind::NotFound => Err(error),
+        Err(ManifestLoadError::Store(object, _) | ManifestLoadError::Format(object, _)) => Ok(Some(object)),
     }
 }
 
@@ -108,7 +108,7 @@ async fn first_missing(
     for object in unlisted {
         match store.get(&object.to_string(), Some(0..1)).await {
             Err(error) if error.kind == StoreErrorKind::NotFound => return Ok(Some(object)),
-            got => drop(got?),
+            result => drop(result?),
         }
     }
     Ok(None)

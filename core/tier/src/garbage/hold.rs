@@ -8,12 +8,12 @@ use highwater_core::time::Timestamp;
 use std::time::Duration;
 
 /// The start of a hold's name under its topic's prefix. It sorts after all partition numbers.
-const STEM: &str = "restored-";
+const NAME_PREFIX: &str = "restored-";
 
 /// A marker object that protects a topic from garbage collection during a restore. Its name is
 /// `topics/{topic id}/restored-{generation}-{metadata offset}-{time}`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Hold {
+pub struct RestoreHold {
     /// The generation of the cluster into which the topic is restored.
     pub generation: u32,
     /// An offset in the cluster's metadata log at which the topic is already deleted.
@@ -22,24 +22,24 @@ pub struct Hold {
     pub time: Timestamp,
 }
 
-impl Hold {
+impl RestoreHold {
     /// Returns the period after [`RestoreHold::time`] within which the controller must have restored the topic.
     /// After it, garbage collection treats the restore as failed.
-    pub fn time_max(delete_delay: Duration) -> Duration {
+    pub fn restore_timeout(delete_delay: Duration) -> Duration {
         delete_delay.min(Duration::from_secs(3600))
     }
 
     /// Returns the name of the hold's object in the store.
     pub fn name(&self, topic_id: TopicId) -> String {
         let Self { generation, metadata_offset, time } = self;
-        format!("{}{STEM}{generation:04}-{}-{}", topic_prefix(topic_id), metadata_offset.0, time.0)
+        format!("{}{NAME_PREFIX}{generation:04}-{}-{}", topic_prefix(topic_id), metadata_offset.0, time.0)
     }
 
     /// Parses an object name into a topic id and a hold. Returns `None` for any name that Highwater would not
     /// have written for a hold.
     pub fn parse(name: &str) -> Option<(TopicId, Self)> {
         let (topic_id, rest) = split_topic(name)?;
-        let mut fields = rest.strip_prefix(STEM)?.split('-');
+        let mut fields = rest.strip_prefix(NAME_PREFIX)?.split('-');
         let hold = Self {
             generation: fields.next()?.parse().ok()?,
             metadata_offset: Offset(fields.next()?.parse().ok()?),
@@ -51,7 +51,7 @@ impl Hold {
     /// Lists the holds of a topic in the store.
     pub async fn list(store: &dyn Store, topic_id: TopicId) -> Result<Vec<Self>, StoreError> {
         let prefix = topic_prefix(topic_id);
-        let mut after = format!("{prefix}{STEM}");
+        let mut after = format!("{prefix}{NAME_PREFIX}");
         let mut holds = Vec::new();
         loop {
             let mut page = store.list(&prefix, Some(&after)).await?;

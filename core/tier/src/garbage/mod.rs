@@ -19,7 +19,7 @@
 //! A restore breaks that rule, because it reinstates a manifest that later backups had dropped.
 //!
 //! An entire cluster is restored under a new generation, and writes its first backup only after the restore is
-//! committed ([`backup::awaits_restore`]). Backups of older generations never serve as a basis.
+//! committed ([`backup::is_restore_pending`]). Backups of older generations never serve as a basis.
 //!
 //! A single topic is restored under its old id, within the same generation. `restore --topic` therefore writes
 //! a [`RestoreHold`] first, and only then checks that its backup still exists. The collector uses the opposite
@@ -37,30 +37,30 @@
 
 mod audit;
 mod hold;
-mod named;
+mod referenced;
 
 pub(crate) use audit::has_lost_object;
-pub use audit::{Broken, audit};
-pub use hold::Hold;
+pub use audit::{BrokenPointer, audit};
+pub use hold::RestoreHold;
 
-use crate::backup::{self, Backup, BackupError, BackupName};
-use crate::claim::{self, Claim};
+use crate::backup::{self, BackupError, BackupName, MetadataBackup};
 use crate::lease::{self, Lease};
-use crate::names::{ObjectName, TOPICS};
-use crate::store::{Listed, Store, StoreError, StoreErrorKind};
+use crate::names::{ObjectName, TOPICS_PREFIX};
+use crate::ownership::{self, OwnershipMarker};
+use crate::store::{ListedObject, Store, StoreError, StoreErrorKind};
 use highwater_core::ids::{TopicId, TopicPartition};
 use highwater_core::metadata::MetadataImage;
 use highwater_core::time::Timestamp;
 use highwater_core::time::millis;
 use highwater_core::{guard, planted};
-use named::{Named, NamedError};
+use referenced::{ManifestLoadError, ReferencedObjects};
 use std::future::poll_fn;
 use std::task::Poll;
 use std::time::Duration;
 
 /// The maximum number of concurrent DELETE requests. The ownership marker is checked once before each such
 /// batch.
-const BATCH_MAX: usize = 16;
+const DELETE_BATCH_MAX: usize = 16;
 
 /// Returns how long the active controller pauses between two garbage collection runs, given the delete delay.
 pub fn interval(delay: Duration) -> Duration {
@@ -69,9 +69,9 @@ pub fn interval(delay: Duration) -> Duration {
 
 /// The inputs of one garbage collection run.
 #[derive(Clone, Copy, Debug)]
-pub struct Collection<'a> {
+pub struct CollectionParams<'a> {
     /// The ownership marker of this cluster.
-    pub claim: &'a Claim,
+    pub ownership_marker: &'a OwnershipMarker,
     /// The store lease that this cluster's controller holds; `None` at a feature level without leases.
     pub lease: Option<Lease>,
     /// The time against which the ages of backups are measured ([`highwater_core::ageing`]).
@@ -79,12 +79,12 @@ pub struct Collection<'a> {
     /// The minimum age of the basis backup (`highwater.tiering.delete.delay.ms`).
     pub delay: Duration,
     /// The current committed metadata.
-    pub present: &'a MetadataImage,
+    pub current_image: &'a MetadataImage,
 }
 
 /// The results of one garbage collection run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Collected {
+pub struct CollectionSummary {
     /// The backup that the run used as its basis; `None` if no backup is old enough.
     pub basis: Option<BackupName>,
     /// The number of backups deleted.
@@ -104,7 +104,7 @@ pub struct Collected {
 pub enum CollectionError {
     /// Another cluster has taken ownership of the store, or another controller has taken the lease.
     #[error("another cluster has taken ownership of the store")]
-    Overtaken,
+    OwnershipLost,
     /// A second cluster has run with the same ownership marker, and may need the objects.
     #[error("a second cluster has run with the same ownership marker")]
     Contested,
@@ -126,77 +126,89 @@ impl From<StoreError> for CollectionError {
 }
 
 /// Runs garbage collection on the store once; see the [module](self).
-pub async fn collect(store: &dyn Store, sweep: Collection<'_>) -> Result<Collected, CollectionError> {
+pub async fn collect(
+    store: &dyn Store,
+    params: CollectionParams<'_>,
+) -> Result<CollectionSummary, CollectionError> {
     let backups = backup::list(store).await?;
-    let has_successor = backups.last().is_some_and(|newest| newest.generation > sweep.claim.generation);
+    let has_successor =
+        backups.last().is_some_and(|newest| newest.generation > params.ownership_marker.generation);
     if !guard!(SweepHoldsClaim, !has_successor) {
-        return Err(CollectionError::Overtaken);
+        return Err(CollectionError::OwnershipLost);
     }
-    let Some(name) = sweep.basis(&backups) else { return Ok(Collected::default()) };
+    let Some(name) = params.select_basis(&backups) else { return Ok(CollectionSummary::default()) };
     let basis = backup::load(store, name).await.map_err(CollectionError::Basis)?;
-    if basis.image.store_mark() != sweep.present.store_mark() {
+    if basis.image.store_mark() != params.current_image.store_mark() {
         return Err(CollectionError::ForeignBasis(name));
     }
     // An idle cluster writes no backups, so its last backup was still current one delete delay ago.
-    let is_quiet = sweep.present.offset() == name.offset
+    let is_idle = params.current_image.offset() == name.offset
         && backups.last().is_some_and(|newest| newest.offset == name.offset);
-    let true_until = if is_quiet { sweep.now.minus_ms(millis(sweep.delay)) } else { name.time };
-    let swept = Collected { basis: Some(name), ..Collected::default() };
-    let mut run =
-        Run { store, sweep, basis, true_until, topic: None, partition: None, batch: Vec::new(), swept };
+    let basis_valid_until = if is_idle { params.now.minus_ms(millis(params.delay)) } else { name.time };
+    let summary = CollectionSummary { basis: Some(name), ..CollectionSummary::default() };
+    let mut run = CollectionRun {
+        store,
+        params,
+        basis,
+        basis_valid_until,
+        last_topic: None,
+        last_partition: None,
+        batch: Vec::new(),
+        summary,
+    };
     run.delete_backups(&backups).await?;
     run.delete_objects().await?;
-    Ok(run.swept)
+    Ok(run.summary)
 }
 
-impl Collection<'_> {
+impl CollectionParams<'_> {
     /// Selects the basis: the newest backup of this cluster's generation that is older than the delay.
     /// `backups` must be sorted.
-    fn basis(&self, backups: &[BackupName]) -> Option<BackupName> {
+    fn select_basis(&self, backups: &[BackupName]) -> Option<BackupName> {
         // A backup that appears old but follows a recent one was dated by a slow clock. A backup dated in the
         // future is ignored.
         let dated = backups.iter().filter(|name| !name.is_from_future(self.now));
         let old = dated.take_while(|name| self.now.ms_since(name.time) >= millis(self.delay));
-        let is_ours = |name: &&BackupName| {
-            name.generation == self.claim.generation && name.offset <= self.present.offset()
+        let is_own = |name: &&BackupName| {
+            name.generation == self.ownership_marker.generation && name.offset <= self.current_image.offset()
         };
-        old.filter(is_ours).last().copied()
+        old.filter(is_own).last().copied()
     }
 }
 
 /// The state of a garbage collection run after its basis backup has been loaded.
-struct Run<'a> {
+struct CollectionRun<'a> {
     store: &'a dyn Store,
-    sweep: Collection<'a>,
-    basis: Backup,
+    params: CollectionParams<'a>,
+    basis: MetadataBackup,
     /// The time up to which the cluster's metadata is known to have matched the basis backup.
-    true_until: Timestamp,
+    basis_valid_until: Timestamp,
     /// The most recently checked topic, and whether a restore hold protects it. One entry suffices, because a
     /// topic's objects are adjacent in a listing.
-    topic: Option<(TopicId, bool)>,
+    last_topic: Option<(TopicId, bool)>,
     /// The most recently checked partition and its referenced objects (`None` if its manifests could not be
     /// read).
-    partition: Option<(TopicPartition, Option<Named>)>,
+    last_partition: Option<(TopicPartition, Option<ReferencedObjects>)>,
     /// The garbage objects that are queued for deletion.
-    batch: Vec<Listed>,
-    swept: Collected,
+    batch: Vec<ListedObject>,
+    summary: CollectionSummary,
 }
 
-impl Run<'_> {
+impl CollectionRun<'_> {
     /// Deletes the backups older than the basis, and copies of the basis that are dated in the future. Any
     /// failure ends the run, because no object may be deleted while a backup that references it still exists.
     async fn delete_backups(&mut self, backups: &[BackupName]) -> Result<(), CollectionError> {
         let basis = self.basis.name;
         let is_misdated_copy = |name: &BackupName| {
             let is_copy = name.generation == basis.generation && name.offset == basis.offset;
-            is_copy && name.is_from_future(self.sweep.now)
+            is_copy && name.is_from_future(self.params.now)
         };
         let outdated = backups.iter().filter(|name| **name < basis || is_misdated_copy(name));
         let names: Vec<String> = outdated.map(ToString::to_string).collect();
-        for batch in names.chunks(BATCH_MAX) {
-            for outcome in self.delete_together(batch).await? {
+        for batch in names.chunks(DELETE_BATCH_MAX) {
+            for outcome in self.delete_concurrently(batch).await? {
                 outcome?;
-                self.swept.backups += 1;
+                self.summary.backups += 1;
             }
         }
         Ok(())
@@ -205,14 +217,14 @@ impl Run<'_> {
     async fn delete_objects(&mut self) -> Result<(), CollectionError> {
         let mut after: Option<String> = None;
         loop {
-            let page = self.store.list(TOPICS, after.as_deref()).await?;
+            let page = self.store.list(TOPICS_PREFIX, after.as_deref()).await?;
             let Some(last) = page.last() else { return self.delete_batch().await };
             after = Some(last.name.clone());
             for listed in page {
                 if self.is_garbage(&listed.name).await? {
                     self.batch.push(listed);
                 }
-                if self.batch.len() >= BATCH_MAX {
+                if self.batch.len() >= DELETE_BATCH_MAX {
                     self.delete_batch().await?;
                 }
             }
@@ -220,23 +232,23 @@ impl Run<'_> {
     }
 
     async fn is_garbage(&mut self, name: &str) -> Result<bool, StoreError> {
-        if let Some((topic_id, hold)) = Hold::parse(name) {
-            return Ok(self.is_spent(topic_id, &hold));
+        if let Some((topic_id, hold)) = RestoreHold::parse(name) {
+            return Ok(self.is_hold_obsolete(topic_id, &hold));
         }
         let Some(object) = ObjectName::parse(name) else { return Ok(false) };
-        if !planted!(SweepSparesUploads, true, self.is_final(&object)) {
+        if !planted!(SweepSparesUploads, true, self.is_decided_by_basis(&object)) {
             return Ok(false);
         }
         let topic_id = object.partition.topic_id;
-        if self.is_newer_than_basis(topic_id) || self.may_be_named(&object).await? {
+        if self.is_newer_than_basis(topic_id) || self.may_be_referenced(&object).await? {
             return Ok(false);
         }
-        Ok(!self.is_held(topic_id).await?)
+        Ok(!self.has_active_hold(topic_id).await?)
     }
 
     /// Returns whether the basis alone decides if the object is needed: no later pointer can reference the
     /// object unless the basis does.
-    fn is_final(&self, object: &ObjectName) -> bool {
+    fn is_decided_by_basis(&self, object: &ObjectName) -> bool {
         let (id, image) = (object.id, &self.basis.image);
         if id.generation != self.basis.name.generation {
             return id.generation < self.basis.name.generation;
@@ -254,47 +266,49 @@ impl Run<'_> {
 
     /// Returns whether the topic was created or restored after the basis backup.
     fn is_newer_than_basis(&self, topic_id: TopicId) -> bool {
-        self.basis.image.topic_by_id(topic_id).is_none() && self.sweep.present.topic_by_id(topic_id).is_some()
+        self.basis.image.topic_by_id(topic_id).is_none()
+            && self.params.current_image.topic_by_id(topic_id).is_some()
     }
 
     /// Returns whether the basis backup or the current metadata references the object. Also returns `true` if
     /// the manifests cannot be read.
-    async fn may_be_named(&mut self, object: &ObjectName) -> Result<bool, StoreError> {
+    async fn may_be_referenced(&mut self, object: &ObjectName) -> Result<bool, StoreError> {
         let partition = object.partition;
-        if self.partition.as_ref().is_none_or(|(known, _)| *known != partition) {
-            self.partition = None;
-            let pointers = [self.basis.image.pointer(partition), self.sweep.present.pointer(partition)];
-            let named = match Named::load(self.store, partition, pointers).await {
-                Ok(named) => Some(named),
-                Err(NamedError::Store(_, error)) if error.kind == StoreErrorKind::Unavailable => {
+        if self.last_partition.as_ref().is_none_or(|(cached, _)| *cached != partition) {
+            self.last_partition = None;
+            let pointers =
+                [self.basis.image.pointer(partition), self.params.current_image.pointer(partition)];
+            let referenced = match ReferencedObjects::load(self.store, partition, pointers).await {
+                Ok(referenced) => Some(referenced),
+                Err(ManifestLoadError::Store(_, error)) if error.kind == StoreErrorKind::Unavailable => {
                     return Err(error);
                 }
                 Err(error) => {
-                    self.skip(error.to_string());
+                    self.record_skipped(error.to_string());
                     None
                 }
             };
-            self.partition = Some((partition, named));
+            self.last_partition = Some((partition, referenced));
         }
-        let named = self.partition.as_ref().and_then(|(_, named)| named.as_ref());
-        Ok(named.is_none_or(|named| named.contains(object)))
+        let referenced = self.last_partition.as_ref().and_then(|(_, referenced)| referenced.as_ref());
+        Ok(referenced.is_none_or(|referenced| referenced.contains(object)))
     }
 
-    async fn is_held(&mut self, topic_id: TopicId) -> Result<bool, StoreError> {
-        if let Some((known, is_held)) = self.topic
-            && known == topic_id
+    async fn has_active_hold(&mut self, topic_id: TopicId) -> Result<bool, StoreError> {
+        if let Some((cached, has_hold)) = self.last_topic
+            && cached == topic_id
         {
-            return Ok(is_held);
+            return Ok(has_hold);
         }
-        let holds = Hold::list(self.store, topic_id).await?;
-        let is_held = holds.iter().any(|hold| !self.is_spent(topic_id, hold));
-        self.topic = Some((topic_id, is_held));
-        Ok(is_held)
+        let holds = RestoreHold::list(self.store, topic_id).await?;
+        let has_hold = holds.iter().any(|hold| !self.is_hold_obsolete(topic_id, hold));
+        self.last_topic = Some((topic_id, has_hold));
+        Ok(has_hold)
     }
 
     /// Returns whether the hold is no longer needed, because the basis backup shows that its restore has
     /// completed or failed.
-    fn is_spent(&self, topic_id: TopicId, hold: &Hold) -> bool {
+    fn is_hold_obsolete(&self, topic_id: TopicId, hold: &RestoreHold) -> bool {
         let basis = self.basis.name;
         if hold.generation != basis.generation {
             return hold.generation < basis.generation;
@@ -303,7 +317,8 @@ impl Run<'_> {
             // The topic did not exist at the hold's offset, so a later basis contains the restored topic.
             return basis.offset > hold.metadata_offset;
         }
-        let is_too_late = self.true_until.ms_since(hold.time) >= millis(Hold::time_max(self.sweep.delay));
+        let is_too_late = self.basis_valid_until.ms_since(hold.time)
+            >= millis(RestoreHold::restore_timeout(self.params.delay));
         is_too_late && basis.offset >= hold.metadata_offset && !self.is_newer_than_basis(topic_id)
     }
 
@@ -315,14 +330,14 @@ impl Run<'_> {
             return Ok(());
         }
         let names: Vec<String> = batch.iter().map(|listed| listed.name.clone()).collect();
-        for (listed, outcome) in batch.iter().zip(self.delete_together(&names).await?) {
+        for (listed, outcome) in batch.iter().zip(self.delete_concurrently(&names).await?) {
             match outcome {
                 Ok(()) => {
-                    self.swept.objects += 1;
-                    self.swept.bytes = self.swept.bytes.saturating_add(listed.bytes);
+                    self.summary.objects += 1;
+                    self.summary.bytes = self.summary.bytes.saturating_add(listed.bytes);
                 }
                 Err(error) if error.kind == StoreErrorKind::Unavailable => return Err(error.into()),
-                Err(error) => self.skip(format!("{} cannot be deleted: {error}", listed.name)),
+                Err(error) => self.record_skipped(format!("{} cannot be deleted: {error}", listed.name)),
             }
         }
         Ok(())
@@ -330,20 +345,21 @@ impl Run<'_> {
 
     /// Verifies the ownership marker and the lease, and then deletes the objects concurrently. Each object has
     /// its own request, because stores differ in their support for bulk deletion.
-    async fn delete_together(
+    async fn delete_concurrently(
         &self,
         names: &[String],
     ) -> Result<Vec<Result<(), StoreError>>, CollectionError> {
-        let is_overtaken = claim::is_overtaken(self.store, self.sweep.claim.generation).await?;
-        if !guard!(SweepHoldsClaim, !is_overtaken) {
-            return Err(CollectionError::Overtaken);
+        let is_superseded =
+            ownership::is_superseded(self.store, self.params.ownership_marker.generation).await?;
+        if !guard!(SweepHoldsClaim, !is_superseded) {
+            return Err(CollectionError::OwnershipLost);
         }
-        if let Some(held) = self.sweep.lease {
-            let is_lost = held.is_lost(self.store).await?;
+        if let Some(lease_in_use) = self.params.lease {
+            let is_lost = lease_in_use.is_lost(self.store).await?;
             if !guard!(SweepHoldsClaim, !is_lost) {
-                return Err(CollectionError::Overtaken);
+                return Err(CollectionError::OwnershipLost);
             }
-            let is_contested = lease::is_contested(self.store, held.generation).await?;
+            let is_contested = lease::is_contested(self.store, lease_in_use.generation).await?;
             if !guard!(SweepHoldsClaim, !is_contested) {
                 return Err(CollectionError::Contested);
             }
@@ -362,8 +378,8 @@ impl Run<'_> {
         Ok(requests.into_iter().filter_map(|(_, outcome)| outcome).collect())
     }
 
-    fn skip(&mut self, error: String) {
-        self.swept.skipped += 1;
-        self.swept.first_error.get_or_insert(error);
+    fn record_skipped(&mut self, error: String) {
+        self.summary.skipped += 1;
+        self.summary.first_error.get_or_insert(error);
     }
 }

@@ -5,95 +5,99 @@ use super::LoweredOffset;
 use super::torn::TransactionLog;
 use bytes::Bytes;
 use highwater_core::coordinator::group::{GroupCoordinator, GroupDurable};
-use highwater_core::coordinator::hosted::{records_of, replay_own};
+use highwater_core::coordinator::hosted::{decode_log_entries, replay_if_owned};
 use highwater_core::coordinator::internal_topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
-use highwater_core::coordinator::share_state::{Kept, ShareKey, ShareStateCoordinator};
-use highwater_core::coordinator::{Logged, Record, ReplayError};
+use highwater_core::coordinator::share_state::{PersistedShareState, ShareKey, ShareStateCoordinator};
+use highwater_core::coordinator::{CoordinatorLogEntry, CoordinatorRecord, ReplayError};
 use highwater_core::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
 use highwater_core::metadata::{MetadataImage, Topic};
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 
 /// The coordinator state of one partition, built from the chunks that have been replayed so far.
-pub(super) enum Replay {
+pub(super) enum CoordinatorReplay {
     /// The partition's records are not replayed, because they need no repair.
-    Nothing,
+    NoCoordinator,
     Groups(Box<GroupDurable>),
-    ShareStates(SortedMap<ShareKey, Kept>),
+    ShareStates(SortedMap<ShareKey, PersistedShareState>),
     Transactions(TransactionLog),
 }
 
-impl Replay {
-    pub(super) fn of(topic: &Topic) -> Self {
+impl CoordinatorReplay {
+    pub(super) fn for_topic(topic: &Topic) -> Self {
         match &*topic.name {
             OFFSETS_TOPIC => Self::Groups(Box::default()),
             SHARE_STATE_TOPIC => Self::ShareStates(SortedMap::new()),
             TRANSACTIONS_TOPIC => Self::Transactions(TransactionLog::default()),
-            _ => Self::Nothing,
+            _ => Self::NoCoordinator,
         }
     }
 
     /// Replays the batches of the next chunk. The error describes why a coordinator could not load them.
-    pub(super) fn batches(&mut self, batches: &Bytes, image: &MetadataImage) -> Result<(), String> {
-        if matches!(self, Self::Nothing) {
+    pub(super) fn replay_batches(&mut self, batches: &Bytes, image: &MetadataImage) -> Result<(), String> {
+        if matches!(self, Self::NoCoordinator) {
             return Ok(());
         }
-        let (entries, _) = records_of(batches, Offset::ZERO).map_err(|error| error.to_string())?;
+        let (entries, _) = decode_log_entries(batches, Offset::ZERO).map_err(|error| error.to_string())?;
         for logged in &entries {
             let replayed = match self {
-                Self::Nothing => Ok(()),
-                Self::Groups(groups) => replay_own::<GroupCoordinator>(groups, logged),
-                Self::ShareStates(states) => replay_own::<ShareStateCoordinator>(states, logged),
+                Self::NoCoordinator => Ok(()),
+                Self::Groups(groups) => replay_if_owned::<GroupCoordinator>(groups, logged),
+                Self::ShareStates(states) => replay_if_owned::<ShareStateCoordinator>(states, logged),
                 Self::Transactions(log) => logged.record().map_or(Ok(()), |record| log.replay(record, image)),
             };
             // Coordinators skip records of unknown types.
-            if let Err(ReplayError::Malformed(what)) = replayed {
-                return Err(format!("it has {what}"));
+            if let Err(ReplayError::Malformed(description)) = replayed {
+                return Err(format!("it has {description}"));
             }
         }
         Ok(())
     }
 
     /// Replays a transaction marker that a repair writes. Only the group coordinator has transactional records.
-    pub(super) fn marker(&mut self, marker: &Logged) {
+    pub(super) fn replay_marker(&mut self, marker: &CoordinatorLogEntry) {
         if let Self::Groups(groups) = self {
-            replay_own::<GroupCoordinator>(groups, marker).expect("a marker has no payload to decode");
+            replay_if_owned::<GroupCoordinator>(groups, marker).expect("a marker has no payload to decode");
         }
     }
 
     /// Returns the records that make the coordinator state consistent with the backup's partitions, and the
     /// group offsets that these records lower.
-    pub(super) fn repairs(&self, image: &MetadataImage, now: Timestamp) -> (Vec<Record>, Vec<LoweredOffset>) {
+    pub(super) fn repair_records(
+        &self,
+        image: &MetadataImage,
+        now: Timestamp,
+    ) -> (Vec<CoordinatorRecord>, Vec<LoweredOffset>) {
         match self {
             Self::Groups(groups) => {
-                let end_of = |name: &str, id: Option<TopicId>, partition: PartitionIndex| {
+                let end_offset_of = |name: &str, id: Option<TopicId>, partition: PartitionIndex| {
                     // An offset committed for a deleted topic does not apply to a later topic with the same
                     // name.
                     let topic = image.topic(name).filter(|topic| id.is_none_or(|id| id == topic.id))?;
-                    Some(end_of(image, TopicPartition { topic_id: topic.id, partition }))
+                    Some(saved_end_offset(image, TopicPartition { topic_id: topic.id, partition }))
                 };
                 let (mut records, lowered): (Vec<_>, Vec<_>) =
-                    groups.lower_offsets(end_of).into_iter().unzip();
+                    groups.lower_offsets(end_offset_of).into_iter().unzip();
                 records.extend(groups.remove_members(now));
                 (records, lowered)
             }
-            Self::ShareStates(states) => cut_share_states(states, image),
-            Self::Nothing | Self::Transactions(_) => (Vec::new(), Vec::new()),
+            Self::ShareStates(states) => truncate_share_states(states, image),
+            Self::NoCoordinator | Self::Transactions(_) => (Vec::new(), Vec::new()),
         }
     }
 }
 
-fn cut_share_states(
-    states: &SortedMap<ShareKey, Kept>,
+fn truncate_share_states(
+    states: &SortedMap<ShareKey, PersistedShareState>,
     image: &MetadataImage,
-) -> (Vec<Record>, Vec<LoweredOffset>) {
+) -> (Vec<CoordinatorRecord>, Vec<LoweredOffset>) {
     let mut records = Vec::new();
     let mut lowered = Vec::new();
-    for (key, kept) in states {
+    for (key, state) in states {
         let Some(topic) = image.topic_by_id(key.partition.topic_id) else { continue };
-        let end = end_of(image, key.partition);
-        records.extend(kept.cut_at(key, end));
-        if let Some((_, start)) = kept.at.filter(|(_, start)| *start > end) {
+        let end = saved_end_offset(image, key.partition);
+        records.extend(state.truncation_records(key, end));
+        if let Some((_, start)) = state.revision_and_start.filter(|(_, start)| *start > end) {
             lowered.push(LoweredOffset {
                 group_id: key.group_id.clone(),
                 topic: topic.name.to_string(),
@@ -107,6 +111,6 @@ fn cut_share_states(
 }
 
 /// Returns the end offset of a partition's saved records. A partition without a pointer restarts at offset 0.
-fn end_of(image: &MetadataImage, partition: TopicPartition) -> Offset {
+fn saved_end_offset(image: &MetadataImage, partition: TopicPartition) -> Offset {
     image.pointer(partition).map_or(Offset::ZERO, |pointer| pointer.end)
 }

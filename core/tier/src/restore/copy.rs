@@ -4,41 +4,41 @@
 //! manifests are rebuilt.
 
 use super::partition::PAGE_ENTRIES;
-use super::reader::Reader;
-use super::{Damage, Options, Plan, Progress, parallel};
-use crate::list::{Entry, List};
+use super::reader::PartitionObjectReader;
+use super::{DamagedObject, RestoreOptions, RestorePlan, RestoreProgress, parallel};
+use crate::chunk::Chunk;
+use crate::manifest::{Manifest, ManifestEntry};
 use crate::names::ObjectName;
-use crate::piece::Piece;
 use crate::store::{Store, StoreError};
 use highwater_core::ids::{LeaderEpoch, TopicId, TopicPartition};
-use highwater_core::tier::{ObjectId, Pointer};
+use highwater_core::tier::{ManifestPointer, ObjectId};
 
 /// The source store, target store and options for copying the objects of a restore.
 #[derive(Clone, Copy, Debug)]
-pub struct Copying<'a> {
+pub struct CopyParams<'a> {
     /// The store from which the plan was made. Nothing is written to it unless it is also `target`.
-    pub from: &'a dyn Store,
+    pub source: &'a dyn Store,
     /// The store of the cluster that is being restored into.
-    pub to: &'a dyn Store,
+    pub target: &'a dyn Store,
     /// The options with which the restore was planned.
-    pub options: Options,
+    pub options: RestoreOptions,
     /// The counters for the objects and bytes that the copy reads.
-    pub progress: &'a Progress,
+    pub progress: &'a RestoreProgress,
 }
 
 /// The task of copying the objects of one partition that has records.
-struct Job<'a> {
-    copying: Copying<'a>,
-    plan: &'a Plan,
+struct PartitionCopyJob<'a> {
+    params: CopyParams<'a>,
+    plan: &'a RestorePlan,
     /// The index of the topic in the plan's restoration, and the index of the partition within that topic.
-    at: (usize, usize),
-    from: TopicPartition,
-    to: TopicPartition,
-    pointer: Pointer,
+    restoration_index: (usize, usize),
+    source: TopicPartition,
+    target: TopicPartition,
+    pointer: ManifestPointer,
     leader_epoch: LeaderEpoch,
 }
 
-impl Plan {
+impl RestorePlan {
     /// Assigns a new id to the plan's only topic, so that the restored topic can coexist with the original.
     pub fn rename_topic_id(&mut self, id: TopicId) {
         let [topic] = &mut self.restoration.topics[..] else { panic!("the plan is for one topic") };
@@ -47,52 +47,52 @@ impl Plan {
 
     /// Copies all objects, including the repair objects, and updates the restoration to reference the copies.
     /// An unreadable object is added to [`RestorePlan::damage`], and its copy marks the records as lost.
-    pub async fn copy(&mut self, copying: Copying<'_>) -> Result<(), StoreError> {
-        let jobs = self.jobs(copying);
+    pub async fn copy(&mut self, params: CopyParams<'_>) -> Result<(), StoreError> {
+        let jobs = self.jobs(params);
         let mut damage = Vec::new();
-        let reads = Vec::from_iter(jobs.iter().map(|job| Box::pin(job.read_list())));
-        let mut lists = Vec::new();
-        for (list, found) in parallel::all(reads.into_iter()).await? {
-            damage.extend(found);
-            lists.push(list);
+        let reads = Vec::from_iter(jobs.iter().map(|job| Box::pin(job.read_flattened_manifest())));
+        let mut manifests = Vec::new();
+        for (manifest, new_damage) in parallel::try_join_all(reads.into_iter()).await? {
+            damage.extend(new_damage);
+            manifests.push(manifest);
         }
-        let pieces = jobs.iter().zip(&lists).flat_map(|(job, list)| {
-            let entries = list.iter().flat_map(|list| &list.entries);
-            entries.zip(0..).map(move |(entry, number)| Box::pin(job.copy_piece(*entry, number)))
+        let chunks = jobs.iter().zip(&manifests).flat_map(|(job, manifest)| {
+            let entries = manifest.iter().flat_map(|manifest| &manifest.entries);
+            entries.zip(0..).map(move |(entry, number)| Box::pin(job.copy_chunk(*entry, number)))
         });
-        let (copies, found): (Vec<Entry>, Vec<Vec<Damage>>) =
-            parallel::all(pieces).await?.into_iter().unzip();
-        damage.extend(found.into_iter().flatten());
+        let (copies, new_damage): (Vec<ManifestEntry>, Vec<Vec<DamagedObject>>) =
+            parallel::try_join_all(chunks).await?.into_iter().unzip();
+        damage.extend(new_damage.into_iter().flatten());
 
         let mut copies = copies.into_iter();
-        let writes = jobs.iter().zip(lists).map(|(job, list)| {
-            let count = list.as_ref().map_or(0, |list| list.entries.len());
-            Box::pin(job.write_list(list, copies.by_ref().take(count).collect()))
+        let writes = jobs.iter().zip(manifests).map(|(job, manifest)| {
+            let count = manifest.as_ref().map_or(0, |manifest| manifest.entries.len());
+            Box::pin(job.write_manifest(manifest, copies.by_ref().take(count).collect()))
         });
-        let pointers = parallel::all(writes).await?;
-        let places = Vec::from_iter(jobs.iter().map(|job| job.at));
-        for ((topic, partition), pointer) in places.into_iter().zip(pointers) {
+        let pointers = parallel::try_join_all(writes).await?;
+        let indexes = Vec::from_iter(jobs.iter().map(|job| job.restoration_index));
+        for ((topic, partition), pointer) in indexes.into_iter().zip(pointers) {
             self.restoration.topics[topic].partitions[partition].pointer = Some(pointer);
         }
-        damage.retain(|found| self.damage.iter().all(|known| known.object != found.object));
+        damage.retain(|new_damage| self.damage.iter().all(|reported| reported.object != new_damage.object));
         self.damage.extend(damage);
         self.repairs.clear();
         Ok(())
     }
 
-    fn jobs<'a>(&'a self, copying: Copying<'a>) -> Vec<Job<'a>> {
+    fn jobs<'a>(&'a self, params: CopyParams<'a>) -> Vec<PartitionCopyJob<'a>> {
         let mut ends = self.partitions.iter();
         let mut jobs = Vec::new();
-        for (topic_at, topic) in self.restoration.topics.iter().enumerate() {
-            for (partition_at, (restored, end)) in topic.partitions.iter().zip(&mut ends).enumerate() {
+        for (topic_index, topic) in self.restoration.topics.iter().enumerate() {
+            for (partition_index, (restored, end)) in topic.partitions.iter().zip(&mut ends).enumerate() {
                 assert_eq!(end.topic, topic.name, "the plan and its restoration have the same order");
-                let Some(pointer) = restored.pointer.filter(Pointer::has_records) else { continue };
-                jobs.push(Job {
-                    copying,
+                let Some(pointer) = restored.pointer.filter(ManifestPointer::has_records) else { continue };
+                jobs.push(PartitionCopyJob {
+                    params,
                     plan: self,
-                    at: (topic_at, partition_at),
-                    from: end.partition,
-                    to: TopicPartition { topic_id: topic.id, ..end.partition },
+                    restoration_index: (topic_index, partition_index),
+                    source: end.partition,
+                    target: TopicPartition { topic_id: topic.id, ..end.partition },
                     pointer,
                     leader_epoch: restored.leader_epoch,
                 });
@@ -102,73 +102,86 @@ impl Plan {
     }
 }
 
-impl Job<'_> {
-    fn reader(&self) -> Reader<'_> {
-        Reader {
-            store: self.copying.from,
+impl PartitionCopyJob<'_> {
+    fn reader(&self) -> PartitionObjectReader<'_> {
+        PartitionObjectReader {
+            store: self.params.source,
             unwritten: &self.plan.repairs,
-            progress: self.copying.progress,
-            topic: &self.plan.restoration.topics[self.at.0].name,
-            partition: self.from,
+            progress: self.params.progress,
+            topic: &self.plan.restoration.topics[self.restoration_index.0].name,
+            partition: self.source,
             damage: Vec::new(),
         }
     }
 
     fn id(&self, number: u64) -> ObjectId {
-        let Options { generation, metadata_offset, random, .. } = self.copying.options;
+        let RestoreOptions { generation, metadata_offset, random, .. } = self.params.options;
         let (version, leader_epoch) = (self.pointer.version, self.leader_epoch);
         ObjectId { generation, version, leader_epoch, metadata_offset, random: random.wrapping_add(number) }
     }
 
     /// Reads the manifest and replaces each page with the chunk entries that it contains. An unreadable page
     /// stays as an entry. Returns `None` if the manifest is unreadable, and the damage found.
-    async fn read_list(&self) -> Result<(Option<List>, Vec<Damage>), StoreError> {
+    async fn read_flattened_manifest(&self) -> Result<(Option<Manifest>, Vec<DamagedObject>), StoreError> {
         let mut reader = self.reader();
-        let id = self.pointer.list.expect("the partition has records");
-        let Some(mut list) = reader.list(id, &self.pointer).await? else { return Ok((None, reader.damage)) };
-        let mut unread = Vec::from_iter(list.entries.drain(..).rev());
-        while let Some(entry) = unread.pop() {
+        let id = self.pointer.manifest.expect("the partition has records");
+        let Some(mut manifest) = reader.manifest(id, &self.pointer).await? else {
+            return Ok((None, reader.damage));
+        };
+        let mut pending_entries = Vec::from_iter(manifest.entries.drain(..).rev());
+        while let Some(entry) = pending_entries.pop() {
             if entry.end <= self.pointer.start {
                 continue;
             }
-            let page = if entry.is_piece() { None } else { reader.page(&entry).await? };
+            let page = if entry.is_chunk() { None } else { reader.page(&entry).await? };
             match page {
-                Some(page) => unread.extend(page.entries.into_iter().rev()),
-                None => list.entries.push(entry),
+                Some(page) => pending_entries.extend(page.entries.into_iter().rev()),
+                None => manifest.entries.push(entry),
             }
         }
-        Ok((Some(list), reader.damage))
+        Ok((Some(manifest), reader.damage))
     }
 
-    async fn copy_piece(&self, entry: Entry, number: u64) -> Result<(Entry, Vec<Damage>), StoreError> {
+    async fn copy_chunk(
+        &self,
+        entry: ManifestEntry,
+        number: u64,
+    ) -> Result<(ManifestEntry, Vec<DamagedObject>), StoreError> {
         let mut reader = self.reader();
-        let read = if entry.is_piece() { reader.piece(&entry).await? } else { None };
-        let piece = match read {
-            Some((batches, footer)) => Piece { batches, footer },
-            None => Piece::lost(entry.start, entry.end),
+        let read = if entry.is_chunk() { reader.chunk(&entry).await? } else { None };
+        let chunk = match read {
+            Some((batches, footer)) => Chunk { batches, footer },
+            None => Chunk::lost(entry.start, entry.end),
         };
-        let (copy, parts) = piece.seal(self.id(number), entry.ages_from);
-        self.copying.to.put(&copy.name(self.to).to_string(), parts).await?;
+        let (copy, parts) = chunk.seal(self.id(number), entry.retention_timestamp);
+        self.params.target.put(&copy.name(self.target).to_string(), parts).await?;
         Ok((copy, reader.damage))
     }
 
-    async fn write_list(&self, old: Option<List>, pieces: Vec<Entry>) -> Result<Pointer, StoreError> {
-        let Pointer { version, kind, start, end, uploaded_at, .. } = self.pointer;
-        let Some(old) = old else { return Ok(Pointer::empty(version, kind, end)) };
-        let mut number = pieces.len() as u64;
-        let mut list = List { entries: Vec::new(), border: old.border };
-        for piece in pieces {
-            list.border.end = piece.end;
+    async fn write_manifest(
+        &self,
+        old: Option<Manifest>,
+        chunks: Vec<ManifestEntry>,
+    ) -> Result<ManifestPointer, StoreError> {
+        let ManifestPointer { version, kind, start, end, uploaded_at, .. } = self.pointer;
+        let Some(old) = old else { return Ok(ManifestPointer::empty(version, kind, end)) };
+        let mut number = chunks.len() as u64;
+        let mut manifest = Manifest { entries: Vec::new(), producer_snapshot: old.producer_snapshot };
+        for chunk in chunks {
+            manifest.producer_snapshot.end = chunk.end;
             let new_id = || {
                 number += 1;
                 self.id(number)
             };
-            for (page, bytes) in list.push(piece, PAGE_ENTRIES, new_id) {
-                self.copying.to.put(&page.name(self.to).to_string(), vec![bytes]).await?;
+            for (page, bytes) in manifest.push(chunk, PAGE_ENTRIES, new_id) {
+                self.params.target.put(&page.name(self.target).to_string(), vec![bytes]).await?;
             }
         }
         let id = self.id(number + 1);
-        self.copying.to.put(&ObjectName::list(self.to, id).to_string(), vec![list.encode()]).await?;
-        Ok(list.pointer(id, kind, start, uploaded_at))
+        self.params
+            .target
+            .put(&ObjectName::manifest(self.target, id).to_string(), vec![manifest.encode()])
+            .await?;
+        Ok(manifest.pointer(id, kind, start, uploaded_at))
     }
 }

@@ -34,29 +34,29 @@ mod receipt;
 mod tests;
 mod torn;
 
-pub use choose::{Chosen, deleted_topic, namesakes, newest_backup};
-pub use copy::Copying;
+pub use choose::{SelectedBackup, newest_backup, newest_backup_with_topic, topics_with_name};
+pub use copy::CopyParams;
 pub use highwater_core::coordinator::group::LoweredOffset;
-pub use reader::Damage;
-pub use receipt::Receipt;
+pub use reader::DamagedObject;
+pub use receipt::RestoreReceipt;
 pub use torn::TornTransaction;
 
-use crate::backup::Backup;
+use crate::backup::MetadataBackup;
 use crate::names::ObjectName;
 use crate::store::{Store, StoreError};
 use bytes::Bytes;
-use highwater_core::config::{ConfigMap, list};
+use highwater_core::config::{ConfigMap, split_list};
 use highwater_core::coordinator::internal_topics::{SCHEMAS_TOPIC_ID, TRANSACTIONS_TOPIC};
 use highwater_core::coordinator::schemas::epoch_after_loss;
 use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex, ProducerId, TopicId, TopicPartition};
 use highwater_core::metadata::restoration::{
-    PRODUCER_ID_LEAP, Restoration, RestoredPartition, RestoredTopic, is_restored,
+    PRODUCER_ID_JUMP, Restoration, RestoredPartition, RestoredTopic, is_restorable,
 };
 use highwater_core::metadata::{ConfigResource, MetadataImage, Topic};
 use highwater_core::sorted::SortedMap;
-use highwater_core::tier::{Pointer, PointerKind};
+use highwater_core::tier::{ManifestPointer, PointerKind};
 use highwater_core::time::Timestamp;
-use partition::{Examined, Job};
+use partition::{ExaminationResult, PartitionRestoreJob};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// The amount added to leader epochs for each generation in a restore. It exceeds the number of elections that
@@ -75,7 +75,7 @@ const THROTTLED_REPLICAS: [&str; 2] =
 
 /// Selects the part of a backup to restore.
 #[derive(Clone, Copy, Debug)]
-pub enum Scope<'a> {
+pub enum RestoreScope<'a> {
     /// Restore all topics, settings, groups, users, ACLs, quotas and schemas.
     Cluster,
     /// Restore the backup's topic with this id under the given name.
@@ -84,18 +84,18 @@ pub enum Scope<'a> {
 
 /// The parameters for planning a restore.
 #[derive(Clone, Copy, Debug)]
-pub struct Options {
+pub struct RestoreOptions {
     /// The generation of the target cluster.
     pub generation: u32,
     /// The end offset of the target cluster's metadata log.
     pub metadata_offset: Offset,
     /// Whether the target cluster compacts topics that have no `cleanup.policy`.
-    pub compacts_by_default: bool,
+    pub compact_by_default: bool,
     /// Whether the brokers download all topics. If `false`, they download only compacted and internal topics.
-    pub downloads_all: bool,
+    pub download_all: bool,
     /// Whether to read and verify every manifest page and chunk. If `false`, this is done only for partitions
     /// that the brokers will download or that have lost an object.
-    pub checks_all: bool,
+    pub verify_all: bool,
     /// The current wall-clock time.
     pub now: Timestamp,
     /// A random value that makes the names of the repair objects differ from those of other restore attempts.
@@ -104,7 +104,7 @@ pub struct Options {
 
 /// Progress counters of [`plan`], which another task may read while it runs.
 #[derive(Debug, Default)]
-pub struct Progress {
+pub struct RestoreProgress {
     /// The total number of partitions to examine.
     pub partitions: AtomicU64,
     /// The number of partitions examined so far.
@@ -125,18 +125,18 @@ pub struct PartitionEnd {
     pub partition: TopicPartition,
     /// The partition's pointer in the backup, which includes its end offset and upload time. `None` if nothing
     /// of the partition was saved.
-    pub saved: Option<Pointer>,
+    pub saved: Option<ManifestPointer>,
     /// The partition's pointer in the target cluster, after the repairs.
-    pub restored: Option<Pointer>,
+    pub restored: Option<ManifestPointer>,
 }
 
 /// The objects that a restore must still write to the store, by name. Each value holds the object's bytes in
 /// consecutive parts.
-pub type Repairs = SortedMap<ObjectName, Vec<Bytes>>;
+pub type RepairObjects = SortedMap<ObjectName, Vec<Bytes>>;
 
 /// A planned restore. Planning writes nothing to the store.
 #[derive(Debug, Default)]
-pub struct Plan {
+pub struct RestorePlan {
     /// The metadata that the controller must commit after the repair objects have been written.
     pub restoration: Restoration,
     /// The end of each restored partition, ordered by topic name.
@@ -151,57 +151,58 @@ pub struct Plan {
     /// Whether the restore covers an entire cluster that had transactional ids.
     pub had_transactions: bool,
     /// The objects that cannot be read. The plan skips them, so their records are lost.
-    pub damage: Vec<Damage>,
+    pub damage: Vec<DamagedObject>,
     /// The chunks, manifest pages and manifests that the repairs add to the store.
-    pub repairs: Repairs,
+    pub repairs: RepairObjects,
 }
 
-impl Plan {
+impl RestorePlan {
     /// Writes the repair objects to the store. Nothing references them until the controller has committed the
     /// restoration.
     pub async fn write_repairs(&self, store: &dyn Store) -> Result<(), StoreError> {
         let puts = self.repairs.iter().map(|(name, parts)| store.put(&name.to_string(), parts.clone()));
-        parallel::all(puts).await.map(drop)
+        parallel::try_join_all(puts).await.map(drop)
     }
 }
 
 /// Plans a restore from `backup`. Writes nothing, and fails only if a store request fails.
 pub async fn plan(
     store: &dyn Store,
-    backup: &Backup,
-    scope: Scope<'_>,
-    options: Options,
-    progress: &Progress,
-) -> Result<Plan, StoreError> {
+    backup: &MetadataBackup,
+    scope: RestoreScope<'_>,
+    options: RestoreOptions,
+    progress: &RestoreProgress,
+) -> Result<RestorePlan, StoreError> {
     let image: &MetadataImage = &backup.image;
     // A deleted topic is restored within its own generation, which still counts as one leap.
     let leaps = options.generation.saturating_sub(backup.name.generation).max(1);
     let topics: Vec<&Topic> = match scope {
-        Scope::Cluster => image.topics().map(|topic| &**topic).collect(),
-        Scope::Topic(id, _) => image.topic_by_id(id).map(|topic| &**topic).into_iter().collect(),
+        RestoreScope::Cluster => image.topics().map(|topic| &**topic).collect(),
+        RestoreScope::Topic(id, _) => image.topic_by_id(id).map(|topic| &**topic).into_iter().collect(),
     };
-    let jobs: Vec<Job<'_>> = topics.iter().flat_map(|topic| jobs_of(image, topic, options, leaps)).collect();
+    let jobs: Vec<PartitionRestoreJob<'_>> =
+        topics.iter().flat_map(|topic| partition_jobs(image, topic, options, leaps)).collect();
     progress.partitions.store(jobs.len() as u64, Relaxed);
     let mut examinations = Vec::new();
     for job in &jobs {
         examinations.push(job.examine(store, progress));
     }
-    let examined = parallel::all(examinations.into_iter().map(Box::pin)).await?;
+    let examined = parallel::try_join_all(examinations.into_iter().map(Box::pin)).await?;
 
-    let mut plan = Plan::default();
-    let mut witnesses = torn::Witnesses::default();
+    let mut plan = RestorePlan::default();
+    let mut evidence = torn::TornTransactionDetector::default();
     let mut partitions: SortedMap<TopicId, Vec<RestoredPartition>> = SortedMap::new();
     for (job, examined) in jobs.iter().zip(examined) {
-        let Examined { pointer, repairs, damage, lowered, writers, transactions } = examined;
+        let ExaminationResult { pointer, repairs, damage, lowered, writers, transactions } = examined;
         plan.damage.extend(damage);
-        witnesses.add(job, transactions, writers);
+        evidence.add(job, transactions, writers);
         if &*job.topic.name == TRANSACTIONS_TOPIC {
             continue;
         }
         plan.repairs.extend(repairs);
         plan.lowered.extend(lowered);
         plan.partitions.push(PartitionEnd {
-            topic: name_of(job.topic, scope),
+            topic: restored_name(job.topic, scope),
             is_internal: job.topic.is_internal(),
             partition: job.partition,
             saved: image.pointer(job.partition).copied(),
@@ -210,26 +211,26 @@ pub async fn plan(
         let restored = RestoredPartition { leader_epoch: first_epoch(job), pointer };
         partitions.entry(job.topic.id).or_default().push(restored);
     }
-    plan.torn = witnesses.torn();
-    plan.restoration.terms.old_defaults = image.known_defaults();
-    plan.restoration.terms.now = Some(options.now);
+    plan.torn = evidence.into_torn_transactions();
+    plan.restoration.conditions.old_defaults = image.known_defaults();
+    plan.restoration.conditions.now = Some(options.now);
 
     for topic in topics {
         if let Some(partitions) = partitions.remove(&topic.id) {
-            plan.add_topic(image, topic, name_of(topic, scope), partitions);
+            plan.add_topic(image, topic, restored_name(topic, scope), partitions);
         }
     }
-    if matches!(scope, Scope::Cluster) {
-        let leap = PRODUCER_ID_LEAP.saturating_mul(i64::from(leaps));
+    if matches!(scope, RestoreScope::Cluster) {
+        let leap = PRODUCER_ID_JUMP.saturating_mul(i64::from(leaps));
         plan.had_transactions = image.topic(TRANSACTIONS_TOPIC).is_some();
         plan.restoration.generation = Some(options.generation);
-        plan.restoration.records = image.snapshot().into_iter().filter(is_restored).collect();
+        plan.restoration.records = image.snapshot().into_iter().filter(is_restorable).collect();
         plan.restoration.next_producer_id = ProducerId(image.next_producer_id().0.saturating_add(leap));
     }
     Ok(plan)
 }
 
-impl Plan {
+impl RestorePlan {
     fn add_topic(
         &mut self,
         image: &MetadataImage,
@@ -240,9 +241,9 @@ impl Plan {
         let mut settings: ConfigMap = image.config(&ConfigResource::Topic(topic.id)).clone();
         settings.retain(|name, _| !THROTTLED_REPLICAS.contains(&name.as_str()));
         if partitions.iter().filter_map(|partition| partition.pointer).any(|pointer| pointer.is_tiered()) {
-            let before = settings.insert(REMOTE_STORAGE.to_owned(), "true".to_owned());
-            let was_set = before.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
-            if !was_set && !pointers_of(image, topic).any(Pointer::is_tiered) {
+            let previous = settings.insert(REMOTE_STORAGE.to_owned(), "true".to_owned());
+            let was_set = previous.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
+            if !was_set && !topic_pointers(image, topic).any(ManifestPointer::is_tiered) {
                 self.newly_tiered.push(name.clone());
             }
         }
@@ -263,26 +264,34 @@ impl Plan {
     }
 }
 
-fn name_of(topic: &Topic, scope: Scope<'_>) -> String {
+fn restored_name(topic: &Topic, scope: RestoreScope<'_>) -> String {
     match scope {
-        Scope::Cluster => topic.name.to_string(),
-        Scope::Topic(_, name) => name.to_owned(),
+        RestoreScope::Cluster => topic.name.to_string(),
+        RestoreScope::Topic(_, name) => name.to_owned(),
     }
 }
 
-fn pointers_of<'a>(image: &'a MetadataImage, topic: &'a Topic) -> impl Iterator<Item = &'a Pointer> {
-    let at = |index: &PartitionIndex| TopicPartition { topic_id: topic.id, partition: *index };
-    topic.partitions.iter().filter_map(move |(index, _)| image.pointer(at(index)))
+fn topic_pointers<'a>(
+    image: &'a MetadataImage,
+    topic: &'a Topic,
+) -> impl Iterator<Item = &'a ManifestPointer> {
+    let topic_partition = |index: &PartitionIndex| TopicPartition { topic_id: topic.id, partition: *index };
+    topic.partitions.iter().filter_map(move |(index, _)| image.pointer(topic_partition(index)))
 }
 
-fn jobs_of<'a>(image: &'a MetadataImage, topic: &'a Topic, options: Options, leaps: u32) -> Vec<Job<'a>> {
-    let kind = kind_of(image, topic, options);
+fn partition_jobs<'a>(
+    image: &'a MetadataImage,
+    topic: &'a Topic,
+    options: RestoreOptions,
+    leaps: u32,
+) -> Vec<PartitionRestoreJob<'a>> {
+    let kind = restored_pointer_kind(image, topic, options);
     let epoch_leap = LEADER_EPOCH_LEAP.saturating_mul(i32::try_from(leaps).unwrap_or(i32::MAX));
     let mut jobs = Vec::new();
     for (index, state) in topic.partitions.iter() {
         let partition = TopicPartition { topic_id: topic.id, partition: *index };
         let version = image.pointer(partition).map_or(0, |pointer| pointer.version);
-        jobs.push(Job {
+        jobs.push(PartitionRestoreJob {
             image,
             topic,
             partition,
@@ -297,18 +306,19 @@ fn jobs_of<'a>(image: &'a MetadataImage, topic: &'a Topic, options: Options, lea
 
 /// Decides whether the brokers will read a restored topic from the store (`Tiered`) or download it
 /// (`Restoring`).
-fn kind_of(image: &MetadataImage, topic: &Topic, options: Options) -> PointerKind {
-    let compacts = |policy: &String| list(policy).any(|word| word == "compact");
+fn restored_pointer_kind(image: &MetadataImage, topic: &Topic, options: RestoreOptions) -> PointerKind {
+    let includes_compact = |policy: &String| split_list(policy).any(|value| value == "compact");
     let is_compacted = match image.config(&ConfigResource::Topic(topic.id)).get("cleanup.policy") {
-        Some(own) => compacts(own),
+        Some(topic_policy) => includes_compact(topic_policy),
         None => {
-            options.compacts_by_default
-                || image.known_defaults().get("log.cleanup.policy").is_some_and(compacts)
+            options.compact_by_default
+                || image.known_defaults().get("log.cleanup.policy").is_some_and(includes_compact)
         }
     };
     // A topic without records in the store does not need to become tiered.
-    let needs_store = pointers_of(image, topic).any(|pointer| pointer.has_records() || pointer.is_tiered());
-    if options.downloads_all || is_compacted || topic.is_internal() || !needs_store {
+    let needs_store =
+        topic_pointers(image, topic).any(|pointer| pointer.has_records() || pointer.is_tiered());
+    if options.download_all || is_compacted || topic.is_internal() || !needs_store {
         PointerKind::Restoring
     } else {
         PointerKind::Tiered
@@ -317,7 +327,7 @@ fn kind_of(image: &MetadataImage, topic: &Topic, options: Options) -> PointerKin
 
 /// Returns the first leader epoch of a restored partition. A mirror topic is restored as promoted, so that it
 /// discards the producer state of its source.
-fn first_epoch(job: &Job<'_>) -> LeaderEpoch {
+fn first_epoch(job: &PartitionRestoreJob<'_>) -> LeaderEpoch {
     // The backup may lack the latest schemas, whose ids restored records and running producers still use.
     if let Some(epoch) = epoch_after_loss(job.repair_epoch).filter(|_| job.topic.id == SCHEMAS_TOPIC_ID) {
         return epoch;

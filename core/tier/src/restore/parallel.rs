@@ -9,7 +9,7 @@ use std::task::Poll;
 const RUNNING_MAX: usize = 8;
 
 /// Runs `futures`, at most `RUNNING_MAX` at a time. Returns their results in input order, or the first error.
-pub(super) async fn all<T, F>(futures: impl Iterator<Item = F>) -> Result<Vec<T>, StoreError>
+pub(super) async fn try_join_all<T, F>(futures: impl Iterator<Item = F>) -> Result<Vec<T>, StoreError>
 where
     F: Future<Output = Result<T, StoreError>> + Unpin,
 {
@@ -17,16 +17,16 @@ where
     let mut running: Vec<(usize, F)> = Vec::new();
     let mut results: Vec<(usize, T)> = Vec::new();
     poll_fn(|context| {
-        let mut at = 0;
+        let mut index = 0;
         loop {
             running.extend(waiting.by_ref().take(RUNNING_MAX - running.len()));
-            let Some((_, future)) = running.get_mut(at) else {
+            let Some((_, future)) = running.get_mut(index) else {
                 return if running.is_empty() { Poll::Ready(Ok(())) } else { Poll::Pending };
             };
             match Pin::new(future).poll(context) {
-                Poll::Ready(Ok(result)) => results.push((running.remove(at).0, result)),
+                Poll::Ready(Ok(result)) => results.push((running.remove(index).0, result)),
                 Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
-                Poll::Pending => at += 1,
+                Poll::Pending => index += 1,
             }
         }
     })

@@ -1,23 +1,24 @@
 //! Examines the stored objects of one partition for a restore, and plans the partition's repairs.
 
-use super::coordinators::Replay;
-use super::reader::{Damage, Reader};
-use super::torn::{TransactionLog, Writer};
-use super::{LoweredOffset, Options, Progress, Repairs};
+use super::coordinators::CoordinatorReplay;
+use super::reader::{DamagedObject, PartitionObjectReader};
+use super::torn::{ProducerActivity, TransactionLog};
+use super::{LoweredOffset, RepairObjects, RestoreOptions, RestoreProgress};
+use crate::chunk::Chunk;
 use crate::garbage::has_lost_object;
-use crate::list::{Entry, List};
+use crate::manifest::{Manifest, ManifestEntry};
 use crate::names::ObjectName;
-use crate::piece::Piece;
 use crate::store::{Store, StoreError};
 use bytes::{Bytes, BytesMut};
 use highwater_core::batch::{
-    Builder, Codec, Content, Marker, TransactionNumber, ValidBatch, stamp, whole_batches,
+    BatchBuilder, BatchContent, Codec, TransactionMarker, TransactionNumber, ValidBatch, complete_batches,
+    stamp,
 };
-use highwater_core::coordinator::{Logged, Producer, Record};
+use highwater_core::coordinator::{CoordinatorLogEntry, CoordinatorRecord, ProducerIdAndEpoch};
 use highwater_core::ids::{LeaderEpoch, Offset, TopicPartition};
 use highwater_core::metadata::{MetadataImage, Topic};
-use highwater_core::replica::{Aborted, Producers};
-use highwater_core::tier::{Border, ObjectId, Pointer, PointerKind};
+use highwater_core::replica::{AbortedTxn, Producers};
+use highwater_core::tier::{ManifestPointer, ObjectId, PointerKind, ProducerSnapshot};
 use highwater_core::time::Timestamp;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -28,11 +29,11 @@ const BLOCK_BYTES: usize = 2 << 20;
 pub(super) const PAGE_ENTRIES: usize = 128;
 
 /// The inputs for planning the restore of one partition.
-pub(super) struct Job<'a> {
+pub(super) struct PartitionRestoreJob<'a> {
     pub(super) image: &'a MetadataImage,
     pub(super) topic: &'a Topic,
     pub(super) partition: TopicPartition,
-    pub(super) options: Options,
+    pub(super) options: RestoreOptions,
     /// The kind of the partition's pointer after the restore.
     pub(super) kind: PointerKind,
     /// The version of the partition's pointer after the restore.
@@ -44,43 +45,45 @@ pub(super) struct Job<'a> {
 /// The result of examining one partition for a restore: its new pointer, its repair objects and the findings to
 /// report.
 #[derive(Default)]
-pub(super) struct Examined {
-    pub(super) pointer: Option<Pointer>,
+pub(super) struct ExaminationResult {
+    pub(super) pointer: Option<ManifestPointer>,
     pub(super) repairs: Vec<(ObjectName, Vec<Bytes>)>,
-    pub(super) damage: Vec<Damage>,
+    pub(super) damage: Vec<DamagedObject>,
     pub(super) lowered: Vec<LoweredOffset>,
-    pub(super) writers: Vec<Writer>,
+    pub(super) writers: Vec<ProducerActivity>,
     /// The replayed transaction log, if the partition belongs to `__transaction_state`; otherwise empty.
     pub(super) transactions: TransactionLog,
 }
 
 /// A transaction that is open at some offset of a partition, with the marker that later ended it.
 #[derive(Clone, Copy)]
-struct Open {
-    producer: Producer,
+struct OpenTransaction {
+    producer: ProducerIdAndEpoch,
     first_offset: Offset,
-    marker: Marker,
+    marker: TransactionMarker,
 }
 
-impl Job<'_> {
+impl PartitionRestoreJob<'_> {
     pub(super) async fn examine(
         &self,
         store: &dyn Store,
-        progress: &Progress,
-    ) -> Result<Examined, StoreError> {
-        let mut examined = Examined::default();
+        progress: &RestoreProgress,
+    ) -> Result<ExaminationResult, StoreError> {
+        let mut examined = ExaminationResult::default();
         if let Some(saved) = self.image.pointer(self.partition) {
-            let reader = Reader {
+            let reader = PartitionObjectReader {
                 store,
-                unwritten: &Repairs::new(),
+                unwritten: &RepairObjects::new(),
                 progress,
                 topic: &self.topic.name,
                 partition: self.partition,
                 damage: Vec::new(),
             };
-            let replay = Replay::of(self.topic);
+            let replay = CoordinatorReplay::for_topic(self.topic);
             examined =
-                Examination { job: self, saved, reader, replay, found: examined, ids: 0 }.run().await?;
+                PartitionExamination { job: self, saved, reader, replay, result: examined, ids_allocated: 0 }
+                    .run()
+                    .await?;
         }
         progress.partitions_done.fetch_add(1, Relaxed);
         Ok(examined)
@@ -88,67 +91,72 @@ impl Job<'_> {
 }
 
 /// The working state for examining one partition that has a pointer in the backup.
-struct Examination<'a> {
-    job: &'a Job<'a>,
+struct PartitionExamination<'a> {
+    job: &'a PartitionRestoreJob<'a>,
     /// The partition's pointer in the backup.
-    saved: &'a Pointer,
-    reader: Reader<'a>,
-    replay: Replay,
-    found: Examined,
+    saved: &'a ManifestPointer,
+    reader: PartitionObjectReader<'a>,
+    replay: CoordinatorReplay,
+    result: ExaminationResult,
     /// The number of object ids allocated for repair objects so far.
-    ids: u64,
+    ids_allocated: u64,
 }
 
-impl Examination<'_> {
-    async fn run(mut self) -> Result<Examined, StoreError> {
-        let Job { kind, version, .. } = *self.job;
-        let list = match self.saved.list {
-            Some(id) => self.reader.list(id, self.saved).await?,
+impl PartitionExamination<'_> {
+    async fn run(mut self) -> Result<ExaminationResult, StoreError> {
+        let PartitionRestoreJob { kind, version, .. } = *self.job;
+        let manifest = match self.saved.manifest {
+            Some(id) => self.reader.manifest(id, self.saved).await?,
             None => None,
         };
-        self.found.pointer = Some(match list {
-            Some(list) => self.repair(list).await?,
+        self.result.pointer = Some(match manifest {
+            Some(manifest) => self.repair(manifest).await?,
             // The partition keeps its end offset, so that the groups' committed offsets stay valid.
-            None => Pointer::empty(version, kind, self.saved.end),
+            None => ManifestPointer::empty(version, kind, self.saved.end),
         });
-        self.found.damage = self.reader.damage;
-        if let Replay::Transactions(log) = self.replay {
-            self.found.transactions = log;
+        self.result.damage = self.reader.damage;
+        if let CoordinatorReplay::Transactions(log) = self.replay {
+            self.result.transactions = log;
         }
-        Ok(self.found)
+        Ok(self.result)
     }
 
     /// Plans the repairs of a partition that has records, and returns its new pointer.
-    async fn repair(&mut self, mut list: List) -> Result<Pointer, StoreError> {
-        let Job { kind, version, options, .. } = *self.job;
-        let stored = list.entries.clone();
-        let reads_all = kind == PointerKind::Restoring || options.checks_all;
-        if reads_all || has_lost_object(self.reader.store, self.job.partition, self.saved).await? {
-            self.read_all(&mut list).await?;
+    async fn repair(&mut self, mut manifest: Manifest) -> Result<ManifestPointer, StoreError> {
+        let PartitionRestoreJob { kind, version, options, .. } = *self.job;
+        let stored = manifest.entries.clone();
+        let should_read_all = kind == PointerKind::Restoring || options.verify_all;
+        if should_read_all || has_lost_object(self.reader.store, self.job.partition, self.saved).await? {
+            self.read_all(&mut manifest).await?;
         }
-        let open = self.open_at(&list.border.producers, &stored).await?;
-        for (id, producer) in list.border.producers.iter() {
-            let is_cut_off = producer.open_transaction.is_some()
-                && open.iter().any(|open| open.producer.id == id && open.marker == Marker::Commit);
-            self.found.writers.push(Writer { id, wrote_at: producer.last_timestamp, is_cut_off });
+        let open = self.open_transactions(&manifest.producer_snapshot.producers, &stored).await?;
+        for (id, producer) in manifest.producer_snapshot.producers.iter() {
+            let ends_in_committed_txn = producer.open_transaction.is_some()
+                && open.iter().any(|open| open.producer.id == id && open.marker == TransactionMarker::Commit);
+            self.result.writers.push(ProducerActivity {
+                id,
+                last_write_at: producer.last_timestamp,
+                ends_in_committed_txn,
+            });
         }
 
-        let mut batches = self.markers(&open);
-        let (records, lowered) = self.replay.repairs(self.job.image, options.now);
-        self.found.lowered = lowered;
-        batches.extend(batches_of(&records, self.timestamp()));
+        let mut batches = self.build_markers(&open);
+        let (records, lowered) = self.replay.repair_records(self.job.image, options.now);
+        self.result.lowered = lowered;
+        batches.extend(build_batches(&records, self.timestamp()));
         if !batches.is_empty() {
-            let (start, epoch) = (self.saved.end, self.job.repair_epoch.max(list.border.last_epoch()));
-            let piece = piece_of(start, start, &batches, epoch, &open, &mut list.border);
-            let entry = self.add_piece(piece);
-            self.push(&mut list, entry);
+            let (start, epoch) =
+                (self.saved.end, self.job.repair_epoch.max(manifest.producer_snapshot.last_epoch()));
+            let chunk = build_chunk(start, start, &batches, epoch, &open, &mut manifest.producer_snapshot);
+            let entry = self.add_chunk(chunk);
+            self.push(&mut manifest, entry);
         }
-        if self.found.repairs.is_empty() {
-            return Ok(Pointer { version, kind, ..*self.saved });
+        if self.result.repairs.is_empty() {
+            return Ok(ManifestPointer { version, kind, ..*self.saved });
         }
         let id = self.new_id();
-        self.found.repairs.push((ObjectName::list(self.job.partition, id), vec![list.encode()]));
-        Ok(list.pointer(id, kind, self.saved.start, self.saved.uploaded_at))
+        self.result.repairs.push((ObjectName::manifest(self.job.partition, id), vec![manifest.encode()]));
+        Ok(manifest.pointer(id, kind, self.saved.start, self.saved.uploaded_at))
     }
 
     /// Reads and verifies every manifest page and chunk of the partition.
@@ -156,44 +164,45 @@ impl Examination<'_> {
     /// A broker would wait forever to download a damaged chunk, so if the partition will be downloaded, each
     /// damaged chunk is replaced with a placeholder in the manifest. In a tiered partition, damaged chunks
     /// stay: readers receive an error only for those offsets, and an operator may put the object back.
-    async fn read_all(&mut self, list: &mut List) -> Result<(), StoreError> {
+    async fn read_all(&mut self, manifest: &mut Manifest) -> Result<(), StoreError> {
         let is_downloaded = self.job.kind == PointerKind::Restoring;
-        let mut unread: Vec<Entry> = list.entries.iter().rev().copied().collect();
-        let mut pieces = Vec::new();
+        let mut pending_entries: Vec<ManifestEntry> = manifest.entries.iter().rev().copied().collect();
+        let mut chunks = Vec::new();
         // The producer state that a broker has after it has downloaded `chunks`.
-        let mut border = Border::empty(list.entries[0].start);
-        while let Some(entry) = unread.pop() {
+        let mut producer_snapshot = ProducerSnapshot::empty(manifest.entries[0].start);
+        while let Some(entry) = pending_entries.pop() {
             if entry.end <= self.saved.start {
                 continue;
             }
-            let piece = if entry.is_piece() {
-                self.reader.piece(&entry).await?
+            let chunk = if entry.is_chunk() {
+                self.reader.chunk(&entry).await?
             } else if let Some(page) = self.reader.page(&entry).await? {
-                unread.extend(page.entries.iter().rev());
+                pending_entries.extend(page.entries.iter().rev());
                 continue;
             } else {
                 None
             };
-            match piece {
+            match chunk {
                 Some((batches, _)) => {
-                    self.observe(&entry, &batches, &mut border);
-                    pieces.push(entry);
+                    self.replay_chunk(&entry, &batches, &mut producer_snapshot);
+                    chunks.push(entry);
                 }
                 None if is_downloaded => {
-                    let open = self.open_at(&border.producers, &list.entries).await?;
-                    pieces.push(self.stand_in(&entry, open, &mut border));
+                    let open =
+                        self.open_transactions(&producer_snapshot.producers, &manifest.entries).await?;
+                    chunks.push(self.add_placeholder_chunk(&entry, open, &mut producer_snapshot));
                 }
                 None => {}
             }
         }
-        if !self.found.repairs.is_empty() {
-            let border = std::mem::take(&mut list.border);
-            list.entries.clear();
-            for entry in pieces {
-                list.border.end = entry.end;
-                self.push(list, entry);
+        if !self.result.repairs.is_empty() {
+            let producer_snapshot = std::mem::take(&mut manifest.producer_snapshot);
+            manifest.entries.clear();
+            for entry in chunks {
+                manifest.producer_snapshot.end = entry.end;
+                self.push(manifest, entry);
             }
-            list.border = border;
+            manifest.producer_snapshot = producer_snapshot;
         }
         Ok(())
     }
@@ -204,7 +213,11 @@ impl Examination<'_> {
     /// Only a chunk that contains records of a transaction reliably records its outcome: a later chunk may come
     /// from a replica whose log started after those records. If that chunk is unavailable, the outcome is
     /// unknown and the transaction is aborted.
-    async fn open_at(&mut self, producers: &Producers, entries: &[Entry]) -> Result<Vec<Open>, StoreError> {
+    async fn open_transactions(
+        &mut self,
+        producers: &Producers,
+        entries: &[ManifestEntry],
+    ) -> Result<Vec<OpenTransaction>, StoreError> {
         let mut open = Vec::new();
         for (id, producer) in producers.iter().collect::<Vec<_>>() {
             let Some(first_offset) = producer.open_transaction else { continue };
@@ -216,47 +229,68 @@ impl Examination<'_> {
                     .any(|range| range.producer_id == id && range.last_offset >= footer.end);
                 !is_aborted && !footer.is_lost()
             });
-            let marker = if is_committed { Marker::Commit } else { Marker::Abort };
-            open.push(Open { producer: Producer { id, epoch: producer.epoch }, first_offset, marker });
+            let marker = if is_committed { TransactionMarker::Commit } else { TransactionMarker::Abort };
+            open.push(OpenTransaction {
+                producer: ProducerIdAndEpoch { id, epoch: producer.epoch },
+                first_offset,
+                marker,
+            });
         }
         Ok(open)
     }
 
-    fn observe(&mut self, entry: &Entry, batches: &Bytes, border: &mut Border) {
+    fn replay_chunk(
+        &mut self,
+        entry: &ManifestEntry,
+        batches: &Bytes,
+        producer_snapshot: &mut ProducerSnapshot,
+    ) {
         let mut in_order = true;
-        for (header, batch) in whole_batches(batches.clone()) {
-            in_order &= border.observe(&header, Content::of(&header, &batch));
+        for (header, batch) in complete_batches(batches.clone()) {
+            in_order &= producer_snapshot.observe(&header, BatchContent::from_batch(&header, &batch));
         }
-        let fault = match self.replay.batches(batches, self.job.image) {
-            Err(why) => why,
+        let fault = match self.replay.replay_batches(batches, self.job.image) {
+            Err(reason) => reason,
             Ok(()) if !in_order => "its batches are out of order".to_owned(),
             Ok(()) => return,
         };
-        self.reader.note_damage(entry.name(self.job.partition), entry.start..entry.end, fault);
+        self.reader.record_damage(entry.name(self.job.partition), entry.start..entry.end, fault);
     }
 
     /// Creates a chunk that replaces a damaged one. It ends the transactions that are open before the damaged
     /// chunk, because their markers may have been lost with it.
-    fn stand_in(&mut self, damaged: &Entry, mut open: Vec<Open>, border: &mut Border) -> Entry {
+    fn add_placeholder_chunk(
+        &mut self,
+        damaged: &ManifestEntry,
+        mut open: Vec<OpenTransaction>,
+        producer_snapshot: &mut ProducerSnapshot,
+    ) -> ManifestEntry {
         // The damaged chunk cannot have contained more markers than offsets.
         open.truncate(usize::try_from(damaged.end.0 - damaged.start.0).unwrap_or(usize::MAX));
         if open.is_empty() {
-            return self.add_piece(Piece::lost(damaged.start, damaged.end));
+            return self.add_chunk(Chunk::lost(damaged.start, damaged.end));
         }
-        let markers = self.markers(&open);
+        let markers = self.build_markers(&open);
         let first = damaged.end.plus(-(markers.len() as i64));
-        let piece = piece_of(damaged.start, first, &markers, border.last_epoch(), &open, border);
-        self.add_piece(piece)
+        let chunk = build_chunk(
+            damaged.start,
+            first,
+            &markers,
+            producer_snapshot.last_epoch(),
+            &open,
+            producer_snapshot,
+        );
+        self.add_chunk(chunk)
     }
 
     /// Builds the marker batches that end the `open` transactions, and replays the markers into the partition's
     /// coordinator state.
-    fn markers(&mut self, open: &[Open]) -> Vec<ValidBatch> {
+    fn build_markers(&mut self, open: &[OpenTransaction]) -> Vec<ValidBatch> {
         let number =
             TransactionNumber { coordinator_epoch: LeaderEpoch(0), number: TransactionNumber::UNNUMBERED };
         let mut batches = Vec::new();
-        for &Open { producer, marker, .. } in open {
-            self.replay.marker(&Logged::Marker(marker, producer));
+        for &OpenTransaction { producer, marker, .. } in open {
+            self.replay.replay_marker(&CoordinatorLogEntry::Marker(marker, producer));
             batches.push(marker.batch((producer.id, producer.epoch), number, self.timestamp()));
         }
         batches
@@ -268,36 +302,42 @@ impl Examination<'_> {
         if self.saved.max_timestamp.0 >= 0 { self.saved.max_timestamp } else { self.job.options.now }
     }
 
-    fn add_piece(&mut self, piece: Piece) -> Entry {
-        let (entry, parts) = piece.seal(self.new_id(), self.job.options.now);
-        self.found.repairs.push((entry.name(self.job.partition), parts));
+    fn add_chunk(&mut self, chunk: Chunk) -> ManifestEntry {
+        let (entry, parts) = chunk.seal(self.new_id(), self.job.options.now);
+        self.result.repairs.push((entry.name(self.job.partition), parts));
         entry
     }
 
-    fn push(&mut self, list: &mut List, piece: Entry) {
-        for (page, bytes) in list.push(piece, PAGE_ENTRIES, || self.new_id()) {
-            self.found.repairs.push((page.name(self.job.partition), vec![bytes]));
+    fn push(&mut self, manifest: &mut Manifest, chunk: ManifestEntry) {
+        for (page, bytes) in manifest.push(chunk, PAGE_ENTRIES, || self.new_id()) {
+            self.result.repairs.push((page.name(self.job.partition), vec![bytes]));
         }
     }
 
     fn new_id(&mut self) -> ObjectId {
-        let Options { generation, metadata_offset, random, .. } = self.job.options;
-        self.ids += 1;
+        let RestoreOptions { generation, metadata_offset, random, .. } = self.job.options;
+        self.ids_allocated += 1;
         let (version, leader_epoch) = (self.job.version, self.job.repair_epoch);
-        ObjectId { generation, version, leader_epoch, metadata_offset, random: random.wrapping_add(self.ids) }
+        ObjectId {
+            generation,
+            version,
+            leader_epoch,
+            metadata_offset,
+            random: random.wrapping_add(self.ids_allocated),
+        }
     }
 }
 
 /// Builds a chunk that covers the offsets from `start` and whose batches start at `first`. `batches` must start
 /// with the markers of `open`. Advances `producer_snapshot` to the chunk's end.
-fn piece_of(
+fn build_chunk(
     start: Offset,
     first: Offset,
     batches: &[ValidBatch],
     epoch: LeaderEpoch,
-    open: &[Open],
-    border: &mut Border,
-) -> Piece {
+    open: &[OpenTransaction],
+    producer_snapshot: &mut ProducerSnapshot,
+) -> Chunk {
     let mut bytes = BytesMut::new();
     let mut next = first;
     for batch in batches {
@@ -306,31 +346,34 @@ fn piece_of(
         bytes.extend_from_slice(stamped.rest());
         next = stamped.header.next_offset();
         // The snapshot rejects a batch only after damage, which has already been recorded.
-        if !border.observe(&stamped.header, stamped.content) {
-            border.end = next;
+        if !producer_snapshot.observe(&stamped.header, stamped.content) {
+            producer_snapshot.end = next;
         }
     }
-    let mut piece = Piece::of(start, &bytes.freeze(), BLOCK_BYTES, |_, _| {}).expect("there is a batch");
+    let mut chunk =
+        Chunk::from_batches(start, &bytes.freeze(), BLOCK_BYTES, |_, _| {}).expect("there is a batch");
     let markers = (first.0..).map(Offset).zip(open);
     let aborted =
-        markers.filter(|(_, open)| open.marker == Marker::Abort).map(|(last_offset, open)| Aborted {
-            producer_id: open.producer.id,
-            first_offset: open.first_offset,
-            last_offset,
-            stable_offset: open.first_offset,
+        markers.filter(|(_, open)| open.marker == TransactionMarker::Abort).map(|(last_offset, open)| {
+            AbortedTxn {
+                producer_id: open.producer.id,
+                first_offset: open.first_offset,
+                last_offset,
+                stable_offset: open.first_offset,
+            }
         });
-    piece.set_aborted(&Vec::from_iter(aborted));
-    piece
+    chunk.set_aborted(&Vec::from_iter(aborted));
+    chunk
 }
 
-fn batches_of(records: &[Record], timestamp: Timestamp) -> Vec<ValidBatch> {
-    let mut builders: Vec<Builder> = Vec::new();
+fn build_batches(records: &[CoordinatorRecord], timestamp: Timestamp) -> Vec<ValidBatch> {
+    let mut builders: Vec<BatchBuilder> = Vec::new();
     for record in records {
         if builders.last().is_none_or(|builder| builder.size_bytes() >= BATCH_BYTES) {
-            builders.push(Builder::new(Codec::None));
+            builders.push(BatchBuilder::new(Codec::None));
         }
         let builder = builders.last_mut().expect("a builder was just added");
         builder.push(timestamp, Some(&record.key), record.value.as_deref(), &[]);
     }
-    builders.into_iter().map(Builder::build).collect()
+    builders.into_iter().map(BatchBuilder::build).collect()
 }

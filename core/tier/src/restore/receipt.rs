@@ -2,18 +2,18 @@
 //! as already done only if the parameters match.
 
 use crate::backup::BackupName;
-use crate::sealed::{self, Tag};
+use crate::sealed::{self, EnvelopeTag};
 use crate::store::{Store, StoreError, StoreErrorKind};
 use bytes::Bytes;
 use highwater_core::config::ConfigMap;
 use serde::{Deserialize, Serialize};
 
-const TAG: Tag = *b"HWrc";
+const TAG: EnvelopeTag = *b"HWrc";
 
 /// The stored parameters of a restore; see the [module](self). The receipt of a topic restore is the body of
 /// its [hold](crate::garbage::RestoreHold).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Receipt {
+pub struct RestoreReceipt {
     /// The backup that was restored; `None` if a cluster reclaimed its store without restoring anything.
     pub backup: Option<BackupName>,
     /// Whether the operator selected the backup by a point in time.
@@ -23,12 +23,12 @@ pub struct Receipt {
     /// The read-only source store, if the restore copied its objects from another store.
     pub copied_from: Option<String>,
     /// Whether the restore made the brokers download all records.
-    pub downloads_all: bool,
+    pub download_all: bool,
     /// The settings that the restore applied to the restored topics.
     pub settings: ConfigMap,
 }
 
-impl Receipt {
+impl RestoreReceipt {
     /// Returns the object name of the receipt for a cluster restore into `generation`.
     pub fn name(generation: u32) -> String {
         format!("restores/{generation:04}")
@@ -44,7 +44,7 @@ impl Receipt {
     pub async fn read(store: &dyn Store, name: &str) -> Result<Option<Self>, StoreError> {
         let bytes = match store.get(name, None).await {
             Err(error) if error.kind == StoreErrorKind::NotFound => Bytes::new(),
-            got => got?,
+            result => result?,
         };
         Ok(sealed::open(TAG, &bytes).ok())
     }

@@ -7,14 +7,14 @@
 //! last wrote to the partition. A later transaction cannot be detected in a partition to which its producer had
 //! never written before.
 
-use super::partition::Job;
-use highwater_core::batch::Marker;
-use highwater_core::coordinator::transaction::Status;
-use highwater_core::coordinator::{Record, ReplayError};
+use super::partition::PartitionRestoreJob;
+use highwater_core::batch::TransactionMarker;
+use highwater_core::coordinator::transaction::TransactionState;
+use highwater_core::coordinator::{CoordinatorRecord, ReplayError};
 use highwater_core::ids::{PartitionIndex, ProducerId, TopicId, TopicPartition};
 use highwater_core::metadata::MetadataImage;
 use highwater_core::sorted::{SortedMap, SortedSet};
-use highwater_core::tier::Pointer;
+use highwater_core::tier::ManifestPointer;
 use highwater_core::time::Timestamp;
 use highwater_protocol::Message;
 use highwater_protocol::messages::{TransactionLogKey, TransactionLogValue};
@@ -36,7 +36,7 @@ pub struct TornTransaction {
 }
 
 impl TornTransaction {
-    fn of(producer_id: ProducerId) -> Self {
+    fn new(producer_id: ProducerId) -> Self {
         Self {
             transactional_id: None,
             producer_id,
@@ -53,18 +53,22 @@ impl TornTransaction {
 pub(super) struct TransactionLog {
     ids: SortedMap<ProducerId, String>,
     /// The undecided transactions that may be torn, by producer.
-    ongoing: SortedMap<ProducerId, AtRisk>,
+    ongoing: SortedMap<ProducerId, AtRiskTransaction>,
     torn: SortedMap<ProducerId, TornTransaction>,
 }
 
 /// A transaction that may be torn, with its start time and the partitions that may lack its records.
-struct AtRisk {
+struct AtRiskTransaction {
     started: Timestamp,
     may_lack: Vec<(String, PartitionIndex)>,
 }
 
 impl TransactionLog {
-    pub(super) fn replay(&mut self, record: &Record, image: &MetadataImage) -> Result<(), ReplayError> {
+    pub(super) fn replay(
+        &mut self,
+        record: &CoordinatorRecord,
+        image: &MetadataImage,
+    ) -> Result<(), ReplayError> {
         const MALFORMED: ReplayError = ReplayError::Malformed("bytes that are no state of a transaction");
         let Some(value) = &record.value else { return Ok(()) };
         let (key, _) = TransactionLogKey::from_versioned_bytes(&record.key).map_err(|_| MALFORMED)?;
@@ -72,17 +76,20 @@ impl TransactionLog {
         let producer_id = ProducerId(state.producer_id);
         self.ids.insert(producer_id, key.transactional_id);
         self.ongoing.remove(&producer_id);
-        match usize::try_from(state.transaction_status).ok().and_then(|number| Status::ALL.get(number)) {
-            Some(Status::Ongoing) => {
-                if let Some(risk) = at_risk(&state, Timestamp(i64::MAX), image) {
+        match usize::try_from(state.transaction_status)
+            .ok()
+            .and_then(|number| TransactionState::ALL.get(number))
+        {
+            Some(TransactionState::Ongoing) => {
+                if let Some(risk) = assess_risk(&state, Timestamp(i64::MAX), image) {
                     self.ongoing.insert(producer_id, risk);
                 }
             }
-            Some(Status::Prepare(Marker::Commit)) => {
+            Some(TransactionState::Prepare(TransactionMarker::Commit)) => {
                 if let Some(risk) =
-                    at_risk(&state, Timestamp(state.transaction_last_update_timestamp_ms), image)
+                    assess_risk(&state, Timestamp(state.transaction_last_update_timestamp_ms), image)
                 {
-                    count(&mut self.torn, producer_id, risk);
+                    record_at_risk(&mut self.torn, producer_id, risk);
                 }
             }
             _ => {}
@@ -93,7 +100,11 @@ impl TransactionLog {
 
 /// Returns `Some` if one partition may contain records of the transaction while another lacks some. The
 /// transaction's markers were written after `decided`.
-fn at_risk(state: &TransactionLogValue, decided: Timestamp, image: &MetadataImage) -> Option<AtRisk> {
+fn assess_risk(
+    state: &TransactionLogValue,
+    decided: Timestamp,
+    image: &MetadataImage,
+) -> Option<AtRiskTransaction> {
     let started = Timestamp(state.transaction_start_timestamp_ms);
     let mut may_have = Vec::new();
     let mut may_lack = Vec::new();
@@ -112,79 +123,94 @@ fn at_risk(state: &TransactionLogValue, decided: Timestamp, image: &MetadataImag
         }
     }
     let is_torn = may_have.iter().any(|having| may_lack.iter().any(|lacking| lacking != having));
-    is_torn.then_some(AtRisk { started, may_lack })
+    is_torn.then_some(AtRiskTransaction { started, may_lack })
 }
 
-fn count(torn: &mut SortedMap<ProducerId, TornTransaction>, producer_id: ProducerId, risk: AtRisk) {
-    let of_producer = torn.entry(producer_id).or_insert_with(|| TornTransaction::of(producer_id));
-    of_producer.transactions += 1;
-    of_producer.since.get_or_insert(risk.started);
-    of_producer.partitions.extend(risk.may_lack);
+fn record_at_risk(
+    torn: &mut SortedMap<ProducerId, TornTransaction>,
+    producer_id: ProducerId,
+    risk: AtRiskTransaction,
+) {
+    let producer_entry = torn.entry(producer_id).or_insert_with(|| TornTransaction::new(producer_id));
+    producer_entry.transactions += 1;
+    producer_entry.since.get_or_insert(risk.started);
+    producer_entry.partitions.extend(risk.may_lack);
 }
 
 /// A producer's latest activity in one partition, according to the producer snapshot in the partition's
 /// manifest.
-pub(super) struct Writer {
+pub(super) struct ProducerActivity {
     pub(super) id: ProducerId,
     /// The timestamp of the producer's last batch or marker in the partition.
-    pub(super) wrote_at: Timestamp,
+    pub(super) last_write_at: Timestamp,
     /// Whether the saved partition ends in the middle of a transaction that the producer committed.
-    pub(super) is_cut_off: bool,
+    pub(super) ends_in_committed_txn: bool,
 }
 
 /// Collects evidence from all partitions of a backup to determine which transactions may be torn.
 #[derive(Default)]
-pub(super) struct Witnesses<'a> {
+pub(super) struct TornTransactionDetector<'a> {
     log: TransactionLog,
     /// For each transactional producer, the time at which its partition of `__transaction_state` was last
     /// uploaded.
     logged_until: SortedMap<ProducerId, Timestamp>,
-    writes: SortedMap<ProducerId, Vec<Write<'a>>>,
+    writes: SortedMap<ProducerId, Vec<PartitionWrite<'a>>>,
 }
 
 /// A producer's latest activity in one partition, with the partition's identity and upload time.
-struct Write<'a> {
+struct PartitionWrite<'a> {
     topic: &'a str,
     index: PartitionIndex,
     uploaded_at: Timestamp,
-    writer: Writer,
+    activity: ProducerActivity,
 }
 
-impl<'a> Witnesses<'a> {
+impl<'a> TornTransactionDetector<'a> {
     /// Adds the evidence of one partition: its replayed `log` if it belongs to `__transaction_state`, and the
     /// producers in its manifest.
-    pub(super) fn add(&mut self, job: &Job<'a>, log: TransactionLog, writers: Vec<Writer>) {
-        let Some(&Pointer { uploaded_at, .. }) = job.image.pointer(job.partition) else { return };
+    pub(super) fn add(
+        &mut self,
+        job: &PartitionRestoreJob<'a>,
+        log: TransactionLog,
+        producers: Vec<ProducerActivity>,
+    ) {
+        let Some(&ManifestPointer { uploaded_at, .. }) = job.image.pointer(job.partition) else { return };
         self.logged_until.extend(log.ids.keys().map(|id| (*id, uploaded_at)));
         self.log.ids.extend(log.ids);
         self.log.ongoing.extend(log.ongoing);
         self.log.torn.extend(log.torn);
-        for writer in writers {
+        for activity in producers {
             let (topic, index) = (&*job.topic.name, job.partition.partition);
-            self.writes.entry(writer.id).or_default().push(Write { topic, index, uploaded_at, writer });
+            self.writes.entry(activity.id).or_default().push(PartitionWrite {
+                topic,
+                index,
+                uploaded_at,
+                activity,
+            });
         }
     }
 
-    pub(super) fn torn(self) -> Vec<TornTransaction> {
+    pub(super) fn into_torn_transactions(self) -> Vec<TornTransaction> {
         let TransactionLog { mut ids, ongoing, mut torn } = self.log;
         for (producer_id, risk) in ongoing {
-            count(&mut torn, producer_id, risk);
+            record_at_risk(&mut torn, producer_id, risk);
         }
         for (producer_id, writes) in self.writes {
-            let newest = writes.iter().map(|write| write.writer.wrote_at).max().unwrap_or(Timestamp::NONE);
+            let newest =
+                writes.iter().map(|write| write.activity.last_write_at).max().unwrap_or(Timestamp::NONE);
             let has_unlogged = self.logged_until.get(&producer_id).is_some_and(|until| *until < newest);
             for write in writes {
-                let ends_earlier = write.writer.wrote_at < newest && write.uploaded_at < newest;
-                if write.writer.is_cut_off || (has_unlogged && ends_earlier) {
-                    let of_producer =
-                        torn.entry(producer_id).or_insert_with(|| TornTransaction::of(producer_id));
-                    of_producer.transactions = of_producer.transactions.max(1);
-                    of_producer.partitions.insert((write.topic.to_owned(), write.index));
+                let ends_earlier = write.activity.last_write_at < newest && write.uploaded_at < newest;
+                if write.activity.ends_in_committed_txn || (has_unlogged && ends_earlier) {
+                    let producer_entry =
+                        torn.entry(producer_id).or_insert_with(|| TornTransaction::new(producer_id));
+                    producer_entry.transactions = producer_entry.transactions.max(1);
+                    producer_entry.partitions.insert((write.topic.to_owned(), write.index));
                 }
             }
         }
-        let named =
+        let with_transactional_id =
             |(producer_id, torn)| TornTransaction { transactional_id: ids.remove(&producer_id), ..torn };
-        torn.into_iter().map(named).collect()
+        torn.into_iter().map(with_transactional_id).collect()
     }
 }

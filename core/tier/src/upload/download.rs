@@ -1,39 +1,39 @@
 //! The download job. After a restore or a data loss, the elected replica copies the backup into its log, block
 //! by block, before it starts to lead.
 
-use super::proposal::{get_list, read_list};
-use super::{DISK_PAUSE, Failure, Job, Local, Step, Task};
-use crate::list::{Entry, Page};
-use crate::piece::{Block, Footer};
+use super::proposal::{decode_manifest, manifest_read_task};
+use super::{DISK_POLL_INTERVAL, JobStep, UploaderContext, UploaderError, UploaderJob, UploaderTask};
+use crate::chunk::{ChunkBlock, ChunkFooter};
+use crate::manifest::{ManifestEntry, ManifestPage};
 use crate::sealed::FormatError;
 use bytes::Bytes;
-use highwater_core::batch::{StampedBatch, replicated};
+use highwater_core::batch::{StampedBatch, parse_replicated_batches};
 use highwater_core::ids::{Offset, TopicPartition};
-use highwater_core::replica::{Epochs, Input, Replica, TierNeed};
-use highwater_core::tier::{Pointer, PointerKind};
+use highwater_core::replica::{LeaderEpochIndex, Replica, ReplicaInput, TierNeed};
+use highwater_core::tier::{ManifestPointer, PointerKind};
 use highwater_core::time::Now;
 use std::collections::VecDeque;
 
 /// A job that downloads the backup's records, starting at the end of the local log.
 #[derive(Debug)]
-pub(super) struct Download {
+pub(super) struct DownloadJob {
     partition: TopicPartition,
-    pointer: Pointer,
+    pointer: ManifestPointer,
     /// The manifest entries that remain to be downloaded, in offset order; `None` until the manifest has been
     /// read.
-    entries: Option<VecDeque<Entry>>,
+    entries: Option<VecDeque<ManifestEntry>>,
     /// The manifest's leader epochs, until the local log has been checked against them for divergence.
-    epochs: Option<Epochs>,
+    epochs: Option<LeaderEpochIndex>,
     /// The blocks of the first entry that remain to be downloaded; `None` until its footer has been read.
-    blocks: Option<VecDeque<Block>>,
+    blocks: Option<VecDeque<ChunkBlock>>,
     /// The batches of a downloaded block that have not been passed to the replica yet.
     batches: Option<Vec<StampedBatch>>,
     /// The offset at which the local log should end if the replica appended all batches that it received.
     expected_end: Offset,
-    has_said_last: bool,
+    has_sent_final_input: bool,
 }
 
-impl Download {
+impl DownloadJob {
     pub(super) const fn new(replica: &Replica) -> Self {
         Self {
             partition: replica.partition(),
@@ -43,33 +43,35 @@ impl Download {
             blocks: None,
             batches: None,
             expected_end: Offset::ZERO,
-            has_said_last: false,
+            has_sent_final_input: false,
         }
     }
 
     /// Returns the next GET request (manifest, page, footer or block) needed to reach the batches at `from`, or
     /// `None` if the store has no more batches.
-    fn request(&mut self, from: Offset) -> Option<Task> {
-        let Some(entries) = &mut self.entries else { return Some(get_list(self.partition, &self.pointer)) };
+    fn next_request(&mut self, from: Offset) -> Option<UploaderTask> {
+        let Some(entries) = &mut self.entries else {
+            return Some(manifest_read_task(self.partition, &self.pointer));
+        };
         loop {
             let entry = *entries.front()?;
             let (name, offsets) = (entry.name(self.partition), entry.start..entry.end);
             match &mut self.blocks {
                 None if entry.end <= from => {}
                 None => {
-                    return Some(Task::Get {
+                    return Some(UploaderTask::Get {
                         name,
-                        range: entry.is_piece().then(|| entry.footer_range()),
+                        range: entry.is_chunk().then(|| entry.footer_range()),
                         offsets,
                     });
                 }
                 Some(blocks) => {
                     blocks.retain(|block| block.end > from);
                     if let Some(block) = blocks.front() {
-                        return Some(Task::Get {
+                        return Some(UploaderTask::Get {
                             name,
                             range: Some(block.range()),
-                            offsets: block.first..block.end,
+                            offsets: block.base_offset..block.end,
                         });
                     }
                 }
@@ -79,61 +81,67 @@ impl Download {
         }
     }
 
-    fn take(&mut self, entry: &Entry, bytes: &Bytes) -> Result<(), FormatError> {
+    fn handle_response(&mut self, entry: &ManifestEntry, bytes: &Bytes) -> Result<(), FormatError> {
         let entries = self.entries.as_mut().expect("the manifest is read first");
-        if !entry.is_piece() {
-            let page = Page::decode(bytes, entry)?;
+        if !entry.is_chunk() {
+            let page = ManifestPage::decode(bytes, entry)?;
             entries.pop_front();
             page.entries.into_iter().rev().for_each(|child| entries.push_front(child));
             return Ok(());
         }
         let Some(blocks) = &self.blocks else {
-            self.blocks = Some(Footer::decode(bytes, entry)?.blocks.into());
+            self.blocks = Some(ChunkFooter::decode(bytes, entry)?.blocks.into());
             return Ok(());
         };
         let block = blocks.front().expect("a block was requested");
         block.check(bytes)?;
-        self.batches = Some(replicated(bytes).map_err(|error| FormatError::Malformed(error.fault))?);
+        self.batches =
+            Some(parse_replicated_batches(bytes).map_err(|error| FormatError::Malformed(error.reason))?);
         self.expected_end = block.end;
         Ok(())
     }
 }
 
-impl Job for Download {
-    fn next(&mut self, now: Now, local: &Local<'_>) -> Step {
-        let replica = local.replica;
-        let Some(TierNeed::Batches(from)) = replica.tier_need() else { return Step::Done };
+impl UploaderJob for DownloadJob {
+    fn next_step(&mut self, now: Now, context: &UploaderContext<'_>) -> JobStep {
+        let replica = context.replica;
+        let Some(TierNeed::Batches(from)) = replica.tier_need() else { return JobStep::Done };
         if replica.log_end() < from || from < self.pointer.start {
-            return Step::Wait(now.mono + DISK_PAUSE);
+            return JobStep::Wait(now.mono + DISK_POLL_INTERVAL);
         }
         if let Some(epochs) = self.epochs.take().filter(|epochs| replica.common_end(epochs) < from) {
             // The replica truncates its diverged records, and the next job resumes at the truncation point.
-            self.has_said_last = true;
-            return Step::Do(Task::Input(Input::BackupEpochs(epochs)));
+            self.has_sent_final_input = true;
+            return JobStep::Execute(UploaderTask::Input(ReplicaInput::BackupEpochs(epochs)));
         }
         if let Some(batches) = self.batches.take() {
-            return Step::Do(Task::Input(Input::Downloaded { batches, is_last: false }));
+            return JobStep::Execute(UploaderTask::Input(ReplicaInput::Downloaded {
+                batches,
+                is_last: false,
+            }));
         }
-        let was_ignored = from < self.expected_end || self.has_said_last;
+        let was_ignored = from < self.expected_end || self.has_sent_final_input;
         if was_ignored {
-            return Step::GiveUp;
+            return JobStep::Abandon;
         }
-        Step::Do(self.request(from).unwrap_or_else(|| {
-            self.has_said_last = true;
-            Task::Input(Input::Downloaded { batches: Vec::new(), is_last: true })
+        JobStep::Execute(self.next_request(from).unwrap_or_else(|| {
+            self.has_sent_final_input = true;
+            UploaderTask::Input(ReplicaInput::Downloaded { batches: Vec::new(), is_last: true })
         }))
     }
 
-    fn done(&mut self, bytes: Bytes) -> Result<(), Failure> {
+    fn complete_task(&mut self, bytes: Bytes) -> Result<(), UploaderError> {
         let Some(entries) = &self.entries else {
-            let list = read_list(self.partition, &self.pointer, &bytes)?;
-            self.entries = Some(list.entries.into());
+            let manifest = decode_manifest(self.partition, &self.pointer, &bytes)?;
+            self.entries = Some(manifest.entries.into());
             // A restored log contains only downloaded records, so it cannot have diverged.
-            self.epochs = (self.pointer.kind == PointerKind::Saved).then_some(list.border.epochs);
+            self.epochs =
+                (self.pointer.kind == PointerKind::Saved).then_some(manifest.producer_snapshot.epochs);
             return Ok(());
         };
         let entry = *entries.front().expect("an entry was requested");
         let name = entry.name(self.partition);
-        self.take(&entry, &bytes).map_err(|damage| Failure::damaged(name, entry.start..entry.end, damage))
+        self.handle_response(&entry, &bytes)
+            .map_err(|damage| UploaderError::damaged(name, entry.start..entry.end, damage))
     }
 }

@@ -1,18 +1,18 @@
 //! Retention in the object store: the leader writes a manifest without the oldest chunks. Garbage collection
 //! deletes those chunks later.
 
-use super::proposal::{Author, get_list, read_list};
-use super::{Failure, Job, Local, Step, Task};
-use crate::list::{List, Page};
+use super::proposal::{VersionWriter, decode_manifest, manifest_read_task};
+use super::{JobStep, UploaderContext, UploaderError, UploaderJob, UploaderTask};
+use crate::manifest::{Manifest, ManifestPage};
 use bytes::Bytes;
 use highwater_core::ids::Offset;
 use highwater_core::retention::RetentionLimits;
-use highwater_core::tier::{OldestPiece, Pointer};
+use highwater_core::tier::{ManifestPointer, OldestChunk};
 use highwater_core::time::{Now, Timestamp};
 
 /// The start offset and retention limits that determine which chunks expire.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Limits {
+pub(super) struct ExpiryLimits {
     start: Offset,
     retention: RetentionLimits,
     now: Timestamp,
@@ -21,116 +21,128 @@ pub(super) struct Limits {
     pending_bytes: u64,
 }
 
-impl Limits {
+impl ExpiryLimits {
     /// Returns the partition's current limits, or `None` if the store has no records of the partition.
-    pub(super) fn of(local: &Local<'_>) -> Option<Self> {
-        let pointer = local.replica.pointer();
+    pub(super) fn from_context(context: &UploaderContext<'_>) -> Option<Self> {
+        let pointer = context.replica.pointer();
         if !pointer.has_records() {
             return None;
         }
         // A backup retains the same records as the local log, so only the log start offset expires its chunks.
-        let retention = if pointer.is_tiered() { local.rules.retention } else { RetentionLimits::default() };
-        let pending_bytes = retention.size_bytes_max.map_or(0, |_| local.log.bytes_from(pointer.end));
-        Some(Self { start: pointer.start, retention, now: local.ageing_time, pending_bytes })
+        let retention =
+            if pointer.is_tiered() { context.settings.retention } else { RetentionLimits::default() };
+        let pending_bytes = retention.size_bytes_max.map_or(0, |_| context.log.bytes_from(pointer.end));
+        Some(Self { start: pointer.start, retention, now: context.ageing_time, pending_bytes })
     }
 
     /// Returns whether the first chunk of the pointer's manifest has expired.
-    pub(super) fn expire_oldest(&self, pointer: &Pointer) -> bool {
-        self.expire(pointer.oldest, pointer.bytes)
+    pub(super) fn is_oldest_expired(&self, pointer: &ManifestPointer) -> bool {
+        self.is_expired(pointer.oldest, pointer.bytes)
     }
 
     /// Returns whether the first entry of a manifest, including all its chunks, has expired. `manifest_bytes`
     /// is the total size of the manifest's chunks. As in Kafka, size-based retention leaves at least
     /// `retention.bytes`.
-    fn expire(&self, first: OldestPiece, list_bytes: u64) -> bool {
-        let bytes_left = list_bytes.saturating_sub(first.bytes) + self.pending_bytes;
-        let is_too_old = self.retention.age_ms_max.is_some_and(|ms| self.now.ms_since(first.ages_from) > ms);
-        let is_too_much = self.retention.size_bytes_max.is_some_and(|bytes| bytes_left >= bytes);
-        first.end <= self.start || is_too_old || is_too_much
+    fn is_expired(&self, first: OldestChunk, manifest_bytes: u64) -> bool {
+        let bytes_left = manifest_bytes.saturating_sub(first.bytes) + self.pending_bytes;
+        let is_too_old =
+            self.retention.age_ms_max.is_some_and(|ms| self.now.ms_since(first.retention_timestamp) > ms);
+        let exceeds_size_limit = self.retention.size_bytes_max.is_some_and(|bytes| bytes_left >= bytes);
+        first.end <= self.start || is_too_old || exceeds_size_limit
     }
 }
 
 /// A job that removes expired chunks from the start of a manifest.
 #[derive(Debug)]
-pub(super) struct Expiry {
-    author: Author,
-    limits: Limits,
-    stage: Stage,
+pub(super) struct ExpiryJob {
+    writer: VersionWriter,
+    limits: ExpiryLimits,
+    stage: ExpiryStage,
 }
 
 /// The stages of an [`ExpiryJob`], in order: `Loading` reads the manifest, `ExpandingPage` reads pages until
 /// the first entry is a chunk, `Writing` writes the new manifest, and `Written` proposes its pointer. If every
 /// chunk has expired, the job skips to `Written`.
 #[derive(Debug)]
-enum Stage {
+enum ExpiryStage {
     Loading,
     /// The manifest starts with a page that has not expired entirely. The job reads the page to expire its
     /// entries individually.
-    Unfolding(List),
-    Writing(Option<Task>, Pointer),
-    Written(Pointer),
+    ExpandingPage(Manifest),
+    Writing(Option<UploaderTask>, ManifestPointer),
+    Written(ManifestPointer),
 }
 
-impl Expiry {
-    pub(super) const fn new(author: Author, limits: Limits) -> Self {
-        Self { author, limits, stage: Stage::Loading }
+impl ExpiryJob {
+    pub(super) const fn new(writer: VersionWriter, limits: ExpiryLimits) -> Self {
+        Self { writer, limits, stage: ExpiryStage::Loading }
     }
 
-    fn shorten(&mut self, mut list: List) -> Stage {
-        let base = self.author.base;
-        let mut bytes = list.bytes();
+    fn drop_expired(&mut self, mut manifest: Manifest) -> ExpiryStage {
+        let base = self.writer.base;
+        let mut bytes = manifest.bytes();
         let mut expired = 0;
-        for entry in &list.entries {
-            let first = OldestPiece { end: entry.end, bytes: entry.bytes, ages_from: entry.ages_from };
-            if !self.limits.expire(first, bytes) {
+        for entry in &manifest.entries {
+            let first = OldestChunk {
+                end: entry.end,
+                bytes: entry.bytes,
+                retention_timestamp: entry.retention_timestamp,
+            };
+            if !self.limits.is_expired(first, bytes) {
                 break;
             }
             bytes -= entry.bytes;
             expired += 1;
         }
-        list.entries.drain(..expired);
-        match list.entries.first() {
-            None => Stage::Written(Pointer::empty(base.version + 1, base.kind, base.end)),
-            Some(first) if !first.is_piece() => Stage::Unfolding(list),
+        manifest.entries.drain(..expired);
+        match manifest.entries.first() {
+            None => ExpiryStage::Written(ManifestPointer::empty(base.version + 1, base.kind, base.end)),
+            Some(first) if !first.is_chunk() => ExpiryStage::ExpandingPage(manifest),
             Some(_) => {
-                let id = self.author.new_id();
-                let pointer = list.pointer(id, base.kind, base.start, base.uploaded_at);
-                Stage::Writing(Some(self.author.put_list(id, &list)), pointer)
+                let id = self.writer.new_id();
+                let pointer = manifest.pointer(id, base.kind, base.start, base.uploaded_at);
+                ExpiryStage::Writing(Some(self.writer.put_manifest(id, &manifest)), pointer)
             }
         }
     }
 }
 
-impl Job for Expiry {
-    fn next(&mut self, _: Now, local: &Local<'_>) -> Step {
-        if !self.author.is_current(local) {
-            return Step::Done;
+impl UploaderJob for ExpiryJob {
+    fn next_step(&mut self, _: Now, context: &UploaderContext<'_>) -> JobStep {
+        if !self.writer.is_current(context) {
+            return JobStep::Done;
         }
-        let partition = self.author.partition;
+        let partition = self.writer.partition;
         match &mut self.stage {
-            Stage::Loading => Step::Do(get_list(partition, &self.author.base)),
-            Stage::Unfolding(list) => {
-                let page = list.entries[0];
-                Step::Do(Task::Get { name: page.name(partition), range: None, offsets: page.start..page.end })
+            ExpiryStage::Loading => JobStep::Execute(manifest_read_task(partition, &self.writer.base)),
+            ExpiryStage::ExpandingPage(manifest) => {
+                let page = manifest.entries[0];
+                JobStep::Execute(UploaderTask::Get {
+                    name: page.name(partition),
+                    range: None,
+                    offsets: page.start..page.end,
+                })
             }
-            Stage::Writing(put, _) => Step::Do(put.take().expect("a job ends when its request fails")),
-            Stage::Written(pointer) => self.author.propose(*pointer),
+            ExpiryStage::Writing(put, _) => {
+                JobStep::Execute(put.take().expect("a job ends when its request fails"))
+            }
+            ExpiryStage::Written(pointer) => self.writer.propose(*pointer),
         }
     }
 
-    fn done(&mut self, bytes: Bytes) -> Result<(), Failure> {
-        let partition = self.author.partition;
-        self.stage = match std::mem::replace(&mut self.stage, Stage::Loading) {
-            Stage::Loading => self.shorten(read_list(partition, &self.author.base, &bytes)?),
-            Stage::Unfolding(mut list) => {
-                let entry = list.entries[0];
+    fn complete_task(&mut self, bytes: Bytes) -> Result<(), UploaderError> {
+        let partition = self.writer.partition;
+        self.stage = match std::mem::replace(&mut self.stage, ExpiryStage::Loading) {
+            ExpiryStage::Loading => self.drop_expired(decode_manifest(partition, &self.writer.base, &bytes)?),
+            ExpiryStage::ExpandingPage(mut manifest) => {
+                let entry = manifest.entries[0];
                 let damaged =
-                    |damage| Failure::damaged(entry.name(partition), entry.start..entry.end, damage);
-                list.unfold_first(Page::decode(&bytes, &entry).map_err(damaged)?);
-                self.shorten(list)
+                    |damage| UploaderError::damaged(entry.name(partition), entry.start..entry.end, damage);
+                manifest.expand_first(ManifestPage::decode(&bytes, &entry).map_err(damaged)?);
+                self.drop_expired(manifest)
             }
-            Stage::Writing(_, pointer) => Stage::Written(pointer),
-            Stage::Written(_) => unreachable!("a proposal has no outcome"),
+            ExpiryStage::Writing(_, pointer) => ExpiryStage::Written(pointer),
+            ExpiryStage::Written(_) => unreachable!("a proposal has no outcome"),
         };
         Ok(())
     }

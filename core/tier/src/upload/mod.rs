@@ -19,25 +19,25 @@
 //! restart and a failure all follow the same code path. Garbage collection removes the objects that an
 //! abandoned job leaves in the store.
 
-mod border;
 mod choose;
+mod chunks;
 mod download;
-mod exchange;
 mod expiry;
-mod pieces;
+mod host;
+mod producer_snapshot;
 mod proposal;
 mod request;
-mod rules;
+mod settings;
 
-pub use exchange::{Failure, Local, LocalLog, Rest, Task};
-pub use request::{Request, Shortfall};
-pub use rules::Rules;
+pub use host::{LocalLog, UploaderContext, UploaderError, UploaderTask, UploaderWakeup};
+pub use request::{UploadRequest, UploadShortfall};
+pub use settings::UploaderSettings;
 
 use bytes::Bytes;
 use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::random::SplitMix64;
 use highwater_core::replica::Replica;
-use highwater_core::tier::{ObjectId, Pointer};
+use highwater_core::tier::{ManifestPointer, ObjectId};
 use highwater_core::time::{Instant, Now};
 use std::fmt;
 use std::time::Duration;
@@ -47,16 +47,16 @@ use std::time::Duration;
 const ATTEMPTS_MAX: u32 = 4;
 
 /// The delay before a job checks again whether the replica's pending disk operation has finished.
-const DISK_PAUSE: Duration = Duration::from_millis(20);
+const DISK_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A multi-step unit of the uploader's work, such as an upload, an expiry or a download.
-trait Job: fmt::Debug + Send {
+trait UploaderJob: fmt::Debug + Send {
     /// Returns the job's next step. Runs under the cell's lock.
-    fn next(&mut self, now: Now, local: &Local<'_>) -> Step;
+    fn next_step(&mut self, now: Now, context: &UploaderContext<'_>) -> JobStep;
 
     /// Handles the successful completion of the job's last task. `bytes` holds the data that the task read, and
     /// is empty for a write.
-    fn done(&mut self, bytes: Bytes) -> Result<(), Failure>;
+    fn complete_task(&mut self, bytes: Bytes) -> Result<(), UploaderError>;
 
     /// Returns whether the job re-uploads an entire log, which the log cleaner must not modify in the meantime.
     fn is_rewriting(&self) -> bool {
@@ -66,34 +66,34 @@ trait Job: fmt::Debug + Send {
 
 /// The next action of an uploader job.
 #[derive(Debug)]
-enum Step {
-    Do(Task),
+enum JobStep {
+    Execute(UploaderTask),
     Wait(Instant),
     /// Replace this job with another one that continues from its result.
-    Then(Box<dyn Job>),
+    ContinueWith(Box<dyn UploaderJob>),
     Done,
     /// Abandon the job, because it is no longer needed or its work is invalid. The next job of the same kind
     /// starts after a backoff.
-    GiveUp,
+    Abandon,
     /// Abandon the job as with `Abandon`, and report this failure to the operator.
-    Fail(Failure),
+    Fail(UploaderError),
 }
 
 /// The category of an uploader job. Each category has its own backoff, so that repeated failures in one do not
 /// delay the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum UploaderJobKind {
     /// Brings the local replica in line with the pointer: downloads data or deletes uploaded segments.
-    Following,
+    SyncReplica,
     /// Changes only the manifest pointer, without accessing the store.
-    Pointing,
-    Expiring,
-    Uploading,
+    UpdatePointer,
+    Expire,
+    Upload,
 }
 
 /// The backoff state of one kind of job: its consecutive failures, and the earliest time of its next start.
 #[derive(Clone, Copy, Debug, Default)]
-struct Pause {
+struct JobBackoff {
     until: Instant,
     failures: u32,
 }
@@ -103,35 +103,37 @@ struct Pause {
 pub struct Uploader {
     partition: TopicPartition,
     random: SplitMix64,
-    job: Option<(Kind, Box<dyn Job>)>,
-    pauses: [Pause; 4],
+    job: Option<(UploaderJobKind, Box<dyn UploaderJob>)>,
+    backoffs: [JobBackoff; 4],
     /// The last store request and the number of times that it has failed. Set only for a job that re-uploads
     /// the entire log, which would be expensive to restart.
-    request: Option<(Task, u32)>,
+    retryable_request: Option<(UploaderTask, u32)>,
     /// Whether the last task failed.
     has_failed: bool,
-    wishes: Wishes,
+    overrides: UploadOverrides,
     /// The id of the manifest that the pointer referenced when the current job started.
-    list: Option<ObjectId>,
+    manifest: Option<ObjectId>,
 }
 
 /// State that makes an uploader deviate from its settings: explicit upload requests and detected damage.
 #[derive(Clone, Copy, Debug, Default)]
-struct Wishes {
+struct UploadOverrides {
     /// Records before this offset are uploaded immediately, without waiting for a chunk to fill.
-    until: Offset,
+    flush_until: Offset,
     /// The id of a manifest that references a missing or damaged object, and the number of times that this was
     /// detected.
-    broken: Option<(ObjectId, u32)>,
+    broken_manifest: Option<(ObjectId, u32)>,
     /// Whether the broken manifest may be replaced even if the local disk lacks some of its records, which are
     /// then lost.
-    gives_up_cold: bool,
+    discard_cold_records: bool,
 }
 
-impl Wishes {
+impl UploadOverrides {
     /// Returns whether the pointer's manifest is confirmed to reference a missing or damaged object.
-    fn is_broken(&self, pointer: &Pointer) -> bool {
-        self.broken.is_some_and(|(list, times)| pointer.list == Some(list) && times >= ATTEMPTS_MAX)
+    fn is_broken(&self, pointer: &ManifestPointer) -> bool {
+        self.broken_manifest.is_some_and(|(manifest, detections)| {
+            pointer.manifest == Some(manifest) && detections >= ATTEMPTS_MAX
+        })
     }
 }
 
@@ -143,23 +145,27 @@ impl Uploader {
             partition,
             random: SplitMix64::new(seed),
             job: None,
-            pauses: [Pause { until: Instant::ZERO, failures: 0 }; 4],
-            request: None,
+            backoffs: [JobBackoff { until: Instant::ZERO, failures: 0 }; 4],
+            retryable_request: None,
             has_failed: false,
-            wishes: Wishes { until: Offset::ZERO, broken: None, gives_up_cold: false },
-            list: None,
+            overrides: UploadOverrides {
+                flush_until: Offset::ZERO,
+                broken_manifest: None,
+                discard_cold_records: false,
+            },
+            manifest: None,
         }
     }
 
     /// Registers an explicit upload request. The host must run the uploader afterwards.
-    pub fn request(&mut self, request: Request) {
-        self.wishes.until = self.wishes.until.max(request.until);
-        if let Some(list) = request.replaces {
-            self.wishes.broken = Some((list, ATTEMPTS_MAX));
-            self.wishes.gives_up_cold = request.gives_up_cold;
+    pub fn add_request(&mut self, request: UploadRequest) {
+        self.overrides.flush_until = self.overrides.flush_until.max(request.until);
+        if let Some(manifest) = request.manifest_to_replace {
+            self.overrides.broken_manifest = Some((manifest, ATTEMPTS_MAX));
+            self.overrides.discard_cold_records = request.discard_cold_records;
         }
         // Clear the backoff, because the store may have recovered.
-        self.pauses[Kind::Uploading as usize].until = Instant::ZERO;
+        self.backoffs[UploaderJobKind::Upload as usize].until = Instant::ZERO;
     }
 
     /// Returns whether the uploader is re-uploading an entire log. The log cleaner should wait, because
@@ -170,43 +176,47 @@ impl Uploader {
 
     /// Returns the next task for the host. If the previous task [has an outcome](UploaderTask::has_outcome),
     /// call [`Uploader::complete_task`] first.
-    pub fn next(&mut self, now: Now, local: &Local<'_>) -> Task {
-        assert_eq!(local.replica.partition(), self.partition, "an uploader belongs to one partition");
+    pub fn next_task(&mut self, now: Now, context: &UploaderContext<'_>) -> UploaderTask {
+        assert_eq!(context.replica.partition(), self.partition, "an uploader belongs to one partition");
         if std::mem::take(&mut self.has_failed) {
-            if let Some((task, failures)) = &mut self.request
+            if let Some((task, failures)) = &mut self.retryable_request
                 && *failures + 1 < ATTEMPTS_MAX
             {
                 *failures += 1;
-                return task.repeated().expect("only store requests are retained for a retry");
+                return task.clone_for_retry().expect("only store requests are retained for a retry");
             }
-            self.give_up(now, local.rules);
+            self.abandon_job(now, context.settings);
         }
-        self.request = None;
+        self.retryable_request = None;
         loop {
             let Some((kind, job)) = &mut self.job else {
-                match choose::choose(now, local, &self.pauses, self.wishes, &mut self.random) {
-                    Ok(chosen) => (self.job, self.list) = (Some(chosen), local.replica.pointer().list),
-                    Err(rest) => return Task::Rest(rest),
+                match choose::choose(now, context, &self.backoffs, self.overrides, &mut self.random) {
+                    Ok(chosen) => {
+                        (self.job, self.manifest) = (Some(chosen), context.replica.pointer().manifest)
+                    }
+                    Err(wakeup) => return UploaderTask::Sleep(wakeup),
                 }
                 continue;
             };
-            match job.next(now, local) {
-                Step::Do(task) => {
+            match job.next_step(now, context) {
+                JobStep::Execute(task) => {
                     if job.is_rewriting() {
-                        self.request = task.repeated().map(|task| (task, 0));
+                        self.retryable_request = task.clone_for_retry().map(|task| (task, 0));
                     }
                     return task;
                 }
-                Step::Wait(until) => return Task::Rest(Rest { until: Some(until), after_bytes: None }),
-                Step::Then(next) => *job = next,
-                Step::Done => {
-                    self.pauses[*kind as usize] = Pause::default();
+                JobStep::Wait(until) => {
+                    return UploaderTask::Sleep(UploaderWakeup { until: Some(until), after_bytes: None });
+                }
+                JobStep::ContinueWith(next_job) => *job = next_job,
+                JobStep::Done => {
+                    self.backoffs[*kind as usize] = JobBackoff::default();
                     self.job = None;
                 }
-                Step::GiveUp => self.give_up(now, local.rules),
-                Step::Fail(failure) => {
-                    self.give_up(now, local.rules);
-                    return Task::Report(failure);
+                JobStep::Abandon => self.abandon_job(now, context.settings),
+                JobStep::Fail(failure) => {
+                    self.abandon_job(now, context.settings);
+                    return UploaderTask::Report(failure);
                 }
             }
         }
@@ -214,32 +224,33 @@ impl Uploader {
 
     /// Handles the outcome of the last task: the bytes that it read (empty for a write), or its failure. The
     /// host must report a returned error to the operator.
-    pub fn done(&mut self, outcome: Result<Bytes, Failure>) -> Result<(), Failure> {
+    pub fn complete_task(&mut self, outcome: Result<Bytes, UploaderError>) -> Result<(), UploaderError> {
         let (_, job) = self.job.as_mut().expect("only a job has tasks with an outcome");
-        let result = outcome.and_then(|bytes| job.done(bytes));
+        let result = outcome.and_then(|bytes| job.complete_task(bytes));
         self.has_failed = result.is_err();
-        if let (Err(Failure::Object { .. }), Some(list)) = (&result, self.list) {
-            let before = self.wishes.broken.filter(|(known, _)| *known == list);
-            self.wishes.gives_up_cold &= before.is_some();
-            self.wishes.broken = Some((list, before.map_or(1, |(_, times)| times.saturating_add(1))));
+        if let (Err(UploaderError::Object { .. }), Some(manifest)) = (&result, self.manifest) {
+            let previous = self.overrides.broken_manifest.filter(|(broken_id, _)| *broken_id == manifest);
+            self.overrides.discard_cold_records &= previous.is_some();
+            self.overrides.broken_manifest =
+                Some((manifest, previous.map_or(1, |(_, detections)| detections.saturating_add(1))));
         }
         result
     }
 
     /// Ends the current job and backs off. Each consecutive failure doubles the backoff, and up to 20% of
     /// jitter spreads out the retries of different partitions.
-    fn give_up(&mut self, now: Now, rules: &Rules) {
+    fn abandon_job(&mut self, now: Now, settings: &UploaderSettings) {
         let Some((kind, _)) = self.job.take() else { return };
-        let pause = &mut self.pauses[kind as usize];
-        let length = rules.backoff.saturating_mul(1 << pause.failures.min(16)).min(rules.backoff_max);
+        let backoff = &mut self.backoffs[kind as usize];
+        let length = settings.backoff.saturating_mul(1 << backoff.failures.min(16)).min(settings.backoff_max);
         let jitter = length / 500 * (self.random.next_u64() % 100) as u32;
-        pause.until = now.mono + (length + jitter).max(Duration::from_millis(1));
-        pause.failures += 1;
+        backoff.until = now.mono + (length + jitter).max(Duration::from_millis(1));
+        backoff.failures += 1;
     }
 }
 
 /// Returns the first offset of the replica's log that has not been uploaded yet.
-pub fn first_pending(replica: &Replica) -> Offset {
+pub fn first_offset_to_upload(replica: &Replica) -> Offset {
     let pointer = replica.pointer();
     if pointer.has_records() || pointer.is_tiered() {
         pointer.end.max(replica.local_start())

@@ -1,7 +1,7 @@
 //! Explicit upload requests, such as those of an on-demand backup, and the reasons why a replica may fulfil one
 //! only partially.
 
-use super::{LocalLog, first_pending};
+use super::{LocalLog, first_offset_to_upload};
 use highwater_core::ids::Offset;
 use highwater_core::replica::Replica;
 use highwater_core::tier::ObjectId;
@@ -10,71 +10,71 @@ use serde::{Deserialize, Serialize};
 /// An explicit request to upload a partition's records now. The requester polls [`UploadRequest::is_satisfied`]
 /// for completion.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Request {
+pub struct UploadRequest {
     /// The offset before which all records must be in the store.
     pub until: Offset,
     /// Whether an open transaction starts at `until` and prevents the upload of later replicated records.
-    pub is_held_back: bool,
+    pub is_blocked_by_transaction: bool,
     /// The id of a manifest that must be replaced by an upload of the entire log.
-    pub replaces: Option<ObjectId>,
+    pub manifest_to_replace: Option<ObjectId>,
     /// Whether to replace that manifest (`manifest_to_replace`) even if this loses records that are not on the
     /// local disk.
-    pub gives_up_cold: bool,
+    pub discard_cold_records: bool,
 }
 
 /// The reason why a replica fulfilled an upload request only partially.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Shortfall {
+pub enum UploadShortfall {
     /// Some records were not uploaded, because they follow the start of an open transaction.
     OpenTransaction,
     /// The manifest was not replaced, because it references records that are not on the local disk.
     DiskLacksRecords,
 }
 
-impl Request {
+impl UploadRequest {
     /// Creates a request for all records that the replica can upload now, which are those before its last
     /// stable offset.
-    pub fn of(replica: &Replica) -> Self {
+    pub fn for_stable_records(replica: &Replica) -> Self {
         let until = replica.last_stable_offset();
-        Self { until, is_held_back: until < replica.high_watermark(), ..Self::default() }
+        Self { until, is_blocked_by_transaction: until < replica.high_watermark(), ..Self::default() }
     }
 
     /// Returns whether the replica has done all that it can for this request. Always `true` if the replica is
     /// not the leader.
-    pub fn is_met(&self, replica: &Replica, log: &dyn LocalLog) -> bool {
+    pub fn is_satisfied(&self, replica: &Replica, log: &dyn LocalLog) -> bool {
         if replica.leader_epoch().is_none() {
             return true;
         }
-        if self.finds_list(replica) {
+        if self.is_replacement_pending(replica) {
             // New records may be impossible to append to a broken manifest, so the request does not wait for
             // them.
-            return !self.gives_up_cold && !has_all_uploaded_records(replica);
+            return !self.discard_cold_records && !has_all_uploaded_records(replica);
         }
-        let from = first_pending(replica);
+        let from = first_offset_to_upload(replica);
         from >= self.until || log.bytes_from(from) <= log.bytes_from(self.until)
     }
 
     /// Returns the reason why a satisfied request was fulfilled only partially, or `None` if it was fulfilled
     /// completely.
-    pub fn shortfall(&self, replica: &Replica) -> Option<Shortfall> {
-        if self.finds_list(replica) && replica.leader_epoch().is_some() {
-            Some(Shortfall::DiskLacksRecords)
+    pub fn shortfall(&self, replica: &Replica) -> Option<UploadShortfall> {
+        if self.is_replacement_pending(replica) && replica.leader_epoch().is_some() {
+            Some(UploadShortfall::DiskLacksRecords)
         } else {
-            self.is_held_back.then_some(Shortfall::OpenTransaction)
+            self.is_blocked_by_transaction.then_some(UploadShortfall::OpenTransaction)
         }
     }
 
     /// Returns whether the replica's pointer still references the manifest that this request must replace.
-    fn finds_list(&self, replica: &Replica) -> bool {
-        self.replaces.is_some() && self.replaces == replica.pointer().list
+    fn is_replacement_pending(&self, replica: &Replica) -> bool {
+        self.manifest_to_replace.is_some() && self.manifest_to_replace == replica.pointer().manifest
     }
 
     /// Combines this request with a later one, using the larger `until`. If both replace a manifest, the later
     /// request takes precedence.
     #[must_use]
-    pub fn and(self, later: Self) -> Self {
-        let with_list = if later.replaces.is_some() { later } else { self };
-        Self { until: self.until.max(later.until), ..with_list }
+    pub fn merge(self, later: Self) -> Self {
+        let with_replacement = if later.manifest_to_replace.is_some() { later } else { self };
+        Self { until: self.until.max(later.until), ..with_replacement }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Tests of ownership markers, metadata backups and garbage collection, on an in-memory object store.
 
-mod claims;
+mod fixtures;
 mod garbage;
 mod metadata;
-mod world;
+mod ownership;

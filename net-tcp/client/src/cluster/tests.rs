@@ -1,12 +1,12 @@
 //! Tests how `ClusterState` applies Metadata responses and orders the brokers to query.
 
-use super::view::View;
+use super::state::ClusterState;
 use super::*;
 use highwater_protocol::messages::{MetadataResponseBroker, MetadataResponsePartition};
 
 /// Builds a Metadata response with three brokers and a single partition that has the given leader and leader
 /// epoch.
-fn told(leader: i32, epoch: i32) -> MetadataResponse {
+fn metadata_response(leader: i32, epoch: i32) -> MetadataResponse {
     let partition =
         MetadataResponsePartition { leader_id: leader, leader_epoch: epoch, ..Default::default() };
     let topic = MetadataResponseTopic {
@@ -20,49 +20,49 @@ fn told(leader: i32, epoch: i32) -> MetadataResponse {
     MetadataResponse { brokers: (1..=3).map(broker).collect(), topics: vec![topic], ..Default::default() }
 }
 
-fn leader(view: &View) -> Option<BrokerId> {
-    view.topics["t"].partitions[&PartitionIndex(0)].leader
+fn leader(state: &ClusterState) -> Option<BrokerId> {
+    state.topics["t"].partitions[&PartitionIndex(0)].leader
 }
 
 #[test]
-fn a_broker_that_is_cut_off_does_not_take_what_others_told_back() {
-    let mut view = View::default();
-    view.learn(&told(1, 4));
-    view.learn(&told(2, 5));
-    view.topics.clear();
-    view.learn(&told(1, 4));
-    assert_eq!(leader(&view), Some(BrokerId(2)));
-    view.learn(&told(-1, 5));
-    assert_eq!(leader(&view), None, "an update in the same epoch removes the leader");
-    view.learn(&told(3, -1));
-    assert_eq!(leader(&view), Some(BrokerId(3)), "metadata without a leader epoch is accepted");
+fn isolated_broker_does_not_override_a_newer_leader_epoch() {
+    let mut state = ClusterState::default();
+    state.apply_metadata(&metadata_response(1, 4));
+    state.apply_metadata(&metadata_response(2, 5));
+    state.topics.clear();
+    state.apply_metadata(&metadata_response(1, 4));
+    assert_eq!(leader(&state), Some(BrokerId(2)));
+    state.apply_metadata(&metadata_response(-1, 5));
+    assert_eq!(leader(&state), None, "an update in the same epoch removes the leader");
+    state.apply_metadata(&metadata_response(3, -1));
+    assert_eq!(leader(&state), Some(BrokerId(3)), "metadata without a leader epoch is accepted");
 }
 
 #[test]
-fn a_broker_with_old_metadata_is_asked_last_however_often_topics_are_forgotten() {
-    let mut view = View::default();
-    view.learn(&told(1, 0));
-    let cut_off = view.brokers[&BrokerId(1)].clone();
-    view.note_age(cut_off.clone(), AGE_MS_MAX + 1);
+fn broker_with_old_metadata_stays_last_despite_topic_invalidations() {
+    let mut state = ClusterState::default();
+    state.apply_metadata(&metadata_response(1, 0));
+    let isolated = state.brokers[&BrokerId(1)].clone();
+    state.record_metadata_age(isolated.clone(), METADATA_AGE_MS_MAX + 1);
     for _ in 0..6 {
-        view.stale += 1;
-        assert_eq!(view.candidates(&[]).last(), Some(&cut_off));
+        state.stale_count += 1;
+        assert_eq!(state.candidates(&[]).last(), Some(&isolated));
     }
-    view.note_age(cut_off.clone(), 0);
-    assert_eq!(view.candidates(&[])[0], cut_off, "the broker's metadata is fresh again");
+    state.record_metadata_age(isolated.clone(), 0);
+    assert_eq!(state.candidates(&[])[0], isolated, "the broker's metadata is fresh again");
 }
 
 #[test]
-fn after_a_stale_answer_another_broker_is_asked() {
-    let mut view = View::default();
-    view.learn(&told(1, 0));
+fn stale_metadata_rotates_the_first_candidate() {
+    let mut state = ClusterState::default();
+    state.apply_metadata(&metadata_response(1, 0));
     let bootstrap = [BrokerAddress { host: "b".into(), port: 9 }];
     let mut first = || {
-        let first = view.candidates(&bootstrap)[0].port;
-        view.stale += 1;
+        let first = state.candidates(&bootstrap)[0].port;
+        state.stale_count += 1;
         first
     };
-    let asked = [first(), first(), first(), first(), first()];
-    assert_eq!(asked, [1, 2, 3, 9, 1]);
-    assert_eq!(view.candidates(&bootstrap).len(), 4, "every broker remains a candidate");
+    let ports = [first(), first(), first(), first(), first()];
+    assert_eq!(ports, [1, 2, 3, 9, 1]);
+    assert_eq!(state.candidates(&bootstrap).len(), 4, "every broker remains a candidate");
 }

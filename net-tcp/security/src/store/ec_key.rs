@@ -16,20 +16,20 @@ pub(super) fn with_public_key(
     certificates: &[CertificateDer<'_>],
 ) -> Option<Arc<dyn SigningKey>> {
     let secret = match key {
-        PrivateKeyDer::Pkcs8(wrapped) => secret_number(&unwrap_pkcs8(wrapped.secret_pkcs8_der()).ok()?),
-        other => secret_number(other.secret_der()),
+        PrivateKeyDer::Pkcs8(wrapped) => private_scalar(&unwrap_pkcs8(wrapped.secret_pkcs8_der()).ok()?),
+        other => private_scalar(other.secret_der()),
     };
     let secret = secret.ok()?;
     certificates.iter().find_map(|certificate| {
-        let public = PublicKey::of(&parse(certificate).ok()?)?;
-        any_ecdsa_type(&PrivateKeyDer::Pkcs8(pkcs8(&secret, &public)?.into())).ok()
+        let public = PublicKey::from_certificate(&parse(certificate).ok()?)?;
+        any_ecdsa_type(&PrivateKeyDer::Pkcs8(encode_pkcs8(&secret, &public)?.into())).ok()
     })
 }
 
 /// Extracts the ECPrivateKey structure from a PKCS #8 PrivateKeyInfo (RFC 5208).
 fn unwrap_pkcs8(der: &[u8]) -> ASN1Result<Vec<u8>> {
-    yasna::parse_der(der, |from| {
-        from.read_sequence(|fields| {
+    yasna::parse_der(der, |reader| {
+        reader.read_sequence(|fields| {
             let _version = fields.next().read_u8()?;
             let _algorithm = fields.next().read_der()?;
             let key = fields.next().read_bytes()?;
@@ -38,9 +38,9 @@ fn unwrap_pkcs8(der: &[u8]) -> ASN1Result<Vec<u8>> {
     })
 }
 
-fn secret_number(ec_private_key: &[u8]) -> ASN1Result<Vec<u8>> {
-    yasna::parse_der(ec_private_key, |from| {
-        from.read_sequence(|fields| {
+fn private_scalar(ec_private_key: &[u8]) -> ASN1Result<Vec<u8>> {
+    yasna::parse_der(ec_private_key, |reader| {
+        reader.read_sequence(|fields| {
             let _version = fields.next().read_u8()?;
             let secret = fields.next().read_bytes()?;
             skip_rest(fields).map(|()| secret)
@@ -54,7 +54,7 @@ fn skip_rest(fields: &mut BERReaderSeq<'_, '_>) -> ASN1Result<()> {
 }
 
 /// Encodes a PKCS #8 PrivateKeyInfo that contains both the private scalar `secret` and the public key.
-fn pkcs8(secret: &[u8], public: &PublicKey) -> Option<Vec<u8>> {
+fn encode_pkcs8(secret: &[u8], public: &PublicKey) -> Option<Vec<u8>> {
     // A point consists of a format byte and two coordinates. Older Java versions write the private scalar
     // without leading zeros, or with a sign byte.
     let number_bytes = public.bits.len() / 2;

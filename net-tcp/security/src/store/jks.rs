@@ -1,7 +1,7 @@
 //! Reads Java's JKS key store format. The `jks` crate is not used, because it allocates according to unchecked
 //! lengths in the file and misreads passwords outside Latin-1.
 
-use super::{Password, Store};
+use super::{CertificateStore, PasswordSetting};
 use bytes::Buf;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA1_OUTPUT_LEN, digest};
 use rustls::pki_types::PrivateKeyDer;
@@ -11,64 +11,71 @@ const VERSION: u32 = 2;
 const KEY_ENTRY: u32 = 1;
 /// The fixed phrase that JKS inserts between the password and the content when it computes the store's
 /// checksum.
-const CHECKSUM_WORDS: &[u8] = b"Mighty Aphrodite";
+const CHECKSUM_PHRASE: &[u8] = b"Mighty Aphrodite";
 const DAMAGED: &str = "it begins as JKS, and is cut off or damaged";
 
 pub(super) fn read(
-    store: &mut Store,
+    store: &mut CertificateStore,
     bytes: &[u8],
-    of_store: Password<'_>,
-    of_key: Option<Password<'_>>,
+    store_password: PasswordSetting<'_>,
+    key_password: Option<PasswordSetting<'_>>,
 ) -> Result<(), String> {
     let (content, checksum) = bytes.split_last_chunk::<SHA1_OUTPUT_LEN>().ok_or(DAMAGED)?;
-    let keys = entries(store, content).ok_or(DAMAGED)?;
+    let keys = read_entries(store, content).ok_or(DAMAGED)?;
     // Certificates are not encrypted, and Java also reads them without a password.
-    if !of_store.text.is_empty() && hash(of_store, &[CHECKSUM_WORDS, content].concat()) != checksum {
-        return Err(of_store.refusal("the store"));
+    if !store_password.text.is_empty()
+        && hash(store_password, &[CHECKSUM_PHRASE, content].concat()) != checksum
+    {
+        return Err(store_password.error_message("the store"));
     }
-    let Some(of_key) = of_key else { return Ok(()) };
+    let Some(key_password) = key_password else { return Ok(()) };
     for key in keys {
-        let key = decrypt(key, if of_key.text.is_empty() { of_store } else { of_key });
-        store.keys.push(PrivateKeyDer::Pkcs8(key.ok_or_else(|| of_key.refusal("the private key"))?.into()));
+        let key = decrypt(key, if key_password.text.is_empty() { store_password } else { key_password });
+        store.keys.push(PrivateKeyDer::Pkcs8(
+            key.ok_or_else(|| key_password.error_message("the private key"))?.into(),
+        ));
     }
     Ok(())
 }
 
 /// Parses the entries of a JKS file, adds their certificates to `store` and returns the still encrypted private
 /// keys. Returns `None` if the file is malformed.
-fn entries<'a>(store: &mut Store, content: &'a [u8]) -> Option<Vec<&'a [u8]>> {
+fn read_entries<'a>(store: &mut CertificateStore, content: &'a [u8]) -> Option<Vec<&'a [u8]>> {
     let rest = &mut content.strip_prefix(&MAGIC)?.strip_prefix(&VERSION.to_be_bytes())?;
     let mut keys = Vec::new();
     for _ in 0..rest.try_get_u32().ok()? {
-        let (kind, _alias, _date) = (rest.try_get_u32().ok()?, field(rest, 2)?, rest.try_get_u64().ok()?);
+        let (kind, _alias, _date) =
+            (rest.try_get_u32().ok()?, read_field(rest, 2)?, rest.try_get_u64().ok()?);
         let mut certificates = 1;
         if kind == KEY_ENTRY {
-            keys.push(field(rest, 4)?);
+            keys.push(read_field(rest, 4)?);
             certificates = rest.try_get_u32().ok()?;
         }
         for _ in 0..certificates {
-            let (_format, der) = (field(rest, 2)?, field(rest, 4)?);
+            let (_format, der) = (read_field(rest, 2)?, read_field(rest, 4)?);
             store.certificates.push(der.to_vec().into());
         }
     }
     Some(keys)
 }
 
-fn field<'a>(rest: &mut &'a [u8], length_bytes: usize) -> Option<&'a [u8]> {
+fn read_field<'a>(rest: &mut &'a [u8], length_bytes: usize) -> Option<&'a [u8]> {
     let length = rest.try_get_uint(length_bytes).ok()?;
     rest.split_off(..usize::try_from(length).ok()?)
 }
 
-fn hash(password: Password<'_>, data: &[u8]) -> Vec<u8> {
+fn hash(password: PasswordSetting<'_>, data: &[u8]) -> Vec<u8> {
     let password = password.text.encode_utf16().flat_map(u16::to_be_bytes);
     digest(&SHA1_FOR_LEGACY_USE_ONLY, &Vec::from_iter(password.chain(data.iter().copied()))).as_ref().to_vec()
 }
 
 /// Decrypts a JKS private key; returns `None` if the password is wrong or the data is malformed. The key is
 /// stored between a salt and a checksum, XORed with a SHA-1 hash chain seeded by the salt.
-fn decrypt(key: &[u8], password: Password<'_>) -> Option<Vec<u8>> {
-    let protected = yasna::parse_der(key, |from| {
-        from.read_sequence(|from| from.next().read_der().and_then(|_algorithm| from.next().read_bytes()))
+fn decrypt(key: &[u8], password: PasswordSetting<'_>) -> Option<Vec<u8>> {
+    let protected = yasna::parse_der(key, |reader| {
+        reader.read_sequence(|reader| {
+            reader.next().read_der().and_then(|_algorithm| reader.next().read_bytes())
+        })
     })
     .ok()?;
     let (salt, rest) = protected.split_first_chunk::<SHA1_OUTPUT_LEN>()?;

@@ -9,7 +9,7 @@ mod text;
 pub use text::inline_stores;
 
 use crate::certificate::parse;
-use crate::{ascii, read_store};
+use crate::{ascii_text, read_store};
 use highwater_core::security::ListenerSettings;
 use p12_keystore::Pkcs12Archive;
 use rustls::crypto::ring::sign::any_supported_type;
@@ -18,21 +18,21 @@ use rustls::sign::CertifiedKey;
 
 /// The names of the settings that configure a key store or a trust store. Includes both Java's names and
 /// librdkafka's, which clients may use.
-pub(crate) struct Names {
+pub(crate) struct StoreSettingNames {
     texts: &'static [&'static str],
     files: &'static [&'static str],
     password: &'static str,
     format: &'static str,
 }
 
-pub(crate) const KEYS: Names = Names {
+pub(crate) const KEY_STORE: StoreSettingNames = StoreSettingNames {
     texts: &["ssl.keystore.key", "ssl.keystore.certificate.chain", "ssl.key.pem", "ssl.certificate.pem"],
     files: &["ssl.keystore.location", "ssl.key.location", "ssl.certificate.location"],
     password: "ssl.keystore.password",
     format: "ssl.keystore.type",
 };
 
-pub(crate) const TRUSTED: Names = Names {
+pub(crate) const TRUST_STORE: StoreSettingNames = StoreSettingNames {
     texts: &["ssl.truststore.certificates", "ssl.ca.pem"],
     files: &["ssl.truststore.location", "ssl.ca.location"],
     password: "ssl.truststore.password",
@@ -41,44 +41,48 @@ pub(crate) const TRUSTED: Names = Names {
 
 /// A store or key password, with the name of the setting that supplies it, for error messages.
 #[derive(Clone, Copy)]
-struct Password<'a> {
+struct PasswordSetting<'a> {
     setting: &'a str,
     text: &'a str,
 }
 
-impl<'a> Password<'a> {
-    fn of(settings: ListenerSettings<'a>, name: &'a str) -> Self {
+impl<'a> PasswordSetting<'a> {
+    fn from_settings(settings: ListenerSettings<'a>, name: &'a str) -> Self {
         let (setting, text) = settings.find(name).unwrap_or((name, ""));
         Self { setting, text }
     }
 
-    fn refusal(self, what: &str) -> String {
+    fn error_message(self, subject: &str) -> String {
         match self.text.is_empty() {
-            true => format!("{what} has a password, and {} is not set", self.setting),
-            false => format!("the password in {} does not open {what}", self.setting),
+            true => format!("{subject} has a password, and {} is not set", self.setting),
+            false => format!("the password in {} does not open {subject}", self.setting),
         }
     }
 }
 
 /// The private keys and certificates of a key store or trust store, merged from all settings that configure it.
 #[derive(Default)]
-pub(crate) struct Store {
+pub(crate) struct CertificateStore {
     /// The settings and files from which the store was loaded, for error messages.
     pub(crate) origin: String,
     keys: Vec<PrivateKeyDer<'static>>,
     pub(crate) certificates: Vec<CertificateDer<'static>>,
 }
 
-impl Store {
+impl CertificateStore {
     /// Loads the store that the settings in `names` configure. Returns `None` if none of them specifies a file
     /// or PEM text.
-    pub(crate) fn load(settings: ListenerSettings<'_>, names: &Names) -> Result<Option<Self>, String> {
+    pub(crate) fn load(
+        settings: ListenerSettings<'_>,
+        names: &StoreSettingNames,
+    ) -> Result<Option<Self>, String> {
         let is_known = |format: &str| ["JKS", "PKCS12", "PEM"].contains(&&*format.to_uppercase());
         if let Some((setting, format)) = settings.find(names.format).filter(|(_, format)| !is_known(format)) {
             return Err(format!("{setting}={format}: the formats are JKS, PKCS12 and PEM"));
         }
-        let of_store = Password::of(settings, names.password);
-        let of_key = (names.password == KEYS.password).then(|| Password::of(settings, "ssl.key.password"));
+        let store_password = PasswordSetting::from_settings(settings, names.password);
+        let key_password = (names.password == KEY_STORE.password)
+            .then(|| PasswordSetting::from_settings(settings, "ssl.key.password"));
         let all = names.texts.iter().chain(names.files).filter_map(|name| settings.find(name));
         let mut sources = Vec::from_iter(all.filter(|(_, value)| !value.is_empty()));
         // In librdkafka, "probe" selects the system's trust store, which is also the default here.
@@ -100,8 +104,8 @@ impl Store {
                 false => (setting.to_owned(), Ok(value.into())),
             };
             bytes
-                .and_then(|bytes| store.read(&bytes, of_store, of_key))
-                .map_err(|why| format!("{origin}: {why}"))?;
+                .and_then(|bytes| store.read(&bytes, store_password, key_password))
+                .map_err(|reason| format!("{origin}: {reason}"))?;
             origins.push(origin);
         }
         store.origin = origins.join(", ");
@@ -116,20 +120,20 @@ impl Store {
     fn read(
         &mut self,
         bytes: &[u8],
-        of_store: Password<'_>,
-        of_key: Option<Password<'_>>,
+        store_password: PasswordSetting<'_>,
+        key_password: Option<PasswordSetting<'_>>,
     ) -> Result<(), String> {
         const DER_SEQUENCE: u8 = 0x30;
-        let text = ascii(bytes);
+        let text = ascii_text(bytes);
         if bytes.starts_with(&jks::MAGIC) {
-            jks::read(self, bytes, of_store, of_key)?;
+            jks::read(self, bytes, store_password, key_password)?;
         } else if text.contains(pem::BEGIN) {
-            pem::read(self, &text, of_key)?;
+            pem::read(self, &text, key_password)?;
         } else if parse(bytes).is_ok() {
             self.certificates.push(bytes.to_vec().into());
         } else if bytes.starts_with(&[DER_SEQUENCE]) {
-            self.read_pkcs12(bytes, of_store.text).map_err(|error| match error {
-                p12_keystore::error::Error::MacError(_) => of_store.refusal("the store"),
+            self.read_pkcs12(bytes, store_password.text).map_err(|error| match error {
+                p12_keystore::error::Error::MacError(_) => store_password.error_message("the store"),
                 error => format!("it cannot be read as PKCS12: {error}"),
             })?;
         } else {
@@ -172,7 +176,7 @@ impl Store {
         let mut next =
             rest.iter().position(|(_, parsed)| key.public_key().as_deref() == Some(parsed.public_key().raw));
         let mut chain = Vec::new();
-        while let Some((der, last)) = next.map(|at| rest.remove(at)) {
+        while let Some((der, last)) = next.map(|index| rest.remove(index)) {
             chain.push(der.clone());
             next = rest
                 .iter()

@@ -1,7 +1,7 @@
 //! Reads keys and certificates from PEM text. PEM embedded in a `.properties` file loses its line breaks, so
 //! strict parsers reject it.
 
-use super::{Password, Store};
+use super::{CertificateStore, PasswordSetting};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use rustls::pki_types::PrivateKeyDer;
 use yasna::models::ObjectIdentifier;
@@ -9,7 +9,11 @@ use yasna::{Tag, construct_der};
 
 pub(super) const BEGIN: &str = "-----BEGIN";
 
-pub(super) fn read(store: &mut Store, text: &str, of_key: Option<Password<'_>>) -> Result<(), String> {
+pub(super) fn read(
+    store: &mut CertificateStore,
+    text: &str,
+    key_password: Option<PasswordSetting<'_>>,
+) -> Result<(), String> {
     for block in text.split(BEGIN).skip(1) {
         let parts = block.split_once("-----END").and_then(|(block, _)| block.split_once("-----"));
         let (label, body) = parts
@@ -18,7 +22,7 @@ pub(super) fn read(store: &mut Store, text: &str, of_key: Option<Password<'_>>) 
             let digits: String = body.replace("\\n", "").split_whitespace().collect();
             BASE64_STANDARD.decode(digits).map_err(|_| "a PEM block is damaged: it is not base64")
         };
-        match (String::from_iter(label.split_whitespace()).as_str(), of_key) {
+        match (String::from_iter(label.split_whitespace()).as_str(), key_password) {
             ("CERTIFICATE" | "X509CERTIFICATE", _) => store.certificates.push(der()?.into()),
             (_, Some(_)) if body.contains("DEK-Info") => {
                 return Err(
@@ -30,12 +34,12 @@ pub(super) fn read(store: &mut Store, text: &str, of_key: Option<Password<'_>>) 
                 store.keys.push(PrivateKeyDer::try_from(der()?)?);
             }
             ("ENCRYPTEDPRIVATEKEY", Some(password)) => {
-                store.read_pkcs12(&archive_of(&der()?), password.text).map_err(|error| {
+                store.read_pkcs12(&wrap_in_pkcs12(&der()?), password.text).map_err(|error| {
                     if is_unknown_encryption(&error) {
                         "the private key has an unknown encryption: convert it with `openssl pkcs8 -topk8`"
                             .to_owned()
                     } else {
-                        password.refusal("the private key")
+                        password.error_message("the private key")
                     }
                 })?;
             }
@@ -58,7 +62,7 @@ fn is_unknown_encryption(error: &p12_keystore::error::Error) -> bool {
 
 /// Wraps an encrypted PKCS #8 key in a PKCS12 archive (RFC 7292), because the PKCS12 parser supports both
 /// OpenSSL's encryption and Java's older scheme.
-fn archive_of(key: &[u8]) -> Vec<u8> {
+fn wrap_in_pkcs12(key: &[u8]) -> Vec<u8> {
     const DATA: &[u64] = &[1, 2, 840, 113_549, 1, 7, 1];
     const SHROUDED_KEY_BAG: &[u64] = &[1, 2, 840, 113_549, 1, 12, 10, 1, 2];
     const VERSION: u8 = 3;
@@ -73,6 +77,6 @@ fn archive_of(key: &[u8]) -> Vec<u8> {
             construct_der(|out| out.write_tagged(Tag::context(0), |out| out.write_der(content))),
         ])
     };
-    let data = |only| typed(DATA, &construct_der(|out| out.write_bytes(&sequence(&[only]))));
+    let data = |content_item| typed(DATA, &construct_der(|out| out.write_bytes(&sequence(&[content_item]))));
     sequence(&[construct_der(|out| out.write_u8(VERSION)), data(data(typed(SHROUDED_KEY_BAG, key)))])
 }

@@ -1,7 +1,7 @@
 //! Converts the key store and trust store in a client's settings to inline PEM text, for a process that cannot
 //! read the store files.
 
-use super::{KEYS, Names, Store, TRUSTED};
+use super::{CertificateStore, KEY_STORE, StoreSettingNames, TRUST_STORE};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use highwater_core::config::ConfigMap;
 use highwater_core::security::ListenerSettings;
@@ -12,39 +12,45 @@ const LINE_BYTES: usize = 48;
 /// Replaces the key store and the trust store in `settings` with unencrypted PEM text, and removes their
 /// passwords. An error message names the setting and the file at fault.
 pub fn inline_stores(settings: &mut ConfigMap) -> Result<(), String> {
-    let trusted = Store::load(ListenerSettings::fixed(settings, ""), &TRUSTED)?;
-    let identity = Store::load(ListenerSettings::fixed(settings, ""), &KEYS)?;
-    settings.retain(|name, _| !TRUSTED.has(name) && !KEYS.has(name) && name != "ssl.key.password");
+    let trusted = CertificateStore::load(ListenerSettings::fixed(settings, ""), &TRUST_STORE)?;
+    let identity = CertificateStore::load(ListenerSettings::fixed(settings, ""), &KEY_STORE)?;
+    settings.retain(|name, _| {
+        !TRUST_STORE.contains(name) && !KEY_STORE.contains(name) && name != "ssl.key.password"
+    });
     if let Some(store) = trusted {
-        settings.insert("ssl.truststore.certificates".to_owned(), certificates(&store));
+        settings.insert("ssl.truststore.certificates".to_owned(), certificates_to_pem(&store));
     }
     if let Some(store) = identity {
-        settings.insert("ssl.keystore.certificate.chain".to_owned(), certificates(&store));
-        settings.insert("ssl.keystore.key".to_owned(), store.keys.iter().map(key).collect());
+        settings.insert("ssl.keystore.certificate.chain".to_owned(), certificates_to_pem(&store));
+        settings.insert("ssl.keystore.key".to_owned(), store.keys.iter().map(key_to_pem).collect());
     }
     Ok(())
 }
 
-impl Names {
-    fn has(&self, name: &str) -> bool {
-        self.texts.iter().chain(self.files).chain([&self.password, &self.format]).any(|own| *own == name)
+impl StoreSettingNames {
+    fn contains(&self, name: &str) -> bool {
+        self.texts
+            .iter()
+            .chain(self.files)
+            .chain([&self.password, &self.format])
+            .any(|setting| *setting == name)
     }
 }
 
-fn certificates(store: &Store) -> String {
-    store.certificates.iter().map(|der| block("CERTIFICATE", der)).collect()
+fn certificates_to_pem(store: &CertificateStore) -> String {
+    store.certificates.iter().map(|der| pem_block("CERTIFICATE", der)).collect()
 }
 
-fn key(key: &PrivateKeyDer<'_>) -> String {
+fn key_to_pem(key: &PrivateKeyDer<'_>) -> String {
     let label = match key {
         PrivateKeyDer::Pkcs1(_) => "RSA PRIVATE KEY",
         PrivateKeyDer::Sec1(_) => "EC PRIVATE KEY",
         _ => "PRIVATE KEY",
     };
-    block(label, key.secret_der())
+    pem_block(label, key.secret_der())
 }
 
-fn block(label: &str, der: &[u8]) -> String {
+fn pem_block(label: &str, der: &[u8]) -> String {
     let lines = Vec::from_iter(der.chunks(LINE_BYTES).map(|line| BASE64_STANDARD.encode(line)));
     format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", lines.join("\n"))
 }

@@ -1,9 +1,9 @@
 //! Tests a link that has sent its close message to a peer that never closes the connection.
 
-use super::common::{Caller, plan};
+use super::common::{RawPeer, node_config};
 use highwater_client::TcpDial;
 use highwater_core::ids::BrokerId;
-use highwater_core::transport::{Class, LinkEvent, Notice};
+use highwater_core::transport::{LinkEvent, LinkMessage, TrafficClass};
 use highwater_net_tcp::peer::PeerOptions;
 use highwater_net_tcp::{Listen, SocketOptions, Stream, TcpListen};
 use std::io;
@@ -17,9 +17,9 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
 /// A socket that counts the calls to `poll_read`.
-struct Watched(TcpStream, Arc<AtomicUsize>);
+struct PollCountingStream(TcpStream, Arc<AtomicUsize>);
 
-impl AsyncRead for Watched {
+impl AsyncRead for PollCountingStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -30,7 +30,7 @@ impl AsyncRead for Watched {
     }
 }
 
-impl AsyncWrite for Watched {
+impl AsyncWrite for PollCountingStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.0).poll_write(cx, buf)
     }
@@ -44,16 +44,16 @@ impl AsyncWrite for Watched {
     }
 }
 
-impl Stream for Watched {}
+impl Stream for PollCountingStream {}
 
-struct WatchedListen(TcpListen, Arc<AtomicUsize>);
+struct PollCountingListener(TcpListen, Arc<AtomicUsize>);
 
-impl Listen for WatchedListen {
-    type Stream = Watched;
+impl Listen for PollCountingListener {
+    type Stream = PollCountingStream;
 
-    async fn accept(&mut self) -> io::Result<(Watched, SocketAddr)> {
+    async fn accept(&mut self) -> io::Result<(PollCountingStream, SocketAddr)> {
         let (stream, peer) = self.0.accept().await?;
-        Ok((Watched(stream, self.1.clone()), peer))
+        Ok((PollCountingStream(stream, self.1.clone()), peer))
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
@@ -62,21 +62,22 @@ impl Listen for WatchedListen {
 }
 
 #[tokio::test]
-async fn a_farewell_that_nobody_answers_is_waited_for_at_rest() {
-    let looks = Arc::new(AtomicUsize::new(0));
+async fn closing_link_does_not_spin_while_it_lingers() {
+    let read_polls = Arc::new(AtomicUsize::new(0));
     let address = "127.0.0.1:0".parse().expect("an address");
     let listener = TcpListen::bind(address, SocketOptions::default()).await.expect("a free port");
     let bound = listener.local_addr().expect("it is bound");
-    let mut usual = plan(1);
-    usual.options = PeerOptions { linger_max: Duration::from_millis(300), ..usual.options };
-    let mut one = usual.start_on(TcpDial::default(), WatchedListen(listener, looks.clone()), bound);
-    let (mut caller, _) = Caller::hello(&one, &plan(2), Class::Control).await;
-    one.hears_link(BrokerId(2), LinkEvent::Up).await;
+    let mut config = node_config(1);
+    config.options = PeerOptions { linger_timeout: Duration::from_millis(300), ..config.options };
+    let mut one =
+        config.start_on(TcpDial::default(), PollCountingListener(listener, read_polls.clone()), bound);
+    let (mut raw_peer, _) = RawPeer::handshake(&one, &node_config(2), TrafficClass::Control).await;
+    one.wait_for_link_event(BrokerId(2), LinkEvent::Up).await;
 
-    let before = looks.load(Ordering::Relaxed);
-    one.peers.stop();
-    assert_eq!(caller.notice().await, Some(Notice::Stopping));
-    one.counts_until("it is given up", |counts| counts.links_open() == 0).await;
-    let looked = looks.load(Ordering::Relaxed) - before;
-    assert!(looked < 50, "the lingering task polled its socket {looked} times");
+    let before = read_polls.load(Ordering::Relaxed);
+    one.transport.stop();
+    assert_eq!(raw_peer.read_link_message().await, Some(LinkMessage::Stopping));
+    one.wait_for_counters("it is given up", |counts| counts.links_open() == 0).await;
+    let polls = read_polls.load(Ordering::Relaxed) - before;
+    assert!(polls < 50, "the lingering task polled its socket {polls} times");
 }

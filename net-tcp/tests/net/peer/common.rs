@@ -6,10 +6,10 @@ use bytes::Bytes;
 use highwater_client::{Dial, TcpDial};
 use highwater_core::ids::BrokerId;
 use highwater_core::transport::{
-    Class, FRAME_LENGTH_BYTES, Format, Frame, FrameKind, Hello, HelloAnswer, LinkEvent, LocalPeer, Notice,
-    PeerAddress, PeerHandler, PeerIdentity, PeerTransport, SendError,
+    FRAME_LENGTH_BYTES, Frame, FrameFormat, FrameKind, Hello, HelloReply, LinkEvent, LinkMessage, LocalPeer,
+    PeerAddress, PeerHandler, PeerIdentity, PeerTransport, SendError, TrafficClass,
 };
-use highwater_net_tcp::peer::{PeerCounters, PeerCountersSnapshot, PeerOptions, PeerParts, TcpPeers};
+use highwater_net_tcp::peer::{PeerCounters, PeerCountersSnapshot, PeerOptions, TcpPeers, TcpPeersConfig};
 use highwater_net_tcp::{Listen, SocketOptions, TcpListen};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -23,42 +23,42 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 /// The timeout for every wait in these tests. It is long enough that reaching it means failure.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A frame or link event that the transport delivered to a test node's handler.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Heard {
-    Frame(PeerIdentity, Class, Frame),
+pub enum PeerEvent {
+    Frame(PeerIdentity, TrafficClass, Frame),
     Link(BrokerId, LinkEvent),
 }
 
-struct Ear(mpsc::UnboundedSender<Heard>);
+struct EventRecorder(mpsc::UnboundedSender<PeerEvent>);
 
-impl PeerHandler for Ear {
-    fn received(&self, from: &PeerIdentity, class: Class, frame: Frame) {
-        let _ = self.0.send(Heard::Frame(*from, class, frame));
+impl PeerHandler for EventRecorder {
+    fn on_frame(&self, from: &PeerIdentity, class: TrafficClass, frame: Frame) {
+        let _ = self.0.send(PeerEvent::Frame(*from, class, frame));
     }
 
-    fn link(&self, peer: BrokerId, link: LinkEvent) {
-        let _ = self.0.send(Heard::Link(peer, link));
+    fn on_link_event(&self, peer: BrokerId, link: LinkEvent) {
+        let _ = self.0.send(PeerEvent::Link(peer, link));
     }
 }
 
 /// A node under test: a running peer transport, and a queue of the events that it has delivered.
-pub struct Node {
+pub struct TestNode {
     pub id: BrokerId,
     pub identity: PeerIdentity,
     pub address: PeerAddress,
-    pub peers: Arc<dyn PeerTransport>,
+    pub transport: Arc<dyn PeerTransport>,
     counters: Arc<PeerCounters>,
-    heard: mpsc::UnboundedReceiver<Heard>,
+    events: mpsc::UnboundedReceiver<PeerEvent>,
     /// Keeps the handler alive, because the transport holds only a weak reference to it.
-    _ear: Arc<Ear>,
+    _recorder: Arc<EventRecorder>,
 }
 
 /// The identity and transport options with which a test node starts.
 #[derive(Clone)]
-pub struct NodePlan {
+pub struct TestNodeConfig {
     pub id: i32,
     pub cluster_id: Option<&'static str>,
     pub incarnation: u8,
@@ -66,16 +66,16 @@ pub struct NodePlan {
     pub options: PeerOptions,
 }
 
-pub fn plan(id: i32) -> NodePlan {
+pub fn node_config(id: i32) -> TestNodeConfig {
     let options = PeerOptions {
         backoff_max: Duration::from_millis(50),
-        refused_backoff: Duration::from_millis(100),
+        rejection_backoff: Duration::from_millis(100),
         ..PeerOptions::default()
     };
-    NodePlan { id, cluster_id: Some("cluster"), incarnation: 1, directory: id as u8, options }
+    TestNodeConfig { id, cluster_id: Some("cluster"), incarnation: 1, directory: id as u8, options }
 }
 
-impl NodePlan {
+impl TestNodeConfig {
     fn identity(&self) -> PeerIdentity {
         PeerIdentity {
             id: BrokerId(self.id),
@@ -85,76 +85,76 @@ impl NodePlan {
     }
 
     /// Starts the node on a free loopback port.
-    pub async fn start(self) -> Node {
+    pub async fn start(self) -> TestNode {
         self.start_at("127.0.0.1:0".parse().expect("an address")).await
     }
 
-    pub async fn start_at(self, address: SocketAddr) -> Node {
+    pub async fn start_at(self, address: SocketAddr) -> TestNode {
         let listener = TcpListen::bind(address, SocketOptions::default()).await.expect("the port is free");
         let bound = listener.local_addr().expect("it is bound");
         self.start_on(TcpDial::default(), listener, bound)
     }
 
     /// Starts the node with the given dialer and listener. `bound` is the listener's address.
-    pub fn start_on<D: Dial, L: Listen>(self, dial: D, listener: L, bound: SocketAddr) -> Node {
-        let (sender, heard) = mpsc::unbounded_channel();
-        let ear = Arc::new(Ear(sender));
+    pub fn start_on<D: Dial, L: Listen>(self, dial: D, listener: L, bound: SocketAddr) -> TestNode {
+        let (sender, events) = mpsc::unbounded_channel();
+        let recorder = Arc::new(EventRecorder(sender));
         let counters = Arc::new(PeerCounters::default());
         let identity = self.identity();
         let address = PeerAddress { host: bound.ip().to_string(), port: bound.port() };
         let cluster_id = self.cluster_id.map(str::to_owned);
-        let parts = PeerParts {
+        let parts = TcpPeersConfig {
             local: LocalPeer { identity, cluster_id, address: Some(address.clone()) },
-            handler: Arc::downgrade(&ear) as Weak<dyn PeerHandler>,
+            handler: Arc::downgrade(&recorder) as Weak<dyn PeerHandler>,
             control: Handle::current(),
             bulk: Handle::current(),
             seed: self.id as u64,
             options: self.options,
             counters: counters.clone(),
         };
-        let peers = TcpPeers::start(parts, dial, Some(listener));
-        Node { id: identity.id, identity, address, peers, counters, heard, _ear: ear }
+        let transport = TcpPeers::start(parts, dial, Some(listener));
+        TestNode { id: identity.id, identity, address, transport, counters, events, _recorder: recorder }
     }
 }
 
-impl Node {
-    pub fn knows(&self, other: &Node) {
-        self.peers.set_address(other.id, Some(other.address.clone()));
+impl TestNode {
+    pub fn add_peer(&self, other: &TestNode) {
+        self.transport.set_address(other.id, Some(other.address.clone()));
     }
 
-    pub fn socket(&self) -> SocketAddr {
+    pub fn socket_addr(&self) -> SocketAddr {
         SocketAddr::new(self.address.host.parse().expect("an address"), self.address.port)
     }
 
-    pub fn send(&self, to: &Node, class: Class, frame: Frame) -> Result<(), SendError> {
-        self.peers.try_send(to.id, class, frame)
+    pub fn send(&self, to: &TestNode, class: TrafficClass, frame: Frame) -> Result<(), SendError> {
+        self.transport.try_send(to.id, class, frame)
     }
 
     /// Waits for the next frame or link event.
-    pub async fn hears(&mut self) -> Heard {
-        timeout(PATIENCE, self.heard.recv())
+    pub async fn next_event(&mut self) -> PeerEvent {
+        timeout(TEST_TIMEOUT, self.events.recv())
             .await
             .expect("an event arrives in time")
             .expect("the recorder is alive")
     }
 
     /// Waits for the next received frame, skipping link events.
-    pub async fn hears_frame(&mut self) -> (PeerIdentity, Class, Frame) {
+    pub async fn next_frame(&mut self) -> (PeerIdentity, TrafficClass, Frame) {
         loop {
-            if let Heard::Frame(from, class, frame) = self.hears().await {
+            if let PeerEvent::Frame(from, class, frame) = self.next_event().await {
                 return (from, class, frame);
             }
         }
     }
 
     /// Waits until the transport reports `event` for `peer`, skipping all other events.
-    pub async fn hears_link(&mut self, peer: BrokerId, event: LinkEvent) {
-        while self.hears().await != Heard::Link(peer, event) {}
+    pub async fn wait_for_link_event(&mut self, peer: BrokerId, event: LinkEvent) {
+        while self.next_event().await != PeerEvent::Link(peer, event) {}
     }
 
     /// Discards all events recorded so far.
-    pub fn forget(&mut self) {
-        while self.heard.try_recv().is_ok() {}
+    pub fn clear_events(&mut self) {
+        while self.events.try_recv().is_ok() {}
     }
 
     pub fn counts(&self) -> PeerCountersSnapshot {
@@ -162,26 +162,30 @@ impl Node {
     }
 
     /// Waits until the transport's counters satisfy `condition`. Panics with `expectation` on timeout.
-    pub async fn counts_until(&self, what: &str, holds: impl Fn(&PeerCountersSnapshot) -> bool) {
-        let looking = async {
-            while !holds(&self.counts()) {
+    pub async fn wait_for_counters(
+        &self,
+        expectation: &str,
+        condition: impl Fn(&PeerCountersSnapshot) -> bool,
+    ) {
+        let wait = async {
+            while !condition(&self.counts()) {
                 tokio::time::sleep(Duration::from_millis(2)).await;
             }
         };
-        if timeout(PATIENCE, looking).await.is_err() {
-            panic!("{what}: {:?}", self.counts());
+        if timeout(TEST_TIMEOUT, wait).await.is_err() {
+            panic!("{expectation}: {:?}", self.counts());
         }
     }
 }
 
 /// Starts two nodes, and waits until each has dialed both of its connections to the other.
-pub async fn pair() -> (Node, Node) {
-    let (mut one, mut two) = (plan(1).start().await, plan(2).start().await);
-    one.knows(&two);
-    two.knows(&one);
+pub async fn connected_pair() -> (TestNode, TestNode) {
+    let (mut one, mut two) = (node_config(1).start().await, node_config(2).start().await);
+    one.add_peer(&two);
+    two.add_peer(&one);
     for node in [&mut one, &mut two] {
-        node.counts_until("two connections each way", |counts| counts.links_open() == 4).await;
-        node.forget();
+        node.wait_for_counters("two connections each way", |counts| counts.links_open() == 4).await;
+        node.clear_events();
     }
     (one, two)
 }
@@ -190,33 +194,33 @@ pub fn frame(text: &str) -> Frame {
     Frame::new(FrameKind::Quorum, 0, text.as_bytes().to_vec())
 }
 
-pub fn payload(parts: Vec<Bytes>) -> Frame {
+pub fn payload_frame(parts: Vec<Bytes>) -> Frame {
     Frame::with_payload(FrameKind::ReplicaFetchReply, 3, &b"head"[..], parts)
 }
 
 /// An in-memory network whose listeners are addressed by port. Each stream buffers 64 KiB.
 #[derive(Clone, Default)]
 pub struct MemoryNet {
-    silent: Arc<Mutex<BTreeSet<u16>>>,
+    blackholed: Arc<Mutex<BTreeSet<u16>>>,
     listeners: Arc<Mutex<BTreeMap<u16, mpsc::UnboundedSender<DuplexStream>>>>,
 }
 
-pub struct MemoryListen {
+pub struct MemoryListener {
     port: u16,
     incoming: mpsc::UnboundedReceiver<DuplexStream>,
 }
 
 impl MemoryNet {
     /// Makes every later dial to `port` hang instead of failing, and returns the port's address.
-    pub fn silence(&self, port: u16) -> PeerAddress {
-        self.silent.lock().unwrap().insert(port);
+    pub fn blackhole(&self, port: u16) -> PeerAddress {
+        self.blackholed.lock().unwrap().insert(port);
         PeerAddress { host: address(port).ip().to_string(), port }
     }
 
-    pub fn listen(&self, port: u16) -> (MemoryListen, SocketAddr) {
+    pub fn listen(&self, port: u16) -> (MemoryListener, SocketAddr) {
         let (sender, incoming) = mpsc::unbounded_channel();
         self.listeners.lock().unwrap().insert(port, sender);
-        (MemoryListen { port, incoming }, address(port))
+        (MemoryListener { port, incoming }, address(port))
     }
 }
 
@@ -228,18 +232,18 @@ impl Dial for MemoryNet {
     type Stream = DuplexStream;
 
     async fn dial(&self, _host: &str, port: u16) -> io::Result<DuplexStream> {
-        if self.silent.lock().unwrap().contains(&port) {
+        if self.blackholed.lock().unwrap().contains(&port) {
             std::future::pending::<()>().await;
         }
-        let (ours, theirs) = tokio::io::duplex(64 << 10);
+        let (dialer_end, listener_end) = tokio::io::duplex(64 << 10);
         let listener = self.listeners.lock().unwrap().get(&port).cloned();
         let listener = listener.ok_or(io::ErrorKind::ConnectionRefused)?;
-        listener.send(theirs).map_err(|_| io::ErrorKind::ConnectionRefused)?;
-        Ok(ours)
+        listener.send(listener_end).map_err(|_| io::ErrorKind::ConnectionRefused)?;
+        Ok(dialer_end)
     }
 }
 
-impl Listen for MemoryListen {
+impl Listen for MemoryListener {
     type Stream = DuplexStream;
 
     async fn accept(&mut self) -> io::Result<(DuplexStream, SocketAddr)> {
@@ -255,72 +259,81 @@ impl Listen for MemoryListen {
 }
 
 /// A fake peer on a plain TCP stream. It sends only the bytes that the test specifies, and no keep-alives.
-pub struct Caller {
+pub struct RawPeer {
     pub stream: TcpStream,
 }
 
-impl Caller {
-    pub async fn connect(node: &Node) -> Self {
-        Self { stream: TcpStream::connect(node.socket()).await.expect("the node is listening") }
+impl RawPeer {
+    pub async fn connect(node: &TestNode) -> Self {
+        Self { stream: TcpStream::connect(node.socket_addr()).await.expect("the node is listening") }
     }
 
     /// Connects to `node`, sends a hello with the identity in `config`, and returns the connection and the
     /// reply.
-    pub async fn hello(node: &Node, plan: &NodePlan, class: Class) -> (Self, HelloAnswer) {
-        let cluster_id = plan.cluster_id.map(str::to_owned);
-        let hello = LocalPeer { identity: plan.identity(), cluster_id, address: None }.hello(node.id, class);
-        Self::say_hello(node, &hello).await
+    pub async fn handshake(
+        node: &TestNode,
+        config: &TestNodeConfig,
+        class: TrafficClass,
+    ) -> (Self, HelloReply) {
+        let cluster_id = config.cluster_id.map(str::to_owned);
+        let hello =
+            LocalPeer { identity: config.identity(), cluster_id, address: None }.hello(node.id, class);
+        Self::handshake_with(node, &hello).await
     }
 
-    pub async fn say_hello(node: &Node, hello: &Hello) -> (Self, HelloAnswer) {
-        let mut caller = Self::connect(node).await;
-        caller.say(&hello.encode()).await;
-        let answer = caller.answer().await;
-        (caller, answer)
+    pub async fn handshake_with(node: &TestNode, hello: &Hello) -> (Self, HelloReply) {
+        let mut raw_peer = Self::connect(node).await;
+        raw_peer.send_raw(&hello.encode()).await;
+        let reply = raw_peer.read_reply().await;
+        (raw_peer, reply)
     }
 
-    pub async fn say(&mut self, bytes: &[u8]) {
+    pub async fn send_raw(&mut self, bytes: &[u8]) {
         self.stream.write_all(bytes).await.expect("the connection is open");
     }
 
-    async fn answer(&mut self) -> HelloAnswer {
+    async fn read_reply(&mut self) -> HelloReply {
         let mut bytes = Vec::new();
         loop {
-            if let Some((answer, ..)) = HelloAnswer::decode(&bytes).expect("a valid hello reply") {
-                return answer;
+            if let Some((reply, ..)) = HelloReply::decode(&bytes).expect("a valid hello reply") {
+                return reply;
             }
-            let byte = timeout(PATIENCE, self.stream.read_u8()).await.expect("a hello reply in time");
+            let byte = timeout(TEST_TIMEOUT, self.stream.read_u8()).await.expect("a hello reply in time");
             bytes.push(byte.expect("a hello reply before the connection closes"));
         }
     }
 
     /// Reads the next frame, including link messages. Returns `None` when the connection ends.
-    pub async fn frame(&mut self) -> Option<Frame> {
-        let length = timeout(PATIENCE, self.stream.read_u32()).await.expect("a frame in time").ok()?;
+    pub async fn read_frame(&mut self) -> Option<Frame> {
+        let length = timeout(TEST_TIMEOUT, self.stream.read_u32()).await.expect("a frame in time").ok()?;
         let mut bytes = vec![0; length as usize];
         self.stream.read_exact(&mut bytes).await.ok()?;
-        Some(Format::V1.decode(bytes.into()).expect("a frame"))
+        Some(FrameFormat::V1.decode(bytes.into()).expect("a frame"))
     }
 
     /// Reads the next link message other than a keep-alive. Returns `None` when the connection ends.
-    pub async fn notice(&mut self) -> Option<Notice> {
+    pub async fn read_link_message(&mut self) -> Option<LinkMessage> {
         loop {
-            let notice = Notice::decode(&self.frame().await?).expect("a link message").expect("a message type known to this release");
-            if notice != Notice::KeepAlive {
-                return Some(notice);
+            let message = LinkMessage::decode(&self.read_frame().await?)
+                .expect("a link message")
+                .expect("a message type known to this release");
+            if message != LinkMessage::KeepAlive {
+                return Some(message);
             }
         }
     }
 
     /// Reads and discards bytes until the node closes the connection.
-    pub async fn is_closed(&mut self) {
+    pub async fn wait_until_closed(&mut self) {
         let mut rest = Vec::new();
         // A reset also counts as a close.
-        let _ = timeout(PATIENCE, self.stream.read_to_end(&mut rest)).await.expect("the connection closes in time");
+        let _ = timeout(TEST_TIMEOUT, self.stream.read_to_end(&mut rest))
+            .await
+            .expect("the connection closes in time");
     }
 }
 
 /// Returns the encoding of a frame without its length prefix.
-pub fn content(frame: &Frame) -> Bytes {
-    Format::V1.encode(frame).slice(FRAME_LENGTH_BYTES..)
+pub fn frame_body(frame: &Frame) -> Bytes {
+    FrameFormat::V1.encode(frame).slice(FRAME_LENGTH_BYTES..)
 }

@@ -2,9 +2,9 @@
 //! misbehaving peers.
 #![cfg(not(madsim))]
 
-mod bounds;
 mod closing;
 mod common;
-mod hostility;
+mod connectivity;
 mod identity;
-mod meeting;
+mod limits;
+mod misbehaving_peers;

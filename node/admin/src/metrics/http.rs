@@ -18,7 +18,7 @@ impl Page<'_> {
         self.counter("highwater_http_records_written", help, http.records_written.load(Relaxed))?;
         self.gauge("highwater_http_streams", "Open event streams", as_gauge(http.streams.load(Relaxed)))?;
         let help = "Event streams that are catching up with older records";
-        self.gauge("highwater_http_streams_behind", help, as_gauge(http.streams_behind.load(Relaxed)))?;
+        self.gauge("highwater_http_streams_behind", help, as_gauge(http.lagging_streams.load(Relaxed)))?;
         let help = "Records that were sent to event streams";
         self.counter("highwater_http_events", help, http.events_sent.load(Relaxed))?;
         let help = "Fetch requests that this node has sent for its event streams";

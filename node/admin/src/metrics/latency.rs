@@ -2,7 +2,7 @@
 
 use super::Page;
 use highwater_broker::node::Node;
-use highwater_broker::runtime::latency::Latency;
+use highwater_broker::runtime::latency::LatencyHistogram;
 use prometheus_client::encoding::NoLabelSet;
 use prometheus_client::metrics::MetricType;
 use std::fmt;
@@ -26,7 +26,7 @@ impl Page<'_> {
         self.histogram("highwater_disk_sync_duration_seconds", help, disk.syncs())
     }
 
-    fn histogram(&mut self, name: &str, help: &str, latency: &Latency) -> fmt::Result {
+    fn histogram(&mut self, name: &str, help: &str, latency: &LatencyHistogram) -> fmt::Result {
         let buckets: Vec<(f64, u64)> = latency
             .buckets()
             .map(|(bound, count)| (bound.map_or(UNBOUNDED, |bound| bound.as_secs_f64()), count))

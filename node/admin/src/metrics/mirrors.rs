@@ -3,7 +3,7 @@
 use super::{OTHERS, Page, as_gauge, highest};
 use crate::label::LabelValue;
 use highwater_broker::node::Node;
-use highwater_report::mirrors::{MirrorView, State, TopicView, Verdict};
+use highwater_report::mirrors::{FindingVerdict, MirrorView, State, TopicView};
 use prometheus_client::metrics::MetricType;
 use std::fmt;
 use std::sync::Arc;
@@ -30,7 +30,8 @@ impl Page<'_> {
     fn mirror_sources(&mut self, mirrors: &[MirrorView]) -> fmt::Result {
         let help = "Whether the controller fails to copy topics, settings and offsets that are still needed";
         let is_failing = |mirror: &MirrorView| {
-            let has_unread_part = mirror.findings.iter().any(|finding| finding.verdict == Verdict::Unknown);
+            let has_unread_part =
+                mirror.findings.iter().any(|finding| finding.verdict == FindingVerdict::Unknown);
             let needs_source = !mirror.state.takes_writes() || mirror.has_waiting_groups;
             mirror.state != State::FailedOver
                 && (has_unread_part || (needs_source && mirror.trouble.is_some()))
@@ -58,9 +59,11 @@ impl Page<'_> {
             }
             groups.push((name, "copied".into(), as_gauge(mirror.copied_groups.len())));
             groups.push((name, "moved".into(), as_gauge(mirror.moved_groups.len())));
-            for (verdict, word) in
-                [(Verdict::Differs, "differs"), (Verdict::Pending, "pending"), (Verdict::Unknown, "unknown")]
-            {
+            for (verdict, word) in [
+                (FindingVerdict::Differs, "differs"),
+                (FindingVerdict::Pending, "pending"),
+                (FindingVerdict::Unknown, "unknown"),
+            ] {
                 let count = mirror.findings.iter().filter(|finding| finding.verdict == verdict).count();
                 findings.push((name, word.into(), as_gauge(count)));
             }

@@ -2,7 +2,7 @@
 
 use super::{OTHERS, Page, as_gauge, highest, line};
 use highwater_broker::node::Node;
-use highwater_broker::tiering::{Bucket, Operation, is_uploaded};
+use highwater_broker::tiering::{Bucket, StoreOperation, is_uploaded};
 use highwater_core::sorted::SortedMap;
 use prometheus_client::metrics::MetricType;
 use std::fmt;
@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering::Relaxed;
 impl Page<'_> {
     pub(super) fn store(&mut self, node: &Node) -> fmt::Result {
         let bucket = &node.shell().bucket;
-        if !bucket.is_set() {
+        if !bucket.is_configured() {
             return Ok(());
         }
         self.store_requests(bucket)?;
@@ -28,15 +28,15 @@ impl Page<'_> {
 
     fn store_requests(&mut self, bucket: &Bucket) -> fmt::Result {
         let counters = bucket.counters();
-        let requests = Operation::ALL.map(|operation| (operation.name(), counters.requests(operation)));
+        let requests = StoreOperation::ALL.map(|operation| (operation.name(), counters.requests(operation)));
         self.counters("highwater_store_requests", "Requests to the object store", "operation", requests)?;
-        let errors = Operation::ALL.map(|operation| (operation.name(), counters.errors(operation)));
+        let errors = StoreOperation::ALL.map(|operation| (operation.name(), counters.errors(operation)));
         let help = "Requests that the object store refused or did not answer";
         self.counters("highwater_store_errors", help, "operation", errors)?;
         let help = "Whether this node's requests to the object store fail at present, or it reports another fault of the store";
         self.gauge("highwater_store_failing", help, i64::from(bucket.is_failing()))?;
         let help = "Times that an object in the store was found damaged or missing";
-        self.counter("highwater_store_damages", help, counters.damages.load(Relaxed))?;
+        self.counter("highwater_store_damages", help, counters.damaged_objects.load(Relaxed))?;
         let help = "Bytes written to the object store";
         self.counter("highwater_store_sent_bytes", help, counters.bytes_sent.load(Relaxed))?;
         let help = "Bytes read from the object store";
@@ -47,8 +47,8 @@ impl Page<'_> {
         let help =
             "Whether this node knows that its cluster owns the object store; if not, it writes nothing there";
         self.gauge("highwater_store_owned", help, i64::from(bucket.generation().is_some()))?;
-        let standing = bucket.standing();
-        let Some(claim) = standing.as_ref().and_then(|standing| standing.claim()) else { return Ok(()) };
+        let standing = bucket.ownership();
+        let Some(claim) = standing.as_ref().and_then(|standing| standing.marker()) else { return Ok(()) };
         let help =
             "How often the object store was taken over by a restore, with the id of the cluster that owns it";
         self.gauges(
@@ -69,7 +69,7 @@ impl Page<'_> {
         {
             let Some(backlog) = partition.upload_backlog() else { continue };
             *bytes.entry(partition.topic().clone()).or_default() += backlog.bytes;
-            if let Some(waited) = backlog.waited {
+            if let Some(waited) = backlog.age {
                 let longest = waited_ms.entry(partition.topic().clone()).or_default();
                 *longest = u64::try_from(waited.as_millis()).unwrap_or(u64::MAX).max(*longest);
             }
@@ -89,7 +89,7 @@ impl Page<'_> {
     }
 
     fn cold_reads(&mut self, node: &Node) -> fmt::Result {
-        let cold = node.shell().cold.figures();
+        let cold = node.shell().cold.stats();
         let help = "Bytes read from the object store for clients";
         self.counter("highwater_store_cold_read_bytes", help, cold.read_bytes)?;
         let help = "Reads of clients that wait for the object store, or for memory";
@@ -114,7 +114,7 @@ impl Page<'_> {
 
     fn backups(&mut self, node: &Node) -> fmt::Result {
         let status = node.shell().bucket.backup_status();
-        let lag = status.behind_since.map_or(0.0, |since| node.clock().mono().since(since).as_secs_f64());
+        let lag = status.stale_since.map_or(0.0, |since| node.clock().mono().since(since).as_secs_f64());
         let help =
             "How long the metadata have had changes that no backup has, 0 if the last backup is current";
         self.gauge("highwater_store_backup_lag_seconds", help, lag)?;

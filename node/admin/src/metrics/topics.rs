@@ -3,7 +3,7 @@
 use super::{OTHERS, Page, as_gauge, highest, highest_of_list};
 use highwater_broker::node::Node;
 use highwater_broker::partition::Partition;
-use highwater_broker::runtime::traffic::Traffic;
+use highwater_broker::runtime::traffic::TopicTraffic;
 use highwater_core::sorted::SortedMap;
 use std::fmt;
 use std::sync::Arc;
@@ -13,9 +13,9 @@ impl Page<'_> {
         let partitions = node.partition_table().all();
         self.logs(&partitions)?;
         let help = "Bytes of record batches that producers sent to a topic on this broker";
-        self.traffic("highwater_topic_produced_bytes", help, &partitions, Traffic::produced_bytes)?;
+        self.traffic("highwater_topic_produced_bytes", help, &partitions, TopicTraffic::produced_bytes)?;
         let help = "Bytes of record batches that consumers read from a topic on this broker";
-        self.traffic("highwater_topic_fetched_bytes", help, &partitions, Traffic::fetched_bytes)
+        self.traffic("highwater_topic_fetched_bytes", help, &partitions, TopicTraffic::fetched_bytes)
     }
 
     /// A short look into every partition's cell; at 10,000 of them that takes some milliseconds.
@@ -41,7 +41,7 @@ impl Page<'_> {
         name: &str,
         help: &str,
         partitions: &[Arc<Partition>],
-        total: fn(&Traffic) -> u64,
+        total: fn(&TopicTraffic) -> u64,
     ) -> fmt::Result {
         // The partitions of a topic share their totals, so any one of them speaks for all.
         let topics = partitions.chunk_by(|one, next| one.id().topic_id == next.id().topic_id);

@@ -103,7 +103,7 @@ pub(super) async fn look(viewer: Weak<Viewer>, last: Option<Arc<Snapshot>>) -> O
     let mut snapshot = Snapshot {
         sums: counted.map_or_else(|| Arc::new(Sums::of(&image, |_| true)), |last| last.sums.clone()),
         image,
-        stale: node.controller().stale(),
+        stale: node.controller().staleness(),
         controller: node.controller().active_controller(),
         voters: node.controller().voters().iter().map(|(id, _)| id).collect(),
         brokers: SortedMap::new(),

@@ -2,8 +2,8 @@
 
 use super::viewer::ANSWER_MAX;
 use highwater_client::ConsumedRecord;
-use highwater_core::share::origin_of;
-use highwater_registry_client::{DecodedRecord, Decoder, Part, Registry};
+use highwater_core::share::parse_origin;
+use highwater_registry_client::{DecodedRecord, Decoder, RecordPart, Registry};
 use highwater_report::search::{Asking, SchemaSource};
 use highwater_schema::frame::SchemaId;
 use serde_json::Value;
@@ -35,13 +35,13 @@ impl Schemas {
         }
         // Decoding takes a while, and the broker wants the processor, too.
         tokio::task::yield_now().await;
-        let origin = origin_of(&record.headers).map(|(from, _)| from.topic.as_str().into());
+        let origin = parse_origin(&record.headers).map(|(from, _)| from.topic.as_str().into());
         self.decoder.decode(record, origin.as_ref().unwrap_or(&record.lane.topic)).await
     }
 }
 
 impl SchemaSource for Schemas {
-    fn schema(&self, id: SchemaId, part: Part, topic: Arc<str>) -> Asking<'_> {
+    fn schema(&self, id: SchemaId, part: RecordPart, topic: Arc<str>) -> Asking<'_> {
         Box::pin(self.decoder.schema_of(id, part, topic))
     }
 }

@@ -6,8 +6,8 @@
 use super::account::Caller;
 use super::passed_on;
 use axum::http::{HeaderMap, Method, Request, StatusCode, header};
-use highwater_broker::security::{Attempts, HttpCredentials};
-use highwater_core::notices::Notices;
+use highwater_broker::security::{FailedAuthAttempts, HttpCredentials};
+use highwater_core::log_limiter::LogRateLimiter;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use std::net::{IpAddr, SocketAddr};
@@ -24,8 +24,8 @@ const WRONG_PASSWORD_DELAY: Duration = Duration::from_millis(100);
 /// The wrong passwords of the last minutes.
 #[derive(Debug, Default)]
 struct Guesses {
-    attempts: Attempts,
-    notices: Notices<IpAddr>,
+    attempts: FailedAuthAttempts,
+    notices: LogRateLimiter<IpAddr>,
 }
 
 /// What protects the page.
@@ -130,13 +130,13 @@ impl Guard {
         let is_wrong = verdict.is_err();
         let now = Instant::ZERO + self.started.elapsed();
         let mut guesses = self.guesses.lock();
-        if is_wrong && let Some(suppressed) = guesses.notices.are_due(now, from) {
+        if is_wrong && let Some(suppressed) = guesses.notices.try_log(now, from) {
             tracing::warn!(
                 suppressed,
                 "authentication failed at the web UI: the password from {from} is wrong"
             );
         }
-        WRONG_PASSWORD_DELAY * guesses.attempts.delays(now, from, "", is_wrong)
+        WRONG_PASSWORD_DELAY * guesses.attempts.delay_multiplier(now, from, "", is_wrong)
     }
 
     /// Whether whoever has connected may ask at all.

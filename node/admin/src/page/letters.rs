@@ -9,7 +9,7 @@ use super::viewer::Viewer;
 use highwater_core::ids::PartitionIndex;
 use highwater_core::security::{Operation, Resource};
 use highwater_core::sorted::SortedMap;
-use highwater_net_tcp::contained;
+use highwater_net_tcp::contain_task;
 use highwater_registry_client::DecodedRecord;
 use highwater_report::letters::memory::Memory;
 use highwater_report::letters::reading::{Letter, Story};
@@ -161,7 +161,7 @@ pub(super) async fn redrive(viewer: &Viewer, chosen: Chosen) -> Result<Value, St
     }
     let client = viewer.client()?;
     // Whoever closes the page does not stop it halfway.
-    let redriving = tokio::spawn(contained("a redrive", async move {
+    let redriving = tokio::spawn(contain_task("a redrive", async move {
         let redrive =
             Redrive::of(chosen.topic, Some(chosen.group).filter(|group| !group.is_empty()), chosen.letters);
         let outcome = redrive.run(&client, None).await;

@@ -5,7 +5,7 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
 use futures_util::stream;
-use highwater_net_tcp::contained;
+use highwater_net_tcp::contain_task;
 use serde::Serialize;
 use std::convert::Infallible;
 use std::future::Future;
@@ -40,7 +40,7 @@ pub async fn show(asked: &HeaderMap, mut view: impl View) -> Response {
     }
     let (events, reader) = mpsc::channel::<Event>(2);
     // Polled by the connection's own task, a panic would not be contained.
-    tokio::spawn(contained("a view of the web UI", async move {
+    tokio::spawn(contain_task("a view of the web UI", async move {
         let mut shown = String::new();
         loop {
             let look = tokio::select! {

@@ -72,8 +72,8 @@ impl Logins {
         let doors = admin.doors();
         Some(Arc::new(Self {
             admin: admin.clone(),
-            admits_locals: !doors.page_needs_password && !guard.has_password(),
-            access: doors.page_users?,
+            admits_locals: !doors.ui_needs_password && !guard.has_password(),
+            access: doors.ui_users?,
             guard: guard.clone(),
             sessions: Sessions::default(),
         }))
@@ -133,7 +133,7 @@ impl Logins {
         credentials: HttpCredentials,
     ) -> Result<HttpLogin, Refusal> {
         let login = self.identify(&caller, Some(credentials)).await;
-        if self.guard.has_password() && !login.as_ref().is_ok_and(HttpLogin::is_by_credentials) {
+        if self.guard.has_password() && !login.as_ref().is_ok_and(HttpLogin::has_credentials) {
             tokio::time::sleep(self.guard.note_guess(caller.address(), &Err(Denial::Password))).await;
         }
         login
@@ -145,9 +145,10 @@ impl Logins {
         credentials: Option<HttpCredentials>,
     ) -> Result<HttpLogin, Refusal> {
         let node = self.admin.viewer().and_then(|viewer| viewer.node().ok()).ok_or(Refusal::NodeIsDown)?;
-        let client = HttpClient { host: caller.address(), certified: caller.certified().map(str::to_owned) };
+        let client =
+            HttpClient { host: caller.address(), certificate_user: caller.certified().map(str::to_owned) };
         node.schemas()
-            .log_in(&self.access, &client, credentials)
+            .authenticate(&self.access, &client, credentials)
             .await
             .map_err(|problem| Refusal::ByBroker(problem.message))
     }

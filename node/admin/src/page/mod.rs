@@ -150,7 +150,7 @@ async fn about(
             id: node.id().0,
             version: env!("CARGO_PKG_VERSION"),
             user: visitor.person.user().map(str::to_owned),
-            may_log_in: admin.doors().page_users.is_some(),
+            may_log_in: admin.doors().ui_users.is_some(),
             may_log_out: visitor.may_log_out,
             may_write: visitor.may_write,
             may: may::on_cluster(&viewer, &image),
@@ -170,7 +170,7 @@ async fn doors(State(admin): State<Admin>, Looking(viewer): Looking) -> Response
         return live::json(&serde_json::json!({ "doors": [], "warnings": [] }));
     }
     let doors = admin.doors();
-    let ignored_acls = viewer.node().ok().and_then(|node| node.security().ignored_acls());
+    let ignored_acls = viewer.node().ok().and_then(|node| node.security().ignored_acls_warning());
     let warnings = Vec::from_iter(doors.warning().into_iter().chain(ignored_acls));
     live::json(&serde_json::json!({ "doors": doors.rows, "warnings": warnings }))
 }

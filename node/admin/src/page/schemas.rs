@@ -10,7 +10,7 @@ use highwater_core::security::{Operation, Resource};
 use highwater_core::sorted::SortedMap;
 use highwater_registry_client::detail::{Detail, Wanted};
 use highwater_registry_client::summary::{Summary, summaries};
-use highwater_registry_client::{Decoded, Deleted, Part, RegistryError, SubjectVersion};
+use highwater_registry_client::{Decoded, Deleted, RecordPart, RegistryError, SubjectVersion};
 use highwater_schema::frame::SchemaId;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -99,7 +99,7 @@ pub(super) async fn sample(viewer: &Viewer, topic: &str) -> Result<Sample, Strin
     let asked = Asked::newest(topic, per_partition, SAMPLE_RECORDS);
     let found = records::search(viewer, &asked, |record| Some(record.timestamp)).await?;
 
-    let mut tally: SortedMap<(Part, SchemaId), Carried> = SortedMap::new();
+    let mut tally: SortedMap<(RecordPart, SchemaId), Carried> = SortedMap::new();
     for record in &found.records {
         for (part, decoded) in schemas.decode(record).await.parts() {
             tally.entry((part, decoded.id)).or_insert_with(|| Carried::new(part, decoded)).count(decoded);
@@ -129,7 +129,7 @@ pub(super) async fn sample(viewer: &Viewer, topic: &str) -> Result<Sample, Strin
 }
 
 impl Carried {
-    fn new(part: Part, decoded: &Decoded) -> Self {
+    fn new(part: RecordPart, decoded: &Decoded) -> Self {
         Self {
             part: part.name(),
             schema: decoded.schema(),

@@ -10,7 +10,7 @@ use highwater_core::client::producer::{NewRecord, Settings};
 use highwater_core::ids::PartitionIndex;
 use highwater_core::security::{Operation, Resource};
 use highwater_core::sorted::SortedMap;
-use highwater_registry_client::{Deleted, Encoder, Encoders, Part, RegistryError};
+use highwater_registry_client::{Deleted, Encoder, Encoders, RecordPart, RegistryError};
 use highwater_report::CliError;
 use highwater_report::error::send_error_text;
 use serde::{Deserialize, Serialize};
@@ -81,8 +81,8 @@ pub(super) async fn send(viewer: &Viewer, sent: Sent) -> Result<Receipt, CliErro
     let mut notes: Vec<_> =
         sent.unknown.keys().map(|name| format!("The unknown field {name} was ignored.")).collect();
     let encoders = Encoders {
-        key: encoder(viewer, &sent, Part::Key, &mut notes).await?,
-        value: encoder(viewer, &sent, Part::Value, &mut notes).await?,
+        key: encoder(viewer, &sent, RecordPart::Key, &mut notes).await?,
+        value: encoder(viewer, &sent, RecordPart::Value, &mut notes).await?,
     };
     let headers = match sent.headers {
         None => Vec::new(),
@@ -125,12 +125,12 @@ pub(super) async fn again(
 async fn encoder(
     viewer: &Viewer,
     sent: &Sent,
-    part: Part,
+    part: RecordPart,
     notes: &mut Vec<String>,
 ) -> Result<Option<Encoder>, CliError> {
     let (content, chosen, version, message) = match part {
-        Part::Key => (&sent.key, &sent.key_schema, sent.key_schema_version, &sent.key_message),
-        Part::Value => (&sent.value, &sent.schema, sent.schema_version, &sent.message),
+        RecordPart::Key => (&sent.key, &sent.key_schema, sent.key_schema_version, &sent.key_message),
+        RecordPart::Value => (&sent.value, &sent.schema, sent.schema_version, &sent.message),
     };
     let subject = chosen.clone().unwrap_or_else(|| part.subject(&sent.topic));
     if content.is_none() || subject.is_empty() {

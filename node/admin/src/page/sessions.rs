@@ -2,7 +2,7 @@
 
 use axum::http::{HeaderMap, header};
 use highwater_broker::runtime::clock::Clock;
-use highwater_broker::security::{HttpLogin, Identity};
+use highwater_broker::security::{HttpLogin, UiIdentity};
 use highwater_client::random_text;
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
@@ -34,8 +34,8 @@ impl Session {
         Arc::new(Self { login, certified, began: Instant::now(), is_ended: AtomicBool::new(false) })
     }
 
-    pub(super) fn identity(&self) -> Identity {
-        self.user().map_or(Identity::Admin, |principal| Identity::User(principal.to_owned()))
+    pub(super) fn identity(&self) -> UiIdentity {
+        self.user().map_or(UiIdentity::Admin, |principal| UiIdentity::User(principal.to_owned()))
     }
 
     fn user(&self) -> Option<&str> {
@@ -43,7 +43,7 @@ impl Session {
     }
 
     pub(super) fn holds(&self) -> bool {
-        let has_account = self.login.as_ref().is_none_or(|login| login.holds(Clock::wall()));
+        let has_account = self.login.as_ref().is_none_or(|login| login.is_valid(Clock::wall()));
         has_account && !self.is_ended.load(Relaxed) && self.began.elapsed() < LIFETIME
     }
 

@@ -1,7 +1,7 @@
 //! What many look at and one makes: again and again while somebody looks, and not at all otherwise.
 
 use highwater_core::sync::Mutex;
-use highwater_net_tcp::contained;
+use highwater_net_tcp::contain_task;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -72,7 +72,7 @@ impl<T: Send + Sync + 'static> Shared<T> {
         loop {
             let begun = Instant::now();
             let last = self.work.lock().last.clone();
-            let made = tokio::spawn(contained("a view of the web UI", (self.make)(last)));
+            let made = tokio::spawn(contain_task("a view of the web UI", (self.make)(last)));
             // Whoever looks misses one that panics, and the log has it.
             if let Ok(made) = made.await {
                 let Some(made) = made.map(Arc::new) else { return };

@@ -11,7 +11,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
 use futures_util::{StreamExt, stream};
-use highwater_net_tcp::contained;
+use highwater_net_tcp::contain_task;
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -42,7 +42,7 @@ fn merged(views: &Router, visitor: &Visitor, asked: Vec<(String, String)>) -> Re
     let (events, reader) = mpsc::channel(names.len());
     for (id, name) in names.into_iter().enumerate() {
         let (views, visitor, events) = (views.clone(), visitor.clone(), events.clone());
-        tokio::spawn(contained("a view of the web UI", async move {
+        tokio::spawn(contain_task("a view of the web UI", async move {
             tokio::select! {
                 biased;
                 () = events.closed() => {}

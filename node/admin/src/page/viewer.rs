@@ -11,12 +11,12 @@ use super::starts::{self, Starts};
 use super::{mirrors, transactions};
 use highwater_broker::audit;
 use highwater_broker::node::Node;
-use highwater_broker::security::{Permissions, Person};
+use highwater_broker::security::{UiUser, UserPermissions};
 use highwater_client::{ClientOptions, Cluster, ClusterOptions};
 use highwater_core::coordinator::schemas::Subject;
 use highwater_core::security::{Acls, Operation, Resource};
 use highwater_core::sync::{Mutex, MutexGuard};
-use highwater_platform::{InnerDial, Keys};
+use highwater_platform::{InternalDial, NodeCredentials};
 use highwater_registry_client::{Registry, Remote};
 use highwater_report::client::{Client, Route};
 use std::net::SocketAddr;
@@ -49,10 +49,10 @@ pub(crate) enum Entrance {
 pub(crate) struct Viewer {
     node: Weak<Node>,
     entrance: Entrance,
-    pub(crate) keys: Arc<Keys>,
+    pub(crate) keys: Arc<NodeCredentials>,
     /// `None` for the node's own viewer.
-    person: Option<Person>,
-    permissions: Permissions,
+    person: Option<UiUser>,
+    permissions: UserPermissions,
     /// The viewers of those who were here last, the latest at the end.
     people: Mutex<Vec<Arc<Self>>>,
     caches: Mutex<Caches>,
@@ -78,7 +78,7 @@ impl Viewer {
     pub(crate) fn new(
         node: &Arc<Node>,
         entrance: Entrance,
-        keys: Arc<Keys>,
+        keys: Arc<NodeCredentials>,
         other_registry: Option<Remote>,
     ) -> Arc<Self> {
         Arc::new_cyclic(|me: &Weak<Self>| {
@@ -90,7 +90,7 @@ impl Viewer {
                 entrance,
                 keys,
                 person: None,
-                permissions: Permissions::default(),
+                permissions: UserPermissions::default(),
                 people: Mutex::default(),
                 caches: Mutex::default(),
                 other_registry,
@@ -119,14 +119,14 @@ impl Viewer {
     }
 
     /// The viewer of a person, while the node runs.
-    pub(super) fn of(&self, person: &Person) -> Option<Arc<Self>> {
+    pub(super) fn of(&self, person: &UiUser) -> Option<Arc<Self>> {
         let node = self.node.upgrade()?;
         let mut people = self.people.lock();
         let viewer = match people.iter().position(|known| known.person.as_ref() == Some(person)) {
             Some(at) => people.remove(at),
             None => Arc::new(Self {
                 person: Some(person.clone()),
-                permissions: Permissions::of(person, node.security()),
+                permissions: UserPermissions::for_ui_user(person, node.security()),
                 people: Mutex::default(),
                 caches: Mutex::default(),
                 node: self.node.clone(),
@@ -149,12 +149,12 @@ impl Viewer {
 
     /// Whether any ACL applies to the person.
     pub(super) const fn is_restricted(&self) -> bool {
-        self.permissions.are_restricted()
+        self.permissions.is_restricted()
     }
 
     /// Decides by the present ACLs. A denial is not logged, so use this to filter lists.
     pub(super) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.permissions.allow(operation, resource)
+        self.permissions.is_allowed(operation, resource)
     }
 
     /// Checks a permission on something that the person has named. A denial is logged.
@@ -162,7 +162,7 @@ impl Viewer {
         if self.allows(operation, resource) {
             return Ok(());
         }
-        self.permissions.report(operation, resource);
+        self.permissions.report_ui_denial(operation, resource);
         let person = self.person.as_ref().expect("the node's own viewer may do everything");
         let lacks = format!("the {} permission on {resource}", operation.word());
         Err(format!("{} lacks {lacks}; `highwater acl allow` grants it", person.user().unwrap_or_default()))
@@ -171,7 +171,7 @@ impl Viewer {
     /// Writes the audit line of a change that [`Self::require`] has stopped before any broker heard of it.
     pub(super) fn audit_denial(&self, route: &str, why: &str) {
         if let Some(person) = &self.person {
-            audit::denied_in_web_ui(person, &serde_json::json!({ "route": route, "why": why }));
+            audit::log_web_ui_denial(person, &serde_json::json!({ "route": route, "why": why }));
         }
     }
 
@@ -235,7 +235,7 @@ impl Viewer {
     pub(super) fn new_client(&self) -> Result<Client, String> {
         let (bootstrap, route) = match &self.entrance {
             Entrance::PeerPort(port) => {
-                let dial = InnerDial::new(self.node()?.view().clone(), *port, self.keys.clone())
+                let dial = InternalDial::new(self.node()?.view().clone(), *port, self.keys.clone())
                     .on_behalf_of(self.person.clone());
                 (dial.bootstrap().to_string(), Route::Inner(Arc::new(dial)))
             }

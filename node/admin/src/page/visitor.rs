@@ -15,8 +15,8 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use futures_util::{StreamExt, stream};
 use highwater_broker::audit;
-use highwater_broker::security::{Identity, Person};
-use highwater_net_tcp::contained;
+use highwater_broker::security::{UiIdentity, UiUser};
+use highwater_net_tcp::contain_task;
 use serde_json::{Map, Value};
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,7 +36,7 @@ pub(super) struct Door {
 /// Who has got in. It is an extension of the request.
 #[derive(Clone, Debug)]
 pub(super) struct Visitor {
-    pub(super) person: Person,
+    pub(super) person: UiUser,
     pub(super) session: Option<Arc<Session>>,
     /// Whether changes are sent on to the brokers, which check the ACLs.
     pub(super) may_write: bool,
@@ -44,8 +44,8 @@ pub(super) struct Visitor {
 }
 
 impl Visitor {
-    fn new(identity: Identity, caller: &Caller) -> Self {
-        let person = Person { identity, host: caller.address() };
+    fn new(identity: UiIdentity, caller: &Caller) -> Self {
+        let person = UiUser { identity, host: caller.address() };
         Self { may_write: person.user().is_some(), person, session: None, may_log_out: false }
     }
 
@@ -67,7 +67,7 @@ pub(super) async fn watch(
     let headers = request.headers();
     let admitted = match door.logins {
         _ if verdict == Err(Denial::Origin) => Err(refusal(&Denial::Origin)),
-        Some(_) if is_public => return contained("the web UI", next.run(request)).await,
+        Some(_) if is_public => return contain_task("the web UI", next.run(request)).await,
         Some(logins) => logins.admit(&caller, headers, verdict).await,
         None => {
             admit_by_guard(&door.guard, &caller, headers, verdict).await.map_err(|denial| refusal(&denial))
@@ -79,12 +79,12 @@ pub(super) async fn watch(
     };
     visitor.may_write |= door.may_write;
     if !visitor.may_write && !request.method().is_safe() {
-        audit::denied_in_web_ui(&visitor.person, &summary(request).await);
+        audit::log_web_ui_denial(&visitor.person, &summary(request).await);
         return only_reads();
     }
     let session = visitor.session.clone();
     request.extensions_mut().insert(visitor);
-    let response = contained("the web UI", next.run(request)).await;
+    let response = contain_task("the web UI", next.run(request)).await;
     let is_stream = response.body().size_hint().exact().is_none();
     match session {
         Some(session) if is_stream => response.map(|body| while_it_holds(session, body)),
@@ -121,7 +121,7 @@ pub(super) async fn admit_by_guard(
     }
     verdict?;
     guard.knows(caller).await?;
-    Ok(Visitor::new(if guard.has_password() { Identity::Admin } else { Identity::Local }, caller))
+    Ok(Visitor::new(if guard.has_password() { UiIdentity::Admin } else { UiIdentity::Local }, caller))
 }
 
 fn refusal(denial: &Denial) -> Response {

@@ -6,39 +6,39 @@
 //! `HIGHWATER_LOG=highwater_broker::api::authorization=trace` logs each check.
 
 use super::log_dir;
-use super::{Call, Responder};
+use super::{RequestCall, Responder};
 use crate::audit;
 use crate::controller::ControllerCell;
 use crate::node::Node;
 use crate::partition::Partition;
-use crate::requests::creation::OnBehalf;
-use crate::requests::fetches::FetchHub;
-use crate::requests::left::ask_left;
-use crate::requests::presence::Presence;
-use crate::requests::scratches::Scratches;
+use crate::requests::backlog::query_backlogs;
+use crate::requests::creation::CreationRequester;
+use crate::requests::fetches::FetchSessionRegistry;
+use crate::requests::presence::BrokerPresence;
+use crate::requests::scratch_pool::ScratchPool;
 use crate::runtime::clock::Clock;
-use crate::runtime::counters::Counters;
-use crate::runtime::jobs::Jobs;
+use crate::runtime::counters::NodeCounters;
+use crate::runtime::jobs::JobQueue;
+use crate::runtime::time_slicing::TimeSlicedPool;
 use crate::runtime::timers::Timers;
-use crate::runtime::turns::Turns;
-use crate::security::{Person, Rights};
-use crate::share::Shares;
+use crate::security::{ConnectionPermissions, UiUser};
+use crate::share::ShareService;
 use crate::start::features::TRANSACTION_VERSION;
 use crate::storage::log::DataDir;
 use crate::tiering::Bucket;
-use highwater_core::config::{AssignedGroupConfig, ConfigMap, Layers};
+use highwater_core::config::{AssignedGroupConfig, ConfigLayers, ConfigMap};
 use highwater_core::config::{BrokerConfig, ShareGroupConfig};
-use highwater_core::coordinator::group::assigned::Environment;
-use highwater_core::coordinator::internal_topics::{CoordinatorTopic, TopicSettings, key_type};
+use highwater_core::coordinator::group::assigned::GroupEnvironment;
+use highwater_core::coordinator::internal_topics::{CoordinatorTopic, InternalTopicSettings, key_type};
 use highwater_core::ids::{BrokerId, ProducerId, TopicId, TopicPartition};
 use highwater_core::metadata::ConfigResource;
-use highwater_core::metadata::{Asker, Controller, Endpoint, MetadataImage, Plan, PlanContext};
+use highwater_core::metadata::{Controller, DescribeContext, Endpoint, MetadataImage, Plan, PlanContext};
 use highwater_core::security::{NODE, Resource, ResourceType, TokenSettings};
-use highwater_core::share::{Left, Undone};
+use highwater_core::share::{BacklogOffsets, PartitionBacklog};
 use highwater_protocol::messages::CreatableTopic;
 use highwater_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResult};
 use highwater_protocol::topics::TopicRef;
-use highwater_protocol::{ErrorCode, Features, Message};
+use highwater_protocol::{BrokerFeatures, ErrorCode, Message};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -47,39 +47,44 @@ pub(crate) use highwater_core::security::Operation;
 /// One request's access to the broker, restricted by the client's permissions. A request that has to wait keeps
 /// a clone.
 #[derive(Clone, Debug)]
-pub(crate) struct Access {
+pub(crate) struct BrokerAccess {
     node: Arc<Node>,
     /// The name of the request's API, for log messages.
     request: &'static str,
-    rights: Option<Arc<Rights>>,
+    permissions: Option<Arc<ConnectionPermissions>>,
 }
 
-impl Access {
-    pub(super) const fn new(node: Arc<Node>, request: &'static str, rights: Option<Arc<Rights>>) -> Self {
-        Self { node, request, rights }
+impl BrokerAccess {
+    pub(super) const fn new(
+        node: Arc<Node>,
+        request: &'static str,
+        permissions: Option<Arc<ConnectionPermissions>>,
+    ) -> Self {
+        Self { node, request, permissions }
     }
 
     /// Whether ACLs restrict the client. If not, every check succeeds.
     pub(super) const fn is_restricted(&self) -> bool {
-        self.rights.is_some()
+        self.permissions.is_some()
     }
 
     /// Whether the client may perform `operation` on `resource`. A denial is neither logged nor counted, so use
     /// this to filter resources that the client did not name, such as the list of all topics.
-    pub(super) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.rights.as_ref().is_none_or(|rights| {
+    pub(super) fn is_allowed(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.permissions.as_ref().is_none_or(|permissions| {
             tracing::trace!("{} needs {}:{}", self.request, resource.0.word(), operation.word());
-            rights.allow(operation, resource)
+            permissions.is_allowed(operation, resource)
         })
     }
 
     /// Authorizes `operation` on a resource that the client named. A denial is logged and counted.
     pub(super) fn check(&self, operation: Operation, resource: Resource<'_>) -> Result<(), ErrorCode> {
-        let Some(rights) = self.rights.as_ref().filter(|_| !self.allows(operation, resource)) else {
+        let Some(permissions) = self.permissions.as_ref().filter(|_| !self.is_allowed(operation, resource))
+        else {
             return Ok(());
         };
-        rights.report(self.request, operation, resource);
-        Err(resource.0.refusal())
+        permissions.report_denial(self.request, operation, resource);
+        Err(resource.0.authorization_error())
     }
 
     /// Like [`BrokerAccess::check`], for a topic given by name or id. For a restricted client, an id that is
@@ -100,22 +105,22 @@ impl Access {
 
     /// Whether the client lacks the permission for `operation` on a topic that it named. A denial is logged and
     /// counted.
-    pub(super) fn denies(&self, operation: Operation, topic: &str) -> bool {
+    pub(super) fn is_topic_denied(&self, operation: Operation, topic: &str) -> bool {
         self.check(operation, Resource::topic(topic)).is_err()
     }
 
     /// Whether the client may describe `topic`, and so may see it in a listing. A denial is not logged.
-    pub(super) fn shows(&self, topic: &str) -> bool {
-        self.allows(Operation::Describe, Resource::topic(topic))
+    pub(super) fn can_describe_topic(&self, topic: &str) -> bool {
+        self.is_allowed(Operation::Describe, Resource::topic(topic))
     }
 
     /// Clears the bits of an `authorizedOperations` field for the operations that the client may not perform on
     /// `resource` (KIP-430).
-    pub(super) fn narrow(&self, operations: &mut i32, resource: Resource<'_>) {
-        let is_hidden = *operations > 0 && !self.allows(Operation::Describe, resource);
+    pub(super) fn restrict_authorized_operations(&self, operations: &mut i32, resource: Resource<'_>) {
+        let is_hidden = *operations > 0 && !self.is_allowed(Operation::Describe, resource);
         for operation in Operation::ALL {
             let bit = 1 << *operation as i8;
-            if *operations & bit != 0 && (is_hidden || !self.allows(*operation, resource)) {
+            if *operations & bit != 0 && (is_hidden || !self.is_allowed(*operation, resource)) {
                 *operations &= !bit;
             }
         }
@@ -124,9 +129,9 @@ impl Access {
     /// Returns unrestricted access if the client may perform `operation` on the cluster, and otherwise a copy
     /// of this access. Used for requests in which a cluster permission replaces the permissions on the
     /// individual resources.
-    pub(super) fn widened(&self, operation: Operation) -> Self {
-        let rights = self.rights.clone().filter(|_| !self.allows(operation, Resource::CLUSTER));
-        Self::new(self.node.clone(), self.request, rights)
+    pub(super) fn with_cluster_override(&self, operation: Operation) -> Self {
+        let permissions = self.permissions.clone().filter(|_| !self.is_allowed(operation, Resource::CLUSTER));
+        Self::new(self.node.clone(), self.request, permissions)
     }
 
     /// Authorizes `operation` on the topic and returns its local partition, or the error code that Kafka would
@@ -143,8 +148,8 @@ impl Access {
 
     /// Returns access to the metadata without any check. The handler must authorize each topic that it shows or
     /// changes.
-    pub(super) fn metadata(&self) -> Metadata<'_> {
-        Metadata(&self.node)
+    pub(super) fn metadata(&self) -> MetadataAccess<'_> {
+        MetadataAccess(&self.node)
     }
 
     /// Authorizes `operation` on the group or transactional id `key`, and returns a handle to its coordinator,
@@ -154,55 +159,59 @@ impl Access {
         operation: Operation,
         kind: &'a CoordinatorTopic,
         key: &'a str,
-    ) -> Result<Coordinator<'a>, ErrorCode> {
-        let protected = if kind.key_type == key_type::TRANSACTION {
+    ) -> Result<CoordinatorAccess<'a>, ErrorCode> {
+        let resource_type = if kind.key_type == key_type::TRANSACTION {
             ResourceType::TransactionalId
         } else {
             ResourceType::Group
         };
-        self.check(operation, Resource(protected, key)).map(|()| Coordinator { node: &self.node, kind, key })
+        self.check(operation, Resource(resource_type, key)).map(|()| CoordinatorAccess {
+            node: &self.node,
+            kind,
+            key,
+        })
     }
 
     /// Returns the partitions of the coordinator topic `kind` that this broker leads. The handler must
     /// authorize each group or transactional id that it lists.
-    pub(super) fn coordinators(&self, kind: &CoordinatorTopic) -> Vec<Arc<Partition>> {
+    pub(super) fn coordinator_partitions(&self, kind: &CoordinatorTopic) -> Vec<Arc<Partition>> {
         let image = self.node.image();
         let Some(topic) = image.topic(kind.name) else { return Vec::new() };
         let leader = |partition: &Partition| topic.partitions.get(&partition.id().partition)?.leader;
-        let mut partitions = self.node.partition_table().of_topic(topic.id);
+        let mut partitions = self.node.partition_table().topic_partitions(topic.id);
         partitions.retain(|partition| leader(partition) == Some(self.id()));
         partitions
     }
 
     /// Authorizes `operation` on the cluster and returns access to cluster-wide resources: brokers, voters,
     /// quotas, users and disks.
-    pub(super) fn cluster(&self, operation: Operation) -> Result<Cluster<'_>, ErrorCode> {
-        self.check(operation, Resource::CLUSTER).map(|()| Cluster(&self.node))
+    pub(super) fn cluster(&self, operation: Operation) -> Result<ClusterAccess<'_>, ErrorCode> {
+        self.check(operation, Resource::CLUSTER).map(|()| ClusterAccess(&self.node))
     }
 
     /// Allocates an id for an idempotent producer. The client needs `Write` on at least one topic, or
     /// `IdempotentWrite` on the cluster.
-    pub(super) fn unused_producer_id(&self) -> Result<ProducerId, ErrorCode> {
-        if self.rights.as_ref().is_some_and(|rights| !rights.allow_writing_somewhere()) {
+    pub(super) fn allocate_producer_id(&self) -> Result<ProducerId, ErrorCode> {
+        if self.permissions.as_ref().is_some_and(|permissions| !permissions.can_write_any_topic()) {
             self.cluster(Operation::IdempotentWrite)?;
         }
-        Cluster(&self.node).unused_producer_id().ok_or(ErrorCode::CoordinatorLoadInProgress)
+        ClusterAccess(&self.node).allocate_producer_id().ok_or(ErrorCode::CoordinatorLoadInProgress)
     }
 
     /// Returns the sessions, cells and persisted state of share groups. The handler must already have
     /// authorized the group and its topics.
-    pub(super) fn shares(&self) -> &Arc<Shares> {
+    pub(super) fn shares(&self) -> &Arc<ShareService> {
         self.node.shares()
     }
 }
 
 /// Builds the error message for a denied `operation` on `resource`, for responses that have a message field.
-pub(super) fn lacks(operation: Operation, on: &str) -> String {
-    format!("The user lacks the {} permission on {on}.", operation.word())
+pub(super) fn missing_permission_message(operation: Operation, resource: &str) -> String {
+    format!("The user lacks the {} permission on {resource}.", operation.word())
 }
 
 /// Node services that every request may use without authorization.
-impl Access {
+impl BrokerAccess {
     pub(super) fn id(&self) -> BrokerId {
         self.node.id()
     }
@@ -215,7 +224,7 @@ impl Access {
         self.node.timers()
     }
 
-    pub(super) fn jobs(&self) -> &Jobs {
+    pub(super) fn jobs(&self) -> &JobQueue {
         self.node.jobs()
     }
 
@@ -223,19 +232,19 @@ impl Access {
         self.node.spawn(task);
     }
 
-    pub(super) fn patterns(&self) -> &Turns {
-        &self.node.shell().patterns
+    pub(super) fn pattern_workers(&self) -> &TimeSlicedPool {
+        &self.node.shell().pattern_pool
     }
 
-    pub(super) fn cold(&self) -> &crate::tiering::ColdReader {
+    pub(super) fn cold_reader(&self) -> &crate::tiering::ColdReader {
         &self.node.shell().cold
     }
 
-    pub(super) fn reads(&self) -> &Turns {
-        &self.node.shell().reads
+    pub(super) fn read_workers(&self) -> &TimeSlicedPool {
+        &self.node.shell().read_pool
     }
 
-    pub(super) fn counters(&self) -> &Counters {
+    pub(super) fn counters(&self) -> &NodeCounters {
         self.node.counters()
     }
 
@@ -247,36 +256,36 @@ impl Access {
         self.node.fetch_bytes_max()
     }
 
-    pub(super) fn fetches(&self) -> &Arc<FetchHub> {
+    pub(super) fn fetches(&self) -> &Arc<FetchSessionRegistry> {
         self.node.fetches()
     }
 
-    pub(super) fn presence(&self) -> &Presence {
+    pub(super) fn presence(&self) -> &BrokerPresence {
         self.node.presence()
     }
 
-    pub(super) fn scratches(&self) -> &Scratches {
+    pub(super) fn scratches(&self) -> &ScratchPool {
         self.node.scratches()
     }
 
-    pub(super) fn features(&self) -> Features {
+    pub(super) fn features(&self) -> BrokerFeatures {
         self.node.features()
     }
 
-    pub(super) fn serves_share_groups(&self) -> bool {
-        self.node.serves_share_groups()
+    pub(super) fn can_serve_share_groups(&self) -> bool {
+        self.node.can_serve_share_groups()
     }
 
-    pub(super) fn serves_transactions(&self) -> bool {
-        self.node.may_have(TRANSACTION_VERSION)
+    pub(super) fn can_serve_transactions(&self) -> bool {
+        self.node.is_feature_possibly_enabled(TRANSACTION_VERSION)
     }
 
-    pub(super) fn serves(&self, feature: &str) -> bool {
-        self.node.may_have(feature)
+    pub(super) fn can_serve_feature(&self, feature: &str) -> bool {
+        self.node.is_feature_possibly_enabled(feature)
     }
 
     pub(super) fn has_acls(&self) -> bool {
-        self.node.security().has_acls()
+        self.node.security().has_authorizer()
     }
 
     pub(super) fn uuid(&self) -> [u8; 16] {
@@ -285,14 +294,14 @@ impl Access {
 
     /// Whether this node has had no contact with an active controller for longer than an election takes (three
     /// broker session timeouts).
-    pub(super) fn is_cut_off(&self) -> bool {
+    pub(super) fn is_isolated(&self) -> bool {
         let session_ms = self.broker_config().broker_session_timeout_ms.unsigned_abs();
         self.node.controller().silence().as_millis() > 3 * u128::from(session_ms)
     }
 
     /// Whether this broker's lease is valid, so that no other broker can have been elected leader in its place.
-    pub(super) fn holds_lease(&self) -> bool {
-        self.node.membership().holds_lease()
+    pub(super) fn has_lease(&self) -> bool {
+        self.node.membership().has_lease()
     }
 
     pub(super) fn data_dir(&self) -> &DataDir {
@@ -301,19 +310,19 @@ impl Access {
 
     /// Rate-limits log messages about `subject`. Returns the number of suppressed messages if a message may be
     /// logged now, and otherwise `None`.
-    pub(super) fn notice_is_due(&self, subject: String) -> Option<u64> {
-        self.node.shell().notice_is_due(subject)
+    pub(super) fn check_log_rate_limit(&self, subject: String) -> Option<u64> {
+        self.node.shell().should_log(subject)
     }
 
     /// Whether the internal topic of this kind of coordinator has been created.
-    pub(super) fn has(&self, topic: &CoordinatorTopic) -> bool {
+    pub(super) fn has_coordinator_topic(&self, topic: &CoordinatorTopic) -> bool {
         self.node.image().topic(topic.name).is_some()
     }
 
     /// Whether another broker leads `partition`, or will lead it as soon as the controller learns that this
     /// broker's disk is full.
-    pub(super) fn hands_over(&self, partition: &Partition) -> bool {
-        self.node.image().is_led_elsewhere_when_sick(partition.id(), self.node.id())
+    pub(super) fn can_hand_over(&self, partition: &Partition) -> bool {
+        self.node.image().has_alternative_leader(partition.id(), self.node.id())
     }
 
     /// Returns the address that `broker` advertises to clients of `listener`.
@@ -322,7 +331,7 @@ impl Access {
     }
 }
 
-impl<'a> Call<'a> {
+impl<'a> RequestCall<'a> {
     pub(super) fn partition(
         &self,
         operation: Operation,
@@ -332,7 +341,7 @@ impl<'a> Call<'a> {
         self.broker.partition(operation, topic, index)
     }
 
-    pub(super) fn metadata(&self) -> Metadata<'a> {
+    pub(super) fn metadata(&self) -> MetadataAccess<'a> {
         self.broker.metadata()
     }
 
@@ -341,27 +350,27 @@ impl<'a> Call<'a> {
         operation: Operation,
         kind: &'a CoordinatorTopic,
         key: &'a str,
-    ) -> Result<Coordinator<'a>, ErrorCode> {
+    ) -> Result<CoordinatorAccess<'a>, ErrorCode> {
         self.broker.coordinator(operation, kind, key)
     }
 
     /// Authorizes `operation` on the cluster. On denial, rejects the entire request and returns `None`.
-    pub(super) fn cluster(self, operation: Operation) -> Option<(Self, Cluster<'a>)> {
+    pub(super) fn authorize_cluster(self, operation: Operation) -> Option<(Self, ClusterAccess<'a>)> {
         match self.broker.cluster(operation) {
             Ok(cluster) => return Some((self, cluster)),
-            Err(code) => self.refuse(code, lacks(operation, "the cluster")),
+            Err(code) => self.reject(code, missing_permission_message(operation, "the cluster")),
         }
         None
     }
 
     /// Returns the call together with the metadata and the delegation token settings. If delegation tokens are
     /// disabled on this node, rejects the entire request and returns `None`.
-    pub(super) fn tokens(self) -> Option<(Self, Metadata<'a>, TokenSettings)> {
+    pub(super) fn require_delegation_tokens(self) -> Option<(Self, MetadataAccess<'a>, TokenSettings)> {
         let (metadata, node) = (self.metadata(), &self.broker.node);
-        match TokenSettings::of(node.security().settings(&node.image(), self.listener())) {
+        match TokenSettings::from_settings(node.security().settings(&node.image(), self.listener())) {
             Some(settings) => return Some((self, metadata, settings)),
             None => {
-                self.refuse(ErrorCode::DelegationTokenAuthDisabled, "delegation.token.secret.key is not set");
+                self.reject(ErrorCode::DelegationTokenAuthDisabled, "delegation.token.secret.key is not set");
             }
         }
         None
@@ -370,23 +379,23 @@ impl<'a> Call<'a> {
     /// Permanently switches the connection to the permissions and address of `ui_user`. Returns `false` and
     /// changes nothing unless the connection belongs to a node's internal client that does not act for a user
     /// yet.
-    pub(super) fn speak_for(&mut self, person: Person) -> bool {
+    pub(super) fn impersonate(&mut self, ui_user: UiUser) -> bool {
         let conn = &mut *self.conn;
-        let is_node = &*conn.state.principal == NODE && conn.state.person.is_none();
+        let is_node = &*conn.state.principal == NODE && conn.state.ui_user.is_none();
         if is_node {
-            conn.info.peer.set_ip(person.host);
-            conn.state.identify(&self.broker.node, &conn.info, person.principal());
-            if person.is_in_web_ui() {
-                conn.state.audit = audit::History::of_web_ui();
+            conn.info.peer.set_ip(ui_user.host);
+            conn.state.set_principal(&self.broker.node, &conn.info, ui_user.principal());
+            if ui_user.is_in_web_ui() {
+                conn.state.audit = audit::ConnectionAuditState::for_web_ui();
             }
-            conn.state.person = Some(person);
+            conn.state.ui_user = Some(ui_user);
         }
         is_node
     }
 
     /// Returns the call if this node is the active controller. Otherwise forwards a client's request to the
     /// active controller, or answers an already forwarded request with "not controller", and returns `None`.
-    pub(super) fn unless_active(self) -> Option<Self> {
+    pub(super) fn forward_unless_active_controller(self) -> Option<Self> {
         if self.broker.node.controller().is_active() {
             return Some(self);
         }
@@ -402,22 +411,27 @@ impl<'a> Call<'a> {
 
     /// Auto-creates the missing topics `names`, and calls `respond` once they exist or the wait times out. The
     /// controller authorizes the creation with the client's principal.
-    pub(super) fn create_then(self, names: Vec<String>, answer: impl FnOnce(Responder) + Send + 'static) {
-        let client: OnBehalf<'_> =
+    pub(super) fn create_topics_then(
+        self,
+        names: Vec<String>,
+        respond: impl FnOnce(Responder) + Send + 'static,
+    ) {
+        let client: CreationRequester<'_> =
             (&self.conn.info, self.caller.principal(), self.caller.client_id().cloned());
         let responder = self.responder;
-        self.broker.node.creations().create_then(&client, names, move || answer(responder));
+        self.broker.node.creations().create_then(&client, names, move || respond(responder));
     }
 
     /// Returns a closure that creates topics in the background on the client's behalf. The controller checks
     /// the client's permissions.
-    pub(super) fn creator(&self) -> impl FnOnce(Vec<CreatableTopic>) + Send + use<> {
+    pub(super) fn topic_creator(&self) -> impl FnOnce(Vec<CreatableTopic>) + Send + use<> {
         let (node, conn) = (self.broker.node.clone(), self.conn.info.clone());
         let (principal, client_id) = (self.caller.principal().to_owned(), self.caller.client_id().cloned());
         move |topics| {
             if !topics.is_empty() {
                 let creations = node.creations().clone();
-                node.jobs().submit(move || creations.create_for(&(&conn, &principal, client_id), topics));
+                node.jobs()
+                    .submit(move || creations.create_streams_topics(&(&conn, &principal, client_id), topics));
             }
         }
     }
@@ -425,15 +439,15 @@ impl<'a> Call<'a> {
 
 /// A handler's access to the committed metadata, and to the controller that changes the metadata.
 #[derive(Clone, Copy)]
-pub(super) struct Metadata<'a>(&'a Node);
+pub(super) struct MetadataAccess<'a>(&'a Node);
 
-impl<'a> Metadata<'a> {
+impl<'a> MetadataAccess<'a> {
     pub(super) fn image(self) -> Arc<MetadataImage> {
         self.0.image()
     }
 
-    pub(super) fn asker(self, listener: &'a str) -> Asker<'a> {
-        self.0.asker(listener)
+    pub(super) fn describe_context(self, listener: &'a str) -> DescribeContext<'a> {
+        self.0.describe_context(listener)
     }
 
     pub(super) fn plan_context(self) -> PlanContext<'a> {
@@ -445,7 +459,7 @@ impl<'a> Metadata<'a> {
         &self.0.shell().bucket
     }
 
-    pub(super) fn backups(self) -> &'a Arc<crate::tiering::Orders> {
+    pub(super) fn backups(self) -> &'a Arc<crate::tiering::BackupRequests> {
         self.0.backups()
     }
 
@@ -457,12 +471,12 @@ impl<'a> Metadata<'a> {
 
     /// Queries the partitions' leaders for the number of records that remain in each backlog. `callback`
     /// receives one result per partition, with `None` if the backlog is unknown.
-    pub(super) fn ask_left(
+    pub(super) fn query_backlogs(
         self,
-        asked: Vec<(TopicPartition, Undone)>,
-        then: impl FnOnce(Vec<Option<Left>>) + Send + 'static,
+        backlogs: Vec<(TopicPartition, BacklogOffsets)>,
+        callback: impl FnOnce(Vec<Option<PartitionBacklog>>) + Send + 'static,
     ) {
-        ask_left(self.0.shares().states(), (self.0.view(), self.0.shell()), asked, then);
+        query_backlogs(self.0.shares().states(), (self.0.view(), self.0.shell()), backlogs, callback);
     }
 
     /// Submits a request's `plan` to the controller, and sends the response once the planned records are
@@ -477,17 +491,17 @@ impl<'a> Metadata<'a> {
     ) where
         R: Message + Clone + Send + 'static,
     {
-        let (node, due) = (self.0, responder.due());
+        let (node, deadline) = (self.0, responder.deadline());
         node.controller().submit_for_client(
             |controller| {
-                if due.is_some_and(|due| due <= node.clock().mono()) {
+                if deadline.is_some_and(|deadline| deadline <= node.clock().mono()) {
                     return Plan { records: Vec::new(), response: None };
                 }
                 plan(controller, node.plan_context()).map(Some)
             },
             move |planned| match planned {
                 Ok(Some(response)) => responder.send(&response),
-                Ok(None) => responder.give_up(),
+                Ok(None) => responder.time_out(),
                 Err(_) => responder.not_controller(),
             },
         );
@@ -496,33 +510,33 @@ impl<'a> Metadata<'a> {
 
 /// An authorized handle to the coordinator of one group or transactional id.
 #[derive(Clone, Copy)]
-pub(super) struct Coordinator<'a> {
+pub(super) struct CoordinatorAccess<'a> {
     node: &'a Node,
     kind: &'a CoordinatorTopic,
     pub(super) key: &'a str,
 }
 
-impl Coordinator<'_> {
+impl CoordinatorAccess<'_> {
     /// Returns the broker that runs the coordinator, if its partition has a leader.
     pub(super) fn broker(self) -> Option<BrokerId> {
-        self.kind.leader_of(&self.node.image(), self.key).map(|(_, leader)| leader)
+        self.kind.leader_for_key(&self.node.image(), self.key).map(|(_, leader)| leader)
     }
 
     /// Returns the partition of the internal topic that hosts the coordinator, on whichever broker.
     pub(super) fn partition(self) -> Option<TopicPartition> {
-        self.kind.partition_of(&self.node.image(), self.key)
+        self.kind.partition_for_key(&self.node.image(), self.key)
     }
 
     /// Allocates a producer id for a transactional id that has none yet or has exhausted its epochs. Returns
     /// `None` while this broker waits for its next block of ids.
-    pub(super) fn unused_producer_id(self) -> Option<ProducerId> {
-        Cluster(self.node).unused_producer_id()
+    pub(super) fn allocate_producer_id(self) -> Option<ProducerId> {
+        ClusterAccess(self.node).allocate_producer_id()
     }
 
     /// Returns this broker's replica of the partition that hosts the coordinator. Fails with
     /// `CoordinatorNotAvailable` if the internal topic does not exist, and with `NotCoordinator` if no local
     /// replica is online.
-    pub(super) fn here(self) -> Result<Arc<Partition>, ErrorCode> {
+    pub(super) fn local_partition(self) -> Result<Arc<Partition>, ErrorCode> {
         let id = self.partition().ok_or(ErrorCode::CoordinatorNotAvailable)?;
         // A broker without a replica cannot be the partition's leader.
         self.node.partition_table().get(id).ok_or(ErrorCode::NotCoordinator)
@@ -535,24 +549,24 @@ impl Coordinator<'_> {
     /// Returns the metadata image together with this group's settings, which the function `config` extracts.
     pub(super) fn environment(
         self,
-        config: fn(&Layers<'_>, &ConfigMap) -> AssignedGroupConfig,
-    ) -> Arc<Environment> {
+        config: fn(&ConfigLayers<'_>, &ConfigMap) -> AssignedGroupConfig,
+    ) -> Arc<GroupEnvironment> {
         let (view, image) = (self.node.view(), self.node.image());
         let config = config(
-            &image.layers(view.id(), view.fixed()),
+            &image.layers(view.id(), view.static_config()),
             image.config(&ConfigResource::Group(self.key.to_owned())),
         );
-        Arc::new(Environment { image, config })
+        Arc::new(GroupEnvironment { image, config })
     }
 }
 
 /// A handler's access to cluster-wide resources, granted after a permission on the cluster has been checked.
 #[derive(Clone, Copy)]
-pub(super) struct Cluster<'a>(&'a Node);
+pub(super) struct ClusterAccess<'a>(&'a Node);
 
-impl<'a> Cluster<'a> {
-    pub(super) const fn metadata(self) -> Metadata<'a> {
-        Metadata(self.0)
+impl<'a> ClusterAccess<'a> {
+    pub(super) const fn metadata(self) -> MetadataAccess<'a> {
+        MetadataAccess(self.0)
     }
 
     pub(super) fn controller(self) -> &'a ControllerCell {
@@ -567,14 +581,14 @@ impl<'a> Cluster<'a> {
         &self.0.shell().bucket
     }
 
-    pub(super) fn mirrors(self) -> &'a Arc<crate::mirrors::Mirrors> {
+    pub(super) fn mirrors(self) -> &'a Arc<crate::mirrors::MirrorService> {
         self.0.mirrors()
     }
 
     /// Allocates a producer id. Returns `None` while this broker waits for the next block of ids from the
     /// controller.
-    pub(super) fn unused_producer_id(self) -> Option<ProducerId> {
-        let id = self.0.membership().producer_ids().take();
+    pub(super) fn allocate_producer_id(self) -> Option<ProducerId> {
+        let id = self.0.membership().producer_ids().allocate();
         self.0.membership().refill_producer_ids();
         id
     }
@@ -589,10 +603,11 @@ impl<'a> Cluster<'a> {
         self,
         responder: Responder,
         topic: &'static CoordinatorTopic,
-        answer: impl FnOnce(Responder) + Send + 'static,
+        respond: impl FnOnce(Responder) + Send + 'static,
     ) {
         let node = self.0;
-        let TopicSettings { partitions, replication_factor, configs } = topic.settings(&node.broker_config());
+        let InternalTopicSettings { partitions, replication_factor, configs } =
+            topic.settings(&node.broker_config());
         let creations = node.creations().clone();
         node.controller().submit(
             |controller| {
@@ -609,9 +624,9 @@ impl<'a> Cluster<'a> {
             move |planned: Result<Result<(), ErrorCode>, _>| match planned {
                 Ok(created) => {
                     if let Err(code) = created {
-                        creations.tell(topic.name, code.name());
+                        creations.log_creation_failure(topic.name, code.name());
                     }
-                    answer(responder);
+                    respond(responder);
                 }
                 Err(_) => responder.not_controller(),
             },

@@ -1,17 +1,17 @@
 //! Handlers for DescribeConfigs (32), AlterConfigs (33), IncrementalAlterConfigs (44) and ListConfigResources
 //! (74).
 
-use super::Call;
-use super::store_settings::{decides_store, refusal_of_topic, try_stores_then_plan};
+use super::RequestCall;
+use super::store_settings::{is_store_access_setting, probe_stores_then_plan, tiering_rejection};
 use crate::api::authorization::Operation::{Alter, AlterConfigs, DescribeConfigs, Write};
-use crate::api::authorization::{Access, lacks};
+use crate::api::authorization::{BrokerAccess, missing_permission_message};
 use highwater_core::config::ConfigMap;
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::{
-    ConfigResource, Controller, MetadataImage, PlanContext, answer_config_resources, answer_configs,
+    ConfigResource, Controller, MetadataImage, PlanContext, describe_configs, list_config_resources,
     resource_type,
 };
-use highwater_core::security::{Resource, decides_logins};
+use highwater_core::security::{Resource, affects_authentication};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     AlterConfigsRequest, AlterConfigsResourceResponse, DescribeConfigsRequest, DescribeConfigsResult,
@@ -19,7 +19,7 @@ use highwater_protocol::messages::{
 };
 
 /// Maps a config resource to the ACL resource that protects its settings.
-const fn protected(resource_type: i8, name: &str) -> Resource<'_> {
+const fn acl_resource(resource_type: i8, name: &str) -> Resource<'_> {
     match resource_type {
         resource_type::TOPIC => Resource::topic(name),
         resource_type::GROUP => Resource::group(name),
@@ -30,18 +30,18 @@ const fn protected(resource_type: i8, name: &str) -> Resource<'_> {
 /// Authorizes a change of `settings`. If the change enables tiering for a topic, also checks that the object
 /// store can be used.
 fn check_change<'a>(
-    call: &Call<'_>,
+    call: &RequestCall<'_>,
     resource_type: i8,
     name: &'a str,
     settings: impl Iterator<Item = (&'a str, Option<&'a str>)> + Clone,
 ) -> Result<(), AlterConfigsResourceResponse> {
-    check_rights(call.broker, resource_type, name, settings.clone())?;
+    check_permissions(call.broker, resource_type, name, settings.clone())?;
     if resource_type == resource_type::TOPIC
-        && let Some(why) = refusal_of_topic(call, name, settings)
+        && let Some(reason) = tiering_rejection(call, name, settings)
     {
         return Err(AlterConfigsResourceResponse {
             error_code: ErrorCode::InvalidConfig,
-            error_message: Some(why),
+            error_message: Some(reason),
             resource_type,
             resource_name: name.to_owned(),
         });
@@ -49,8 +49,8 @@ fn check_change<'a>(
     Ok(())
 }
 
-fn check_rights<'a>(
-    broker: &Access,
+fn check_permissions<'a>(
+    broker: &BrokerAccess,
     resource_type: i8,
     name: &'a str,
     settings: impl Iterator<Item = (&'a str, Option<&'a str>)>,
@@ -58,12 +58,12 @@ fn check_rights<'a>(
     let check = |operation, resource: Resource<'_>, reason: &str| {
         broker.check(operation, resource).map_err(|error_code| AlterConfigsResourceResponse {
             error_code,
-            error_message: Some(lacks(operation, &resource.to_string()) + reason),
+            error_message: Some(missing_permission_message(operation, &resource.to_string()) + reason),
             resource_type,
             resource_name: name.to_owned(),
         })
     };
-    check(AlterConfigs, protected(resource_type, name), "")?;
+    check(AlterConfigs, acl_resource(resource_type, name), "")?;
     for (setting, value) in settings {
         // Naming a dead-letter topic makes the broker write to that topic, so the client needs `Write` on it.
         let topic = value.map(str::trim).filter(|topic| !topic.is_empty());
@@ -72,7 +72,7 @@ fn check_rights<'a>(
         }
         // A client that sets passwords or trusted certificates can become any user, so it needs the permission
         // that changes users.
-        if resource_type == resource_type::BROKER && decides_logins(setting) {
+        if resource_type == resource_type::BROKER && affects_authentication(setting) {
             check(
                 Alter,
                 Resource::CLUSTER,
@@ -80,7 +80,7 @@ fn check_rights<'a>(
             )?;
         }
         // Metadata backups in the object store contain every user's credentials.
-        if resource_type == resource_type::BROKER && decides_store(setting) {
+        if resource_type == resource_type::BROKER && is_store_access_setting(setting) {
             let reason = " The settings of the object store need it, since they decide who gets the cluster's secrets.";
             check(Alter, Resource::CLUSTER, reason)?;
         }
@@ -90,7 +90,7 @@ fn check_rights<'a>(
 
 /// Returns the names of the dynamic settings that a broker resource currently has. AlterConfigs replaces all
 /// settings, so it removes these unless the request repeats them. Empty for other resource types.
-fn present_settings<'a>(image: &'a MetadataImage, resource_type: i8, name: &str) -> Vec<&'a str> {
+fn dynamic_broker_settings<'a>(image: &'a MetadataImage, resource_type: i8, name: &str) -> Vec<&'a str> {
     if resource_type != resource_type::BROKER {
         return Vec::new();
     }
@@ -102,15 +102,15 @@ fn present_settings<'a>(image: &'a MetadataImage, resource_type: i8, name: &str)
 }
 
 /// Handles DescribeConfigs: returns every setting with its source, synonyms and documentation.
-pub(super) fn describe(call: Call<'_>, request: DescribeConfigsRequest) {
+pub(super) fn describe(call: RequestCall<'_>, request: DescribeConfigsRequest) {
     let metadata = call.metadata();
     let image = metadata.image();
-    let asker = metadata.asker(call.listener());
-    let mut response = answer_configs(&image, asker, &ConfigMap::new(), &request);
+    let context = metadata.describe_context(call.listener());
+    let mut response = describe_configs(&image, context, &ConfigMap::new(), &request);
     for result in &mut response.results {
-        let resource = protected(result.resource_type, &result.resource_name);
+        let resource = acl_resource(result.resource_type, &result.resource_name);
         if let Err(error_code) = call.broker.check(DescribeConfigs, resource) {
-            let error_message = Some(lacks(DescribeConfigs, &resource.to_string()));
+            let error_message = Some(missing_permission_message(DescribeConfigs, &resource.to_string()));
             *result = DescribeConfigsResult {
                 error_code,
                 error_message,
@@ -123,63 +123,65 @@ pub(super) fn describe(call: Call<'_>, request: DescribeConfigsRequest) {
 }
 
 /// Handles AlterConfigs, which replaces all settings of a resource.
-pub(super) fn alter(call: Call<'_>, mut request: AlterConfigsRequest) {
+pub(super) fn alter(call: RequestCall<'_>, mut request: AlterConfigsRequest) {
     let image = call.metadata().image();
     let mut denied = Vec::new();
     request.resources.retain(|resource| {
-        let present = present_settings(&image, resource.resource_type, &resource.resource_name);
+        let current_settings =
+            dynamic_broker_settings(&image, resource.resource_type, &resource.resource_name);
         let settings = resource.configs.iter().map(|config| (&*config.name, config.value.as_deref()));
-        let settings = settings.chain(present.into_iter().map(|name| (name, None)));
+        let settings = settings.chain(current_settings.into_iter().map(|name| (name, None)));
         check_change(&call, resource.resource_type, &resource.resource_name, settings)
-            .map_err(|refusal| denied.push(refusal))
+            .map_err(|rejection| denied.push(rejection))
             .is_ok()
     });
-    let resources = request.resources.iter().filter(|it| it.resource_type == resource_type::BROKER);
-    let of_brokers = AlterConfigsRequest { resources: resources.cloned().collect(), validate_only: false };
+    let resources = request.resources.iter().filter(|entry| entry.resource_type == resource_type::BROKER);
+    let broker_request =
+        AlterConfigsRequest { resources: resources.cloned().collect(), validate_only: false };
     let preview = |controller: &Controller, context: PlanContext<'_>| {
-        controller.plan_alter_configs(context, &of_brokers).records
+        controller.plan_alter_configs(context, &broker_request).records
     };
     let plan = move |controller: &Controller, context: PlanContext<'_>| {
         let mut plan = controller.plan_alter_configs(context, &request);
         plan.response.responses.extend(denied);
         plan
     };
-    if of_brokers.resources.is_empty() {
+    if broker_request.resources.is_empty() {
         return call.metadata().plan(call.responder, plan);
     }
-    try_stores_then_plan(call, &preview, plan);
+    probe_stores_then_plan(call, &preview, plan);
 }
 
 /// Handles IncrementalAlterConfigs, which changes individual settings (KIP-339).
-pub(super) fn alter_incrementally(call: Call<'_>, mut request: IncrementalAlterConfigsRequest) {
+pub(super) fn alter_incrementally(call: RequestCall<'_>, mut request: IncrementalAlterConfigsRequest) {
     let mut denied = Vec::new();
     request.resources.retain(|resource| {
         let settings = resource.configs.iter().map(|config| (&*config.name, config.value.as_deref()));
         check_change(&call, resource.resource_type, &resource.resource_name, settings)
-            .map_err(|refusal| denied.push(refusal))
+            .map_err(|rejection| denied.push(rejection))
             .is_ok()
     });
-    let resources = request.resources.iter().filter(|it| it.resource_type == resource_type::BROKER);
-    let of_brokers =
+    let resources = request.resources.iter().filter(|entry| entry.resource_type == resource_type::BROKER);
+    let broker_request =
         IncrementalAlterConfigsRequest { resources: resources.cloned().collect(), validate_only: false };
     let preview = |controller: &Controller, context: PlanContext<'_>| {
-        controller.plan_incremental_alter_configs(context, &of_brokers).records
+        controller.plan_incremental_alter_configs(context, &broker_request).records
     };
     let plan = move |controller: &Controller, context: PlanContext<'_>| {
         let mut plan = controller.plan_incremental_alter_configs(context, &request);
         plan.response.responses.extend(denied);
         plan
     };
-    if of_brokers.resources.is_empty() {
+    if broker_request.resources.is_empty() {
         return call.metadata().plan(call.responder, plan);
     }
-    try_stores_then_plan(call, &preview, plan);
+    probe_stores_then_plan(call, &preview, plan);
 }
 
 /// Handles ListConfigResources (KIP-1142).
-pub(super) fn list_resources(call: Call<'_>, request: &ListConfigResourcesRequest) {
-    let Some((call, cluster)) = call.cluster(DescribeConfigs) else { return };
+pub(super) fn list_resources(call: RequestCall<'_>, request: &ListConfigResourcesRequest) {
+    let Some((call, cluster)) = call.authorize_cluster(DescribeConfigs) else { return };
     let image = cluster.metadata().image();
-    let response = answer_config_resources(&image, request, call.responder.version());
+    let response = list_config_resources(&image, request, call.responder.version());
     call.responder.send(&response);
 }

@@ -4,11 +4,11 @@
 //! survive a crash. If a partition's replicas take longer than the request's timeout, the partition gets
 //! REQUEST_TIMED_OUT even though its records are deleted.
 
-use super::{Call, Responder};
-use crate::api::authorization::Access;
+use super::{RequestCall, Responder};
+use crate::api::authorization::BrokerAccess;
 use crate::api::authorization::Operation::Delete;
-use crate::partition::Waiter;
-use crate::requests::gathering::{Answer, Gathering};
+use crate::partition::PartitionWaiter;
+use crate::requests::response_collector::{PartialResponse, ResponseCollector};
 use highwater_core::ids::Offset;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
@@ -17,65 +17,70 @@ use highwater_protocol::messages::{
 use highwater_protocol::topics::TopicRef;
 
 /// Handles DeleteRecords.
-pub(super) fn handle(call: Call<'_>, request: DeleteRecordsRequest) {
-    let pending = Gathering::new();
+pub(super) fn handle(call: RequestCall<'_>, request: DeleteRecordsRequest) {
+    let collector = ResponseCollector::new();
     let mut topics = Vec::with_capacity(request.topics.len());
     for (t, topic) in request.topics.iter().enumerate() {
         let is_internal = call.metadata().image().topic(&topic.name).is_some_and(|topic| topic.is_internal());
         let mut partitions = Vec::with_capacity(topic.partitions.len());
-        for (p, asked) in topic.partitions.iter().enumerate() {
-            let found = call.partition(Delete, TopicRef::Name(&topic.name), asked.partition_index);
-            let done = match found {
+        for (p, requested) in topic.partitions.iter().enumerate() {
+            let lookup = call.partition(Delete, TopicRef::Name(&topic.name), requested.partition_index);
+            let immediate_result = match lookup {
                 Err(code) => Some(Err(code)),
                 // Clients may not delete records from the broker's internal topics.
                 Ok(_) if is_internal => Some(Err(ErrorCode::InvalidTopicException)),
-                Ok(partition) => partition.delete_records(Offset(asked.offset), || {
-                    pending.expect_one();
-                    let pending = pending.clone();
-                    Waiter::Deleted(Box::new(move |result| pending.complete(((t, p), result))))
+                Ok(partition) => partition.delete_records(Offset(requested.offset), || {
+                    collector.expect_one();
+                    let collector = collector.clone();
+                    PartitionWaiter::DeleteRecords(Box::new(move |result| {
+                        collector.complete(((t, p), result))
+                    }))
                 }),
             };
-            partitions.push(answer(asked.partition_index, done.unwrap_or(Err(ErrorCode::RequestTimedOut))));
+            partitions.push(partition_result(
+                requested.partition_index,
+                immediate_result.unwrap_or(Err(ErrorCode::RequestTimedOut)),
+            ));
         }
         topics.push(DeleteRecordsTopicResult { name: topic.name.clone(), partitions });
     }
     let deadline = call.deadline(request.timeout_ms);
-    let answer = Pending { broker: call.broker.clone(), responder: call.responder, topics };
-    pending.start_until(answer, deadline, call.broker.timers());
+    let response = PendingDeleteRecords { broker: call.broker.clone(), responder: call.responder, topics };
+    collector.start_until(response, deadline, call.broker.timers());
 }
 
-fn answer(partition_index: i32, result: Result<Offset, ErrorCode>) -> DeleteRecordsPartitionResult {
+fn partition_result(partition_index: i32, result: Result<Offset, ErrorCode>) -> DeleteRecordsPartitionResult {
     let (low_watermark, error_code) = match result {
-        Ok(low) => (low.0, ErrorCode::None),
+        Ok(offset) => (offset.0, ErrorCode::None),
         Err(code) => (-1, code),
     };
     DeleteRecordsPartitionResult { partition_index, low_watermark, error_code }
 }
 
 /// The incomplete response to a DeleteRecords request, while some partitions wait for their replicas.
-struct Pending {
-    broker: Access,
+struct PendingDeleteRecords {
+    broker: BrokerAccess,
     responder: Responder,
     topics: Vec<DeleteRecordsTopicResult>,
 }
 
-impl Answer for Pending {
+impl PartialResponse for PendingDeleteRecords {
     /// The indexes of a topic and a partition within the request, and that partition's new low watermark or
     /// error.
     type Contribution = ((usize, usize), Result<Offset, ErrorCode>);
 
     fn add(&mut self, ((t, p), result): Self::Contribution) {
         let slot = &mut self.topics[t].partitions[p];
-        *slot = answer(slot.partition_index, result);
+        *slot = partition_result(slot.partition_index, result);
     }
 
     /// Persists the new log start offsets on a thread that may block, and then sends the response.
     fn finish(self) {
         let Self { broker, responder, topics } = self;
-        let points = broker.data_dir().recovery_points().clone();
+        let recovery_points = broker.data_dir().recovery_points().clone();
         broker.jobs().submit(move || {
             let mut response = DeleteRecordsResponse { topics, ..Default::default() };
-            if let Err(error) = points.write() {
+            if let Err(error) = recovery_points.write() {
                 tracing::error!(%error, "failed to persist the new log start offsets");
                 for partition in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
                     if partition.error_code == ErrorCode::None {

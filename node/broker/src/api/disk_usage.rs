@@ -2,7 +2,7 @@
 
 use crate::node::Node;
 use crate::partition::Partition;
-use crate::tiering::tiers_of;
+use crate::tiering::partition_tiers;
 use highwater_core::sorted::SortedMap;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
@@ -32,8 +32,8 @@ pub fn log_dir(
     let mut topics: SortedMap<Arc<str>, Vec<DescribeLogDirsPartition>> = SortedMap::new();
     for partition in partitions {
         let Ok(size) = partition.size_bytes() else { continue };
-        let high_watermark = if include_activity { led_to(&partition) } else { None };
-        let tiers = high_watermark.and_then(|_| tiers_of(&partition, &image, &config.tiering));
+        let high_watermark = if include_activity { leader_high_watermark(&partition) } else { None };
+        let tiers = high_watermark.and_then(|_| partition_tiers(&partition, &image, &config.tiering));
         topics.entry(partition.topic().clone()).or_default().push(DescribeLogDirsPartition {
             partition_index: partition.id().partition.0,
             partition_size: i64::try_from(size).unwrap_or(i64::MAX),
@@ -46,7 +46,7 @@ pub fn log_dir(
     let as_bytes = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
     let (total_bytes, usable_bytes) = match node.data_dir().space() {
         // The little space that remains on a full disk is reserved for metadata.
-        Ok(space) if !node.data_dir().spare_room().has_room() => (as_bytes(space.total), 0),
+        Ok(space) if !node.data_dir().spare_space().has_free_space() => (as_bytes(space.total), 0),
         Ok(space) => (as_bytes(space.total), as_bytes(space.available)),
         Err(_) => (-1, -1),
     };
@@ -65,9 +65,10 @@ pub fn log_dir(
 }
 
 /// Returns the partition's high watermark, or `None` if this node is not its leader.
-fn led_to(partition: &Partition) -> Option<i64> {
-    let led = partition.inspect(|replica, _| replica.leader_epoch().map(|_| replica.high_watermark().0));
-    led.ok().flatten()
+fn leader_high_watermark(partition: &Partition) -> Option<i64> {
+    let high_watermark =
+        partition.inspect(|replica, _| replica.leader_epoch().map(|_| replica.high_watermark().0));
+    high_watermark.ok().flatten()
 }
 
 fn activity(node: &Node) -> BrokerActivity {
@@ -77,7 +78,7 @@ fn activity(node: &Node) -> BrokerActivity {
         connections: read(&counters.connections),
         produced_bytes: read(&counters.bytes_in),
         fetched_bytes: read(&counters.bytes_out),
-        store_trouble: node.shell().bucket.trouble().unwrap_or_default(),
+        store_trouble: node.shell().bucket.fault_message().unwrap_or_default(),
         release: env!("CARGO_PKG_VERSION").to_owned(),
     }
 }

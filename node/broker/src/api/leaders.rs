@@ -1,16 +1,16 @@
 //! Handlers for ElectLeaders (43), AlterPartitionReassignments (45) and ListPartitionReassignments (46), which
 //! change or report the leaders and replica assignments of partitions.
 
-use super::Call;
+use super::RequestCall;
 use crate::api::authorization::Operation::{Alter, Describe};
-use highwater_core::metadata::answer_reassignments;
+use highwater_core::metadata::describe_reassignments;
 use highwater_protocol::messages::{
     AlterPartitionReassignmentsRequest, ElectLeadersRequest, ListPartitionReassignmentsRequest,
 };
 
 /// Handles ElectLeaders.
-pub(super) fn elect(call: Call<'_>, mut request: ElectLeadersRequest) {
-    let Some((call, cluster)) = call.cluster(Alter) else { return };
+pub(super) fn elect(call: RequestCall<'_>, mut request: ElectLeadersRequest) {
+    let Some((call, cluster)) = call.authorize_cluster(Alter) else { return };
     if call.responder.version() == 0 {
         // Version 0 supports only preferred leader elections.
         request.election_type = 0;
@@ -21,16 +21,16 @@ pub(super) fn elect(call: Call<'_>, mut request: ElectLeadersRequest) {
 }
 
 /// Handles AlterPartitionReassignments.
-pub(super) fn reassign(call: Call<'_>, request: AlterPartitionReassignmentsRequest) {
-    let Some((call, cluster)) = call.cluster(Alter) else { return };
+pub(super) fn reassign(call: RequestCall<'_>, request: AlterPartitionReassignmentsRequest) {
+    let Some((call, cluster)) = call.authorize_cluster(Alter) else { return };
     cluster
         .metadata()
         .plan(call.responder, |controller, context| controller.plan_alter_reassignments(context, &request));
 }
 
 /// Handles ListPartitionReassignments.
-pub(super) fn list_reassignments(call: Call<'_>, request: &ListPartitionReassignmentsRequest) {
-    let Some((call, cluster)) = call.cluster(Describe) else { return };
+pub(super) fn list_reassignments(call: RequestCall<'_>, request: &ListPartitionReassignmentsRequest) {
+    let Some((call, cluster)) = call.authorize_cluster(Describe) else { return };
     let image = cluster.metadata().image();
-    call.responder.send(&answer_reassignments(&image, request));
+    call.responder.send(&describe_reassignments(&image, request));
 }

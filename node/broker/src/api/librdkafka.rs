@@ -18,10 +18,10 @@
 //! broker in Metadata as an unresponsive one. No release has fixed either bug yet, so there is no upper bound
 //! on the version.
 
-use crate::partition::Shell;
+use crate::partition::PartitionShell;
 use crate::requests::awaited_offsets::AwaitedCommit;
-use crate::requests::presence::Presence;
-use crate::runtime::timers::{Timed, Timers};
+use crate::requests::presence::BrokerPresence;
+use crate::runtime::timers::{DeadlineHandler, Timers};
 use highwater_core::coordinator::internal_topics::key_type;
 use highwater_core::time::Instant;
 use highwater_net_tcp::ReplyQueue;
@@ -34,16 +34,16 @@ const DROPS_BROKERS_SINCE: (u32, u32) = (2, 10);
 
 /// How long Metadata responses keep listing a fenced broker to affected producers. Kafka lists a dead broker
 /// for the same time with its default `broker.session.timeout.ms`.
-pub(super) const STILL_LISTED: Duration = Duration::from_secs(9);
+pub(super) const FENCED_BROKER_LISTING_TIME: Duration = Duration::from_secs(9);
 
 /// A producer counts as stuck if it has not ended its transaction this long after AddOffsetsToTxn.
 const STUCK_AFTER: Duration = Duration::from_secs(3);
 
 /// How long librdkafka caches an unused coordinator (`metadata.max.age.ms`). After this time, no producer can
 /// be stuck on that coordinator.
-const COORDINATOR_KEPT: Duration = Duration::from_secs(15 * 60);
+const COORDINATOR_CACHE_TIME: Duration = Duration::from_secs(15 * 60);
 
-const WHY_CLOSED: &str = "a producer of librdkafka has not ended its transaction after AddOffsetsToTxn, and a broker was away lately; \
+const CLOSE_REASON: &str = "a producer of librdkafka has not ended its transaction after AddOffsetsToTxn, and a broker was away lately; \
      a new connection makes it look for its group's coordinator again (librdkafka#5511)";
 
 /// Whether the client software `name` and `version` (KIP-511) identify librdkafka or one of its bindings.
@@ -54,35 +54,35 @@ pub(super) fn is_librdkafka(name: &str, version: &str) -> bool {
 /// Parses the major and minor version of librdkafka itself from a client's version string. Bindings put it
 /// last, as in `1.4.0-librdkafka-2.10.1`, or send only that version.
 fn library_version(version: &str) -> Option<(u32, u32)> {
-    let of_library = version.rsplit_once("rdkafka-").map_or(version, |(_, rest)| rest);
-    let mut numbers = of_library.trim_start_matches('v').split(['.', '-']);
+    let library_part = version.rsplit_once("rdkafka-").map_or(version, |(_, rest)| rest);
+    let mut numbers = library_part.trim_start_matches('v').split(['.', '-']);
     Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
 }
 
 /// Whether the client is librdkafka 2.10 or later, and so has the bugs. An unparsable version counts as
 /// affected, because the bugs cost more than the workarounds.
-fn drops_brokers(name: &str, version: &str) -> bool {
+fn is_affected_version(name: &str, version: &str) -> bool {
     is_librdkafka(name, version)
         && library_version(version).is_none_or(|number| number >= DROPS_BROKERS_SINCE)
 }
 
 /// The per-connection state of the librdkafka workarounds.
 #[derive(Debug, Default)]
-pub(super) struct Workarounds {
+pub(super) struct LibrdkafkaWorkarounds {
     /// The connection's reply queue, used to close the connection. `None` for a forwarded request.
     replies: Option<ReplyQueue>,
-    drops_brokers: bool,
+    is_affected: bool,
     /// Whether the connection has carried a request that only a transactional producer sends.
     is_transactional: bool,
     /// The timer that detects a stuck producer. The timer queue holds only a weak reference, so clearing this
     /// field cancels the timer.
-    alarm: Option<Arc<Alarm>>,
+    watchdog: Option<Arc<StuckProducerWatchdog>>,
     /// A token that counts this connection as a librdkafka consumer, set by its first fetch. A stopping broker
     /// waits for such connections.
-    reader: Option<Arc<()>>,
+    consumer_token: Option<Arc<()>>,
 }
 
-impl Workarounds {
+impl LibrdkafkaWorkarounds {
     /// Creates the state for a new connection with the reply queue `replies`. The client's software is not
     /// known yet.
     pub(super) fn new(replies: &ReplyQueue) -> Self {
@@ -91,38 +91,45 @@ impl Workarounds {
 
     /// Whether Metadata responses should list the brokers that were fenced within
     /// [`FENCED_BROKER_LISTING_TIME`].
-    pub(super) const fn needs_fenced_brokers(&self) -> bool {
+    pub(super) const fn should_list_fenced_brokers(&self) -> bool {
         self.is_transactional
     }
 
     /// Updates the workaround state from a request that arrived on the connection.
-    pub(super) fn note(&mut self, presence: &Arc<Presence>, shell: &Shell, request: &RequestBody) {
-        if let RequestBody::ApiVersions(hello) = request {
-            self.drops_brokers = drops_brokers(&hello.client_software_name, &hello.client_software_version);
+    pub(super) fn observe_request(
+        &mut self,
+        presence: &Arc<BrokerPresence>,
+        shell: &PartitionShell,
+        request: &RequestBody,
+    ) {
+        if let RequestBody::ApiVersions(api_versions) = request {
+            self.is_affected = is_affected_version(
+                &api_versions.client_software_name,
+                &api_versions.client_software_version,
+            );
         }
-        if !self.drops_brokers {
+        if !self.is_affected {
             return;
         }
-        self.is_transactional |= is_of_transactional_producer(request);
+        self.is_transactional |= is_from_transactional_producer(request);
         match request {
-            RequestBody::Fetch(_) if self.reader.is_none() => {
-                self.reader = Some(presence.count_librdkafka_reader());
+            RequestBody::Fetch(_) if self.consumer_token.is_none() => {
+                self.consumer_token = Some(presence.count_librdkafka_reader());
             }
             // Only requests that result from the application's own calls prove that it is making progress. The
             // library sends other requests, such as AddPartitionsToTxn, even while the application is stuck.
-            RequestBody::EndTxn(_) | RequestBody::InitProducerId(_) => self.alarm = None,
+            RequestBody::EndTxn(_) | RequestBody::InitProducerId(_) => self.watchdog = None,
             RequestBody::AddOffsetsToTxn(request) => {
-                self.alarm = self
-                    .replies
-                    .clone()
-                    .map(|replies| Alarm::set(presence, shell, &request.transactional_id, replies));
+                self.watchdog = self.replies.clone().map(|replies| {
+                    StuckProducerWatchdog::start(presence, shell, &request.transactional_id, replies)
+                });
             }
             _ => {}
         }
     }
 }
 
-fn is_of_transactional_producer(request: &RequestBody) -> bool {
+fn is_from_transactional_producer(request: &RequestBody) -> bool {
     match request {
         RequestBody::Produce(request) => request.transactional_id.is_some(),
         RequestBody::InitProducerId(request) => request.transactional_id.is_some(),
@@ -137,52 +144,52 @@ fn is_of_transactional_producer(request: &RequestBody) -> bool {
 /// A timer that monitors a producer from its AddOffsetsToTxn to the end of its transaction, and closes the
 /// connection if the producer appears to be stuck on a departed coordinator.
 #[derive(Debug)]
-struct Alarm {
-    me: Weak<Self>,
-    presence: Arc<Presence>,
+struct StuckProducerWatchdog {
+    weak_self: Weak<Self>,
+    presence: Arc<BrokerPresence>,
     timers: Arc<Timers>,
     replies: ReplyQueue,
-    set_at: Instant,
+    started_at: Instant,
     commit: AwaitedCommit,
 }
 
-impl Alarm {
-    fn set(
-        presence: &Arc<Presence>,
-        shell: &Shell,
+impl StuckProducerWatchdog {
+    fn start(
+        presence: &Arc<BrokerPresence>,
+        shell: &PartitionShell,
         transactional_id: &str,
         replies: ReplyQueue,
     ) -> Arc<Self> {
-        let alarm = Arc::new_cyclic(|me| Self {
-            me: me.clone(),
+        let watchdog = Arc::new_cyclic(|weak_self| Self {
+            weak_self: weak_self.clone(),
             presence: presence.clone(),
             timers: shell.timers.clone(),
             replies,
-            set_at: shell.clock.mono(),
+            started_at: shell.clock.mono(),
             commit: shell.transactions.awaited_offsets.expect(transactional_id),
         });
-        shell.timers.arm(alarm.set_at + STUCK_AFTER, alarm.me.clone());
-        alarm
+        shell.timers.arm(watchdog.started_at + STUCK_AFTER, watchdog.weak_self.clone());
+        watchdog
     }
 
     /// Whether a broker that became inactive at `departure` could be the coordinator on which the producer is
     /// stuck.
-    fn may_wait_for(&self, departure: Instant) -> bool {
+    fn can_be_stuck_on(&self, departure: Instant) -> bool {
         if self.commit.has_arrived() {
             // The producer has reached a live coordinator, which may have left before it responded.
-            return departure >= self.set_at;
+            return departure >= self.started_at;
         }
-        self.set_at < departure + COORDINATOR_KEPT
+        self.started_at < departure + COORDINATOR_CACHE_TIME
     }
 }
 
-impl Timed for Alarm {
-    fn due(&self, _at: Instant) {
-        if self.presence.latest_departure().is_some_and(|departure| self.may_wait_for(departure)) {
-            self.replies.close(WHY_CLOSED);
+impl DeadlineHandler for StuckProducerWatchdog {
+    fn on_deadline(&self, _at: Instant) {
+        if self.presence.latest_departure().is_some_and(|departure| self.can_be_stuck_on(departure)) {
+            self.replies.close(CLOSE_REASON);
         } else {
             // A dead coordinator may not be fenced yet, so check again later.
-            self.timers.arm(self.timers.clock().mono() + STUCK_AFTER, self.me.clone());
+            self.timers.arm(self.timers.clock().mono() + STUCK_AFTER, self.weak_self.clone());
         }
     }
 }
@@ -192,7 +199,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_version_of_the_library_decides_and_not_that_of_its_binding() {
+    fn affected_clients_are_detected_by_library_version_not_binding_version() {
         for (name, version, has_bugs) in [
             ("librdkafka", "2.10.0", true),
             ("librdkafka", "v2.8.0-12-g0a1b2c", false),
@@ -204,7 +211,7 @@ mod tests {
             ("karafka", "v2.4.0-rdkafka-ruby-v0.19.0-librdkafka-v2.11.0", true),
             ("apache-kafka-java", "4.1.0", false),
         ] {
-            assert_eq!(drops_brokers(name, version), has_bugs, "{name} {version}");
+            assert_eq!(is_affected_version(name, version), has_bugs, "{name} {version}");
         }
     }
 }

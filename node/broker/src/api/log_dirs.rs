@@ -4,7 +4,7 @@
 //! A node has only one log directory, so AlterReplicaLogDirs never moves a replica. It succeeds only if it
 //! names the current directory.
 
-use super::Call;
+use super::RequestCall;
 use crate::api::authorization::Operation::{Alter, Describe};
 use highwater_core::ids::PartitionIndex;
 use highwater_core::sorted::SortedMap;
@@ -16,21 +16,21 @@ use highwater_protocol::messages::{
 use highwater_protocol::topics::TopicRef;
 
 /// Handles DescribeLogDirs: reports the sizes of the requested partitions, or of all partitions.
-pub(super) fn describe(call: Call<'_>, request: DescribeLogDirsRequest) {
-    let Some((call, cluster)) = call.cluster(Describe) else { return };
+pub(super) fn describe(call: RequestCall<'_>, request: DescribeLogDirsRequest) {
+    let Some((call, cluster)) = call.authorize_cluster(Describe) else { return };
     let result = cluster.log_dir(request);
     call.responder.send(&DescribeLogDirsResponse { results: vec![result], ..Default::default() });
 }
 
 /// Handles AlterReplicaLogDirs.
-pub(super) fn alter(call: Call<'_>, request: &AlterReplicaLogDirsRequest) {
-    let (image, refusal, broker) =
-        (call.metadata().image(), call.broker.cluster(Alter).err(), call.broker.widened(Alter));
-    let is_elsewhere = |topic: &str, index: i32| {
+pub(super) fn alter(call: RequestCall<'_>, request: &AlterReplicaLogDirsRequest) {
+    let (image, denial, broker) =
+        (call.metadata().image(), call.broker.cluster(Alter).err(), call.broker.with_cluster_override(Alter));
+    let exists_in_cluster = |topic: &str, index: i32| {
         image.topic(topic).is_some_and(|topic| topic.partitions.contains_key(&PartitionIndex(index)))
     };
-    let verdict = |dir: &AlterReplicaLogDir, topic: &str, index: i32| {
-        if let Some(code) = refusal {
+    let error_for = |dir: &AlterReplicaLogDir, topic: &str, index: i32| {
+        if let Some(code) = denial {
             return code;
         }
         if std::path::Path::new(&dir.path) != call.broker.data_dir().path() {
@@ -39,7 +39,7 @@ pub(super) fn alter(call: Call<'_>, request: &AlterReplicaLogDirsRequest) {
         match broker.partition(Describe, TopicRef::Name(topic), index) {
             Ok(_) => ErrorCode::None,
             // Kafka still uses the old error code for this request.
-            Err(ErrorCode::UnknownTopicOrPartition) if is_elsewhere(topic, index) => {
+            Err(ErrorCode::UnknownTopicOrPartition) if exists_in_cluster(topic, index) => {
                 ErrorCode::ReplicaNotAvailable
             }
             Err(code) => code,
@@ -48,11 +48,11 @@ pub(super) fn alter(call: Call<'_>, request: &AlterReplicaLogDirsRequest) {
     let mut results: SortedMap<&str, Vec<AlterReplicaLogDirPartitionResult>> = SortedMap::new();
     for dir in &request.dirs {
         for topic in &dir.topics {
-            let verdicts = topic.partitions.iter().map(|index| AlterReplicaLogDirPartitionResult {
+            let partition_results = topic.partitions.iter().map(|index| AlterReplicaLogDirPartitionResult {
                 partition_index: *index,
-                error_code: verdict(dir, &topic.name, *index),
+                error_code: error_for(dir, &topic.name, *index),
             });
-            results.entry(&topic.name).or_default().extend(verdicts);
+            results.entry(&topic.name).or_default().extend(partition_results);
         }
     }
     let results = results

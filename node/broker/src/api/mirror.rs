@@ -6,9 +6,9 @@
 //! needs `describe` on the cluster.
 
 use super::authorization::Operation::{Alter, AlterConfigs, Describe};
-use super::authorization::lacks;
-use super::{Call, Responder};
-use crate::mirrors::Mirrors;
+use super::authorization::missing_permission_message;
+use super::{RequestCall, Responder};
+use crate::mirrors::MirrorService;
 use highwater_net_tcp::ApiRange;
 use highwater_protocol::Message;
 use highwater_protocol::messages::{ApiVersion, MirrorRequest, MirrorResponse};
@@ -31,31 +31,34 @@ pub(super) const ADVERTISED: ApiVersion =
     ApiVersion { api_key: KEY, min_version: VERSION, max_version: VERSION };
 
 /// Handles Mirror.
-pub(super) fn handle(call: Call<'_>) {
-    let Some(call) = call.unless_active() else { return };
+pub(super) fn handle(call: RequestCall<'_>) {
+    let Some(call) = call.forward_unless_active_controller() else { return };
     let request = match MirrorRequest::from_bytes(&call.raw.body, VERSION) {
         Ok(request) => request,
-        Err(error) => return call.responder.refuse(format!("Mirror: {error}")),
+        Err(error) => return call.responder.reject(format!("Mirror: {error}")),
     };
-    let door = |operation| {
-        let refusal = |code| MirrorResponse::refused(code, lacks(operation, "the cluster"));
-        call.broker.cluster(operation).map_err(refusal)
+    let authorize = |operation| {
+        let rejection =
+            |code| MirrorResponse::refused(code, missing_permission_message(operation, "the cluster"));
+        call.broker.cluster(operation).map_err(rejection)
     };
-    let cluster = if Mirrors::only_asks(&request.command) {
-        door(Describe)
+    let cluster = if MirrorService::is_read_only(&request.command) {
+        authorize(Describe)
     } else {
-        door(AlterConfigs).and(door(Alter))
+        authorize(AlterConfigs).and(authorize(Alter))
     };
     let responder = call.responder;
     match cluster {
         Ok(cluster) => {
-            cluster.mirrors().serve(request.command, Box::new(|response| answer(responder, &response)));
+            cluster
+                .mirrors()
+                .serve(request.command, Box::new(|response| send_response(responder, &response)));
         }
-        Err(refusal) => answer(responder, &refusal),
+        Err(rejection) => send_response(responder, &rejection),
     }
 }
 
-fn answer(responder: Responder, response: &MirrorResponse) {
+fn send_response(responder: Responder, response: &MirrorResponse) {
     let frame = response.frame(responder.header().correlation_id);
     responder.send_frame(frame, Duration::ZERO);
 }

@@ -6,7 +6,6 @@
 //! completes the request sends the response.
 
 mod authorization;
-mod bounds;
 mod cluster;
 mod configs;
 mod delete_records;
@@ -25,6 +24,7 @@ mod produce;
 mod producers;
 mod quorum;
 mod quotas;
+mod request_limits;
 mod restore;
 mod schemas;
 mod security;
@@ -37,29 +37,29 @@ mod transactions;
 pub use crate::forward::Responder;
 pub use disk_usage::log_dir;
 
-use authorization::Access;
+use authorization::BrokerAccess;
 use oversized::OversizedBatches;
-use pace::Pace;
+use pace::ProducerPacer;
 
-use crate::audit::{self, Actor};
-use crate::forward::{self, Raw};
+use crate::audit::{self, AuditActor};
+use crate::forward::{self, RawRequest};
 use crate::node::Node;
 use crate::requests::caller::Caller;
 use crate::runtime::latency::Stopwatch;
-use crate::security::{Person, Rights, Session, UNINFORMED};
+use crate::security::{ConnectionPermissions, STALE_METADATA_REASON, SaslSession, UiUser};
 use highwater_core::security::{ANONYMOUS, NODE};
 use highwater_core::share::ShareSessionKey;
 use highwater_core::time::Instant;
 use highwater_core::transport::PEER_LISTENER;
 use highwater_net_tcp::{
-    ApiTable, CloseReason, ConnCtx, ConnInfo, HoldsBack, LoginPhase, ReplyQueue, Request, RequestHeader,
-    Requests, Service, Sift,
+    ApiTable, CloseReason, ConnCtx, ConnInfo, LoginPhase, ReplyQueue, RequestBarrier, RequestBatch,
+    RequestFilter, RequestHeader, Service, ServiceRequest,
 };
 use highwater_protocol::messages::{
     ApiVersionsRequest, MirrorRequest, RestoreRequest, SchemaRegistryRequest,
 };
 use highwater_protocol::{
-    ApiKey, ErrorCode, Features, Reader, RequestBody, ResponseHeader, api_versions_response,
+    ApiKey, BrokerFeatures, ErrorCode, Reader, RequestBody, ResponseHeader, api_versions_response,
 };
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -73,24 +73,24 @@ pub struct ConnState {
     /// authenticated.
     pub principal: Arc<str>,
     /// The principal's permissions, or `None` if no ACL restricts the principal.
-    rights: Option<Arc<Rights>>,
+    permissions: Option<Arc<ConnectionPermissions>>,
     /// The SASL authentication state. Present only on a listener that uses SASL.
-    session: Option<Box<Session>>,
+    session: Option<Box<SaslSession>>,
     /// The user on whose behalf a node's internal client sends requests, for example a user of the web UI.
-    person: Option<Person>,
-    audit: audit::History,
+    ui_user: Option<UiUser>,
+    audit: audit::ConnectionAuditState,
     /// The client's software name and version (KIP-511), if the client sent them in ApiVersions.
     pub software: Option<(String, String)>,
     /// The state of the workarounds for bugs in the client's version of librdkafka.
-    workarounds: librdkafka::Workarounds,
+    workarounds: librdkafka::LibrdkafkaWorkarounds,
     /// Slows this connection's produce requests down while the disk cannot keep up.
-    pace: Pace,
+    pacer: ProducerPacer,
     /// Produce requests that were read together. They stay queued until the last one has been validated.
     produces: produce::ProduceQueue,
     /// The connection's waiting fetch requests, which are cancelled when the connection closes.
-    fetches: Vec<Arc<fetch::Pending>>,
+    fetches: Vec<Arc<fetch::PendingFetch>>,
     /// The connection's waiting ShareFetch requests, which are cancelled when the connection closes.
-    share_fetches: Vec<Arc<share::Pending>>,
+    share_fetches: Vec<Arc<share::PendingShareFetch>>,
     /// The share sessions that end when this connection closes.
     share_sessions: Vec<ShareSessionKey>,
 }
@@ -99,13 +99,13 @@ impl Default for ConnState {
     fn default() -> Self {
         Self {
             principal: ANONYMOUS.into(),
-            rights: None,
+            permissions: None,
             session: None,
-            person: None,
-            audit: audit::History::default(),
+            ui_user: None,
+            audit: audit::ConnectionAuditState::default(),
             software: None,
-            workarounds: librdkafka::Workarounds::default(),
-            pace: Pace::default(),
+            workarounds: librdkafka::LibrdkafkaWorkarounds::default(),
+            pacer: ProducerPacer::default(),
             produces: produce::ProduceQueue::default(),
             fetches: Vec::new(),
             share_fetches: Vec::new(),
@@ -115,53 +115,53 @@ impl Default for ConnState {
 }
 
 impl ConnState {
-    fn of(node: &Node, conn: &ConnInfo, principal: &str) -> Self {
+    fn with_principal(node: &Node, conn: &ConnInfo, principal: &str) -> Self {
         let mut state = Self::default();
-        state.identify(node, conn, principal.into());
+        state.set_principal(node, conn, principal.into());
         state
     }
 
-    fn identify(&mut self, node: &Node, conn: &ConnInfo, principal: Arc<str>) {
-        self.rights = node.security().rights(&principal, conn.peer.ip());
+    fn set_principal(&mut self, node: &Node, conn: &ConnInfo, principal: Arc<str>) {
+        self.permissions = node.security().permissions(&principal, conn.peer.ip());
         self.principal = principal;
     }
 
     /// Returns the sender of a request, as the audit log records it.
-    fn actor(&self, conn: &ConnInfo, header: &RequestHeader) -> Actor {
-        match &self.person {
-            Some(person) => person.actor(),
-            None => Actor::of_client(self.principal.clone(), conn, header),
+    fn actor(&self, conn: &ConnInfo, header: &RequestHeader) -> AuditActor {
+        match &self.ui_user {
+            Some(ui_user) => ui_user.actor(),
+            None => AuditActor::for_client(self.principal.clone(), conn, header),
         }
     }
 
     /// Keeps a waiting fetch alive until it is answered or the connection closes.
-    fn remember_fetch(&mut self, pending: Arc<fetch::Pending>) {
-        self.fetches.retain(|fetch| !fetch.is_over());
+    fn track_fetch(&mut self, pending: Arc<fetch::PendingFetch>) {
+        self.fetches.retain(|fetch| !fetch.is_finished());
         self.fetches.push(pending);
     }
 }
 
 impl ConnState {
     /// Keeps a waiting ShareFetch request alive until it is answered or the connection closes.
-    fn remember_share_fetch(&mut self, pending: Arc<share::Pending>) {
-        self.share_fetches.retain(|fetch| !fetch.is_over());
+    fn track_share_fetch(&mut self, pending: Arc<share::PendingShareFetch>) {
+        self.share_fetches.retain(|fetch| !fetch.is_finished());
         self.share_fetches.push(pending);
     }
 
     /// Makes the waiting ShareFetch requests respond early. Responses are sent in request order, so a share
     /// fetch that waits for records would delay the next response.
-    fn hurry_share_fetches(&mut self) {
-        self.share_fetches.iter().for_each(|fetch| fetch.hurry());
-        self.share_fetches.retain(|fetch| !fetch.is_over());
+    fn expedite_share_fetches(&mut self) {
+        self.share_fetches.iter().for_each(|fetch| fetch.complete_early());
+        self.share_fetches.retain(|fetch| !fetch.is_finished());
     }
 }
 
 /// The context that a handler receives with one request: the caller, the connection, the responder and access
 /// to the broker.
 #[derive(Debug)]
-pub(crate) struct Call<'a> {
+pub(crate) struct RequestCall<'a> {
     /// Access to the broker, restricted by the caller's permissions.
-    broker: &'a Access,
+    broker: &'a BrokerAccess,
     /// The connection on which the request arrived.
     pub(crate) conn: &'a mut ConnCtx<ConnState>,
     /// The client that sent the request.
@@ -171,10 +171,10 @@ pub(crate) struct Call<'a> {
     /// Sends the response to this request.
     pub(crate) responder: Responder,
     /// The request's header and undecoded body.
-    raw: &'a Raw,
+    raw: &'a RawRequest,
 }
 
-impl Call<'_> {
+impl RequestCall<'_> {
     /// Converts the request's `timeout_ms` into the deadline for its response. A timeout of zero or less
     /// expires immediately.
     fn deadline(&self, timeout_ms: i32) -> Instant {
@@ -182,13 +182,13 @@ impl Call<'_> {
     }
 
     /// Rejects an administrative request by responding with the same error for every resource that it names.
-    fn refuse(self, code: ErrorCode, why: impl Into<String>) {
-        self.responder.refuse_all(&self.raw.body, &forward::RequestRefusal::new(code, why));
+    fn reject(self, code: ErrorCode, reason: impl Into<String>) {
+        self.responder.reject_all(&self.raw.body, &forward::RequestRejection::new(code, reason));
     }
 
     /// Whether the request came directly from a client, that is, neither forwarded nor through the peer
     /// listener.
-    fn is_of_client(&self) -> bool {
+    fn is_from_client(&self) -> bool {
         self.responder.is_client() && self.listener() != PEER_LISTENER
     }
 
@@ -209,8 +209,8 @@ pub struct NodeService {
 impl NodeService {
     /// Creates a service that handles requests with `node`.
     pub fn new(node: Arc<Node>) -> Self {
-        let kafkas = ApiTable::served();
-        let table = ApiTable::new(kafkas.ranges().iter().copied().chain([
+        let kafka_apis = ApiTable::served();
+        let table = ApiTable::new(kafka_apis.ranges().iter().copied().chain([
             schemas::RANGE,
             restore::RANGE,
             mirror::RANGE,
@@ -220,12 +220,12 @@ impl NodeService {
 
     /// Handles a SchemaRegistry request. This API is Highwater's own and bypasses [`BrokerAccess`], because the
     /// registry does its own authorization.
-    fn handle_schemas(&self, conn: &mut ConnCtx<ConnState>, request: Request, replies: &ReplyQueue) {
+    fn handle_schemas(&self, conn: &mut ConnCtx<ConnState>, request: ServiceRequest, replies: &ReplyQueue) {
         let received_at = request.received_at + self.node.clock().skipped();
         if let Some(session) = &mut conn.state.session
-            && let Some(refusal) = session.refusal("SchemaRegistry", received_at)
+            && let Some(rejection) = session.reject_unless_authenticated("SchemaRegistry", received_at)
         {
-            return replies.reply(request.slot, refusal);
+            return replies.reply(request.slot, rejection);
         }
         schemas::handle(
             self.node.schemas(),
@@ -236,23 +236,24 @@ impl NodeService {
         );
     }
 
-    fn handle_one(&self, conn: &mut ConnCtx<ConnState>, request: Request, replies: &ReplyQueue) {
+    fn handle_request(&self, conn: &mut ConnCtx<ConnState>, request: ServiceRequest, replies: &ReplyQueue) {
         if request.header.api_key == SchemaRegistryRequest::KEY {
             return self.handle_schemas(conn, request, replies);
         }
-        let Request { slot, header, body, received_at, .. } = request;
+        let ServiceRequest { slot, header, body, received_at, .. } = request;
         // The connection took the timestamp from the system clock, so add the time that the node's clock has
         // skipped.
         let received_at = received_at + self.node.clock().skipped();
-        let key = forward::key_of(header.api_key).expect("the API table contains only declared keys");
-        let shape =
+        let key =
+            forward::responder_api_key(header.api_key).expect("the API table contains only declared keys");
+        let response_header =
             ResponseHeader { key, version: header.api_version, correlation_id: header.correlation_id };
         self.node.counters().count_request(key);
         if let Some(session) = &mut conn.state.session
-            && let Some((reply, delay)) = session.intercept(shape, &body, received_at)
+            && let Some((reply, delay)) = session.intercept(response_header, &body, received_at)
         {
-            if let Some(principal) = session.proven().map(|proven| proven.principal.as_str().into()) {
-                conn.state.identify(&self.node, &conn.info, principal);
+            if let Some(principal) = session.authenticated().map(|proven| proven.principal.as_str().into()) {
+                conn.state.set_principal(&self.node, &conn.info, principal);
             }
             let (replies, clock) = (replies.clone(), self.node.clock().clone());
             match delay.is_zero() {
@@ -265,32 +266,35 @@ impl NodeService {
             return;
         }
         let caller = Caller::new(&conn.state.principal, header.client_id.clone(), self.node.throttles());
-        let timed = caller.begin();
-        let latency = self.node.request_latencies().of(key);
+        let timed = caller.start_handler_timer();
+        let latency = self.node.request_latencies().for_api(key);
         let stopwatch = latency.map(|latency| Stopwatch::started_at(latency, received_at));
-        let mut responder = Responder::new(replies, slot, shape).timed(timed.clone()).measured(stopwatch);
-        if conn.state.rights.is_some()
-            && !self.node.security().is_informed()
-            && conn.state.session.as_ref().is_none_or(|session| session.proven().is_some())
+        let mut responder = Responder::new(replies, slot, response_header)
+            .with_handler_time(timed.clone())
+            .with_stopwatch(stopwatch);
+        if conn.state.permissions.is_some()
+            && !self.node.security().has_current_metadata()
+            && conn.state.session.as_ref().is_none_or(|session| session.authenticated().is_some())
         {
-            return responder.refuse(UNINFORMED);
+            return responder.reject(STALE_METADATA_REASON);
         }
-        let raw = Raw { header, body };
-        if conn.state.audit.selects(key, &raw, received_at) {
+        let raw = RawRequest { header, body };
+        if conn.state.audit.should_audit(key, &raw, received_at) {
             let actor = conn.state.actor(&conn.info, &raw.header);
-            responder = responder.audited(conn.state.audit.begin(actor, &raw, Some(&self.node.image())));
+            responder =
+                responder.with_audit(conn.state.audit.start_line(actor, &raw, Some(&self.node.image())));
         }
         serve(&self.node, conn, caller, &raw, received_at, responder);
         if let Some(timed) = timed {
-            timed.end();
+            timed.stop();
         }
     }
 }
 
-impl forward::Serve for Node {
-    fn serve(self: Arc<Self>, conn: ConnInfo, principal: &str, request: &Raw, responder: Responder) {
+impl forward::ForwardedRequestHandler for Node {
+    fn serve(self: Arc<Self>, conn: ConnInfo, principal: &str, request: &RawRequest, responder: Responder) {
         // The forwarding node has already authenticated the client.
-        let state = ConnState::of(&self, &conn, principal);
+        let state = ConnState::with_principal(&self, &conn, principal);
         let mut conn = ConnCtx::new(conn, state);
         let now = self.clock().mono();
         let client_id = request.header.client_id.clone();
@@ -306,7 +310,7 @@ fn serve(
     node: &Arc<Node>,
     conn: &mut ConnCtx<ConnState>,
     caller: Caller,
-    raw: &Raw,
+    raw: &RawRequest,
     received_at: Instant,
     responder: Responder,
 ) {
@@ -316,18 +320,18 @@ fn serve(
         MirrorRequest::KEY => "Mirror",
         _ => key.name(),
     };
-    let broker = &Access::new(node.clone(), name, conn.state.rights.clone());
-    let mut call = Call { broker, conn, caller, received_at, responder, raw };
+    let broker = &BrokerAccess::new(node.clone(), name, conn.state.permissions.clone());
+    let mut call = RequestCall { broker, conn, caller, received_at, responder, raw };
     match raw.header.api_key {
         RestoreRequest::KEY => return restore::handle(call),
         MirrorRequest::KEY => return mirror::handle(call),
         _ => {}
     }
     if security::tokens::is_forbidden(&call) {
-        return call.refuse(ErrorCode::DelegationTokenRequestNotAllowed, "delegation tokens are for users");
+        return call.reject(ErrorCode::DelegationTokenRequestNotAllowed, "delegation tokens are for users");
     }
     if forward::is_for_controller(key) {
-        match call.unless_active() {
+        match call.forward_unless_active_controller() {
             Some(active) => call = active,
             None => return,
         }
@@ -340,22 +344,25 @@ fn serve(
                 let bytes = reader.remaining();
                 tracing::debug!(api = key.name(), version, bytes, "trailing bytes after the request body");
             }
-            if !node.presence().is_let_in() && call.is_of_client() && !starting::is_answered(key, &body) {
-                return call.responder.refuse(starting::reason(node.controller().active_controller()));
-            }
-            if (is_planned(key) || key == ApiKey::DescribeConfigs)
-                && let Some(refusal) = bounds::refusal(node, &body)
+            if !node.presence().has_been_unfenced()
+                && call.is_from_client()
+                && !starting::is_allowed_during_startup(key, &body)
             {
-                return call.responder.refuse_all(&raw.body, &refusal);
+                return call.responder.reject(starting::close_reason(node.controller().active_controller()));
             }
-            if is_planned(key) {
-                let until = received_at + node.forwarder().time_limit(Some(&body));
-                call.responder = call.responder.due_at(until, raw.body.clone(), node.timers());
+            if (is_planned_by_controller(key) || key == ApiKey::DescribeConfigs)
+                && let Some(rejection) = request_limits::rejection(node, &body)
+            {
+                return call.responder.reject_all(&raw.body, &rejection);
             }
-            call.conn.state.workarounds.note(node.presence(), node.shell(), &body);
+            if is_planned_by_controller(key) {
+                let deadline = received_at + node.forwarder().request_timeout(Some(&body));
+                call.responder = call.responder.with_deadline(deadline, raw.body.clone(), node.timers());
+            }
+            call.conn.state.workarounds.observe_request(node.presence(), node.shell(), &body);
             dispatch(call, body);
         }
-        Err(error) => call.responder.refuse(format!("{} version {version}: {error}", key.name())),
+        Err(error) => call.responder.reject(format!("{} version {version}: {error}", key.name())),
     }
 }
 
@@ -366,20 +373,21 @@ impl Service for NodeService {
         self.table.clone()
     }
 
-    fn holds_back(&self, api_key: i16) -> HoldsBack {
+    fn barrier(&self, api_key: i16) -> RequestBarrier {
         if [SchemaRegistryRequest::KEY, RestoreRequest::KEY, MirrorRequest::KEY].contains(&api_key) {
-            return HoldsBack::Everybody;
+            return RequestBarrier::AllRequests;
         }
-        ApiKey::from_code(api_key).map_or(HoldsBack::Nobody, holds_back)
+        ApiKey::from_code(api_key).map_or(RequestBarrier::None, ordering_barrier)
     }
 
-    fn sift(&self, header: &RequestHeader) -> Option<Box<dyn Sift>> {
+    fn request_filter(&self, header: &RequestHeader) -> Option<Box<dyn RequestFilter>> {
         let is_produce = header.api_key == ApiKey::Produce.code();
-        is_produce
-            .then(|| Box::new(OversizedBatches::new(self.node.clone(), header.api_version)) as Box<dyn Sift>)
+        is_produce.then(|| {
+            Box::new(OversizedBatches::new(self.node.clone(), header.api_version)) as Box<dyn RequestFilter>
+        })
     }
 
-    fn admits(&self, peer: IpAddr) -> Result<(), Duration> {
+    fn check_connection_rate(&self, peer: IpAddr) -> Result<(), Duration> {
         self.node.throttles().admit_connection(peer)
     }
 
@@ -387,18 +395,18 @@ impl Service for NodeService {
         self.node.counters().connections.fetch_add(1, Relaxed);
         // A connection that the peer listener has accepted belongs to a node, which has all permissions anyway.
         if &*conn.listener == PEER_LISTENER {
-            return ConnState::of(&self.node, conn, NODE);
+            return ConnState::with_principal(&self.node, conn, NODE);
         }
         ConnState {
-            session: Session::begin(self.node.security(), conn),
-            workarounds: librdkafka::Workarounds::new(replies),
-            ..ConnState::of(&self.node, conn, ANONYMOUS)
+            session: SaslSession::start(self.node.security(), conn),
+            workarounds: librdkafka::LibrdkafkaWorkarounds::new(replies),
+            ..ConnState::with_principal(&self.node, conn, ANONYMOUS)
         }
     }
 
-    fn certified(&self, conn: &mut ConnCtx<ConnState>, user: &str) {
+    fn certificate_authenticated(&self, conn: &mut ConnCtx<ConnState>, user: &str) {
         if &*conn.state.principal == ANONYMOUS {
-            conn.state.identify(&self.node, &conn.info, format!("User:{user}").into());
+            conn.state.set_principal(&self.node, &conn.info, format!("User:{user}").into());
         }
     }
 
@@ -406,9 +414,9 @@ impl Service for NodeService {
         state.session.as_ref()?.phase()
     }
 
-    fn handle(&self, conn: &mut ConnCtx<ConnState>, batch: &mut Requests<'_>, replies: &ReplyQueue) {
+    fn handle(&self, conn: &mut ConnCtx<ConnState>, batch: &mut RequestBatch<'_>, replies: &ReplyQueue) {
         for request in batch {
-            self.handle_one(conn, request, replies);
+            self.handle_request(conn, request, replies);
         }
         // No request of another API can have overtaken the queued produce requests: `ordering_barrier` delays
         // such requests until the produce requests are answered.
@@ -424,7 +432,7 @@ impl Service for NodeService {
             fetch.cancel();
         }
         for session in conn.state.share_sessions {
-            self.node.shares().disconnected(&session, conn.info.id.0);
+            self.node.shares().handle_disconnect(&session, conn.info.id.0);
         }
     }
 }
@@ -434,24 +442,24 @@ impl Service for NodeService {
 ///
 /// Group and offset requests delay no other requests. Their coordinator answers them in order from its own
 /// decisions, once those are committed.
-const fn holds_back(key: ApiKey) -> HoldsBack {
+const fn ordering_barrier(key: ApiKey) -> RequestBarrier {
     match key {
         // A search by timestamp runs on a worker, and must not see what later requests write or delete.
-        ApiKey::Produce | ApiKey::ListOffsets => HoldsBack::OtherApis,
-        ApiKey::DeleteRecords | ApiKey::SaslAuthenticate => HoldsBack::Everybody,
-        _ if forward::is_for_controller(key) => HoldsBack::Everybody,
-        _ => HoldsBack::Nobody,
+        ApiKey::Produce | ApiKey::ListOffsets => RequestBarrier::OtherApis,
+        ApiKey::DeleteRecords | ApiKey::SaslAuthenticate => RequestBarrier::AllRequests,
+        _ if forward::is_for_controller(key) => RequestBarrier::AllRequests,
+        _ => RequestBarrier::None,
     }
 }
 
 /// Whether the controller plans metadata records for requests of API `key`. Excludes voter changes, which have
 /// their own deadline, and DescribeQuorum, which changes nothing.
-const fn is_planned(key: ApiKey) -> bool {
+const fn is_planned_by_controller(key: ApiKey) -> bool {
     forward::is_for_controller(key)
         && !matches!(key, ApiKey::DescribeQuorum | ApiKey::AddRaftVoter | ApiKey::RemoveRaftVoter)
 }
 
-fn dispatch(call: Call<'_>, body: RequestBody) {
+fn dispatch(call: RequestCall<'_>, body: RequestBody) {
     match body {
         RequestBody::Produce(request) => produce::handle(call, &request),
         RequestBody::Fetch(request) => fetch::handle(call, &request),
@@ -528,28 +536,30 @@ fn dispatch(call: Call<'_>, body: RequestBody) {
 
 /// Handles ApiVersions (18): returns the supported APIs and records the client's software name and version
 /// (KIP-511).
-fn api_versions(call: Call<'_>, request: ApiVersionsRequest) {
+fn api_versions(call: RequestCall<'_>, request: ApiVersionsRequest) {
     let version = call.responder.version();
-    let is_ours = request.client_software_name == SchemaRegistryRequest::SOFTWARE;
+    let is_highwater_client = request.client_software_name == SchemaRegistryRequest::SOFTWARE;
     if version >= 3 {
         let (name, software_version) = (request.client_software_name, request.client_software_version);
-        if !is_software_name(&name) || !is_software_name(&software_version) {
-            let mut answer = api_versions_response(version, &Features::default());
-            answer.error_code = ErrorCode::InvalidRequest;
-            return call.responder.send(&answer);
+        if !is_valid_software_name(&name) || !is_valid_software_name(&software_version) {
+            let mut response = api_versions_response(version, &BrokerFeatures::default());
+            response.error_code = ErrorCode::InvalidRequest;
+            return call.responder.send(&response);
         }
         call.conn.state.software = Some((name, software_version));
     }
-    let mut answer = api_versions_response(version, &call.broker.features());
-    if is_ours {
-        answer.api_keys.extend([schemas::ADVERTISED, restore::ADVERTISED, mirror::ADVERTISED]);
+    let mut response = api_versions_response(version, &call.broker.features());
+    if is_highwater_client {
+        response.api_keys.extend([schemas::ADVERTISED, restore::ADVERTISED, mirror::ADVERTISED]);
     }
-    call.responder.send(&answer);
+    call.responder.send(&response);
 }
 
 /// Whether Kafka would accept `text` as a client software name or version. The format is restricted because the
 /// text becomes a metric label.
-fn is_software_name(text: &str) -> bool {
-    let edge = |c: char| c.is_ascii_alphanumeric();
-    text.starts_with(edge) && text.ends_with(edge) && text.chars().all(|c| edge(c) || matches!(c, '-' | '.'))
+fn is_valid_software_name(text: &str) -> bool {
+    let is_alphanumeric = |c: char| c.is_ascii_alphanumeric();
+    text.starts_with(is_alphanumeric)
+        && text.ends_with(is_alphanumeric)
+        && text.chars().all(|c| is_alphanumeric(c) || matches!(c, '-' | '.'))
 }

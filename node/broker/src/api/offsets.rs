@@ -4,19 +4,19 @@
 //! A search by timestamp may need the object store. The request starts all such searches, and then releases its
 //! worker until the store responds or the request times out (KIP-1075).
 
-use super::{Call, Responder};
-use crate::api::authorization::Access;
+use super::{RequestCall, Responder};
+use crate::api::authorization::BrokerAccess;
 use crate::api::authorization::Operation::{ClusterAction, Describe};
-use crate::partition::{Partition, Unlisted, Waiter, Woken};
-use crate::requests::left::{BATCHES_ASKED_MAX, left};
-use crate::runtime::timers::Timed;
-use crate::runtime::turns::{Steps, Unfinished};
+use crate::partition::{ListOffsetError, Partition, PartitionWaiter, WakeTarget};
+use crate::requests::backlog::{HEADER_READS_MAX, partition_backlog};
+use crate::runtime::time_slicing::{TaskAborted, TimeSlicedTask};
+use crate::runtime::timers::DeadlineHandler;
 use crate::share::told_figures;
-use crate::tiering::tiers_of;
+use crate::tiering::partition_tiers;
 use highwater_core::ids::{LeaderEpoch, Offset, TopicPartition};
 use highwater_core::replica::Isolation;
 use highwater_core::security::Resource;
-use highwater_core::share::Undone;
+use highwater_core::share::BacklogOffsets;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
@@ -27,7 +27,7 @@ use highwater_protocol::messages::{
     OffsetForLeaderTopicResult, SharePartitionFigures,
 };
 use highwater_protocol::topics::TopicRef;
-use highwater_tier::cold::{Goal, TimeSearch};
+use highwater_tier::cold::{ColdReadGoal, TimeSearch};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -40,209 +40,227 @@ const AGE_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Handles ListOffsets. A request that needs more than the logs' start and end offsets runs on a read worker,
 /// which may block on the disk.
-pub(super) fn list(call: Call<'_>, request: ListOffsetsRequest) {
-    let asked = || request.topics.iter().flat_map(|topic| &topic.partitions);
-    let searches = asked().any(|asked| asked.timestamp >= 0 || asked.timestamp == MAX_TIMESTAMP);
-    let needs_disk = searches || asked().any(|asked| asked.age_at >= 0);
-    let deadline = match (searches, request.timeout_ms) {
+pub(super) fn list(call: RequestCall<'_>, request: ListOffsetsRequest) {
+    let requested = || request.topics.iter().flat_map(|topic| &topic.partitions);
+    let has_search =
+        requested().any(|requested| requested.timestamp >= 0 || requested.timestamp == MAX_TIMESTAMP);
+    let needs_disk = has_search || requested().any(|requested| requested.age_at >= 0);
+    let deadline = match (has_search, request.timeout_ms) {
         (false, _) => call.received_at + AGE_WAIT_MAX,
         (true, timeout_ms @ 1..) => call.deadline(timeout_ms),
         (true, _) => call.received_at + call.broker.broker_config().tiering.list_offsets_timeout,
     };
-    let mut listing = Listing::new(call.broker.clone(), request, call.responder, deadline);
+    let mut job = ListOffsetsJob::new(call.broker.clone(), request, call.responder, deadline);
     if needs_disk {
-        return call.broker.reads().submit(listing);
+        return call.broker.read_workers().submit(job);
     }
-    while listing.step() {}
-    listing.finish(Ok(()));
+    while job.step() {}
+    job.finish(Ok(()));
 }
 
 /// A ListOffsets request in progress. Each step resolves one partition.
-struct Listing {
-    broker: Access,
+struct ListOffsetsJob {
+    broker: BrokerAccess,
     responder: Responder,
     request: ListOffsetsRequest,
     /// The response built so far. The last topic may still lack partitions.
     topics: Vec<ListOffsetsTopicResponse>,
     /// The partition indexes that occur more than once in the current topic of the request.
-    doubled: SortedSet<i32>,
-    /// The part of the request's budget of batch header reads, [`BATCHES_ASKED_MAX`], that is still unused.
-    batches: usize,
+    duplicates: SortedSet<i32>,
+    /// The part of the request's budget of batch header reads, [`HEADER_READS_MAX`], that is still unused.
+    batch_budget: usize,
     /// The time at which the request stops waiting for the object store.
     deadline: Instant,
     /// The partitions that are waiting for the object store, keyed by watch index. Until they are resolved,
     /// their entries in the response hold a timeout error.
-    waiting: SortedMap<usize, (Place, TimeSearch)>,
-    watch_last: usize,
+    waiting: SortedMap<usize, (PartitionPosition, TimeSearch)>,
+    last_watch_index: usize,
     /// The receiver of watch and timer events. Created when the first partition has to wait for the object
     /// store.
-    wakes: Option<Arc<Wakes>>,
+    waker: Option<Arc<ListOffsetsWaker>>,
 }
 
 /// The indexes of a topic and one of its partitions, in both the ListOffsets request and the response.
 #[derive(Clone, Copy)]
-struct Place {
+struct PartitionPosition {
     topic: usize,
     partition: usize,
 }
 
 /// A partition, and the object store read that must complete before the partition's offset can be returned.
-type Awaiting = (Arc<Partition>, Goal);
+type AwaitedStoreRead = (Arc<Partition>, ColdReadGoal);
 
 /// Resumes a parked ListOffsets request when an object store read completes, and sends its response when the
 /// deadline expires.
 #[derive(Default)]
-struct Wakes(Mutex<WakesInner>);
+struct ListOffsetsWaker(Mutex<ListOffsetsWakerState>);
 
 #[derive(Default)]
-struct WakesInner {
+struct ListOffsetsWakerState {
     /// The indexes of the watches that have fired and have not been processed yet.
     fired: Vec<usize>,
     /// The request while it is not running on a worker. The request and the waker keep each other alive until
     /// the next watch fires or the deadline expires.
-    parked: Option<Listing>,
-    is_late: bool,
+    parked: Option<ListOffsetsJob>,
+    is_expired: bool,
     is_timer_armed: bool,
 }
 
-impl Woken for Wakes {
+impl WakeTarget for ListOffsetsWaker {
     fn wake(&self, index: usize) {
-        let mut inner = self.0.lock();
-        inner.fired.push(index);
-        let parked = inner.parked.take();
-        drop(inner);
-        if let Some(listing) = parked {
-            listing.resume();
+        let mut state = self.0.lock();
+        state.fired.push(index);
+        let parked = state.parked.take();
+        drop(state);
+        if let Some(job) = parked {
+            job.resume();
         }
     }
 }
 
-impl Timed for Wakes {
-    fn due(&self, _at: Instant) {
-        let mut inner = self.0.lock();
-        inner.is_late = true;
-        let parked = inner.parked.take();
-        drop(inner);
-        if let Some(listing) = parked {
-            listing.send();
+impl DeadlineHandler for ListOffsetsWaker {
+    fn on_deadline(&self, _at: Instant) {
+        let mut state = self.0.lock();
+        state.is_expired = true;
+        let parked = state.parked.take();
+        drop(state);
+        if let Some(job) = parked {
+            job.send();
         }
     }
 }
 
-impl Listing {
-    fn new(broker: Access, request: ListOffsetsRequest, responder: Responder, deadline: Instant) -> Self {
+impl ListOffsetsJob {
+    fn new(
+        broker: BrokerAccess,
+        request: ListOffsetsRequest,
+        responder: Responder,
+        deadline: Instant,
+    ) -> Self {
         Self {
             topics: Vec::with_capacity(request.topics.len()),
             broker,
             responder,
             request,
-            doubled: SortedSet::new(),
-            batches: BATCHES_ASKED_MAX,
+            duplicates: SortedSet::new(),
+            batch_budget: HEADER_READS_MAX,
             deadline,
             waiting: SortedMap::new(),
-            watch_last: 0,
-            wakes: None,
+            last_watch_index: 0,
+            waker: None,
         }
     }
 
     /// Returns the response entry for one partition. If the lookup needs the object store, registers a watch
     /// and returns a timeout error as a placeholder.
-    fn list(&mut self, place: Place, mut search: TimeSearch) -> ListOffsetsPartitionResponse {
-        let index = self.request.topics[place.topic].partitions[place.partition].partition_index;
-        let (answer, awaiting) =
-            self.list_one(place, &mut search).unwrap_or_else(|code| (refusal(index, code), None));
-        let Some((partition, goal)) = awaiting else { return answer };
-        self.watch_last += 1;
-        let wakes = self.wakes.get_or_insert_default().clone();
+    fn resolve_partition(
+        &mut self,
+        position: PartitionPosition,
+        mut search: TimeSearch,
+    ) -> ListOffsetsPartitionResponse {
+        let index = self.request.topics[position.topic].partitions[position.partition].partition_index;
+        let (response, awaited_read) = self
+            .find_offset(position, &mut search)
+            .unwrap_or_else(|code| (error_response(index, code), None));
+        let Some((partition, goal)) = awaited_read else { return response };
+        self.last_watch_index += 1;
+        let waker = self.waker.get_or_insert_default().clone();
         // The watch needs no removal: it ends when the store read completes or fails.
-        if let Err(code) = partition.watch_store(goal, Waiter::Fetch(wakes, self.watch_last)) {
-            return refusal(index, code);
+        if let Err(code) = partition.watch_store(goal, PartitionWaiter::Fetch(waker, self.last_watch_index)) {
+            return error_response(index, code);
         }
-        self.waiting.insert(self.watch_last, (place, search));
-        answer
+        self.waiting.insert(self.last_watch_index, (position, search));
+        response
     }
 
-    fn list_one(
+    fn find_offset(
         &mut self,
-        place: Place,
+        position: PartitionPosition,
         search: &mut TimeSearch,
-    ) -> Result<(ListOffsetsPartitionResponse, Option<Awaiting>), ErrorCode> {
-        let Self { broker, request, batches, .. } = self;
-        let topic = &request.topics[place.topic];
-        let asked = &topic.partitions[place.partition];
+    ) -> Result<(ListOffsetsPartitionResponse, Option<AwaitedStoreRead>), ErrorCode> {
+        let Self { broker, request, batch_budget, .. } = self;
+        let topic = &request.topics[position.topic];
+        let requested = &topic.partitions[position.partition];
         let isolation = match request.isolation_level {
             1 => Isolation::ReadCommitted,
             _ => Isolation::ReadUncommitted,
         };
-        let partition = broker.partition(Describe, TopicRef::Name(&topic.name), asked.partition_index)?;
-        let current = (asked.current_leader_epoch >= 0).then_some(LeaderEpoch(asked.current_leader_epoch));
-        let listed = match partition.list_offset(asked.timestamp, isolation, current, search) {
+        let partition = broker.partition(Describe, TopicRef::Name(&topic.name), requested.partition_index)?;
+        let current_epoch =
+            (requested.current_leader_epoch >= 0).then_some(LeaderEpoch(requested.current_leader_epoch));
+        let listed = match partition.list_offset(requested.timestamp, isolation, current_epoch, search) {
             Ok(listed) => listed,
-            Err(Unlisted::Failed(code)) => return Err(code),
-            Err(Unlisted::Later(goal)) => {
+            Err(ListOffsetError::Failed(code)) => return Err(code),
+            Err(ListOffsetError::Pending(goal)) => {
                 return Ok((
-                    refusal(asked.partition_index, ErrorCode::RequestTimedOut),
+                    error_response(requested.partition_index, ErrorCode::RequestTimedOut),
                     Some((partition, goal)),
                 ));
             }
         };
-        let from = Some(asked.age_at).filter(|at| *at >= 0);
-        let (left, goal) =
-            from.map(|at| left(&partition, &Undone::from(Offset(at)), batches)).transpose()?.unzip();
-        let written = left.and_then(|left| left.written);
-        let tiers = request
-            .include_tiers
-            .then(|| tiers_of(&partition, &broker.metadata().image(), &broker.broker_config().tiering));
-        let answer = ListOffsetsPartitionResponse {
-            partition_index: asked.partition_index,
+        let age_offset = Some(requested.age_at).filter(|offset| *offset >= 0);
+        let (backlog, goal) = age_offset
+            .map(|offset| {
+                partition_backlog(&partition, &BacklogOffsets::starting_at(Offset(offset)), batch_budget)
+            })
+            .transpose()?
+            .unzip();
+        let written = backlog.and_then(|backlog| backlog.oldest_timestamp);
+        let tiers = request.include_tiers.then(|| {
+            partition_tiers(&partition, &broker.metadata().image(), &broker.broker_config().tiering)
+        });
+        let response = ListOffsetsPartitionResponse {
+            partition_index: requested.partition_index,
             timestamp: listed.timestamp.0,
             offset: listed.offset.0,
             leader_epoch: listed.leader_epoch.0,
             age_ms: written.map_or(-1, |written| (broker.clock().timestamp().0 - written.0).max(0)),
-            left: left.map_or(-1, |left| left.records),
-            share: share_figures(broker, &request.share_group, partition.id()).into_iter().collect(),
+            left: backlog.map_or(-1, |backlog| backlog.records),
+            share: share_stats(broker, &request.share_group, partition.id()).into_iter().collect(),
             tiers: Vec::from_iter(tiers.flatten()),
             ..Default::default()
         };
-        Ok((answer, goal.flatten().map(|goal| (partition, goal))))
+        Ok((response, goal.flatten().map(|goal| (partition, goal))))
     }
 
     /// Retries the lookup of one partition whose watch has fired. Returns `false` if no watch has fired or the
     /// deadline has expired.
-    fn list_woken(&mut self) -> bool {
-        let Some(wakes) = &self.wakes else { return false };
-        let mut inner = wakes.0.lock();
-        let fired = if inner.is_late { None } else { inner.fired.pop() };
-        drop(inner);
+    fn retry_woken_partition(&mut self) -> bool {
+        let Some(waker) = &self.waker else { return false };
+        let mut state = waker.0.lock();
+        let fired = if state.is_expired { None } else { state.fired.pop() };
+        drop(state);
         let Some(index) = fired else { return false };
-        if let Some((place, search)) = self.waiting.remove(&index) {
-            self.topics[place.topic].partitions[place.partition] = self.list(place, search);
+        if let Some((position, search)) = self.waiting.remove(&index) {
+            self.topics[position.topic].partitions[position.partition] =
+                self.resolve_partition(position, search);
         }
         true
     }
 
     /// Releases the worker and stores the request in `waker` until a watch fires or the deadline expires. If
     /// either has already happened, resumes or responds immediately.
-    fn park(self, wakes: &Arc<Wakes>) {
-        let mut inner = wakes.0.lock();
-        if !std::mem::replace(&mut inner.is_timer_armed, true) {
-            let timed: Weak<dyn Timed> = Arc::downgrade(&(wakes.clone() as Arc<dyn Timed>));
+    fn park(self, waker: &Arc<ListOffsetsWaker>) {
+        let mut state = waker.0.lock();
+        if !std::mem::replace(&mut state.is_timer_armed, true) {
+            let timed: Weak<dyn DeadlineHandler> =
+                Arc::downgrade(&(waker.clone() as Arc<dyn DeadlineHandler>));
             self.broker.timers().arm(self.deadline, timed);
         }
-        if inner.is_late {
-            drop(inner);
+        if state.is_expired {
+            drop(state);
             self.send();
-        } else if inner.fired.is_empty() {
-            inner.parked = Some(self);
+        } else if state.fired.is_empty() {
+            state.parked = Some(self);
         } else {
-            drop(inner);
+            drop(state);
             self.resume();
         }
     }
 
     fn resume(self) {
         let broker = self.broker.clone();
-        broker.reads().submit(self);
+        broker.read_workers().submit(self);
     }
 
     fn send(self) {
@@ -250,10 +268,10 @@ impl Listing {
     }
 
     /// Starts the response entry for the request's next topic. Returns `false` if no topic remains.
-    fn next_topic(&mut self) -> bool {
+    fn start_next_topic(&mut self) -> bool {
         let Some(topic) = self.request.topics.get(self.topics.len()) else { return false };
         let mut seen = SortedSet::new();
-        self.doubled =
+        self.duplicates =
             topic.partitions.iter().map(|p| p.partition_index).filter(|p| !seen.insert(*p)).collect();
         let partitions = Vec::with_capacity(topic.partitions.len());
         self.topics.push(ListOffsetsTopicResponse { name: topic.name.clone(), partitions });
@@ -261,21 +279,21 @@ impl Listing {
     }
 }
 
-impl Steps for Listing {
+impl TimeSlicedTask for ListOffsetsJob {
     fn step(&mut self) -> bool {
-        let Some(topic) = self.topics.len().checked_sub(1) else { return self.next_topic() };
-        let place = Place { topic, partition: self.topics[topic].partitions.len() };
-        let Some(asked) = self.request.topics[topic].partitions.get(place.partition) else {
-            return self.next_topic() || self.list_woken();
+        let Some(topic) = self.topics.len().checked_sub(1) else { return self.start_next_topic() };
+        let position = PartitionPosition { topic, partition: self.topics[topic].partitions.len() };
+        let Some(requested) = self.request.topics[topic].partitions.get(position.partition) else {
+            return self.start_next_topic() || self.retry_woken_partition();
         };
-        let answer = if self.doubled.contains(&asked.partition_index) {
-            refusal(asked.partition_index, ErrorCode::InvalidRequest)
-        } else if !is_served(asked.timestamp, self.responder.version()) {
-            refusal(asked.partition_index, ErrorCode::UnsupportedVersion)
+        let response = if self.duplicates.contains(&requested.partition_index) {
+            error_response(requested.partition_index, ErrorCode::InvalidRequest)
+        } else if !is_timestamp_supported(requested.timestamp, self.responder.version()) {
+            error_response(requested.partition_index, ErrorCode::UnsupportedVersion)
         } else {
-            self.list(place, TimeSearch::default())
+            self.resolve_partition(position, TimeSearch::default())
         };
-        self.topics[topic].partitions.push(answer);
+        self.topics[topic].partitions.push(response);
         true
     }
 
@@ -283,16 +301,16 @@ impl Steps for Listing {
         !self.responder.is_closed()
     }
 
-    fn finish(self, outcome: Result<(), Unfinished>) {
+    fn finish(self, outcome: Result<(), TaskAborted>) {
         assert_eq!(outcome, Ok(()), "read jobs have no limits");
-        match self.wakes.clone() {
-            Some(wakes) if !self.waiting.is_empty() => self.park(&wakes),
+        match self.waker.clone() {
+            Some(waker) if !self.waiting.is_empty() => self.park(&waker),
             _ => self.send(),
         }
     }
 }
 
-fn refusal(partition_index: i32, error_code: ErrorCode) -> ListOffsetsPartitionResponse {
+fn error_response(partition_index: i32, error_code: ErrorCode) -> ListOffsetsPartitionResponse {
     ListOffsetsPartitionResponse {
         partition_index,
         error_code,
@@ -305,15 +323,19 @@ fn refusal(partition_index: i32, error_code: ErrorCode) -> ListOffsetsPartitionR
 
 /// Returns a share group's statistics for a partition. Returns `None` if the request names no group, the client
 /// may not describe the group, or the group does not read the partition on this broker.
-fn share_figures(broker: &Access, group: &str, partition: TopicPartition) -> Option<SharePartitionFigures> {
-    let cell = (!group.is_empty() && broker.allows(Describe, Resource::group(group)))
-        .then(|| broker.shares().known_cell(group, partition))??;
-    cell.figures().map(|figures| told_figures(&figures))
+fn share_stats(
+    broker: &BrokerAccess,
+    group: &str,
+    partition: TopicPartition,
+) -> Option<SharePartitionFigures> {
+    let cell = (!group.is_empty() && broker.is_allowed(Describe, Resource::group(group)))
+        .then(|| broker.shares().existing_cell(group, partition))??;
+    cell.stats().map(|stats| told_figures(&stats))
 }
 
 /// Whether ListOffsets `version` supports `timestamp`. The special timestamps were added over time: -3 in
 /// version 7 (KIP-734), -4 in 8 (KIP-405), -5 in 9 (KIP-1005) and -6 in 11 (KIP-1023).
-const fn is_served(timestamp: i64, version: i16) -> bool {
+const fn is_timestamp_supported(timestamp: i64, version: i16) -> bool {
     match timestamp {
         MAX_TIMESTAMP => version >= 7,
         -4 => version >= 8,
@@ -324,27 +346,27 @@ const fn is_served(timestamp: i64, version: i16) -> bool {
 }
 
 /// Handles OffsetForLeaderEpoch.
-pub(super) fn for_leader_epoch(call: Call<'_>, request: OffsetForLeaderEpochRequest) {
-    let broker = call.broker.widened(ClusterAction);
+pub(super) fn for_leader_epoch(call: RequestCall<'_>, request: OffsetForLeaderEpochRequest) {
+    let broker = call.broker.with_cluster_override(ClusterAction);
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
-        for asked in topic.partitions {
-            let current =
-                (asked.current_leader_epoch >= 0).then_some(LeaderEpoch(asked.current_leader_epoch));
-            let end = broker
-                .partition(Describe, TopicRef::Name(&topic.topic), asked.partition)
-                .and_then(|partition| partition.epoch_end(LeaderEpoch(asked.leader_epoch), current));
+        for requested in topic.partitions {
+            let current_epoch =
+                (requested.current_leader_epoch >= 0).then_some(LeaderEpoch(requested.current_leader_epoch));
+            let end = broker.partition(Describe, TopicRef::Name(&topic.topic), requested.partition).and_then(
+                |partition| partition.epoch_end(LeaderEpoch(requested.leader_epoch), current_epoch),
+            );
             partitions.push(match end {
                 Ok(end) => EpochEndOffset {
-                    partition: asked.partition,
+                    partition: requested.partition,
                     leader_epoch: end.epoch.0,
                     end_offset: end.end.0,
                     ..Default::default()
                 },
                 Err(error_code) => EpochEndOffset {
                     error_code,
-                    partition: asked.partition,
+                    partition: requested.partition,
                     leader_epoch: -1,
                     end_offset: -1,
                 },

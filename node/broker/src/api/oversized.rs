@@ -5,8 +5,8 @@
 use crate::node::Node;
 use highwater_core::batch::HEADER_BYTES;
 use highwater_core::ids::TopicId;
-use highwater_net_tcp::Sift;
-use highwater_protocol::incoming_produce::{Cut, IncomingProduce};
+use highwater_net_tcp::RequestFilter;
+use highwater_protocol::incoming_produce::{DiscardRange, IncomingProduce};
 use highwater_protocol::topics::TopicRef;
 use std::cell::OnceCell;
 use std::sync::Arc;
@@ -27,21 +27,21 @@ impl OversizedBatches {
     }
 }
 
-impl Sift for OversizedBatches {
-    fn sift(&mut self, body: &mut [u8]) -> Option<Cut> {
+impl RequestFilter for OversizedBatches {
+    fn next_discard(&mut self, body: &mut [u8]) -> Option<DiscardRange> {
         let (node, default_max) = (&self.node, &self.default_max);
-        let of_new_topics = || {
+        let default_limit = || {
             let topic = TopicId([0; 16]);
-            node.image().topic_config(node.id(), node.fixed(), topic).message_bytes_max
+            node.image().topic_config(node.id(), node.static_config(), topic).message_bytes_max
         };
         let batch_bytes_max = |topic: TopicRef<'_>, partition: i32| {
-            let found = node.partition_table().find(topic, partition);
-            let max = found.map_or_else(
-                |_| *default_max.get_or_init(of_new_topics),
-                |here| here.config().message_bytes_max,
+            let lookup = node.partition_table().find(topic, partition);
+            let max = lookup.map_or_else(
+                |_| *default_max.get_or_init(default_limit),
+                |local| local.config().message_bytes_max,
             );
             usize::try_from(max).unwrap_or(0)
         };
-        self.request.next_cut(body, HEADER_BYTES, batch_bytes_max)
+        self.request.next_discard_range(body, HEADER_BYTES, batch_bytes_max)
     }
 }

@@ -10,17 +10,17 @@ const PAUSE_MAX: Duration = Duration::from_millis(250);
 /// Paces one producer. Each write adds a debt, measured as the time that its bytes cost, and elapsed time
 /// repays the debt. A small producer therefore never pauses because of large ones.
 #[derive(Debug, Default)]
-pub(super) struct Pace {
-    paid_at: Instant,
+pub(super) struct ProducerPacer {
+    repaid_at: Instant,
 }
 
-impl Pace {
+impl ProducerPacer {
     /// Adds `cost`, the time charged for the bytes just produced, to the producer's debt. Returns how long the
     /// producer must pause, or `None` if the debt is below [`PAUSE_MIN`].
-    pub(super) fn brought(&mut self, now: Instant, worth: Duration) -> Option<Duration> {
-        self.paid_at = (self.paid_at.max(now) + worth).min(now + PAUSE_MAX);
-        let ahead = Duration::from_nanos(self.paid_at.as_nanos() - now.as_nanos());
-        (ahead >= PAUSE_MIN).then_some(ahead)
+    pub(super) fn charge(&mut self, now: Instant, cost: Duration) -> Option<Duration> {
+        self.repaid_at = (self.repaid_at.max(now) + cost).min(now + PAUSE_MAX);
+        let debt = Duration::from_nanos(self.repaid_at.as_nanos() - now.as_nanos());
+        (debt >= PAUSE_MIN).then_some(debt)
     }
 }
 
@@ -33,14 +33,14 @@ mod tests {
     }
 
     #[test]
-    fn a_producer_pauses_for_what_it_brings_beyond_the_time_that_passes() {
-        let (mut large, mut small) = (Pace::default(), Pace::default());
+    fn a_producer_pauses_when_its_write_cost_exceeds_elapsed_time() {
+        let (mut large, mut small) = (ProducerPacer::default(), ProducerPacer::default());
         let at = |at: u64| Instant::ZERO + ms(at);
-        assert_eq!(large.brought(at(0), ms(3)), Some(ms(3)));
-        assert_eq!(large.brought(at(1), ms(3)), Some(ms(5)), "a request that was read before the pause");
-        assert_eq!(large.brought(at(6), ms(900)), Some(PAUSE_MAX), "one request never costs more");
+        assert_eq!(large.charge(at(0), ms(3)), Some(ms(3)));
+        assert_eq!(large.charge(at(1), ms(3)), Some(ms(5)), "a request that was read before the pause");
+        assert_eq!(large.charge(at(6), ms(900)), Some(PAUSE_MAX), "one request never costs more");
         for request in 0..1000 {
-            assert_eq!(small.brought(at(request), Duration::from_micros(900)), None);
+            assert_eq!(small.charge(at(request), Duration::from_micros(900)), None);
         }
     }
 }

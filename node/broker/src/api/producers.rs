@@ -1,7 +1,7 @@
 //! Handlers for InitProducerId (22) and DescribeProducers (61), which allocate producer ids and report the
 //! state of idempotent producers.
 
-use super::{Call, transactions};
+use super::{RequestCall, transactions};
 use crate::api::authorization::Operation::Read;
 use highwater_core::metadata::validate_topic_name;
 use highwater_protocol::ErrorCode;
@@ -13,8 +13,8 @@ use highwater_protocol::topics::TopicRef;
 
 /// Handles InitProducerId. An idempotent producer gets its id from this broker (KIP-98), and a transactional
 /// producer from its coordinator.
-pub(super) fn init_producer_id(call: Call<'_>, request: &InitProducerIdRequest) {
-    let refused = |error_code| InitProducerIdResponse {
+pub(super) fn init_producer_id(call: RequestCall<'_>, request: &InitProducerIdRequest) {
+    let error_response = |error_code| InitProducerIdResponse {
         error_code,
         producer_id: -1,
         producer_epoch: -1,
@@ -22,22 +22,22 @@ pub(super) fn init_producer_id(call: Call<'_>, request: &InitProducerIdRequest) 
     };
 
     if (request.producer_id == -1) != (request.producer_epoch == -1) {
-        return call.responder.send(&refused(ErrorCode::InvalidRequest));
+        return call.responder.send(&error_response(ErrorCode::InvalidRequest));
     }
     if let Some(id) = &request.transactional_id {
         return transactions::init(call, id, request);
     }
-    let response = match call.broker.unused_producer_id() {
+    let response = match call.broker.allocate_producer_id() {
         Ok(id) => InitProducerIdResponse { producer_id: id.0, producer_epoch: 0, ..Default::default() },
 
-        Err(code) => refused(code),
+        Err(code) => error_response(code),
     };
 
     call.responder.send(&response);
 }
 
 /// Handles DescribeProducers: returns the producer state of each requested partition (KIP-664).
-pub(super) fn describe(call: Call<'_>, request: DescribeProducersRequest) {
+pub(super) fn describe(call: RequestCall<'_>, request: DescribeProducersRequest) {
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let describe_one = |index: &i32| describe_partition(&call, &topic.name, *index);
@@ -47,9 +47,9 @@ pub(super) fn describe(call: Call<'_>, request: DescribeProducersRequest) {
     call.responder.send(&DescribeProducersResponse { topics, ..Default::default() });
 }
 
-fn describe_partition(call: &Call<'_>, topic: &str, partition_index: i32) -> PartitionResponse {
-    let found = call.partition(Read, TopicRef::Name(topic), partition_index);
-    match found.and_then(|partition| partition.active_producers()) {
+fn describe_partition(call: &RequestCall<'_>, topic: &str, partition_index: i32) -> PartitionResponse {
+    let lookup = call.partition(Read, TopicRef::Name(topic), partition_index);
+    match lookup.and_then(|partition| partition.active_producers()) {
         Err(error_code) => {
             let (error_code, message) = match validate_topic_name(topic) {
                 Err(error) => (ErrorCode::InvalidTopicException, Some(error.to_string())),

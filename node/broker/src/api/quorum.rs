@@ -2,8 +2,8 @@
 //! and change the metadata quorum (KIP-595, KIP-853). They run on the active controller; other nodes forward
 //! these requests to it.
 
-use super::Call;
-use crate::api::authorization::Access;
+use super::RequestCall;
+use crate::api::authorization::BrokerAccess;
 use crate::api::authorization::Operation::{Alter, Describe};
 use highwater_core::ids::{BrokerId, DirectoryId};
 use highwater_core::metadata::{Endpoint, METADATA_TOPIC};
@@ -18,18 +18,18 @@ use highwater_protocol::{ErrorCode, Uuid};
 use std::time::Duration;
 
 /// Handles DescribeQuorum. Only partition 0 of the metadata topic can be described.
-pub(super) fn describe(call: Call<'_>, request: &DescribeQuorumRequest) {
-    let Some((call, cluster)) = call.cluster(Describe) else { return };
+pub(super) fn describe(call: RequestCall<'_>, request: &DescribeQuorumRequest) {
+    let Some((call, cluster)) = call.authorize_cluster(Describe) else { return };
     let controller = cluster.controller();
     let Some(status) = controller.status() else {
-        return call.responder.refuse("the metadata log has failed");
+        return call.responder.reject("the metadata log has failed");
     };
     let now = call.broker.clock().now();
     let topics = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| {
-            let is_it = topic.topic_name == METADATA_TOPIC && partition.partition_index == 0;
-            match is_it {
-                true => partition_of(&status, now),
+            let is_metadata_partition = topic.topic_name == METADATA_TOPIC && partition.partition_index == 0;
+            match is_metadata_partition {
+                true => describe_partition(&status, now),
                 false => DescribeQuorumResponsePartitionData {
                     partition_index: partition.partition_index,
                     error_code: ErrorCode::UnknownTopicOrPartition,
@@ -50,8 +50,9 @@ pub(super) fn describe(call: Call<'_>, request: &DescribeQuorumRequest) {
     call.responder.send(&response);
 }
 
-fn partition_of(status: &QuorumStatus, now: Now) -> DescribeQuorumResponsePartitionData {
-    let replicas = |found: &[ReplicaStatus]| found.iter().map(|replica| replica_of(replica, now)).collect();
+fn describe_partition(status: &QuorumStatus, now: Now) -> DescribeQuorumResponsePartitionData {
+    let replicas =
+        |statuses: &[ReplicaStatus]| statuses.iter().map(|replica| describe_replica(replica, now)).collect();
     DescribeQuorumResponsePartitionData {
         partition_index: 0,
         leader_id: status.leader.map_or(-1, |leader| leader.id.0),
@@ -63,8 +64,8 @@ fn partition_of(status: &QuorumStatus, now: Now) -> DescribeQuorumResponsePartit
     }
 }
 
-fn replica_of(status: &ReplicaStatus, now: Now) -> DescribeQuorumResponseReplicaState {
-    let wall = |at: Option<Instant>| {
+fn describe_replica(status: &ReplicaStatus, now: Now) -> DescribeQuorumResponseReplicaState {
+    let to_wall_clock_ms = |at: Option<Instant>| {
         at.map_or(-1, |at| {
             let ago = i64::try_from(now.mono.since(at).as_millis()).unwrap_or(i64::MAX);
             now.wall.minus_ms(ago).0
@@ -74,8 +75,8 @@ fn replica_of(status: &ReplicaStatus, now: Now) -> DescribeQuorumResponseReplica
         replica_id: status.replica.id.0,
         replica_directory_id: Uuid(status.replica.directory_id.0),
         log_end_offset: status.log_end.map_or(-1, |end| end.0),
-        last_fetch_timestamp: wall(status.fetched_at),
-        last_caught_up_timestamp: wall(status.caught_up_at),
+        last_fetch_timestamp: to_wall_clock_ms(status.fetched_at),
+        last_caught_up_timestamp: to_wall_clock_ms(status.caught_up_at),
     }
 }
 
@@ -93,7 +94,7 @@ fn nodes(voters: &VoterSet) -> Vec<QuorumNode> {
 }
 
 /// Converts a failed change of voter `id` into Kafka's error code and a message.
-fn refusal(error: VoterChangeError, id: i32) -> (ErrorCode, String) {
+fn voter_change_error(error: VoterChangeError, id: i32) -> (ErrorCode, String) {
     match error {
         VoterChangeError::NotLeader => {
             (ErrorCode::NotLeaderOrFollower, "another node leads the quorum by now".to_owned())
@@ -120,18 +121,19 @@ fn refusal(error: VoterChangeError, id: i32) -> (ErrorCode, String) {
 }
 
 /// Whether the request's `cluster_id` names a different cluster than this one.
-fn is_foreign(broker: &Access, cluster_id: Option<&String>) -> bool {
-    cluster_id.is_some_and(|asked| broker.metadata().image().cluster_id().is_some_and(|own| own != asked))
+fn is_other_cluster(broker: &BrokerAccess, cluster_id: Option<&String>) -> bool {
+    cluster_id
+        .is_some_and(|requested| broker.metadata().image().cluster_id().is_some_and(|own| own != requested))
 }
 
 /// Whether a node id and a directory id are valid as a voter's key.
-fn is_voter_key(id: i32, directory_id: Uuid) -> bool {
+fn is_valid_voter_key(id: i32, directory_id: Uuid) -> bool {
     id >= 0 && directory_id != Uuid::default()
 }
 
 /// Returns how long a new voter may take to catch up: the request's timeout, capped so that the wait ends
 /// before a forwarded request would time out.
-fn wait_max(broker: &Access, timeout_ms: i32) -> Duration {
+fn catch_up_timeout(broker: &BrokerAccess, timeout_ms: i32) -> Duration {
     let forwarded_ms = broker.broker_config().request_timeout_ms / 5 * 4;
     Duration::from_millis(u64::try_from(timeout_ms.min(forwarded_ms)).unwrap_or(0))
 }
@@ -139,52 +141,53 @@ fn wait_max(broker: &Access, timeout_ms: i32) -> Duration {
 /// Handles AddRaftVoter. The voter's endpoint is the peer listener with which the node has registered; the
 /// request's listeners are used only if there is no such endpoint. The response waits until the new voter has
 /// caught up or the request times out.
-pub(super) fn add_voter(call: Call<'_>, request: AddRaftVoterRequest) {
-    let Some((call, cluster)) = call.cluster(Alter) else { return };
+pub(super) fn add_voter(call: RequestCall<'_>, request: AddRaftVoterRequest) {
+    let Some((call, cluster)) = call.authorize_cluster(Alter) else { return };
     let responder = call.responder;
-    let refuse = |error_code, message: Option<String>| AddRaftVoterResponse {
+    let error_response = |error_code, message: Option<String>| AddRaftVoterResponse {
         error_code,
         error_message: message,
         ..Default::default()
     };
-    if is_foreign(call.broker, request.cluster_id.as_ref()) {
-        return responder.send(&refuse(ErrorCode::InconsistentClusterId, None));
+    if is_other_cluster(call.broker, request.cluster_id.as_ref()) {
+        return responder.send(&error_response(ErrorCode::InconsistentClusterId, None));
     }
     let id = request.voter_id;
-    if !is_voter_key(id, request.voter_directory_id) {
+    if !is_valid_voter_key(id, request.voter_directory_id) {
         let message = "a voter has an id of 0 or above, and the id of its directory".to_owned();
-        return responder.send(&refuse(ErrorCode::InvalidRequest, Some(message)));
+        return responder.send(&error_response(ErrorCode::InvalidRequest, Some(message)));
     }
-    let given = request.listeners.into_iter().map(|listener| Endpoint {
+    let requested_endpoints = request.listeners.into_iter().map(|listener| Endpoint {
         listener: listener.name,
         host: listener.host,
         port: listener.port,
     });
     let image = cluster.metadata().image();
-    let observes_only = image.broker(BrokerId(id)).is_some_and(|registration| !registration.may_vote());
-    if observes_only {
+    let is_observer_only = image.broker(BrokerId(id)).is_some_and(|registration| !registration.can_vote());
+    if is_observer_only {
         let message = format!("node {id} does not play the role of a controller (process.roles)");
-        return responder.send(&refuse(ErrorCode::InvalidRequest, Some(message)));
+        return responder.send(&error_response(ErrorCode::InvalidRequest, Some(message)));
     }
     let registered = image
         .broker(BrokerId(id))
         .and_then(|registration| registration.endpoint(highwater_core::transport::PEER_LISTENER).cloned());
-    let endpoints: Vec<Endpoint> = registered.map_or_else(|| given.collect(), |endpoint| vec![endpoint]);
+    let endpoints: Vec<Endpoint> =
+        registered.map_or_else(|| requested_endpoints.collect(), |endpoint| vec![endpoint]);
     if endpoints.is_empty() {
         let message = format!("node {id} is not registered, so the request must say where it is reached");
-        return responder.send(&refuse(ErrorCode::InvalidRequest, Some(message)));
+        return responder.send(&error_response(ErrorCode::InvalidRequest, Some(message)));
     }
-    if let Some(fault) = cluster.controller().voter_fault(BrokerId(id), &endpoints) {
-        return responder.send(&refuse(ErrorCode::InvalidRequest, Some(fault)));
+    if let Some(fault) = cluster.controller().voter_reachability_error(BrokerId(id), &endpoints) {
+        return responder.send(&error_response(ErrorCode::InvalidRequest, Some(fault)));
     }
-    let wait = wait_max(call.broker, request.timeout_ms);
+    let wait = catch_up_timeout(call.broker, request.timeout_ms);
     let voter = Voter { directory_id: DirectoryId(request.voter_directory_id.0), endpoints };
     cluster.controller().add_voter(BrokerId(id), voter, wait, move |result| {
         let response = match result {
             Ok(()) => AddRaftVoterResponse::default(),
             Err(error) => {
-                let (error_code, message) = refusal(error, id);
-                refuse(error_code, Some(message))
+                let (error_code, message) = voter_change_error(error, id);
+                error_response(error_code, Some(message))
             }
         };
         responder.send(&response);
@@ -192,15 +195,15 @@ pub(super) fn add_voter(call: Call<'_>, request: AddRaftVoterRequest) {
 }
 
 /// Handles RemoveRaftVoter.
-pub(super) fn remove_voter(call: Call<'_>, request: &RemoveRaftVoterRequest) {
-    let Some((call, cluster)) = call.cluster(Alter) else { return };
+pub(super) fn remove_voter(call: RequestCall<'_>, request: &RemoveRaftVoterRequest) {
+    let Some((call, cluster)) = call.authorize_cluster(Alter) else { return };
     let responder = call.responder;
-    if is_foreign(call.broker, request.cluster_id.as_ref()) {
+    if is_other_cluster(call.broker, request.cluster_id.as_ref()) {
         let error_code = ErrorCode::InconsistentClusterId;
         return responder.send(&RemoveRaftVoterResponse { error_code, ..Default::default() });
     }
     let id = request.voter_id;
-    if !is_voter_key(id, request.voter_directory_id) {
+    if !is_valid_voter_key(id, request.voter_directory_id) {
         let error_message = Some("a voter has an id of 0 or above, and the id of its directory".to_owned());
         let error_code = ErrorCode::InvalidRequest;
         return responder.send(&RemoveRaftVoterResponse { error_code, error_message, ..Default::default() });
@@ -210,7 +213,7 @@ pub(super) fn remove_voter(call: Call<'_>, request: &RemoveRaftVoterRequest) {
         let response = match result {
             Ok(()) => RemoveRaftVoterResponse::default(),
             Err(error) => {
-                let (error_code, message) = refusal(error, id);
+                let (error_code, message) = voter_change_error(error, id);
                 RemoveRaftVoterResponse { error_code, error_message: Some(message), ..Default::default() }
             }
         };

@@ -1,19 +1,19 @@
 //! Handlers for DescribeClientQuotas (48) and AlterClientQuotas (49) (KIP-546).
 
-use super::Call;
+use super::RequestCall;
 use crate::api::authorization::Operation::{AlterConfigs, DescribeConfigs};
-use highwater_core::metadata::answer_client_quotas;
+use highwater_core::metadata::describe_client_quotas;
 use highwater_protocol::messages::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
 
 /// Handles DescribeClientQuotas.
-pub(super) fn describe(call: Call<'_>, request: &DescribeClientQuotasRequest) {
-    let Some((call, cluster)) = call.cluster(DescribeConfigs) else { return };
+pub(super) fn describe(call: RequestCall<'_>, request: &DescribeClientQuotasRequest) {
+    let Some((call, cluster)) = call.authorize_cluster(DescribeConfigs) else { return };
     let image = cluster.metadata().image();
-    call.responder.send(&answer_client_quotas(&image, request));
+    call.responder.send(&describe_client_quotas(&image, request));
 }
 
 /// Handles AlterClientQuotas.
-pub(super) fn alter(call: Call<'_>, request: AlterClientQuotasRequest) {
-    let Some((call, cluster)) = call.cluster(AlterConfigs) else { return };
+pub(super) fn alter(call: RequestCall<'_>, request: AlterClientQuotasRequest) {
+    let Some((call, cluster)) = call.authorize_cluster(AlterConfigs) else { return };
     cluster.metadata().plan(call.responder, |controller, _| controller.plan_alter_client_quotas(&request));
 }

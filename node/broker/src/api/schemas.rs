@@ -1,9 +1,9 @@
 //! The handler for SchemaRegistry, Highwater's own request that carries the registry's REST API over a Kafka
 //! connection. The registry checks the user's permissions itself.
 
-use crate::audit::Actor;
-use crate::schemas::{SchemaCall, Schemas};
-use highwater_net_tcp::{ApiRange, Reply, ReplyQueue, Request};
+use crate::audit::AuditActor;
+use crate::schemas::{SchemaCall, SchemaRegistryService};
+use highwater_net_tcp::{ApiRange, Reply, ReplyQueue, ServiceRequest};
 use highwater_protocol::messages::{ApiVersion, SchemaRegistryRequest, SchemaRegistryResponse};
 use highwater_protocol::{ErrorCode, Message};
 use std::sync::Arc;
@@ -27,13 +27,13 @@ pub(super) const ADVERTISED: ApiVersion =
 /// Handles a SchemaRegistry request. The client must already be authenticated if its listener requires
 /// authentication.
 pub(super) fn handle(
-    schemas: &Arc<Schemas>,
+    schemas: &Arc<SchemaRegistryService>,
     principal: Arc<str>,
-    actor: Actor,
-    request: Request,
+    actor: AuditActor,
+    request: ServiceRequest,
     replies: &ReplyQueue,
 ) {
-    let Request { slot, header, body, .. } = request;
+    let ServiceRequest { slot, header, body, .. } = request;
     let SchemaRegistryRequest { method, target, body } =
         match SchemaRegistryRequest::from_bytes(&body, VERSION) {
             Ok(request) => request,
@@ -41,10 +41,10 @@ pub(super) fn handle(
         };
     let (schemas, replies) = (schemas.clone(), replies.clone());
     tokio::spawn(async move {
-        let call = SchemaCall { method, target, body, principal, host: actor.from };
-        let response = schemas.call_of(actor, call).await;
-        let answer = SchemaRegistryResponse {
-            error_code: if response.is_worth_repeating() {
+        let call = SchemaCall { method, target, body, principal, host: actor.address };
+        let response = schemas.call_as(actor, call).await;
+        let kafka_response = SchemaRegistryResponse {
+            error_code: if response.is_retriable() {
                 ErrorCode::CoordinatorNotAvailable
             } else {
                 ErrorCode::None
@@ -52,7 +52,7 @@ pub(super) fn handle(
             status: response.status.cast_signed(),
             body: response.body,
         };
-        let frame = answer.frame(header.correlation_id);
+        let frame = kafka_response.frame(header.correlation_id);
         replies.reply(slot, frame.map_or_else(|error| Reply::close(error.to_string()), Reply::new));
     });
 }

@@ -14,7 +14,7 @@ use highwater_protocol::{ApiKey, RequestBody};
 const OWN_SOFTWARE: &str = "highwater";
 
 /// Whether a starting broker answers this request before the controller has admitted it to the cluster.
-pub(super) fn is_answered(key: ApiKey, request: &RequestBody) -> bool {
+pub(super) fn is_allowed_during_startup(key: ApiKey, request: &RequestBody) -> bool {
     match request {
         // Other clients would consider the broker ready, and their next requests would fail. Old clients send
         // no software name.
@@ -33,10 +33,10 @@ pub(super) fn is_answered(key: ApiKey, request: &RequestBody) -> bool {
 }
 
 /// Returns the reason to log when a starting broker closes a client's connection.
-pub(super) fn reason(active_controller: Option<BrokerId>) -> String {
-    let why = match active_controller {
+pub(super) fn close_reason(active_controller: Option<BrokerId>) -> String {
+    let cause = match active_controller {
         Some(controller) => format!("controller {controller} has not let it in yet"),
         None => "no active controller is known".to_owned(),
     };
-    format!("this broker is starting and serves no clients yet: {why}")
+    format!("this broker is starting and serves no clients yet: {cause}")
 }

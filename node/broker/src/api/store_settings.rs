@@ -1,19 +1,20 @@
 //! Validates settings that can only be checked against the object store. The topic and config handlers call
 //! this module before they submit a plan to the controller.
 
-use super::Call;
-use crate::forward::RequestRefusal;
+use super::RequestCall;
+use crate::forward::RequestRejection;
 use highwater_core::config::{BROKER, StoreSettings};
 use highwater_core::metadata::{ConfigResource, Controller, MetadataImage, Plan, PlanContext, Record};
 use highwater_core::sorted::SortedSet;
 use highwater_protocol::{ErrorCode, Message};
 
-const ENABLE: &str = "remote.storage.enable";
+const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
 
 /// Whether a broker setting selects the object store, or controls how the node connects and authenticates to
 /// the store.
-pub(super) fn decides_store(setting: &str) -> bool {
-    let name = BROKER.definition(setting).and_then(|it| it.name.strip_prefix("highwater.tiering."));
+pub(super) fn is_store_access_setting(setting: &str) -> bool {
+    let name =
+        BROKER.definition(setting).and_then(|definition| definition.name.strip_prefix("highwater.tiering."));
     matches!(
         name,
         Some(
@@ -33,22 +34,23 @@ pub(super) fn decides_store(setting: &str) -> bool {
 
 /// If `settings` newly enable tiering for `topic` and the object store cannot be used now, returns the reason.
 /// Otherwise returns `None`.
-pub(super) fn refusal_of_topic<'a>(
-    call: &Call<'_>,
+pub(super) fn tiering_rejection<'a>(
+    call: &RequestCall<'_>,
     topic: &str,
     mut settings: impl Iterator<Item = (&'a str, Option<&'a str>)>,
 ) -> Option<String> {
     let is_true = |value: &str| value.trim().eq_ignore_ascii_case("true");
-    if !settings.any(|(name, value)| name == ENABLE && value.is_some_and(is_true)) {
+    if !settings.any(|(name, value)| name == REMOTE_STORAGE_ENABLE && value.is_some_and(is_true)) {
         return None;
     }
     let image = call.metadata().image();
-    let present =
-        image.topic(topic).and_then(|topic| image.config(&ConfigResource::Topic(topic.id)).get(ENABLE));
-    if present.is_some_and(|value| is_true(value)) {
+    let current = image
+        .topic(topic)
+        .and_then(|topic| image.config(&ConfigResource::Topic(topic.id)).get(REMOTE_STORAGE_ENABLE));
+    if current.is_some_and(|value| is_true(value)) {
         return None;
     }
-    call.metadata().bucket().refusal_of_topics(&image)
+    call.metadata().bucket().topic_tiering_rejection(&image)
 }
 
 /// Probes each new object store configuration that a change of broker settings would produce, and submits
@@ -56,8 +58,8 @@ pub(super) fn refusal_of_topic<'a>(
 ///
 /// `preview` returns the records for the request's broker changes and ignores `validate_only`, so that a dry
 /// run probes the store too.
-pub(super) fn try_stores_then_plan<R>(
-    call: Call<'_>,
+pub(super) fn probe_stores_then_plan<R>(
+    call: RequestCall<'_>,
     preview: &dyn Fn(&Controller, PlanContext<'_>) -> Vec<Record>,
     plan: impl FnOnce(&Controller, PlanContext<'_>) -> Plan<R> + Send + 'static,
 ) where
@@ -67,7 +69,7 @@ pub(super) fn try_stores_then_plan<R>(
     let image = metadata.image();
     let context = metadata.plan_context();
     let records = preview(&Controller::new(MetadataImage::clone(&image)), context);
-    let stores = new_stores(&image, &records, context);
+    let stores = changed_store_settings(&image, &records, context);
     if stores.is_empty() {
         return metadata.plan(call.responder, plan);
     }
@@ -76,8 +78,10 @@ pub(super) fn try_stores_then_plan<R>(
     let responder = call.responder;
     call.broker.spawn(async move {
         let bucket = broker.metadata().bucket();
-        match bucket.refusal_of_stores(&stores, &image, &broker.clock().steady()).await {
-            Some(why) => responder.refuse_all(&body, &RequestRefusal::new(ErrorCode::InvalidConfig, why)),
+        match bucket.store_settings_rejection(&stores, &image, &broker.clock().steady()).await {
+            Some(reason) => {
+                responder.reject_all(&body, &RequestRejection::new(ErrorCode::InvalidConfig, reason))
+            }
             None => broker.metadata().plan(responder, plan),
         }
     });
@@ -85,7 +89,11 @@ pub(super) fn try_stores_then_plan<R>(
 
 /// Returns the distinct object store settings that brokers would have after `records`, where they differ from
 /// the current ones. This node's static settings stand in for those of the other brokers.
-fn new_stores(image: &MetadataImage, records: &[Record], context: PlanContext<'_>) -> Vec<StoreSettings> {
+fn changed_store_settings(
+    image: &MetadataImage,
+    records: &[Record],
+    context: PlanContext<'_>,
+) -> Vec<StoreSettings> {
     let brokers = records.iter().filter_map(|record| match record {
         Record::Config { resource: ConfigResource::Broker(id), .. } => Some(*id),
         Record::Config { resource: ConfigResource::BrokerDefault, .. } => Some(context.node),
@@ -94,7 +102,7 @@ fn new_stores(image: &MetadataImage, records: &[Record], context: PlanContext<'_
     let after = image.replayed(records);
     let mut stores = Vec::new();
     for broker in &SortedSet::from_iter(brokers) {
-        let store = |image: &MetadataImage| image.broker_config(*broker, context.fixed).tiering.store;
+        let store = |image: &MetadataImage| image.broker_config(*broker, context.static_config).tiering.store;
         if let Some(new) = store(&after)
             && store(image).as_ref() != Some(&new)
             && !stores.contains(&new)

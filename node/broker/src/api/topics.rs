@@ -1,9 +1,9 @@
 //! Handlers for CreateTopics (19), DeleteTopics (20) and CreatePartitions (37). The controller plans each
 //! change, and the response is sent once the records are committed and the partitions can serve requests.
 
-use super::Call;
+use super::RequestCall;
 use crate::api::authorization::Operation::{Alter, Create, Delete, Describe, DescribeConfigs};
-use crate::api::authorization::{Access, lacks};
+use crate::api::authorization::{BrokerAccess, missing_permission_message};
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::{Controller, MetadataImage, PlanContext};
 use highwater_core::security::Resource;
@@ -19,26 +19,27 @@ use std::time::Duration;
 const DENIED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
 
 /// Handles CreateTopics.
-pub(super) fn create(call: Call<'_>, mut request: CreateTopicsRequest) {
-    let creator = call.broker.widened(Create);
-    let mut denied =
-        Vec::from_iter(request.topics.extract_if(.., |topic| creator.denies(Create, &topic.name)).map(
-            |topic| CreatableTopicResult {
+pub(super) fn create(call: RequestCall<'_>, mut request: CreateTopicsRequest) {
+    let creator = call.broker.with_cluster_override(Create);
+    let mut denied = Vec::from_iter(
+        request.topics.extract_if(.., |topic| creator.is_topic_denied(Create, &topic.name)).map(|topic| {
+            CreatableTopicResult {
                 name: topic.name,
                 error_code: DENIED,
-                error_message: Some(lacks(Create, "this topic")),
+                error_message: Some(missing_permission_message(Create, "this topic")),
                 ..Default::default()
-            },
-        ));
+            }
+        }),
+    );
     request.topics.retain(|topic| {
         let settings = topic.configs.iter().map(|config| (&*config.name, config.value.as_deref()));
-        let Some(why) = super::store_settings::refusal_of_topic(&call, &topic.name, settings) else {
+        let Some(reason) = super::store_settings::tiering_rejection(&call, &topic.name, settings) else {
             return true;
         };
         denied.push(CreatableTopicResult {
             name: topic.name.clone(),
             error_code: ErrorCode::InvalidConfig,
-            error_message: Some(why),
+            error_message: Some(reason),
             ..Default::default()
         });
         false
@@ -51,22 +52,23 @@ pub(super) fn create(call: Call<'_>, mut request: CreateTopicsRequest) {
             assigned => i32::try_from(assigned).unwrap_or(i32::MAX),
         })
         .fold(0, i32::saturating_add);
-    if let Err(wait) = admit(&call, partitions) {
+    if let Err(throttle) = check_mutation_quota(&call, partitions) {
         let topics = request.topics.into_iter().map(|topic| CreatableTopicResult {
             name: topic.name,
             error_code: ErrorCode::ThrottlingQuotaExceeded,
             error_message: Some(quota_message()),
             ..Default::default()
         });
-        let throttle_time_ms = millis_i32(wait);
+        let throttle_time_ms = millis_i32(throttle);
         let response = CreateTopicsResponse { throttle_time_ms, topics: topics.chain(denied).collect() };
-        return call.responder.send_throttled(&response, wait);
+        return call.responder.send_throttled(&response, throttle);
     }
     let ids: Vec<TopicId> = request.topics.iter().map(|_| TopicId(call.broker.uuid())).collect();
     call.metadata().plan(call.responder, |controller, context| {
         let mut plan = controller.plan_create_topics(context, &request, &ids);
         for topic in plan.response.topics.iter_mut().filter(|topic| {
-            !topic.error_code.is_error() && !call.broker.allows(DescribeConfigs, Resource::topic(&topic.name))
+            !topic.error_code.is_error()
+                && !call.broker.is_allowed(DescribeConfigs, Resource::topic(&topic.name))
         }) {
             *topic = CreatableTopicResult {
                 name: topic.name.clone(),
@@ -81,17 +83,18 @@ pub(super) fn create(call: Call<'_>, mut request: CreateTopicsRequest) {
 }
 
 /// Handles DeleteTopics.
-pub(super) fn delete(call: Call<'_>, mut request: DeleteTopicsRequest) {
+pub(super) fn delete(call: RequestCall<'_>, mut request: DeleteTopicsRequest) {
     let image = call.metadata().image();
-    let denied = undeletable(&call.broker.widened(Delete), &image, &mut request);
+    let denied =
+        remove_unauthorized_deletions(&call.broker.with_cluster_override(Delete), &image, &mut request);
     let named = request.topics.iter().filter_map(|topic| match &topic.name {
         Some(name) => image.topic(name),
         None => image.topic_by_id(TopicId(topic.topic_id.0)),
     });
     let listed = request.topic_names.iter().filter_map(|name| image.topic(name));
-    let doomed = Vec::from_iter(named.chain(listed));
-    let partitions = doomed.iter().map(|topic| topic.partition_count()).fold(0, i32::saturating_add);
-    if let Err(wait) = admit(&call, partitions) {
+    let to_delete = Vec::from_iter(named.chain(listed));
+    let partitions = to_delete.iter().map(|topic| topic.partition_count()).fold(0, i32::saturating_add);
+    if let Err(throttle) = check_mutation_quota(&call, partitions) {
         let by_name = request.topic_names.into_iter().map(|name| (Some(name), Default::default()));
         let topics = request.topics.into_iter().map(|topic| (topic.name, topic.topic_id)).chain(by_name);
         let responses = topics.map(|(name, topic_id)| DeletableTopicResult {
@@ -101,26 +104,26 @@ pub(super) fn delete(call: Call<'_>, mut request: DeleteTopicsRequest) {
             error_message: Some(quota_message()),
         });
         let response = DeleteTopicsResponse {
-            throttle_time_ms: millis_i32(wait),
+            throttle_time_ms: millis_i32(throttle),
             responses: responses.chain(denied).collect(),
         };
-        return call.responder.send_throttled(&response, wait);
+        return call.responder.send_throttled(&response, throttle);
     }
     // Give the backup half of the request's timeout, and leave the other half for the deletion itself.
-    let allowed =
+    let backup_timeout =
         u64::try_from(request.timeout_ms).ok().filter(|ms| *ms > 0).map(|ms| Duration::from_millis(ms / 2));
-    let saved = call.metadata().backups().saved_among(&doomed);
+    let backed_up = call.metadata().backups().filter_backed_up(&to_delete);
     let plan = move |controller: &Controller, context: PlanContext<'_>| {
         let mut plan = controller.plan_delete_topics(context, &request);
         plan.response.responses.extend(denied);
         plan
     };
-    if saved.is_empty() {
+    if backed_up.is_empty() {
         return call.metadata().plan(call.responder, plan);
     }
     let (broker, responder) = (call.broker.clone(), call.responder);
     call.broker.spawn(async move {
-        broker.metadata().backups().back_up_before_deletion(saved, allowed).await;
+        broker.metadata().backups().back_up_before_deletion(backed_up, backup_timeout).await;
         broker.metadata().plan(responder, plan);
     });
 }
@@ -128,26 +131,29 @@ pub(super) fn delete(call: Call<'_>, mut request: DeleteTopicsRequest) {
 /// Removes from `request` the topics that the client may not delete, and returns their error results. The
 /// results reveal the name behind a topic id, or that a named topic is missing, only if the client may describe
 /// the topic.
-fn undeletable(
-    broker: &Access,
+fn remove_unauthorized_deletions(
+    broker: &BrokerAccess,
     image: &MetadataImage,
     request: &mut DeleteTopicsRequest,
 ) -> Vec<DeletableTopicResult> {
     let mut denied = Vec::new();
-    let mut may_delete = |given: Option<&str>, topic_id: Uuid| {
-        let name = given.or_else(|| image.topic_by_id(TopicId(topic_id.0)).map(|topic| &*topic.name));
-        let (error_code, shown) = match name {
+    let mut may_delete = |requested_name: Option<&str>, topic_id: Uuid| {
+        let name =
+            requested_name.or_else(|| image.topic_by_id(TopicId(topic_id.0)).map(|topic| &*topic.name));
+        let (error_code, reported_name) = match name {
             _ if !broker.is_restricted() => return true,
             None => (ErrorCode::UnknownTopicId, None),
-            Some(_) if given.is_some() && !topic_id.is_zero() => (ErrorCode::InvalidRequest, given),
-            Some(name) if broker.denies(Describe, name) => (DENIED, given),
-            Some(name) if image.topic(name).is_none() => (ErrorCode::UnknownTopicOrPartition, given),
-            Some(name) if broker.denies(Delete, name) => (DENIED, Some(name)),
+            Some(_) if requested_name.is_some() && !topic_id.is_zero() => {
+                (ErrorCode::InvalidRequest, requested_name)
+            }
+            Some(name) if broker.is_topic_denied(Describe, name) => (DENIED, requested_name),
+            Some(name) if image.topic(name).is_none() => (ErrorCode::UnknownTopicOrPartition, requested_name),
+            Some(name) if broker.is_topic_denied(Delete, name) => (DENIED, Some(name)),
             Some(_) => return true,
         };
-        let error_message = (error_code == DENIED).then(|| lacks(Delete, "this topic"));
+        let error_message = (error_code == DENIED).then(|| missing_permission_message(Delete, "this topic"));
         denied.push(DeletableTopicResult {
-            name: shown.map(str::to_owned),
+            name: reported_name.map(str::to_owned),
             topic_id,
             error_code,
             error_message,
@@ -160,32 +166,33 @@ fn undeletable(
 }
 
 /// Handles CreatePartitions.
-pub(super) fn create_partitions(call: Call<'_>, mut request: CreatePartitionsRequest) {
+pub(super) fn create_partitions(call: RequestCall<'_>, mut request: CreatePartitionsRequest) {
     let image = call.metadata().image();
-    let denied =
-        Vec::from_iter(request.topics.extract_if(.., |topic| call.broker.denies(Alter, &topic.name)).map(
-            |topic| CreatePartitionsTopicResult {
+    let denied = Vec::from_iter(
+        request.topics.extract_if(.., |topic| call.broker.is_topic_denied(Alter, &topic.name)).map(|topic| {
+            CreatePartitionsTopicResult {
                 name: topic.name,
                 error_code: DENIED,
-                error_message: Some(lacks(Alter, "this topic")),
-            },
-        ));
+                error_message: Some(missing_permission_message(Alter, "this topic")),
+            }
+        }),
+    );
     let added = request.topics.iter().map(|topic| {
-        let present = image.topic(&topic.name).map_or(0, |known| known.partition_count());
-        topic.count.saturating_sub(present).max(0)
+        let current_count = image.topic(&topic.name).map_or(0, |existing| existing.partition_count());
+        topic.count.saturating_sub(current_count).max(0)
     });
     let added = added.fold(0, i32::saturating_add);
-    if let Err(wait) = admit(&call, added) {
+    if let Err(throttle) = check_mutation_quota(&call, added) {
         let results = request.topics.into_iter().map(|topic| CreatePartitionsTopicResult {
             name: topic.name,
             error_code: ErrorCode::ThrottlingQuotaExceeded,
             error_message: Some(quota_message()),
         });
         let response = CreatePartitionsResponse {
-            throttle_time_ms: millis_i32(wait),
+            throttle_time_ms: millis_i32(throttle),
             results: results.chain(denied).collect(),
         };
-        return call.responder.send_throttled(&response, wait);
+        return call.responder.send_throttled(&response, throttle);
     }
     call.metadata().plan(call.responder, |controller, _| {
         let mut plan = controller.plan_create_partitions(&request);
@@ -196,15 +203,15 @@ pub(super) fn create_partitions(call: Call<'_>, mut request: CreatePartitionsReq
 
 /// Checks the creation or deletion of `partitions` partitions against the client's controller mutation quota
 /// (KIP-599). The error is the time for which the client must wait.
-fn admit(call: &Call<'_>, partitions: i32) -> Result<(), Duration> {
+fn check_mutation_quota(call: &RequestCall<'_>, partitions: i32) -> Result<(), Duration> {
     let admitted = call.caller.admit_mutations(partitions);
-    if let Err(wait) = admitted {
+    if let Err(throttle) = admitted {
         tracing::debug!(
             user = call.caller.user(),
-            client_id = call.caller.name(),
+            client_id = call.caller.client_id_or_empty(),
             address = %call.conn.info.peer.ip(),
             partitions,
-            wait_ms = wait.as_millis(),
+            wait_ms = throttle.as_millis(),
             "a client has exceeded its controller mutation quota"
         );
     }

@@ -9,7 +9,7 @@ mod registry;
 mod requests;
 mod transcript;
 
-pub(crate) use requests::{History, Pending};
+pub(crate) use requests::{ConnectionAuditState, PendingAuditLine};
 
 use highwater_net_tcp::{ConnInfo, RequestHeader};
 use std::fmt::Write;
@@ -23,45 +23,50 @@ pub const TARGET: &str = "audit";
 const TEXT_BYTES_MAX: usize = 256 << 10;
 /// The length in bytes at which a denied or failed request is truncated in an audit line. It is low so that a
 /// client without permissions cannot write long lines.
-const REFUSED_BYTES_MAX: usize = 2 << 10;
+const REJECTED_BYTES_MAX: usize = 2 << 10;
 const CLIENT_ID_BYTES_MAX: usize = 250;
 
 /// The user and connection that an audited request comes from.
 #[derive(Clone, Debug)]
-pub(crate) struct Actor {
+pub(crate) struct AuditActor {
     pub(crate) user: Arc<str>,
-    pub(crate) from: IpAddr,
+    pub(crate) address: IpAddr,
     /// The entry point of the request: a listener's name, the web UI, or the schema registry's port.
     pub(crate) via: Arc<str>,
     pub(crate) client_id: Option<Arc<str>>,
 }
 
-impl Actor {
-    pub(crate) fn of_client(user: Arc<str>, conn: &ConnInfo, header: &RequestHeader) -> Self {
-        Self { user, from: conn.peer.ip(), via: conn.listener.clone(), client_id: header.client_id.clone() }
+impl AuditActor {
+    pub(crate) fn for_client(user: Arc<str>, conn: &ConnInfo, header: &RequestHeader) -> Self {
+        Self {
+            user,
+            address: conn.peer.ip(),
+            via: conn.listener.clone(),
+            client_id: header.client_id.clone(),
+        }
     }
 }
 
 /// The outcome of a request, as recorded in its audit line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Outcome {
+enum AuditOutcome {
     Done,
     /// The request was accepted, and continues in the background.
-    Begun,
+    Started,
     /// Some parts of the request succeeded and others failed.
-    Partly,
+    PartlyDone,
     Denied,
     Failed,
     /// The request may or may not have taken effect.
     Unknown,
 }
 
-impl Outcome {
-    const fn word(self) -> &'static str {
+impl AuditOutcome {
+    const fn as_str(self) -> &'static str {
         match self {
             Self::Done => "done",
-            Self::Begun => "begun",
-            Self::Partly => "partly",
+            Self::Started => "begun",
+            Self::PartlyDone => "partly",
             Self::Denied => "denied",
             Self::Failed => "failed",
             Self::Unknown => "unknown",
@@ -71,43 +76,43 @@ impl Outcome {
 
 /// An audit log line. It is written on drop, so that a request that never receives a response is also logged.
 #[derive(Debug)]
-pub(crate) struct Line {
-    actor: Actor,
+pub(crate) struct AuditLine {
+    actor: AuditActor,
     action: &'static str,
     /// The request as JSON, with secrets removed. `response` has the same format.
     request: String,
     response: Option<String>,
     /// The outcome to log. `None` suppresses the line.
-    outcome: Option<Outcome>,
+    outcome: Option<AuditOutcome>,
     errors: Option<String>,
     note: Option<&'static str>,
 }
 
-impl Line {
-    const fn new(actor: Actor, action: &'static str, request: String) -> Self {
+impl AuditLine {
+    const fn new(actor: AuditActor, action: &'static str, request: String) -> Self {
         Self {
             actor,
             action,
             request,
             response: None,
-            outcome: Some(Outcome::Unknown),
+            outcome: Some(AuditOutcome::Unknown),
             errors: None,
             note: None,
         }
     }
 }
 
-impl Drop for Line {
+impl Drop for AuditLine {
     fn drop(&mut self) {
         let Some(outcome) = self.outcome else { return };
-        let is_refused = matches!(outcome, Outcome::Denied | Outcome::Failed);
-        let bytes_max = if is_refused { REFUSED_BYTES_MAX } else { TEXT_BYTES_MAX };
+        let is_rejected = matches!(outcome, AuditOutcome::Denied | AuditOutcome::Failed);
+        let bytes_max = if is_rejected { REJECTED_BYTES_MAX } else { TEXT_BYTES_MAX };
         tracing::info!(
             target: TARGET,
             action = %self.action,
-            outcome = %outcome.word(),
+            outcome = %outcome.as_str(),
             user = &*self.actor.user,
-            from = %self.actor.from.to_canonical(),
+            from = %self.actor.address.to_canonical(),
             via = &*self.actor.via,
             client_id = self.actor.client_id.as_deref().map(|id| &id[..id.floor_char_boundary(CLIENT_ID_BYTES_MAX)]),
             errors = self.errors.as_deref().map(display),
@@ -120,12 +125,12 @@ impl Drop for Line {
 }
 
 /// Writes the audit line for a change that the web UI denies itself, and that therefore reaches no broker.
-pub fn denied_in_web_ui(person: &crate::security::Person, what: &serde_json::Value) {
-    let mut line = Line::new(person.actor(), "WebUI", what.to_string());
-    line.outcome = Some(Outcome::Denied);
+pub fn log_web_ui_denial(user: &crate::security::UiUser, request: &serde_json::Value) {
+    let mut line = AuditLine::new(user.actor(), "WebUI", request.to_string());
+    line.outcome = Some(AuditOutcome::Denied);
 }
 
-fn is_on() -> bool {
+fn is_enabled() -> bool {
     tracing::enabled!(target: TARGET, tracing::Level::INFO)
 }
 

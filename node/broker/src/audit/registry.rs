@@ -1,24 +1,29 @@
 //! Creates the audit lines for HTTP requests to the schema registry.
 
-use super::{Actor, Line, Outcome};
+use super::{AuditActor, AuditLine, AuditOutcome};
 use bytes::Bytes;
-use highwater_registry::{Request, Response};
+use highwater_registry::{RegistryRequest, RegistryResponse};
 use serde_json::{Value, json};
 
 /// The largest HTTP body, in bytes, that is parsed for an audit line.
 const BODY_BYTES_MAX: usize = 64 << 10;
 /// The fields of an HTTP body that appear in the audit line. Schemas are omitted because they are long, and
 /// their rules and metadata may contain credentials.
-const SHOWN: [&str; 8] =
+const LOGGED_FIELDS: [&str; 8] =
     ["id", "version", "schemaType", "compatibility", "compatibilityGroup", "normalize", "alias", "mode"];
 
-impl Line {
+impl AuditLine {
     /// Starts the audit line of a schema registry request. Returns `None` if the request cannot change the
     /// registry or auditing is disabled.
-    pub(crate) fn of_registry(actor: Actor, method: &str, target: &str, body: &Bytes) -> Option<Self> {
+    pub(crate) fn for_registry_request(
+        actor: AuditActor,
+        method: &str,
+        target: &str,
+        body: &Bytes,
+    ) -> Option<Self> {
         if method == "GET"
-            || !super::is_on()
-            || !Request::parse(method, target, body.clone()).ok()?.is_write()
+            || !super::is_enabled()
+            || !RegistryRequest::parse(method, target, body.clone()).ok()?.is_write()
         {
             return None;
         }
@@ -27,14 +32,14 @@ impl Line {
     }
 
     /// Derives the outcome from the registry's HTTP response, and writes the audit line by dropping it.
-    pub(crate) fn finish_with(mut self, response: &Response) {
+    pub(crate) fn finish_with(mut self, response: &RegistryResponse) {
         let outcome = match response.status {
-            200..300 => Outcome::Done,
-            401 | 403 => Outcome::Denied,
-            500.. => Outcome::Unknown,
-            _ => Outcome::Failed,
+            200..300 => AuditOutcome::Done,
+            401 | 403 => AuditOutcome::Denied,
+            500.. => AuditOutcome::Unknown,
+            _ => AuditOutcome::Failed,
         };
-        if outcome == Outcome::Done {
+        if outcome == AuditOutcome::Done {
             self.response = summary(&response.body).map(|summary| summary.to_string());
         } else {
             self.errors = Some(format!("HTTP_{}", response.status));
@@ -49,7 +54,7 @@ fn summary(body: &[u8]) -> Option<Value> {
     }
     match serde_json::from_slice(body).ok()? {
         Value::Object(mut fields) => {
-            fields.retain(|name, _| SHOWN.contains(&name.as_str()));
+            fields.retain(|name, _| LOGGED_FIELDS.contains(&name.as_str()));
             Some(Value::Object(fields))
         }
         // The response to a deletion lists the deleted versions.

@@ -9,14 +9,14 @@ use bytes::Bytes;
 use highwater_core::config::{BROKER, CLIENT_METRICS, GROUP, TOPIC};
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::MetadataImage;
-use highwater_core::security::{Operation, Pattern, Permission, ResourceType};
+use highwater_core::security::{Operation, PatternType, Permission, ResourceType};
 use highwater_protocol::schema::{FieldSchema, Schema, Type};
 use highwater_protocol::{Api, DecodeError, ErrorCode, Length, Reader, Uuid};
 use std::fmt::{Display, Write};
 
 /// The fields omitted from audit lines: free text, which may quote a secret, and fields that are irrelevant to
 /// the change.
-const OMITTED: [&str; 8] = [
+const OMITTED_FIELDS: [&str; 8] = [
     "error_message",
     "record_errors",
     "committed_metadata",
@@ -32,7 +32,7 @@ const HIDDEN: &str = "[hidden]";
 
 /// A request or response rendered as JSON, with the facts that determine its audit outcome.
 #[derive(Debug, Default)]
-pub(super) struct Transcript {
+pub(super) struct MessageTranscript {
     /// The message as JSON, truncated shortly after [`TEXT_BYTES_MAX`] bytes. The other fields cover the entire
     /// message.
     pub(super) json: String,
@@ -43,31 +43,31 @@ pub(super) struct Transcript {
     pub(super) is_dry_run: bool,
 }
 
-impl Transcript {
+impl MessageTranscript {
     /// Transcribes a request body. `image`, if given, resolves topic ids to names.
-    pub(super) fn of_request(
+    pub(super) fn from_request(
         api: &Api,
         version: i16,
         body: &Bytes,
         image: Option<&MetadataImage>,
     ) -> Result<Self, DecodeError> {
-        let mut walk = Walk { image, ..Walk::new(api, version, body) };
-        walk.value(&api.request)?;
-        Ok(walk.found)
+        let mut transcriber = Transcriber { image, ..Transcriber::new(api, version, body) };
+        transcriber.transcribe_value(&api.request)?;
+        Ok(transcriber.transcript)
     }
 
     /// Transcribes a response. `frame` starts with the response header.
-    pub(super) fn of_response(api: &Api, version: i16, frame: &Bytes) -> Result<Self, DecodeError> {
-        let mut walk = Walk::new(api, version, frame);
-        let _correlation_id = walk.reader.i32()?;
-        walk.skip_tagged_fields()?;
-        walk.value(&api.response)?;
-        Ok(walk.found)
+    pub(super) fn from_response(api: &Api, version: i16, frame: &Bytes) -> Result<Self, DecodeError> {
+        let mut transcriber = Transcriber::new(api, version, frame);
+        let _correlation_id = transcriber.reader.i32()?;
+        transcriber.skip_tagged_fields()?;
+        transcriber.transcribe_value(&api.response)?;
+        Ok(transcriber.transcript)
     }
 }
 
 /// Decodes a message field by field according to its schema, and builds its [`MessageTranscript`].
-struct Walk<'a> {
+struct Transcriber<'a> {
     reader: Reader<'a>,
     version: i16,
     is_flexible: bool,
@@ -75,12 +75,12 @@ struct Walk<'a> {
     is_in_omitted_field: bool,
     /// The value of the latest field called `name`. A setting's name precedes its value, and decides whether
     /// the value is hidden.
-    name: &'a str,
+    last_name: &'a str,
     codes_read: usize,
-    found: Transcript,
+    transcript: MessageTranscript,
 }
 
-impl<'a> Walk<'a> {
+impl<'a> Transcriber<'a> {
     fn new(api: &Api, version: i16, bytes: &'a Bytes) -> Self {
         Self {
             reader: Reader::new(bytes),
@@ -88,13 +88,13 @@ impl<'a> Walk<'a> {
             is_flexible: api.flexible.contains(version),
             image: None,
             is_in_omitted_field: false,
-            name: "",
+            last_name: "",
             codes_read: 0,
-            found: Transcript::default(),
+            transcript: MessageTranscript::default(),
         }
     }
 
-    fn value(&mut self, ty: &Type) -> Result<(), DecodeError> {
+    fn transcribe_value(&mut self, ty: &Type) -> Result<(), DecodeError> {
         let reader = &mut self.reader;
         match ty {
             Type::Bool => reader.bool().map(|value| self.put(&value)),
@@ -108,31 +108,31 @@ impl<'a> Walk<'a> {
                 reader.take_array().map(|bytes| self.put(&serde_json::Value::from(f64::from_be_bytes(bytes))))
             }
             Type::Uuid => reader.take_array().map(|id| self.put(&format_args!("\"{}\"", Uuid(id)))),
-            Type::String => self.text().map(|text| self.put_text(text)),
+            Type::String => self.read_string().map(|text| self.put_text(text)),
             Type::Bytes => {
-                let length = self.length(Length::Int)?.unwrap_or(0);
+                let length = self.read_length(Length::Int)?.unwrap_or(0);
                 self.reader.take(length).map(|_| self.put_text(Some(HIDDEN)))
             }
-            Type::Array(element) => self.array(element),
-            Type::Struct(schema) => self.fields(schema),
+            Type::Array(element) => self.transcribe_array(element),
+            Type::Struct(schema) => self.transcribe_struct(schema),
         }
     }
 
-    fn array(&mut self, element: &Type) -> Result<(), DecodeError> {
-        let Some(count) = self.length(Length::Int)? else {
+    fn transcribe_array(&mut self, element: &Type) -> Result<(), DecodeError> {
+        let Some(count) = self.read_length(Length::Int)? else {
             self.put(&"null");
             return Ok(());
         };
         self.put(&'[');
         for _ in 0..count {
             self.put_comma();
-            self.value(element)?;
+            self.transcribe_value(element)?;
         }
         self.put(&']');
         Ok(())
     }
 
-    fn fields(&mut self, schema: &Schema) -> Result<(), DecodeError> {
+    fn transcribe_struct(&mut self, schema: &Schema) -> Result<(), DecodeError> {
         let codes_before = self.codes_read;
         let was_omitted = self.is_in_omitted_field;
         let mut own_code = None;
@@ -143,39 +143,39 @@ impl<'a> Walk<'a> {
                 continue;
             }
             let lists_defaults = (schema.name, field.name) == ("CreatableTopicResult", "configs");
-            self.is_in_omitted_field = was_omitted || lists_defaults || OMITTED.contains(&field.name);
+            self.is_in_omitted_field = was_omitted || lists_defaults || OMITTED_FIELDS.contains(&field.name);
             self.put_comma();
             self.put(&format_args!("\"{}\":", field.name));
             match field.ty {
-                Type::ErrorCode => own_code = Some(self.code()?),
-                _ => self.field(schema, field)?,
+                Type::ErrorCode => own_code = Some(self.transcribe_error_code()?),
+                _ => self.transcribe_field(schema, field)?,
             }
         }
         self.is_in_omitted_field = was_omitted;
         self.put(&'}');
         // A successful outer error code says nothing about nested parts that have their own error codes.
         let is_innermost = self.codes_read == codes_before + 1;
-        self.found.has_success |= is_innermost && own_code == Some(ErrorCode::None);
+        self.transcript.has_success |= is_innermost && own_code == Some(ErrorCode::None);
         self.skip_tagged_fields()
     }
 
-    fn field(&mut self, schema: &Schema, field: &FieldSchema) -> Result<(), DecodeError> {
+    fn transcribe_field(&mut self, schema: &Schema, field: &FieldSchema) -> Result<(), DecodeError> {
         match (field.name, &field.ty) {
             ("validate_only", Type::Bool) => {
                 let is_dry_run = self.reader.bool()?;
-                self.found.is_dry_run = is_dry_run;
+                self.transcript.is_dry_run = is_dry_run;
                 self.put(&is_dry_run);
             }
             ("name", Type::String) => {
-                let name = self.text()?;
-                self.name = name.unwrap_or_default();
+                let name = self.read_string()?;
+                self.last_name = name.unwrap_or_default();
                 self.put_text(name);
             }
             ("value", Type::String) => {
-                let value = self.text()?;
+                let value = self.read_string()?;
                 if self.is_writing() {
                     self.put_text(
-                        value.map(|value| if is_public(self.name, value) { value } else { HIDDEN }),
+                        value.map(|value| if is_public(self.last_name, value) { value } else { HIDDEN }),
                     );
                 }
             }
@@ -189,9 +189,9 @@ impl<'a> Walk<'a> {
             }
             (name, Type::Int8) => {
                 let code = self.reader.i8()?;
-                match word(schema.name, name, code) {
+                match enum_label(schema.name, name, code) {
                     None => self.put(&code),
-                    word => self.put_text(word),
+                    label => self.put_text(label),
                 }
             }
             (_, ty) => {
@@ -199,29 +199,29 @@ impl<'a> Walk<'a> {
                 if has_marker && self.reader.i8()? < 0 {
                     self.put(&"null");
                 } else {
-                    self.value(ty)?;
+                    self.transcribe_value(ty)?;
                 }
             }
         }
         Ok(())
     }
 
-    fn code(&mut self) -> Result<ErrorCode, DecodeError> {
+    fn transcribe_error_code(&mut self) -> Result<ErrorCode, DecodeError> {
         let code = self.reader.error_code()?;
         self.codes_read += 1;
-        if code.is_error() && !self.found.errors.contains(&code) {
-            self.found.errors.push(code);
+        if code.is_error() && !self.transcript.errors.contains(&code) {
+            self.transcript.errors.push(code);
         }
         self.put_text(Some(code.name()));
         Ok(code)
     }
 
-    fn length(&mut self, unless_flexible: Length) -> Result<Option<usize>, DecodeError> {
-        self.reader.length(if self.is_flexible { Length::Compact } else { unless_flexible })
+    fn read_length(&mut self, non_flexible: Length) -> Result<Option<usize>, DecodeError> {
+        self.reader.length(if self.is_flexible { Length::Compact } else { non_flexible })
     }
 
-    fn text(&mut self) -> Result<Option<&'a str>, DecodeError> {
-        self.length(Length::Short)?.map(|length| self.reader.text(length)).transpose()
+    fn read_string(&mut self) -> Result<Option<&'a str>, DecodeError> {
+        self.read_length(Length::Short)?.map(|length| self.reader.text(length)).transpose()
     }
 
     fn skip_tagged_fields(&mut self) -> Result<(), DecodeError> {
@@ -229,17 +229,17 @@ impl<'a> Walk<'a> {
     }
 
     fn is_writing(&self) -> bool {
-        !self.is_in_omitted_field && self.found.json.len() <= TEXT_BYTES_MAX
+        !self.is_in_omitted_field && self.transcript.json.len() <= TEXT_BYTES_MAX
     }
 
     fn put(&mut self, json: &dyn Display) {
         if self.is_writing() {
-            write!(self.found.json, "{json}").expect("writing to a String cannot fail");
+            write!(self.transcript.json, "{json}").expect("writing to a String cannot fail");
         }
     }
 
     fn put_comma(&mut self) {
-        if !self.found.json.ends_with(['{', '[']) {
+        if !self.transcript.json.ends_with(['{', '[']) {
             self.put(&',');
         }
     }
@@ -248,7 +248,7 @@ impl<'a> Walk<'a> {
         if self.is_writing() {
             let shortened =
                 text.map(|text| match text.split_at(text.floor_char_boundary(STRING_BYTES_MAX)) {
-                    (whole, "") => whole.to_owned(),
+                    (complete, "") => complete.to_owned(),
                     (start, _) => format!("{start}...(cut)"),
                 });
             self.put(&serde_json::Value::from(shortened));
@@ -270,22 +270,27 @@ fn is_public(name: &str, value: &str) -> bool {
 
 /// Returns the name of the enum value `code` in the field `field` of the struct `owner`, or `None` if the field
 /// or value is unknown.
-fn word(owner: &str, field: &str, code: i8) -> Option<&'static str> {
-    let among =
-        |words: &[(i8, &'static str)]| words.iter().find(|(known, _)| *known == code).map(|(_, word)| *word);
+fn enum_label(owner: &str, field: &str, code: i8) -> Option<&'static str> {
+    let lookup = |labels: &[(i8, &'static str)]| {
+        labels.iter().find(|(known, _)| *known == code).map(|(_, label)| *label)
+    };
     let is_acl = owner.contains("Acl");
     match field.trim_end_matches("_filter") {
         _ if is_acl && code == 1 => Some("any"),
         "resource_type" if is_acl => ResourceType::of_code(code).ok().map(ResourceType::word),
-        "resource_type" => {
-            among(&[(2, "topic"), (4, "broker"), (8, "broker-logger"), (16, "client-metrics"), (32, "group")])
-        }
-        "resource_pattern_type" | "pattern_type" => Pattern::of_code(code).ok().map(Pattern::word),
+        "resource_type" => lookup(&[
+            (2, "topic"),
+            (4, "broker"),
+            (8, "broker-logger"),
+            (16, "client-metrics"),
+            (32, "group"),
+        ]),
+        "resource_pattern_type" | "pattern_type" => PatternType::of_code(code).ok().map(PatternType::word),
         "operation" => Operation::of_code(code).ok().map(Operation::word),
         "permission_type" => Permission::of_code(code).ok().map(Permission::word),
-        "config_operation" => among(&[(0, "set"), (1, "delete"), (2, "append"), (3, "subtract")]),
-        "mechanism" => among(&[(1, "SCRAM-SHA-256"), (2, "SCRAM-SHA-512")]),
-        "election_type" => among(&[(0, "preferred"), (1, "unclean")]),
+        "config_operation" => lookup(&[(0, "set"), (1, "delete"), (2, "append"), (3, "subtract")]),
+        "mechanism" => lookup(&[(1, "SCRAM-SHA-256"), (2, "SCRAM-SHA-512")]),
+        "election_type" => lookup(&[(0, "preferred"), (1, "unclean")]),
         _ => None,
     }
 }

@@ -12,15 +12,15 @@
 use highwater_core::config::BROKER;
 
 /// The prefix of Highwater's own environment variables.
-const OWN: &str = "HIGHWATER_";
+const HIGHWATER_PREFIX: &str = "HIGHWATER_";
 /// The prefix of the environment variables of Kafka's container images.
-const IMAGES: &str = "KAFKA_";
+const KAFKA_PREFIX: &str = "KAFKA_";
 /// The prefix of the environment variables of Bitnami's Kafka image.
-const BITNAMI: &str = "KAFKA_CFG_";
+const BITNAMI_PREFIX: &str = "KAFKA_CFG_";
 
 /// `KAFKA_` variables that are not broker settings: they configure Java, its logging, Kafka's scripts or the
 /// image itself.
-const NO_SETTINGS: [&str; 30] = [
+const NON_SETTING_VARIABLES: [&str; 30] = [
     "KAFKA_BASE_DIR",
     "KAFKA_CERTS_DIR",
     "KAFKA_CLUSTER_ID",
@@ -56,31 +56,32 @@ const NO_SETTINGS: [&str; 30] = [
 /// The convention that an environment variable follows, in rising precedence: Highwater's variables override
 /// those of Kafka's images.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Source {
+pub(super) enum VariableSource {
     /// A `KAFKA_` variable of a Kafka container image.
     Image,
     /// A `HIGHWATER_` variable.
-    Own,
+    Highwater,
 }
 
 /// Returns the convention under which a variable is a setting, or `None` if the variable is not a setting.
-pub(super) fn source(variable: &str, value: &str) -> Option<Source> {
-    let source = match (variable.strip_prefix(OWN), variable.strip_prefix(IMAGES)) {
-        (Some(_), _) => Source::Own,
-        (None, Some(_)) if !NO_SETTINGS.contains(&variable) => Source::Image,
+pub(super) fn variable_source(variable: &str, value: &str) -> Option<VariableSource> {
+    let source = match (variable.strip_prefix(HIGHWATER_PREFIX), variable.strip_prefix(KAFKA_PREFIX)) {
+        (Some(_), _) => VariableSource::Highwater,
+        (None, Some(_)) if !NON_SETTING_VARIABLES.contains(&variable) => VariableSource::Image,
         _ => return None,
     };
-    (!is_service(variable, value)).then_some(source)
+    (!is_kubernetes_service_variable(variable, value)).then_some(source)
 }
 
 /// Converts a variable's name to a setting's name. The setting does not necessarily exist.
-pub(super) fn setting(variable: &str) -> String {
-    if let Some(rest) = variable.strip_prefix(BITNAMI) {
+pub(super) fn setting_name(variable: &str) -> String {
+    if let Some(rest) = variable.strip_prefix(BITNAMI_PREFIX) {
         let name = rest.to_ascii_lowercase().replace('_', ".");
         return name.replace("sasl.ssl", "sasl_ssl").replace("sasl.plaintext", "sasl_plaintext");
     }
-    let is_own = variable.starts_with(OWN);
-    let rest = variable.strip_prefix(if is_own { OWN } else { IMAGES }).unwrap_or(variable);
+    let is_own = variable.starts_with(HIGHWATER_PREFIX);
+    let rest =
+        variable.strip_prefix(if is_own { HIGHWATER_PREFIX } else { KAFKA_PREFIX }).unwrap_or(variable);
     let name = rest.to_ascii_lowercase().replace("___", "-").replace("__", "\0").replace('_', ".");
     let name = name.replace('\0', "_");
     // Variables for `highwater.*` settings need not repeat the word `HIGHWATER`.
@@ -93,13 +94,13 @@ pub(super) fn setting(variable: &str) -> String {
 
 /// Whether Kubernetes injected the variable to announce a service. A service named `kafka` yields
 /// `KAFKA_SERVICE_HOST`, `KAFKA_PORT=tcp://...` and others in every container.
-fn is_service(variable: &str, value: &str) -> bool {
+fn is_kubernetes_service_variable(variable: &str, value: &str) -> bool {
     let has = |part: &str| variable.contains(part);
     let is_link = variable.ends_with("_SERVICE_HOST")
         || has("_SERVICE_PORT")
         || (has("_PORT_") && (has("_TCP") || has("_UDP")))
         || (variable.ends_with("_PORT") && value.contains("://"));
-    is_link && BROKER.definition(&setting(variable)).is_none()
+    is_link && BROKER.definition(&setting_name(variable)).is_none()
 }
 
 #[cfg(test)]
@@ -107,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn variables_name_settings_by_the_rules_of_who_made_them() {
+    fn variables_map_to_settings_by_the_convention_of_their_prefix() {
         for (variable, name) in [
             ("HIGHWATER_LOG_RETENTION_MS", "log.retention.ms"),
             ("HIGHWATER_ACKS_DURABLE", "highwater.acks.durable"),
@@ -120,16 +121,16 @@ mod tests {
                 "listener.name.sasl_plaintext.max.connections",
             ),
         ] {
-            assert_eq!(setting(variable), name, "{variable}");
+            assert_eq!(setting_name(variable), name, "{variable}");
         }
     }
 
     #[test]
-    fn what_is_no_setting_is_passed_over() {
-        for (variable, value, read) in [
-            ("KAFKA_NODE_ID", "1", Some(Source::Image)),
-            ("KAFKA_NO_SUCH_THING", "1", Some(Source::Image)),
-            ("HIGHWATER_NODE_ID", "1", Some(Source::Own)),
+    fn variables_that_are_not_settings_are_ignored() {
+        for (variable, value, expected) in [
+            ("KAFKA_NODE_ID", "1", Some(VariableSource::Image)),
+            ("KAFKA_NO_SUCH_THING", "1", Some(VariableSource::Image)),
+            ("HIGHWATER_NODE_ID", "1", Some(VariableSource::Highwater)),
             ("KAFKA_HEAP_OPTS", "-Xmx1G", None),
             ("KAFKA_SERVICE_HOST", "10.0.0.7", None),
             ("KAFKA_PORT", "tcp://10.0.0.7:9092", None),
@@ -137,7 +138,7 @@ mod tests {
             ("HIGHWATER_PORT", "tcp://10.0.0.7:9092", None),
             ("HOME", "/root", None),
         ] {
-            assert_eq!(source(variable, value), read, "{variable}");
+            assert_eq!(variable_source(variable, value), expected, "{variable}");
         }
     }
 }

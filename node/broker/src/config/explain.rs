@@ -1,12 +1,12 @@
 //! Provides the data for `highwater config explain`: each setting's meaning, value and origin.
 
-use super::{NodeConfig, value_of};
-use highwater_core::config::{BROKER, Class, ConfigMap, GROUP, TOPIC, group_synonym, topic_synonyms};
+use super::{NodeConfig, static_value};
+use highwater_core::config::{BROKER, ConfigMap, GROUP, SupportLevel, TOPIC, group_synonym, topic_synonyms};
 use serde::Serialize;
 
 /// A broker setting's effective value, origin and documentation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Explanation {
+pub struct SettingExplanation {
     pub name: &'static str,
     /// The effective value; `None` if the setting has no value or is sensitive.
     pub value: Option<String>,
@@ -36,12 +36,12 @@ pub struct TopicSetting {
 }
 
 /// Explains every broker setting, in alphabetical order.
-pub fn explain(config: &NodeConfig) -> Vec<Explanation> {
+pub fn explain(config: &NodeConfig) -> Vec<SettingExplanation> {
     let empty = ConfigMap::new();
-    let explanation = |definition: &'static highwater_core::config::Definition| {
-        let value = value_of(&config.fixed, &empty, definition);
+    let explanation = |definition: &'static highwater_core::config::SettingDefinition| {
+        let value = static_value(&config.fixed, &empty, definition);
         let origin = config.origins.get(definition.name);
-        Explanation {
+        SettingExplanation {
             name: definition.name,
             value: value.text.filter(|_| !definition.is_sensitive()).map(|text| text.into_owned()),
             source: origin.map_or_else(|| "default".to_owned(), ToString::to_string),
@@ -66,13 +66,13 @@ pub fn group_settings() -> Vec<TopicSetting> {
 }
 
 fn resource_settings(
-    schema: &highwater_core::config::Schema,
+    schema: &highwater_core::config::ConfigSchema,
     broker_settings: impl Fn(&str) -> Vec<&'static str>,
 ) -> Vec<TopicSetting> {
-    let setting = |definition: &'static highwater_core::config::Definition| TopicSetting {
+    let setting = |definition: &'static highwater_core::config::SettingDefinition| TopicSetting {
         name: definition.name,
         class: match definition.class {
-            Class::Implemented => "honoured",
+            SupportLevel::Implemented => "honoured",
             other => other.name(),
         },
         default: definition.default,

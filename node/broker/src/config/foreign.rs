@@ -6,30 +6,32 @@ use std::path::Path;
 
 /// Identifies the kind of file that `text` is, with advice for the user. Returns `None` if the kind is
 /// uncertain.
-pub(super) fn kind(text: &str, path: &Path) -> Option<&'static str> {
+pub(super) fn describe_format(text: &str, path: &Path) -> Option<&'static str> {
     let text = text.trim_start();
     let lines = || text.lines().filter(|line| !line.trim().is_empty() && !line.trim_start().starts_with('#'));
-    let begins = |start: &str| lines().any(|line| line.starts_with(start));
-    let has = |start: &str| lines().any(|line| line.trim_start().starts_with(start));
-    let all_begin = |starts: &[&str]| {
-        let of_it = |line: &str| starts.iter().any(|start| line.trim_start().starts_with(start));
-        lines().next().is_some() && lines().all(of_it)
+    let has_unindented_line = |start: &str| lines().any(|line| line.starts_with(start));
+    let has_line = |start: &str| lines().any(|line| line.trim_start().starts_with(start));
+    let all_lines_start_with = |starts: &[&str]| {
+        let has_prefix = |line: &str| starts.iter().any(|start| line.trim_start().starts_with(start));
+        lines().next().is_some() && lines().all(has_prefix)
     };
-    let ends_as = |endings: [&str; 2]| {
-        let ending = path.extension().and_then(|ending| ending.to_str()).unwrap_or_default();
-        endings.iter().any(|known| known.eq_ignore_ascii_case(ending))
+    let has_extension = |extensions: [&str; 2]| {
+        let extension = path.extension().and_then(|extension| extension.to_str()).unwrap_or_default();
+        extensions.iter().any(|known| known.eq_ignore_ascii_case(extension))
     };
     if text.starts_with(['{', '[']) && serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok() {
         Some("it is JSON")
-    } else if begins("services:") && ["image:", "build:", "environment:"].iter().any(|key| has(key)) {
+    } else if has_unindented_line("services:")
+        && ["image:", "build:", "environment:"].iter().any(|key| has_line(key))
+    {
         Some("it is a compose file: `docker compose up` starts what it describes")
-    } else if begins("apiVersion:") && begins("kind:") {
+    } else if has_unindented_line("apiVersion:") && has_unindented_line("kind:") {
         Some("it is a manifest of Kubernetes: `kubectl apply -f` takes it")
-    } else if ends_as(["yaml", "yml"]) || text.starts_with("---\n") || is_nested(lines()) {
+    } else if has_extension(["yaml", "yml"]) || text.starts_with("---\n") || has_yaml_nesting(lines()) {
         Some("it is YAML")
     } else if text.starts_with("<?xml") {
         Some("it is XML")
-    } else if all_begin(&["KAFKA_", "HIGHWATER_", "export KAFKA_", "export HIGHWATER_"]) {
+    } else if all_lines_start_with(&["KAFKA_", "HIGHWATER_", "export KAFKA_", "export HIGHWATER_"]) {
         Some(
             "it has variables of the environment: `set -a; . FILE; set +a` or --env-file of a container sets them",
         )
@@ -37,11 +39,11 @@ pub(super) fn kind(text: &str, path: &Path) -> Option<&'static str> {
         .is_ok_and(|entries| entries.iter().any(|(name, _)| super::is_known(name)))
     {
         Some("it is TOML, which is read from files whose names end in .toml")
-    } else if has("bootstrap.servers") {
+    } else if has_line("bootstrap.servers") {
         Some("it has the settings of a client")
-    } else if has("clientPort") && has("dataDir") {
+    } else if has_line("clientPort") && has_line("dataDir") {
         Some("it has the settings of ZooKeeper, and there is none here")
-    } else if all_begin(&["log4j.", "rootLogger", "appender", "logger", "status", "name"]) {
+    } else if all_lines_start_with(&["log4j.", "rootLogger", "appender", "logger", "status", "name"]) {
         Some("it has the settings of Java's log4j; HIGHWATER_LOG=debug logs more here")
     } else {
         None
@@ -49,35 +51,35 @@ pub(super) fn kind(text: &str, path: &Path) -> Option<&'static str> {
 }
 
 /// Whether a line ends with a colon and the next line is indented further or is a list item, as in YAML.
-fn is_nested<'a>(lines: impl Iterator<Item = &'a str>) -> bool {
+fn has_yaml_nesting<'a>(lines: impl Iterator<Item = &'a str>) -> bool {
     let indent = |line: &str| line.len() - line.trim_start().len();
-    let mut above: Option<&str> = None;
+    let mut previous: Option<&str> = None;
     for line in lines {
-        let is_below = |above: &str| {
-            above.trim_end().ends_with(':')
-                && (indent(line) > indent(above) || line.trim_start().starts_with("- "))
+        let is_nested_under = |previous: &str| {
+            previous.trim_end().ends_with(':')
+                && (indent(line) > indent(previous) || line.trim_start().starts_with("- "))
         };
-        if above.is_some_and(is_below) {
+        if previous.is_some_and(is_nested_under) {
             return true;
         }
-        above = Some(line);
+        previous = Some(line);
     }
     false
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::Loader;
+    use super::super::ConfigLoader;
     use super::*;
 
-    fn refused(text: &str, name: &str) -> String {
-        let refused = Loader::new().properties(text, Path::new(name));
-        refused.err().unwrap_or_else(|| panic!("{text:?} was accepted")).to_string()
+    fn rejection_message(text: &str, name: &str) -> String {
+        let result = ConfigLoader::new().properties(text, Path::new(name));
+        result.err().unwrap_or_else(|| panic!("{text:?} was accepted")).to_string()
     }
 
     #[test]
-    fn files_of_other_programs_are_named() {
-        for (text, name, what) in [
+    fn files_of_other_programs_are_identified() {
+        for (text, name, expected) in [
             ("redpanda:\n  data_directory: /data\n  node_id: 0\n", "redpanda.yaml", "it is YAML"),
             ("redpanda:\n  data_directory: /data\n", "redpanda", "it is YAML"),
             ("services:\n  kafka:\n    image: apache/kafka\n", "compose.yaml", "a compose file"),
@@ -89,23 +91,26 @@ mod tests {
             ("dataDir=/tmp/zookeeper\nclientPort=2181\n", "zookeeper.properties", "ZooKeeper"),
             ("log4j.rootLogger=INFO\n", "log4j.properties", "HIGHWATER_LOG"),
         ] {
-            let error = refused(text, name);
+            let error = rejection_message(text, name);
             assert!(error.starts_with(&format!("{name}: there is no setting of a broker")), "{error}");
-            assert!(error.contains(what), "{name}: {error}");
+            assert!(error.contains(expected), "{name}: {error}");
         }
     }
 
     #[test]
-    fn misspelt_settings_are_named_where_there_are_no_others() {
-        let error = refused("num.partition=2\nretention.ms=5\n", "f");
+    fn file_with_only_unknown_settings_is_rejected_with_suggestions() {
+        let error = rejection_message("num.partition=2\nretention.ms=5\n", "f");
         assert!(error.contains("f:1") && error.contains("did you mean num.partitions?"), "{error}");
         assert!(error.contains("f:2: retention.ms is a setting of topics"), "{error}");
     }
 
     #[test]
-    fn a_file_without_anything_is_a_file_with_defaults() {
+    fn empty_file_yields_defaults_and_a_warning() {
         for text in ["", "\n", "# node.id=1\n"] {
-            let config = Loader::new().properties(text, Path::new("f")).expect("an empty file is valid").finish();
+            let config = ConfigLoader::new()
+                .properties(text, Path::new("f"))
+                .expect("an empty file is valid")
+                .finish();
             assert_eq!(
                 config.expect("defaults are valid").warnings,
                 ["f: there are no settings in this file"]

@@ -1,7 +1,7 @@
 //! Parses the settings of the HTTP port for records.
 
 use super::effective;
-use highwater_core::config::{ConfigMap, list, parse_long};
+use highwater_core::config::{ConfigMap, parse_long, split_list};
 use std::time::Duration;
 
 const ORIGINS: &str = "highwater.http.origins";
@@ -32,7 +32,7 @@ pub struct HttpSettings {
 
 impl HttpSettings {
     /// Reads the HTTP settings from a configuration that has already been validated.
-    pub fn of(fixed: &ConfigMap) -> Self {
+    pub fn from_config(fixed: &ConfigMap) -> Self {
         let number = |name| effective(fixed, name).and_then(parse_long).unwrap_or_default().unsigned_abs();
         let count = |name| usize::try_from(number(name)).unwrap_or(usize::MAX);
         let time = |name| Duration::from_millis(number(name));
@@ -51,7 +51,7 @@ impl HttpSettings {
 
     /// Whether web pages of this origin may use the port.
     pub fn allows_origin(&self, origin: &str) -> bool {
-        self.origins.iter().any(|named| named == "*" || named.eq_ignore_ascii_case(origin))
+        self.origins.iter().any(|allowed| allowed == "*" || allowed.eq_ignore_ascii_case(origin))
     }
 
     /// Whether every website can use the port. Allowing `null` is enough, because any page can assume that
@@ -62,11 +62,11 @@ impl HttpSettings {
 }
 
 fn origins(fixed: &ConfigMap) -> impl Iterator<Item = &str> {
-    list(effective(fixed, ORIGINS).unwrap_or_default()).filter(|entry| !entry.is_empty())
+    split_list(effective(fixed, ORIGINS).unwrap_or_default()).filter(|entry| !entry.is_empty())
 }
 
 /// Returns an error for each entry of `highwater.http.origins` that no browser would send as an origin.
-pub(super) fn wrong_origins(fixed: &ConfigMap) -> impl Iterator<Item = String> {
+pub(super) fn origin_errors(fixed: &ConfigMap) -> impl Iterator<Item = String> {
     origins(fixed).filter(|entry| canonical_origin(entry).is_none()).map(|entry| {
         format!(
             "{ORIGINS}: '{entry}' is no origin. Write SCHEME://HOST[:PORT] in ASCII, without a path or a wildcard, such as \
@@ -87,10 +87,13 @@ fn canonical_origin(entry: &str) -> Option<String> {
         Some((host, port)) if !authority.ends_with(']') => (host, Some(port.parse::<u16>().ok()?)),
         _ => (authority, None),
     };
-    let is_made_of = |text: &str, signs: &str| {
-        !text.is_empty() && text.chars().all(|sign| sign.is_ascii_alphanumeric() || signs.contains(sign))
+    let has_only_valid_chars = |text: &str, punctuation: &str| {
+        !text.is_empty()
+            && text
+                .chars()
+                .all(|character| character.is_ascii_alphanumeric() || punctuation.contains(character))
     };
-    if !is_made_of(scheme, "+-.") || !is_made_of(host, "-._[:]") {
+    if !has_only_valid_chars(scheme, "+-.") || !has_only_valid_chars(host, "-._[:]") {
         return None;
     }
     Some(match (scheme, port) {

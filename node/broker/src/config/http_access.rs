@@ -21,23 +21,23 @@ pub struct HttpAccess {
     pub listeners: Vec<String>,
     /// The listener whose trust store the port uses to request client certificates. `None` if the port has its
     /// own `ssl.client.auth`, or no listener requests certificates.
-    pub trusts_as: Option<String>,
+    pub trust_store_listener: Option<String>,
 }
 
 /// The authentication methods that an HTTP port currently accepts. They are recomputed because `ssl` settings
 /// can change while the node runs.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Proofs<'a> {
+pub(crate) struct AuthMethods<'a> {
     /// The listeners whose passwords and tokens are sufficient on their own.
     pub(crate) credentials: Vec<&'a str>,
     /// The listeners whose passwords and tokens are accepted only together with a client certificate.
     pub(crate) certified_credentials: Vec<&'a str>,
     /// Whether a client certificate alone authenticates a user.
-    pub(crate) certificate: bool,
+    pub(crate) accepts_certificate: bool,
 }
 
 impl HttpAccess {
-    pub(super) fn of(
+    pub(super) fn from_config(
         fixed: &ConfigMap,
         port: &'static str,
         listeners: Vec<String>,
@@ -47,15 +47,17 @@ impl HttpAccess {
         // A port has only one trust store, so prefer that of a listener for applications to that of the
         // inter-broker listener.
         let is_for_brokers = |name: &str| {
-            own.text("inter.broker.listener.name").is_some_and(|inner| inner.eq_ignore_ascii_case(name))
+            own.text("inter.broker.listener.name")
+                .is_some_and(|inter_broker| inter_broker.eq_ignore_ascii_case(name))
         };
-        let asking = listeners.iter().filter(|name| client_auth(own.of(name)) != ClientAuth::None);
-        let trusts_as = match asking.min_by_key(|name| is_for_brokers(name)) {
-            _ if own.has_own("ssl.client.auth") => None,
-            Some(_) if TRUST_STORE.iter().any(|name| own.has_own(name)) => Some(port.to_owned()),
+        let requesting =
+            listeners.iter().filter(|name| client_auth(own.for_listener(name)) != ClientAuth::None);
+        let trust_store_listener = match requesting.min_by_key(|name| is_for_brokers(name)) {
+            _ if own.has_override("ssl.client.auth") => None,
+            Some(_) if TRUST_STORE.iter().any(|name| own.has_override(name)) => Some(port.to_owned()),
             first => first.cloned(),
         };
-        Self { port, needs_login, listeners, trusts_as }
+        Self { port, needs_login, listeners, trust_store_listener }
     }
 
     /// Returns the port's name for use in messages.
@@ -69,7 +71,7 @@ impl HttpAccess {
 
     /// Returns the access table's description, with advice, for a port that accepts no authentication method at
     /// all.
-    pub(crate) fn nobody(&self) -> String {
+    pub(crate) fn locked_out_description(&self) -> String {
         format!(
             "nobody, until it requests the certificates that the listeners require: remove its own listener.name.{}.ssl.client.auth \
              and trust store",
@@ -79,57 +81,60 @@ impl HttpAccess {
 
     /// Computes the authentication methods that the port currently accepts. `own` must be the listener settings
     /// of [`Self::port`].
-    pub(crate) fn proofs(&self, own: ListenerSettings<'_>) -> Proofs<'_> {
-        let trusting = own.of(self.trusts_as.as_deref().unwrap_or(self.port));
+    pub(crate) fn auth_methods(&self, own: ListenerSettings<'_>) -> AuthMethods<'_> {
+        let trust_settings = own.for_listener(self.trust_store_listener.as_deref().unwrap_or(self.port));
         // The admin port's own certificate authorities are for metrics scrapers, whose certificates do not
         // identify a user.
         let names_own_users = self.port != ADMIN_LISTENER;
-        let requests_certificates = self.trusts_as.is_some() || own.client_auth() != ClientAuth::None;
+        let requests_certificates =
+            self.trust_store_listener.is_some() || own.client_auth() != ClientAuth::None;
         // A certificate proves nothing for a listener that trusts other authorities, unless the operator
         // configured the port's authorities explicitly.
-        let agrees = |listener: ListenerSettings<'_>, names: &[&str]| {
-            let is_chosen = names.iter().any(|name| own.has_own(name));
-            let in_force = if is_chosen { own } else { trusting };
-            let is_same = names.iter().all(|name| listener.text(name) == in_force.text(name));
-            requests_certificates && (is_same || (is_chosen && names_own_users))
+        let is_compatible = |listener: ListenerSettings<'_>, names: &[&str]| {
+            let is_explicit = names.iter().any(|name| own.has_override(name));
+            let effective = if is_explicit { own } else { trust_settings };
+            let is_same = names.iter().all(|name| listener.text(name) == effective.text(name));
+            requests_certificates && (is_same || (is_explicit && names_own_users))
         };
-        let mut proofs = Proofs::default();
+        let mut methods = AuthMethods::default();
         let mut one_requires_both = false;
         for name in &self.listeners {
-            let listener = own.of(name);
+            let listener = own.for_listener(name);
             match (listener.protocol().has_sasl, client_auth(listener)) {
                 (true, ClientAuth::Required) => {
                     one_requires_both = true;
-                    if agrees(listener, &TRUST_STORE) {
-                        proofs.certified_credentials.push(name);
+                    if is_compatible(listener, &TRUST_STORE) {
+                        methods.certified_credentials.push(name);
                     }
                 }
-                (true, _) => proofs.credentials.push(name),
+                (true, _) => methods.credentials.push(name),
                 (false, ClientAuth::None) => {}
                 (false, _) => {
-                    proofs.certificate |= agrees(listener, &TRUST_STORE) && agrees(listener, &MAPPING_RULES);
+                    methods.accepts_certificate |=
+                        is_compatible(listener, &TRUST_STORE) && is_compatible(listener, &MAPPING_RULES);
                 }
             }
         }
-        proofs.certificate |= names_own_users && own.client_auth() != ClientAuth::None && !one_requires_both;
-        proofs
+        methods.accepts_certificate |=
+            names_own_users && own.client_auth() != ClientAuth::None && !one_requires_both;
+        methods
     }
 }
 
-impl Proofs<'_> {
+impl AuthMethods<'_> {
     /// Whether no authentication method is accepted, so that no client can authenticate.
-    pub(crate) fn are_none(&self) -> bool {
-        self.credentials.is_empty() && !self.include_certificates()
+    pub(crate) fn is_empty(&self) -> bool {
+        self.credentials.is_empty() && !self.uses_certificates()
     }
 
     /// Whether any accepted method involves a client certificate.
-    pub(crate) fn include_certificates(&self) -> bool {
-        self.certificate || !self.certified_credentials.is_empty()
+    pub(crate) fn uses_certificates(&self) -> bool {
+        self.accepts_certificate || !self.certified_credentials.is_empty()
     }
 
     /// Describes the credentials that a client must present.
-    pub(crate) fn in_words(&self) -> &'static str {
-        match (self.credentials.is_empty(), self.certificate) {
+    pub(crate) fn description(&self) -> &'static str {
+        match (self.credentials.is_empty(), self.accepts_certificate) {
             (false, false) => "a password or a token",
             (false, true) => "a password, a token or a trusted certificate",
             (true, true) => "a trusted certificate",
@@ -155,13 +160,13 @@ mod tests {
             fixed.insert(name.replace('@', "listener.name."), value.to_owned());
         }
         let listeners = protocols.split(',').map(|pair| pair[..1].to_owned()).collect();
-        let access = HttpAccess::of(&fixed, "SCHEMAS", listeners, true);
-        let proofs = access.proofs(ListenerSettings::fixed(&fixed, "SCHEMAS"));
-        (proofs.credentials.concat(), proofs.certified_credentials.concat(), proofs.certificate)
+        let access = HttpAccess::from_config(&fixed, "SCHEMAS", listeners, true);
+        let methods = access.auth_methods(ListenerSettings::fixed(&fixed, "SCHEMAS"));
+        (methods.credentials.concat(), methods.certified_credentials.concat(), methods.accepts_certificate)
     }
 
     #[test]
-    fn a_port_accepts_only_what_one_listener_would() {
+    fn port_accepts_only_credentials_that_satisfy_a_listener() {
         let both = "@a.ssl.client.auth=required";
         let two_authorities = format!("{both} ssl.client.auth=required @b.ssl.truststore.location=other");
         for (protocols, settings, (alone, certified, certificate)) in [

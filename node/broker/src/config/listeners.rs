@@ -1,7 +1,7 @@
 //! Parses `listeners` and `advertised.listeners`: the addresses to bind, and the addresses advertised to
 //! clients.
 
-use highwater_core::config::list;
+use highwater_core::config::split_list;
 use highwater_core::security::SecurityProtocol;
 use highwater_core::transport::PEER_LISTENER;
 use highwater_host::{CLIENT_PORT, HostPort};
@@ -19,7 +19,7 @@ pub struct Listener {
 
 /// The unparsed values of the settings that define listeners.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Settings<'a> {
+pub(super) struct RawListenerSettings<'a> {
     pub(super) listeners: &'a str,
     pub(super) advertised: &'a str,
     pub(super) protocols: &'a str,
@@ -27,7 +27,7 @@ pub(super) struct Settings<'a> {
 }
 
 /// The name of an invalid listener setting, and the error message.
-pub(super) type Wrong = (&'static str, String);
+pub(super) type ListenerSettingError = (&'static str, String);
 
 const LISTENERS: &str = "listeners";
 const ADVERTISED: &str = "advertised.listeners";
@@ -35,8 +35,9 @@ const PROTOCOLS: &str = "listener.security.protocol.map";
 
 /// Parses the client listeners. Omits controller listeners, because nodes communicate through the peer
 /// listener.
-pub(super) fn parse(settings: Settings<'_>) -> Result<Vec<Listener>, Wrong> {
-    let is_controller = |name: &str| list(settings.controllers).any(|other| other.eq_ignore_ascii_case(name));
+pub(super) fn parse(settings: RawListenerSettings<'_>) -> Result<Vec<Listener>, ListenerSettingError> {
+    let is_controller =
+        |name: &str| split_list(settings.controllers).any(|other| other.eq_ignore_ascii_case(name));
     // A controller listener has no default port.
     let port = |name: &str| (!is_controller(name)).then_some(CLIENT_PORT);
     let listeners = endpoints(LISTENERS, settings.listeners, port)?;
@@ -51,12 +52,13 @@ pub(super) fn parse(settings: Settings<'_>) -> Result<Vec<Listener>, Wrong> {
     let mut clients = Vec::new();
     for (name, bind) in listeners.into_iter().filter(|(name, _)| !is_controller(name)) {
         if name == PEER_LISTENER {
-            let why =
+            let message =
                 format!("the name {PEER_LISTENER} is for other nodes, which highwater.peer.listener serves");
-            return Err((LISTENERS, why));
+            return Err((LISTENERS, message));
         }
-        SecurityProtocol::of_listener(settings.protocols, &name).map_err(|why| (PROTOCOLS, why))?;
-        let advertised = advertised.iter().find(|(other, _)| *other == name).map(|(_, at)| at.clone());
+        SecurityProtocol::of_listener(settings.protocols, &name).map_err(|message| (PROTOCOLS, message))?;
+        let advertised =
+            advertised.iter().find(|(other, _)| *other == name).map(|(_, address)| address.clone());
         clients.push(Listener { name, bind, advertised });
     }
     if clients.is_empty() {
@@ -71,22 +73,22 @@ pub(super) fn endpoints(
     setting: &'static str,
     text: &str,
     port: impl Fn(&str) -> Option<u16>,
-) -> Result<Vec<(String, HostPort)>, Wrong> {
+) -> Result<Vec<(String, HostPort)>, ListenerSettingError> {
     let mut endpoints: Vec<(String, HostPort)> = Vec::new();
-    for word in list(text) {
-        let wrong = |why: String| (setting, format!("{setting}: {why}"));
-        let named = word.split_once("://").filter(|(name, _)| !name.is_empty());
-        let (name, at) = named.ok_or_else(|| wrong(format!("'{word}' is not NAME://HOST:PORT")))?;
+    for entry in split_list(text) {
+        let error = |message: String| (setting, format!("{setting}: {message}"));
+        let named = entry.split_once("://").filter(|(name, _)| !name.is_empty());
+        let (name, address) = named.ok_or_else(|| error(format!("'{entry}' is not NAME://HOST:PORT")))?;
         let name = name.to_ascii_uppercase();
-        let at = HostPort::parse(at, port(&name)).map_err(wrong)?;
+        let address = HostPort::parse(address, port(&name)).map_err(error)?;
         if endpoints.iter().any(|(other, _)| *other == name) {
-            return Err(wrong(format!("there are two listeners {name}")));
+            return Err(error(format!("there are two listeners {name}")));
         }
-        let same = endpoints.iter().find(|(_, other)| *other == at && at.port != 0);
+        let same = endpoints.iter().find(|(_, other)| *other == address && address.port != 0);
         if let Some((other, _)) = same.filter(|_| setting == LISTENERS) {
-            return Err(wrong(format!("{other} and {name} have the same address {at}")));
+            return Err(error(format!("{other} and {name} have the same address {address}")));
         }
-        endpoints.push((name, at));
+        endpoints.push((name, address));
     }
     Ok(endpoints)
 }
@@ -98,17 +100,18 @@ mod tests {
     const MAP: &str = "SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT";
 
     fn parsed(listeners: &str, advertised: &str, protocols: &str) -> Result<String, String> {
-        let settings = Settings { listeners, advertised, protocols, controllers: "CONTROLLER" };
-        let show = |listener: &Listener| match &listener.advertised {
+        let settings = RawListenerSettings { listeners, advertised, protocols, controllers: "CONTROLLER" };
+        let format_listener = |listener: &Listener| match &listener.advertised {
             Some(advertised) => format!("{}={}>{advertised}", listener.name, listener.bind),
             None => format!("{}={}", listener.name, listener.bind),
         };
-        let shown = parse(settings).map(|listeners| listeners.iter().map(show).collect::<Vec<_>>().join(" "));
-        shown.map_err(|(_, why)| why)
+        let formatted = parse(settings)
+            .map(|listeners| listeners.iter().map(format_listener).collect::<Vec<_>>().join(" "));
+        formatted.map_err(|(_, message)| message)
     }
 
     #[test]
-    fn listeners_as_people_write_them() {
+    fn common_listener_configurations_are_parsed() {
         let cases = [
             ("PLAINTEXT://:9092", "", "PLAINTEXT=:9092"),
             ("plaintext://[::1]:9092", "", "PLAINTEXT=[::1]:9092"),
@@ -136,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused() {
+    fn invalid_listener_configurations_are_rejected() {
         let cases = [
             ("", "", "needs a listener for clients"),
             ("foo", "", "'foo' is not NAME://HOST:PORT"),
@@ -150,9 +153,9 @@ mod tests {
             ("EXTERNAL://:1", "", "no protocol for listener EXTERNAL"),
             ("PLAINTEXT://:1,peer://:2", "", "the name PEER is for other nodes"),
         ];
-        for (listeners, advertised, why) in cases {
+        for (listeners, advertised, message) in cases {
             let error = parsed(listeners, advertised, MAP).expect_err(listeners);
-            assert!(error.contains(why), "{listeners}: {error}");
+            assert!(error.contains(message), "{listeners}: {error}");
         }
     }
 }

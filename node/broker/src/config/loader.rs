@@ -1,11 +1,11 @@
 //! Collects settings from files, the environment and the command line. [`ConfigLoader::finish`] validates them.
 
-use super::environment::{self, Source};
+use super::environment::{self, VariableSource};
 use super::security::JAAS_FILE;
-use super::{ConfigError, Origin, foreign, images, toml_file};
-use crate::config::text::{self, Legacy};
+use super::{ConfigError, SettingOrigin, foreign, images, toml_file};
+use crate::config::text::{self, EncodingFallback};
 use highwater_core::config::{BROKER, ConfigMap, TOPIC, properties, topic_synonyms};
-use highwater_core::security::is_for_listeners;
+use highwater_core::security::is_per_listener;
 use highwater_core::sorted::SortedMap;
 use std::path::Path;
 
@@ -18,25 +18,25 @@ const FILE_BYTES_MAX: usize = 1 << 20;
 /// than a PEM line and longer than any word in a setting's name.
 const PEM_LINE_BYTES: usize = 32;
 /// The maximum number of unknown names listed in the error about a file without broker settings.
-const UNKNOWN_TOLD_MAX: usize = 5;
+const REPORTED_UNKNOWN_MAX: usize = 5;
 
 /// Builds a `NodeConfig` from several sources, which must be added in order of rising precedence.
 #[derive(Clone, Debug, Default)]
-pub struct Loader {
-    pub(super) settings: SortedMap<String, (String, Origin)>,
+pub struct ConfigLoader {
+    pub(super) settings: SortedMap<String, (String, SettingOrigin)>,
     pub(super) warnings: Vec<String>,
     pub(super) errors: Vec<String>,
     /// Warnings about values that are valid but probably unintended, such as a value that includes quotes.
-    pub(super) doubts: Vec<String>,
+    pub(super) value_warnings: Vec<String>,
     /// For each listener name, a warning that explains why its configured advertised address was dropped.
-    pub(super) untold: SortedMap<String, String>,
+    pub(super) dropped_advertised: SortedMap<String, String>,
     /// The `-DNAME=VALUE` options in `KAFKA_OPTS`.
     pub(super) java_properties: ConfigMap,
     /// The variables from which the container images' scripts derive security settings.
     pub(super) image_variables: ConfigMap,
 }
 
-impl Loader {
+impl ConfigLoader {
     /// Creates a loader without any settings.
     pub fn new() -> Self {
         Self::default()
@@ -47,23 +47,23 @@ impl Loader {
     pub fn file(self, path: &Path) -> Result<Self, ConfigError> {
         let is_toml = path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("toml"));
         // TOML is Unicode by its specification; Java reads `.properties` as Latin-1.
-        let legacy = if is_toml { Legacy::Refused } else { Legacy::Latin1 };
+        let legacy = if is_toml { EncodingFallback::Reject } else { EncodingFallback::Latin1 };
         let text = text::read_file(path, FILE_BYTES_MAX, legacy)
-            .map_err(|why| ConfigError(vec![format!("{}: {why}", path.display())]))?;
+            .map_err(|reason| ConfigError(vec![format!("{}: {reason}", path.display())]))?;
         if is_toml { self.toml(&text, path) } else { self.properties(&text, path) }
     }
 
     /// Adds the text of a `.properties` file.
     pub(crate) fn properties(mut self, text: &str, path: &Path) -> Result<Self, ConfigError> {
-        let refused = |why: String| Err(ConfigError(vec![format!("{}: {why}", path.display())]));
+        let reject = |reason: String| Err(ConfigError(vec![format!("{}: {reason}", path.display())]));
         let parsed = properties::parse(text);
-        let is_ours = |entries: &[(usize, String, String)]| {
+        let is_broker_config = |entries: &[(usize, String, String)]| {
             entries.is_empty() || entries.iter().any(|(_, name, _)| is_known(name.trim()))
         };
-        if !parsed.as_deref().is_ok_and(is_ours)
-            && let Some(kind) = foreign::kind(text, path)
+        if !parsed.as_deref().is_ok_and(is_broker_config)
+            && let Some(kind) = foreign::describe_format(text, path)
         {
-            return refused(format!(
+            return reject(format!(
                 "there is no setting of a broker in this file: {kind}\n  highwater reads Kafka's server.properties, and \
                  TOML with the same names"
             ));
@@ -74,18 +74,18 @@ impl Loader {
         // Text copied from web pages and word processors contains Unicode spaces, which Java treats as part of
         // the name.
         entries.iter_mut().for_each(|(_, name, _)| *name = name.trim().to_owned());
-        if !is_ours(&entries) {
-            let unknown = entries.iter().filter_map(|(line, name, _)| Some((line, known(name).err()?)));
-            let unknown = unknown.take(UNKNOWN_TOLD_MAX);
+        if !is_broker_config(&entries) {
+            let unknown = entries.iter().filter_map(|(line, name, _)| Some((line, check_known(name).err()?)));
+            let unknown = unknown.take(REPORTED_UNKNOWN_MAX);
             let unknown: String =
-                unknown.map(|(line, why)| format!("\n  {}:{line}: {why}", path.display())).collect();
-            return refused(format!("there is no setting of a broker in this file{unknown}"));
+                unknown.map(|(line, reason)| format!("\n  {}:{line}: {reason}", path.display())).collect();
+            return reject(format!("there is no setting of a broker in this file{unknown}"));
         }
         if entries.is_empty() {
             self.warnings.push(format!("{}: there are no settings in this file", path.display()));
         }
         for (line, name, value) in entries {
-            self.set_if_known(name, value, Origin::File(path.to_owned(), Some(line)));
+            self.set_or_warn(name, value, SettingOrigin::File(path.to_owned(), Some(line)));
         }
         Ok(self)
     }
@@ -98,7 +98,7 @@ impl Loader {
             self.warnings.push(format!("{}: there are no settings in this file", path.display()));
         }
         for (name, value) in entries {
-            self.set_known(&name, &value, Origin::File(path.to_owned(), None));
+            self.set_or_error(&name, &value, SettingOrigin::File(path.to_owned(), None));
         }
         Ok(self)
     }
@@ -114,7 +114,7 @@ impl Loader {
     ) -> Self {
         let read = |(variable, value): (String, String)| {
             if variable == JAVA_OPTIONS {
-                self.java_options(&value);
+                self.add_java_options(&value);
             }
             if images::is_security_variable(&variable) {
                 // Compose files use an empty value to mean that a variable is unset.
@@ -123,20 +123,25 @@ impl Loader {
                 }
                 return None;
             }
-            let source = environment::source(&variable, &value)?;
+            let source = environment::variable_source(&variable, &value)?;
             (!ignored.contains(&variable.as_str())).then_some((source, variable, value))
         };
-        let mut variables: Vec<(Source, String, String)> = variables.into_iter().filter_map(read).collect();
+        let mut variables: Vec<(VariableSource, String, String)> =
+            variables.into_iter().filter_map(read).collect();
         variables.sort();
         for (_, variable, value) in variables {
-            self.set_if_known(environment::setting(&variable), value, Origin::Environment(variable));
+            self.set_or_warn(
+                environment::setting_name(&variable),
+                value,
+                SettingOrigin::Environment(variable),
+            );
         }
         self
     }
 
     /// Reads the system properties in `KAFKA_OPTS`. Like Kafka's scripts, splits at whitespace regardless of
     /// quotes.
-    fn java_options(&mut self, options: &str) {
+    fn add_java_options(&mut self, options: &str) {
         for option in options.split_whitespace() {
             if let Some((name, value)) = option.strip_prefix("-D").and_then(|option| option.split_once('=')) {
                 self.java_properties.insert(name.to_owned(), value.to_owned());
@@ -146,7 +151,11 @@ impl Loader {
             // Java accepts a second `=`, meaning "only this file", and a URL in place of a path.
             let path = path.trim_start_matches('=');
             let path = path.strip_prefix("file://").or_else(|| path.strip_prefix("file:")).unwrap_or(path);
-            self.set(JAAS_FILE.to_owned(), path.to_owned(), Origin::Environment(JAVA_OPTIONS.to_owned()));
+            self.set(
+                JAAS_FILE.to_owned(),
+                path.to_owned(),
+                SettingOrigin::Environment(JAVA_OPTIONS.to_owned()),
+            );
         }
     }
 
@@ -154,7 +163,7 @@ impl Loader {
     #[must_use]
     pub fn set_argument(mut self, argument: &str) -> Self {
         if let Some((name, value)) = argument.split_once('=') {
-            self.set_known(name.trim(), value, Origin::CommandLine("--set".to_owned()));
+            self.set_or_error(name.trim(), value, SettingOrigin::CommandLine("--set".to_owned()));
         } else {
             self.errors.push(format!("--set {argument}: expected NAME=VALUE"));
         }
@@ -164,52 +173,52 @@ impl Loader {
     /// Adds a setting that has a dedicated flag, such as `node.id` for `--node-id`.
     #[must_use]
     pub fn flag(mut self, flag: &str, name: &str, value: &str) -> Self {
-        self.set_known(name, value, Origin::CommandLine(flag.to_owned()));
+        self.set_or_error(name, value, SettingOrigin::CommandLine(flag.to_owned()));
         self
     }
 
-    fn set_known(&mut self, name: &str, value: &str, origin: Origin) {
-        match known(name) {
+    fn set_or_error(&mut self, name: &str, value: &str, origin: SettingOrigin) {
+        match check_known(name) {
             Ok(()) => self.set(name.to_owned(), value.to_owned(), origin),
-            Err(why) => self.errors.push(format!("{origin}: {why}")),
+            Err(reason) => self.errors.push(format!("{origin}: {reason}")),
         }
     }
 
-    fn set_if_known(&mut self, name: String, value: String, origin: Origin) {
-        match known(&name) {
+    fn set_or_warn(&mut self, name: String, value: String, origin: SettingOrigin) {
+        match check_known(&name) {
             Ok(()) => self.set(name, value, origin),
             // This may be a stray line of a private key, which must not reach the log.
             Err(_) if name.len() >= PEM_LINE_BYTES && !name.contains('.') => self.warnings.push(format!(
                 "{origin}: this line is no setting; does the one before lack a \\ at its end?"
             )),
-            Err(why) => self.warnings.push(format!("{origin}: {why}; it has no effect")),
+            Err(reason) => self.warnings.push(format!("{origin}: {reason}; it has no effect")),
         }
     }
 
-    fn set(&mut self, name: String, value: String, origin: Origin) {
+    fn set(&mut self, name: String, value: String, origin: SettingOrigin) {
         // Normalize the case, so that a setting with an upper-case listener name still takes effect.
-        let name = if BROKER.definition(&name).is_some_and(|definition| is_for_listeners(definition.name)) {
+        let name = if BROKER.definition(&name).is_some_and(|definition| is_per_listener(definition.name)) {
             name.to_ascii_lowercase()
         } else {
             name
         };
-        if let Some((before, lost)) = self.settings.get(&name)
-            && lost.is_beside(&origin)
-            && *before != value
+        if let Some((previous_value, previous_origin)) = self.settings.get(&name)
+            && previous_origin.is_same_source(&origin)
+            && *previous_value != value
         {
-            self.warnings.push(format!("{origin}: {name} is set again, so {lost} has no effect"));
+            self.warnings.push(format!("{origin}: {name} is set again, so {previous_origin} has no effect"));
         }
         self.settings.insert(name, (value, origin));
     }
 }
 
-impl Origin {
+impl SettingOrigin {
     /// Whether both origins belong to the same source, so that neither is meant to override the other.
-    pub(super) fn is_beside(&self, other: &Self) -> bool {
+    pub(super) fn is_same_source(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::File(path, _), Self::File(other, _)) => path == other,
             (Self::Environment(variable), Self::Environment(other)) => {
-                environment::source(variable, "") == environment::source(other, "")
+                environment::variable_source(variable, "") == environment::variable_source(other, "")
             }
             (Self::CommandLine(_), Self::CommandLine(_)) => true,
             _ => false,
@@ -223,7 +232,7 @@ pub(super) fn is_known(name: &str) -> bool {
 }
 
 /// Checks that `name` is a broker setting. The error suggests the setting that the user probably meant.
-fn known(name: &str) -> Result<(), String> {
+fn check_known(name: &str) -> Result<(), String> {
     let Err(unknown) = BROKER.lookup(name) else { return Ok(()) };
     match topic_synonyms(name).first() {
         Some(synonym) => {

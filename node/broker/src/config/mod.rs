@@ -6,41 +6,44 @@
 //! Kafka, because such files also contain the settings of plug-ins; elsewhere it is an error. This module only
 //! produces the configuration; other modules act on it.
 
-mod doors;
-mod doubts;
 mod environment;
 mod explain;
 mod flags;
 mod foreign;
-mod hidden;
 mod http;
 mod http_access;
 mod images;
+mod listener_access;
 mod listeners;
 mod loader;
-mod node_door;
+mod peer_access;
 mod quorum;
 mod roles;
 mod security;
+mod shadowed;
 mod toml_file;
+mod warnings;
 
-pub use doors::{ADMIN_LISTENER, DoorRow, Doors, HTTP_LISTENER, Port, SCHEMAS_LISTENER};
-pub use explain::{Explanation, TopicSetting, explain, group_settings, topic_settings};
+pub use explain::{SettingExplanation, TopicSetting, explain, group_settings, topic_settings};
 pub use highwater_host::{CLIENT_PORT, HostPort, text};
 pub use http::HttpSettings;
 pub use http_access::HttpAccess;
+pub use listener_access::{
+    ADMIN_LISTENER, HTTP_LISTENER, ListenerAccessTable, PortAccess, PortKind, SCHEMAS_LISTENER,
+};
 pub use listeners::Listener;
-pub use loader::Loader;
+pub use loader::ConfigLoader;
 use loader::is_known;
-pub use node_door::{Demand, NodeAccount, NodeDoor};
+pub use peer_access::{EnforcementLevel, NodeAccount, PeerAccess};
 pub use roles::Roles;
 
 use crate::controller::InitialController;
 use highwater_core::config::{
-    BROKER, BrokerConfig, Class, ConfigMap, LISTENER_LIMITS, Layers, Value, list, parse_long,
+    BROKER, BrokerConfig, ConfigLayers, ConfigMap, LISTENER_LIMITS, ResolvedValue, SupportLevel, parse_long,
+    split_list,
 };
 use highwater_core::ids::BrokerId;
-use highwater_core::security::is_for_listeners;
+use highwater_core::security::is_per_listener;
 use highwater_core::sorted::SortedMap;
 use std::fmt;
 use std::path::PathBuf;
@@ -51,7 +54,7 @@ const SCHEMAS_LISTENER_SETTING: &str = "highwater.schemas.listener";
 
 /// The place where a setting's value was specified.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Origin {
+pub enum SettingOrigin {
     /// A configuration file, with the line number if the format provides one.
     File(PathBuf, Option<usize>),
     /// The environment variable with this name.
@@ -60,7 +63,7 @@ pub enum Origin {
     CommandLine(String),
 }
 
-impl fmt::Display for Origin {
+impl fmt::Display for SettingOrigin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::File(path, Some(line)) => write!(f, "{}:{line}", path.display()),
@@ -95,15 +98,15 @@ enum SettingError {
     NoDirectory,
     #[error("log.dirs names {count} directories ({text}); this release keeps its data in one")]
     SeveralDirectories { count: usize, text: String },
-    #[error("{setting}: {why}")]
-    Address { setting: String, why: String },
+    #[error("{setting}: {reason}")]
+    Address { setting: String, reason: String },
 }
 
 /// The address of the admin port, which serves metrics, health checks and the web UI.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AdminListener {
     /// Listen on loopback, at the default port or, if that is in use, at a free port.
-    Usual,
+    Default,
     /// Listen at exactly this address, with no fallback.
     At(HostPort),
     /// The admin port is disabled.
@@ -142,95 +145,96 @@ pub struct NodeConfig {
     pub bootstrap_servers: Vec<HostPort>,
     /// The effective broker settings before dynamic settings are applied.
     pub broker: BrokerConfig,
-    /// All explicitly configured settings, which form the static layer of [`highwater_core::config::Layers`].
+    /// All explicitly configured settings, which form the static layer of [`highwater_core::config::ConfigLayers`].
     pub fixed: ConfigMap,
     /// The origin of each explicitly configured setting, by name.
-    pub origins: SortedMap<String, Origin>,
+    pub origins: SortedMap<String, SettingOrigin>,
     /// The authentication requirements and permissions of each of the node's ports.
-    pub doors: Doors,
+    pub access: ListenerAccessTable,
     /// Warnings about the configuration, which the node logs once at startup.
     pub warnings: Vec<String>,
 }
 
 impl NodeConfig {
-    fn with_doors(mut self) -> Self {
-        self.doors = Doors::of(&self);
+    fn with_access_table(mut self) -> Self {
+        self.access = ListenerAccessTable::from_config(&self);
         self.warnings.extend(security::warnings(&self));
         self
     }
 }
 
-impl Loader {
+impl ConfigLoader {
     /// Validates all loaded settings and builds the node's configuration. On failure, returns every error
     /// found.
     pub fn finish(mut self) -> Result<NodeConfig, ConfigError> {
-        self.follow_images();
-        self.warnings.extend(std::mem::take(&mut self.untold).into_values());
-        self.warnings.extend(hidden::hidden(&self.settings));
-        let (mut fixed, origins) = self.check_each();
-        let node_id = self.checked(node_id(&fixed));
+        self.apply_image_conventions();
+        self.warnings.extend(std::mem::take(&mut self.dropped_advertised).into_values());
+        self.warnings.extend(shadowed::shadowed_setting_warnings(&self.settings));
+        let (mut fixed, origins) = self.validate_settings();
+        let node_id = self.record_error(node_id(&fixed));
         let roles = Roles::parse(effective(&fixed, "process.roles").unwrap_or_default());
         let listeners = match roles.broker {
             true => {
                 let listeners = client_listeners(&fixed);
-                let told = |(setting, why): listeners::Wrong| match origins.get(setting) {
-                    Some(origin) => format!("{origin}: {why}"),
-                    None => why,
-                };
-                self.checked(listeners.map_err(told))
+                let with_origin =
+                    |(setting, reason): listeners::ListenerSettingError| match origins.get(setting) {
+                        Some(origin) => format!("{origin}: {reason}"),
+                        None => reason,
+                    };
+                self.record_error(listeners.map_err(with_origin))
             }
             // Clients never connect to a controller: brokers forward their requests to it.
             false => Some(Vec::new()),
         };
         if let Some(listeners) = &listeners {
-            self.checked(security::prepare_sasl(&mut fixed, listeners, &self.java_properties));
+            self.record_error(security::prepare_sasl(&mut fixed, listeners, &self.java_properties));
         }
-        self.checked(security::check_secrets(&fixed));
-        let data_dir = self.checked(data_dir(&fixed));
-        let admin = self.checked(admin_listener(&fixed));
-        let schemas = self.port_of_brokers(&fixed, roles, SCHEMAS_LISTENER_SETTING, "the registry");
-        let http = self.port_of_brokers(&fixed, roles, "highwater.http.listener", "records");
-        self.errors.extend(http::wrong_origins(&fixed));
-        let voters = self.checked(quorum::voters(&fixed));
-        let own = voters.iter().flatten().find(|voter| Some(voter.id) == node_id);
-        let peer = self.checked(peer(&fixed, &origins, own));
+        self.record_error(security::check_secrets(&fixed));
+        let data_dir = self.record_error(data_dir(&fixed));
+        let admin = self.record_error(admin_listener(&fixed));
+        let schemas = self.broker_only_listener(&fixed, roles, SCHEMAS_LISTENER_SETTING, "the registry");
+        let http = self.broker_only_listener(&fixed, roles, "highwater.http.listener", "records");
+        self.errors.extend(http::origin_errors(&fixed));
+        let voters = self.record_error(quorum::voters(&fixed));
+        let own_voter = voters.iter().flatten().find(|voter| Some(voter.id) == node_id);
+        let peer = self.record_error(peer_addresses(&fixed, &origins, own_voter));
         let bootstrap_servers = match &peer {
             Some((bind, advertised)) => {
-                let own: Vec<&HostPort> = std::iter::once(bind).chain(advertised).collect();
-                self.checked(quorum::bootstrap_servers(&fixed, &own))
+                let own_voter: Vec<&HostPort> = std::iter::once(bind).chain(advertised).collect();
+                self.record_error(quorum::bootstrap_servers(&fixed, &own_voter))
             }
             None => None,
         };
-        let is_written = |names: &[&str]| names.iter().any(|name| fixed.contains_key(*name));
+        let is_set = |names: &[&str]| names.iter().any(|name| fixed.contains_key(*name));
         if let (Some(id), Some(voters)) = (node_id, &voters)
-            && is_written(&["node.id", "broker.id"])
-            && is_written(&["process.roles"])
+            && is_set(&["node.id", "broker.id"])
+            && is_set(&["process.roles"])
         {
-            self.checked(quorum::check_roles(id, roles, voters));
+            self.record_error(quorum::check_roles(id, roles, voters));
         }
         let empty = ConfigMap::new();
-        let layers = Layers { dynamic: &empty, dynamic_default: &empty, fixed: &fixed };
-        self.checked(BrokerConfig::validate(&layers).map_err(|error| error.0));
+        let layers = ConfigLayers { dynamic: &empty, dynamic_default: &empty, static_config: &fixed };
+        self.record_error(BrokerConfig::validate(&layers).map_err(|error| error.0));
         let broker = BrokerConfig::resolve(&layers);
         if !self.errors.is_empty() {
             // Quotes and comments inside values may have caused some of the errors, so report those warnings
             // too.
-            self.errors.extend(self.doubts);
+            self.errors.extend(self.value_warnings);
             return Err(ConfigError(self.errors));
         }
-        self.warnings.extend(self.doubts);
-        let all = "each is there, or an error was pushed";
-        let node_id = node_id.expect(all);
-        let (peer, peer_advertised) = peer.expect(all);
+        self.warnings.extend(self.value_warnings);
+        let invariant = "each is there, or an error was pushed";
+        let node_id = node_id.expect(invariant);
+        let (peer, peer_advertised) = peer.expect(invariant);
         for name in ["node.id", "broker.id"] {
             fixed.insert(name.to_owned(), node_id.to_string());
         }
         let config = NodeConfig {
             node_id,
             roles,
-            data_dir: data_dir.expect(all),
-            listeners: listeners.expect(all),
-            admin: admin.expect(all),
+            data_dir: data_dir.expect(invariant),
+            listeners: listeners.expect(invariant),
+            admin: admin.expect(invariant),
             admin_password: effective(&fixed, "highwater.admin.password")
                 .filter(|password| !password.is_empty())
                 .map(str::to_owned),
@@ -239,54 +243,54 @@ impl Loader {
             http,
             peer,
             peer_advertised,
-            voters: voters.expect(all),
-            bootstrap_servers: bootstrap_servers.expect(all),
+            voters: voters.expect(invariant),
+            bootstrap_servers: bootstrap_servers.expect(invariant),
             broker,
             fixed,
             origins,
-            doors: Doors::default(),
+            access: ListenerAccessTable::default(),
             warnings: self.warnings,
         };
-        Ok(config.with_doors())
+        Ok(config.with_access_table())
     }
 
     /// Returns the address of a port that only brokers open. On a controller-only node the setting causes a
     /// warning and not an error, because controllers often share the brokers' file.
-    fn port_of_brokers(
+    fn broker_only_listener(
         &mut self,
         fixed: &ConfigMap,
         roles: Roles,
         setting: &str,
-        serves: &str,
+        service: &str,
     ) -> Option<HostPort> {
-        let address = self.checked(optional_listener(fixed, setting)).flatten()?;
+        let address = self.record_error(optional_listener(fixed, setting)).flatten()?;
         if !roles.broker {
-            self.warnings.push(format!("{setting} has no effect: only brokers serve {serves}"));
+            self.warnings.push(format!("{setting} has no effect: only brokers serve {service}"));
             return None;
         }
         Some(address)
     }
 
     /// Validates each setting individually. Returns the canonical values and their origins.
-    fn check_each(&mut self) -> (ConfigMap, SortedMap<String, Origin>) {
+    fn validate_settings(&mut self) -> (ConfigMap, SortedMap<String, SettingOrigin>) {
         let settings = std::mem::take(&mut self.settings);
         let mut fixed = ConfigMap::new();
         let mut origins = SortedMap::new();
-        let mut idle: Vec<(String, Origin)> = Vec::new();
+        let mut ignored: Vec<(String, SettingOrigin)> = Vec::new();
         for (name, (value, origin)) in settings {
             let definition = BROKER.definition(&name).expect("only known settings are stored");
-            let doubt = doubts::doubt(&value, definition, &origin);
-            match (definition.validate(&value), doubt) {
+            let warning = warnings::value_warning(&value, definition, &origin);
+            match (definition.validate(&value), warning) {
                 (Err(error), None) => self.errors.push(format!("{origin}: {error}")),
-                (Err(error), Some(doubt)) => self.errors.push(format!("{origin}: {error}; {doubt}")),
-                (Ok(()), Some(doubt)) => self.doubts.push(format!("{origin}: {name}: {doubt}")),
+                (Err(error), Some(warning)) => self.errors.push(format!("{origin}: {error}; {warning}")),
+                (Ok(()), Some(warning)) => self.value_warnings.push(format!("{origin}: {name}: {warning}")),
                 (Ok(()), None) => {}
             }
-            if definition.class == Class::Accepted {
-                idle.push((name.clone(), origin.clone()));
+            if definition.class == SupportLevel::Accepted {
+                ignored.push((name.clone(), origin.clone()));
             } else if name != definition.name
                 && !LISTENER_LIMITS.contains(&definition.name)
-                && !is_for_listeners(definition.name)
+                && !is_per_listener(definition.name)
             {
                 // This is a per-listener override, but the setting is only ever looked up under its unprefixed
                 // name.
@@ -298,17 +302,17 @@ impl Loader {
             fixed.insert(name.clone(), definition.canonical(&value));
             origins.insert(name, origin);
         }
-        self.warnings.extend(without_effect(&idle));
+        self.warnings.extend(ignored_settings_warning(&ignored));
         (fixed, origins)
     }
 
     /// Returns the value of `result`, or records its error and returns `None`.
-    fn checked<T>(&mut self, result: Result<T, impl fmt::Display>) -> Option<T> {
+    fn record_error<T>(&mut self, result: Result<T, impl fmt::Display>) -> Option<T> {
         match result.map_err(|error| error.to_string()) {
             Ok(value) => Some(value),
             Err(error) => {
                 // Two checks may report the same problem; the first report includes the origin.
-                if !self.errors.iter().any(|told| told.ends_with(&error)) {
+                if !self.errors.iter().any(|reported| reported.ends_with(&error)) {
                     self.errors.push(error);
                 }
                 None
@@ -319,15 +323,15 @@ impl Loader {
 
 /// Returns one warning for all configured Kafka settings that Highwater accepts but ignores, or `None` if there
 /// are none.
-fn without_effect(idle: &[(String, Origin)]) -> Option<String> {
-    match idle {
+fn ignored_settings_warning(ignored: &[(String, SettingOrigin)]) -> Option<String> {
+    match ignored {
         [] => None,
         [(name, origin)] => Some(format!("{origin}: {name} is accepted, but has no effect yet")),
         _ => {
-            let names: Vec<_> = idle.iter().map(|(name, _)| name.as_str()).collect();
+            let names: Vec<_> = ignored.iter().map(|(name, _)| name.as_str()).collect();
             Some(format!(
                 "{} settings are accepted, but have no effect yet: {}",
-                idle.len(),
+                ignored.len(),
                 names.join(", ")
             ))
         }
@@ -335,7 +339,7 @@ fn without_effect(idle: &[(String, Origin)]) -> Option<String> {
 }
 
 /// Returns a setting's unvalidated text: the configured value, else the default, else the empty string.
-fn effective_text<'a>(settings: &'a SortedMap<String, (String, Origin)>, name: &str) -> &'a str {
+fn effective_text<'a>(settings: &'a SortedMap<String, (String, SettingOrigin)>, name: &str) -> &'a str {
     let default = || BROKER.definition(name).expect("the setting is defined").default.unwrap_or_default();
     settings.get(name).map_or_else(default, |(text, _)| text)
 }
@@ -357,9 +361,9 @@ fn node_id(fixed: &ConfigMap) -> Result<BrokerId, SettingError> {
     }
 }
 
-fn client_listeners(fixed: &ConfigMap) -> Result<Vec<Listener>, listeners::Wrong> {
+fn client_listeners(fixed: &ConfigMap) -> Result<Vec<Listener>, listeners::ListenerSettingError> {
     let text = |name| effective(fixed, name).unwrap_or_default();
-    listeners::parse(listeners::Settings {
+    listeners::parse(listeners::RawListenerSettings {
         listeners: text("listeners"),
         advertised: text("advertised.listeners"),
         protocols: text("listener.security.protocol.map"),
@@ -369,7 +373,7 @@ fn client_listeners(fixed: &ConfigMap) -> Result<Vec<Listener>, listeners::Wrong
 
 fn data_dir(fixed: &ConfigMap) -> Result<PathBuf, SettingError> {
     let text = effective(fixed, "log.dirs").or_else(|| effective(fixed, "log.dir")).unwrap_or_default();
-    let dirs: Vec<_> = list(text).collect();
+    let dirs: Vec<_> = split_list(text).collect();
     match dirs.as_slice() {
         [dir] => Ok(PathBuf::from(dir)),
         [] => Err(SettingError::NoDirectory),
@@ -379,14 +383,16 @@ fn data_dir(fixed: &ConfigMap) -> Result<PathBuf, SettingError> {
 
 fn host_port(fixed: &ConfigMap, setting: &str) -> Result<Option<HostPort>, SettingError> {
     let text = effective(fixed, setting).filter(|text| !text.is_empty());
-    text.map(|text| text.parse().map_err(|why| SettingError::Address { setting: setting.to_owned(), why }))
-        .transpose()
+    text.map(|text| {
+        text.parse().map_err(|reason| SettingError::Address { setting: setting.to_owned(), reason })
+    })
+    .transpose()
 }
 
 fn admin_listener(fixed: &ConfigMap) -> Result<AdminListener, SettingError> {
     const SETTING: &str = "highwater.admin.listener";
     match fixed.get(SETTING).map(|text| text.trim()) {
-        None => Ok(AdminListener::Usual),
+        None => Ok(AdminListener::Default),
         // An empty value has always disabled the port.
         Some(text) if text.is_empty() || text.eq_ignore_ascii_case("none") => Ok(AdminListener::None),
         Some(_) => Ok(host_port(fixed, SETTING)?.map_or(AdminListener::None, AdminListener::At)),
@@ -408,26 +414,26 @@ fn optional_listener(fixed: &ConfigMap, setting: &str) -> Result<Option<HostPort
 
 /// Returns the bind address and the advertised address of the peer listener. Uses Highwater's peer settings if
 /// present, and otherwise Kafka's controller listener.
-fn peer(
+fn peer_addresses(
     fixed: &ConfigMap,
-    origins: &SortedMap<String, Origin>,
+    origins: &SortedMap<String, SettingOrigin>,
     voter: Option<&InitialController>,
 ) -> Result<(HostPort, Option<HostPort>), String> {
     let address = |setting| host_port(fixed, setting).map_err(|error| error.to_string());
-    let is_weaker = matches!(
+    let has_lower_precedence = matches!(
         (origins.get(PEER_LISTENER_SETTING), origins.get("listeners")),
-        (Some(Origin::File(..)), Some(Origin::Environment(_)))
+        (Some(SettingOrigin::File(..)), Some(SettingOrigin::Environment(_)))
     );
-    let set = fixed.contains_key(PEER_LISTENER_SETTING);
-    let controllers = if set {
+    let is_set = fixed.contains_key(PEER_LISTENER_SETTING);
+    let controllers = if is_set {
         // Highwater's container image always sets the peer listener. If the voter list directs other nodes to
         // Kafka's controller listener, the node must listen there instead.
-        let is_where_others_look =
+        let matches_voter_port =
             |(bind, _): &(HostPort, _)| voter.is_some_and(|voter| voter.port == bind.port);
         quorum::controller_listener(fixed)
             .ok()
             .flatten()
-            .filter(|listener| is_weaker && is_where_others_look(listener))
+            .filter(|listener| has_lower_precedence && matches_voter_port(listener))
     } else {
         quorum::controller_listener(fixed)?
     };
@@ -438,18 +444,18 @@ fn peer(
             (bind.ok_or_else(|| format!("{PEER_LISTENER_SETTING} must not be empty"))?, None)
         }
     };
-    let own = voter.filter(|voter| voter.port == bind.port);
-    let own = own.map(|voter| HostPort { host: voter.host.clone(), port: voter.port });
-    Ok((bind, address("highwater.peer.advertised.listener")?.or(advertised).or(own)))
+    let own_voter = voter.filter(|voter| voter.port == bind.port);
+    let own_voter = own_voter.map(|voter| HostPort { host: voter.host.clone(), port: voter.port });
+    Ok((bind, address("highwater.peer.advertised.listener")?.or(advertised).or(own_voter)))
 }
 
 /// Resolves a broker setting's effective value, ignoring dynamic settings.
-fn value_of<'a>(
-    fixed: &'a ConfigMap,
+fn static_value<'a>(
+    static_config: &'a ConfigMap,
     empty: &'a ConfigMap,
-    definition: &highwater_core::config::Definition,
-) -> Value<'a> {
-    Layers { dynamic: empty, dynamic_default: empty, fixed }.broker(definition)
+    definition: &highwater_core::config::SettingDefinition,
+) -> ResolvedValue<'a> {
+    ConfigLayers { dynamic: empty, dynamic_default: empty, static_config }.broker(definition)
 }
 
 #[cfg(test)]

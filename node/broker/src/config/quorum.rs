@@ -6,7 +6,7 @@
 
 use super::{Roles, effective, listeners};
 use crate::controller::InitialController;
-use highwater_core::config::{ConfigMap, list};
+use highwater_core::config::{ConfigMap, split_list};
 use highwater_core::ids::BrokerId;
 use highwater_host::HostPort;
 
@@ -16,11 +16,11 @@ const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";
 /// Parses `controller.quorum.voters`. The result is empty if the setting is unset.
 pub(super) fn voters(fixed: &ConfigMap) -> Result<Vec<InitialController>, String> {
     let mut voters: Vec<InitialController> = Vec::new();
-    for word in list(effective(fixed, VOTERS).unwrap_or_default()) {
-        let voter: Option<InitialController> = word.parse().ok();
+    for entry in split_list(effective(fixed, VOTERS).unwrap_or_default()) {
+        let voter: Option<InitialController> = entry.parse().ok();
         let voter = voter
             .filter(|voter| voter.directory_id.is_none())
-            .ok_or_else(|| format!("{VOTERS}: '{word}' is not ID@HOST:PORT"))?;
+            .ok_or_else(|| format!("{VOTERS}: '{entry}' is not ID@HOST:PORT"))?;
         if voters.iter().any(|known| known.id == voter.id) {
             return Err(format!("{VOTERS} names node {} twice", voter.id));
         }
@@ -32,14 +32,14 @@ pub(super) fn voters(fixed: &ConfigMap) -> Result<Vec<InitialController>, String
 /// Checks, as Kafka does, that the node is among the configured voters if and only if it has the controller
 /// role. Called only if the id and the roles are both set explicitly.
 pub(super) fn check_roles(id: BrokerId, roles: Roles, voters: &[InitialController]) -> Result<(), String> {
-    let votes = voters.iter().any(|voter| voter.id == id);
-    let named = InitialController::join(voters);
-    match (roles.controller, votes) {
+    let is_voter = voters.iter().any(|voter| voter.id == id);
+    let voter_list = InitialController::join(voters);
+    match (roles.controller, is_voter) {
         (true, false) if !voters.is_empty() => Err(format!(
-            "process.roles={roles} lets node {id} vote, but it is not one of the voters: {VOTERS}={named}"
+            "process.roles={roles} lets node {id} vote, but it is not one of the voters: {VOTERS}={voter_list}"
         )),
         (false, true) => Err(format!(
-            "process.roles={roles} does not let node {id} vote, but it is one of the voters: {VOTERS}={named}"
+            "process.roles={roles} does not let node {id} vote, but it is one of the voters: {VOTERS}={voter_list}"
         )),
         _ => Ok(()),
     }
@@ -49,39 +49,40 @@ pub(super) fn check_roles(id: BrokerId, roles: Roles, voters: &[InitialControlle
 /// listener unless that is configured explicitly.
 pub(super) fn controller_listener(fixed: &ConfigMap) -> Result<Option<(HostPort, Option<HostPort>)>, String> {
     let text = |name| effective(fixed, name).unwrap_or_default();
-    let names: Vec<String> = list(text("controller.listener.names")).map(str::to_ascii_uppercase).collect();
+    let names: Vec<String> =
+        split_list(text("controller.listener.names")).map(str::to_ascii_uppercase).collect();
     let Some(first) = names.first() else { return Ok(None) };
-    let at = |setting: &'static str| -> Result<Option<HostPort>, String> {
+    let address_in = |setting: &'static str| -> Result<Option<HostPort>, String> {
         // The advertised address may omit the port, but the bind address may not.
         let port = |name: &str| (setting == "advertised.listeners" || name != first).then_some(0);
         let endpoints = listeners::endpoints(setting, text(setting), port);
-        let endpoints = endpoints.map_err(|(_, why)| why)?;
-        Ok(endpoints.into_iter().find(|(name, _)| name == first).map(|(_, at)| at))
+        let endpoints = endpoints.map_err(|(_, reason)| reason)?;
+        Ok(endpoints.into_iter().find(|(name, _)| name == first).map(|(_, address_in)| address_in))
     };
-    let advertised = at("advertised.listeners")?;
-    Ok(at("listeners")?.map(|bind| (bind, advertised)))
+    let advertised = address_in("advertised.listeners")?;
+    Ok(address_in("listeners")?.map(|bind| (bind, advertised)))
 }
 
 /// Parses `controller.quorum.bootstrap.servers`, omitting duplicates and this node's `own` addresses.
 pub(super) fn bootstrap_servers(fixed: &ConfigMap, own: &[&HostPort]) -> Result<Vec<HostPort>, String> {
     let mut servers: Vec<HostPort> = Vec::new();
-    for word in list(effective(fixed, BOOTSTRAP).unwrap_or_default()) {
-        let at = word.parse::<HostPort>().map_err(|why| format!("{BOOTSTRAP}: {why}"))?;
-        if at.host.is_empty() || at.port == 0 {
-            return Err(format!("{BOOTSTRAP}: '{word}' is nowhere to connect to"));
+    for entry in split_list(effective(fixed, BOOTSTRAP).unwrap_or_default()) {
+        let server = entry.parse::<HostPort>().map_err(|reason| format!("{BOOTSTRAP}: {reason}"))?;
+        if server.host.is_empty() || server.port == 0 {
+            return Err(format!("{BOOTSTRAP}: '{entry}' is nowhere to connect to"));
         }
-        if !own.iter().any(|own| is_same(own, &at)) && !servers.contains(&at) {
-            servers.push(at);
+        if !own.iter().any(|own| is_own_address(own, &server)) && !servers.contains(&server) {
+            servers.push(server);
         }
     }
     Ok(servers)
 }
 
 /// Whether a connection to `server` would reach this node's listener `own`.
-fn is_same(own: &HostPort, at: &HostPort) -> bool {
+fn is_own_address(own: &HostPort, server: &HostPort) -> bool {
     let is_loopback = |host: &str| matches!(host, "localhost" | "127.0.0.1" | "::1");
-    let (mine, theirs) = (own.host.to_ascii_lowercase(), at.host.to_ascii_lowercase());
-    let is_same_host =
-        mine == theirs || (is_loopback(&theirs) && (is_loopback(&mine) || own.is_every_address()));
-    own.port == at.port && is_same_host
+    let (own_host, server_host) = (own.host.to_ascii_lowercase(), server.host.to_ascii_lowercase());
+    let is_same_host = own_host == server_host
+        || (is_loopback(&server_host) && (is_loopback(&own_host) || own.is_wildcard()));
+    own.port == server.port && is_same_host
 }

@@ -1,6 +1,6 @@
 //! Parses `process.roles`, the roles that a node has in its cluster.
 
-use highwater_core::config::list;
+use highwater_core::config::split_list;
 use std::fmt;
 
 /// The roles that a node has in its cluster. At least one of the two is set.
@@ -21,8 +21,8 @@ impl Default for Roles {
 impl Roles {
     /// Parses an already validated value of `process.roles`. An empty value means both roles.
     pub(super) fn parse(text: &str) -> Self {
-        let has = |role: &str| list(text).any(|word| word == role);
-        match list(text).next() {
+        let has = |role: &str| split_list(text).any(|entry| entry == role);
+        match split_list(text).next() {
             Some(_) => Self { broker: has("broker"), controller: has("controller") },
             None => Self::default(),
         }

@@ -1,8 +1,8 @@
 //! Validates a node's security settings and reads its JAAS file.
 
-use super::node_door::{self, Demand, LOGIN};
-use super::text::{self, Legacy};
-use super::{HttpSettings, Listener, NodeConfig, Port};
+use super::peer_access::{self, EnforcementLevel, LOGIN};
+use super::text::{self, EncodingFallback};
+use super::{HttpSettings, Listener, NodeConfig, PortKind};
 use highwater_core::config::{BROKER, ConfigMap};
 use highwater_core::security::sasl::Mechanism;
 use highwater_core::security::{Authorizer, ListenerSettings, first_users, is_placeholder, jaas};
@@ -19,35 +19,37 @@ pub(super) fn prepare_sasl(
     java_properties: &ConfigMap,
 ) -> Result<(), String> {
     let has_sasl = |name: &&String| ListenerSettings::fixed(fixed, name).protocol().has_sasl;
-    let of_clients = Vec::from_iter(listeners.iter().map(|listener| &listener.name).filter(has_sasl));
-    let mut of_nodes = Vec::from_iter(fixed.contains_key(LOGIN).then(|| PEER_LISTENER.to_owned()));
+    let client_listeners = Vec::from_iter(listeners.iter().map(|listener| &listener.name).filter(has_sasl));
+    let mut peer_listeners = Vec::from_iter(fixed.contains_key(LOGIN).then(|| PEER_LISTENER.to_owned()));
     for listener in
-        node_door::controller_listener(fixed).into_iter().chain(node_door::broker_listeners(fixed))
+        peer_access::controller_listener(fixed).into_iter().chain(peer_access::broker_listeners(fixed))
     {
         if listener.protocol.has_sasl {
-            of_nodes.push(listener.name.to_owned());
+            peer_listeners.push(listener.name.to_owned());
         }
     }
-    for name in of_clients.iter().copied().chain(&of_nodes) {
-        let plain = ListenerSettings::fixed(fixed, name).with(Mechanism::Plain);
+    for name in client_listeners.iter().copied().chain(&peer_listeners) {
+        let plain = ListenerSettings::fixed(fixed, name).with_mechanism(Mechanism::Plain);
         let (None, Some(path)) = (plain.find("sasl.jaas.config"), plain.text(JAAS_FILE)) else { continue };
-        let in_file = |why: String| format!("the JAAS file {path}: {why}");
+        let in_file = |reason: String| format!("the JAAS file {path}: {reason}");
         match jaas_section(path, name, java_properties).map_err(in_file)? {
-            Some(entries) => drop(fixed.insert(plain.own_name("sasl.jaas.config"), entries)),
-            None if of_clients.contains(&name) => {
+            Some(entries) => drop(fixed.insert(plain.override_name("sasl.jaas.config"), entries)),
+            None if client_listeners.contains(&name) => {
                 return Err(in_file("it has no section KafkaServer".to_owned()));
             }
             None => {}
         }
     }
-    for name in of_clients {
-        ListenerSettings::fixed(fixed, name).check_sasl().map_err(|why| format!("listener {name}: {why}"))?;
+    for name in client_listeners {
+        ListenerSettings::fixed(fixed, name)
+            .check_sasl()
+            .map_err(|reason| format!("listener {name}: {reason}"))?;
     }
     Ok(())
 }
 
 fn jaas_section(path: &str, listener: &str, java_properties: &ConfigMap) -> Result<Option<String>, String> {
-    let text = text::read_file(path.as_ref(), JAAS_BYTES_MAX, Legacy::Latin1)?;
+    let text = text::read_file(path.as_ref(), JAAS_BYTES_MAX, EncodingFallback::Latin1)?;
     let own = jaas::section(&text, &format!("{}.KafkaServer", listener.to_lowercase()))?;
     let Some(entries) = own.or(jaas::section(&text, "KafkaServer")?) else { return Ok(None) };
     jaas::options(entries)?;
@@ -71,14 +73,16 @@ pub(super) fn check_secrets(fixed: &ConfigMap) -> Result<(), String> {
 
 /// Returns a warning for each HTTP port without TLS that accepts credentials that a listener otherwise protects
 /// with TLS.
-fn credentials_in_clear(config: &NodeConfig) -> Vec<String> {
+fn cleartext_credential_warnings(config: &NodeConfig) -> Vec<String> {
     let encrypts_credentials = config.listeners.iter().any(|listener| {
         let protocol = ListenerSettings::fixed(&config.fixed, &listener.name).protocol();
         protocol.has_sasl && protocol.has_tls
     });
     let mut warnings = Vec::new();
-    for (port, setting) in [(Port::Schemas, "highwater.schemas.tls"), (Port::Http, "highwater.http.tls")] {
-        if encrypts_credentials && config.doors.row(&port).is_some_and(|door| !door.has_tls) {
+    for (port, setting) in
+        [(PortKind::Schemas, "highwater.schemas.tls"), (PortKind::Http, "highwater.http.tls")]
+    {
+        if encrypts_credentials && config.access.row(&port).is_some_and(|row| !row.has_tls) {
             warnings.push(format!(
                 "{port} takes passwords and tokens without TLS: set {setting}=true, unless a proxy in front of it has TLS"
             ));
@@ -90,26 +94,26 @@ fn credentials_in_clear(config: &NodeConfig) -> Vec<String> {
 /// Returns warnings about security settings that protect less than they appear to, or that lock other nodes
 /// out.
 pub(super) fn warnings(config: &NodeConfig) -> Vec<String> {
-    let mut warnings = Vec::from_iter(config.doors.warning());
-    let nodes = &config.doors.nodes;
-    if nodes.login != Demand::None && nodes.account.is_none() {
-        let entry =
-            ListenerSettings::fixed(&config.fixed, &nodes.login_listener).own_name("sasl.jaas.config");
+    let mut warnings = Vec::from_iter(config.access.warning());
+    let peer_access = &config.access.nodes;
+    if peer_access.login != EnforcementLevel::None && peer_access.account.is_none() {
+        let entry = ListenerSettings::fixed(&config.fixed, &peer_access.login_listener)
+            .override_name("sasl.jaas.config");
         warnings.push(format!(
             "nodes must authenticate to each other by SASL, but this one has no account, so it cannot join others: set \
              {entry}=org.apache.kafka.common.security.plain.PlainLoginModule required username=\"NAME\" \
              password=\"PASSWORD\"; on all nodes"
         ));
     }
-    let is_http_open = config.doors.row(&Port::Http).is_some_and(|door| door.is_open);
-    if is_http_open && HttpSettings::of(&config.fixed).allows_any_site() {
+    let is_http_open = config.access.row(&PortKind::Http).is_some_and(|row| row.is_open);
+    if is_http_open && HttpSettings::from_config(&config.fixed).allows_any_site() {
         warnings.push(
             "with * or null in highwater.http.origins and no authentication, any web page can read and write records through \
              a browser that reaches the HTTP port: name your own sites instead"
                 .to_owned(),
         );
     }
-    warnings.extend(credentials_in_clear(config));
+    warnings.extend(cleartext_credential_warnings(config));
     for user in Authorizer::super_users(&config.fixed) {
         if !user.starts_with("User:") || user.matches("User:").count() > 1 {
             warnings.push(format!(

@@ -11,14 +11,14 @@ const DEPTH_MAX: u32 = 16;
 /// Parses all entries into dotted names and values in Kafka's text format.
 pub(super) fn parse(text: &str) -> Result<Vec<(String, String)>, String> {
     let table = text.parse::<toml::Table>().or_else(|error| {
-        let Some(text) = with_whole_names(text) else { return Err(error) };
+        let Some(text) = with_qualified_names(text) else { return Err(error) };
         text.parse().map_err(|other: toml::de::Error| {
             // For the same problem prefer the first error, which quotes the line as the user wrote it.
             // Otherwise the first error may only be about conflicting names.
             if other.message() == error.message() { error } else { other }
         })
     });
-    let table = table.map_err(|error| format!("{error}{}", unseen(text, &error)))?;
+    let table = table.map_err(|error| format!("{error}{}", invisible_character_hint(text, &error)))?;
     let mut entries = Vec::new();
     flatten("", &Value::Table(table), &mut entries)?;
     Ok(entries)
@@ -26,12 +26,12 @@ pub(super) fn parse(text: &str) -> Result<Vec<(String, String)>, String> {
 
 /// Returns a hint if the line of a parse error contains an invisible non-ASCII space, and otherwise an empty
 /// string.
-fn unseen(text: &str, error: &toml::de::Error) -> &'static str {
-    let at = error.span().map_or(0, |span| span.start);
-    let line = text.get(..at).map_or(0, |before| before.matches('\n').count());
-    let has_wide_blank =
+fn invisible_character_hint(text: &str, error: &toml::de::Error) -> &'static str {
+    let position = error.span().map_or(0, |span| span.start);
+    let line = text.get(..position).map_or(0, |before| before.matches('\n').count());
+    let has_unicode_space =
         text.lines().nth(line).is_some_and(|line| line.contains(['\u{a0}', '\u{202f}', '\u{3000}']));
-    if has_wide_blank {
+    if has_unicode_space {
         "there is a no-break space in this line: a blank has to take its place\n"
     } else {
         ""
@@ -42,18 +42,18 @@ fn unseen(text: &str, error: &toml::de::Error) -> &'static str {
 /// `"log.dirs" = ..`. This permits a name that is a prefix of another, such as `max.connections` and
 /// `max.connections.per.ip`, which TOML would otherwise require to be both a value and a table. Returns `None`
 /// if the text is not TOML or contains arrays of tables.
-fn with_whole_names(text: &str) -> Option<String> {
+fn with_qualified_names(text: &str) -> Option<String> {
     let source = Source::new(text);
     let (mut events, mut errors) = (Vec::<Event>::new(), Vec::<ParseError>::new());
     parse_document(&source.lex().into_vec(), &mut RecursionGuard::new(&mut events, DEPTH_MAX), &mut errors);
     if !errors.is_empty() {
         return None;
     }
-    let mut whole = String::with_capacity(text.len() * 2);
+    let mut rewritten = String::with_capacity(text.len() * 2);
     let mut section: Vec<String> = Vec::new();
-    let mut words: Vec<String> = Vec::new();
+    let mut key_parts: Vec<String> = Vec::new();
     // The position up to which the input has been copied, and the nesting depth within a value.
-    let (mut taken, mut depth) = (0, 0);
+    let (mut copied_to, mut depth) = (0, 0);
     for event in &events {
         let span = event.span();
         match event.kind() {
@@ -62,37 +62,37 @@ fn with_whole_names(text: &str) -> Option<String> {
             EventKind::ArrayClose | EventKind::InlineTableClose => depth -= 1,
             _ if depth > 0 => {}
             EventKind::SimpleKey => {
-                if words.is_empty() {
-                    whole.push_str(text.get(taken..span.start())?);
+                if key_parts.is_empty() {
+                    rewritten.push_str(text.get(copied_to..span.start())?);
                 }
-                let mut word = std::borrow::Cow::Borrowed("");
-                source.get(event)?.decode_key(&mut word, &mut errors);
-                words.push(word.into_owned());
+                let mut key_part = std::borrow::Cow::Borrowed("");
+                source.get(event)?.decode_key(&mut key_part, &mut errors);
+                key_parts.push(key_part.into_owned());
             }
             EventKind::KeyValSep => {
-                let name = section.iter().chain(&words).map(String::as_str).collect::<Vec<_>>().join(".");
-                whole.push_str(&Value::String(name).to_string());
-                words.clear();
-                taken = span.start();
+                let name = section.iter().chain(&key_parts).map(String::as_str).collect::<Vec<_>>().join(".");
+                rewritten.push_str(&Value::String(name).to_string());
+                key_parts.clear();
+                copied_to = span.start();
             }
             EventKind::StdTableOpen => {
-                whole.push_str(text.get(taken..span.start())?);
-                taken = span.end();
+                rewritten.push_str(text.get(copied_to..span.start())?);
+                copied_to = span.end();
             }
             EventKind::StdTableClose => {
-                section = std::mem::take(&mut words);
-                taken = span.end();
+                section = std::mem::take(&mut key_parts);
+                copied_to = span.end();
             }
             _ => {}
         }
     }
-    whole.push_str(text.get(taken..)?);
-    Some(whole)
+    rewritten.push_str(text.get(copied_to..)?);
+    Some(rewritten)
 }
 
 fn flatten(name: &str, value: &Value, entries: &mut Vec<(String, String)>) -> Result<(), String> {
     let Value::Table(table) = value else {
-        entries.push((name.to_owned(), text(name, value)?));
+        entries.push((name.to_owned(), value_to_text(name, value)?));
         return Ok(());
     };
     for (key, value) in table {
@@ -104,15 +104,15 @@ fn flatten(name: &str, value: &Value, entries: &mut Vec<(String, String)>) -> Re
     Ok(())
 }
 
-fn text(name: &str, value: &Value) -> Result<String, String> {
+fn value_to_text(name: &str, value: &Value) -> Result<String, String> {
     match value {
         Value::String(text) => Ok(text.clone()),
         Value::Integer(number) => Ok(number.to_string()),
         Value::Float(number) => Ok(number.to_string()),
         Value::Boolean(value) => Ok(value.to_string()),
         Value::Array(values) => {
-            let words: Result<Vec<_>, _> = values.iter().map(|value| text(name, value)).collect();
-            Ok(words?.join(","))
+            let items: Result<Vec<_>, _> = values.iter().map(|value| value_to_text(name, value)).collect();
+            Ok(items?.join(","))
         }
         Value::Table(_) | Value::Datetime(_) => {
             Err(format!("{name} wants text, a number, a boolean or a list"))
@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tables_and_dots_are_the_same() {
+    fn tables_and_dotted_names_are_equivalent() {
         let forms = [
             "log.retention.ms = 5\nlisteners = ['A://:1', 'B://:2']",
             "listeners = 'A://:1,B://:2'\n[log.retention]\nms = 5",
@@ -143,7 +143,7 @@ mod tests {
     }
     /// TOML requires a name to be either a value or a table, which users who write settings do not expect.
     #[test]
-    fn a_name_may_begin_another_one() {
+    fn name_may_be_a_prefix_of_another() {
         for form in [
             "max.connections = 5\nmax.connections.per.ip = 3",
             "max.connections.per.ip = 3\nmax.connections = 5",
@@ -160,12 +160,12 @@ mod tests {
     }
 
     #[test]
-    fn a_blank_behind_a_name_is_a_blank() {
+    fn no_break_space_after_a_name_is_trimmed() {
         assert_eq!(parse("node.id\u{a0}= 3"), Ok(vec![("node.id".to_owned(), "3".to_owned())]));
     }
 
     #[test]
-    fn an_error_is_about_what_is_wrong() {
+    fn parse_error_points_at_the_actual_problem() {
         let error = parse("log = 1\nlog.dirs = '/a'\nnode.id = ").expect_err("a value is missing");
         assert!(error.contains("line 3"), "{error}");
         let error = parse("log = 1\nlog.dirs = '/a'\nlog.dirs = '/b'").expect_err("the key is duplicated");

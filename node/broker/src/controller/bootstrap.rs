@@ -37,7 +37,7 @@ impl InitialController {
 
     /// Parses a comma-separated list of controllers, as produced by [`InitialController::join`].
     pub fn split(text: &str) -> Result<Vec<Self>, InitialControllerError> {
-        text.split(',').filter(|one| !one.is_empty()).map(str::parse).collect()
+        text.split(',').filter(|entry| !entry.is_empty()).map(str::parse).collect()
     }
 
     /// Formats controllers as a comma-separated list, in the syntax of `--initial-controllers`.
@@ -93,30 +93,31 @@ fn parse(text: &str) -> Option<InitialController> {
 }
 
 /// Converts an endpoint from the metadata into the transport's address type.
-pub(super) fn address(endpoint: &Endpoint) -> PeerAddress {
+pub(super) fn to_peer_address(endpoint: &Endpoint) -> PeerAddress {
     PeerAddress { host: endpoint.host.clone(), port: endpoint.port }
 }
 
 /// Whether the settings name another node that may have a copy of the metadata.
-pub(super) fn names_others(setup: &ControllerSetup<'_>) -> bool {
+pub(super) fn has_other_controllers(setup: &ControllerSetup<'_>) -> bool {
     setup.has_bootstrap_servers || setup.initial_controllers.iter().any(|other| other.id != setup.node_id)
 }
 
 /// Returns the configured voters. Excludes this node if it replaces a damaged replica, regardless of the
 /// settings.
 pub(super) fn voters(setup: &ControllerSetup<'_>, me: ReplicaKey, is_replacement: bool) -> VoterSet {
-    let named = named_voters(setup, me);
-    let others = named.iter().filter(|(id, _)| *id != me.id || !is_replacement);
+    let configured = configured_voters(setup, me);
+    let others = configured.iter().filter(|(id, _)| *id != me.id || !is_replacement);
     VoterSet::new(others.map(|(id, voter)| (id, voter.clone())))
 }
 
-fn named_voters(setup: &ControllerSetup<'_>, me: ReplicaKey) -> VoterSet {
+fn configured_voters(setup: &ControllerSetup<'_>, me: ReplicaKey) -> VoterSet {
     if setup.initial_controllers.is_empty() {
         // A directory from a release without cluster support records no controllers, but does have a cluster
         // id.
-        let founds = setup.data_dir.initial_controllers().is_none() && setup.data_dir.cluster_id().is_some();
+        let is_bootstrapping =
+            setup.data_dir.initial_controllers().is_none() && setup.data_dir.cluster_id().is_some();
         let own = Voter { directory_id: me.directory_id, endpoints: setup.peer_endpoints.clone() };
-        return VoterSet::new(founds.then_some((me.id, own)));
+        return VoterSet::new(is_bootstrapping.then_some((me.id, own)));
     }
     VoterSet::new(setup.initial_controllers.iter().map(|controller| {
         let InitialController { id, host, port, directory_id } = controller.clone();
@@ -130,12 +131,12 @@ fn named_voters(setup: &ControllerSetup<'_>, me: ReplicaKey) -> VoterSet {
 mod tests {
     use super::*;
 
-    fn plain_of(text: &str) -> InitialController {
+    fn controller(text: &str) -> InitialController {
         text.parse().expect("a controller")
     }
 
     #[test]
-    fn controllers_are_read_as_operators_write_them() {
+    fn initial_controllers_are_parsed_and_round_trip() {
         let read = |text: &str| text.parse::<InitialController>().ok();
         let plain = InitialController {
             id: BrokerId(1),
@@ -148,7 +149,7 @@ mod tests {
         let text = format!("1@a.example:9192:{}", DirectoryId([7; 16]));
         assert_eq!(read(&text), Some(InitialController { directory_id, ..plain.clone() }));
         assert_eq!(read("1@[::1]:9192"), Some(InitialController { host: "::1".to_owned(), ..plain }));
-        let both = [plain_of("1@[::1]:9192"), plain_of(&text)];
+        let both = [controller("1@[::1]:9192"), controller(&text)];
         assert_eq!(InitialController::split(&InitialController::join(&both)), Ok(both.to_vec()));
         for bad in ["", "1", "1@", "1@a", "1@a:", "1@a:0", "x@a:1", "-1@a:1", "1@:1", "1@a:1:short"] {
             assert_eq!(read(bad), None, "{bad}");

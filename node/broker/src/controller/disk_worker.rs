@@ -3,7 +3,7 @@
 
 use super::ControllerCell;
 use super::vote_file::VoteState;
-use crate::runtime::background::{Bell, Worker};
+use crate::runtime::background::{Worker, WorkerNotifier};
 use crate::storage::log::FlushJob;
 use highwater_core::quorum::VoteRecord;
 use std::sync::Weak;
@@ -12,33 +12,33 @@ use std::time::Duration;
 /// A vote and a log flush that the quorum needs made durable. The vote is written first, because the messages
 /// that depend on it are waiting.
 #[derive(Debug, Default)]
-pub(super) struct DiskWork {
+pub(super) struct QuorumDiskWork {
     pub(super) vote: Option<(VoteRecord, VoteState)>,
     pub(super) flush: Option<FlushJob>,
 }
 
 /// The background worker that persists the quorum's votes and flushes the metadata log.
 #[derive(Debug)]
-pub(crate) struct QuorumDisk {
+pub(crate) struct QuorumDiskWorker {
     cell: Weak<ControllerCell>,
-    bell: Bell,
+    notifier: WorkerNotifier,
 }
 
-impl QuorumDisk {
-    pub(super) const fn new(cell: Weak<ControllerCell>, bell: Bell) -> Self {
-        Self { cell, bell }
+impl QuorumDiskWorker {
+    pub(super) const fn new(cell: Weak<ControllerCell>, notifier: WorkerNotifier) -> Self {
+        Self { cell, notifier }
     }
 
     /// Returns the notifier that wakes this worker.
-    pub(crate) const fn bell(&self) -> &Bell {
-        &self.bell
+    pub(crate) const fn notifier(&self) -> &WorkerNotifier {
+        &self.notifier
     }
 }
 
-impl Worker for QuorumDisk {
-    fn turn(&self) -> Option<Duration> {
+impl Worker for QuorumDiskWorker {
+    fn run_once(&self) -> Option<Duration> {
         let cell = self.cell.upgrade()?;
-        while let Some(work) = cell.disk_work() {
+        while let Some(work) = cell.take_disk_work() {
             cell.make_durable(work);
         }
         None

@@ -3,7 +3,7 @@
 use super::QUORUM_STATE_FILE;
 use crate::storage::log::{DataDirError, LogError};
 use highwater_core::batch;
-use highwater_core::cell::quorum::Unreadable;
+use highwater_core::cell::quorum::MetadataDecodeError;
 use highwater_core::ids::Offset;
 use highwater_core::metadata::RecordError;
 use highwater_core::quorum::ScanError;
@@ -69,11 +69,11 @@ impl std::error::Error for MetadataError {
     }
 }
 
-impl From<Unreadable> for MetadataError {
-    fn from(error: Unreadable) -> Self {
+impl From<MetadataDecodeError> for MetadataError {
+    fn from(error: MetadataDecodeError) -> Self {
         match error {
-            Unreadable::Batch(error) => Self::Batch(error),
-            Unreadable::Record(offset, error) => Self::Record(offset, error),
+            MetadataDecodeError::Batch(error) => Self::Batch(error),
+            MetadataDecodeError::Record(offset, error) => Self::Record(offset, error),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Implements the quorum cell's `MetadataLog` trait on top of the log and snapshot files.
 
-use super::pace::Pace;
-use super::recovery::Place;
+use super::recovery::QuorumPaths;
+use super::snapshot_schedule::SnapshotSchedule;
 use super::{MetadataError, snapshot};
 use crate::storage::disk::Submitted;
 use crate::storage::log::Log;
@@ -13,15 +13,15 @@ use highwater_core::time::Now;
 
 /// The metadata log, the paths of its files, and its snapshot schedule.
 #[derive(Debug)]
-pub(super) struct Files {
+pub(super) struct MetadataFiles {
     pub(super) log: Log,
-    pub(super) place: Place,
-    pub(super) snapshots: Pace,
+    pub(super) paths: QuorumPaths,
+    pub(super) snapshots: SnapshotSchedule,
     /// The quorum's settings, which limit the sizes of fetch replies and snapshot chunks.
     pub(super) config: QuorumConfig,
 }
 
-impl MetadataLog for Files {
+impl MetadataLog for MetadataFiles {
     type Error = MetadataError;
 
     fn is_busy(&self) -> bool {
@@ -33,7 +33,7 @@ impl MetadataLog for Files {
     }
 
     fn append(&mut self, now: Now, batch: &LogBatch) -> Result<(), MetadataError> {
-        self.snapshots.appended(batch.header.size_bytes() as u64);
+        self.snapshots.record_append(batch.header.size_bytes() as u64);
         if let Submitted::Done(appended) = self.log.append(&batch.header, &batch.bytes, &[], now.wall) {
             appended?;
         }
@@ -46,9 +46,9 @@ impl MetadataLog for Files {
         Ok(())
     }
 
-    fn begin_at(&mut self, now: Now, snapshot: SnapshotId) -> Result<(), MetadataError> {
+    fn reset_to_snapshot(&mut self, now: Now, snapshot: SnapshotId) -> Result<(), MetadataError> {
         self.log.reset_to(snapshot.end, now.wall)?;
-        self.snapshots.installed(now.mono);
+        self.snapshots.record_install(now.mono);
         Ok(())
     }
 
@@ -58,32 +58,37 @@ impl MetadataLog for Files {
         Ok(())
     }
 
-    fn write_piece(&mut self, id: SnapshotId, position: u64, bytes: &Bytes) -> Result<(), MetadataError> {
-        snapshot::write_piece(&*self.place.disk, &self.place.log_dir, id, position, bytes)
+    fn write_snapshot_chunk(
+        &mut self,
+        id: SnapshotId,
+        position: u64,
+        bytes: &Bytes,
+    ) -> Result<(), MetadataError> {
+        snapshot::write_chunk(&*self.paths.disk, &self.paths.log_dir, id, position, bytes)
             .map_err(MetadataError::Snapshot)
     }
 
-    fn read_piece(&self, id: SnapshotId, position: u64) -> Option<(u64, Bytes)> {
-        snapshot::read_piece(
-            &*self.place.disk,
-            &self.place.log_dir,
+    fn read_snapshot_chunk(&self, id: SnapshotId, position: u64) -> Option<(u64, Bytes)> {
+        snapshot::read_chunk(
+            &*self.paths.disk,
+            &self.paths.log_dir,
             id,
             position,
-            self.config.snapshot_piece_bytes_max,
+            self.config.snapshot_chunk_bytes_max,
         )
     }
 
     fn read(&self, from: Offset, until: Offset) -> Result<Vec<LogBatch>, MetadataError> {
-        let (mut batches, mut sum) = (Vec::new(), 0);
+        let (mut batches, mut total_bytes) = (Vec::new(), 0);
         for located in self.log.batches_from(from) {
             let header = located?.header;
             if header.base_offset >= until
-                || (sum > 0 && sum + header.size_bytes() > self.config.fetch_bytes_max)
+                || (total_bytes > 0 && total_bytes + header.size_bytes() > self.config.fetch_bytes_max)
             {
                 break;
             }
             let Some(bytes) = self.log.read_batch(header.base_offset)? else { break };
-            sum += bytes.len();
+            total_bytes += bytes.len();
             batches.push(LogBatch { header, bytes: bytes.into() });
         }
         Ok(batches)

@@ -26,105 +26,105 @@
 mod bootstrap;
 mod disk_worker;
 mod error;
+mod event_log;
 mod files;
-mod pace;
-mod reach;
+mod reachability;
 mod recovery;
 mod repair;
 pub mod rescue;
 mod salvage;
 mod snapshot;
 mod snapshot_check;
+mod snapshot_schedule;
 mod state;
-mod telling;
 mod vote_file;
 mod votes;
 
 pub use bootstrap::{InitialController, InitialControllerError};
-pub(crate) use disk_worker::QuorumDisk;
+pub(crate) use disk_worker::QuorumDiskWorker;
 pub use error::MetadataError;
 pub use highwater_core::cell::quorum::NotController;
-pub(crate) use pace::SnapshotConfig;
+pub(crate) use snapshot_schedule::SnapshotConfig;
 pub(crate) use vote_file::QUORUM_STATE_FILE;
 
-use crate::partition::Shell;
+use crate::partition::PartitionShell;
 use crate::peers::{FrameHandler, LinkWatcher};
-use crate::runtime::background::Bell;
+use crate::runtime::background::WorkerNotifier;
 use crate::runtime::cell::{CellLock, assert_held};
-use crate::runtime::timers::Timed;
+use crate::runtime::timers::DeadlineHandler;
 use crate::storage::log::{DataDir, FlushScope, Log, LogError};
 use bytes::{Bytes, BytesMut};
-use disk_worker::DiskWork;
-use highwater_core::cell::quorum::Taking;
+use disk_worker::QuorumDiskWork;
+use event_log::{CommittedBy, HistoryBoundary};
+use highwater_core::cell::quorum::SnapshotToWrite;
 use highwater_core::ids::{BrokerId, DirectoryId, LeaderEpoch};
 use highwater_core::machine::Machine;
-use highwater_core::metadata::{Committed, Controller, Endpoint, MetadataImage, Plan};
+use highwater_core::metadata::{CommittedMetadata, Controller, Endpoint, MetadataImage, Plan};
 use highwater_core::planted;
 use highwater_core::quorum::{
-    Event, Input, MESSAGE_VERSION, Message, Quorum, QuorumConfig, QuorumStatus, ReplicaKey, SnapshotChunk,
-    Voter, VoterChangeError, VoterSet,
+    MESSAGE_VERSION, Quorum, QuorumConfig, QuorumEvent, QuorumInput, QuorumMessage, QuorumStatus, ReplicaKey,
+    SnapshotChunk, Voter, VoterChangeError, VoterSet,
 };
 use highwater_core::time::{Instant, Now};
 use highwater_core::transport::{
-    Class, Frame, FrameKind, LinkEvent, PEER_LISTENER, PeerAddress, PeerIdentity,
+    Frame, FrameKind, LinkEvent, PEER_LISTENER, PeerAddress, PeerIdentity, TrafficClass,
 };
-use state::{After, State};
+use state::{ControllerState, ControllerStepOutput};
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use telling::{CommittedBy, Past};
 
 /// The maximum number of steps in which a sole voter elects itself at startup. It only has to leave its old
 /// epoch, campaign and store its vote, so more steps would indicate a loop.
-const SOLE_STEPS_MAX: usize = 8;
+const SOLE_VOTER_STEPS_MAX: usize = 8;
 
 /// The time without contact to any controller after which a node considers its metadata stale. A new controller
 /// is normally elected sooner.
-const STALE_MIN: Duration = Duration::from_secs(2);
+const STALE_AFTER: Duration = Duration::from_secs(2);
 
 /// The value of `ControllerCell::leader` when no leader is known.
-const NOBODY: i32 = -1;
+const NO_LEADER: i32 = -1;
 
 /// When to send the reply to a plan that contains no records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Order {
+enum ReplyTiming {
     /// Reply without waiting for the jobs worker, because a heartbeat must not wait for disk I/O.
-    AtOnce,
+    Immediate,
     /// Reply after the jobs worker has applied all committed records.
-    BehindCommitted,
+    AfterApply,
 }
 
 /// The callbacks through which a [`ControllerCell`] acts on its node.
-pub trait Host: Send + Sync {
+pub trait ControllerHost: Send + Sync {
     /// Applies committed metadata to the node. Called on the jobs worker, in commit order.
-    fn apply(&self, committed: &Committed);
+    fn apply(&self, committed: &CommittedMetadata);
 
     /// Reports that this node has become the active controller. Called after all earlier records have been
     /// applied.
-    fn elected(&self);
+    fn on_elected(&self);
 
     /// Reports that the quorum's leader, or whether this node is the active controller, has changed.
-    fn controller_changed(&self);
+    fn on_controller_changed(&self);
 
     /// Stops the node after a fatal failure of the metadata log.
-    fn halt(&self, why: String);
+    fn halt(&self, reason: String);
 }
 
 /// A node's member of the metadata quorum, which also acts as the active controller while it leads.
 pub struct ControllerCell {
     node_id: BrokerId,
-    shell: Arc<Shell>,
+    shell: Arc<PartitionShell>,
     data_dir: Arc<DataDir>,
-    me: Weak<ControllerCell>,
-    host: Weak<dyn Host>,
-    disk: Bell,
-    cell: CellLock<State>,
+    weak_self: Weak<ControllerCell>,
+    host: Weak<dyn ControllerHost>,
+    disk_notifier: WorkerNotifier,
+    cell: CellLock<ControllerState>,
     /// Whether this node is the active controller. Like `leader`, it is mirrored outside the lock so that
     /// readers need not lock.
     is_active: AtomicBool,
     leader: AtomicI32,
-    past: Past,
+    history_boundary: HistoryBoundary,
     is_checking_snapshot: AtomicBool,
 }
 
@@ -159,7 +159,7 @@ pub(crate) struct ControllerSetup<'a> {
 
 /// The controller during node startup. Nothing runs concurrently with it, so several plans can share one flush.
 pub(crate) struct StartingController {
-    state: State,
+    state: ControllerState,
     /// The number of damaged quorum files found during this startup.
     repairs: u64,
 }
@@ -178,21 +178,21 @@ impl StartingController {
         let mut repairs = 0;
         let mut state = recovery::open(setup, &mut repairs)?;
         // A sole voter campaigns, stores its vote if necessary, and becomes the leader.
-        for _ in 0..SOLE_STEPS_MAX {
+        for _ in 0..SOLE_VOTER_STEPS_MAX {
             if !state.cell.quorum().is_sole_voter() || state.cell.is_leading() {
                 break;
             }
-            let after = match state.wants_vote.take() {
+            let output = match state.pending_vote.take() {
                 Some(vote) => {
-                    let place = &state.files.place;
-                    vote_file::write(&*place.disk, &place.data_dir, state.vote_state(vote))
+                    let paths = &state.files.paths;
+                    vote_file::write(&*paths.disk, &paths.data_dir, state.vote_state(vote))
                         .map_err(MetadataError::Vote)?;
-                    state.step(now, Input::VoteStored(vote))
+                    state.step(now, QuorumInput::VoteStored(vote))
                 }
-                None => state.due(now),
+                None => state.on_deadline(now),
             };
-            if let Some(why) = after.halt {
-                return Err(MetadataError::Log(LogError::Poisoned { cause: why }));
+            if let Some(reason) = output.halt_reason {
+                return Err(MetadataError::Log(LogError::Poisoned { cause: reason }));
             }
         }
         Ok(Self { state, repairs })
@@ -204,27 +204,27 @@ impl StartingController {
     }
 
     /// Returns this node's identity in the quorum: its node id and directory id.
-    pub(crate) const fn replica(&self) -> ReplicaKey {
-        self.state.cell.quorum().me()
+    pub(crate) const fn replica_key(&self) -> ReplicaKey {
+        self.state.cell.quorum().local_key()
     }
 
     /// Whether this node is one of the quorum's voters, even if it may not cast a vote at the moment.
-    pub(crate) fn votes(&self) -> bool {
+    pub(crate) fn is_voter(&self) -> bool {
         self.state.cell.quorum().is_voter()
     }
 
     /// Whether this node does not know of any voter yet.
-    pub(crate) fn knows_nobody(&self) -> bool {
+    pub(crate) fn has_no_known_voters(&self) -> bool {
         self.state.cell.quorum().voters().is_empty()
     }
 
     /// Returns this node's peer address as recorded in the metadata, or `None` if there is no such record yet.
-    pub(crate) fn listed(&self) -> Option<PeerAddress> {
+    pub(crate) fn recorded_peer_address(&self) -> Option<PeerAddress> {
         self.image().cluster_id()?;
-        let me = self.state.cell.quorum().me().id;
+        let me = self.state.cell.quorum().local_key().id;
         let registered = self.image().broker(me).and_then(|broker| broker.endpoint(PEER_LISTENER));
         let as_voter = || self.state.cell.quorum().voters().get(me)?.endpoints.first();
-        registered.or_else(as_voter).map(bootstrap::address)
+        registered.or_else(as_voter).map(bootstrap::to_peer_address)
     }
 
     /// Returns the image of all metadata known to be committed.
@@ -241,9 +241,9 @@ impl StartingController {
     ) -> Result<R, MetadataError> {
         let Plan { records, response } = plan(self.state.cell.controller());
         if !records.is_empty() {
-            let after = self.state.propose(now, records);
-            if let Some(why) = after.halt {
-                return Err(MetadataError::Log(LogError::Poisoned { cause: why }));
+            let output = self.state.propose(now, records);
+            if let Some(reason) = output.halt_reason {
+                return Err(MetadataError::Log(LogError::Poisoned { cause: reason }));
             }
         }
         Ok(response)
@@ -253,10 +253,10 @@ impl StartingController {
     pub(crate) fn commit(&mut self, data_dir: &DataDir, now: Now) -> Result<(), MetadataError> {
         if let Some(job) = self.state.files.log.flush_job(FlushScope::All) {
             let result = job.run(&*data_dir.context().disk);
-            self.state.files.log.flushed(&job.note, result)?;
+            self.state.files.log.complete_flush(&job.ticket, result)?;
         }
-        self.state.flushed(now);
-        self.state.wants_flush = false;
+        self.state.on_flushed(now);
+        self.state.needs_flush = false;
         Ok(())
     }
 
@@ -264,47 +264,47 @@ impl StartingController {
     /// until [`ControllerCell::start`].
     pub(crate) fn run(
         self,
-        shell: Arc<Shell>,
+        shell: Arc<PartitionShell>,
         data_dir: Arc<DataDir>,
-        host: Weak<dyn Host>,
+        host: Weak<dyn ControllerHost>,
     ) -> Arc<ControllerCell> {
-        shell.integrity.damages.fetch_add(self.repairs, Ordering::Relaxed);
-        Arc::new_cyclic(|me| ControllerCell {
-            node_id: self.state.cell.quorum().me().id,
+        shell.integrity.damaged_ranges.fetch_add(self.repairs, Ordering::Relaxed);
+        Arc::new_cyclic(|weak_self| ControllerCell {
+            node_id: self.state.cell.quorum().local_key().id,
             shell,
             data_dir,
-            me: me.clone(),
+            weak_self: weak_self.clone(),
             host,
-            disk: Bell::new(),
+            disk_notifier: WorkerNotifier::new(),
             is_active: AtomicBool::new(self.state.cell.quorum().is_active()),
             leader: AtomicI32::new(leader_of(&self.state)),
-            past: Past::default(),
+            history_boundary: HistoryBoundary::default(),
             is_checking_snapshot: AtomicBool::new(false),
             cell: CellLock::new(self.state),
         })
     }
 }
 
-fn leader_of(state: &State) -> i32 {
-    state.cell.quorum().leader().map_or(NOBODY, |leader| leader.id.0)
+fn leader_of(state: &ControllerState) -> i32 {
+    state.cell.quorum().leader().map_or(NO_LEADER, |leader| leader.id.0)
 }
 
 impl ControllerCell {
     /// Registers the cell for peer messages and timers, and gives the transport the voters' addresses. Returns
     /// the disk worker, which the caller must start.
-    pub(crate) fn start(&self, initial: &[InitialController]) -> Arc<QuorumDisk> {
+    pub(crate) fn start(&self, initial: &[InitialController]) -> Arc<QuorumDiskWorker> {
         for controller in initial {
-            self.shell.peers.place(controller.id, controller.address());
+            self.shell.peers.set_configured_address(controller.id, controller.address());
         }
-        let me: Weak<Self> = self.me.clone();
-        self.shell.peers.handle(FrameKind::Quorum, me.clone());
-        self.shell.peers.watch_links(me.clone());
+        let weak_self: Weak<Self> = self.weak_self.clone();
+        self.shell.peers.register_handler(FrameKind::Quorum, weak_self.clone());
+        self.shell.peers.watch_links(weak_self.clone());
         let voters = self.cell.lock().map(|state| state.cell.quorum().voters().clone()).unwrap_or_default();
-        self.meet(&voters);
+        self.register_voter_addresses(&voters);
         // An empty step delivers the effects from startup and arms the first deadline.
-        self.with(|_, _| After::default());
-        self.disk.ring();
-        Arc::new(QuorumDisk::new(me, self.disk.clone()))
+        self.run_step(|_, _| ControllerStepOutput::default());
+        self.disk_notifier.notify();
+        Arc::new(QuorumDiskWorker::new(weak_self, self.disk_notifier.clone()))
     }
 
     /// Whether this node is the active controller: it leads the quorum, and all records from before its epoch
@@ -315,14 +315,14 @@ impl ControllerCell {
 
     /// Whether this node should log these committed changes for operators, because they are recent and no other
     /// controller has logged them.
-    pub(crate) fn is_news(&self, committed: &Committed) -> bool {
-        self.past.is_news(committed.image.offset())
+    pub(crate) fn should_log(&self, committed: &CommittedMetadata) -> bool {
+        self.history_boundary.is_recent(committed.image.offset())
     }
 
     /// Returns the quorum's leader, as far as this node knows.
     pub fn active_controller(&self) -> Option<BrokerId> {
         match self.leader.load(Ordering::Acquire) {
-            NOBODY => None,
+            NO_LEADER => None,
             id => Some(BrokerId(id)),
         }
     }
@@ -343,19 +343,19 @@ impl ControllerCell {
     /// be the leader.
     pub fn is_followed(&self) -> bool {
         let now = self.shell.control_clock().mono();
-        self.cell.lock().is_ok_and(|state| state.cell.quorum().is_followed(now))
+        self.cell.lock().is_ok_and(|state| state.cell.quorum().has_leader_lease(now))
     }
 
-    /// Returns how long this node has been unable to learn of new metadata; see [`Quorum::silence`].
+    /// Returns how long this node has been unable to learn of new metadata; see [`Quorum::staleness`].
     pub fn silence(&self) -> Duration {
         let now = self.shell.control_clock().mono();
-        self.cell.lock().map_or(Duration::MAX, |state| state.cell.quorum().silence(now))
+        self.cell.lock().map_or(Duration::MAX, |state| state.cell.quorum().staleness(now))
     }
 
     /// Returns [`ControllerCell::silence`] if it has lasted so long that the metadata about other nodes may be
     /// outdated, and otherwise `None`.
-    pub fn stale(&self) -> Option<Duration> {
-        Some(self.silence()).filter(|silence| *silence >= STALE_MIN)
+    pub fn staleness(&self) -> Option<Duration> {
+        Some(self.silence()).filter(|silence| *silence >= STALE_AFTER)
     }
 
     /// Returns this node's view of the quorum, or `None` if the cell's lock is poisoned.
@@ -376,14 +376,14 @@ impl ControllerCell {
 
     /// Calls `inspector` with the quorum and its log under one lock, for oracles that compare them (O39).
     /// Returns `None` if the lock is poisoned.
-    pub fn inspect<R>(&self, look: impl FnOnce(&Quorum, &Log) -> R) -> Option<R> {
+    pub fn inspect<R>(&self, inspector: impl FnOnce(&Quorum, &Log) -> R) -> Option<R> {
         let state = self.cell.lock().ok()?;
-        Some(look(state.cell.quorum(), &state.files.log))
+        Some(inspector(state.cell.quorum(), &state.files.log))
     }
 
     /// Returns the number of plans and voter changes that wait for a commit (O43).
-    pub fn waiting(&self) -> usize {
-        self.cell.lock().map_or(0, |state| state.cell.waiting())
+    pub fn waiter_count(&self) -> usize {
+        self.cell.lock().map_or(0, |state| state.cell.waiter_count())
     }
 
     /// Runs `plan` and appends its records. Calls `on_reply` with the plan's response once those records, and
@@ -396,9 +396,9 @@ impl ControllerCell {
     pub fn submit<R: Send + 'static>(
         &self,
         plan: impl FnOnce(&Controller) -> Plan<R>,
-        then: impl FnOnce(Result<R, NotController>) + Send + 'static,
+        on_reply: impl FnOnce(Result<R, NotController>) + Send + 'static,
     ) {
-        self.submit_with(Order::AtOnce, plan, then);
+        self.submit_with(ReplyTiming::Immediate, plan, on_reply);
     }
 
     /// Like [`ControllerCell::submit`], but always waits until all committed records are applied on this node,
@@ -407,55 +407,55 @@ impl ControllerCell {
     pub(crate) fn submit_for_client<R: Send + 'static>(
         &self,
         plan: impl FnOnce(&Controller) -> Plan<R>,
-        then: impl FnOnce(Result<R, NotController>) + Send + 'static,
+        on_reply: impl FnOnce(Result<R, NotController>) + Send + 'static,
     ) {
-        self.submit_with(Order::BehindCommitted, plan, then);
+        self.submit_with(ReplyTiming::AfterApply, plan, on_reply);
     }
 
     fn submit_with<R: Send + 'static>(
         &self,
-        order: Order,
+        timing: ReplyTiming,
         plan: impl FnOnce(&Controller) -> Plan<R>,
-        then: impl FnOnce(Result<R, NotController>) + Send + 'static,
+        on_reply: impl FnOnce(Result<R, NotController>) + Send + 'static,
     ) {
-        let mut refused = None;
-        self.with(|state, now| {
+        let mut rejected = None;
+        self.run_step(|state, now| {
             if !state.cell.quorum().is_active() {
-                refused = Some(then);
-                return After::default();
+                rejected = Some(on_reply);
+                return ControllerStepOutput::default();
             }
             let Plan { records, response } = plan(state.cell.controller());
-            let mut after =
-                state.submit(now, records, Box::new(move |outcome| then(outcome.map(|_| response))));
-            if order == Order::BehindCommitted {
-                after.ready.append(&mut after.answered);
+            let mut output =
+                state.submit(now, records, Box::new(move |outcome| on_reply(outcome.map(|_| response))));
+            if timing == ReplyTiming::AfterApply {
+                output.replies_after_apply.append(&mut output.immediate_replies);
             }
-            after
+            output
         });
-        if let Some(then) = refused {
-            then(Err(NotController));
+        if let Some(on_reply) = rejected {
+            on_reply(Err(NotController));
         }
     }
 
-    /// Adds a voter (KIP-853), allowing it up to `wait` to catch up. Calls `on_reply` once the change is
+    /// Adds a voter (KIP-853), allowing it up to `catch_up_timeout` to catch up. Calls `on_reply` once the change is
     /// committed or has failed.
     pub fn add_voter(
         &self,
         id: BrokerId,
         voter: Voter,
-        wait: Duration,
-        then: impl FnOnce(Result<(), VoterChangeError>) + Send + 'static,
+        catch_up_timeout: Duration,
+        on_reply: impl FnOnce(Result<(), VoterChangeError>) + Send + 'static,
     ) {
-        self.with(|state, now| {
-            let token = state.cell.wait_for_voters(Box::new(then));
-            state.step(now, Input::AddVoter { token, id, voter, wait })
+        self.run_step(|state, now| {
+            let token = state.cell.add_voter_change_waiter(Box::new(on_reply));
+            state.step(now, QuorumInput::AddVoter { token, id, voter, catch_up_timeout })
         });
     }
 
     /// Returns an error message if a new voter at `endpoints` and the existing voters could not reach each
     /// other after a restart of all nodes.
-    pub(crate) fn voter_fault(&self, id: BrokerId, endpoints: &[Endpoint]) -> Option<String> {
-        reach::fault(&self.voters(), id, endpoints)
+    pub(crate) fn voter_reachability_error(&self, id: BrokerId, endpoints: &[Endpoint]) -> Option<String> {
+        reachability::reachability_error(&self.voters(), id, endpoints)
     }
 
     /// Removes a voter (KIP-853). Calls `on_reply` once the change is committed or has failed.
@@ -463,67 +463,70 @@ impl ControllerCell {
         &self,
         id: BrokerId,
         directory_id: DirectoryId,
-        then: impl FnOnce(Result<(), VoterChangeError>) + Send + 'static,
+        on_reply: impl FnOnce(Result<(), VoterChangeError>) + Send + 'static,
     ) {
-        self.with(|state, now| {
-            let token = state.cell.wait_for_voters(Box::new(then));
+        self.run_step(|state, now| {
+            let token = state.cell.add_voter_change_waiter(Box::new(on_reply));
             let voter = ReplicaKey { id, directory_id };
-            state.step(now, Input::RemoveVoter { token, voter })
+            state.step(now, QuorumInput::RemoveVoter { token, voter })
         });
     }
 
     /// Records a voter's new address in the metadata log if this node is the active controller, so that the
     /// voters still find each other after all nodes restart at once.
-    pub(crate) fn voter_is_at(&self, id: BrokerId, address: &PeerAddress) {
+    pub(crate) fn update_voter_address(&self, id: BrokerId, address: &PeerAddress) {
         let PeerAddress { host, port } = address.clone();
         let endpoints = vec![Endpoint { listener: PEER_LISTENER.to_owned(), host, port }];
-        self.with(|state, now| {
-            let Some(known) = state.cell.quorum().voters().get(id).cloned() else { return After::default() };
-            if known.endpoints == endpoints || !state.cell.quorum().is_active() {
-                return After::default();
+        self.run_step(|state, now| {
+            let Some(current) = state.cell.quorum().voters().get(id).cloned() else {
+                return ControllerStepOutput::default();
+            };
+            if current.endpoints == endpoints || !state.cell.quorum().is_active() {
+                return ControllerStepOutput::default();
             }
-            let voter = Voter { endpoints, ..known };
-            state.step(now, Input::UpdateVoter { id, voter })
+            let voter = Voter { endpoints, ..current };
+            state.step(now, QuorumInput::UpdateVoter { id, voter })
         });
     }
 
     /// Resigns the leadership before the node stops, so that another controller is elected without waiting for
     /// a timeout.
     pub(crate) fn resign(&self) {
-        self.with(|state, now| state.step(now, Input::Resign));
+        self.run_step(|state, now| state.step(now, QuorumInput::Resign));
     }
 
     /// Flushes and closes the metadata log at shutdown.
     pub fn close(&self) -> Result<(), LogError> {
         match self.cell.lock() {
             Ok(mut state) => state.close(),
-            Err(broken) => Err(LogError::Poisoned { cause: broken.to_string() }),
+            Err(poisoned) => Err(LogError::Poisoned { cause: poisoned.to_string() }),
         }
     }
 
     /// Runs `step` under the cell's lock, then carries out its effects.
-    fn with(&self, step: impl FnOnce(&mut State, Now) -> After) {
+    fn run_step(&self, step: impl FnOnce(&mut ControllerState, Now) -> ControllerStepOutput) {
         let now = self.shell.control_clock().now();
         let mut state = match self.cell.lock() {
             Ok(state) => state,
-            Err(broken) => return self.halt(&broken.to_string()),
+            Err(poisoned) => return self.halt(&poisoned.to_string()),
         };
-        let mut after = step(&mut state, now);
-        let taking = state.begin_snapshot(now);
+        let mut output = step(&mut state, now);
+        let pending_snapshot = state.start_snapshot_if_due(now);
         let is_active = state.cell.quorum().is_active();
         let leader = leader_of(&state);
-        if let Some(last) = after.committed.last() {
-            let by = match (after.is_elected, is_active) {
+        if let Some(last) = output.committed.last() {
+            let by = match (output.is_elected, is_active) {
                 (true, _) => CommittedBy::Election,
                 (false, true) => CommittedBy::ThisController,
-                (false, false) if leader == NOBODY => CommittedBy::Nobody,
+                (false, false) if leader == NO_LEADER => CommittedBy::NoController,
                 (false, false) => CommittedBy::OtherController,
             };
-            self.past.note(last.image.offset(), by);
+            self.history_boundary.record_commit(last.image.offset(), by);
         }
-        let is_other = self.is_active.swap(is_active, Ordering::AcqRel) != is_active;
-        let is_other = self.leader.swap(leader, Ordering::AcqRel) != leader || is_other;
-        let wants_disk = state.wants_flush || state.wants_vote.is_some();
+        let has_controller_changed = self.is_active.swap(is_active, Ordering::AcqRel) != is_active;
+        let has_controller_changed =
+            self.leader.swap(leader, Ordering::AcqRel) != leader || has_controller_changed;
+        let wants_disk = state.needs_flush || state.pending_vote.is_some();
         let due = state.cell.quorum().next_timeout().into_iter().chain(state.snapshot_due()).min();
         let arm = state.alarm.arm(due);
         // Queue under the lock, so that committed records are applied in commit order.
@@ -531,33 +534,34 @@ impl ControllerCell {
             CommitsQueuedUnderLock,
             {
                 drop(state);
-                self.carry_out(&mut after);
+                self.queue_committed(&mut output);
             },
             {
-                self.carry_out(&mut after);
+                self.queue_committed(&mut output);
                 drop(state);
             }
         );
         if wants_disk {
-            self.disk.ring();
+            self.disk_notifier.notify();
         }
-        if let Some(at) = arm {
-            let me: Weak<Self> = self.me.clone();
-            self.shell.control_timers.arm(at, me);
+        if let Some(deadline) = arm {
+            let weak_self: Weak<Self> = self.weak_self.clone();
+            self.shell.control_timers.arm(deadline, weak_self);
         }
-        self.deliver(after);
-        if let Some(taking) = taking {
-            self.take_snapshot(taking);
+        self.deliver(output);
+        if let Some(pending_snapshot) = pending_snapshot {
+            self.take_snapshot(pending_snapshot);
         }
-        if is_other && let Some(host) = self.host.upgrade() {
-            host.controller_changed();
+        if has_controller_changed && let Some(host) = self.host.upgrade() {
+            host.on_controller_changed();
         }
     }
 
     /// Submits the committed records, and the replies that waited for them, to the jobs worker.
-    fn carry_out(&self, after: &mut After) {
-        let (committed, ready) = (std::mem::take(&mut after.committed), std::mem::take(&mut after.ready));
-        let is_elected = std::mem::take(&mut after.is_elected);
+    fn queue_committed(&self, output: &mut ControllerStepOutput) {
+        let (committed, ready) =
+            (std::mem::take(&mut output.committed), std::mem::take(&mut output.replies_after_apply));
+        let is_elected = std::mem::take(&mut output.is_elected);
         if committed.is_empty() && ready.is_empty() && !is_elected {
             return;
         }
@@ -569,107 +573,107 @@ impl ControllerCell {
                     host.apply(committed);
                 }
                 if is_elected {
-                    host.elected();
+                    host.on_elected();
                 }
             }
-            for (then, outcome) in ready {
-                then(outcome);
+            for (on_reply, outcome) in ready {
+                on_reply(outcome);
             }
         });
     }
 
-    fn deliver(&self, after: After) {
-        for (to, message, payload) in after.messages {
-            if let Message::SnapshotChunk(SnapshotChunk { id, position: 0, .. }) = message {
+    fn deliver(&self, output: ControllerStepOutput) {
+        for (to, message, payload) in output.messages {
+            if let QuorumMessage::SnapshotChunk(SnapshotChunk { id, position: 0, .. }) = message {
                 self.check_snapshot(id);
             }
             let frame = Frame::with_payload(FrameKind::Quorum, MESSAGE_VERSION, message.encode(), payload);
             // A failed send can be ignored, because the quorum protocol retries its requests.
-            let _ = self.shell.peers.send(to, Class::Control, frame);
+            let _ = self.shell.peers.send(to, TrafficClass::Control, frame);
         }
-        for (then, outcome) in after.answered {
-            then(outcome);
+        for (on_reply, outcome) in output.immediate_replies {
+            on_reply(outcome);
         }
-        for (then, result) in after.voter_answers {
-            then(result);
+        for (on_reply, result) in output.voter_change_replies {
+            on_reply(result);
         }
-        for event in &after.events {
-            if let Event::Voters(voters) = event {
-                self.meet(voters);
+        for event in &output.events {
+            if let QuorumEvent::Voters(voters) = event {
+                self.register_voter_addresses(voters);
             }
         }
-        if let Some(id) = after.install {
-            let me = self.me.clone();
+        if let Some(id) = output.snapshot_to_install {
+            let weak_self = self.weak_self.clone();
             self.shell.jobs.submit(move || {
-                let Some(cell) = me.upgrade() else { return };
-                let Some(place) = cell.place() else { return };
-                let loaded = snapshot::install(&*place.disk, &place.log_dir, id);
-                cell.with(|state, now| state.installed(now, id, loaded));
+                let Some(cell) = weak_self.upgrade() else { return };
+                let Some(paths) = cell.paths() else { return };
+                let loaded = snapshot::install(&*paths.disk, &paths.log_dir, id);
+                cell.run_step(|state, now| state.on_snapshot_installed(now, id, loaded));
             });
         }
-        if after.has_new_start {
-            self.clean_up();
+        if output.has_new_log_start {
+            self.remove_before_log_start();
         }
-        if let Some(why) = after.halt {
-            self.halt(&why);
+        if let Some(reason) = output.halt_reason {
+            self.halt(&reason);
         }
     }
 
-    fn place(&self) -> Option<recovery::Place> {
-        self.cell.lock().ok().map(|state| state.files.place.clone())
+    fn paths(&self) -> Option<recovery::QuorumPaths> {
+        self.cell.lock().ok().map(|state| state.files.paths.clone())
     }
 
-    fn take_snapshot(&self, taking: Taking) {
-        let me = self.me.clone();
+    fn take_snapshot(&self, pending_snapshot: SnapshotToWrite) {
+        let weak_self = self.weak_self.clone();
         self.shell.jobs.submit(move || {
-            let Some(cell) = me.upgrade() else { return };
-            let Some(place) = cell.place() else { return };
-            let Taking { id, image, voters } = taking;
+            let Some(cell) = weak_self.upgrade() else { return };
+            let Some(paths) = cell.paths() else { return };
+            let SnapshotToWrite { id, image, voters } = pending_snapshot;
             let now = cell.shell.control_clock().now().wall;
-            let written = snapshot::write(&*place.disk, &place.log_dir, id, &image, &voters, now);
+            let written = snapshot::write(&*paths.disk, &paths.log_dir, id, &image, &voters, now);
             if written.is_ok() {
                 tracing::info!(end = id.end.0, epoch = id.epoch.0, "a snapshot of the metadata was taken");
             }
-            cell.with(|state, now| state.snapshot_taken(now, id, written));
+            cell.run_step(|state, now| state.on_snapshot_written(now, id, written));
         });
     }
 
     /// Removes the segments and snapshots before the metadata log's new start offset, after persisting that
     /// offset.
-    fn clean_up(&self) {
-        let me = self.me.clone();
+    fn remove_before_log_start(&self) {
+        let weak_self = self.weak_self.clone();
         self.shell.jobs.submit(move || {
-            let Some(cell) = me.upgrade() else { return };
+            let Some(cell) = weak_self.upgrade() else { return };
             if let Err(error) = cell.data_dir.recovery_points().write() {
                 return tracing::error!(%error, "the metadata log's start offset was not stored; keeping its old files");
             }
             let Ok(mut state) = cell.cell.lock() else { return };
-            state.remove_doomed(cell.shell.control_clock().now());
-            let (start, place) = (state.cell.quorum().log_start(), state.files.place.clone());
+            state.remove_obsolete_segments(cell.shell.control_clock().now());
+            let (start, paths) = (state.cell.quorum().log_start(), state.files.paths.clone());
             drop(state);
-            if let Err(error) = snapshot::remove_below(&*place.disk, &place.log_dir, start) {
+            if let Err(error) = snapshot::remove_below(&*paths.disk, &paths.log_dir, start) {
                 tracing::warn!(%error, "failed to remove older metadata snapshots");
             }
         });
     }
 
     /// Gives the transport the addresses of the other voters.
-    fn meet(&self, voters: &VoterSet) {
+    fn register_voter_addresses(&self, voters: &VoterSet) {
         for (id, voter) in voters.iter().filter(|(id, _)| *id != self.node_id) {
             if let Some(endpoint) = voter.endpoints.first() {
-                self.shell.peers.set_address(id, Some(bootstrap::address(endpoint)));
-            } else if let Some(at) = self.shell.peers.caller(id) {
+                self.shell.peers.set_address(id, Some(bootstrap::to_peer_address(endpoint)));
+            } else if let Some(address) = self.shell.peers.announced_address(id) {
                 // A controller-only node has regained its vote, and has no broker registration that contains
                 // its address.
-                self.voter_is_at(id, &at);
+                self.update_voter_address(id, &address);
             }
         }
     }
 
-    fn disk_work(&self) -> Option<DiskWork> {
+    fn take_disk_work(&self) -> Option<QuorumDiskWork> {
         let mut state = self.cell.lock().ok()?;
-        let vote = state.wants_vote.take().map(|vote| (vote, state.vote_state(vote)));
-        let wants_flush = state.take_wanted_flush();
+        let vote = state.pending_vote.take().map(|vote| (vote, state.vote_state(vote)));
+        let wants_flush = state.take_flush_request();
         if vote.is_none() && !wants_flush {
             return None;
         }
@@ -677,52 +681,56 @@ impl ControllerCell {
         drop(state);
         if wants_flush && flush.is_none() {
             // Everything is already flushed, but the machine still waits for the confirmation.
-            self.with(|state, now| state.flushed(now));
+            self.run_step(|state, now| state.on_flushed(now));
         }
-        Some(DiskWork { vote, flush })
+        Some(QuorumDiskWork { vote, flush })
     }
 
-    fn make_durable(&self, work: DiskWork) {
-        let Some(place) = self.place() else { return };
+    fn make_durable(&self, work: QuorumDiskWork) {
+        let Some(paths) = self.paths() else { return };
         if let Some((vote, state)) = work.vote {
-            match vote_file::write(&*place.disk, &place.data_dir, state) {
-                Ok(()) => self.with(|state, now| state.step(now, Input::VoteStored(vote))),
+            match vote_file::write(&*paths.disk, &paths.data_dir, state) {
+                Ok(()) => self.run_step(|state, now| state.step(now, QuorumInput::VoteStored(vote))),
                 Err(error) => return self.halt(&MetadataError::Vote(error).to_string()),
             }
         }
         let Some(job) = work.flush else { return };
-        let result = job.run(&*place.disk);
-        self.with(|state, now| match state.files.log.flushed(&job.note, result) {
-            Ok(_) => state.flushed(now),
-            Err(error) => After { halt: Some(error.to_string()), ..After::default() },
+        let result = job.run(&*paths.disk);
+        self.run_step(|state, now| match state.files.log.complete_flush(&job.ticket, result) {
+            Ok(_) => state.on_flushed(now),
+            Err(error) => ControllerStepOutput {
+                halt_reason: Some(error.to_string()),
+                ..ControllerStepOutput::default()
+            },
         });
-        if job.seals
+        if job.has_sealed_segments
             && let Err(error) = self.data_dir.recovery_points().write()
         {
             tracing::error!(%error, "failed to write the recovery points; the next startup scans more of the log");
         }
     }
 
-    fn halt(&self, why: &str) {
-        tracing::error!(why, "the metadata log failed; stopping the node");
+    fn halt(&self, reason: &str) {
+        tracing::error!(why = reason, "the metadata log failed; stopping the node");
         if let Some(host) = self.host.upgrade() {
-            host.halt(format!("the metadata log failed: {why}"));
+            host.halt(format!("the metadata log failed: {reason}"));
         }
     }
 }
 
-impl Timed for ControllerCell {
-    fn due(&self, at: Instant) {
-        self.with(|state, now| {
-            state.alarm.fired(at);
-            state.due(now)
+impl DeadlineHandler for ControllerCell {
+    fn on_deadline(&self, deadline: Instant) {
+        self.run_step(|state, now| {
+            state.alarm.on_fired(deadline);
+            state.on_deadline(now)
         });
     }
 }
 
 impl FrameHandler for ControllerCell {
     fn received(&self, from: &PeerIdentity, frame: Frame) {
-        let message = (frame.version == MESSAGE_VERSION).then(|| Message::decode(&frame.header)).flatten();
+        let message =
+            (frame.version == MESSAGE_VERSION).then(|| QuorumMessage::decode(&frame.header)).flatten();
         let Some(message) = message else {
             let (from, version) = (from.id.0, frame.version);
             return tracing::warn!(
@@ -731,14 +739,14 @@ impl FrameHandler for ControllerCell {
                 "dropping a metadata quorum message that cannot be decoded"
             );
         };
-        let payload = joined(frame.payload);
+        let payload = concat_payload(frame.payload);
         let from = ReplicaKey { id: from.id, directory_id: DirectoryId(from.directory_id) };
-        self.with(|state, now| state.step(now, Input::Received { from, message, payload }));
+        self.run_step(|state, now| state.step(now, QuorumInput::Received { from, message, payload }));
     }
 }
 
 /// Concatenates the parts of a payload. A single part is returned without copying.
-fn joined(mut payload: Vec<Bytes>) -> Bytes {
+fn concat_payload(mut payload: Vec<Bytes>) -> Bytes {
     if payload.len() <= 1 {
         return payload.pop().unwrap_or_default();
     }
@@ -750,20 +758,20 @@ fn joined(mut payload: Vec<Bytes>) -> Bytes {
 }
 
 impl LinkWatcher for ControllerCell {
-    fn link(&self, peer: BrokerId, link: LinkEvent) {
-        self.with(|state, now| match link {
-            LinkEvent::Up => state.link_up(now, peer),
+    fn link_changed(&self, peer: BrokerId, link: LinkEvent) {
+        self.run_step(|state, now| match link {
+            LinkEvent::Up => state.on_link_up(now, peer),
             LinkEvent::Reset => {
-                state.cell.link_reset(peer);
-                After::default()
+                state.cell.handle_link_reset(peer);
+                ControllerStepOutput::default()
             }
-            LinkEvent::Refused => state.link_refused(now, peer),
+            LinkEvent::Refused => state.on_link_refused(now, peer),
         });
     }
 
-    fn called(&self, peer: BrokerId, from: &PeerAddress) {
+    fn peer_connected(&self, peer: BrokerId, from: &PeerAddress) {
         if self.is_active() {
-            self.voter_is_at(peer, from);
+            self.update_voter_address(peer, from);
         }
     }
 }

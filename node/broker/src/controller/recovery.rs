@@ -1,10 +1,10 @@
 //! Recovers the metadata quorum's state at startup: the log's offsets and epochs, the voters, the newest
 //! snapshot, and the image of the records known to be committed.
 
-use super::files::Files;
-use super::pace::Pace;
+use super::files::MetadataFiles;
 use super::repair::{self, METADATA_PARTITION};
-use super::state::State;
+use super::snapshot_schedule::SnapshotSchedule;
+use super::state::ControllerState;
 use super::vote_file::{self, VoteState};
 use super::{ControllerSetup, MetadataError, bootstrap, snapshot};
 use crate::storage::disk::Disk;
@@ -12,14 +12,14 @@ use crate::storage::log::{Corruption, DataDir, Log, LogConfig, LogError, Recover
 use highwater_core::cell::quorum::QuorumCell;
 use highwater_core::ids::{LeaderEpoch, Offset};
 use highwater_core::metadata::{METADATA_TOPIC, MetadataImage};
-use highwater_core::quorum::{Quorum, ReplicaKey, Scan, SnapshotId, VoterSet};
+use highwater_core::quorum::{Quorum, QuorumLogScan, ReplicaKey, SnapshotId, VoterSet};
 use highwater_core::time::Timestamp;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 /// The disk and directories that hold the quorum's files.
 #[derive(Clone, Debug)]
-pub(super) struct Place {
+pub(super) struct QuorumPaths {
     pub(super) disk: Arc<dyn Disk>,
     /// The data directory, which contains the vote file.
     pub(super) data_dir: PathBuf,
@@ -27,8 +27,8 @@ pub(super) struct Place {
     pub(super) log_dir: PathBuf,
 }
 
-impl Place {
-    fn of(data_dir: &DataDir, log: &Log) -> Self {
+impl QuorumPaths {
+    fn new(data_dir: &DataDir, log: &Log) -> Self {
         let disk = data_dir.context().disk.clone();
         Self { disk, data_dir: data_dir.path().to_owned(), log_dir: log.dir().to_owned() }
     }
@@ -36,7 +36,7 @@ impl Place {
 
 /// Opens the quorum's files. Repairs damage if another node may have a copy or the lost data are not needed,
 /// and counts each repair in `repairs`.
-pub(super) fn open(setup: &ControllerSetup<'_>, repairs: &mut u64) -> Result<State, MetadataError> {
+pub(super) fn open(setup: &ControllerSetup<'_>, repairs: &mut u64) -> Result<ControllerState, MetadataError> {
     let (disk, path) = (&*setup.data_dir.context().disk, setup.data_dir.path());
     let read_vote = || vote_file::read(disk, path).map_err(MetadataError::Vote);
     let vote = match read_vote() {
@@ -53,7 +53,7 @@ pub(super) fn open(setup: &ControllerSetup<'_>, repairs: &mut u64) -> Result<Sta
         vote => vote?,
     };
     match open_with(setup, vote) {
-        Err(damage) if damage.is_damage() && bootstrap::names_others(setup) => {
+        Err(damage) if damage.is_damage() && bootstrap::has_other_controllers(setup) => {
             repair::become_new_replica(setup, &damage)?;
             *repairs += 1;
             open_with(setup, read_vote()?)
@@ -72,8 +72,8 @@ pub(super) fn open_log(data_dir: &DataDir, now: Timestamp) -> Result<(Log, Recov
 pub(super) fn is_damaged(data_dir: &DataDir, now: Timestamp) -> Result<bool, MetadataError> {
     let read = || {
         let (mut log, _) = open_log(data_dir, now)?;
-        let loaded = newest_snapshot(&Place::of(data_dir, &log), log.log_start())?;
-        scan(&log, &base(&log, loaded, VoterSet::default())?)?;
+        let loaded = newest_snapshot(&QuorumPaths::new(data_dir, &log), log.log_start())?;
+        scan(&log, &replay_base(&log, loaded, VoterSet::default())?)?;
         Ok::<_, MetadataError>(log.close()?)
     };
     match read() {
@@ -82,15 +82,15 @@ pub(super) fn is_damaged(data_dir: &DataDir, now: Timestamp) -> Result<bool, Met
     }
 }
 
-fn open_with(setup: &ControllerSetup<'_>, vote: Option<VoteState>) -> Result<State, MetadataError> {
+fn open_with(setup: &ControllerSetup<'_>, vote: Option<VoteState>) -> Result<ControllerState, MetadataError> {
     let ControllerSetup { data_dir, now, .. } = *setup;
     let (mut log, report) = open_log(data_dir, now.wall)?;
-    if let Some(cut) = report.cut {
-        tracing::warn!("metadata log: {cut}");
+    if let Some(truncation) = report.truncated_tail {
+        tracing::warn!("metadata log: {truncation}");
     }
-    let place = Place::of(data_dir, &log);
-    snapshot::remove_parts(&*place.disk, &place.log_dir).map_err(MetadataError::Snapshot)?;
-    let loaded = newest_snapshot(&place, log.log_start())?;
+    let paths = QuorumPaths::new(data_dir, &log);
+    snapshot::remove_parts(&*paths.disk, &paths.log_dir).map_err(MetadataError::Snapshot)?;
+    let loaded = newest_snapshot(&paths, log.log_start())?;
     if let Some((id, _)) = &loaded
         && id.end > log.end()
     {
@@ -99,12 +99,12 @@ fn open_with(setup: &ControllerSetup<'_>, vote: Option<VoteState>) -> Result<Sta
     }
     let VoteState { vote: record, committed, replica } = vote.unwrap_or_default();
     let is_replacement = replica.is_some();
-    let is_fetching_again = is_replacement && bootstrap::names_others(setup);
+    let is_fetching_again = is_replacement && bootstrap::has_other_controllers(setup);
     if log.end() == Offset::ZERO && !is_fetching_again {
-        check_no_partitions(data_dir, &place)?;
+        check_no_partitions(data_dir, &paths)?;
     }
     let me = ReplicaKey { id: setup.node_id, directory_id: replica.unwrap_or(data_dir.directory_id()) };
-    let base = base(&log, loaded, bootstrap::voters(setup, me, is_replacement))?;
+    let base = replay_base(&log, loaded, bootstrap::voters(setup, me, is_replacement))?;
     let (scan, bytes) = scan(&log, &base)?;
     let ends = (log.end(), log.flushed_through());
     let recovered = scan.finish(vote.map(|_| record), (base.start, base.snapshot), ends);
@@ -112,52 +112,52 @@ fn open_with(setup: &ControllerSetup<'_>, vote: Option<VoteState>) -> Result<Sta
     if is_replacement {
         quorum = quorum.replacing_damaged();
     }
-    let known = if quorum.is_sole_voter() { log.end() } else { committed.min(log.end()) };
-    let files = Files {
+    let known_committed = if quorum.is_sole_voter() { log.end() } else { committed.min(log.end()) };
+    let files = MetadataFiles {
         log,
-        place,
-        snapshots: Pace::new(setup.snapshots.clone(), bytes, now.mono),
+        paths,
+        snapshots: SnapshotSchedule::new(setup.snapshots.clone(), bytes, now.mono),
         config: setup.config.clone(),
     };
     let mut cell = QuorumCell::new(quorum, base.image);
-    cell.recover(&files, known)?;
-    Ok(State::new(cell, files, replica))
+    cell.recover(&files, known_committed)?;
+    Ok(ControllerState::new(cell, files, replica))
 }
 
 /// Fails if the data directory contains partitions although the metadata log is empty. Partitions are created
 /// only after their metadata are durable, so the log must have lost its contents, and a cluster bootstrapped
 /// from it would delete the partitions.
-fn check_no_partitions(data_dir: &DataDir, place: &Place) -> Result<(), LogError> {
-    if data_dir.logs()?.iter().all(|found| found.topic == METADATA_TOPIC || found.topic_id.is_none()) {
+fn check_no_partitions(data_dir: &DataDir, paths: &QuorumPaths) -> Result<(), LogError> {
+    if data_dir.logs()?.iter().all(|log_dir| log_dir.topic == METADATA_TOPIC || log_dir.topic_id.is_none()) {
         return Ok(());
     }
     Err(LogError::Corrupt(Corruption {
-        path: place.log_dir.clone(),
+        path: paths.log_dir.clone(),
         position: 0,
         offset: Offset::ZERO,
         cause: "it is empty, although the data directory has partitions".to_owned(),
     }))
 }
 
-fn base(
+fn replay_base(
     log: &Log,
-    loaded: Option<(SnapshotId, snapshot::Loaded)>,
+    loaded: Option<(SnapshotId, snapshot::LoadedSnapshot)>,
     bootstrap: VoterSet,
-) -> Result<Base, MetadataError> {
+) -> Result<ReplayBase, MetadataError> {
     // The records before the snapshot's end are no longer needed.
     if let Some((id, loaded)) = loaded {
-        let snapshot::Loaded { image, voters } = loaded;
-        return Ok(Base { start: id, snapshot: Some(id), image, voters, bootstrap });
+        let snapshot::LoadedSnapshot { image, voters } = loaded;
+        return Ok(ReplayBase { start: id, snapshot: Some(id), image, voters, bootstrap });
     }
     if log.log_start() > Offset::ZERO {
         return Err(MetadataError::SnapshotMissing(log.log_start()));
     }
     let start = SnapshotId { end: Offset::ZERO, epoch: LeaderEpoch::NONE };
-    Ok(Base { start, snapshot: None, image: MetadataImage::default(), voters: None, bootstrap })
+    Ok(ReplayBase { start, snapshot: None, image: MetadataImage::default(), voters: None, bootstrap })
 }
 
 /// The state from which the metadata log is replayed: the newest snapshot, or an empty image at offset 0.
-struct Base {
+struct ReplayBase {
     start: SnapshotId,
     snapshot: Option<SnapshotId>,
     image: MetadataImage,
@@ -169,13 +169,13 @@ struct Base {
 /// Loads the newest intact snapshot. Falls back from a damaged snapshot to an older one if that still reaches
 /// `log_start`.
 fn newest_snapshot(
-    place: &Place,
+    paths: &QuorumPaths,
     log_start: Offset,
-) -> Result<Option<(SnapshotId, snapshot::Loaded)>, MetadataError> {
-    let disk = &*place.disk;
-    let found = snapshot::list(disk, &place.log_dir).map_err(MetadataError::Snapshot)?;
-    for id in found.into_iter().rev().take_while(|id| id.end >= log_start) {
-        match snapshot::read(disk, &snapshot::path(&place.log_dir, id), id) {
+) -> Result<Option<(SnapshotId, snapshot::LoadedSnapshot)>, MetadataError> {
+    let disk = &*paths.disk;
+    let snapshots = snapshot::list(disk, &paths.log_dir).map_err(MetadataError::Snapshot)?;
+    for id in snapshots.into_iter().rev().take_while(|id| id.end >= log_start) {
+        match snapshot::read(disk, &snapshot::path(&paths.log_dir, id), id) {
             Ok(loaded) => return Ok(Some((id, loaded))),
             Err(error) => {
                 tracing::error!(%error, "a snapshot of the metadata is damaged; trying an older one");
@@ -186,8 +186,8 @@ fn newest_snapshot(
 }
 
 /// Scans the log after `base` for epochs and voters. Returns the scan and the number of bytes scanned.
-fn scan(log: &Log, base: &Base) -> Result<(Scan, u64), MetadataError> {
-    let mut scan = Scan::new(base.voters.clone(), base.bootstrap.clone());
+fn scan(log: &Log, base: &ReplayBase) -> Result<(QuorumLogScan, u64), MetadataError> {
+    let mut scan = QuorumLogScan::new(base.voters.clone(), base.bootstrap.clone());
     let mut bytes = 0;
     let mut epoch = base.start.epoch;
     for located in log.batches_from(base.start.end) {
@@ -208,7 +208,7 @@ fn scan(log: &Log, base: &Base) -> Result<(Scan, u64), MetadataError> {
         if scan.observe(&header)?
             && let Some(batch) = batch
         {
-            scan.control(&header, &batch.into())?;
+            scan.observe_control_batch(&header, &batch.into())?;
         }
     }
     Ok((scan, bytes))

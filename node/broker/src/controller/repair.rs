@@ -59,25 +59,30 @@ pub(super) fn log_dir(data_dir: &Path) -> PathBuf {
 
 /// Lists the damaged metadata logs that were set aside in `data_dir`.
 pub(super) fn damaged_logs(disk: &dyn Disk, data_dir: &Path) -> io::Result<Vec<PathBuf>> {
-    let is_one = |name: &str| name.starts_with("metadata.") && name.ends_with("-damaged");
+    let is_damaged_log = |name: &str| name.starts_with("metadata.") && name.ends_with("-damaged");
     let entries = disk.list(data_dir)?;
-    Ok(entries.iter().filter(|entry| is_one(&entry.name)).map(|entry| data_dir.join(&entry.name)).collect())
+    Ok(entries
+        .iter()
+        .filter(|entry| is_damaged_log(&entry.name))
+        .map(|entry| data_dir.join(&entry.name))
+        .collect())
 }
 
 /// Renames the metadata log's directory, with its snapshots, to `metadata.N-damaged`, and returns the new path.
 pub(super) fn set_aside(data_dir: &DataDir) -> Result<PathBuf, MetadataError> {
     let (disk, path) = (&*data_dir.context().disk, data_dir.path());
     let failed = |source| LogError::Io { what: "set aside", path: log_dir(path), source };
-    let taken = damaged_logs(disk, path).map_err(failed)?;
-    let mut names = (1..=taken.len() + 1).map(|number| path.join(format!("metadata.{number}-damaged")));
-    let to = names.find(|name| !taken.contains(name)).expect("there are more candidates than existing names");
+    let existing = damaged_logs(disk, path).map_err(failed)?;
+    let mut names = (1..=existing.len() + 1).map(|number| path.join(format!("metadata.{number}-damaged")));
+    let to =
+        names.find(|name| !existing.contains(name)).expect("there are more candidates than existing names");
     match disk.rename(&log_dir(path), &to) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(error).into()),
         _ => disk.sync_dir(path).now().map_err(failed)?,
     }
     // Forget the recovery point only after the rename. Without it, the damaged log would look like one with a
     // torn tail, and would be truncated.
-    data_dir.recovery_points().forget(METADATA_PARTITION);
+    data_dir.recovery_points().remove(METADATA_PARTITION);
     data_dir.recovery_points().write()?;
     Ok(to)
 }
@@ -99,10 +104,10 @@ pub(super) fn become_new_replica(
         tracing::error!(%damage, "this node has no vote until it has caught up with the controller; check the disk");
         return Ok(());
     }
-    let kept = set_aside(setup.data_dir)?;
+    let damaged_log = set_aside(setup.data_dir)?;
     tracing::error!(
         %damage,
-        kept = %kept.display(),
+        kept = %damaged_log.display(),
         "the metadata are fetched again from the controller, and this node has no vote until then; check the disk"
     );
     Ok(())

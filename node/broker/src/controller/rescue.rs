@@ -5,15 +5,15 @@
 //! voter. The next startup resets the log to that snapshot, as it does for a fetched snapshot. An interruption
 //! therefore leaves either the old quorum or the new one.
 
-use super::bootstrap::address;
-use super::salvage::{self, Salvaged};
+use super::bootstrap::to_peer_address;
+use super::salvage::{self, SalvagedMetadata};
 use super::vote_file::{self, VoteState};
 use super::{InitialController, MetadataError, recovery, repair, snapshot};
 use crate::registration::peer_address;
 use crate::start::features::FINALIZED;
 use crate::storage::log::{DataDir, LogError, dir_name};
 use highwater_core::ids::{BrokerId, Offset, TopicPartition};
-use highwater_core::metadata::rescue::{FoundPartition, Rescued, Survivor};
+use highwater_core::metadata::rescue::{LocalPartitionLog, RescuedMetadata, SurvivingNode};
 use highwater_core::metadata::{Controller, METADATA_TOPIC, MetadataImage};
 use highwater_core::quorum::{ReplicaKey, SnapshotId, Voter, VoterSet, recovery_epoch};
 use highwater_core::sorted::SortedMap;
@@ -50,7 +50,7 @@ impl From<LogError> for RescueError {
 
 /// A plan to recover a lost quorum from one node's data directory. [`RescuePlan::execute`] applies it.
 #[derive(Debug)]
-pub struct Rescue {
+pub struct RescuePlan {
     /// The surviving node's identity in the quorum.
     pub me: ReplicaKey,
     /// The other voters of the lost quorum, with their peer addresses if known.
@@ -64,16 +64,16 @@ pub struct Rescue {
     /// The path at which the metadata are damaged, if any.
     pub damaged: Option<PathBuf>,
     /// The metadata for the new quorum.
-    pub rescued: Rescued,
+    pub rescued: RescuedMetadata,
     /// Whether no recovery is needed, because the node is already the only voter and its metadata are intact.
-    pub is_needless: bool,
+    pub is_unnecessary: bool,
     snapshot: SnapshotId,
     voters: VoterSet,
     vote: VoteState,
     now: Timestamp,
 }
 
-impl Rescue {
+impl RescuePlan {
     /// Reads the data directory and plans the recovery. Changes no more than a normal startup would, which
     /// truncates a torn batch.
     pub fn plan(data_dir: &DataDir, id: BrokerId, now: Timestamp) -> Result<Self, RescueError> {
@@ -82,39 +82,39 @@ impl Rescue {
             read => read.ok().flatten().unwrap_or_default(),
         };
         let me = ReplicaKey { id, directory_id: vote.replica.unwrap_or(data_dir.directory_id()) };
-        let mut known = longest_copy(data_dir, now)?;
-        let known_end = known.image.offset();
-        let begins_anew = known.image.cluster_id().is_none();
-        if begins_anew {
-            known.damaged.get_or_insert_with(|| repair::log_dir(data_dir.path()));
+        let mut salvaged = longest_copy(data_dir, now)?;
+        let known_end = salvaged.image.offset();
+        let has_no_metadata = salvaged.image.cluster_id().is_none();
+        if has_no_metadata {
+            salvaged.damaged.get_or_insert_with(|| repair::log_dir(data_dir.path()));
         }
-        let logs = if known.damaged.is_some() { partitions_on(data_dir)? } else { Vec::new() };
-        if begins_anew {
+        let logs = if salvaged.damaged.is_some() { local_partitions(data_dir)? } else { Vec::new() };
+        if has_no_metadata {
             let cluster_id = data_dir.cluster_id().ok_or(RescueError::Empty)?;
-            if logs.is_empty() && known.damaged == Some(repair::log_dir(data_dir.path())) {
+            if logs.is_empty() && salvaged.damaged == Some(repair::log_dir(data_dir.path())) {
                 return Err(RescueError::Empty);
             }
-            let founding = Controller::new(known.image.clone()).plan_cluster(&cluster_id, FINALIZED);
-            known.image = known.image.replayed(&founding.records);
+            let bootstrap_plan = Controller::new(salvaged.image.clone()).plan_cluster(&cluster_id, FINALIZED);
+            salvaged.image = salvaged.image.replayed(&bootstrap_plan.records);
         }
-        let other_voters = other_voters(data_dir, &known, id);
+        let other_voters = other_voters(data_dir, &salvaged, id);
         let lost_voters: Vec<BrokerId> = other_voters.keys().copied().collect();
-        let begins_anew_at = begins_anew.then_some(now);
-        let survivor = Survivor { id, lost_voters: &lost_voters, logs: &logs, begins_anew_at };
-        let epoch = recovery_epoch(known.last_epoch.max(vote.vote.epoch), id);
+        let history_lost_at = has_no_metadata.then_some(now);
+        let survivor = SurvivingNode { id, lost_voters: &lost_voters, logs: &logs, history_lost_at };
+        let epoch = recovery_epoch(salvaged.last_epoch.max(vote.vote.epoch), id);
         let epoch = epoch.ok_or(RescueError::NoEpochLeft)?;
-        let rescued = survivor.rescue(&known.image);
+        let rescued = survivor.rescue(&salvaged.image);
         // A log from a release without cluster support records no voters.
-        let is_sole = other_voters.is_empty() && (known.voters.is_empty() || known.voters.contains(me));
+        let is_sole = other_voters.is_empty() && (salvaged.voters.is_empty() || salvaged.voters.contains(me));
         Ok(Self {
             me,
             other_voters,
             known_end,
-            changed_at: known.changed_at,
-            is_needless: is_sole && known.damaged.is_none(),
+            changed_at: salvaged.changed_at,
+            is_unnecessary: is_sole && salvaged.damaged.is_none(),
             snapshot: SnapshotId { end: rescued.image.offset(), epoch },
-            voters: VoterSet::new([(id, as_voter(&known, me))]),
-            damaged: known.damaged,
+            voters: VoterSet::new([(id, as_voter(&salvaged, me))]),
+            damaged: salvaged.damaged,
             rescued,
             vote,
             now,
@@ -132,7 +132,7 @@ impl Rescue {
             // Opening the log creates its directory, including the file that identifies its topic.
             let (mut log, _) = recovery::open_log(data_dir, self.now)?;
             log.close()?;
-            data_dir.sync_names()?;
+            data_dir.sync_dir()?;
         }
         snapshot::write(disk, &log_dir, self.snapshot, &self.rescued.image, &self.voters, self.now)
             .map_err(MetadataError::Snapshot)?;
@@ -147,16 +147,16 @@ impl Rescue {
 
 /// Salvages the current metadata log, or a set-aside damaged log if that reaches a higher offset, which happens
 /// when the node never obtained a better copy.
-fn longest_copy(data_dir: &DataDir, now: Timestamp) -> Result<Salvaged, MetadataError> {
+fn longest_copy(data_dir: &DataDir, now: Timestamp) -> Result<SalvagedMetadata, MetadataError> {
     let (disk, path) = (&*data_dir.context().disk, data_dir.path());
-    let mut longest = salvage::metadata(disk, &repair::log_dir(path))?;
+    let mut longest = salvage::read_metadata(disk, &repair::log_dir(path))?;
     // Files that are individually readable may still be incomplete or contradict each other.
     if longest.damaged.is_none() && recovery::is_damaged(data_dir, now)? {
         longest.damaged = Some(repair::log_dir(path));
     }
-    let unlisted = |source: io::Error| LogError::Io { what: "list", path: path.to_owned(), source };
-    for dir in repair::damaged_logs(disk, path).map_err(unlisted)? {
-        let mut copy = salvage::metadata(disk, &dir)?;
+    let list_error = |source: io::Error| LogError::Io { what: "list", path: path.to_owned(), source };
+    for dir in repair::damaged_logs(disk, path).map_err(list_error)? {
+        let mut copy = salvage::read_metadata(disk, &dir)?;
         if copy.image.offset() > longest.image.offset() {
             copy.damaged.get_or_insert(dir);
             longest = copy;
@@ -165,15 +165,15 @@ fn longest_copy(data_dir: &DataDir, now: Timestamp) -> Result<Salvaged, Metadata
     Ok(longest)
 }
 
-fn partitions_on(data_dir: &DataDir) -> Result<Vec<FoundPartition>, LogError> {
+fn local_partitions(data_dir: &DataDir) -> Result<Vec<LocalPartitionLog>, LogError> {
     let mut partitions = Vec::new();
-    for found in data_dir.logs()?.into_iter().filter(|found| found.topic != METADATA_TOPIC) {
+    for log_dir in data_dir.logs()?.into_iter().filter(|log_dir| log_dir.topic != METADATA_TOPIC) {
         // A broker ignores a partition directory that has no topic id.
-        let Some(topic_id) = found.topic_id else { continue };
-        let dir = data_dir.path().join(dir_name(&found.topic, found.partition));
+        let Some(topic_id) = log_dir.topic_id else { continue };
+        let dir = data_dir.path().join(dir_name(&log_dir.topic, log_dir.partition));
         let last_epoch = salvage::last_epoch(&*data_dir.context().disk, &dir)?;
-        let id = TopicPartition { topic_id, partition: found.partition };
-        partitions.push(FoundPartition { topic: found.topic, id, last_epoch });
+        let id = TopicPartition { topic_id, partition: log_dir.partition };
+        partitions.push(LocalPartitionLog { topic: log_dir.topic, id, last_epoch });
     }
     Ok(partitions)
 }
@@ -182,17 +182,17 @@ fn partitions_on(data_dir: &DataDir) -> Result<Vec<FoundPartition>, LogError> {
 /// which the directory was formatted.
 fn other_voters(
     data_dir: &DataDir,
-    known: &Salvaged,
+    salvaged: &SalvagedMetadata,
     me: BrokerId,
 ) -> SortedMap<BrokerId, Option<PeerAddress>> {
     let mut voters = SortedMap::new();
-    for (id, voter) in known.voters.iter() {
-        let registered = || known.image.broker(id).and_then(|broker| peer_address(broker));
-        voters.insert(id, voter.endpoints.first().map(address).or_else(registered));
+    for (id, voter) in salvaged.voters.iter() {
+        let registered = || salvaged.image.broker(id).and_then(|broker| peer_address(broker));
+        voters.insert(id, voter.endpoints.first().map(to_peer_address).or_else(registered));
     }
     if voters.is_empty() {
-        let named = InitialController::split(data_dir.initial_controllers().unwrap_or_default());
-        for controller in named.unwrap_or_default() {
+        let configured = InitialController::split(data_dir.initial_controllers().unwrap_or_default());
+        for controller in configured.unwrap_or_default() {
             voters.insert(controller.id, Some(controller.address()));
         }
     }
@@ -200,11 +200,11 @@ fn other_voters(
     voters
 }
 
-fn as_voter(known: &Salvaged, me: ReplicaKey) -> Voter {
-    let endpoints = match known.voters.get(me.id) {
+fn as_voter(salvaged: &SalvagedMetadata, me: ReplicaKey) -> Voter {
+    let endpoints = match salvaged.voters.get(me.id) {
         Some(voter) => voter.endpoints.clone(),
         None => {
-            let registered = known.image.broker(me.id).and_then(|broker| broker.endpoint(PEER_LISTENER));
+            let registered = salvaged.image.broker(me.id).and_then(|broker| broker.endpoint(PEER_LISTENER));
             registered.cloned().into_iter().collect()
         }
     };

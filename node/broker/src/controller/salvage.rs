@@ -6,7 +6,7 @@ use crate::storage::disk::{Disk, OpenMode, read_all, read_exact_at};
 use crate::storage::log::LogError;
 use bytes::Bytes;
 use highwater_core::batch::{BatchHeader, HEADER_BYTES};
-use highwater_core::cell::quorum::records_of;
+use highwater_core::cell::quorum::decode_records;
 use highwater_core::ids::{LeaderEpoch, Offset};
 use highwater_core::metadata::MetadataImage;
 use highwater_core::quorum::{ControlRecord, LogBatch, VoterSet, control_records};
@@ -19,7 +19,7 @@ const SEGMENT_BYTES_MAX: u64 = 4 << 30;
 
 /// The intact metadata in one log directory, whether committed or not.
 #[derive(Debug)]
-pub(super) struct Salvaged {
+pub(super) struct SalvagedMetadata {
     pub(super) image: MetadataImage,
     pub(super) voters: VoterSet,
     pub(super) last_epoch: LeaderEpoch,
@@ -30,8 +30,8 @@ pub(super) struct Salvaged {
 }
 
 /// Reads the newest intact snapshot in `dir`, and replays the batches after it.
-pub(super) fn metadata(disk: &dyn Disk, dir: &Path) -> Result<Salvaged, MetadataError> {
-    let mut found = Salvaged {
+pub(super) fn read_metadata(disk: &dyn Disk, dir: &Path) -> Result<SalvagedMetadata, MetadataError> {
+    let mut salvaged = SalvagedMetadata {
         image: MetadataImage::default(),
         voters: VoterSet::default(),
         last_epoch: LeaderEpoch::NONE,
@@ -45,33 +45,34 @@ pub(super) fn metadata(disk: &dyn Disk, dir: &Path) -> Result<Salvaged, Metadata
         let loaded = snapshot::read(disk, &path, id);
         newest_snapshot.get_or_insert((id.end, path));
         if let Ok(loaded) = loaded {
-            found.image = loaded.image;
-            found.voters = loaded.voters.unwrap_or_default();
-            found.last_epoch = id.epoch;
+            salvaged.image = loaded.image;
+            salvaged.voters = loaded.voters.unwrap_or_default();
+            salvaged.last_epoch = id.epoch;
             break;
         }
     }
-    for (at, (_, path)) in segments.iter().enumerate() {
-        let is_in_snapshot = segments.get(at + 1).is_some_and(|(next, _)| *next <= found.image.offset());
+    for (index, (_, path)) in segments.iter().enumerate() {
+        let is_in_snapshot =
+            segments.get(index + 1).is_some_and(|(next, _)| *next <= salvaged.image.offset());
         if is_in_snapshot {
             continue;
         }
-        let is_whole = match read_all(disk, path, SEGMENT_BYTES_MAX) {
-            Ok(bytes) => found.replay_segment(&Bytes::from(bytes))?,
+        let is_intact = match read_all(disk, path, SEGMENT_BYTES_MAX) {
+            Ok(bytes) => salvaged.replay_segment(&Bytes::from(bytes))?,
             Err(_) => false,
         };
-        if !is_whole {
-            found.damaged = Some(path.clone());
+        if !is_intact {
+            salvaged.damaged = Some(path.clone());
             break;
         }
     }
-    if let Some((_, path)) = newest_snapshot.filter(|(end, _)| *end > found.image.offset()) {
-        found.damaged = Some(path);
+    if let Some((_, path)) = newest_snapshot.filter(|(end, _)| *end > salvaged.image.offset()) {
+        salvaged.damaged = Some(path);
     }
-    Ok(found)
+    Ok(salvaged)
 }
 
-impl Salvaged {
+impl SalvagedMetadata {
     /// Replays the segment's batches that continue the image. Returns `false` if it stopped at a gap or at
     /// damage.
     fn replay_segment(&mut self, bytes: &Bytes) -> Result<bool, MetadataError> {
@@ -96,7 +97,7 @@ impl Salvaged {
         self.changed_at = Some(header.max_timestamp);
         self.last_epoch = self.last_epoch.max(header.leader_epoch);
         if !header.attributes.is_control() {
-            self.image = self.image.replayed(&records_of(batch)?);
+            self.image = self.image.replayed(&decode_records(batch)?);
             return Ok(());
         }
         let records =
@@ -106,7 +107,7 @@ impl Salvaged {
                 self.voters = voters;
             }
         }
-        self.image.pass(i64::from(header.last_offset_delta) + 1);
+        self.image.skip_records(i64::from(header.last_offset_delta) + 1);
         Ok(())
     }
 }

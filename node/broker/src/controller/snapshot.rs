@@ -8,7 +8,7 @@
 
 use crate::storage::disk::{Disk, OpenMode, read_all, read_exact_at, replace_file};
 use bytes::Bytes;
-use highwater_core::batch::{self, Builder, Codec};
+use highwater_core::batch::{self, BatchBuilder, Codec};
 use highwater_core::ids::{LeaderEpoch, Offset};
 use highwater_core::metadata::{MetadataImage, Record};
 use highwater_core::quorum::{
@@ -28,7 +28,7 @@ const BYTES_MAX: u64 = 4 << 30;
 
 /// The decoded contents of a metadata snapshot file.
 #[derive(Debug)]
-pub(super) struct Loaded {
+pub(super) struct LoadedSnapshot {
     pub(super) image: MetadataImage,
     pub(super) voters: Option<VoterSet>,
 }
@@ -50,10 +50,10 @@ fn parse_name(name: &str) -> Option<SnapshotId> {
 
 /// Lists the snapshots in `dir`, oldest first.
 pub(super) fn list(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<SnapshotId>> {
-    let mut found: Vec<SnapshotId> =
+    let mut ids: Vec<SnapshotId> =
         disk.list(dir)?.iter().filter_map(|entry| parse_name(&entry.name)).collect();
-    found.sort_unstable();
-    Ok(found)
+    ids.sort_unstable();
+    Ok(ids)
 }
 
 /// Removes the snapshots that are older than `keep_from`.
@@ -99,7 +99,7 @@ fn encode(id: SnapshotId, image: &MetadataImage, voters: &VoterSet, now: Timesta
     let header = ControlRecord::SnapshotHeader(SnapshotHeader { last_timestamp: now });
     put(control_batch(&[header, ControlRecord::Voters(voters.clone())], now));
     for records in image.snapshot().chunks(BATCH_RECORDS_MAX) {
-        let mut builder = Builder::new(Codec::None);
+        let mut builder = BatchBuilder::new(Codec::None);
         for record in records {
             builder.push(now, None, Some(&record.encode()), &[]);
         }
@@ -110,13 +110,13 @@ fn encode(id: SnapshotId, image: &MetadataImage, voters: &VoterSet, now: Timesta
 }
 
 /// Reads and verifies the snapshot file at `path`.
-pub(super) fn read(disk: &dyn Disk, path: &Path, id: SnapshotId) -> io::Result<Loaded> {
+pub(super) fn read(disk: &dyn Disk, path: &Path, id: SnapshotId) -> io::Result<LoadedSnapshot> {
     let bytes = Bytes::from(read_all(disk, path, BYTES_MAX)?);
     decode(bytes, id)
         .map_err(|cause| io::Error::new(io::ErrorKind::InvalidData, format!("{}: {cause}", path.display())))
 }
 
-fn decode(bytes: Bytes, id: SnapshotId) -> Result<Loaded, String> {
+fn decode(bytes: Bytes, id: SnapshotId) -> Result<LoadedSnapshot, String> {
     let mut records = Vec::new();
     let mut voters = None;
     let mut is_complete = false;
@@ -141,14 +141,14 @@ fn decode(bytes: Bytes, id: SnapshotId) -> Result<Loaded, String> {
         }
     }
     match is_complete {
-        true => Ok(Loaded { image: MetadataImage::restore(&records, id.end), voters }),
+        true => Ok(LoadedSnapshot { image: MetadataImage::restore(&records, id.end), voters }),
         false => Err("it is cut off".to_owned()),
     }
 }
 
 /// Reads up to `bytes_max` bytes of a snapshot at `position`, for a follower. Returns the file's total size and
 /// the chunk, or `None` if the file no longer exists or cannot be read.
-pub(super) fn read_piece(
+pub(super) fn read_chunk(
     disk: &dyn Disk,
     dir: &Path,
     id: SnapshotId,
@@ -158,25 +158,25 @@ pub(super) fn read_piece(
     let file = disk.open(&path(dir, id), OpenMode::Read).ok()?;
     let size = file.len().ok()?;
     let len = usize::try_from(size.checked_sub(position)?).unwrap_or(usize::MAX).min(bytes_max);
-    let mut piece = vec![0; len];
-    read_exact_at(&*file, &mut piece, position).ok()?;
-    Some((size, piece.into()))
+    let mut chunk = vec![0; len];
+    read_exact_at(&*file, &mut chunk, position).ok()?;
+    Some((size, chunk.into()))
 }
 
 /// Writes a chunk of a snapshot that is being fetched. Position 0 restarts the download.
-pub(super) fn write_piece(
+pub(super) fn write_chunk(
     disk: &dyn Disk,
     dir: &Path,
     id: SnapshotId,
     position: u64,
-    piece: &[u8],
+    chunk: &[u8],
 ) -> io::Result<()> {
     let mode = if position == 0 { OpenMode::CreateEmpty } else { OpenMode::Write };
-    disk.open(&part_path(dir, id), mode)?.write_now(position, piece)
+    disk.open(&part_path(dir, id), mode)?.write_now(position, chunk)
 }
 
 /// Verifies a fetched snapshot, makes it durable under its final name, and returns its contents.
-pub(super) fn install(disk: &dyn Disk, dir: &Path, id: SnapshotId) -> io::Result<Loaded> {
+pub(super) fn install(disk: &dyn Disk, dir: &Path, id: SnapshotId) -> io::Result<LoadedSnapshot> {
     let part = part_path(dir, id);
     let loaded = read(disk, &part, id)?;
     disk.open(&part, OpenMode::Write)?.sync_now()?;
@@ -199,7 +199,7 @@ mod tests {
             Record::Topic { id: TopicId(id), name: format!("t{n}") }
         });
         let mut image = MetadataImage::default().replayed(&topics.collect::<Vec<_>>());
-        image.pass(7);
+        image.skip_records(7);
         image
     }
 
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_reads_back_and_damage_anywhere_shows() {
+    fn snapshot_round_trips_and_damage_is_detected() {
         let dir = tempfile::tempdir().unwrap();
         let image = image();
         let id = SnapshotId { end: image.offset(), epoch: LeaderEpoch(4) };
@@ -219,8 +219,8 @@ mod tests {
         assert_eq!((loaded.image, loaded.voters), (image, Some(voters())));
 
         let good = Bytes::from(std::fs::read(path(dir.path(), id)).unwrap());
-        for at in (0..good.len()).step_by(997) {
-            assert!(decode(good.slice(..at), id).is_err(), "truncated at {at}");
+        for length in (0..good.len()).step_by(997) {
+            assert!(decode(good.slice(..length), id).is_err(), "truncated at {length}");
         }
         let mut bad = good.to_vec();
         let middle = bad.len() / 2;
@@ -229,16 +229,16 @@ mod tests {
     }
 
     #[test]
-    fn pieces_make_the_snapshot_again_on_another_node() {
+    fn chunks_reproduce_the_snapshot_on_another_node() {
         let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let image = image();
         let id = SnapshotId { end: image.offset(), epoch: LeaderEpoch(4) };
         write(&RealDisk, from.path(), id, &image, &voters(), Timestamp(9)).unwrap();
         let mut position = 0;
         loop {
-            let (size, piece) = read_piece(&RealDisk, from.path(), id, position, 10_000).unwrap();
-            write_piece(&RealDisk, to.path(), id, position, &piece).unwrap();
-            position += piece.len() as u64;
+            let (size, chunk) = read_chunk(&RealDisk, from.path(), id, position, 10_000).unwrap();
+            write_chunk(&RealDisk, to.path(), id, position, &chunk).unwrap();
+            position += chunk.len() as u64;
             if position == size {
                 break;
             }

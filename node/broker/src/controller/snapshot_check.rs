@@ -16,17 +16,17 @@ impl ControllerCell {
         if self.is_checking_snapshot.swap(true, Ordering::AcqRel) {
             return;
         }
-        let me = self.me.clone();
+        let weak_self = self.weak_self.clone();
         self.shell.jobs.submit(move || {
-            let Some(cell) = me.upgrade() else { return };
-            cell.renew_if_damaged(id);
+            let Some(cell) = weak_self.upgrade() else { return };
+            cell.rewrite_if_damaged(id);
             cell.is_checking_snapshot.store(false, Ordering::Release);
         });
     }
 
-    fn renew_if_damaged(&self, id: SnapshotId) {
-        let Some(place) = self.place() else { return };
-        let Err(error) = snapshot::read(&*place.disk, &snapshot::path(&place.log_dir, id), id) else {
+    fn rewrite_if_damaged(&self, id: SnapshotId) {
+        let Some(paths) = self.paths() else { return };
+        let Err(error) = snapshot::read(&*paths.disk, &snapshot::path(&paths.log_dir, id), id) else {
             return;
         };
         let Ok(state) = self.cell.lock() else { return };
@@ -35,9 +35,9 @@ impl ControllerCell {
         if is_outdated || !quorum.is_active() {
             return;
         }
-        let taking = state.cell.taking();
+        let pending_snapshot = state.cell.prepare_snapshot();
         drop(state);
         tracing::error!(%error, "the snapshot of the metadata is damaged, and is being rewritten; check the disk");
-        self.take_snapshot(taking);
+        self.take_snapshot(pending_snapshot);
     }
 }

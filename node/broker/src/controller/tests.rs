@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::storage::log::LogConfig;
-use highwater_core::batch::{Builder, Codec, stamp};
+use highwater_core::batch::{BatchBuilder, Codec, stamp};
 use highwater_core::ids::{PartitionIndex, TopicId, TopicPartition};
 use highwater_core::metadata::{METADATA_TOPIC, Record};
 use highwater_core::time::Timestamp;
@@ -12,7 +12,7 @@ use std::path::Path;
 const NOW: Now = Now { mono: Instant::from_nanos(1), wall: Timestamp(1_000) };
 
 fn data_dir(path: &Path) -> DataDir {
-    DataDir::of_a_test(path)
+    DataDir::for_test(path)
 }
 
 fn setup(data_dir: &DataDir) -> ControllerSetup<'_> {
@@ -44,13 +44,13 @@ fn create(starting: &mut StartingController, n: u8) {
 
 /// Writes a metadata log as the last release without a quorum did: batches of epoch 1, with no voters and no
 /// vote file.
-fn write_log_of_one_broker(data_dir: &DataDir) {
+fn write_pre_quorum_log(data_dir: &DataDir) {
     let topic_id = TopicId([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]);
     let id = TopicPartition { topic_id, partition: PartitionIndex(0) };
     let (mut log, _) =
         data_dir.open_log(METADATA_TOPIC, id, LogConfig::default(), NOW.wall).expect("a new log");
     for record in [Record::Cluster { id: "the-cluster".to_owned() }, topic(1), topic(2)] {
-        let mut builder = Builder::new(Codec::None);
+        let mut builder = BatchBuilder::new(Codec::None);
         builder.push(NOW.wall, None, Some(&record.encode()), &[]);
         let stamped = stamp(&builder.build(), log.end(), LeaderEpoch(1), None);
         let appended = log.append(&stamped.header, stamped.head(), stamped.rest(), NOW.wall);
@@ -61,9 +61,9 @@ fn write_log_of_one_broker(data_dir: &DataDir) {
 }
 
 #[test]
-fn a_directory_of_the_release_before_quorums_opens_and_goes_on() {
+fn pre_quorum_directory_opens_and_accepts_appends() {
     let root = tempfile::tempdir().unwrap();
-    write_log_of_one_broker(&data_dir(root.path()));
+    write_pre_quorum_log(&data_dir(root.path()));
     let dir = data_dir(root.path());
     let mut starting = open(&dir);
     assert!(starting.is_leading());
@@ -73,22 +73,22 @@ fn a_directory_of_the_release_before_quorums_opens_and_goes_on() {
     assert_eq!(starting.image().topic_count(), 3);
     let quorum = starting.state.cell.quorum();
     assert_eq!((quorum.epoch(), quorum.is_active()), (LeaderEpoch(2), true), "an epoch of its own");
-    assert!(quorum.voters().is_sole(quorum.me()) && quorum.voters().is_pinned());
+    assert!(quorum.voters().is_sole(quorum.local_key()) && quorum.voters().has_all_directory_ids());
     assert!(!root.path().join(QUORUM_STATE_FILE).exists(), "one flush was enough");
 }
 
 #[test]
-fn an_election_is_told_once() {
+fn election_is_reported_once() {
     let root = tempfile::tempdir().unwrap();
     let dir = data_dir(root.path());
     let mut starting = open(&dir);
     starting.commit(&dir, NOW).unwrap();
     assert!(starting.state.cell.quorum().is_active());
-    assert!(!starting.state.step(NOW, Input::LinkUp(BrokerId(2))).is_elected);
+    assert!(!starting.state.step(NOW, QuorumInput::LinkUp(BrokerId(2))).is_elected);
 }
 
 #[test]
-fn each_start_leads_in_a_new_epoch_and_keeps_everything() {
+fn each_restart_leads_in_a_new_epoch_and_retains_all_records() {
     let root = tempfile::tempdir().unwrap();
     for n in 1..5u8 {
         let dir = data_dir(root.path());
@@ -105,7 +105,7 @@ fn each_start_leads_in_a_new_epoch_and_keeps_everything() {
 }
 
 #[test]
-fn a_log_that_begins_at_a_snapshot_is_read_from_there_and_not_without_it() {
+fn log_that_starts_at_a_snapshot_requires_that_snapshot() {
     let root = tempfile::tempdir().unwrap();
     let dir = data_dir(root.path());
     let mut starting = open(&dir);
@@ -115,13 +115,13 @@ fn a_log_that_begins_at_a_snapshot_is_read_from_there_and_not_without_it() {
     starting.commit(&dir, NOW).unwrap();
     let image = starting.image().clone();
     let id = highwater_core::quorum::SnapshotId { end: image.offset(), epoch: LeaderEpoch(1) };
-    let place = starting.state.files.place.clone();
+    let paths = starting.state.files.paths.clone();
     let voters = starting.state.cell.quorum().voters_at(id.end).clone();
-    snapshot::write(&*place.disk, &place.log_dir, id, &image, &voters, NOW.wall).unwrap();
-    let after = starting.state.snapshot_taken(NOW, id, Ok(()));
-    assert!(after.has_new_start && after.halt.is_none());
+    snapshot::write(&*paths.disk, &paths.log_dir, id, &image, &voters, NOW.wall).unwrap();
+    let output = starting.state.on_snapshot_written(NOW, id, Ok(()));
+    assert!(output.has_new_log_start && output.halt_reason.is_none());
     dir.recovery_points().write().unwrap();
-    starting.state.remove_doomed(NOW);
+    starting.state.remove_obsolete_segments(NOW);
     assert_eq!(starting.state.files.log.log_start(), id.end);
     create(&mut starting, 50);
     starting.commit(&dir, NOW).unwrap();
@@ -132,17 +132,17 @@ fn a_log_that_begins_at_a_snapshot_is_read_from_there_and_not_without_it() {
     let dir = data_dir(root.path());
     let starting = open(&dir);
     assert_eq!(starting.image().topic_count(), 50);
-    assert!(starting.state.cell.quorum().voters().is_pinned());
+    assert!(starting.state.cell.quorum().voters().has_all_directory_ids());
     drop((starting, dir));
 
-    std::fs::remove_file(snapshot::path(&place.log_dir, id)).unwrap();
+    std::fs::remove_file(snapshot::path(&paths.log_dir, id)).unwrap();
     let dir = data_dir(root.path());
-    let refused = StartingController::open(&setup(&dir)).map(|_| ()).unwrap_err();
-    assert!(matches!(refused, MetadataError::SnapshotMissing(start) if start == id.end), "{refused}");
+    let error = StartingController::open(&setup(&dir)).map(|_| ()).unwrap_err();
+    assert!(matches!(error, MetadataError::SnapshotMissing(start) if start == id.end), "{error}");
 }
 
 #[test]
-fn a_node_among_several_does_not_lead_before_it_is_elected() {
+fn one_of_several_voters_does_not_lead_before_an_election() {
     let root = tempfile::tempdir().unwrap();
     let dir = data_dir(root.path());
     let initial: Vec<InitialController> =
@@ -164,17 +164,17 @@ fn a_node_among_several_does_not_lead_before_it_is_elected() {
 }
 
 #[test]
-fn a_log_that_has_failed_is_flushed_no_more() {
+fn failed_log_is_never_flushed_again() {
     let root = tempfile::tempdir().unwrap();
     let dir = data_dir(root.path());
     let mut starting = open(&dir);
     create(&mut starting, 1);
     let state = &mut starting.state;
-    assert!(state.take_wanted_flush() && !state.wants_flush);
+    assert!(state.take_flush_request() && !state.needs_flush);
     let job = state.files.log.flush_job(FlushScope::All).expect("something was appended");
-    state.files.log.flushed(&job.note, Err(io::Error::other("the device is gone"))).unwrap_err();
+    state.files.log.complete_flush(&job.ticket, Err(io::Error::other("the device is gone"))).unwrap_err();
     // A follower requests another flush whenever one falls short of the log's end; its worker must still become
     // idle.
-    state.wants_flush = true;
-    assert!(!state.take_wanted_flush() && !state.wants_flush);
+    state.needs_flush = true;
+    assert!(!state.take_flush_request() && !state.needs_flush);
 }

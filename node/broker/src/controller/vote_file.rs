@@ -48,7 +48,7 @@ pub(super) fn read(disk: &dyn Disk, data_dir: &Path) -> io::Result<Option<VoteSt
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error),
     };
-    let damaged = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what.to_owned());
+    let damaged = |message: &str| io::Error::new(io::ErrorKind::InvalidData, message.to_owned());
     let (content, crc) =
         bytes.split_last_chunk::<4>().ok_or_else(|| damaged("the file with this node's vote is cut off"))?;
     if u32::from_be_bytes(*crc) != crc32c(content) {
@@ -58,8 +58,8 @@ pub(super) fn read(disk: &dyn Disk, data_dir: &Path) -> io::Result<Option<VoteSt
         content.strip_prefix(&MAGIC).ok_or_else(|| damaged("the file with this node's vote is none"))?;
     match body.split_first() {
         Some((&VERSION, fields)) => match postcard::take_from_bytes(fields) {
-            Ok(((vote, committed), later)) => {
-                let replica = postcard::take_from_bytes(later).ok().map(|(replica, _)| replica);
+            Ok(((vote, committed), remainder)) => {
+                let replica = postcard::take_from_bytes(remainder).ok().map(|(replica, _)| replica);
                 Ok(Some(VoteState { vote, committed, replica }))
             }
             Err(_) => Err(damaged("the file with this node's vote cannot be read")),
@@ -105,7 +105,7 @@ mod tests {
     use highwater_core::quorum::ReplicaKey;
 
     #[test]
-    fn a_vote_reads_back_and_damage_is_no_blank_vote() {
+    fn vote_round_trips_and_damage_is_an_error() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(read(&RealDisk, dir.path()).unwrap(), None);
         let voted_for = Some(ReplicaKey { id: BrokerId(2), directory_id: DirectoryId([7; 16]) });
@@ -118,13 +118,13 @@ mod tests {
 
         let path = dir.path().join(QUORUM_STATE_FILE);
         let good = std::fs::read(&path).unwrap();
-        for at in 0..good.len() {
+        for position in 0..good.len() {
             let mut bad = good.clone();
-            bad[at] ^= 0x20;
+            bad[position] ^= 0x20;
             std::fs::write(&path, &bad).unwrap();
-            assert!(read(&RealDisk, dir.path()).is_err(), "byte {at}");
-            std::fs::write(&path, &good[..at]).unwrap();
-            assert!(read(&RealDisk, dir.path()).is_err(), "truncated at {at}");
+            assert!(read(&RealDisk, dir.path()).is_err(), "byte {position}");
+            std::fs::write(&path, &good[..position]).unwrap();
+            assert!(read(&RealDisk, dir.path()).is_err(), "truncated at {position}");
         }
     }
 }

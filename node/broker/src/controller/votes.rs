@@ -9,12 +9,12 @@ use std::time::Duration;
 
 /// The time after which a voter that has not caught up with the log counts as missing. A healthy voter catches
 /// up several times a second.
-const BEHIND_MAX: Duration = Duration::from_secs(2);
+const VOTER_LAG_MAX: Duration = Duration::from_secs(2);
 
 impl ControllerCell {
     /// Returns this node's identity in the quorum, or `None` if the cell's lock is poisoned.
-    pub fn replica(&self) -> Option<ReplicaKey> {
-        self.cell.lock().ok().map(|state| state.cell.quorum().me())
+    pub fn replica_key(&self) -> Option<ReplicaKey> {
+        self.cell.lock().ok().map(|state| state.cell.quorum().local_key())
     }
 
     /// Returns the nodes that should be voters but cannot vote now. Only the active controller is in contact
@@ -24,7 +24,7 @@ impl ControllerCell {
         let now = self.shell.control_clock().mono();
         let Ok(state) = self.cell.lock() else { return SortedSet::new() };
         let quorum = state.cell.quorum();
-        let (me, is_voter, is_active) = (quorum.me(), quorum.is_voter(), quorum.is_active());
+        let (me, is_voter, is_active) = (quorum.local_key(), quorum.is_voter(), quorum.is_active());
         let voters = quorum.describe(now).voters;
         let image = state.cell.controller().image().clone();
         drop(state);
@@ -33,17 +33,17 @@ impl ControllerCell {
             if id == me.id {
                 !is_voter
             } else if is_active {
-                voter.caught_up_at.is_none_or(|at| at + BEHIND_MAX < now)
+                voter.caught_up_at.is_none_or(|at| at + VOTER_LAG_MAX < now)
             } else {
                 // A broker that has become a controller-only node stays registered and fenced, but it hosts no
                 // replicas.
-                let holds_replicas = || {
+                let hosts_replicas = || {
                     let mut partitions = image.topics().flat_map(|topic| topic.partitions.values());
                     partitions.any(|partition| partition.replicas.contains(&id))
                 };
-                image.broker(id).is_some_and(|broker| !broker.is_active()) && holds_replicas()
+                image.broker(id).is_some_and(|broker| !broker.is_active()) && hosts_replicas()
             }
         };
-        voters.iter().filter(is_missing).map(|voter| voter.replica.id).chain(image.owed_votes()).collect()
+        voters.iter().filter(is_missing).map(|voter| voter.replica.id).chain(image.pending_voters()).collect()
     }
 }

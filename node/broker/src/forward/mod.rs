@@ -15,24 +15,24 @@
 //! The forwarder sends the response to the client only after this node has applied the metadata that the
 //! response reflects, so that the client's next request to this node sees the change.
 
-mod due;
-mod refusal;
+mod deadline;
+mod rejection;
 mod responder;
 
-pub(crate) use refusal::RequestRefusal;
+pub(crate) use rejection::RequestRejection;
 pub use responder::Responder;
-pub(crate) use responder::{Heard, LENGTH_BYTES, Unheard};
+pub(crate) use responder::{InternalRequestError, LENGTH_BYTES, ResponseCallback};
 
 use crate::controller::ControllerCell;
-use crate::partition::Shell;
+use crate::partition::PartitionShell;
 use crate::peers::{FrameHandler, LinkWatcher};
 use crate::runtime::cell::CellLock;
-use crate::runtime::timers::Timed;
-use crate::view::View;
+use crate::runtime::timers::DeadlineHandler;
+use crate::view::NodeView;
 use bytes::Bytes;
 use highwater_core::ids::{BrokerId, Offset};
-use highwater_core::time::{Alarm, Instant};
-use highwater_core::transport::{Class, Frame, FrameKind, LinkEvent, OpenQuestions, PeerIdentity};
+use highwater_core::time::{ArmedDeadline, Instant};
+use highwater_core::transport::{Frame, FrameKind, LinkEvent, PeerIdentity, PendingRequests, TrafficClass};
 use highwater_net_tcp::{ConnId, ConnInfo, RequestHeader};
 use highwater_protocol::messages::{MirrorRequest, RestoreRequest};
 use highwater_protocol::{ApiKey, RequestBody, ResponseHeader};
@@ -47,16 +47,16 @@ use tokio::sync::watch;
 const VERSION: u8 = 0;
 /// The maximum number of requests that may wait for the active controller. Each connection also has its own
 /// limit.
-const WAITING_MAX: usize = 10_000;
+const PENDING_REQUESTS_MAX: usize = 10_000;
 /// The delay before a request is resent to a controller that was unreachable or no longer active.
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 /// How often a request that awaits a slow controller checks whether that controller is still active.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const CONTROLLER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the forwarder waits for the controller's reply before it assumes a loss and resends the request.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum time for which a response is deferred until this node has applied the metadata that the response
 /// reflects.
-const APPLY_TIME_MAX: Duration = Duration::from_secs(2);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The header of a frame that forwards a client's request; the payload is the request body. For compatibility,
 /// add fields only at the end.
@@ -89,7 +89,7 @@ struct ForwardReply {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum ForwardResult {
     /// The request was handled. The frame's payload is the encoded response, starting with the response header.
-    Answer {
+    Response {
         /// How long the client's connection must be muted (KIP-219).
         throttle_ms: u32,
         /// The response reflects the metadata below this offset.
@@ -98,7 +98,7 @@ enum ForwardResult {
     /// The receiving node is not the active controller.
     NotController,
     /// The request was rejected without a response, so the client's connection must be closed.
-    Refused { why: String },
+    Rejected { reason: String },
 }
 
 /// Whether requests of this API are forwarded to the active controller before any local processing.
@@ -132,67 +132,67 @@ pub(crate) const fn is_for_controller(key: ApiKey) -> bool {
 /// Restore and Mirror are Highwater's own APIs and have no [`ApiKey`], so they borrow the key of Envelope. No
 /// body is ever decoded or encoded under that key: their handlers build their own frames, and if no controller
 /// is available, the connection is closed.
-pub(crate) fn key_of(api_key: i16) -> Option<ApiKey> {
-    let is_ours = [RestoreRequest::KEY, MirrorRequest::KEY].contains(&api_key);
-    if is_ours { Some(ApiKey::Envelope) } else { ApiKey::from_code(api_key) }
+pub(crate) fn responder_api_key(api_key: i16) -> Option<ApiKey> {
+    let is_highwater_api = [RestoreRequest::KEY, MirrorRequest::KEY].contains(&api_key);
+    if is_highwater_api { Some(ApiKey::Envelope) } else { ApiKey::from_code(api_key) }
 }
 
 /// A client's request with its header parsed and its body still encoded.
 #[derive(Clone, Debug)]
-pub struct Raw {
+pub struct RawRequest {
     pub header: RequestHeader,
     /// The encoded request body, without the header.
     pub body: Bytes,
 }
 
 /// Executes requests that were forwarded to this node, as if their clients were connected to it directly.
-pub trait Serve: Send + Sync {
+pub trait ForwardedRequestHandler: Send + Sync {
     /// Executes one forwarded request. `principal` is the identity with which the client authenticated at the
     /// forwarding node.
-    fn serve(self: Arc<Self>, conn: ConnInfo, principal: &str, request: &Raw, responder: Responder);
+    fn serve(self: Arc<Self>, conn: ConnInfo, principal: &str, request: &RawRequest, responder: Responder);
 }
 
 /// A client's request that awaits the reply of the active controller.
-struct Waiting {
+struct PendingForward {
     responder: Responder,
     message: ForwardRequest,
     body: Bytes,
     /// The controller to which the request was sent, or `None` if the request is not in flight.
-    asked: Option<BrokerId>,
-    next_at: Instant,
-    gives_up_at: Instant,
+    sent_to: Option<BrokerId>,
+    next_send_at: Instant,
+    expires_at: Instant,
     /// When the request's own timeout expires. `expires_at` is extended up to this instant while the controller
     /// that received the request stays active.
-    ends_at: Instant,
+    request_deadline: Instant,
 }
 
 /// A response from the controller that is deferred until this node has applied the metadata below `offset`.
-struct Answered {
+struct DeferredResponse {
     responder: Responder,
-    answer: Bytes,
+    response: Bytes,
     throttle: Duration,
     offset: Offset,
-    until: Instant,
+    apply_deadline: Instant,
 }
 
 /// The mutable state of a [`Forwarder`], protected by its lock.
-struct State {
-    waiting: OpenQuestions<Waiting>,
-    answered: Vec<Answered>,
-    alarm: Alarm,
+struct ForwarderState {
+    pending: PendingRequests<PendingForward>,
+    deferred: Vec<DeferredResponse>,
+    alarm: ArmedDeadline,
 }
 
 /// Forwards the administrative requests of this node's clients to the active controller. On the active
 /// controller, it also executes the requests that other nodes forward.
 pub struct Forwarder {
     me: Weak<Self>,
-    shell: Arc<Shell>,
-    view: Arc<View>,
+    shell: Arc<PartitionShell>,
+    view: Arc<NodeView>,
     controller: Arc<ControllerCell>,
     /// The offset below which this node has applied the metadata.
-    applied: watch::Receiver<Offset>,
-    server: Weak<dyn Serve>,
-    cell: CellLock<State>,
+    applied_offset: watch::Receiver<Offset>,
+    handler: Weak<dyn ForwardedRequestHandler>,
+    cell: CellLock<ForwarderState>,
 }
 
 impl fmt::Debug for Forwarder {
@@ -204,18 +204,18 @@ impl fmt::Debug for Forwarder {
 impl Forwarder {
     /// Returns the number of requests that wait for the active controller, or for the metadata that their
     /// response reflects (O43).
-    pub fn waiting(&self) -> usize {
-        self.cell.lock().map_or(0, |state| state.waiting.count() + state.answered.len())
+    pub fn pending_count(&self) -> usize {
+        self.cell.lock().map_or(0, |state| state.pending.count() + state.deferred.len())
     }
 
     /// Creates a forwarder and registers its frame handlers. `seed` determines the correlation ids of forwarded
     /// requests.
     pub fn new(
-        shell: Arc<Shell>,
-        view: Arc<View>,
+        shell: Arc<PartitionShell>,
+        view: Arc<NodeView>,
         controller: Arc<ControllerCell>,
-        applied: watch::Receiver<Offset>,
-        server: Weak<dyn Serve>,
+        applied_offset: watch::Receiver<Offset>,
+        handler: Weak<dyn ForwardedRequestHandler>,
         seed: u64,
     ) -> Arc<Self> {
         let forwarder = Arc::new_cyclic(|me: &Weak<Self>| Self {
@@ -223,25 +223,25 @@ impl Forwarder {
             shell,
             view,
             controller,
-            applied,
-            server,
-            cell: CellLock::new(State {
-                waiting: OpenQuestions::new(seed),
-                answered: Vec::new(),
-                alarm: Alarm::default(),
+            applied_offset,
+            handler,
+            cell: CellLock::new(ForwarderState {
+                pending: PendingRequests::new(seed),
+                deferred: Vec::new(),
+                alarm: ArmedDeadline::default(),
             }),
         });
         let (me, peers) = (&forwarder.me, &forwarder.shell.peers);
-        peers.handle(FrameKind::Forward, me.clone());
-        peers.handle(FrameKind::ForwardReply, me.clone());
+        peers.register_handler(FrameKind::Forward, me.clone());
+        peers.register_handler(FrameKind::ForwardReply, me.clone());
         peers.watch_links(me.clone());
         forwarder
     }
 
     /// Sends a client's request to the active controller, immediately or as soon as a controller is known.
-    pub(crate) fn forward(&self, conn: &ConnInfo, principal: &str, raw: &Raw, responder: Responder) {
+    pub(crate) fn forward(&self, conn: &ConnInfo, principal: &str, raw: &RawRequest, responder: Responder) {
         let now = self.now();
-        let limit = self.time_limit(due::read(&raw.body, responder.header()).as_ref());
+        let timeout = self.request_timeout(deadline::decode_request(&raw.body, responder.header()).as_ref());
         let message = ForwardRequest {
             correlation: 0,
             api_key: raw.header.api_key,
@@ -252,34 +252,34 @@ impl Forwarder {
             client_address: conn.peer.ip(),
             principal: principal.to_owned(),
         };
-        let waiting = Waiting {
+        let pending = PendingForward {
             responder,
             message,
             body: raw.body.clone(),
-            asked: None,
-            next_at: now,
+            sent_to: None,
+            next_send_at: now,
             // The wait for a controller to become available never exceeds the broker's `request.timeout.ms`.
-            gives_up_at: now + limit.min(self.time_limit(None)),
-            ends_at: now + limit,
+            expires_at: now + timeout.min(self.request_timeout(None)),
+            request_deadline: now + timeout,
         };
         let Ok(mut state) = self.cell.lock() else { return };
-        if state.waiting.count() >= WAITING_MAX {
+        if state.pending.count() >= PENDING_REQUESTS_MAX {
             drop(state);
-            return waiting.give_up();
+            return pending.time_out();
         }
-        state.waiting.open(|correlation| {
-            let message = ForwardRequest { correlation, ..waiting.message };
-            Waiting { message, ..waiting }
+        state.pending.register(|correlation| {
+            let message = ForwardRequest { correlation, ..pending.message };
+            PendingForward { message, ..pending }
         });
         drop(state);
-        self.turn();
+        self.process_pending();
     }
 
     /// Returns the timeout of an administrative request: the timeout in the request, or `request.timeout.ms` if
     /// it has none.
-    pub(crate) fn time_limit(&self, request: Option<&RequestBody>) -> Duration {
-        let usual = || u64::try_from(self.view.broker_config().request_timeout_ms).unwrap_or(0);
-        request.and_then(due::limit).unwrap_or_else(|| Duration::from_millis(usual()))
+    pub(crate) fn request_timeout(&self, request: Option<&RequestBody>) -> Duration {
+        let default_ms = || u64::try_from(self.view.broker_config().request_timeout_ms).unwrap_or(0);
+        request.and_then(deadline::requested_timeout).unwrap_or_else(|| Duration::from_millis(default_ms()))
     }
 
     fn now(&self) -> Instant {
@@ -292,134 +292,142 @@ impl Forwarder {
         let controller = self.controller.active_controller();
         let now = self.now();
         if let Ok(mut state) = self.cell.lock() {
-            for waiting in state.waiting.values_mut().filter(|waiting| waiting.asked != controller) {
-                waiting.next_at = now;
+            for pending in state.pending.values_mut().filter(|pending| pending.sent_to != controller) {
+                pending.next_send_at = now;
             }
         }
-        self.turn();
+        self.process_pending();
     }
 
     /// Sends the deferred responses whose metadata this node has applied by now, or whose wait has timed out.
-    pub(crate) fn applied(&self) {
+    pub(crate) fn send_ready_responses(&self) {
         // The image's offset would be too early: the image is published before replicas are opened and assume
         // their roles.
-        let offset = *self.applied.borrow();
+        let offset = *self.applied_offset.borrow();
         let now = self.now();
         let Ok(mut state) = self.cell.lock() else { return };
-        let is_due = |answered: &mut Answered| answered.offset <= offset || answered.until <= now;
-        let due: Vec<Answered> = state.answered.extract_if(.., is_due).collect();
+        let is_ready =
+            |deferred: &mut DeferredResponse| deferred.offset <= offset || deferred.apply_deadline <= now;
+        let ready: Vec<DeferredResponse> = state.deferred.extract_if(.., is_ready).collect();
         drop(state);
-        for answered in due {
-            answered.responder.send_whole(answered.answer, answered.throttle);
+        for deferred in ready {
+            deferred.responder.send_encoded(deferred.response, deferred.throttle);
         }
     }
 
     /// Sends the pending requests that are due, or executes them if this node is the active controller. Fails
     /// expired requests.
-    fn turn(&self) {
+    fn process_pending(&self) {
         let now = self.now();
         let (view, controller) = (&self.view, &self.controller);
         let active = controller.active_controller();
         let mut sends = Vec::new();
         let Ok(mut state) = self.cell.lock() else { return };
-        let is_over = |waiting: &mut Waiting| {
+        let is_expired = |pending: &mut PendingForward| {
             // A controller that received the request and is still active may use the request's full timeout.
-            if active.is_some() && waiting.asked == active {
-                waiting.gives_up_at = waiting.gives_up_at.max(waiting.ends_at.min(now + LOOK_INTERVAL));
+            if active.is_some() && pending.sent_to == active {
+                pending.expires_at =
+                    pending.expires_at.max(pending.request_deadline.min(now + CONTROLLER_CHECK_INTERVAL));
             }
-            waiting.gives_up_at <= now || waiting.responder.is_closed()
+            pending.expires_at <= now || pending.responder.is_closed()
         };
-        let over = state.waiting.close_if(is_over);
-        let here = match controller.is_active() {
-            true => state.waiting.close_if(|waiting| waiting.next_at <= now),
+        let expired = state.pending.remove_if(is_expired);
+        let local = match controller.is_active() {
+            true => state.pending.remove_if(|pending| pending.next_send_at <= now),
             false => Vec::new(),
         };
-        for waiting in state.waiting.values_mut().filter(|waiting| waiting.next_at <= now) {
-            waiting.next_at = now + RETRY_BACKOFF;
+        for pending in state.pending.values_mut().filter(|pending| pending.next_send_at <= now) {
+            pending.next_send_at = now + RETRY_BACKOFF;
             if let Some(to) = active.filter(|to| *to != view.id()) {
-                sends.push((to, waiting.message.correlation, waiting.frame()));
+                sends.push((to, pending.message.correlation, pending.frame()));
             }
         }
-        self.arm(&mut state);
+        self.arm_timer(&mut state);
         drop(state);
-        for waiting in over {
-            waiting.give_up();
+        for pending in expired {
+            pending.time_out();
         }
-        for waiting in here {
-            self.serve(&waiting.message, &waiting.body, waiting.responder);
+        for pending in local {
+            self.serve(&pending.message, &pending.body, pending.responder);
         }
         for (to, correlation, frame) in sends {
-            let is_sent = self.shell.peers.send(to, Class::Bulk, frame).is_ok();
+            let is_sent = self.shell.peers.send(to, TrafficClass::Bulk, frame).is_ok();
             if let (true, Ok(mut state)) = (is_sent, self.cell.lock())
-                && let Some(waiting) = state.waiting.get_mut(correlation)
+                && let Some(pending) = state.pending.get_mut(correlation)
             {
-                waiting.asked = Some(to);
-                waiting.next_at = now + ANSWER_TIME_MAX;
+                pending.sent_to = Some(to);
+                pending.next_send_at = now + REPLY_TIMEOUT;
             }
         }
     }
 
-    fn arm(&self, state: &mut State) {
-        let waiting = state.waiting.values().map(|waiting| waiting.next_at.min(waiting.gives_up_at));
-        let answered = state.answered.iter().map(|answered| answered.until);
-        if let Some(next) = state.alarm.arm(waiting.chain(answered).min()) {
-            let me: Weak<dyn Timed> = self.me.clone();
+    fn arm_timer(&self, state: &mut ForwarderState) {
+        let pending = state.pending.values().map(|pending| pending.next_send_at.min(pending.expires_at));
+        let deferred = state.deferred.iter().map(|deferred| deferred.apply_deadline);
+        if let Some(next) = state.alarm.arm(pending.chain(deferred).min()) {
+            let me: Weak<dyn DeadlineHandler> = self.me.clone();
             self.shell.timers.arm(next, me);
         }
     }
 
-    fn answered(&self, reply: ForwardReply, payload: Vec<Bytes>) {
+    fn handle_reply(&self, reply: ForwardReply, payload: Vec<Bytes>) {
         let now = self.now();
         let Ok(mut state) = self.cell.lock() else { return };
         if reply.outcome == ForwardResult::NotController {
-            if let Some(waiting) = state.waiting.get_mut(reply.correlation) {
-                waiting.asked = None;
-                waiting.next_at = now + RETRY_BACKOFF;
-                self.arm(&mut state);
+            if let Some(pending) = state.pending.get_mut(reply.correlation) {
+                pending.sent_to = None;
+                pending.next_send_at = now + RETRY_BACKOFF;
+                self.arm_timer(&mut state);
             }
             return;
         }
         // Ignore a reply to a request that has already completed or timed out.
-        let Some(waiting) = state.waiting.close(reply.correlation) else { return };
-        let responder = waiting.responder;
+        let Some(pending) = state.pending.remove(reply.correlation) else { return };
+        let responder = pending.responder;
         match reply.outcome {
-            ForwardResult::Answer { throttle_ms, offset } => {
+            ForwardResult::Response { throttle_ms, offset } => {
                 let throttle = Duration::from_millis(u64::from(throttle_ms));
-                let answer = payload.into_iter().next().unwrap_or_default();
-                let until = now + APPLY_TIME_MAX;
-                state.answered.push(Answered { responder, answer, throttle, offset, until });
-                self.arm(&mut state);
+                let response = payload.into_iter().next().unwrap_or_default();
+                let apply_deadline = now + APPLY_TIMEOUT;
+                state.deferred.push(DeferredResponse {
+                    responder,
+                    response,
+                    throttle,
+                    offset,
+                    apply_deadline,
+                });
+                self.arm_timer(&mut state);
                 drop(state);
-                self.applied();
+                self.send_ready_responses();
             }
-            ForwardResult::Refused { why } => {
+            ForwardResult::Rejected { reason } => {
                 drop(state);
-                responder.refuse(why);
+                responder.reject(reason);
             }
             ForwardResult::NotController => unreachable!("handled above"),
         }
     }
 
-    fn forwarded(&self, from: BrokerId, request: &ForwardRequest, body: &Bytes) {
+    fn handle_forwarded(&self, from: BrokerId, request: &ForwardRequest, body: &Bytes) {
         let (shell, view) = (self.shell.clone(), self.view.clone());
-        let answer = PeerAnswer { shell, view, to: from, correlation: request.correlation };
+        let peer = PeerResponder { shell, view, to: from, correlation: request.correlation };
         if !self.controller.is_active() {
-            return answer.not_controller();
+            return peer.not_controller();
         }
-        match key_of(request.api_key) {
+        match responder_api_key(request.api_key) {
             Some(key) => {
                 let (version, correlation_id) = (request.api_version, request.client_correlation);
                 let header = ResponseHeader { key, version, correlation_id };
-                self.serve(request, body, Responder::to_peer(answer, header));
+                self.serve(request, body, Responder::to_peer(peer, header));
             }
-            None => answer.refuse(format!("request {} is not served", request.api_key)),
+            None => peer.reject(format!("request {} is not served", request.api_key)),
         }
     }
 
     /// Executes a forwarded request on this node, as if its client were connected directly.
     fn serve(&self, request: &ForwardRequest, body: &Bytes, responder: Responder) {
-        let Some(server) = self.server.upgrade() else {
-            return responder.refuse("the node stops");
+        let Some(handler) = self.handler.upgrade() else {
+            return responder.reject("the node stops");
         };
         let conn = ConnInfo {
             id: ConnId(u64::MAX),
@@ -432,19 +440,19 @@ impl Forwarder {
             correlation_id: request.client_correlation,
             client_id: request.client_id.as_deref().map(Arc::from),
         };
-        server.serve(conn, &request.principal, &Raw { header, body: body.clone() }, responder);
+        handler.serve(conn, &request.principal, &RawRequest { header, body: body.clone() }, responder);
     }
 }
 
-impl Waiting {
+impl PendingForward {
     fn frame(&self) -> Frame {
         let header = postcard::to_allocvec(&self.message).expect("postcard can encode the header");
         Frame::with_payload(FrameKind::Forward, VERSION, header, vec![self.body.clone()])
     }
 
     /// Fails the request because no controller replied in time.
-    fn give_up(self) {
-        let why = match self.asked {
+    fn time_out(self) {
+        let reason = match self.sent_to {
             Some(controller) => format!(
                 "node {controller} got this as the active controller and has not answered within the time that the request \
                  allows: see whether a majority of the controllers is up, and check whether it was done before you send it again"
@@ -455,93 +463,94 @@ impl Waiting {
             }
         };
         match self.responder.is_client() {
-            true => self.responder.refuse_all(&self.body, &RequestRefusal::timed_out(&why)),
-            false => self.responder.refuse(why),
+            true => self.responder.reject_all(&self.body, &RequestRejection::timed_out(&reason)),
+            false => self.responder.reject(reason),
         }
     }
 }
 
 /// Sends the reply to a forwarded request back to the node that forwarded it.
 #[derive(Debug)]
-pub(super) struct PeerAnswer {
-    shell: Arc<Shell>,
-    view: Arc<View>,
+pub(super) struct PeerResponder {
+    shell: Arc<PartitionShell>,
+    view: Arc<NodeView>,
     to: BrokerId,
     correlation: u64,
 }
 
-impl PeerAnswer {
-    pub(super) fn give(self, answer: Bytes, throttle: Duration) {
+impl PeerResponder {
+    pub(super) fn send_response(self, response: Bytes, throttle: Duration) {
         let throttle_ms = u32::try_from(throttle.as_millis()).unwrap_or(u32::MAX);
         let offset = self.view.image().offset();
-        self.say(ForwardResult::Answer { throttle_ms, offset }, vec![answer]);
+        self.send_reply(ForwardResult::Response { throttle_ms, offset }, vec![response]);
     }
 
     pub(super) fn not_controller(self) {
-        self.say(ForwardResult::NotController, Vec::new());
+        self.send_reply(ForwardResult::NotController, Vec::new());
     }
 
-    pub(super) fn refuse(self, why: String) {
-        self.say(ForwardResult::Refused { why }, Vec::new());
+    pub(super) fn reject(self, reason: String) {
+        self.send_reply(ForwardResult::Rejected { reason }, Vec::new());
     }
 
-    fn say(&self, outcome: ForwardResult, payload: Vec<Bytes>) {
+    fn send_reply(&self, outcome: ForwardResult, payload: Vec<Bytes>) {
         let reply = ForwardReply { correlation: self.correlation, outcome };
         let header = postcard::to_allocvec(&reply).expect("postcard can encode the header");
         let frame = Frame::with_payload(FrameKind::ForwardReply, VERSION, header, payload);
         // If the reply is lost, the forwarding node resends the request.
-        let _ = self.shell.peers.send(self.to, Class::Bulk, frame);
+        let _ = self.shell.peers.send(self.to, TrafficClass::Bulk, frame);
     }
 }
 
 impl FrameHandler for Forwarder {
     fn received(&self, from: &PeerIdentity, frame: Frame) {
-        let is_known = frame.version == VERSION;
-        let unreadable =
-            || tracing::warn!(from = from.id.0, "dropping a forwarded request or reply that cannot be decoded");
+        let is_known_version = frame.version == VERSION;
+        let warn_undecodable = || {
+            tracing::warn!(from = from.id.0, "dropping a forwarded request or reply that cannot be decoded")
+        };
         if frame.kind == FrameKind::Forward {
             match postcard::take_from_bytes::<ForwardRequest>(&frame.header) {
-                Ok((request, _)) if is_known => {
+                Ok((request, _)) if is_known_version => {
                     let body = frame.payload.into_iter().next().unwrap_or_default();
-                    self.forwarded(from.id, &request, &body);
+                    self.handle_forwarded(from.id, &request, &body);
                 }
-                _ => unreadable(),
+                _ => warn_undecodable(),
             }
         } else {
             match postcard::take_from_bytes::<ForwardReply>(&frame.header) {
-                Ok((reply, _)) if is_known => self.answered(reply, frame.payload),
-                _ => unreadable(),
+                Ok((reply, _)) if is_known_version => self.handle_reply(reply, frame.payload),
+                _ => warn_undecodable(),
             }
         }
     }
 }
 
 impl LinkWatcher for Forwarder {
-    fn link(&self, peer: BrokerId, link: LinkEvent) {
+    fn link_changed(&self, peer: BrokerId, link: LinkEvent) {
         if link != LinkEvent::Reset {
             return;
         }
         let now = self.now();
         if let Ok(mut state) = self.cell.lock() {
-            for waiting in state.waiting.values_mut().filter(|waiting| waiting.asked == Some(peer)) {
-                waiting.asked = None;
-                waiting.next_at = now + RETRY_BACKOFF;
+            for pending in state.pending.values_mut().filter(|pending| pending.sent_to == Some(peer)) {
+                pending.sent_to = None;
+                pending.next_send_at = now + RETRY_BACKOFF;
             }
-            self.arm(&mut state);
+            self.arm_timer(&mut state);
         }
-        self.turn();
+        self.process_pending();
     }
 }
 
-impl Timed for Forwarder {
-    fn due(&self, at: Instant) {
+impl DeadlineHandler for Forwarder {
+    fn on_deadline(&self, at: Instant) {
         if let Ok(mut state) = self.cell.lock() {
-            state.alarm.fired(at);
+            state.alarm.on_fired(at);
         }
-        self.turn();
-        self.applied();
+        self.process_pending();
+        self.send_ready_responses();
         if let Ok(mut state) = self.cell.lock() {
-            self.arm(&mut state);
+            self.arm_timer(&mut state);
         }
     }
 }
@@ -556,7 +565,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_other_releases_read() {
+    fn wire_format_is_stable_across_releases() {
         let request = ForwardRequest {
             correlation: 300,
             api_key: 19,
@@ -571,9 +580,9 @@ mod tests {
         assert_eq!(hex(&bytes), "ac02260e01010163014c007f0000010150");
         assert_eq!(postcard::from_bytes::<ForwardRequest>(&bytes), Ok(request));
         let golden = [
-            (ForwardResult::Answer { throttle_ms: 1, offset: Offset(5) }, "0500010a"),
+            (ForwardResult::Response { throttle_ms: 1, offset: Offset(5) }, "0500010a"),
             (ForwardResult::NotController, "0501"),
-            (ForwardResult::Refused { why: "w".to_owned() }, "05020177"),
+            (ForwardResult::Rejected { reason: "w".to_owned() }, "05020177"),
         ];
         for (outcome, golden) in golden {
             let reply = ForwardReply { correlation: 5, outcome };

@@ -1,17 +1,17 @@
 //! [`Responder`] delivers the response to one request, encoded in the version that the requester expects. The
 //! requester is a client, a forwarding node or this node itself.
 
-use super::PeerAnswer;
-use super::due::{self, Due};
-use super::refusal::RequestRefusal;
+use super::PeerResponder;
+use super::deadline::{self, DeadlineResponder};
+use super::rejection::RequestRejection;
 use crate::audit;
 use crate::controller::NotController;
-use crate::requests::caller::HandlerTime;
+use crate::requests::caller::HandlerTimer;
 use crate::runtime::latency::Stopwatch;
-use crate::runtime::timers::{Timed, Timers};
+use crate::runtime::timers::{DeadlineHandler, Timers};
 use bytes::Bytes;
 use highwater_core::time::Instant;
-use highwater_net_tcp::{Reply, ReplyPart, ReplyQueue, RequestHeader, Slot};
+use highwater_net_tcp::{Reply, ReplyPart, ReplyQueue, ReplySlot, RequestHeader};
 use highwater_protocol::{ApiKey, EncodeError, Message, ResponseHeader};
 use std::borrow::Cow;
 use std::fmt;
@@ -26,60 +26,60 @@ pub(crate) const LENGTH_BYTES: usize = 4;
 #[derive(Debug)]
 #[must_use = "a request without an answer blocks its connection"]
 pub struct Responder {
-    target: Target,
+    target: ResponseTarget,
     header: ResponseHeader,
     /// Measures the handler's time for request quotas. `None` unless such a quota is configured.
-    handler_time: Option<Arc<HandlerTime>>,
+    handler_time: Option<Arc<HandlerTimer>>,
     /// Measures the request's latency. `None` for requests without a latency metric.
     stopwatch: Option<Stopwatch>,
     /// The pending audit log entry. Set only for a request that changes something, and only on the node to
     /// which the client is connected.
-    audit: Option<Box<audit::Pending>>,
+    audit: Option<Box<audit::PendingAuditLine>>,
 }
 
 /// The immediate recipient of a response.
 #[derive(Debug)]
-enum Target {
+enum ResponseTarget {
     /// A client that is connected to this node.
-    Client { replies: ReplyQueue, slot: Slot },
+    Client { replies: ReplyQueue, slot: ReplySlot },
     /// The node that forwarded the request.
-    Peer(Box<PeerAnswer>),
+    Peer(Box<PeerResponder>),
     /// This node itself, which sent an internal request to the controller.
-    Node(Heard),
+    Node(ResponseCallback),
     /// Another responder, which is used only if the request has not timed out yet.
-    Due(Arc<Due>),
+    WithDeadline(Arc<DeadlineResponder>),
 }
 
 /// A callback that receives the encoded response, starting with the response header, to a request that this
 /// node made itself.
-pub(crate) struct Heard(Box<dyn FnOnce(Result<Bytes, Unheard>) + Send>);
+pub(crate) struct ResponseCallback(Box<dyn FnOnce(Result<Bytes, InternalRequestError>) + Send>);
 
 /// The reason why a request that this node sent to the controller on its own behalf got no response.
 #[derive(Debug)]
-pub(crate) enum Unheard {
+pub(crate) enum InternalRequestError {
     /// The active controller has changed. The request can be retried.
     NotController,
     /// The request could not be executed, for the given reason.
-    Refused(Cow<'static, str>),
+    Rejected(Cow<'static, str>),
 }
 
-impl Heard {
-    pub(crate) fn new(then: impl FnOnce(Result<Bytes, Unheard>) + Send + 'static) -> Self {
-        Self(Box::new(then))
+impl ResponseCallback {
+    pub(crate) fn new(callback: impl FnOnce(Result<Bytes, InternalRequestError>) + Send + 'static) -> Self {
+        Self(Box::new(callback))
     }
 }
 
-impl fmt::Debug for Heard {
+impl fmt::Debug for ResponseCallback {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Heard")
+        f.write_str("ResponseCallback")
     }
 }
 
 impl Responder {
     /// Creates a responder for the client request in `slot` of a connection's reply queue.
-    pub fn new(replies: &ReplyQueue, slot: Slot, header: ResponseHeader) -> Self {
+    pub fn new(replies: &ReplyQueue, slot: ReplySlot, header: ResponseHeader) -> Self {
         Self {
-            target: Target::Client { replies: replies.clone(), slot },
+            target: ResponseTarget::Client { replies: replies.clone(), slot },
             header,
             handler_time: None,
             stopwatch: None,
@@ -88,9 +88,9 @@ impl Responder {
     }
 
     /// Creates a responder for a request that another node forwarded.
-    pub(super) fn to_peer(answer: PeerAnswer, header: ResponseHeader) -> Self {
+    pub(super) fn to_peer(peer: PeerResponder, header: ResponseHeader) -> Self {
         Self {
-            target: Target::Peer(Box::new(answer)),
+            target: ResponseTarget::Peer(Box::new(peer)),
             header,
             handler_time: None,
             stopwatch: None,
@@ -99,70 +99,84 @@ impl Responder {
     }
 
     /// Creates a responder for a request that this node makes itself. `callback` receives the response.
-    pub(crate) fn to_node(heard: Heard, request: &RequestHeader) -> Self {
+    pub(crate) fn to_node(callback: ResponseCallback, request: &RequestHeader) -> Self {
         let key = ApiKey::from_code(request.api_key).expect("internal requests use known API keys");
         let (version, correlation_id) = (request.api_version, request.correlation_id);
         let header = ResponseHeader { key, version, correlation_id };
-        Self { target: Target::Node(heard), header, handler_time: None, stopwatch: None, audit: None }
+        Self {
+            target: ResponseTarget::Node(callback),
+            header,
+            handler_time: None,
+            stopwatch: None,
+            audit: None,
+        }
     }
 
     /// Whether the client is connected directly to this node. Only such requests are forwarded, so a request is
     /// never forwarded twice.
     pub(crate) fn is_client(&self) -> bool {
         match &self.target {
-            Target::Client { .. } => true,
-            Target::Due(due) => due.look(Self::is_client).unwrap_or(false),
-            Target::Peer(_) | Target::Node(_) => false,
+            ResponseTarget::Client { .. } => true,
+            ResponseTarget::WithDeadline(timed_responder) => {
+                timed_responder.with_responder(Self::is_client).unwrap_or(false)
+            }
+            ResponseTarget::Peer(_) | ResponseTarget::Node(_) => false,
         }
     }
 
     /// Wraps this responder so that it responds with REQUEST_TIMED_OUT unless another response is sent before
     /// `deadline`.
-    pub(crate) fn due_at(mut self, at: Instant, body: Bytes, timers: &Timers) -> Self {
+    pub(crate) fn with_deadline(mut self, deadline: Instant, body: Bytes, timers: &Timers) -> Self {
         let (header, handler_time) = (self.header, self.handler_time.take());
-        let due = Arc::new(Due::new(self, body, at));
-        let timed: Weak<dyn Timed> = Arc::downgrade(&due) as Weak<dyn Timed>;
-        timers.arm(at, timed);
-        Self { target: Target::Due(due), header, handler_time, stopwatch: None, audit: None }
+        let timed_responder = Arc::new(DeadlineResponder::new(self, body, deadline));
+        let timed: Weak<dyn DeadlineHandler> = Arc::downgrade(&timed_responder) as Weak<dyn DeadlineHandler>;
+        timers.arm(deadline, timed);
+        Self {
+            target: ResponseTarget::WithDeadline(timed_responder),
+            header,
+            handler_time,
+            stopwatch: None,
+            audit: None,
+        }
     }
 
     /// Returns the instant at which the request times out, or `None` if it has no deadline.
-    pub(crate) fn due(&self) -> Option<Instant> {
+    pub(crate) fn deadline(&self) -> Option<Instant> {
         match &self.target {
-            Target::Due(due) => Some(due.at()),
+            ResponseTarget::WithDeadline(timed_responder) => Some(timed_responder.deadline()),
             _ => None,
         }
     }
 
     /// Responds with REQUEST_TIMED_OUT now. Does nothing if the request has no deadline.
-    pub(crate) fn give_up(self) {
-        if let Target::Due(due) = self.target {
-            due.give_up();
+    pub(crate) fn time_out(self) {
+        if let ResponseTarget::WithDeadline(timed_responder) = self.target {
+            timed_responder.time_out();
         }
     }
 
     /// Responds to the request in `body` with the same error for each of its resources. Closes the connection
     /// if the API has no such error response.
-    pub(crate) fn refuse_all(self, body: &Bytes, refusal: &RequestRefusal) {
+    pub(crate) fn reject_all(self, body: &Bytes, rejection: &RequestRejection) {
         let header = self.header;
-        match due::read(body, header).and_then(|request| refusal.answer(request)) {
-            Some(answer) => self.send_frame(answer.frame(header), Duration::ZERO),
-            None => self.refuse(refusal.reason().to_owned()),
+        match deadline::decode_request(body, header).and_then(|request| rejection.response_for(request)) {
+            Some(response) => self.send_frame(response.frame(header), Duration::ZERO),
+            None => self.reject(rejection.reason().to_owned()),
         }
     }
 
     /// Attaches the measurement of handler time, by which request quotas throttle the response.
-    pub(crate) fn timed(self, handler_time: Option<Arc<HandlerTime>>) -> Self {
+    pub(crate) fn with_handler_time(self, handler_time: Option<Arc<HandlerTimer>>) -> Self {
         Self { handler_time, ..self }
     }
 
     /// Attaches a stopwatch that measures the request's latency until the response is sent.
-    pub(crate) fn measured(self, stopwatch: Option<Stopwatch>) -> Self {
+    pub(crate) fn with_stopwatch(self, stopwatch: Option<Stopwatch>) -> Self {
         Self { stopwatch, ..self }
     }
 
     /// Attaches an audit log entry, which is written when the response is sent.
-    pub(crate) fn audited(self, audit: Option<Box<audit::Pending>>) -> Self {
+    pub(crate) fn with_audit(self, audit: Option<Box<audit::PendingAuditLine>>) -> Self {
         Self { audit, ..self }
     }
 
@@ -182,11 +196,11 @@ impl Responder {
     /// Returns how long the client must be throttled for the handler time that this request used. Call it only
     /// once, and only when sending a frame that the caller encodes itself.
     pub(crate) fn handler_throttle(&self) -> Duration {
-        self.handler_time.as_ref().map_or(Duration::ZERO, |time| time.throttle())
+        self.handler_time.as_ref().map_or(Duration::ZERO, |time| time.charge())
     }
 
     /// Whether the handler's time counts against a quota.
-    pub(crate) const fn is_timed(&self) -> bool {
+    pub(crate) const fn has_handler_time(&self) -> bool {
         self.handler_time.is_some()
     }
 
@@ -203,8 +217,8 @@ impl Responder {
     /// Returns the reply queue of the client's connection, if the response goes directly to that queue.
     pub(crate) const fn connection(&self) -> Option<&ReplyQueue> {
         match &self.target {
-            Target::Client { replies, .. } => Some(replies),
-            Target::Due(_) | Target::Peer(_) | Target::Node(_) => None,
+            ResponseTarget::Client { replies, .. } => Some(replies),
+            ResponseTarget::WithDeadline(_) | ResponseTarget::Peer(_) | ResponseTarget::Node(_) => None,
         }
     }
 
@@ -212,9 +226,11 @@ impl Responder {
     /// timed out.
     pub fn is_closed(&self) -> bool {
         match &self.target {
-            Target::Client { replies, .. } => replies.is_closed(),
-            Target::Due(due) => due.look(Self::is_closed).unwrap_or(true),
-            Target::Peer(_) | Target::Node(_) => false,
+            ResponseTarget::Client { replies, .. } => replies.is_closed(),
+            ResponseTarget::WithDeadline(timed_responder) => {
+                timed_responder.with_responder(Self::is_closed).unwrap_or(true)
+            }
+            ResponseTarget::Peer(_) | ResponseTarget::Node(_) => false,
         }
     }
 
@@ -227,31 +243,33 @@ impl Responder {
     /// is disconnected.
     pub(crate) fn not_controller(self) {
         match self.target {
-            Target::Client { .. } => self.refuse(NotController.to_string()),
-            Target::Node(heard) => (heard.0)(Err(Unheard::NotController)),
-            Target::Peer(answer) => answer.not_controller(),
-            Target::Due(due) => due.take().into_iter().for_each(Self::not_controller),
+            ResponseTarget::Client { .. } => self.reject(NotController.to_string()),
+            ResponseTarget::Node(callback) => (callback.0)(Err(InternalRequestError::NotController)),
+            ResponseTarget::Peer(peer) => peer.not_controller(),
+            ResponseTarget::WithDeadline(timed_responder) => {
+                timed_responder.take().into_iter().for_each(Self::not_controller)
+            }
         }
     }
 
     /// Sends an already encoded response, such as one from another node. `response` starts with the response
     /// header.
-    pub(super) fn send_whole(self, answer: Bytes, throttle: Duration) {
-        self.send_parts(answer, Vec::new(), throttle);
+    pub(super) fn send_encoded(self, response: Bytes, throttle: Duration) {
+        self.send_parts(response, Vec::new(), throttle);
     }
 
     /// Sends the response immediately and mutes the connection for `throttle` (KIP-219). The caller must also
     /// set that throttle time in `body`.
     pub(crate) fn send_throttled(self, body: &(impl Message + Clone), throttle: Duration) {
-        let by_time = self.handler_throttle();
-        if by_time <= throttle {
+        let handler_throttle = self.handler_throttle();
+        if handler_throttle <= throttle {
             let frame = self.header.frame(body);
             return self.send_frame(frame, throttle);
         }
         let mut body = body.clone();
-        body.set_throttle_time_ms(i32::try_from(by_time.as_millis()).unwrap_or(i32::MAX));
+        body.set_throttle_time_ms(i32::try_from(handler_throttle.as_millis()).unwrap_or(i32::MAX));
         let frame = self.header.frame(&body);
-        self.send_frame(frame, by_time);
+        self.send_frame(frame, handler_throttle);
     }
 
     /// Sends an encoded frame that starts with its length prefix. If encoding failed, rejects the request
@@ -259,10 +277,10 @@ impl Responder {
     pub(crate) fn send_frame(self, frame: Result<Bytes, EncodeError>, throttle: Duration) {
         match frame {
             Ok(frame) => {
-                self.send_whole(frame.slice(LENGTH_BYTES..), throttle);
+                self.send_encoded(frame.slice(LENGTH_BYTES..), throttle);
             }
             // A response can overflow its length fields only if a limit elsewhere is not enforced.
-            Err(error) => self.refuse(error.to_string()),
+            Err(error) => self.reject(error.to_string()),
         }
     }
 
@@ -274,14 +292,14 @@ impl Responder {
             audit.finish(&head);
         }
         match self.target {
-            Target::Client { replies, slot } => {
+            ResponseTarget::Client { replies, slot } => {
                 replies.reply(slot, Reply::with_parts(head, parts).throttled(throttle));
             }
-            Target::Peer(answer) if parts.is_empty() => answer.give(head, throttle),
-            Target::Peer(answer) => answer.refuse("answers with records are not forwarded".to_owned()),
-            Target::Node(heard) => (heard.0)(Ok(head)),
-            Target::Due(due) => {
-                if let Some(responder) = due.take() {
+            ResponseTarget::Peer(peer) if parts.is_empty() => peer.send_response(head, throttle),
+            ResponseTarget::Peer(peer) => peer.reject("answers with records are not forwarded".to_owned()),
+            ResponseTarget::Node(callback) => (callback.0)(Ok(head)),
+            ResponseTarget::WithDeadline(timed_responder) => {
+                if let Some(responder) = timed_responder.take() {
                     responder.send_parts(head, parts, throttle);
                 }
             }
@@ -289,25 +307,32 @@ impl Responder {
     }
 
     /// Completes the request without sending a response, as for a produce request with `acks=0`.
-    pub fn silent(mut self, throttle: Duration) {
+    pub fn finish_without_response(mut self, throttle: Duration) {
         self.stop_measuring();
         match self.target {
-            Target::Client { replies, slot } => replies.reply(slot, Reply::none().throttled(throttle)),
-            Target::Due(due) => due.take().into_iter().for_each(|responder| responder.silent(throttle)),
-            Target::Peer(_) | Target::Node(_) => {}
+            ResponseTarget::Client { replies, slot } => {
+                replies.reply(slot, Reply::none().throttled(throttle))
+            }
+            ResponseTarget::WithDeadline(timed_responder) => timed_responder
+                .take()
+                .into_iter()
+                .for_each(|responder| responder.finish_without_response(throttle)),
+            ResponseTarget::Peer(_) | ResponseTarget::Node(_) => {}
         }
     }
 
     /// Rejects the request without a response. The client's connection closes after the responses to its
     /// earlier requests are sent.
-    pub fn refuse(self, why: impl Into<Cow<'static, str>>) {
+    pub fn reject(self, reason: impl Into<Cow<'static, str>>) {
         match self.target {
-            Target::Client { replies, slot } => replies.reply(slot, Reply::close(why)),
-            Target::Peer(answer) => answer.refuse(why.into().into_owned()),
-            Target::Node(heard) => (heard.0)(Err(Unheard::Refused(why.into()))),
-            Target::Due(due) => {
-                if let Some(responder) = due.take() {
-                    responder.refuse(why);
+            ResponseTarget::Client { replies, slot } => replies.reply(slot, Reply::close(reason)),
+            ResponseTarget::Peer(peer) => peer.reject(reason.into().into_owned()),
+            ResponseTarget::Node(callback) => {
+                (callback.0)(Err(InternalRequestError::Rejected(reason.into())))
+            }
+            ResponseTarget::WithDeadline(timed_responder) => {
+                if let Some(responder) = timed_responder.take() {
+                    responder.reject(reason);
                 }
             }
         }

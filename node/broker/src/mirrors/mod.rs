@@ -4,44 +4,44 @@
 mod share;
 
 pub use highwater_mirror_link::schemas::{
-    OpenRegistry, OwnRegistry, RegistryAnswer, SchemaChanges, SchemaCopier,
+    LocalRegistry, OpenRegistry, RegistryFuture, SchemaChanges, SchemaCopier,
 };
-pub use highwater_mirror_link::{Mirrors, OpenSource, SourceDial};
+pub use highwater_mirror_link::{MirrorService, OpenSource, SourceDial};
 
 use crate::controller::ControllerCell;
-use crate::partition::{Partition, Shell};
+use crate::partition::{Partition, PartitionShell};
 use crate::peers::{FrameHandler, Peers};
-use crate::requests::left::batch_from;
+use crate::requests::backlog::first_batch_from;
 use crate::runtime::clock::Clock;
-use crate::schemas::Schemas;
-use crate::share::Shares;
+use crate::schemas::SchemaRegistryService;
+use crate::share::ShareService;
 use crate::start::features::SHARE_VERSION;
 use crate::storage::log::DataDir;
 use crate::tiering::ColdReader;
-use crate::view::View;
+use crate::view::NodeView;
 use bytes::Bytes;
 use highwater_core::batch::BatchHeader;
 use highwater_core::config::ConfigMap;
-use highwater_core::coordinator::group::questions::{AttachOffsets, CopyOffsets, MirroredOffsets};
-use highwater_core::coordinator::group::{HeldGroup, OffsetsCopied};
+use highwater_core::coordinator::group::requests::{AttachOffsets, CopyOffsets, MirroredOffsets};
+use highwater_core::coordinator::group::{CopyOffsetsOutcome, MirroredGroupStatus};
 use highwater_core::coordinator::internal_topics::OFFSETS;
 use highwater_core::ids::{BrokerId, Offset, ProducerId, TopicId, TopicPartition};
-use highwater_core::metadata::{Committed, MetadataImage, Plan, Record};
+use highwater_core::metadata::{CommittedMetadata, MetadataImage, Plan, Record};
 use highwater_core::random::{self, SplitMix64};
-use highwater_core::replica::{Copied, CopyPosition};
+use highwater_core::replica::{CopyPosition, CopyRequest};
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Now;
-use highwater_core::transport::{Class, Frame, FrameKind, PeerIdentity};
-use highwater_mirror::copy::Logs;
-use highwater_mirror::message::{GroupOffsets, GroupOutcome};
-use highwater_mirror_link::Host;
+use highwater_core::transport::{Frame, FrameKind, PeerIdentity, TrafficClass};
+use highwater_mirror::copy::TargetLogs;
+use highwater_mirror::message::{GroupCommitOutcome, GroupOffsets};
+use highwater_mirror_link::MirrorHost;
 use highwater_protocol::messages::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use highwater_protocol::{ErrorCode, Uuid};
-use highwater_tier::cold::{Found, Goal};
-use share::ShareOffsets;
+use highwater_tier::cold::{ColdFindResult, ColdReadGoal};
+use share::ShareOffsetCopier;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -54,38 +54,43 @@ const OPEN_TRANSACTIONS_MAX: usize = 100;
 
 /// The mirrors of this node, and the handler for mirror frames from other nodes.
 #[derive(Debug)]
-pub(crate) struct NodeMirrors(pub(crate) Arc<Mirrors>);
+pub(crate) struct NodeMirrors(pub(crate) Arc<MirrorService>);
 
 /// The components of this node that mirror tasks use. Components that own the data directory are referenced
 /// weakly, because the tasks may briefly outlive the node.
-pub(crate) struct Parts {
+pub(crate) struct BrokerMirrorHost {
     id: BrokerId,
-    fixed: ConfigMap,
+    static_config: ConfigMap,
     clock: Clock,
-    view: Weak<View>,
+    view: Weak<NodeView>,
     controller: Weak<ControllerCell>,
     peers: Weak<Peers>,
     data_dir: Weak<DataDir>,
-    shares: Weak<Shares>,
-    schemas: Weak<Schemas>,
+    shares: Weak<ShareService>,
+    schemas: Weak<SchemaRegistryService>,
     cold: Weak<ColdReader>,
     open_registry: Option<OpenRegistry>,
     random: Mutex<SplitMix64>,
 }
 
 impl NodeMirrors {
-    pub(crate) fn new(parts: Parts, peers: &Peers, open_source: Option<OpenSource>, seed: u64) -> Arc<Self> {
-        let mirrors = Arc::new(Self(Mirrors::new(Box::new(parts), open_source, seed)));
-        peers.handle(FrameKind::Mirror, Arc::<Self>::downgrade(&mirrors));
+    pub(crate) fn new(
+        host: BrokerMirrorHost,
+        peers: &Peers,
+        open_source: Option<OpenSource>,
+        seed: u64,
+    ) -> Arc<Self> {
+        let mirrors = Arc::new(Self(MirrorService::new(Box::new(host), open_source, seed)));
+        peers.register_handler(FrameKind::Mirror, Arc::<Self>::downgrade(&mirrors));
         mirrors
     }
 
     /// Notifies the mirrors that `committed` was applied to the image `before`. Costs nothing in a cluster
     /// without mirrors.
-    pub(crate) fn applied(&self, before: &MetadataImage, committed: &Committed) {
+    pub(crate) fn metadata_applied(&self, before: &MetadataImage, committed: &CommittedMetadata) {
         let has_mirrors = !before.mirrors().is_empty() || !committed.image.mirrors().is_empty();
         if has_mirrors && committed.records.iter().any(|record| !matches!(record, Record::Pointer { .. })) {
-            self.0.look_again();
+            self.0.refresh();
         }
     }
 }
@@ -93,23 +98,23 @@ impl NodeMirrors {
 impl FrameHandler for NodeMirrors {
     fn received(&self, from: &PeerIdentity, frame: Frame) {
         let message = frame.payload.first().filter(|_| frame.version == VERSION);
-        self.0.received(from.id, message.map_or(&[], |message| message));
+        self.0.handle_peer_message(from.id, message.map_or(&[], |message| message));
     }
 }
 
-impl Parts {
+impl BrokerMirrorHost {
     pub(crate) fn new(
-        view: &Arc<View>,
+        view: &Arc<NodeView>,
         controller: &Arc<ControllerCell>,
-        shell: &Shell,
+        shell: &PartitionShell,
         data_dir: &Arc<DataDir>,
-        shares: &Arc<Shares>,
-        (schemas, open_registry): (&Arc<Schemas>, Option<OpenRegistry>),
+        shares: &Arc<ShareService>,
+        (schemas, open_registry): (&Arc<SchemaRegistryService>, Option<OpenRegistry>),
         seed: u64,
     ) -> Self {
         Self {
             id: view.id(),
-            fixed: view.fixed().clone(),
+            static_config: view.static_config().clone(),
             clock: view.clock().clone(),
             view: Arc::downgrade(view),
             controller: Arc::downgrade(controller),
@@ -133,11 +138,14 @@ impl Parts {
         image: Arc<MetadataImage>,
         coordinator: &Arc<Partition>,
         offsets: GroupOffsets,
-        done: oneshot::Sender<GroupOutcome>,
+        done: oneshot::Sender<GroupCommitOutcome>,
     ) {
         let serves_share_groups = image.level(SHARE_VERSION) > 0;
-        let copy =
-            ShareOffsets { coordinator: Arc::downgrade(coordinator), shares: self.shares.clone(), image };
+        let copy = ShareOffsetCopier {
+            coordinator: Arc::downgrade(coordinator),
+            shares: self.shares.clone(),
+            image,
+        };
         tokio::spawn(async move {
             let outcome = if serves_share_groups {
                 copy.copy(offsets).await
@@ -145,30 +153,34 @@ impl Parts {
                 Err(ErrorCode::UnsupportedVersion)
             };
             // The controller may have stopped waiting.
-            let _ = done.send(outcome.unwrap_or_else(|code| GroupOutcome::Failed(code.code())));
+            let _ = done.send(outcome.unwrap_or_else(|code| GroupCommitOutcome::Failed(code.code())));
         });
     }
 }
 
-impl Logs for Parts {
+impl TargetLogs for BrokerMirrorHost {
     fn position(&self, id: TopicPartition) -> Option<CopyPosition> {
         self.partition(id)?.inspect(|replica, _| replica.copy_position()).ok()?
     }
 
-    fn copy(&self, id: TopicPartition, copied: Copied) {
+    fn apply(&self, id: TopicPartition, copied: CopyRequest) {
         if let Some(partition) = self.partition(id) {
             partition.copy(copied);
         }
     }
 
     fn batch_from(&self, id: TopicPartition, offset: Offset) -> Option<BatchHeader> {
-        batch_from(&*self.partition(id)?, offset)
+        first_batch_from(&*self.partition(id)?, offset)
     }
 
     fn cold_batch_from(&self, id: TopicPartition, offset: Offset) -> Option<BatchHeader> {
         let log = self.partition(id)?.cold_log().ok()??;
-        match self.cold.upgrade()?.with(|reads, now| reads.find(now, &log, Goal::Offset(offset))) {
-            Ok(Found::Batch(bytes)) => BatchHeader::parse(&bytes).ok(),
+        match self
+            .cold
+            .upgrade()?
+            .with_reads(|reads, now| reads.find(now, &log, ColdReadGoal::Offset(offset)))
+        {
+            Ok(ColdFindResult::Batch(bytes)) => BatchHeader::parse(&bytes).ok(),
             _ => None,
         }
     }
@@ -177,7 +189,10 @@ impl Logs for Parts {
         let open = self.partition(id).and_then(|partition| {
             let open = partition.inspect(|replica, _| {
                 Vec::from_iter(
-                    replica.producers().iter().filter_map(|(id, it)| Some((id, it.open_transaction?))),
+                    replica
+                        .producers()
+                        .iter()
+                        .filter_map(|(id, producer)| Some((id, producer.open_transaction?))),
                 )
             });
             open.ok()
@@ -188,22 +203,24 @@ impl Logs for Parts {
         open
     }
 
-    fn has_room(&self, id: TopicPartition) -> bool {
-        self.partition(id).is_some_and(|partition| partition.has_room())
+    fn has_free_space(&self, id: TopicPartition) -> bool {
+        self.partition(id).is_some_and(|partition| partition.has_free_space())
     }
 
-    fn pause_for(&self, bytes: usize) -> Duration {
-        self.data_dir.upgrade().map_or(Duration::ZERO, |dir| dir.context().writeback.worth(bytes as u64))
+    fn write_delay(&self, bytes: usize) -> Duration {
+        self.data_dir
+            .upgrade()
+            .map_or(Duration::ZERO, |dir| dir.context().writeback.throttle_time(bytes as u64))
     }
 }
 
-impl Host for Parts {
+impl MirrorHost for BrokerMirrorHost {
     fn id(&self) -> BrokerId {
         self.id
     }
 
     fn fixed(&self) -> &ConfigMap {
-        &self.fixed
+        &self.static_config
     }
 
     fn now(&self) -> Now {
@@ -242,73 +259,84 @@ impl Host for Parts {
 
     fn send(&self, to: BrokerId, message: Bytes) -> bool {
         let frame = Frame::with_payload(FrameKind::Mirror, VERSION, Vec::new(), vec![message]);
-        self.peers.upgrade().is_some_and(|peers| peers.send(to, Class::Bulk, frame).is_ok())
+        self.peers.upgrade().is_some_and(|peers| peers.send(to, TrafficClass::Bulk, frame).is_ok())
     }
 
-    fn copy_offsets(&self, offsets: GroupOffsets, attaches: bool, done: oneshot::Sender<GroupOutcome>) {
+    fn copy_offsets(
+        &self,
+        offsets: GroupOffsets,
+        should_attach: bool,
+        done: oneshot::Sender<GroupCommitOutcome>,
+    ) {
         let image = self.image();
-        let Some(partition) = OFFSETS.partition_of(&image, &offsets.group).and_then(|id| self.partition(id))
+        let Some(partition) =
+            OFFSETS.partition_for_key(&image, &offsets.group).and_then(|id| self.partition(id))
         else {
             return;
         };
         if offsets.is_share {
             return self.copy_share_offsets(image, &partition, offsets, done);
         }
-        let tell = move |copied: Result<OffsetsCopied, ErrorCode>| {
+        let send_outcome = move |copied: Result<CopyOffsetsOutcome, ErrorCode>| {
             // The controller may have stopped waiting.
             let _ = done.send(match copied {
-                Ok(OffsetsCopied::Taken) => GroupOutcome::Taken,
-                Ok(OffsetsCopied::WorksHere) => GroupOutcome::WorksHere,
-                Err(code) => GroupOutcome::Failed(code.code()),
+                Ok(CopyOffsetsOutcome::Taken) => GroupCommitOutcome::Committed,
+                Ok(CopyOffsetsOutcome::WorksHere) => GroupCommitOutcome::ActiveInTarget,
+                Err(code) => GroupCommitOutcome::Failed(code.code()),
             });
         };
         match commit_request(&image, offsets) {
-            Ok(request) if attaches => partition.ask(AttachOffsets(request), tell),
-            Ok(request) => partition.ask(CopyOffsets(request), tell),
-            Err(code) => tell(Err(code)),
+            Ok(request) if should_attach => {
+                partition.request_coordinator(AttachOffsets(request), send_outcome)
+            }
+            Ok(request) => partition.request_coordinator(CopyOffsets(request), send_outcome),
+            Err(code) => send_outcome(Err(code)),
         }
     }
 
-    fn held_offsets(
+    fn query_group_offsets(
         &self,
         coordinator: TopicPartition,
         topics: Arc<SortedMap<String, TopicId>>,
-    ) -> oneshot::Receiver<Result<Vec<HeldGroup>, ErrorCode>> {
-        let (done, held) = oneshot::channel();
-        let Some(partition) = self.partition(coordinator) else { return held };
-        let (tell, told) = oneshot::channel();
-        partition.ask(MirroredOffsets(topics.clone()), |groups| drop(tell.send(groups)));
-        let shares = ShareOffsets {
+    ) -> oneshot::Receiver<Result<Vec<MirroredGroupStatus>, ErrorCode>> {
+        let (done, result) = oneshot::channel();
+        let Some(partition) = self.partition(coordinator) else { return result };
+        let (sender, receiver) = oneshot::channel();
+        partition.request_coordinator(MirroredOffsets(topics.clone()), |groups| drop(sender.send(groups)));
+        let shares = ShareOffsetCopier {
             coordinator: Arc::downgrade(&partition),
             shares: self.shares.clone(),
             image: self.image(),
         };
         tokio::spawn(async move {
-            let groups =
-                async { shares.fill_in(told.await.map_err(|_| ErrorCode::NotCoordinator)??, &topics).await };
+            let groups = async {
+                shares
+                    .fill_start_offsets(receiver.await.map_err(|_| ErrorCode::NotCoordinator)??, &topics)
+                    .await
+            };
             // The controller may have stopped waiting.
             let _ = done.send(groups.await);
         });
-        held
+        result
     }
 
     fn open_registry(&self, url: &str, settings: &ConfigMap) -> Result<Box<dyn SchemaCopier>, String> {
         let open = self.open_registry.ok_or("this node cannot connect to other registries")?;
         let schemas = self.schemas.clone();
-        let own: OwnRegistry = Arc::new(move |method, target, body| {
-            Box::pin(Schemas::call_as_node(schemas.upgrade(), method, target, body))
+        let local_registry: LocalRegistry = Arc::new(move |method, target, body| {
+            Box::pin(SchemaRegistryService::call_as_node(schemas.upgrade(), method, target, body))
         });
-        open(url, settings, own)
+        open(url, settings, local_registry)
     }
 }
 
 fn commit_request(image: &MetadataImage, offsets: GroupOffsets) -> Result<OffsetCommitRequest, ErrorCode> {
     let mut request = OffsetCommitRequest { group_id: offsets.group, ..OffsetCommitRequest::default() };
-    for (at, offset, metadata) in offsets.offsets {
-        let topic = image.topic_by_id(at.topic_id).ok_or(ErrorCode::UnknownTopicId)?;
+    for (topic_partition, offset, metadata) in offsets.offsets {
+        let topic = image.topic_by_id(topic_partition.topic_id).ok_or(ErrorCode::UnknownTopicId)?;
         let (topic_id, name) = (Uuid(topic.id.0), &topic.name);
         let partition = OffsetCommitRequestPartition {
-            partition_index: at.partition.0,
+            partition_index: topic_partition.partition.0,
             committed_offset: offset.0,
             committed_metadata: Some(metadata),
             ..OffsetCommitRequestPartition::default()

@@ -6,18 +6,18 @@
 //! retry could overwrite newer offsets.
 
 use crate::partition::Partition;
-use crate::share::Shares;
-use highwater_core::coordinator::Question;
-use highwater_core::coordinator::group::questions::{ShareCreate, ShareGroupDescribe};
-use highwater_core::coordinator::group::{HeldGroup, REMOVED_OFFSET};
+use crate::share::ShareService;
+use highwater_core::coordinator::CoordinatorRequest;
+use highwater_core::coordinator::group::requests::{ShareCreate, ShareGroupDescribe};
+use highwater_core::coordinator::group::{MirroredGroupStatus, REMOVED_OFFSET};
 use highwater_core::coordinator::internal_topics::SHARE_STATE;
-use highwater_core::coordinator::share_state::peer::ShareQuestion;
-use highwater_core::coordinator::share_state::questions::{Delete, ReadGroup, Reset};
+use highwater_core::coordinator::share_state::peer::SharePeerRequest;
+use highwater_core::coordinator::share_state::requests::{DeleteShareState, ReadGroup, ResetShareState};
 use highwater_core::coordinator::share_state::{ShareKey, ShareStateCoordinator};
 use highwater_core::ids::{BrokerId, Offset, TopicId, TopicPartition};
 use highwater_core::metadata::MetadataImage;
 use highwater_core::sorted::{SortedMap, SortedSet};
-use highwater_mirror::message::{GroupOffsets, GroupOutcome};
+use highwater_mirror::message::{GroupCommitOutcome, GroupOffsets};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::ShareGroupDescribeRequest;
 use std::sync::{Arc, Weak};
@@ -29,104 +29,113 @@ const FIRST_EPOCH: i32 = 1;
 
 /// Reads and writes the start offsets of share groups for a mirror, through the group coordinator and the share
 /// coordinator.
-pub(super) struct ShareOffsets {
+pub(super) struct ShareOffsetCopier {
     /// The group's partition of `__consumer_offsets`.
     pub(super) coordinator: Weak<Partition>,
-    pub(super) shares: Weak<Shares>,
+    pub(super) shares: Weak<ShareService>,
     pub(super) image: Arc<MetadataImage>,
 }
 
-impl ShareOffsets {
+impl ShareOffsetCopier {
     /// Sets the group's start offsets that differ from `desired`. Creates the group if it does not exist.
-    pub(super) async fn copy(self, wanted: GroupOffsets) -> Result<GroupOutcome, ErrorCode> {
-        let group_id = &wanted.group;
-        let mut starts = self.starts(group_id).await?;
+    pub(super) async fn copy(self, desired: GroupOffsets) -> Result<GroupCommitOutcome, ErrorCode> {
+        let group_id = &desired.group;
+        let mut current = self.start_offsets(group_id).await?;
         // Check this last, to minimize the window in which a first member can join before the offsets change.
-        if self.works_here(group_id).await? {
-            return Ok(GroupOutcome::WorksHere);
+        if self.is_used_locally(group_id).await? {
+            return Ok(GroupCommitOutcome::ActiveInTarget);
         }
-        let (removed, kept): (Vec<_>, Vec<_>) =
-            wanted.offsets.into_iter().partition(|(_, start, _)| *start == REMOVED_OFFSET);
+        let (removed, retained): (Vec<_>, Vec<_>) =
+            desired.offsets.into_iter().partition(|(_, start, _)| *start == REMOVED_OFFSET);
         if !removed.is_empty() {
             // Share state can be deleted only for entire topics. The topics' other partitions are set again
             // below.
-            let topics = SortedSet::from_iter(removed.iter().map(|(at, ..)| at.topic_id));
-            answer(self.ask_state(Delete(group_id.clone(), Some(topics.iter().copied().collect()))))
-                .await??;
-            starts.retain(|at, _| !topics.contains(&at.topic_id));
-            self.tell_leaders(
+            let topics = SortedSet::from_iter(removed.iter().map(|(id, ..)| id.topic_id));
+            await_reply(self.request_share_coordinator(DeleteShareState(
+                group_id.clone(),
+                Some(topics.iter().copied().collect()),
+            )))
+            .await??;
+            current.retain(|id, _| !topics.contains(&id.topic_id));
+            self.notify_leaders(
                 removed
                     .iter()
-                    .map(|(at, ..)| ShareKey { group_id: group_id.clone(), partition: *at })
+                    .map(|(id, ..)| ShareKey { group_id: group_id.clone(), partition: *id })
                     .collect(),
             );
         }
         let mut resets = Vec::new();
-        for (partition, start, _) in kept {
-            if starts.get(&partition) != Some(&start) {
+        for (partition, start, _) in retained {
+            if current.get(&partition) != Some(&start) {
                 let key = ShareKey { group_id: group_id.clone(), partition };
-                resets.push((key.clone(), self.ask_state(Reset(key, start))));
+                resets.push((key.clone(), self.request_share_coordinator(ResetShareState(key, start))));
             }
         }
-        let mut outcome = Ok(GroupOutcome::Taken);
-        let mut moved = Vec::new();
+        let mut outcome = Ok(GroupCommitOutcome::Committed);
+        let mut changed = Vec::new();
         for (key, reset) in resets {
-            if let Err(code) | Ok(Err(code)) = answer(reset).await {
+            if let Err(code) | Ok(Err(code)) = await_reply(reset).await {
                 outcome = Err(code);
             }
-            moved.push(key);
+            changed.push(key);
         }
-        self.tell_leaders(moved);
+        self.notify_leaders(changed);
         outcome
     }
 
     /// Adds to each share group in `groups` its start offsets in the mirror's `topics`. Removes groups that
     /// have no offsets in those topics.
-    pub(super) async fn fill_in(
+    pub(super) async fn fill_start_offsets(
         &self,
-        mut groups: Vec<HeldGroup>,
+        mut groups: Vec<MirroredGroupStatus>,
         topics: &SortedMap<String, TopicId>,
-    ) -> Result<Vec<HeldGroup>, ErrorCode> {
+    ) -> Result<Vec<MirroredGroupStatus>, ErrorCode> {
         let ids = SortedSet::from_iter(topics.values());
         for group in groups.iter_mut().filter(|group| group.is_share) {
-            let (has_had_member, has_members) = self.use_of(&group.id).await?;
+            let (has_had_member, has_members) = self.member_status(&group.id).await?;
             group.has_members = has_members;
-            for (at, start) in
-                self.starts(&group.id).await?.into_iter().filter(|(at, _)| ids.contains(&at.topic_id))
+            for (partition, start) in self
+                .start_offsets(&group.id)
+                .await?
+                .into_iter()
+                .filter(|(partition, _)| ids.contains(&partition.topic_id))
             {
-                let topic = group.topics.entry(at.topic_id).or_default();
-                topic.works_here = has_had_member;
-                topic.offsets.insert(at.partition, (start, String::new()));
+                let topic = group.topics.entry(partition.topic_id).or_default();
+                topic.is_active_locally = has_had_member;
+                topic.offsets.insert(partition.partition, (start, String::new()));
             }
         }
         groups.retain(|group| !group.topics.is_empty());
         Ok(groups)
     }
 
-    async fn starts(&self, group_id: &str) -> Result<SortedMap<TopicPartition, Offset>, ErrorCode> {
+    async fn start_offsets(&self, group_id: &str) -> Result<SortedMap<TopicPartition, Offset>, ErrorCode> {
         if self.image.topic(SHARE_STATE.name).is_none() {
             return Ok(SortedMap::new());
         }
-        let kept = answer(self.ask_state(ReadGroup(group_id.to_owned()))).await??;
-        Ok(kept.iter().filter_map(|(key, kept)| Some((key.partition, kept.at?.1))).collect())
+        let persisted = await_reply(self.request_share_coordinator(ReadGroup(group_id.to_owned()))).await??;
+        Ok(persisted
+            .iter()
+            .filter_map(|(key, persisted)| Some((key.partition, persisted.revision_and_start?.1)))
+            .collect())
     }
 
     /// Whether the share group has had a member in this cluster, or its id belongs to a group of another type.
     /// Creates the group if it does not exist.
-    async fn works_here(&self, group_id: &str) -> Result<bool, ErrorCode> {
-        match answer(self.ask_group(ShareCreate(group_id.to_owned()))).await? {
+    async fn is_used_locally(&self, group_id: &str) -> Result<bool, ErrorCode> {
+        match await_reply(self.request_group_coordinator(ShareCreate(group_id.to_owned()))).await? {
             Ok(0) => {}
             Ok(_) | Err(ErrorCode::GroupIdNotFound) => return Ok(true),
             Err(code) => return Err(code),
         }
-        Ok(self.use_of(group_id).await?.0)
+        Ok(self.member_status(group_id).await?.0)
     }
 
     /// Returns whether a share group has ever had a member in this cluster, and whether it has a member now.
-    async fn use_of(&self, group_id: &str) -> Result<(bool, bool), ErrorCode> {
+    async fn member_status(&self, group_id: &str) -> Result<(bool, bool), ErrorCode> {
         let request =
             ShareGroupDescribeRequest { group_ids: vec![group_id.to_owned()], ..Default::default() };
-        let described = answer(self.ask_group(ShareGroupDescribe(request))).await?;
+        let described = await_reply(self.request_group_coordinator(ShareGroupDescribe(request))).await?;
         let group = described.groups.first().ok_or(ErrorCode::NotCoordinator)?;
         if group.error_code.is_error() {
             return Err(group.error_code);
@@ -137,45 +146,48 @@ impl ShareOffsets {
 
     /// Tells the leaders of the `changed` share partitions to reload their state. If a leader misses the
     /// message, its next state write is rejected.
-    fn tell_leaders(&self, moved: Vec<ShareKey>) {
+    fn notify_leaders(&self, changed: Vec<ShareKey>) {
         let Some(shares) = self.shares.upgrade() else { return };
         let mut by_leader: SortedMap<BrokerId, Vec<ShareKey>> = SortedMap::new();
-        for key in moved {
+        for key in changed {
             if let Some(leader) = self.image.partition(key.partition).and_then(|state| state.leader) {
                 by_leader.entry(leader).or_default().push(key);
             }
         }
         for (leader, keys) in by_leader {
-            shares.states().ask_broker(leader, ShareQuestion::Moved(keys), drop);
+            shares.states().send_to_broker(leader, SharePeerRequest::OffsetsReset(keys), drop);
         }
     }
 
-    fn ask_group<Q: Question<Answer: Send>>(&self, question: Q) -> oneshot::Receiver<Q::Answer> {
-        let (tell, told) = oneshot::channel();
+    fn request_group_coordinator<Q: CoordinatorRequest<Reply: Send>>(
+        &self,
+        request: Q,
+    ) -> oneshot::Receiver<Q::Reply> {
+        let (sender, receiver) = oneshot::channel();
         if let Some(coordinator) = self.coordinator.upgrade() {
-            coordinator.ask(question, |answer| drop(tell.send(answer)));
+            coordinator.request_coordinator(request, |result| drop(sender.send(result)));
         }
-        told
+        receiver
     }
 
-    fn ask_state<Q, T: Send + 'static>(&self, question: Q) -> oneshot::Receiver<Q::Answer>
+    fn request_share_coordinator<Q, T: Send + 'static>(&self, request: Q) -> oneshot::Receiver<Q::Reply>
     where
-        Q: Question<Coordinator = ShareStateCoordinator, Answer = Result<T, ErrorCode>>,
+        Q: CoordinatorRequest<Coordinator = ShareStateCoordinator, Reply = Result<T, ErrorCode>>,
     {
-        let (tell, told) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         if let Some(shares) = self.shares.upgrade() {
-            shares.states().ask(question.into_request(), |reply| {
-                let answer = reply
-                    .and_then(|reply| Q::try_answer(reply).unwrap_or(Err(ErrorCode::UnknownServerError)));
-                drop(tell.send(answer));
+            shares.states().request_state(request.into_request(), |reply| {
+                let result = reply
+                    .and_then(|reply| Q::try_from_reply(reply).unwrap_or(Err(ErrorCode::UnknownServerError)));
+                drop(sender.send(result));
             });
         }
-        told
+        receiver
     }
 }
 
 /// Awaits a coordinator's reply. Returns NOT_COORDINATOR if the node or the coordinator's partition shuts down
 /// before replying.
-async fn answer<T>(told: oneshot::Receiver<T>) -> Result<T, ErrorCode> {
-    told.await.map_err(|_| ErrorCode::NotCoordinator)
+async fn await_reply<T>(receiver: oneshot::Receiver<T>) -> Result<T, ErrorCode> {
+    receiver.await.map_err(|_| ErrorCode::NotCoordinator)
 }

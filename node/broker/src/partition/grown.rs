@@ -2,9 +2,9 @@
 //! advances their recovery points.
 
 use super::Partition;
-use crate::runtime::background::Bell;
+use crate::runtime::background::WorkerNotifier;
 use crate::storage::log::FileRegion;
-use highwater_core::cell::Log as _;
+use highwater_core::cell::PartitionLog as _;
 use highwater_core::ids::Offset;
 use highwater_core::sync::Mutex;
 use std::sync::Weak;
@@ -12,16 +12,16 @@ use std::sync::Weak;
 /// The queue of partitions whose logs have grown by [`GrownPartitions::bytes_min`] and that the maintenance
 /// worker is not watching yet.
 #[derive(Debug)]
-pub struct Grown {
+pub struct GrownPartitions {
     partitions: Mutex<Vec<Weak<Partition>>>,
     bytes_min: u64,
-    housekeeper: Bell,
+    notifier: WorkerNotifier,
 }
 
-impl Grown {
+impl GrownPartitions {
     /// Creates an empty queue. `notifier` wakes the maintenance worker.
-    pub fn new(bytes_min: u64, housekeeper: Bell) -> Self {
-        Self { partitions: Mutex::default(), bytes_min, housekeeper }
+    pub fn new(bytes_min: u64, notifier: WorkerNotifier) -> Self {
+        Self { partitions: Mutex::default(), bytes_min, notifier }
     }
 
     /// Returns the growth at which a partition is enqueued (`highwater.checkpoint.grown.bytes`).
@@ -33,7 +33,7 @@ impl Grown {
     /// once.
     pub(super) fn push(&self, partition: Weak<Partition>) {
         self.partitions.lock().push(partition);
-        self.housekeeper.ring();
+        self.notifier.notify();
     }
 
     /// Removes and returns all enqueued partitions.
@@ -44,7 +44,7 @@ impl Grown {
 
 /// Describes how far a log has grown beyond its recovery point.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Growth {
+pub(crate) struct LogGrowth {
     pub(crate) end: Offset,
     pub(crate) flushed: Offset,
     /// The bytes appended since the last call of [`Partition::start_advancing_recovery_point`].
@@ -54,24 +54,24 @@ pub(crate) struct Growth {
 impl Partition {
     /// Returns how far the log has grown beyond its recovery point, or `None` if the log has failed or was
     /// deleted, so that the point no longer advances.
-    pub(crate) fn growth(&self) -> Option<Growth> {
+    pub(crate) fn growth(&self) -> Option<LogGrowth> {
         let state = self.cell.lock().ok()?;
         let log = &state.storage.log;
-        let is_working = log.poisoned().is_none() && !log.is_deleted() && !state.cell.has_failed();
-        let bytes = state.storage.unmarked_bytes;
-        is_working.then(|| Growth { end: log.settled_end(), flushed: log.flushed_through(), bytes })
+        let is_healthy = log.poisoned().is_none() && !log.is_deleted() && !state.cell.has_failed();
+        let bytes = state.storage.grown_bytes;
+        is_healthy.then(|| LogGrowth { end: log.confirmed_end(), flushed: log.flushed_through(), bytes })
     }
 
     /// Resets the count of appended bytes, and returns the regions of the log's files that are not flushed yet.
-    pub(crate) fn begin_moving_point(&self) -> Vec<FileRegion> {
+    pub(crate) fn start_advancing_recovery_point(&self) -> Vec<FileRegion> {
         let Ok(mut state) = self.cell.lock() else { return Vec::new() };
-        state.storage.unmarked_bytes = 0;
-        state.storage.log.unflushed()
+        state.storage.grown_bytes = 0;
+        state.storage.log.unflushed_regions()
     }
 
     /// Requests a sync of the entire log, and saves the index with which the next start finds the new recovery
     /// point.
-    pub(crate) fn flush_for_point(&self) {
+    pub(crate) fn flush_for_recovery_point(&self) {
         // A cell that has panicked has nothing to flush.
         let _ = self.step(|state, _| {
             if let Err(error) = state.storage.log.save_index() {
@@ -83,13 +83,13 @@ impl Partition {
 
     /// Ends the maintenance worker's watch of this log, unless the log has grown since
     /// [`Partition::start_advancing_recovery_point`]. Returns whether the watch ended.
-    pub(crate) fn end_watch_if_quiet(&self) -> bool {
+    pub(crate) fn unwatch_if_idle(&self) -> bool {
         let Ok(mut state) = self.cell.lock() else { return true };
-        let is_quiet = state.storage.unmarked_bytes == 0;
-        state.storage.is_growth_listed = !is_quiet;
-        if is_quiet && let Err(error) = state.storage.log.note_quiet() {
+        let is_idle = state.storage.grown_bytes == 0;
+        state.storage.is_growth_watched = !is_idle;
+        if is_idle && let Err(error) = state.storage.log.mark_idle() {
             tracing::warn!(%error, "failed to release the disk space reserved for a log");
         }
-        is_quiet
+        is_idle
     }
 }

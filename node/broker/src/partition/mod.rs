@@ -6,7 +6,6 @@
 //! replies and wake-ups only after it has released the lock. All decisions are made by the cell, not by this
 //! module.
 
-mod cut;
 mod damage;
 mod grown;
 mod open;
@@ -18,57 +17,60 @@ mod state;
 mod storage;
 mod tier;
 mod transactions;
+mod truncation;
 mod waiter;
 
-pub use grown::Grown;
-pub(crate) use grown::Growth;
+pub use grown::GrownPartitions;
+pub(crate) use grown::LogGrowth;
 pub use highwater_core::cell::{FollowChange, IsrProposal};
-pub(crate) use open::{OpenError, Opened, Opening};
-pub use open::{Snapshot, Tail};
-pub(crate) use read::Unlisted;
-pub use read::{Fetched, Listed};
-pub use replicate::LeaderView;
-pub use rolled::Rolled;
-pub use tier::Backlog;
-pub(crate) use tier::Surroundings;
-pub use transactions::TransactionPost;
-pub use waiter::{Waiter, Woken};
+pub use open::{BatchFingerprint, ReplicaCheckpoint};
+pub(crate) use open::{OpenedPartition, PartitionOpenError, PartitionOpener};
+pub(crate) use read::ListOffsetError;
+pub use read::{ListOffsetResult, PlannedFetch};
+pub use replicate::ReplicationStats;
+pub use rolled::RolledPartitions;
+pub use tier::UploadBacklog;
+pub(crate) use tier::UploaderEnvironment;
+pub use transactions::TransactionRouter;
+pub use waiter::{PartitionWaiter, WakeTarget};
 
 use crate::peers::Peers;
 use crate::runtime::background::Workers;
-use crate::runtime::cell::{CellBroken, CellLock};
+use crate::runtime::cell::{CellLock, CellPoisoned};
 use crate::runtime::clock::Clock;
-use crate::runtime::jobs::Jobs;
-use crate::runtime::timers::{Timed, Timers};
-use crate::runtime::traffic::{Traffic, TrafficByTopic};
-use crate::runtime::turns::Turns;
-use crate::storage::disk::{OpId, SpareRoom};
+use crate::runtime::jobs::JobQueue;
+use crate::runtime::time_slicing::TimeSlicedPool;
+use crate::runtime::timers::{DeadlineHandler, Timers};
+use crate::runtime::traffic::{TopicTraffic, TrafficByTopic};
+use crate::storage::disk::{OpId, SpareSpace};
 use crate::storage::flusher::{Flush, Flusher};
-use crate::storage::integrity::Integrity;
-use crate::storage::log::{FlushJob, FlushNote, Log, LogAccess, StartNote};
+use crate::storage::integrity::IntegrityStats;
+use crate::storage::log::{FlushJob, FlushTicket, Log, LogAccess, LogStartTicket};
 use crate::tiering::UploadTurns;
 use highwater_core::batch::ValidBatch;
-use highwater_core::cell::Cell;
+use highwater_core::cell::PartitionCell;
 use highwater_core::config::{BrokerConfig, TopicConfig};
 use highwater_core::coordinator::group::GroupCoordinator;
-use highwater_core::coordinator::hosted::records_of;
-use highwater_core::coordinator::{Coordinator, CoordinatorShard, Coordinators, Question, Reading};
+use highwater_core::coordinator::hosted::decode_log_entries;
+use highwater_core::coordinator::{
+    Coordinator, CoordinatorRequest, CoordinatorShard, Coordinators, LogLoadId,
+};
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, Token, TopicPartition};
+use highwater_core::log_limiter::LogRateLimiter;
 use highwater_core::metadata::{MetadataImage, PartitionState};
-use highwater_core::notices::Notices;
 use highwater_core::planted;
 use highwater_core::replica::{
-    Acks, ActiveProducer, EpochEnd, Input, ProduceError, Produced, Replica, Reply,
+    Acks, ActiveProducer, EpochEnd, ProduceError, ProduceResult, Replica, ReplicaInput, ReplicaReply,
 };
 use highwater_core::sync::{Mutex, RwLock};
 use highwater_core::time::{Instant, Now, Timestamp};
 use highwater_protocol::ErrorCode;
-use state::State;
+use state::LockedPartitionState;
 use std::fmt;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
-use waiter::Deliveries;
+use waiter::PartitionDeliveries;
 
 /// Receives the events of this node's partitions that concern replication with other brokers. The methods are
 /// called while no cell is locked.
@@ -78,19 +80,19 @@ pub trait ReplicaWatcher: fmt::Debug + Send + Sync {
 
     /// Reports that a local log has damaged records that another replica still has, so the log must be fetched
     /// again from the leader.
-    fn log_damaged(&self, partition: &Arc<Partition>, why: &str);
+    fn log_damaged(&self, partition: &Arc<Partition>, reason: &str);
 
     /// Reports that a local replica follows a different leader, or that its fetch position has changed.
-    fn follows(&self, partition: TopicPartition, change: FollowChange);
+    fn following_changed(&self, partition: TopicPartition, change: FollowChange);
 
     /// Reports that a local leader proposes a new ISR.
-    fn propose(&self, partition: TopicPartition, proposal: IsrProposal);
+    fn propose_isr(&self, partition: TopicPartition, proposal: IsrProposal);
 }
 
 /// The node-wide services that all cells of a node share: clocks, timers, workers, peer connections and
 /// storage.
 #[derive(Debug)]
-pub struct Shell {
+pub struct PartitionShell {
     /// The node's clocks.
     pub clock: Clock,
     /// The threads or tasks that run background work.
@@ -104,34 +106,34 @@ pub struct Shell {
     /// Receives the events of local replicas and passes them on to other brokers.
     pub replication: Arc<dyn ReplicaWatcher>,
     /// Routes messages between transaction coordinators and partitions.
-    pub transactions: Arc<TransactionPost>,
+    pub transactions: Arc<TransactionRouter>,
     /// Syncs the node's logs to disk in groups (group commit).
     pub flusher: Arc<Flusher>,
     /// The queue for jobs that may block.
-    pub jobs: Arc<Jobs>,
+    pub jobs: Arc<JobQueue>,
     /// The worker pool that matches regular expressions from clients.
-    pub patterns: Turns,
+    pub pattern_pool: TimeSlicedPool,
     /// The worker pool for client reads that must wait for the disk.
-    pub reads: Turns,
+    pub read_pool: TimeSlicedPool,
     /// The partitions that rolled a segment and need a checkpoint from the maintenance worker.
-    pub rolled: Rolled,
+    pub rolled: RolledPartitions,
     /// The partitions whose recovery point the maintenance worker should advance.
-    pub grown: Grown,
+    pub grown: GrownPartitions,
     /// The object store.
     pub bucket: Arc<crate::tiering::Bucket>,
     /// The partitions whose uploader is waiting to run.
-    pub upload_turns: UploadTurns,
+    pub upload_queue: UploadTurns,
     /// Reads records that exist only in the object store.
     pub cold: Arc<crate::tiering::ColdReader>,
     /// The bytes that clients have produced to and fetched from each topic.
     pub traffic: TrafficByTopic,
     /// The node's record of damaged and lost records.
-    pub integrity: Integrity,
+    pub integrity: IntegrityStats,
     /// Limits the rate of log messages about client requests that fail repeatedly.
-    pub notices: Mutex<Notices<String>>,
+    pub log_limiter: Mutex<LogRateLimiter<String>>,
 }
 
-impl Shell {
+impl PartitionShell {
     /// Returns the clock of the metadata quorum, heartbeats and registration.
     pub(crate) fn control_clock(&self) -> &Clock {
         self.control_timers.clock()
@@ -139,9 +141,9 @@ impl Shell {
 
     /// Rate-limits log messages about repeatedly failing client requests. If a message about `subject` should
     /// be logged now, returns the number of messages suppressed since the last one; otherwise returns `None`.
-    pub(crate) fn notice_is_due(&self, subject: String) -> Option<u64> {
-        let mut notices = self.notices.lock();
-        notices.are_due(self.clock.mono(), subject)
+    pub(crate) fn should_log(&self, subject: String) -> Option<u64> {
+        let mut log_limiter = self.log_limiter.lock();
+        log_limiter.try_log(self.clock.mono(), subject)
     }
 }
 
@@ -150,36 +152,36 @@ impl Shell {
 pub struct Partition {
     id: TopicPartition,
     topic: Arc<str>,
-    shell: Arc<Shell>,
+    shell: Arc<PartitionShell>,
     me: Weak<Partition>,
     /// Tracks the free space of the data directory that holds the log.
-    room: Arc<SpareRoom>,
+    spare_space: Arc<SpareSpace>,
     /// The topic's effective settings, stored outside the cell so that batch validation does not need the
     /// cell's lock.
     config: RwLock<Arc<TopicConfig>>,
-    cell: CellLock<State>,
+    cell: CellLock<LockedPartitionState>,
     /// Set once a panic in one of the cell's steps has been reported, so that it is reported only once.
     /// `remove` also sets it, to suppress the report.
-    is_break_told: AtomicBool,
+    is_panic_reported: AtomicBool,
     /// The topic's traffic counters, shared with its other replicas on this node.
-    traffic: Arc<Traffic>,
+    traffic: Arc<TopicTraffic>,
 }
 
 /// The error code that a partition returns after its cell has panicked or its disk has failed.
 const OFFLINE: ErrorCode = ErrorCode::KafkaStorageError;
 
-impl From<CellBroken> for ErrorCode {
-    fn from(_: CellBroken) -> Self {
+impl From<CellPoisoned> for ErrorCode {
+    fn from(_: CellPoisoned) -> Self {
         OFFLINE
     }
 }
 
 /// Converts the replica's reply to a produce request into the produce result.
-fn produced(reply: Result<Reply, CellBroken>) -> Result<Produced, ProduceError> {
+fn into_produce_result(reply: Result<ReplicaReply, CellPoisoned>) -> Result<ProduceResult, ProduceError> {
     match reply {
-        Ok(Reply::Produced(result)) => result,
-        Ok(Reply::RecordsDeleted(_)) => panic!("a produce request got the reply of a deletion"),
-        Err(CellBroken) => Err(OFFLINE.into()),
+        Ok(ReplicaReply::Produced(result)) => result,
+        Ok(ReplicaReply::RecordsDeleted(_)) => panic!("a produce request got the reply of a deletion"),
+        Err(CellPoisoned) => Err(OFFLINE.into()),
     }
 }
 
@@ -201,18 +203,18 @@ impl Partition {
 
     /// Returns the counters of the bytes that clients have produced to and fetched from the partition's topic
     /// on this node.
-    pub const fn traffic(&self) -> &Arc<Traffic> {
+    pub const fn traffic(&self) -> &Arc<TopicTraffic> {
         &self.traffic
     }
 
     /// Whether the log's data directory has enough free space to accept produced records. Does not acquire the
     /// lock.
-    pub fn has_room(&self) -> bool {
-        self.room.has_room()
+    pub fn has_free_space(&self) -> bool {
+        self.spare_space.has_free_space()
     }
 
     /// Calls `step` and runs the cell under the lock, then releases the lock and delivers the results.
-    fn step<R>(&self, step: impl FnOnce(&mut State, Now) -> R) -> Result<R, CellBroken> {
+    fn step<R>(&self, step: impl FnOnce(&mut LockedPartitionState, Now) -> R) -> Result<R, CellPoisoned> {
         self.under_lock(|state, now, deliveries| {
             let result = step(state, now);
             state.run(now, deliveries);
@@ -224,13 +226,13 @@ impl Partition {
     /// releases the lock, and delivers the results. `work` must run the cell itself.
     fn under_lock<R>(
         &self,
-        work: impl FnOnce(&mut State, Now, &mut Deliveries) -> R,
-    ) -> Result<R, CellBroken> {
-        let mut deliveries = Deliveries::default();
-        let mut state = self.cell.lock().inspect_err(|_| self.tell_broken())?;
+        work: impl FnOnce(&mut LockedPartitionState, Now, &mut PartitionDeliveries) -> R,
+    ) -> Result<R, CellPoisoned> {
+        let mut deliveries = PartitionDeliveries::default();
+        let mut state = self.cell.lock().inspect_err(|_| self.report_panic())?;
         let result = work(&mut state, self.shell.clock.now(), &mut deliveries);
         deliveries.is_damaged |= state.storage.take_damage();
-        self.after(&mut state);
+        self.schedule_background_work(&mut state);
         drop(state);
         self.deliver(deliveries);
         Ok(result)
@@ -238,18 +240,18 @@ impl Partition {
 
     /// Submits a request to the replica and returns the reply if the same step produces it. Otherwise creates
     /// and registers a waiter, and returns `None`.
-    fn request(
+    fn request_replica(
         &self,
-        hand_in: impl FnOnce(&mut Cell<Waiter, ()>, Now, Token),
-        waiter: impl FnOnce() -> Waiter,
-    ) -> Option<Result<Reply, CellBroken>> {
+        submit: impl FnOnce(&mut PartitionCell<PartitionWaiter, ()>, Now, Token),
+        waiter: impl FnOnce() -> PartitionWaiter,
+    ) -> Option<Result<ReplicaReply, CellPoisoned>> {
         let reply = self.under_lock(|state, now, deliveries| {
-            let token = state.cell.token();
-            hand_in(&mut state.cell, now, token);
+            let token = state.cell.next_token();
+            submit(&mut state.cell, now, token);
             state.run(now, deliveries);
-            let reply = deliveries.take_direct(token);
+            let reply = deliveries.take_immediate_reply(token);
             if reply.is_none() {
-                state.cell.wait(token, waiter());
+                state.cell.add_waiter(token, waiter());
             }
             reply
         });
@@ -258,29 +260,29 @@ impl Partition {
 
     /// Reports that a step has panicked, which leaves the partition offline. The first call logs the error and
     /// reports the log as failed to the controller.
-    fn tell_broken(&self) {
-        if !self.is_break_told.swap(true, Ordering::Relaxed) {
+    fn report_panic(&self) {
+        if !self.is_panic_reported.swap(true, Ordering::Relaxed) {
             let (topic, partition) = (&self.topic, self.id.partition.0);
-            tracing::error!(%topic, partition, error = %CellBroken, "the partition is offline");
+            tracing::error!(%topic, partition, error = %CellPoisoned, "the partition is offline");
             self.shell.replication.log_failed(self.id);
         }
     }
 
     /// Delivers the replies, wake-ups and replication events of a step. Must be called without the lock.
-    fn deliver(&self, deliveries: Deliveries) {
+    fn deliver(&self, deliveries: PartitionDeliveries) {
         if deliveries.is_damaged
             && let Some(me) = self.me.upgrade()
         {
-            self.shell.replication.log_damaged(&me, &self.damage_told());
+            self.shell.replication.log_damaged(&me, &self.damage_reason());
         }
         if deliveries.has_failed {
             self.shell.replication.log_failed(self.id);
         }
-        if let Some(change) = deliveries.following {
-            self.shell.replication.follows(self.id, change);
+        if let Some(change) = deliveries.follow_change {
+            self.shell.replication.following_changed(self.id, change);
         }
-        if let Some(proposal) = deliveries.isr {
-            self.shell.replication.propose(self.id, proposal);
+        if let Some(proposal) = deliveries.isr_proposal {
+            self.shell.replication.propose_isr(self.id, proposal);
         }
         for delivery in deliveries.ready {
             waiter::deliver(delivery, self);
@@ -289,20 +291,20 @@ impl Partition {
 
     /// Schedules the work that a step has requested: arms the timer, enqueues the partition for the flusher,
     /// the maintenance worker and the uploader, starts a coordinator load, and waits for a pending append.
-    fn after(&self, state: &mut State) {
+    fn schedule_background_work(&self, state: &mut LockedPartitionState) {
         if let Some(at) = state.cell.deadline_to_arm() {
-            let me: Weak<dyn Timed> = self.me.clone();
+            let me: Weak<dyn DeadlineHandler> = self.me.clone();
             self.shell.timers.arm(at, me);
         }
         if state.storage.take_flush_request()
             && let Some(me) = self.me.upgrade()
         {
-            self.shell.flusher.request(me);
+            self.shell.flusher.request_flush(me);
         }
-        if state.storage.take_start_request()
+        if state.storage.take_log_start_request()
             && let Some(me) = self.me.upgrade()
         {
-            self.shell.flusher.keep_start(me);
+            self.shell.flusher.request_log_start_persist(me);
         }
         if state.storage.take_roll() {
             self.shell.rolled.push(self.me.clone());
@@ -310,51 +312,51 @@ impl Partition {
         if state.storage.take_growth(self.shell.grown.bytes_min()) {
             self.shell.grown.push(self.me.clone());
         }
-        if state.storage.tier.take_request(state.cell.replica(), || self.shell.upload_turns.has_store()) {
-            self.shell.upload_turns.list(self.me.clone());
+        if state.storage.tier.take_request(state.cell.replica(), || self.shell.upload_queue.has_store()) {
+            self.shell.upload_queue.enqueue(self.me.clone());
         }
-        if let Some(reading) = state.cell.coordinators_mut().begin_reading()
+        if let Some(load_id) = state.cell.coordinators_mut().start_load()
             && let Some(me) = self.me.upgrade()
         {
-            self.shell.jobs.submit(move || me.load(reading));
+            self.shell.jobs.submit(move || me.load(load_id));
         }
         if state.cell.is_damaged() && !state.storage.log.is_deleted() {
-            self.gives_way(&mut state.storage.log);
+            self.retire_damaged_log(&mut state.storage.log);
         }
-        if let Some(lost) = state.take_lost() {
-            self.shell.integrity.lost_are(self.id, lost);
+        if let Some(lost) = state.take_lost_ranges() {
+            self.shell.integrity.set_lost_ranges(self.id, lost);
         }
-        if let Some(id) = state.storage.take_owed()
+        if let Some(id) = state.storage.take_pending_append()
             && let Some(me) = self.me.upgrade()
         {
-            self.shell.flusher.expect(id, me);
+            self.shell.flusher.track_pending_append(id, me);
         }
     }
 
     /// Makes the replica leader or follower as the metadata in `state` prescribe, or applies a change of its
     /// ISR.
-    pub fn take_role(
+    pub fn assume_role(
         &self,
         broker: BrokerId,
         state: &PartitionState,
         image: &MetadataImage,
-    ) -> Result<(), CellBroken> {
+    ) -> Result<(), CellPoisoned> {
         let inactive = || image.inactive_replicas(self.id, state);
         self.step(|cell, now| {
-            cell.cell.take_role(now, broker, state, inactive);
+            cell.cell.apply_partition_state(now, broker, state, inactive);
             cell.storage.tier.wake();
         })
     }
 
     /// Applies new topic and broker settings to the log, the replica and the coordinators.
-    pub fn configure(&self, config: Arc<TopicConfig>, broker: &BrokerConfig) -> Result<(), CellBroken> {
+    pub fn configure(&self, config: Arc<TopicConfig>, broker: &BrokerConfig) -> Result<(), CellPoisoned> {
         *self.config.write() = config.clone();
         self.step(|state, now| {
             state.storage.log.reconfigure(crate::partition::settings::log_config(&config, broker, self.id));
             let settings = crate::partition::settings::replica_settings(&config, broker);
-            state.cell.input(now, Input::Configure(settings));
-            let of_coordinators = || crate::partition::settings::coordinator_config(broker, &config);
-            state.cell.coordinators_mut().follow_retention(of_coordinators);
+            state.cell.handle_input(now, ReplicaInput::Configure(settings));
+            let coordinator_config = || crate::partition::settings::coordinator_config(broker, &config);
+            state.cell.coordinators_mut().update_retention(coordinator_config);
             state.storage.tier.wake();
         })
     }
@@ -365,48 +367,50 @@ impl Partition {
         &self,
         batch: ValidBatch,
         acks: Acks,
-        waiter: impl FnOnce() -> Waiter,
-    ) -> Option<Result<Produced, ProduceError>> {
-        let input = |token| Input::Produce { token, batch, acks, leader_epoch: None };
-        self.append(|cell, now, token| cell.input(now, input(token)), waiter)
+        waiter: impl FnOnce() -> PartitionWaiter,
+    ) -> Option<Result<ProduceResult, ProduceError>> {
+        let input = |token| ReplicaInput::Produce { token, batch, acks, leader_epoch: None };
+        self.append(|cell, now, token| cell.handle_input(now, input(token)), waiter)
     }
 
     /// Like [`Partition::produce`], but appends several batches to the log in one write. `waiter` is called
     /// with the index in `batches` of each batch whose result is not available yet.
-    pub(crate) fn produce_together(
+    pub(crate) fn produce_batches(
         &self,
         batches: Vec<(ValidBatch, Acks)>,
-        mut waiter: impl FnMut(usize) -> Waiter,
-    ) -> Vec<Option<Result<Produced, ProduceError>>> {
+        mut waiter: impl FnMut(usize) -> PartitionWaiter,
+    ) -> Vec<Option<Result<ProduceResult, ProduceError>>> {
         let count = batches.len();
         let replies = self.under_lock(|state, now, deliveries| {
             let mut tokens = Vec::with_capacity(count);
             for (batch, acks) in batches {
-                let token = state.cell.token();
-                state.cell.input(now, Input::Produce { token, batch, acks, leader_epoch: None });
+                let token = state.cell.next_token();
+                state
+                    .cell
+                    .handle_input(now, ReplicaInput::Produce { token, batch, acks, leader_epoch: None });
                 tokens.push(token);
             }
             state.run(now, deliveries);
             let reply_or_wait = |(index, token)| {
-                let reply = deliveries.take_direct(token);
+                let reply = deliveries.take_immediate_reply(token);
                 if reply.is_none() {
-                    state.cell.wait(token, waiter(index));
+                    state.cell.add_waiter(token, waiter(index));
                 }
-                reply.map(|reply| produced(Ok(reply)))
+                reply.map(|reply| into_produce_result(Ok(reply)))
             };
             tokens.into_iter().enumerate().map(reply_or_wait).collect()
         });
-        replies.unwrap_or_else(|broken| vec![Some(produced(Err(broken))); count])
+        replies.unwrap_or_else(|broken| vec![Some(into_produce_result(Err(broken))); count])
     }
 
     /// Submits a request to the replica whose reply is a produce result. Returns `None` if the waiter will
     /// receive the result later.
     fn append(
         &self,
-        hand_in: impl FnOnce(&mut Cell<Waiter, ()>, Now, Token),
-        waiter: impl FnOnce() -> Waiter,
-    ) -> Option<Result<Produced, ProduceError>> {
-        self.request(hand_in, waiter).map(produced)
+        submit: impl FnOnce(&mut PartitionCell<PartitionWaiter, ()>, Now, Token),
+        waiter: impl FnOnce() -> PartitionWaiter,
+    ) -> Option<Result<ProduceResult, ProduceError>> {
+        self.request_replica(submit, waiter).map(into_produce_result)
     }
 
     /// Deletes the records before the offset `before`, or all records for −1 (KIP-107). The result is returned
@@ -414,23 +418,25 @@ impl Partition {
     pub fn delete_records(
         &self,
         before: Offset,
-        waiter: impl FnOnce() -> Waiter,
+        waiter: impl FnOnce() -> PartitionWaiter,
     ) -> Option<Result<Offset, ErrorCode>> {
-        let input = |token| Input::DeleteRecords { token, before };
-        self.request(|cell, now, token| cell.input(now, input(token)), waiter).map(|reply| match reply {
-            Ok(Reply::RecordsDeleted(result)) => result,
-            Ok(Reply::Produced(_)) => panic!("a deletion got the reply of a produce request"),
-            Err(CellBroken) => Err(OFFLINE),
+        let input = |token| ReplicaInput::DeleteRecords { token, before };
+        self.request_replica(|cell, now, token| cell.handle_input(now, input(token)), waiter).map(|reply| {
+            match reply {
+                Ok(ReplicaReply::RecordsDeleted(result)) => result,
+                Ok(ReplicaReply::Produced(_)) => panic!("a deletion got the reply of a produce request"),
+                Err(CellPoisoned) => Err(OFFLINE),
+            }
         })
     }
 
     /// Returns the end offset of the `requested` leader epoch, for OffsetForLeaderEpoch (KIP-320).
     pub(crate) fn epoch_end(
         &self,
-        asked: LeaderEpoch,
+        requested: LeaderEpoch,
         current: Option<LeaderEpoch>,
     ) -> Result<EpochEnd, ErrorCode> {
-        self.cell.lock()?.cell.replica().epoch_end(asked, current)
+        self.cell.lock()?.cell.replica().epoch_end(requested, current)
     }
 
     /// Returns the partition's active producers, for DescribeProducers (KIP-664).
@@ -450,49 +456,49 @@ impl Partition {
     }
 
     /// Advances the log start offset as far as retention allows. Returns whether the offset advanced.
-    pub fn retain(&self, now: Timestamp) -> Result<bool, CellBroken> {
+    pub fn apply_retention(&self, now: Timestamp) -> Result<bool, CellPoisoned> {
         self.step(|state, step_now| {
             let before = state.cell.replica().log_start();
             if before < state.cell.replica().local_start() {
                 // The oldest records are in the object store, and the uploader must expire those first.
                 return false;
             }
-            let cut = state.storage.log.retention_cut(state.cell.replica().high_watermark(), now);
-            if let Some(log_start) = cut {
-                state.cell.input(step_now, Input::Retain { log_start });
+            let new_start = state.storage.log.retention_log_start(state.cell.replica().high_watermark(), now);
+            if let Some(log_start) = new_start {
+                state.cell.handle_input(step_now, ReplicaInput::Retain { log_start });
             }
             state.cell.replica().log_start() > before
         })
     }
 
     /// Calls `use_log` with the log under the cell's lock. Intended for maintenance that changes no records.
-    pub(crate) fn with_log<R>(&self, use_log: impl FnOnce(&mut Log) -> R) -> Result<R, CellBroken> {
+    pub(crate) fn with_log<R>(&self, use_log: impl FnOnce(&mut Log) -> R) -> Result<R, CellPoisoned> {
         let mut state = self.cell.lock()?;
         Ok(use_log(&mut state.storage.log))
     }
 
     /// Calls a closure with the replica and the log under the cell's lock. Intended for maintenance that
     /// changes no records.
-    pub(crate) fn with_machines<R>(
+    pub(crate) fn with_replica_and_log<R>(
         &self,
-        use_both: impl FnOnce(&Replica, &mut Log) -> R,
-    ) -> Result<R, CellBroken> {
+        use_replica_and_log: impl FnOnce(&Replica, &mut Log) -> R,
+    ) -> Result<R, CellPoisoned> {
         let mut state = self.cell.lock()?;
-        let State { cell, storage, .. } = &mut *state;
-        Ok(use_both(cell.replica(), &mut storage.log))
+        let LockedPartitionState { cell, storage, .. } = &mut *state;
+        Ok(use_replica_and_log(cell.replica(), &mut storage.log))
     }
 
     /// Builds a checkpoint of the producer state and leader epochs at the log end offset. Returns `None` while
     /// an append is in flight, or if the checkpoint cannot be built.
-    pub fn snapshot(&self) -> Result<Option<Snapshot>, CellBroken> {
-        Ok(self.cell.lock()?.snapshot())
+    pub fn checkpoint(&self) -> Result<Option<ReplicaCheckpoint>, CellPoisoned> {
+        Ok(self.cell.lock()?.checkpoint())
     }
 
     /// Returns whether the log end offset has changed since the last call, in which case a new checkpoint is
     /// worth writing.
-    pub(crate) fn take_snapshot_due(&self) -> bool {
+    pub(crate) fn take_checkpoint_due(&self) -> bool {
         let Ok(mut state) = self.cell.lock() else { return false };
-        state.take_snapshot_due()
+        state.take_checkpoint_due()
     }
 
     /// Takes the replica out of service. All waiters receive an error.
@@ -504,128 +510,134 @@ impl Partition {
     /// replica may later have the same id, so late failures of this replica, such as those of pending disk
     /// operations, must not be reported against it.
     pub fn remove(&self) {
-        self.is_break_told.store(true, Ordering::Relaxed);
+        self.is_panic_reported.store(true, Ordering::Relaxed);
         let _ = self.step(|state, now| {
             state.cell.resign(now);
-            state.cell.input(now, Input::Delete);
+            state.cell.handle_input(now, ReplicaInput::Delete);
         });
-        self.forget_cold();
+        self.evict_cold_cache();
     }
 
     /// Sends a request to a coordinator that this partition hosts. `on_reply` receives the reply exactly once,
     /// immediately or later.
-    pub fn ask<Q: Question>(&self, question: Q, then: impl FnOnce(Q::Answer) + Send + 'static) {
-        self.coordinate::<Q::Coordinator>(question.into_request(), |reply| then(Q::answer(reply)));
+    pub fn request_coordinator<Q: CoordinatorRequest>(
+        &self,
+        request: Q,
+        on_reply: impl FnOnce(Q::Reply) + Send + 'static,
+    ) {
+        self.request_coordinator_raw::<Q::Coordinator>(request.into_request(), |reply| {
+            on_reply(Q::from_reply(reply))
+        });
     }
 
     /// Like [`Partition::request_coordinator`], but takes the coordinator's general request type, for example a
     /// request that another broker sent.
-    pub(crate) fn coordinate<C: Coordinator>(
+    pub(crate) fn request_coordinator_raw<C: Coordinator>(
         &self,
         request: C::Request,
-        then: impl FnOnce(C::Reply) + Send + 'static,
+        on_reply: impl FnOnce(C::Reply) + Send + 'static,
     ) {
-        let mut asked = Some((request, then));
+        let mut pending = Some((request, on_reply));
         // If the cell has panicked, the closure does not run and the request stays in `pending`.
         let _ = self.step(|state, now| {
-            let Some((request, then)) = asked.take() else { return };
-            state.cell.coordinators_mut().request::<C>(now, request, |(), reply| then(reply));
+            let Some((request, on_reply)) = pending.take() else { return };
+            state.cell.coordinators_mut().request::<C>(now, request, |(), reply| on_reply(reply));
         });
-        if let Some((request, then)) = asked {
-            then(C::refuse(request, ErrorCode::NotCoordinator));
+        if let Some((request, on_reply)) = pending {
+            on_reply(C::reject(request, ErrorCode::NotCoordinator));
         }
     }
 
     /// Replays the log into the coordinators that this partition hosts. Blocks on disk reads.
-    pub fn load(&self, reading: Reading) {
-        if let Err(error) = self.read_for_load(reading) {
+    pub fn load(&self, load_id: LogLoadId) {
+        if let Err(error) = self.read_for_load(load_id) {
             tracing::error!(topic = %self.topic, partition = self.id.partition.0, %error, "loading the coordinators from the log failed");
-            let _ = self.step(|state, now| state.cell.coordinators_mut().load_failed(now, reading));
+            let _ = self.step(|state, now| state.cell.coordinators_mut().load_failed(now, load_id));
         }
     }
 
-    fn read_for_load(&self, reading: Reading) -> Result<(), Box<dyn std::error::Error>> {
-        let (mut at, end) = self.with_log(|log| (log.log_start(), log.end()))?;
-        while at < end {
-            let Some(plan) = self.plan_load(&mut at, end)? else { continue };
-            let (records, next) = records_of(&plan.read()?, at)?;
-            if next <= at {
+    fn read_for_load(&self, load_id: LogLoadId) -> Result<(), Box<dyn std::error::Error>> {
+        let (mut offset, end) = self.with_log(|log| (log.log_start(), log.end()))?;
+        while offset < end {
+            let Some(plan) = self.plan_load(&mut offset, end)? else { continue };
+            let (records, next) = decode_log_entries(&plan.read()?, offset)?;
+            if next <= offset {
                 // A coordinator that served from a partly loaded log would tell consumers that they have no
                 // committed offsets (OF-04).
-                return Err(format!("nothing can be read at offset {at}, before the end {end}").into());
+                return Err(format!("nothing can be read at offset {offset}, before the end {end}").into());
             }
-            at = planted!(LoadTakesEveryStep, end, next);
-            self.step(|state, now| state.cell.coordinators_mut().load(now, reading, records))?;
+            offset = planted!(LoadTakesEveryStep, end, next);
+            self.step(|state, now| state.cell.coordinators_mut().load(now, load_id, records))?;
         }
-        self.step(|state, now| state.cell.coordinators_mut().load_finished(now, reading, end))?;
+        self.step(|state, now| state.cell.coordinators_mut().load_finished(now, load_id, end))?;
         Ok(())
     }
 
     /// Calls `read` with the replica and the log under the lock, for example for oracles that compare them
     /// (O15, O40).
-    pub fn inspect<R>(&self, look: impl FnOnce(&Replica, &Log) -> R) -> Result<R, CellBroken> {
+    pub fn inspect<R>(&self, read: impl FnOnce(&Replica, &Log) -> R) -> Result<R, CellPoisoned> {
         let state = self.cell.lock()?;
-        Ok(look(state.cell.replica(), &state.storage.log))
+        Ok(read(state.cell.replica(), &state.storage.log))
     }
 
     /// Calls `read` with the partition's group coordinator and its log. Returns `None` if the partition hosts
     /// no group coordinator.
     pub fn inspect_coordinator<R>(
         &self,
-        look: impl FnOnce(&CoordinatorShard<GroupCoordinator>, &Log) -> R,
+        read: impl FnOnce(&CoordinatorShard<GroupCoordinator>, &Log) -> R,
     ) -> Option<R> {
         let state = self.cell.lock().ok()?;
-        state.cell.coordinators().get::<GroupCoordinator>().map(|shard| look(shard, &state.storage.log))
+        state.cell.coordinators().get::<GroupCoordinator>().map(|shard| read(shard, &state.storage.log))
     }
 
     /// Calls `read` with the coordinators that this partition hosts and their log (O24).
     pub fn inspect_coordinators<R>(
         &self,
-        look: impl FnOnce(&Coordinators<()>, &Log) -> R,
-    ) -> Result<R, CellBroken> {
+        read: impl FnOnce(&Coordinators<()>, &Log) -> R,
+    ) -> Result<R, CellPoisoned> {
         let state = self.cell.lock()?;
-        Ok(look(state.cell.coordinators(), &state.storage.log))
+        Ok(read(state.cell.coordinators(), &state.storage.log))
     }
 
     /// Returns the number of waiters for a reply, and the number of watches for new records. Watches belong to
     /// fetches and to follower sessions; a follower's session always has one (O43).
-    pub fn waiting(&self) -> (usize, usize) {
-        self.cell.lock().map_or((0, 0), |state| state.waiting())
+    pub fn waiter_counts(&self) -> (usize, usize) {
+        self.cell.lock().map_or((0, 0), |state| state.waiter_counts())
     }
 }
 
 impl LogAccess for Partition {
-    fn look<R>(&self, look: impl FnOnce(&Log) -> R) -> Option<R> {
+    fn inspect_log<R>(&self, look: impl FnOnce(&Log) -> R) -> Option<R> {
         self.inspect(|_, log| look(log)).ok()
     }
 }
 
-impl Timed for Partition {
-    fn due(&self, at: Instant) {
+impl DeadlineHandler for Partition {
+    fn on_deadline(&self, at: Instant) {
         // A cell that has panicked has no deadlines.
-        let _ = self.step(|state, now| state.cell.due(now, self.shell.clock.ageing_time(), at));
+        let _ = self.step(|state, now| state.cell.handle_timeout(now, self.shell.clock.ageing_time(), at));
     }
 }
 
 impl Flush for Partition {
     fn flush_job(&self) -> Option<FlushJob> {
         let mut state = self.cell.lock().ok()?;
-        state.storage.flush_begins()
+        state.storage.start_flush()
     }
 
-    fn flushed(&self, note: &FlushNote, result: io::Result<()>) {
+    fn on_flushed(&self, note: &FlushTicket, result: io::Result<()>) {
         let _ = self.step(|state, now| state.flushed(now, note, result));
     }
 
-    fn start_note(&self) -> Option<StartNote> {
-        self.cell.lock().ok().map(|mut state| state.storage.start_note())
+    fn log_start_ticket(&self) -> Option<LogStartTicket> {
+        self.cell.lock().ok().map(|mut state| state.storage.take_log_start_to_persist())
     }
 
-    fn start_kept(&self, note: &StartNote) {
-        let _ = self.step(|state, now| state.start_kept(now, note));
+    fn on_log_start_persisted(&self, note: &LogStartTicket) {
+        let _ = self.step(|state, now| state.log_start_persisted(now, note));
     }
 
-    fn appended(&self, id: OpId, result: io::Result<()>) {
+    fn on_append_completed(&self, id: OpId, result: io::Result<()>) {
         let _ = self.step(|state, now| state.appended(now, id, result));
     }
 }

@@ -1,19 +1,19 @@
 //! Opens a partition from its log directory. Recovery replays the log to rebuild the replica's state, and a
 //! checkpoint shortens the replay.
 
-use super::state::State;
-use super::{Partition, Shell};
+use super::state::LockedPartitionState;
+use super::{Partition, PartitionShell};
 use crate::partition::settings;
 use crate::runtime::cell::CellLock;
-use crate::storage::log::{AbortedFile, DataDir, Log, LogError, RecoveryReport};
+use crate::storage::log::{DataDir, Log, LogError, RecoveryReport, TxnIndexChecksum};
 use highwater_core::config::{BrokerConfig, TopicConfig};
 use highwater_core::coordinator::Coordinators;
 use highwater_core::ids::{BrokerId, Offset, TopicPartition};
 use highwater_core::replica::{
-    CorruptLog, EpochStart, Epochs, Input, LostRange, Producers, Recovery, Replica,
+    CorruptLog, EpochStart, LeaderEpochIndex, LostRange, Producers, Replica, ReplicaInput, ReplicaRecovery,
 };
 use highwater_core::sync::RwLock;
-use highwater_core::tier::Pointer;
+use highwater_core::tier::ManifestPointer;
 use highwater_core::{guard, planted};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -23,14 +23,14 @@ use std::sync::atomic::AtomicBool;
 /// The reason why a partition cannot be opened. The partition stays offline with its files untouched, and the
 /// node continues without it.
 #[derive(Debug)]
-pub(crate) enum OpenError {
+pub(crate) enum PartitionOpenError {
     /// Opening or reading the log failed.
     Log(LogError),
     /// The log's batches are inconsistent with each other.
     Corrupt(CorruptLog),
 }
 
-impl OpenError {
+impl PartitionOpenError {
     /// Whether the log's contents are corrupt, so that a copy from another replica would repair it. Returns
     /// `false` for failures of the device.
     pub(crate) const fn is_corruption(&self) -> bool {
@@ -43,7 +43,7 @@ impl OpenError {
     }
 }
 
-impl fmt::Display for OpenError {
+impl fmt::Display for PartitionOpenError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Log(error) => error.fmt(f),
@@ -52,7 +52,7 @@ impl fmt::Display for OpenError {
     }
 }
 
-impl std::error::Error for OpenError {
+impl std::error::Error for PartitionOpenError {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         match self {
             Self::Log(error) => Some(error),
@@ -61,7 +61,7 @@ impl std::error::Error for OpenError {
     }
 }
 
-impl From<LogError> for OpenError {
+impl From<LogError> for PartitionOpenError {
     fn from(error: LogError) -> Self {
         Self::Log(error)
     }
@@ -70,35 +70,35 @@ impl From<LogError> for OpenError {
 /// A checkpoint of the state that a replica derived from its log before `end`. If the checkpoint is missing or
 /// does not match the log, the state is rebuilt from the log.
 #[derive(Clone, Debug)]
-pub struct Snapshot {
+pub struct ReplicaCheckpoint {
     /// The log's start offset when the checkpoint was made. A crash may restore records that were deleted
     /// shortly before it, and the checkpoint lacks the leader epochs of those records.
     pub start: Offset,
     /// The log end offset when the checkpoint was made.
     pub end: Offset,
     /// The leader epoch index.
-    pub epochs: Epochs,
+    pub epochs: LeaderEpochIndex,
     /// The producer state, as encoded by [`Replica::producers_snapshot`].
     pub producers: Vec<u8>,
     /// Identifies the last batch that the checkpoint covers.
-    pub tail: Tail,
+    pub tail: BatchFingerprint,
     /// The files that hold the aborted transactions of the checkpoint.
-    pub aborted: Vec<AbortedFile>,
+    pub aborted: Vec<TxnIndexChecksum>,
 }
 
 /// The base offset, leader epoch and checksum of the last batch that a checkpoint covers. It distinguishes the
 /// checkpointed log from a log that lost its tail in a power loss and has grown again since.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Tail {
+pub struct BatchFingerprint {
     base_offset: i64,
     epoch: i32,
     crc: u32,
 }
 
-impl Tail {
+impl BatchFingerprint {
     /// Returns the fingerprint of the batch that ends right before `end`. Returns `None` if there is no such
     /// batch, in which case no checkpoint can be verified.
-    pub fn of(log: &Log, end: Offset) -> Option<Self> {
+    pub fn ending_at(log: &Log, end: Offset) -> Option<Self> {
         // Recovery then reads the log, and reports an unreadable batch.
         let header = log.batch_before(end).ok()??;
         Some(Self { base_offset: header.base_offset.0, epoch: header.leader_epoch.0, crc: header.crc })
@@ -108,23 +108,23 @@ impl Tail {
 /// The stored form of a [`ReplicaCheckpoint`]. In the encoding, the list of aborted-transaction files follows
 /// it; earlier releases wrote no such list.
 #[derive(Serialize, Deserialize)]
-struct Stored {
+struct StoredCheckpoint {
     version: u8,
     start: i64,
     end: i64,
     epochs: Vec<(i32, i64)>,
     producers: Vec<u8>,
-    tail: Tail,
+    tail: BatchFingerprint,
 }
 
-const SNAPSHOT_VERSION: u8 = 3;
+const CHECKPOINT_VERSION: u8 = 3;
 
-impl Snapshot {
+impl ReplicaCheckpoint {
     /// Encodes the checkpoint for the node's store of rebuildable state.
     pub fn encode(&self) -> Vec<u8> {
         let epochs = self.epochs.entries().iter().map(|e| (e.epoch.0, e.start.0)).collect();
-        let stored = Stored {
-            version: SNAPSHOT_VERSION,
+        let stored = StoredCheckpoint {
+            version: CHECKPOINT_VERSION,
             start: self.start.0,
             end: self.end.0,
             epochs,
@@ -137,30 +137,30 @@ impl Snapshot {
     /// Decodes the output of [`ReplicaCheckpoint::encode`]. Returns `None` for invalid bytes or another
     /// version.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let (mut stored, rest) = postcard::take_from_bytes::<Stored>(bytes).ok()?;
+        let (mut stored, rest) = postcard::take_from_bytes::<StoredCheckpoint>(bytes).ok()?;
         let aborted = if rest.is_empty() { Vec::new() } else { postcard::from_bytes(rest).ok()? };
-        if stored.version != SNAPSHOT_VERSION {
+        if stored.version != CHECKPOINT_VERSION {
             return None;
         }
-        let mut epochs = Epochs::new();
+        let mut epochs = LeaderEpochIndex::new();
         for (epoch, start) in std::mem::take(&mut stored.epochs) {
             let entry = EpochStart { epoch: highwater_core::ids::LeaderEpoch(epoch), start: Offset(start) };
             if !epochs.assign(entry.epoch, entry.start) {
                 return None;
             }
         }
-        let Stored { start, end, producers, tail, .. } = stored;
+        let StoredCheckpoint { start, end, producers, tail, .. } = stored;
         Some(Self { start: Offset(start), end: Offset(end), epochs, producers, tail, aborted })
     }
 }
 
 /// The parameters for opening a partition with [`PartitionOpener::open`].
 #[derive(Debug)]
-pub(crate) struct Opening<'a> {
+pub(crate) struct PartitionOpener<'a> {
     /// The data directory that holds the logs.
     pub(crate) data_dir: &'a DataDir,
     /// The node-wide services that the partition will use.
-    pub(crate) shell: &'a Arc<Shell>,
+    pub(crate) shell: &'a Arc<PartitionShell>,
     /// The id of this node.
     pub(crate) broker: BrokerId,
     /// The topic's name.
@@ -172,18 +172,18 @@ pub(crate) struct Opening<'a> {
     /// The broker's effective settings.
     pub(crate) broker_config: Arc<BrokerConfig>,
     /// The partition's latest checkpoint, if one was stored.
-    pub(crate) snapshot: Option<Snapshot>,
+    pub(crate) checkpoint: Option<ReplicaCheckpoint>,
     /// The partition's manifest pointer from the metadata, which describes its records in the object store.
-    pub(crate) pointer: Option<Pointer>,
+    pub(crate) pointer: Option<ManifestPointer>,
     /// The coordinators that the partition hosts, if it belongs to an internal topic.
     pub(crate) coordinators: Coordinators<()>,
     /// Whether to serve the log even if it is corrupt, because no other copy exists.
-    pub(crate) keeps_damaged: bool,
+    pub(crate) keep_damaged: bool,
 }
 
 /// A newly opened partition, with a report of its recovery.
 #[derive(Debug)]
-pub(crate) struct Opened {
+pub(crate) struct OpenedPartition {
     pub(crate) partition: Arc<Partition>,
     /// The changes that recovery made to the log.
     pub(crate) report: RecoveryReport,
@@ -192,23 +192,23 @@ pub(crate) struct Opened {
     pub(crate) replayed_bytes: u64,
 }
 
-impl Opening<'_> {
+impl PartitionOpener<'_> {
     /// Opens or creates the log, and rebuilds the state that the replica derives from it.
-    pub(crate) fn open(self) -> Result<Opened, OpenError> {
+    pub(crate) fn open(self) -> Result<OpenedPartition, PartitionOpenError> {
         let now = self.shell.clock.now();
         let log_config = settings::log_config(&self.config, &self.broker_config, self.id);
-        let (mut log, mut report) = match self.keeps_damaged {
+        let (mut log, mut report) = match self.keep_damaged {
             true => self.data_dir.open_damaged_log(&self.topic, self.id, log_config, now.wall)?,
             false => self.data_dir.open_log(&self.topic, self.id, log_config, now.wall)?,
         };
-        if let Some(cut) = &report.cut {
-            tracing::warn!(topic = %self.topic, partition = self.id.partition.0, "{cut}");
+        if let Some(truncation) = &report.truncated_tail {
+            tracing::warn!(topic = %self.topic, partition = self.id.partition.0, "{truncation}");
         }
         let (recovery, replayed_bytes) = loop {
-            match replay(self.snapshot.as_ref(), &mut log) {
-                Err(OpenError::Log(LogError::Corrupt(suspect))) if self.keeps_damaged => {
+            match replay(self.checkpoint.as_ref(), &mut log) {
+                Err(PartitionOpenError::Log(LogError::Corrupt(suspect))) if self.keep_damaged => {
                     // Record the damage, and replay again without the unreadable range.
-                    let Some(damage) = log.examine(&suspect) else {
+                    let Some(damage) = log.confirm_damage(&suspect) else {
                         return Err(LogError::Corrupt(suspect).into());
                     };
                     report.lost.push(damage);
@@ -221,44 +221,48 @@ impl Opening<'_> {
         recovered.log_end = log.end();
         let settings = settings::replica_settings(&self.config, &self.broker_config);
         let replica = Replica::new(self.id, self.broker, settings, recovered);
-        let border = self.pointer.filter(Pointer::is_tiered).and_then(|_| log.border_file().read());
-        let mut state = State::new(replica, log, self.coordinators);
+        let producer_snapshot =
+            self.pointer.filter(ManifestPointer::is_tiered).and_then(|_| log.producer_snapshot_file().read());
+        let mut state = LockedPartitionState::new(replica, log, self.coordinators);
         if let Some(pointer) = self.pointer {
-            state.cell.input(now, Input::Pointer(pointer));
+            state.cell.handle_input(now, ReplicaInput::Pointer(pointer));
         }
-        if let Some(border) = border {
-            state.cell.input(now, Input::Border(Arc::new(border)));
+        if let Some(producer_snapshot) = producer_snapshot {
+            state.cell.handle_input(now, ReplicaInput::ProducerSnapshot(Arc::new(producer_snapshot)));
         }
         for damage in &report.lost {
-            let range = LostRange { first: damage.found.offset, next: damage.next };
-            state.cell.input(now, Input::Damaged(range));
+            let range = LostRange { first: damage.corruption.offset, next: damage.next_offset };
+            state.cell.handle_input(now, ReplicaInput::Damaged(range));
         }
         let partition = Arc::new_cyclic(|me| Partition {
             id: self.id,
             topic: self.topic,
-            traffic: self.shell.traffic.of(self.id.topic_id),
+            traffic: self.shell.traffic.for_topic(self.id.topic_id),
             shell: self.shell.clone(),
             me: me.clone(),
-            room: self.data_dir.spare_room().clone(),
+            spare_space: self.data_dir.spare_space().clone(),
             config: RwLock::new(self.config),
-            cell: CellLock::spare(state),
-            is_break_told: AtomicBool::new(false),
+            cell: CellLock::nonessential(state),
+            is_panic_reported: AtomicBool::new(false),
         });
-        Ok(Opened { partition, report, replayed_bytes })
+        Ok(OpenedPartition { partition, report, replayed_bytes })
     }
 }
 
 /// Rebuilds the replica's state from the checkpoint and the log. Also returns the total size of the replayed
 /// batches.
-fn replay(snapshot: Option<&Snapshot>, log: &mut Log) -> Result<(Recovery, u64), OpenError> {
-    let (mut recovery, from) = begin(snapshot, log);
+fn replay(
+    checkpoint: Option<&ReplicaCheckpoint>,
+    log: &mut Log,
+) -> Result<(ReplicaRecovery, u64), PartitionOpenError> {
+    let (mut recovery, from) = start_recovery(checkpoint, log);
     let mut replayed_bytes = 0;
     if from < log.end() {
-        for batch in log.placed_batches_from(from) {
+        for batch in log.verified_batches_from(from) {
             let mut header = batch?.header;
             header.producer_id =
                 planted!(ProducersRebuilt, highwater_core::ids::ProducerId::NONE, header.producer_id);
-            recovery.observe(&header, log.content_of(&header)?).map_err(OpenError::Corrupt)?;
+            recovery.observe(&header, log.content_of(&header)?).map_err(PartitionOpenError::Corrupt)?;
             replayed_bytes += header.size_bytes() as u64;
         }
     }
@@ -266,12 +270,12 @@ fn replay(snapshot: Option<&Snapshot>, log: &mut Log) -> Result<(Recovery, u64),
 }
 
 /// Derives the producer state by scanning the entire log (O15).
-pub(super) fn producers_of(log: &Log) -> Result<Producers, OpenError> {
-    let mut recovery = Recovery::from_log_start(log.log_start());
+pub(super) fn scan_producers(log: &Log) -> Result<Producers, PartitionOpenError> {
+    let mut recovery = ReplicaRecovery::from_log_start(log.log_start());
     if log.log_start() < log.end() {
-        for batch in log.placed_batches_from(log.log_start()) {
+        for batch in log.verified_batches_from(log.log_start()) {
             let header = batch?.header;
-            recovery.observe(&header, log.content_of(&header)?).map_err(OpenError::Corrupt)?;
+            recovery.observe(&header, log.content_of(&header)?).map_err(PartitionOpenError::Corrupt)?;
         }
     }
     Ok(recovery.finish(log.flushed_through(), log.log_start()).producers)
@@ -279,37 +283,40 @@ pub(super) fn producers_of(log: &Log) -> Result<Producers, OpenError> {
 
 /// Returns the initial recovery state and the offset at which replay starts: the end of the checkpoint if it
 /// matches the log, otherwise the log start offset.
-fn begin(snapshot: Option<&Snapshot>, log: &mut Log) -> (Recovery, Offset) {
+fn start_recovery(checkpoint: Option<&ReplicaCheckpoint>, log: &mut Log) -> (ReplicaRecovery, Offset) {
     let log_start = log.log_start();
-    let resumed = snapshot.and_then(|snapshot| resume(snapshot, log));
-    resumed.unwrap_or_else(|| (Recovery::from_log_start(log_start), log_start))
+    let resumed = checkpoint.and_then(|checkpoint| resume_recovery(checkpoint, log));
+    resumed.unwrap_or_else(|| (ReplicaRecovery::from_log_start(log_start), log_start))
 }
 
 /// Returns the recovery state in a checkpoint and the offset at which replay continues, or `None` if the
 /// checkpoint does not match the log.
-pub(super) fn resume(snapshot: &Snapshot, log: &mut Log) -> Option<(Recovery, Offset)> {
+pub(super) fn resume_recovery(
+    checkpoint: &ReplicaCheckpoint,
+    log: &mut Log,
+) -> Option<(ReplicaRecovery, Offset)> {
     let log_start = log.log_start();
     // A checkpoint that ends beyond the log, or with a different batch, predates a power loss that dropped the
     // log's tail.
-    if snapshot.end > log.end() || snapshot.end < log_start || !fits(snapshot, log) {
+    if checkpoint.end > log.end() || checkpoint.end < log_start || !matches_log(checkpoint, log) {
         return None;
     }
-    let (mut producers, end) = Producers::from_snapshot(&snapshot.producers).ok()?;
-    if end != snapshot.end {
+    let (mut producers, end) = Producers::from_snapshot(&checkpoint.producers).ok()?;
+    if end != checkpoint.end {
         return None;
     }
-    let aborted = log.load_aborted(&snapshot.aborted)?;
+    let aborted = log.load_aborted(&checkpoint.aborted)?;
     if planted!(AbortedKeptAfterDeletion, log_start == Offset::ZERO, true) {
         *producers.aborted_mut() = aborted;
     }
-    Some((Recovery::from_checkpoint(log_start, end, snapshot.epochs.clone(), (producers, end)), end))
+    Some((ReplicaRecovery::from_checkpoint(log_start, end, checkpoint.epochs.clone(), (producers, end)), end))
 }
 
 /// Whether the log still contains the checkpoint's last batch, and does not start before the checkpoint's start
 /// offset.
-fn fits(snapshot: &Snapshot, log: &Log) -> bool {
-    let is_of_tail = Tail::of(log, snapshot.end) == Some(snapshot.tail);
-    guard!(SnapshotFitsLog, is_of_tail && snapshot.start <= log.log_start())
+fn matches_log(checkpoint: &ReplicaCheckpoint, log: &Log) -> bool {
+    let has_same_tail = BatchFingerprint::ending_at(log, checkpoint.end) == Some(checkpoint.tail);
+    guard!(SnapshotFitsLog, has_same_tail && checkpoint.start <= log.log_start())
 }
 
 #[cfg(test)]
@@ -317,7 +324,7 @@ mod tests {
     use super::*;
     use crate::storage::disk::Submitted;
     use crate::storage::log::LogConfig;
-    use highwater_core::batch::{Builder, Codec, Marker, stamp};
+    use highwater_core::batch::{BatchBuilder, Codec, TransactionMarker, stamp};
     use highwater_core::ids::{LeaderEpoch, PartitionIndex, ProducerEpoch, ProducerId, Sequence, TopicId};
     use highwater_core::time::Timestamp;
 
@@ -325,11 +332,11 @@ mod tests {
 
     /// Creates a log with three records: the first in leader epoch 1, and the others in epoch 2.
     fn log(path: &std::path::Path) -> Log {
-        let dir = DataDir::of_a_test(path);
+        let dir = DataDir::for_test(path);
         let id = TopicPartition { topic_id: TopicId([1; 16]), partition: PartitionIndex(0) };
         let (mut log, _) = dir.open_log("t", id, LogConfig::default(), NOW).expect("a new log");
         for (offset, epoch) in [(0, 1), (1, 2), (2, 2)] {
-            let mut builder = Builder::new(Codec::None);
+            let mut builder = BatchBuilder::new(Codec::None);
             builder.push(NOW, None, Some(b"value"), &[]);
             let batch = stamp(&builder.build(), Offset(offset), LeaderEpoch(epoch), None);
             let appended = log.append(&batch.header, batch.head(), batch.rest(), NOW);
@@ -339,34 +346,35 @@ mod tests {
     }
 
     #[test]
-    fn a_checkpoint_of_a_log_that_has_got_back_what_was_deleted_is_not_used() {
+    fn a_checkpoint_is_ignored_if_a_crash_restored_deleted_records() {
         let dir = tempfile::tempdir().expect("a directory");
         let mut log = log(dir.path());
         let end = log.end();
-        let tail = Tail::of(&log, end).expect("there are batches");
-        let snapshot = |start: i64, entries: &[(i32, i64)]| {
-            let mut epochs = Epochs::new();
+        let tail = BatchFingerprint::ending_at(&log, end).expect("there are batches");
+        let checkpoint = |start: i64, entries: &[(i32, i64)]| {
+            let mut epochs = LeaderEpochIndex::new();
             entries.iter().for_each(|(e, s)| assert!(epochs.assign(LeaderEpoch(*e), Offset(*s))));
 
             let producers = Producers::new().snapshot(end);
-            let made = Snapshot { aborted: Vec::new(), start: Offset(start), end, epochs, producers, tail };
-            Snapshot::decode(&made.encode()).expect("the encoding round-trips")
+            let original =
+                ReplicaCheckpoint { aborted: Vec::new(), start: Offset(start), end, epochs, producers, tail };
+            ReplicaCheckpoint::decode(&original.encode()).expect("the encoding round-trips")
         };
-        let (_, from) = begin(Some(&snapshot(0, &[(1, 0), (2, 1)])), &mut log);
+        let (_, from) = start_recovery(Some(&checkpoint(0, &[(1, 0), (2, 1)])), &mut log);
         assert_eq!(from, log.end(), "the checkpoint covers the entire log");
         // Records 0 and 1 had been deleted when the checkpoint was made, but a crash came before the deletion
         // was persisted.
-        let (_, from) = begin(Some(&snapshot(2, &[(2, 2)])), &mut log);
+        let (_, from) = start_recovery(Some(&checkpoint(2, &[(2, 2)])), &mut log);
         assert_eq!(from, Offset(0), "the epochs of records 0 and 1 must be read from the log");
     }
 
     #[test]
-    fn the_markers_of_a_log_tell_how_its_transactions_ended() {
+    fn replay_derives_transaction_outcomes_from_markers() {
         let dir = tempfile::tempdir().expect("a directory");
         let mut log = log(dir.path());
         // From offset 3 on, three producers begin transactions. Producer 7 aborts, and producer 8 commits.
         for (producer, marker) in [(7, None), (8, None), (9, None), (7, Some(0)), (8, Some(1))] {
-            let builder = Builder::new(Codec::None).transactional();
+            let builder = BatchBuilder::new(Codec::None).transactional();
             let builder = builder.idempotent(ProducerId(producer), ProducerEpoch(0), Sequence(0));
             let mut builder = if marker.is_some() { builder.control() } else { builder };
             builder.push(NOW, Some(&[0, 0, 0, marker.unwrap_or(0)]), Some(&[0; 6]), &[]);
@@ -380,9 +388,12 @@ mod tests {
             let ended = producers.observe(&header, log.content_of(&header).unwrap())?;
             Some((ended.producer_id.0, ended.first_offset.0..=ended.last_offset.0, ended.marker))
         });
-        assert_eq!(ended.collect::<Vec<_>>(), [(7, 3..=6, Marker::Abort), (8, 4..=7, Marker::Commit)]);
+        assert_eq!(
+            ended.collect::<Vec<_>>(),
+            [(7, 3..=6, TransactionMarker::Abort), (8, 4..=7, TransactionMarker::Commit)]
+        );
         assert_eq!(producers.first_unstable_offset(), Some(Offset(5)));
-        assert_eq!(producers_of(&log).unwrap(), producers);
+        assert_eq!(scan_producers(&log).unwrap(), producers);
         assert_eq!(replay(None, &mut log).unwrap().0.finish(log.end(), log.end()).producers, producers);
     }
 }

@@ -4,46 +4,49 @@
 //! lock, a reader obtains just a description of the cold part of the log ([`ColdLog`]). The node's
 //! [`ColdReader`](crate::tiering::ColdReader) then reads the records, immediately or asynchronously.
 
-use super::{OFFLINE, Partition, Waiter};
+use super::{OFFLINE, Partition, PartitionWaiter};
 use crate::storage::log::{LogAccess, LogError, ReadPlan, TimestampOffset};
-use highwater_core::cell::{Awaited, PartitionRead};
+use highwater_core::cell::{PartitionRead, WatchCondition};
 use highwater_core::fetch::ReadLimit;
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, Token};
-use highwater_core::replica::{Aborted, FetchBounds, FetchFrom, Input, Isolation, ListedOffset};
+use highwater_core::replica::{
+    AbortedTxn, ConsumerFetchParams, FetchBounds, Isolation, ListedOffset, ReplicaInput,
+};
 use highwater_core::time::Timestamp;
 use highwater_protocol::ErrorCode;
 use highwater_tier::cold::{
-    Batches, ColdLog, Found, Goal, ReaderId, TimeSearch, TimedRecord, Unread, Wanted,
+    ColdBatches, ColdFindResult, ColdLog, ColdReadError, ColdReadGoal, ColdReadRange, ReaderId, TimeSearch,
+    TimedRecord,
 };
 
 /// The maximum number of attempts at a search by timestamp. A search restarts if uploaded segments are removed
 /// from the disk while it runs.
-const SEARCHES_MAX: usize = 4;
+const SEARCH_ATTEMPTS_MAX: usize = 4;
 
 /// The result of a fetch from one partition, with the location of the records to send.
 #[derive(Debug)]
-pub struct Fetched {
+pub struct PlannedFetch {
     /// The partition's offsets, such as the high watermark, that the reader may see.
     pub bounds: FetchBounds,
     /// The ranges of segment files to send.
     pub plan: ReadPlan,
     /// The aborted transactions in the fetched range, which a `read_committed` consumer must skip.
-    pub aborted: Vec<Aborted>,
+    pub aborted: Vec<AbortedTxn>,
     /// A replica closer to the consumer, from which the consumer should fetch instead (KIP-392).
-    pub preferred: Option<BrokerId>,
+    pub preferred_replica: Option<BrokerId>,
     /// The cold part of the log, if only the object store has the requested records. `plan` is then empty.
     pub cold: Option<Box<ColdLog>>,
 }
 
-impl Fetched {
-    fn nothing(bounds: FetchBounds) -> Self {
-        Self { bounds, plan: ReadPlan::default(), aborted: Vec::new(), preferred: None, cold: None }
+impl PlannedFetch {
+    fn empty(bounds: FetchBounds) -> Self {
+        Self { bounds, plan: ReadPlan::default(), aborted: Vec::new(), preferred_replica: None, cold: None }
     }
 }
 
 /// The result of ListOffsets for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Listed {
+pub struct ListOffsetResult {
     /// The record's timestamp, or −1 if the request used a special timestamp or no record matched.
     pub timestamp: Timestamp,
     /// The offset, or −1 if no record matched.
@@ -54,25 +57,27 @@ pub struct Listed {
 
 /// The reason why [`Partition::list_offset`] returned no offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Unlisted {
+pub(crate) enum ListOffsetError {
     /// A read from the object store is in flight. Wait with [`Partition::watch_store`], then retry.
-    Later(Goal),
+    Pending(ColdReadGoal),
     /// The lookup failed with this error code for the client.
     Failed(ErrorCode),
 }
 
-impl From<ErrorCode> for Unlisted {
+impl From<ErrorCode> for ListOffsetError {
     fn from(code: ErrorCode) -> Self {
         Self::Failed(code)
     }
 }
 
-impl From<Unread> for Unlisted {
-    fn from(unread: Unread) -> Self {
-        match unread {
-            Unread::Later(goal) => Self::Later(goal),
-            Unread::Unavailable => Self::Failed(ErrorCode::KafkaStorageError),
-            Unread::Damaged { .. } | Unread::Lost { .. } => Self::Failed(ErrorCode::CorruptMessage),
+impl From<ColdReadError> for ListOffsetError {
+    fn from(error: ColdReadError) -> Self {
+        match error {
+            ColdReadError::Pending(goal) => Self::Pending(goal),
+            ColdReadError::Unavailable => Self::Failed(ErrorCode::KafkaStorageError),
+            ColdReadError::Damaged { .. } | ColdReadError::Lost { .. } => {
+                Self::Failed(ErrorCode::CorruptMessage)
+            }
         }
     }
 }
@@ -82,12 +87,12 @@ impl Partition {
     /// if it is larger (KIP-74). Verifies the batches, so the call may block on the disk.
     pub fn fetch(
         &self,
-        from: FetchFrom,
+        from: ConsumerFetchParams,
         bytes_max: usize,
-        is_first_whole: bool,
-    ) -> Result<Fetched, ErrorCode> {
-        self.reading(|| {
-            let planned = self.plan_fetch(from, bytes_max, is_first_whole)?;
+        at_least_one_batch: bool,
+    ) -> Result<PlannedFetch, ErrorCode> {
+        self.read_with_retry(|| {
+            let planned = self.plan_fetch(from, bytes_max, at_least_one_batch)?;
             Ok(planned.and_then(|fetched| fetched.plan.check().map(|()| fetched)))
         })
     }
@@ -95,32 +100,35 @@ impl Partition {
     /// Like [`Partition::fetch`], but the caller must verify the plan's batches before it sends them.
     pub(crate) fn fetch_unchecked(
         &self,
-        from: FetchFrom,
+        from: ConsumerFetchParams,
         bytes_max: usize,
-        is_first_whole: bool,
-    ) -> Result<Fetched, ErrorCode> {
-        self.reading(|| self.plan_fetch(from, bytes_max, is_first_whole))
+        at_least_one_batch: bool,
+    ) -> Result<PlannedFetch, ErrorCode> {
+        self.read_with_retry(|| self.plan_fetch(from, bytes_max, at_least_one_batch))
     }
 
     /// Plans a fetch without verifying the batches. The outer error comes from the replica, and the inner error
     /// from the log.
     fn plan_fetch(
         &self,
-        from: FetchFrom,
+        from: ConsumerFetchParams,
         bytes_max: usize,
-        is_first_whole: bool,
-    ) -> Result<Result<Fetched, LogError>, ErrorCode> {
+        at_least_one_batch: bool,
+    ) -> Result<Result<PlannedFetch, LogError>, ErrorCode> {
         let state = self.cell.lock()?;
         let bounds = state.cell.replica().fetch_bounds(from)?;
         if bounds.diverging.is_some() {
-            return Ok(Ok(Fetched::nothing(bounds)));
+            return Ok(Ok(PlannedFetch::empty(bounds)));
         }
         let replica = state.cell.replica();
         if from.offset < replica.local_start() {
-            return Ok(Ok(Fetched { cold: ColdLog::of(replica).map(Box::new), ..Fetched::nothing(bounds) }));
+            return Ok(Ok(PlannedFetch {
+                cold: ColdLog::from_replica(replica).map(Box::new),
+                ..PlannedFetch::empty(bounds)
+            }));
         }
-        let (end, aborted) = replica.aborted_for(from, &bounds);
-        let mut plan = state.storage.log.read(from.offset, bytes_max, end, is_first_whole);
+        let (end, aborted) = replica.read_end_and_aborted(from, &bounds);
+        let mut plan = state.storage.log.read(from.offset, bytes_max, end, at_least_one_batch);
         if matches!(plan, Err(LogError::OutOfRange { .. })) && replica.pointer().is_tiered() {
             // The replica has the offset, but its files have not caught up yet. OFFSET_OUT_OF_RANGE would make
             // the client reset its position.
@@ -131,9 +139,9 @@ impl Partition {
             && end < bounds.end
         {
             // Waiting would not make this response any larger.
-            plan.bytes_there = plan.bytes_there.max(bytes_max);
+            plan.bytes_available = plan.bytes_available.max(bytes_max);
         }
-        Ok(plan.map(|plan| Fetched { bounds, plan, aborted, preferred: None, cold: None }))
+        Ok(plan.map(|plan| PlannedFetch { bounds, plan, aborted, preferred_replica: None, cold: None }))
     }
 
     /// Reads records from the object store for a client's fetch.
@@ -141,28 +149,37 @@ impl Partition {
         &self,
         reader: ReaderId,
         log: &ColdLog,
-        asked: (FetchFrom, FetchBounds),
+        request: (ConsumerFetchParams, FetchBounds),
         limit: ReadLimit,
-    ) -> Result<PartitionRead<Batches>, ErrorCode> {
-        self.shell.cold.with(|reads, now| reads.fetch(now, reader, log, asked, limit))
+    ) -> Result<PartitionRead<ColdBatches>, ErrorCode> {
+        self.shell.cold.with_reads(|reads, now| reads.fetch(now, reader, log, request, limit))
     }
 
     /// Reads a range of records from the object store.
-    pub(crate) fn read_cold(&self, log: &ColdLog, wanted: &Wanted) -> Result<Batches, Unread> {
-        self.shell.cold.with(|reads, now| reads.read(now, log, wanted))
+    pub(crate) fn read_cold(
+        &self,
+        log: &ColdLog,
+        range: &ColdReadRange,
+    ) -> Result<ColdBatches, ColdReadError> {
+        self.shell.cold.with_reads(|reads, now| reads.read(now, log, range))
     }
 
     /// Returns the part of the log that only the object store has, or `None` if there is no such part.
     pub(crate) fn cold_log(&self) -> Result<Option<ColdLog>, ErrorCode> {
-        Ok(self.inspect(|replica, _| ColdLog::of(replica))?)
+        Ok(self.inspect(|replica, _| ColdLog::from_replica(replica))?)
     }
 
     /// Returns an upper bound on the time at which the cold record at `offset` was written. Needs no request
     /// for a chunk.
-    pub(crate) fn cold_written_at(&self, log: &ColdLog, offset: Offset) -> Result<Option<Timestamp>, Unread> {
-        let found = self.shell.cold.with(|reads, now| reads.find(now, log, Goal::WrittenAt(offset)))?;
+    pub(crate) fn cold_write_time(
+        &self,
+        log: &ColdLog,
+        offset: Offset,
+    ) -> Result<Option<Timestamp>, ColdReadError> {
+        let found =
+            self.shell.cold.with_reads(|reads, now| reads.find(now, log, ColdReadGoal::WrittenAt(offset)))?;
         Ok(match found {
-            Found::Time(time) if time.0 >= 0 => Some(time),
+            ColdFindResult::Time(time) if time.0 >= 0 => Some(time),
             _ => None,
         })
     }
@@ -171,63 +188,72 @@ impl Partition {
     /// store.
     pub(crate) fn watch_for(
         &self,
-        awaited: Awaited,
+        condition: WatchCondition,
         isolation: Isolation,
-        waiter: Waiter,
+        waiter: PartitionWaiter,
     ) -> Result<Token, ErrorCode> {
-        match awaited {
-            Awaited::Records(beyond) => self.watch(beyond, isolation, waiter),
-            Awaited::Store(offset) => self.watch_store(Goal::Offset(offset), waiter),
+        match condition {
+            WatchCondition::Records(beyond) => self.watch(beyond, isolation, waiter),
+            WatchCondition::Store(offset) => self.watch_store(ColdReadGoal::Offset(offset), waiter),
         }
     }
 
     /// Wakes `waiter` once, at the latest when the cold read for `goal` no longer waits for the object store.
-    pub(crate) fn watch_store(&self, goal: Goal, waiter: Waiter) -> Result<Token, ErrorCode> {
+    pub(crate) fn watch_store(
+        &self,
+        goal: ColdReadGoal,
+        waiter: PartitionWaiter,
+    ) -> Result<Token, ErrorCode> {
         let token = self.step(|state, now| {
-            let token = state.cell.token();
-            state.cell.wait(token, waiter);
-            state.cell.input(now, Input::WatchStore { token });
+            let token = state.cell.next_token();
+            state.cell.add_waiter(token, waiter);
+            state.cell.handle_input(now, ReplicaInput::WatchStore { token });
             token
         })?;
-        self.wake_if_answered(goal);
+        self.wake_if_store_responded(goal);
         Ok(token)
     }
 
     /// Wakes the partition's object store waiters unless the read for `goal` is still pending. This covers a
     /// response that arrives between a read and the registration of its watch.
-    pub(crate) fn wake_if_answered(&self, goal: Goal) {
-        if !self.shell.cold.with(|reads, _| reads.is_waiting(self.id, goal)) {
-            self.store_answered();
+    pub(crate) fn wake_if_store_responded(&self, goal: ColdReadGoal) {
+        if !self.shell.cold.with_reads(|reads, _| reads.is_waiting(self.id, goal)) {
+            self.wake_store_waiters();
         }
     }
 
     /// Wakes all waiters of this partition that wait for the object store.
-    pub(crate) fn store_answered(&self) {
+    pub(crate) fn wake_store_waiters(&self) {
         // A cell that has panicked has no waiters.
-        let _ = self.step(|state, now| state.cell.input(now, Input::StoreAnswered));
+        let _ = self.step(|state, now| state.cell.handle_input(now, ReplicaInput::ColdReadReady));
     }
 
     /// Evicts this partition from the node's cache of cold reads, because its offsets may later refer to
     /// different records.
-    pub(super) fn forget_cold(&self) {
-        self.shell.cold.with(|reads, now| reads.forget(now, self.id));
+    pub(super) fn evict_cold_cache(&self) {
+        self.shell.cold.with_reads(|reads, now| reads.remove_partition(now, self.id));
     }
 
     /// Wakes `waiter` once, when records after `beyond` become readable or the partition's state changes.
-    pub fn watch(&self, beyond: Offset, isolation: Isolation, waiter: Waiter) -> Result<Token, ErrorCode> {
+    pub fn watch(
+        &self,
+        beyond: Offset,
+        isolation: Isolation,
+        waiter: PartitionWaiter,
+    ) -> Result<Token, ErrorCode> {
         let token = self.step(|state, now| {
-            let token = state.cell.token();
-            state.cell.wait(token, waiter);
-            state.cell.input(now, Input::Watch { token, beyond, isolation });
+            let token = state.cell.next_token();
+            state.cell.add_waiter(token, waiter);
+            state.cell.handle_input(now, ReplicaInput::Watch { token, beyond, isolation });
             token
         })?;
         Ok(token)
     }
 
     /// Removes the waiter that is registered under `token`, because its requester no longer waits.
-    pub fn forget(&self, token: Token) {
+    pub fn cancel_wait(&self, token: Token) {
         // A cell that has panicked has no waiters.
-        let _ = self.step(|state, now| state.cell.forget(now, token));
+        let _ = self.step(|state, now| state.cell.remove_waiter(now, token));
     }
 
     /// Looks up the offset for a timestamp or a special timestamp value (ListOffsets). A search by time may
@@ -239,15 +265,18 @@ impl Partition {
         isolation: Isolation,
         current_leader_epoch: Option<LeaderEpoch>,
         search: &mut TimeSearch,
-    ) -> Result<Listed, Unlisted> {
-        for _ in 0..SEARCHES_MAX {
-            let look = self.inspect(|replica, _| {
-                (replica.list_offset(timestamp, isolation, current_leader_epoch), ColdLog::of(replica))
+    ) -> Result<ListOffsetResult, ListOffsetError> {
+        for _ in 0..SEARCH_ATTEMPTS_MAX {
+            let inspected = self.inspect(|replica, _| {
+                (
+                    replica.list_offset(timestamp, isolation, current_leader_epoch),
+                    ColdLog::from_replica(replica),
+                )
             });
-            let (listed, cold) = look.map_err(ErrorCode::from)?;
+            let (listed, cold) = inspected.map_err(ErrorCode::from)?;
             let (time, end) = match listed? {
                 ListedOffset::Found { timestamp, offset, leader_epoch } => {
-                    return Ok(Listed { timestamp, offset, leader_epoch });
+                    return Ok(ListOffsetResult { timestamp, offset, leader_epoch });
                 }
                 ListedOffset::Lookup { timestamp, end } => (Some(timestamp), end),
                 ListedOffset::LookupMaxTimestamp { end } => (None, end),
@@ -261,9 +290,9 @@ impl Partition {
             if (is_cold && time.is_some()) || cold_end <= cold.map(|log| log.end) {
                 return Ok(match found.filter(|found| found.offset < end) {
                     Some(TimedRecord { offset, timestamp, leader_epoch }) => {
-                        Listed { timestamp, offset, leader_epoch }
+                        ListOffsetResult { timestamp, offset, leader_epoch }
                     }
-                    None => Listed {
+                    None => ListOffsetResult {
                         timestamp: Timestamp::NONE,
                         offset: Offset(-1),
                         leader_epoch: LeaderEpoch::NONE,
@@ -281,9 +310,9 @@ impl Partition {
         time: Option<Timestamp>,
         cold: Option<&ColdLog>,
         search: &mut TimeSearch,
-    ) -> Result<Option<TimedRecord>, Unlisted> {
+    ) -> Result<Option<TimedRecord>, ListOffsetError> {
         let on_disk = || {
-            let found = self.reading(|| {
+            let found = self.read_with_retry(|| {
                 Ok(time.map_or_else(|| self.find_max_timestamp(), |time| self.find_timestamp(time)))
             })?;
             let record = |TimestampOffset { offset, timestamp, epoch }| TimedRecord {
@@ -291,15 +320,15 @@ impl Partition {
                 timestamp,
                 leader_epoch: epoch,
             };
-            Ok::<_, Unlisted>(found.map(record))
+            Ok::<_, ListOffsetError>(found.map(record))
         };
         let Some(log) = cold else { return on_disk() };
-        let find = |goal| self.shell.cold.with(|reads, now| reads.find(now, log, goal));
+        let find = |goal| self.shell.cold.with_reads(|reads, now| reads.find(now, log, goal));
         if let Some(time) = time {
-            return search.first_at(log, time, find)?.map_or_else(on_disk, |found| Ok(Some(found)));
+            return search.first_at_or_after(log, time, find)?.map_or_else(on_disk, |found| Ok(Some(found)));
         }
         let local = on_disk()?;
-        let of_disk = local.map_or(Timestamp::NONE, |record| record.timestamp);
-        Ok(search.largest(log, of_disk, find)?.or(local))
+        let local_timestamp = local.map_or(Timestamp::NONE, |record| record.timestamp);
+        Ok(search.max_timestamp_record(log, local_timestamp, find)?.or(local))
     }
 }

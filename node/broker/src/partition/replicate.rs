@@ -1,14 +1,14 @@
 //! The replication methods of a partition. As leader, the partition serves follower fetches; as follower, it
 //! applies the leader's fetch responses.
 
-use super::waiter::Waiter;
-use super::{OFFLINE, Partition, state::State};
-use crate::runtime::cell::CellBroken;
+use super::waiter::PartitionWaiter;
+use super::{OFFLINE, Partition, state::LockedPartitionState};
+use crate::runtime::cell::CellPoisoned;
 use crate::storage::log::ReadPlan;
-use highwater_core::cell::{Delivered, Served};
+use highwater_core::cell::{FollowerRead, ReplicateOutcome};
 use highwater_core::fetch::ReadLimit;
 use highwater_core::ids::{BrokerId, Offset};
-use highwater_core::replica::{Copied, FollowerFetch, Input, Replicated, Role};
+use highwater_core::replica::{CopyRequest, FollowerFetch, LeaderFetchResult, ReplicaInput, ReplicaRole};
 
 impl Partition {
     /// Serves a follower's fetch: records the follower's progress if the fetch is new, then plans the read. If
@@ -18,46 +18,46 @@ impl Partition {
         fetch: &FollowerFetch,
         is_new: bool,
         limit: ReadLimit,
-        watch: Option<Waiter>,
-    ) -> Served<ReadPlan> {
-        let mut failed = None;
-        let served = self.step(|State { cell, storage, .. }, now| {
+        watch: Option<PartitionWaiter>,
+    ) -> FollowerRead<ReadPlan> {
+        let mut read_error = None;
+        let result = self.step(|LockedPartitionState { cell, storage, .. }, now| {
             cell.serve_follower(now, fetch, is_new, watch, |from, end| {
                 let plan = storage.log.read(from, limit.bytes_max, end, limit.at_least_one_batch);
                 let plan = plan.map_err(|error| {
-                    failed = Some(error);
+                    read_error = Some(error);
                     OFFLINE
                 })?;
                 let bytes = u32::try_from(plan.bytes).expect("a read is limited to 31 bits");
                 Ok((plan, bytes))
             })
         });
-        match failed {
-            Some(error) => Served::refused(self.read_failed(&error)),
-            None => served.unwrap_or_else(|CellBroken| Served::refused(OFFLINE)),
+        match read_error {
+            Some(error) => FollowerRead::rejected(self.handle_read_error(&error)),
+            None => result.unwrap_or_else(|CellPoisoned| FollowerRead::rejected(OFFLINE)),
         }
     }
 
     /// Applies the leader's response to this follower's fetch.
-    pub fn replicate(&self, replicated: Replicated) -> Result<Delivered, CellBroken> {
-        self.under_lock(|state, now, deliveries| state.replicate(now, replicated, deliveries))
+    pub fn replicate(&self, fetched: LeaderFetchResult) -> Result<ReplicateOutcome, CellPoisoned> {
+        self.under_lock(|state, now, deliveries| state.replicate(now, fetched, deliveries))
     }
 
     /// Applies a mirror's change to the log.
-    pub(crate) fn copy(&self, copied: Copied) {
+    pub(crate) fn copy(&self, request: CopyRequest) {
         // A cell that has panicked is no longer a leader.
-        let _ = self.step(|state, now| state.cell.input(now, Input::Copy(copied)));
+        let _ = self.step(|state, now| state.cell.handle_input(now, ReplicaInput::Copy(request)));
     }
 
     /// Tells the replica which brokers of the replica set are fenced or shutting down.
-    pub(crate) fn inactive(&self, brokers: Vec<BrokerId>) -> Result<(), CellBroken> {
-        self.step(|state, now| state.cell.input(now, Input::Inactive(brokers)))
+    pub(crate) fn set_inactive_brokers(&self, brokers: Vec<BrokerId>) -> Result<(), CellPoisoned> {
+        self.step(|state, now| state.cell.handle_input(now, ReplicaInput::Inactive(brokers)))
     }
 
     /// Passes the controller's reply to an ISR proposal to the replica.
-    pub(crate) fn isr_answered(&self, answer: Input) {
+    pub(crate) fn handle_isr_reply(&self, reply: ReplicaInput) {
         // A cell that has panicked is no longer a leader.
-        let _ = self.step(|state, now| state.cell.input(now, answer));
+        let _ = self.step(|state, now| state.cell.handle_input(now, reply));
     }
 
     /// Returns the replicas that may serve a consumer at `offset`, each with its log end offset (KIP-392).
@@ -68,7 +68,7 @@ impl Partition {
 
 /// The replication statistics of a partition, as seen by its leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LeaderView {
+pub struct ReplicationStats {
     /// The number of replicas.
     pub replicas: usize,
     /// The number of in-sync replicas.
@@ -81,12 +81,12 @@ pub struct LeaderView {
 
 impl Partition {
     /// Returns the partition's replication statistics, or `None` unless this replica is the leader.
-    pub fn leader_view(&self) -> Option<LeaderView> {
+    pub fn replication_stats(&self) -> Option<ReplicationStats> {
         let state = self.cell.lock().ok()?;
-        let Role::Leader(leader) = state.cell.replica().role() else { return None };
+        let ReplicaRole::Leader(leader) = state.cell.replica().role() else { return None };
         let end = state.cell.replica().log_end();
         let lags = leader.follower_ends().map(|(_, follower)| end.0 - follower.0);
-        Some(LeaderView {
+        Some(ReplicationStats {
             replicas: leader.replicas().len(),
             isr: leader.isr().len(),
             min_isr: state.cell.replica().settings().min_isr.min(leader.replicas().len()),

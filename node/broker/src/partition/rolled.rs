@@ -1,34 +1,34 @@
 //! The queue of partitions that need a checkpoint because they rolled a segment.
 
 use super::Partition;
-use crate::runtime::background::Bell;
+use crate::runtime::background::WorkerNotifier;
 use highwater_core::sync::Mutex;
 use std::sync::Weak;
 
 /// The queue of partitions that rolled a segment since their last checkpoint. As in Kafka, the maintenance
 /// worker checkpoints them promptly, so that the next start replays only the active segment.
 #[derive(Debug, Default)]
-pub struct Rolled {
+pub struct RolledPartitions {
     partitions: Mutex<Vec<Weak<Partition>>>,
-    bell: Bell,
+    notifier: WorkerNotifier,
 }
 
-impl Rolled {
+impl RolledPartitions {
     /// Creates an empty queue.
     pub fn new() -> Self {
         Self::default()
     }
 
     /// Returns the notifier that wakes the maintenance worker.
-    pub(crate) const fn bell(&self) -> &Bell {
-        &self.bell
+    pub(crate) const fn notifier(&self) -> &WorkerNotifier {
+        &self.notifier
     }
 
     /// Enqueues a partition and wakes the maintenance worker. The partition ensures that it is enqueued at most
     /// once.
     pub fn push(&self, partition: Weak<Partition>) {
         self.partitions.lock().push(partition);
-        self.bell.ring();
+        self.notifier.notify();
     }
 
     /// Removes and returns all enqueued partitions.

@@ -5,7 +5,7 @@
 
 use crate::controller::SnapshotConfig;
 use crate::storage::log::LogConfig;
-use highwater_core::batch::{self, Rules};
+use highwater_core::batch::{self, ValidationRules};
 use highwater_core::config::{BROKER, BrokerConfig, ConfigMap, TopicConfig};
 use highwater_core::coordinator::CoordinatorConfig;
 use highwater_core::coordinator::group::GroupConfig;
@@ -26,16 +26,16 @@ const TIERED_SEGMENT_BYTES_MIN: u32 = 16 << 20;
 
 /// Builds the timeouts and size limits of the metadata quorum. Only the static configuration (file, environment
 /// and command line) can set them.
-pub fn quorum_config(fixed: &ConfigMap) -> QuorumConfig {
+pub fn quorum_config(static_config: &ConfigMap) -> QuorumConfig {
     let defaults = QuorumConfig::default();
     let millis = |name: &str, default: Duration| {
-        let set = fixed.get(name).and_then(|value| value.trim().parse().ok());
-        set.filter(|ms| *ms > 0).map_or(default, Duration::from_millis)
+        let configured = static_config.get(name).and_then(|value| value.trim().parse().ok());
+        configured.filter(|ms| *ms > 0).map_or(default, Duration::from_millis)
     };
     // The default is also the maximum, because a larger reply would delay the quorum's other messages.
     let bytes = |name: &str, default: usize| {
-        let set = fixed.get(name).and_then(|value| value.trim().parse().ok());
-        set.map_or(default, |bytes: usize| bytes.clamp(1, default))
+        let configured = static_config.get(name).and_then(|value| value.trim().parse().ok());
+        configured.map_or(default, |bytes: usize| bytes.clamp(1, default))
     };
     let fetch_timeout = millis("controller.quorum.fetch.timeout.ms", defaults.fetch_timeout);
     QuorumConfig {
@@ -45,9 +45,9 @@ pub fn quorum_config(fixed: &ConfigMap) -> QuorumConfig {
         // considered lost.
         fetch_wait_max: defaults.fetch_wait_max.min(fetch_timeout / 5),
         fetch_bytes_max: bytes("controller.quorum.fetch.max.bytes", defaults.fetch_bytes_max),
-        snapshot_piece_bytes_max: bytes(
+        snapshot_chunk_bytes_max: bytes(
             "controller.quorum.fetch.snapshot.max.bytes",
-            defaults.snapshot_piece_bytes_max,
+            defaults.snapshot_chunk_bytes_max,
         ),
         ..defaults
     }
@@ -55,10 +55,10 @@ pub fn quorum_config(fixed: &ConfigMap) -> QuorumConfig {
 
 /// Builds the thresholds that trigger metadata snapshots. Only the static configuration (file, environment and
 /// command line) can set them.
-pub(crate) fn snapshot_config(fixed: &ConfigMap) -> SnapshotConfig {
+pub(crate) fn snapshot_config(static_config: &ConfigMap) -> SnapshotConfig {
     let value = |name: &str| {
         let default = BROKER.definition(name).and_then(|definition| definition.default);
-        let text = fixed.get(name).map(String::as_str).or(default);
+        let text = static_config.get(name).map(String::as_str).or(default);
         text.and_then(|text| text.trim().parse::<u64>().ok())
     };
     let interval_ms = value("metadata.log.max.snapshot.interval.ms").filter(|ms| *ms > 0);
@@ -70,9 +70,9 @@ pub(crate) fn snapshot_config(fixed: &ConfigMap) -> SnapshotConfig {
 
 /// Returns the validation rules for batches that arrive at `now` in a produce request of version
 /// `produce_version`.
-pub(crate) fn batch_rules(topic: &TopicConfig, now: Timestamp, produce_version: i16) -> Rules {
+pub(crate) fn batch_rules(topic: &TopicConfig, now: Timestamp, produce_version: i16) -> ValidationRules {
     // Produce version 7 introduced zstd (KIP-110).
-    Rules { takes_zstd: produce_version >= 7, ..topic.batch_rules(now) }
+    ValidationRules { allow_zstd: produce_version >= 7, ..topic.batch_rules(now) }
 }
 
 /// Builds the configuration of a partition's log.
@@ -96,7 +96,7 @@ pub(crate) fn log_config(topic: &TopicConfig, broker: &BrokerConfig, partition: 
         delete_retention_ms: topic.delete_retention_ms,
         preallocate_bytes: if topic.preallocate { PREALLOCATE_BYTES } else { 0 },
         spare_bytes: 0,
-        step_bytes: broker.upkeep.log_step_bytes as usize,
+        step_bytes: broker.maintenance.log_step_bytes as usize,
     }
 }
 
@@ -107,26 +107,26 @@ fn segment_bytes(topic: &TopicConfig) -> u32 {
     let local_bytes = topic.tiering.local_retention.size_bytes_max.filter(|_| topic.is_tiered());
     let quarter = local_bytes.and_then(|bytes| u32::try_from(bytes / 4).ok());
     // A batch must fit into a segment.
-    let least = TIERED_SEGMENT_BYTES_MIN.max(as_u32(topic.message_bytes_max));
-    as_u32(topic.segment_bytes).min(quarter.map_or(u32::MAX, |bytes| bytes.max(least)))
+    let bytes_min = TIERED_SEGMENT_BYTES_MIN.max(as_u32(topic.message_bytes_max));
+    as_u32(topic.segment_bytes).min(quarter.map_or(u32::MAX, |bytes| bytes.max(bytes_min)))
 }
 
 /// Returns when a replica of the topic restores its log from the backup. The policy also applies on a node
 /// without object store settings: if such a node led without waiting for its backup, the backup would later be
 /// replaced by the node's shorter log.
-const fn backup_use(topic: &TopicConfig) -> replica::BackupUse {
+const fn backup_restore_policy(topic: &TopicConfig) -> replica::BackupRestorePolicy {
     if topic.mirror.is_some() {
-        replica::BackupUse::None
+        replica::BackupRestorePolicy::None
     } else if topic.cleanup_policy.compact {
-        replica::BackupUse::IfShorter
+        replica::BackupRestorePolicy::IfShorter
     } else {
-        replica::BackupUse::IfDifferent
+        replica::BackupRestorePolicy::IfDifferent
     }
 }
 
 /// Builds the settings of the replica state machine.
-pub fn replica_settings(topic: &TopicConfig, broker: &BrokerConfig) -> replica::Settings {
-    replica::Settings {
+pub fn replica_settings(topic: &TopicConfig, broker: &BrokerConfig) -> replica::ReplicaSettings {
+    replica::ReplicaSettings {
         min_isr: planted!(MinIsrAsSet, 1, usize::try_from(topic.insync_replicas_min).unwrap_or(1)),
         acks_durable: topic.acks_durable,
         flush_messages: topic.flush_messages.unwrap_or(i64::MAX),
@@ -138,10 +138,10 @@ pub fn replica_settings(topic: &TopicConfig, broker: &BrokerConfig) -> replica::
             broker.producer_id_check_interval_ms.unsigned_abs().into(),
         ),
         lag_max: Duration::from_millis(u64::try_from(broker.replica_lag_ms_max).unwrap_or(0)),
-        deletes: topic.cleanup_policy.delete
-            && topic.mirror.as_ref().is_none_or(|mirror| mirror.keeps_longer),
-        tiers: topic.is_tiered(),
-        backup: backup_use(topic),
+        allow_deletion: topic.cleanup_policy.delete
+            && topic.mirror.as_ref().is_none_or(|mirror| mirror.has_local_retention),
+        is_tiering_enabled: topic.is_tiered(),
+        backup: backup_restore_policy(topic),
         is_mirror: topic.mirror.is_some(),
         aborted_per_read_max: broker.transactions.aborted_per_read_max as usize,
     }
@@ -168,7 +168,7 @@ pub fn coordinator_config(broker: &BrokerConfig, topic: &TopicConfig) -> Coordin
         timeout_ms_max: broker.transaction_timeout_ms_max,
         id_expiration_ms: i64::from(broker.transactions.id_expiration_ms),
         expiration_check_interval: millis(i64::from(broker.transactions.expiration_check_interval_ms)),
-        epoch_last: ProducerEpoch(broker.transactions.epoch_max),
+        producer_epoch_max: ProducerEpoch(broker.transactions.epoch_max),
         large_partitions_min: broker.transactions.large_partitions_min as usize,
     };
     CoordinatorConfig { append_bytes_max, offsets_commit_timeout, group, transaction }

@@ -2,42 +2,44 @@
 //! operates.
 
 use super::open;
-use super::storage::Storage;
-use super::waiter::{Deliveries, Waiter};
+use super::storage::PartitionStorage;
+use super::waiter::{PartitionDeliveries, PartitionWaiter};
 use crate::storage::disk::OpId;
-use crate::storage::log::{FlushNote, Log, StartNote};
-use highwater_core::cell::{Cell, Delivered, LogResult};
+use crate::storage::log::{FlushTicket, Log, LogStartTicket};
+use highwater_core::cell::{LogResult, PartitionCell, ReplicateOutcome};
 use highwater_core::coordinator::Coordinators;
 use highwater_core::ids::Offset;
-use highwater_core::replica::{Input, LostRange, Offline, Replica, Replicated, Role, is_promoted};
+use highwater_core::replica::{
+    LeaderFetchResult, LostRange, OfflineReason, Replica, ReplicaInput, ReplicaRole, is_promoted,
+};
 use highwater_core::time::Now;
 use std::io;
 
 /// A partition's cell and log, which the partition's lock protects.
 #[derive(Debug)]
-pub(super) struct State {
-    pub(super) cell: Cell<Waiter, ()>,
-    pub(super) storage: Storage,
+pub(super) struct LockedPartitionState {
+    pub(super) cell: PartitionCell<PartitionWaiter, ()>,
+    pub(super) storage: PartitionStorage,
     /// The log end offset at the last checkpoint, or −1 to force a new checkpoint.
-    snapshot_end: Offset,
+    checkpoint_end: Offset,
     /// The ranges of lost offsets that were last reported to the node.
     lost: Vec<LostRange>,
 }
 
-impl State {
+impl LockedPartitionState {
     pub(super) fn new(replica: Replica, log: Log, coordinators: Coordinators<()>) -> Self {
-        let cell = Cell::new(replica, coordinators);
-        Self { cell, storage: Storage::new(log), snapshot_end: Offset(-1), lost: Vec::new() }
+        let cell = PartitionCell::new(replica, coordinators);
+        Self { cell, storage: PartitionStorage::new(log), checkpoint_end: Offset(-1), lost: Vec::new() }
     }
 
     /// Returns the number of waiters for a reply, and the number of fetch watches.
-    pub(super) fn waiting(&self) -> (usize, usize) {
-        self.cell.waiting(|waiter| matches!(waiter, Waiter::Fetch(..)))
+    pub(super) fn waiter_counts(&self) -> (usize, usize) {
+        self.cell.waiter_counts(|waiter| matches!(waiter, PartitionWaiter::Fetch(..)))
     }
 
     /// Runs the cell until it has carried out all effects of the inputs so far. Collects replies and wake-ups
     /// in `deliveries`.
-    pub(super) fn run(&mut self, now: Now, deliveries: &mut Deliveries) {
+    pub(super) fn run(&mut self, now: Now, deliveries: &mut PartitionDeliveries) {
         self.cell.run(now, &mut self.storage, deliveries);
         #[cfg(debug_assertions)]
         self.cell.assert_invariants();
@@ -47,10 +49,10 @@ impl State {
     pub(super) fn replicate(
         &mut self,
         now: Now,
-        replicated: Replicated,
-        deliveries: &mut Deliveries,
-    ) -> Delivered {
-        let delivered = self.cell.replicate(now, replicated, &mut self.storage, deliveries);
+        fetched: LeaderFetchResult,
+        deliveries: &mut PartitionDeliveries,
+    ) -> ReplicateOutcome {
+        let delivered = self.cell.replicate(now, fetched, &mut self.storage, deliveries);
         #[cfg(debug_assertions)]
         self.cell.assert_invariants();
         delivered
@@ -58,34 +60,34 @@ impl State {
 
     /// Tells the replica that the flusher has persisted the log start offset in `note`, if the log confirms
     /// that.
-    pub(super) fn start_kept(&mut self, now: Now, note: &StartNote) {
-        if self.storage.log.is_start_kept(note) {
-            self.cell.input(now, Input::LogStartKept { through: note.start });
+    pub(super) fn log_start_persisted(&mut self, now: Now, note: &LogStartTicket) {
+        if self.storage.log.is_log_start_ticket_valid(note) {
+            self.cell.handle_input(now, ReplicaInput::LogStartPersisted { through: note.start });
         }
     }
 
-    pub(super) fn flushed(&mut self, now: Now, note: &FlushNote, result: io::Result<()>) {
-        match self.storage.log.flushed(note, result) {
-            Ok(through) => self.cell.input(now, Input::Flushed { through }),
+    pub(super) fn flushed(&mut self, now: Now, note: &FlushTicket, result: io::Result<()>) {
+        match self.storage.log.complete_flush(note, result) {
+            Ok(through) => self.cell.handle_input(now, ReplicaInput::Flushed { through }),
             Err(error) => {
-                let what = "syncing the log failed; the partition goes offline";
-                let _: LogResult<()> = self.storage.failed(&error, what);
-                self.cell.input(now, Input::FlushFailed);
+                let message = "syncing the log failed; the partition goes offline";
+                let _: LogResult<()> = self.storage.report_failure(&error, message);
+                self.cell.handle_input(now, ReplicaInput::FlushFailed);
             }
         }
     }
 
     /// Passes the result of an asynchronous append on a slow disk to the log and the cell.
     pub(super) fn appended(&mut self, now: Now, id: OpId, result: io::Result<()>) {
-        let outcome = self.storage.completed(id, result);
-        self.cell.appended(now, outcome);
+        let outcome = self.storage.complete_append(id, result);
+        self.cell.handle_append_result(now, outcome);
     }
 
     /// Returns the ranges of lost offsets if they have changed since the last call.
-    pub(super) fn take_lost(&mut self) -> Option<&[LostRange]> {
+    pub(super) fn take_lost_ranges(&mut self) -> Option<&[LostRange]> {
         let replica = self.cell.replica();
         // The replica is removed before its log is deleted, and no further step may follow the deletion.
-        let is_removed = matches!(replica.role(), Role::Offline(Offline::Deleted));
+        let is_removed = matches!(replica.role(), ReplicaRole::Offline(OfflineReason::Deleted));
         let is_served = !self.cell.has_failed() && !is_removed && !self.storage.log.is_deleted();
         let lost = if is_served { replica.lost().ranges() } else { &[] };
         if lost == self.lost {
@@ -97,33 +99,37 @@ impl State {
 
     /// Builds a checkpoint of the producer state and leader epochs at the log end offset. Also saves a copy for
     /// truncations if one is due.
-    pub(super) fn snapshot(&mut self) -> Option<open::Snapshot> {
+    pub(super) fn checkpoint(&mut self) -> Option<open::ReplicaCheckpoint> {
         let replica = self.cell.replica();
         let producers = replica.producers_snapshot()?;
         let end = replica.log_end();
-        let tail = open::Tail::of(&self.storage.log, end)?;
+        let tail = open::BatchFingerprint::ending_at(&self.storage.log, end)?;
         let (start, epochs) = (replica.local_start(), replica.epochs().clone());
         let aborted = self.storage.log.save_aborted(replica.producers().aborted());
         let aborted = aborted.inspect_err(|error| tracing::warn!(%error, "a checkpoint was not stored; the next start reads more of the log")).ok()?;
-        let snapshot = open::Snapshot { start, end, epochs, producers, tail, aborted };
+        let checkpoint = open::ReplicaCheckpoint { start, end, epochs, producers, tail, aborted };
         // A promoted leader drops the producers of the mirror's source before its log records the promotion.
         // Save no copy in between, because a truncation must restore those producers.
-        if replica.producers().are_own() == is_promoted(self.storage.log.epoch_last()) {
-            self.storage.producer_snapshots.offer(&self.storage.log, &snapshot, replica.high_watermark());
+        if replica.producers().is_promoted() == is_promoted(self.storage.log.epoch_last()) {
+            self.storage.truncation_snapshots.save_if_due(
+                &self.storage.log,
+                &checkpoint,
+                replica.high_watermark(),
+            );
         }
-        Some(snapshot)
+        Some(checkpoint)
     }
 
     /// Forces a new checkpoint, because the last checkpoint is outdated although the log has not grown.
-    pub(super) const fn outdate_snapshot(&mut self) {
-        self.snapshot_end = Offset(-1);
+    pub(super) const fn invalidate_checkpoint(&mut self) {
+        self.checkpoint_end = Offset(-1);
     }
 
     /// Returns whether the log end offset has changed since the last checkpoint, and records the current offset
     /// as checkpointed.
-    pub(super) fn take_snapshot_due(&mut self) -> bool {
+    pub(super) fn take_checkpoint_due(&mut self) -> bool {
         let end = self.cell.replica().log_end();
-        self.storage.roll_heeded();
-        std::mem::replace(&mut self.snapshot_end, end) != end
+        self.storage.mark_roll_dequeued();
+        std::mem::replace(&mut self.checkpoint_end, end) != end
     }
 }

@@ -1,20 +1,20 @@
 //! The transaction methods of a partition, and the routing of messages between partitions and transaction
 //! coordinators.
 
-use super::{Partition, Waiter};
+use super::{Partition, PartitionWaiter};
 use crate::peers::{FrameHandler, Peers};
 use crate::requests::awaited_offsets::AwaitedOffsets;
-use crate::runtime::cell::CellBroken;
-use crate::view::View;
-use highwater_core::batch::{Marker, TransactionNumber, ValidBatch};
-use highwater_core::cell::InTransaction;
-use highwater_core::coordinator::group::questions::TxnOffsetCommit;
-use highwater_core::coordinator::transaction::{Route, TxnMessage};
-use highwater_core::coordinator::{Producer, Question};
+use crate::runtime::cell::CellPoisoned;
+use crate::view::NodeView;
+use highwater_core::batch::{TransactionMarker, TransactionNumber, ValidBatch};
+use highwater_core::cell::TransactionContext;
+use highwater_core::coordinator::group::requests::TxnOffsetCommit;
+use highwater_core::coordinator::transaction::{RoutedTxnMessage, TxnMessage};
+use highwater_core::coordinator::{CoordinatorRequest, ProducerIdAndEpoch};
 use highwater_core::ids::Offset;
-use highwater_core::replica::{Acks, Input, ProduceError, Produced};
+use highwater_core::replica::{Acks, ProduceError, ProduceResult, ReplicaInput};
 use highwater_core::sorted::SortedSet;
-use highwater_core::transport::{Class, Frame, FrameKind, PeerIdentity};
+use highwater_core::transport::{Frame, FrameKind, PeerIdentity, TrafficClass};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::OffsetCommitResponse;
 use std::sync::{Arc, Weak};
@@ -24,25 +24,28 @@ const VERSION: u8 = 0;
 
 impl Partition {
     /// Like [`Partition::produce`], but for a batch that belongs to a transaction.
-    pub fn produce_in(
+    pub fn produce_in_transaction(
         &self,
-        transaction: InTransaction<'_>,
+        transaction: TransactionContext<'_>,
         batch: ValidBatch,
         acks: Acks,
-        waiter: impl FnOnce() -> Waiter,
-    ) -> Option<Result<Produced, ProduceError>> {
-        self.append(|cell, now, token| cell.produce_in(now, transaction, token, batch, acks), waiter)
+        waiter: impl FnOnce() -> PartitionWaiter,
+    ) -> Option<Result<ProduceResult, ProduceError>> {
+        self.append(
+            |cell, now, token| cell.produce_in_transaction(now, transaction, token, batch, acks),
+            waiter,
+        )
     }
 
     /// Appends a transaction marker that an operator requested. The result is returned or passed to the waiter
     /// as in [`Partition::produce`].
     pub(crate) fn write_marker(
         &self,
-        producer: Producer,
-        marker: Marker,
+        producer: ProducerIdAndEpoch,
+        marker: TransactionMarker,
         transaction_number: TransactionNumber,
-        waiter: impl FnOnce() -> Waiter,
-    ) -> Option<Result<Produced, ProduceError>> {
+        waiter: impl FnOnce() -> PartitionWaiter,
+    ) -> Option<Result<ProduceResult, ProduceError>> {
         self.append(
             |cell, now, token| cell.write_marker(now, token, producer, marker, transaction_number),
             waiter,
@@ -51,29 +54,31 @@ impl Partition {
 
     /// Commits a group's offsets as part of a transaction (TxnOffsetCommit). `on_response` receives the
     /// response exactly once, immediately or later.
-    pub fn commit_offsets_in(
+    pub fn commit_offsets_in_transaction(
         &self,
-        transaction: InTransaction<'_>,
+        transaction: TransactionContext<'_>,
         commit: TxnOffsetCommit,
-        then: impl FnOnce(OffsetCommitResponse) + Send + 'static,
+        on_response: impl FnOnce(OffsetCommitResponse) + Send + 'static,
     ) {
-        let mut asked = Some((commit, then));
+        let mut pending = Some((commit, on_response));
         // If the cell has panicked, the closure does not run and the commit stays in `pending`.
         let _ = self.step(|state, now| {
-            let Some((commit, then)) = asked.take() else { return };
-            state.cell.commit_offsets_in(now, transaction, commit, |(), answer| then(answer));
+            let Some((commit, on_response)) = pending.take() else { return };
+            state.cell.commit_offsets_in_transaction(now, transaction, commit, |(), response| {
+                on_response(response)
+            });
         });
-        if let Some((commit, then)) = asked {
-            then(commit.refused(ErrorCode::NotCoordinator));
+        if let Some((commit, on_response)) = pending {
+            on_response(commit.rejected(ErrorCode::NotCoordinator));
         }
     }
 
     /// Tells the replica that compaction is about to replace segments and may remove the abort markers at the
     /// offsets in `markers`. Forces a new checkpoint.
-    pub(crate) fn forget_aborted(&self, markers: SortedSet<Offset>) -> Result<(), CellBroken> {
+    pub(crate) fn forget_aborted(&self, markers: SortedSet<Offset>) -> Result<(), CellPoisoned> {
         self.step(|state, now| {
-            state.cell.input(now, Input::Cleaned(markers));
-            state.outdate_snapshot();
+            state.cell.handle_input(now, ReplicaInput::Cleaned(markers));
+            state.invalidate_checkpoint();
         })
     }
 }
@@ -81,19 +86,19 @@ impl Partition {
 /// Routes transaction messages between the cells of coordinators and partitions, locally or through peers.
 /// Delivery is unreliable, so senders retry.
 #[derive(Debug)]
-pub struct TransactionPost {
-    view: Weak<View>,
+pub struct TransactionRouter {
+    view: Weak<NodeView>,
     peers: Arc<Peers>,
     /// Is notified of the messages that show that a transactional producer has sent its offsets.
     pub(crate) awaited_offsets: Arc<AwaitedOffsets>,
 }
 
-impl TransactionPost {
+impl TransactionRouter {
     /// Creates the router and registers it as the handler of transaction frames from other brokers.
-    pub fn new(view: Weak<View>, peers: Arc<Peers>) -> Arc<Self> {
-        let post = Arc::new(Self { view, peers, awaited_offsets: Arc::default() });
-        post.peers.handle(FrameKind::Transaction, Arc::<Self>::downgrade(&post));
-        post
+    pub fn new(view: Weak<NodeView>, peers: Arc<Peers>) -> Arc<Self> {
+        let router = Arc::new(Self { view, peers, awaited_offsets: Arc::default() });
+        router.peers.register_handler(FrameKind::Transaction, Arc::<Self>::downgrade(&router));
+        router
     }
 
     /// Sends a message to the leader of its destination partition. Must be called without any cell's lock,
@@ -104,24 +109,28 @@ impl TransactionPost {
         if leader == view.id() {
             return self.deliver(route);
         }
-        let _ =
-            self.peers.send(leader, Class::Bulk, Frame::new(FrameKind::Transaction, VERSION, route.encode()));
+        let _ = self.peers.send(
+            leader,
+            TrafficClass::Bulk,
+            Frame::new(FrameKind::Transaction, VERSION, route.encode()),
+        );
     }
 
-    fn deliver(&self, Route { to, message }: Route) {
-        if let Some(transactional_id) = message.committer_of_offsets() {
-            self.awaited_offsets.arrived(transactional_id);
+    fn deliver(&self, RoutedTxnMessage { destination, message }: RoutedTxnMessage) {
+        if let Some(transactional_id) = message.offset_commit_transactional_id() {
+            self.awaited_offsets.mark_arrived(transactional_id);
         }
-        if let Some(partition) = self.view.upgrade().and_then(|view| view.partition_table().get(to)) {
+        if let Some(partition) = self.view.upgrade().and_then(|view| view.partition_table().get(destination))
+        {
             // A partition whose cell has panicked is about to get another leader.
-            let _ = partition.step(|state, now| state.cell.transaction_message(now, message));
+            let _ = partition.step(|state, now| state.cell.handle_transaction_message(now, message));
         }
     }
 }
 
-impl FrameHandler for TransactionPost {
+impl FrameHandler for TransactionRouter {
     fn received(&self, from: &PeerIdentity, frame: Frame) {
-        match Route::decode(&frame.header).filter(|_| frame.version == VERSION) {
+        match RoutedTxnMessage::decode(&frame.header).filter(|_| frame.version == VERSION) {
             Some(route) => self.deliver(route),
             None => tracing::warn!(
                 from = from.id.0,

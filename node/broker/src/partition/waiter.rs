@@ -2,44 +2,44 @@
 //! partition's lock is released.
 
 use super::Partition;
-use highwater_core::cell::{self, Delivery};
+use highwater_core::cell::{self, CellDelivery};
 use highwater_core::ids::Offset;
-use highwater_core::replica::{ProduceError, Produced, Reply};
+use highwater_core::replica::{ProduceError, ProduceResult, ReplicaReply};
 use highwater_protocol::ErrorCode;
 use std::fmt;
 use std::sync::Arc;
 
 /// A fetch or other reader that is woken when a partition that it watches has changed.
-pub trait Woken: Send + Sync {
+pub trait WakeTarget: Send + Sync {
     /// Signals that the partition that the reader watches under `index` should be read again.
     fn wake(&self, index: usize);
 }
 
 /// A requester that is registered at a partition under a token and waits for a reply or a wake-up.
-pub enum Waiter {
+pub enum PartitionWaiter {
     /// The callback for this partition's result in a Produce request.
-    Produced(Box<dyn FnOnce(Result<Produced, ProduceError>) + Send>),
+    Produce(Box<dyn FnOnce(Result<ProduceResult, ProduceError>) + Send>),
     /// The callback for this partition's result in a DeleteRecords request.
-    Deleted(Box<dyn FnOnce(Result<Offset, ErrorCode>) + Send>),
+    DeleteRecords(Box<dyn FnOnce(Result<Offset, ErrorCode>) + Send>),
     /// A fetch to wake, with the index of this partition in the fetch.
-    Fetch(Arc<dyn Woken>, usize),
+    Fetch(Arc<dyn WakeTarget>, usize),
 }
 
-impl fmt::Debug for Waiter {
+impl fmt::Debug for PartitionWaiter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Produced(_) => "Produced",
-            Self::Deleted(_) => "Deleted",
+            Self::Produce(_) => "Produce",
+            Self::DeleteRecords(_) => "DeleteRecords",
             Self::Fetch(..) => "Fetch",
         })
     }
 }
 
-impl Waiter {
-    fn answer(self, reply: Reply) {
+impl PartitionWaiter {
+    fn complete(self, reply: ReplicaReply) {
         match (self, reply) {
-            (Self::Produced(then), Reply::Produced(result)) => then(result),
-            (Self::Deleted(then), Reply::RecordsDeleted(result)) => then(result),
+            (Self::Produce(callback), ReplicaReply::Produced(result)) => callback(result),
+            (Self::DeleteRecords(callback), ReplicaReply::RecordsDeleted(result)) => callback(result),
             (waiter, reply) => panic!("{waiter:?} got the mismatched reply {reply:?}"),
         }
     }
@@ -53,19 +53,19 @@ impl Waiter {
 
 /// The replies, wake-ups and events that one step of a partition produced. They are delivered after the lock is
 /// released.
-pub(super) type Deliveries = cell::Deliveries<Waiter, ()>;
+pub(super) type PartitionDeliveries = cell::CellDeliveries<PartitionWaiter, ()>;
 
 /// Delivers one reply, wake-up, message or event from a partition's step. Must be called without any cell's
 /// lock.
-pub(super) fn deliver(delivery: Delivery<Waiter, ()>, from: &Partition) {
+pub(super) fn deliver(delivery: CellDelivery<PartitionWaiter, ()>, from: &Partition) {
     match delivery {
-        Delivery::Replied(waiter, reply) => waiter.answer(reply),
-        Delivery::Woken(waiter) => waiter.wake(),
-        Delivery::Coordinated(answer) => answer(&mut ()),
-        Delivery::Transaction(message) => from.shell.transactions.send(*message),
+        CellDelivery::Reply(waiter, reply) => waiter.complete(reply),
+        CellDelivery::Wake(waiter) => waiter.wake(),
+        CellDelivery::CoordinatorReply(callback) => callback(&mut ()),
+        CellDelivery::Transaction(message) => from.shell.transactions.send(*message),
         // Log one line per event for the operator, such as each rebalance with its members and its reason.
-        Delivery::Event(event) => tracing::info!("{event}"),
-        Delivery::ReplayFailed(error) => {
+        CellDelivery::Event(event) => tracing::info!("{event}"),
+        CellDelivery::ReplayFailed(error) => {
             let (topic, partition) = (&*from.topic, from.id.partition.0);
             tracing::error!(topic, partition, ?error, "a record of an internal topic was not applied");
         }

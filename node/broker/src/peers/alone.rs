@@ -2,18 +2,18 @@
 
 use super::OpenPeers;
 use highwater_core::ids::BrokerId;
-use highwater_core::transport::{Class, Frame, PeerAddress, PeerTransport, SendError};
+use highwater_core::transport::{Frame, PeerAddress, PeerTransport, SendError, TrafficClass};
 use std::sync::Arc;
 
 /// Returns a transport that opens no listener and reaches no peer.
 pub fn alone() -> OpenPeers {
-    Box::new(|_| Arc::new(Alone))
+    Box::new(|_| Arc::new(NullTransport))
 }
 
-struct Alone;
+struct NullTransport;
 
-impl PeerTransport for Alone {
-    fn try_send(&self, _to: BrokerId, _class: Class, _frame: Frame) -> Result<(), SendError> {
+impl PeerTransport for NullTransport {
+    fn try_send(&self, _to: BrokerId, _class: TrafficClass, _frame: Frame) -> Result<(), SendError> {
         Err(SendError::UnknownPeer)
     }
 

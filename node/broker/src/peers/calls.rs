@@ -16,7 +16,7 @@ use bytes::Bytes;
 use highwater_core::ids::BrokerId;
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
-use highwater_core::transport::{Class, Frame, FrameKind, LinkEvent, OpenQuestions, PeerIdentity};
+use highwater_core::transport::{Frame, FrameKind, LinkEvent, PeerIdentity, PendingRequests, TrafficClass};
 use serde::{Deserialize, Serialize};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -24,41 +24,41 @@ use tokio::sync::{mpsc, oneshot};
 
 const VERSION: u8 = 0;
 /// How long sending a call's frame is retried while the link is still opening or is full.
-const SEND_MAX: Duration = Duration::from_secs(1);
+const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 const SEND_BACKOFF: Duration = Duration::from_millis(10);
 /// How long the callee waits for the receipt. The timeout is long because the caller may first send the reply
 /// to a slow client.
-const RECEIPT_MAX: Duration = Duration::from_secs(300);
+const RECEIPT_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The kind of a message in a call. A frame's header consists of the call id and this kind. For compatibility,
 /// add variants only at the end.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-enum Step {
-    Question,
-    Answer,
-    Unserved,
+enum CallMessageKind {
+    Request,
+    Reply,
+    NotServed,
     Receipt,
     Abandoned,
 }
 
 /// The reason why a call to another node's HTTP server got no reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unanswered {
+pub enum PeerCallError {
     /// The node has no HTTP server, or has stopped it.
-    Unserved,
+    NotServed,
     /// The node is unreachable. It may nevertheless have received the request.
-    Unreached,
+    Unreachable,
 }
 
 /// Sends and receives calls between the HTTP servers of nodes. See the [module](self) for the protocol.
 #[derive(Debug)]
-pub struct Calls {
+pub struct PeerCalls {
     me: Weak<Self>,
     id: BrokerId,
     peers: Arc<Peers>,
     clock: Clock,
-    callee: Mutex<Option<mpsc::UnboundedSender<(Bytes, Reply)>>>,
-    asked: Mutex<OpenQuestions<Waiting>>,
+    callee: Mutex<Option<mpsc::UnboundedSender<(Bytes, CallResponder)>>>,
+    pending: Mutex<PendingRequests<PendingCall>>,
     /// The senders that signal the receipts of incoming calls, keyed by caller and call id. Dropping a sender
     /// signals that no receipt will arrive.
     receipts: Mutex<SortedMap<(BrokerId, u64), oneshot::Sender<()>>>,
@@ -66,32 +66,32 @@ pub struct Calls {
 
 /// An outgoing call that awaits its reply.
 #[derive(Debug)]
-struct Waiting {
+struct PendingCall {
     node: BrokerId,
-    tell: oneshot::Sender<Result<Vec<Bytes>, Unanswered>>,
+    sender: oneshot::Sender<Result<Vec<Bytes>, PeerCallError>>,
 }
 
 /// The caller's handle of a call. Dropping it without [`CallReceipt::confirm`] abandons the call.
 #[derive(Debug)]
-pub struct Receipt {
-    calls: Arc<Calls>,
+pub struct CallReceipt {
+    calls: Arc<PeerCalls>,
     node: BrokerId,
-    number: u64,
-    last_step: Step,
+    call_id: u64,
+    final_message: CallMessageKind,
 }
 
 /// The callee's handle for replying to a call. If it is dropped without a reply, the caller gets
 /// [`PeerCallError::NotServed`].
 #[derive(Debug)]
-pub struct Reply {
-    calls: Arc<Calls>,
+pub struct CallResponder {
+    calls: Arc<PeerCalls>,
     node: BrokerId,
-    number: u64,
+    call_id: u64,
     receipt: oneshot::Receiver<()>,
-    is_answered: bool,
+    has_replied: bool,
 }
 
-impl Calls {
+impl PeerCalls {
     /// Creates the call endpoint and registers it with `peers`. Spawns no task.
     pub(crate) fn new(id: BrokerId, peers: &Arc<Peers>, clock: &Clock, seed: u64) -> Arc<Self> {
         let calls = Arc::new_cyclic(|me: &Weak<Self>| Self {
@@ -100,41 +100,48 @@ impl Calls {
             peers: peers.clone(),
             clock: clock.steady(),
             callee: Mutex::default(),
-            asked: Mutex::new(OpenQuestions::new(seed)),
+            pending: Mutex::new(PendingRequests::new(seed)),
             receipts: Mutex::default(),
         });
-        peers.handle(FrameKind::Call, calls.me.clone());
+        peers.register_handler(FrameKind::Call, calls.me.clone());
         peers.watch_links(calls.me.clone());
         calls
     }
 
     /// Starts serving calls, and returns the channel of incoming requests. The channel is unbounded, but the
     /// callers' connection limits bound its length.
-    pub fn serve(&self) -> mpsc::UnboundedReceiver<(Bytes, Reply)> {
-        let (callee, questions) = mpsc::unbounded_channel();
+    pub fn serve(&self) -> mpsc::UnboundedReceiver<(Bytes, CallResponder)> {
+        let (callee, requests) = mpsc::unbounded_channel();
         *self.callee.lock() = Some(callee);
-        questions
+        requests
     }
 
     /// Sends a request to `node`, which may be this node, and awaits the reply without a timeout. The node must
     /// support [`FrameKind::Call`].
-    pub async fn ask(
+    pub async fn call(
         self: Arc<Self>,
         node: BrokerId,
-        question: Bytes,
-    ) -> Result<(Vec<Bytes>, Receipt), Unanswered> {
-        let (tell, answer) = oneshot::channel();
-        let number = self.asked.lock().open(|_| Waiting { node, tell });
-        let receipt = Receipt { calls: self.clone(), node, number, last_step: Step::Abandoned };
-        if !self.send_patiently(node, number, Step::Question, vec![question]).await {
-            return Err(Unanswered::Unreached);
+        request: Bytes,
+    ) -> Result<(Vec<Bytes>, CallReceipt), PeerCallError> {
+        let (sender, receiver) = oneshot::channel();
+        let call_id = self.pending.lock().register(|_| PendingCall { node, sender });
+        let receipt =
+            CallReceipt { calls: self.clone(), node, call_id, final_message: CallMessageKind::Abandoned };
+        if !self.send_with_retry(node, call_id, CallMessageKind::Request, vec![request]).await {
+            return Err(PeerCallError::Unreachable);
         }
-        Ok((answer.await.unwrap_or(Err(Unanswered::Unreached))?, receipt))
+        Ok((receiver.await.unwrap_or(Err(PeerCallError::Unreachable))?, receipt))
     }
 
-    async fn send_patiently(&self, to: BrokerId, number: u64, step: Step, parts: Vec<Bytes>) -> bool {
-        let deadline = self.clock.mono() + SEND_MAX;
-        while !self.send(to, number, step, parts.clone()) {
+    async fn send_with_retry(
+        &self,
+        to: BrokerId,
+        call_id: u64,
+        kind: CallMessageKind,
+        parts: Vec<Bytes>,
+    ) -> bool {
+        let deadline = self.clock.mono() + SEND_TIMEOUT;
+        while !self.send(to, call_id, kind, parts.clone()) {
             if self.clock.mono() >= deadline {
                 return false;
             }
@@ -143,75 +150,77 @@ impl Calls {
         true
     }
 
-    fn send(&self, to: BrokerId, number: u64, step: Step, parts: Vec<Bytes>) -> bool {
+    fn send(&self, to: BrokerId, call_id: u64, kind: CallMessageKind, parts: Vec<Bytes>) -> bool {
         if to == self.id {
-            self.handle(to, number, step, parts);
+            self.handle(to, call_id, kind, parts);
             return true;
         }
-        let header = postcard::to_allocvec(&(number, step)).expect("postcard can encode the header");
-        self.peers.send(to, Class::Bulk, Frame::with_payload(FrameKind::Call, VERSION, header, parts)).is_ok()
+        let header = postcard::to_allocvec(&(call_id, kind)).expect("postcard can encode the header");
+        self.peers
+            .send(to, TrafficClass::Bulk, Frame::with_payload(FrameKind::Call, VERSION, header, parts))
+            .is_ok()
     }
 
     /// Sends the final frame of a call without waiting. If the first attempt fails, a background task retries.
-    fn send_last(self: &Arc<Self>, to: BrokerId, number: u64, step: Step) {
-        if !self.send(to, number, step, Vec::new())
+    fn send_final(self: &Arc<Self>, to: BrokerId, call_id: u64, kind: CallMessageKind) {
+        if !self.send(to, call_id, kind, Vec::new())
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
             let calls = self.clone();
-            runtime.spawn(async move { calls.send_patiently(to, number, step, Vec::new()).await });
+            runtime.spawn(async move { calls.send_with_retry(to, call_id, kind, Vec::new()).await });
         }
     }
 
-    fn handle(&self, from: BrokerId, number: u64, step: Step, mut parts: Vec<Bytes>) {
-        match step {
-            Step::Question => self.handle_question(from, number, parts.pop().unwrap_or_default()),
-            Step::Answer => self.tell(number, Ok(parts)),
-            Step::Unserved => self.tell(number, Err(Unanswered::Unserved)),
-            Step::Receipt => {
-                if let Some(receipt) = self.receipts.lock().remove(&(from, number)) {
+    fn handle(&self, from: BrokerId, call_id: u64, kind: CallMessageKind, mut parts: Vec<Bytes>) {
+        match kind {
+            CallMessageKind::Request => self.handle_request(from, call_id, parts.pop().unwrap_or_default()),
+            CallMessageKind::Reply => self.complete(call_id, Ok(parts)),
+            CallMessageKind::NotServed => self.complete(call_id, Err(PeerCallError::NotServed)),
+            CallMessageKind::Receipt => {
+                if let Some(receipt) = self.receipts.lock().remove(&(from, call_id)) {
                     // The callee may have stopped waiting.
                     let _ = receipt.send(());
                 }
             }
-            Step::Abandoned => drop(self.receipts.lock().remove(&(from, number))),
+            CallMessageKind::Abandoned => drop(self.receipts.lock().remove(&(from, call_id))),
         }
     }
 
-    fn handle_question(&self, node: BrokerId, number: u64, question: Bytes) {
+    fn handle_request(&self, node: BrokerId, call_id: u64, request: Bytes) {
         let Some(calls) = self.me.upgrade() else { return };
-        let (tell, receipt) = oneshot::channel();
-        self.receipts.lock().insert((node, number), tell);
-        let reply = Reply { calls, node, number, receipt, is_answered: false };
+        let (sender, receipt) = oneshot::channel();
+        self.receipts.lock().insert((node, call_id), sender);
+        let responder = CallResponder { calls, node, call_id, receipt, has_replied: false };
         let callee = self.callee.lock().clone();
         if let Some(callee) = callee {
             // If the HTTP server has stopped, dropping the responder reports that to the caller.
-            let _ = callee.send((question, reply));
+            let _ = callee.send((request, responder));
         }
     }
 
-    fn tell(&self, number: u64, outcome: Result<Vec<Bytes>, Unanswered>) {
-        if let Some(waiting) = self.asked.lock().close(number) {
+    fn complete(&self, call_id: u64, outcome: Result<Vec<Bytes>, PeerCallError>) {
+        if let Some(call) = self.pending.lock().remove(call_id) {
             // The caller may have stopped waiting.
-            let _ = waiting.tell.send(outcome);
+            let _ = call.sender.send(outcome);
         }
     }
 }
 
-impl Receipt {
+impl CallReceipt {
     /// Confirms to the callee that its reply is being used.
-    pub fn give(mut self) {
-        self.last_step = Step::Receipt;
+    pub fn confirm(mut self) {
+        self.final_message = CallMessageKind::Receipt;
     }
 }
 
-impl Drop for Receipt {
+impl Drop for CallReceipt {
     fn drop(&mut self) {
-        self.calls.asked.lock().close(self.number);
-        self.calls.send_last(self.node, self.number, self.last_step);
+        self.calls.pending.lock().remove(self.call_id);
+        self.calls.send_final(self.node, self.call_id, self.final_message);
     }
 }
 
-impl Reply {
+impl CallResponder {
     /// Returns the id of the calling node.
     pub const fn caller(&self) -> BrokerId {
         self.node
@@ -219,34 +228,34 @@ impl Reply {
 
     /// Whether the caller is still waiting for the reply.
     pub fn is_awaited(&self) -> bool {
-        self.calls.receipts.lock().contains_key(&(self.node, self.number))
+        self.calls.receipts.lock().contains_key(&(self.node, self.call_id))
     }
 
     /// Sends the reply, and returns whether the caller confirmed it with a receipt.
     pub async fn send(mut self, parts: Vec<Bytes>) -> bool {
-        self.is_answered = true;
-        if !self.calls.send_patiently(self.node, self.number, Step::Answer, parts).await {
+        self.has_replied = true;
+        if !self.calls.send_with_retry(self.node, self.call_id, CallMessageKind::Reply, parts).await {
             return false;
         }
         let clock = &self.calls.clock;
-        matches!(clock.before(Some(clock.mono() + RECEIPT_MAX), &mut self.receipt).await, Some(Ok(())))
+        matches!(clock.before(Some(clock.mono() + RECEIPT_TIMEOUT), &mut self.receipt).await, Some(Ok(())))
     }
 }
 
-impl Drop for Reply {
+impl Drop for CallResponder {
     fn drop(&mut self) {
-        self.calls.receipts.lock().remove(&(self.node, self.number));
-        if !self.is_answered {
-            self.calls.send_last(self.node, self.number, Step::Unserved);
+        self.calls.receipts.lock().remove(&(self.node, self.call_id));
+        if !self.has_replied {
+            self.calls.send_final(self.node, self.call_id, CallMessageKind::NotServed);
         }
     }
 }
 
-impl FrameHandler for Calls {
+impl FrameHandler for PeerCalls {
     fn received(&self, from: &PeerIdentity, frame: Frame) {
         match postcard::take_from_bytes(&frame.header) {
-            Ok(((number, step), _)) if frame.version == VERSION => {
-                self.handle(from.id, number, step, frame.payload);
+            Ok(((call_id, kind), _)) if frame.version == VERSION => {
+                self.handle(from.id, call_id, kind, frame.payload);
             }
             _ => {
                 tracing::warn!(
@@ -258,10 +267,10 @@ impl FrameHandler for Calls {
     }
 }
 
-impl LinkWatcher for Calls {
-    fn link(&self, peer: BrokerId, link: LinkEvent) {
+impl LinkWatcher for PeerCalls {
+    fn link_changed(&self, peer: BrokerId, link: LinkEvent) {
         if link == LinkEvent::Reset {
-            self.asked.lock().close_if(|waiting| waiting.node == peer);
+            self.pending.lock().remove_if(|call| call.node == peer);
             self.receipts.lock().retain(|(caller, _), _| *caller != peer);
         }
     }

@@ -26,8 +26,8 @@ use highwater_core::ids::BrokerId;
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::{Mutex, MutexGuard, RwLock};
 use highwater_core::transport::{
-    Class, Frame, FrameKind, LinkEvent, LocalPeer, Part, PeerAddress, PeerHandler, PeerIdentity,
-    PeerTransport, SendError,
+    Frame, FrameKind, LinkEvent, LocalPeer, PayloadPart, PeerAddress, PeerHandler, PeerIdentity,
+    PeerTransport, SendError, TrafficClass,
 };
 use highwater_net_tcp::peer::PeerCounters;
 use std::fmt;
@@ -44,10 +44,10 @@ pub trait FrameHandler: Send + Sync {
 /// Receives events about this node's links to its peers.
 pub trait LinkWatcher: Send + Sync {
     /// Reports a change of the link to `peer`. The event is only a hint; see [`LinkEvent`].
-    fn link(&self, peer: BrokerId, link: LinkEvent);
+    fn link_changed(&self, peer: BrokerId, link: LinkEvent);
 
     /// Reports that `peer` has connected to this node and announced that it listens at `from`.
-    fn called(&self, peer: BrokerId, from: &PeerAddress) {
+    fn peer_connected(&self, peer: BrokerId, from: &PeerAddress) {
         let _ = (peer, from);
     }
 }
@@ -85,18 +85,18 @@ pub type MoveDoor = Box<dyn FnMut(&PeerAddress) -> std::io::Result<()> + Send>;
 /// Dispatches incoming frames and link events to the registered handlers. It is created before the transport,
 /// so that nothing from the first connection is missed.
 #[derive(Default)]
-struct Dispatch {
-    handlers: RwLock<Handlers>,
+struct PeerDispatcher {
+    handlers: RwLock<PeerHandlers>,
     unhandled: AtomicU64,
     /// The listening address that each peer announced when it connected.
-    callers: Mutex<SortedMap<BrokerId, PeerAddress>>,
+    announced_addresses: Mutex<SortedMap<BrokerId, PeerAddress>>,
     /// For each peer at whose address a node of another cluster responded, the id of that cluster.
-    strangers: Mutex<SortedMap<BrokerId, String>>,
+    foreign_clusters: Mutex<SortedMap<BrokerId, String>>,
 }
 
 /// The registered frame handlers and link watchers.
 #[derive(Default)]
-struct Handlers {
+struct PeerHandlers {
     /// The frame handlers, indexed by the code of their `FrameKind`.
     frames: Vec<Option<Weak<dyn FrameHandler>>>,
     links: Vec<Weak<dyn LinkWatcher>>,
@@ -106,9 +106,9 @@ struct Handlers {
 pub struct Peers {
     transport: Arc<dyn PeerTransport>,
     counters: Arc<PeerCounters>,
-    dispatch: Arc<Dispatch>,
+    dispatcher: Arc<PeerDispatcher>,
     /// The peer addresses from the static configuration.
-    placed: Mutex<SortedMap<BrokerId, PeerAddress>>,
+    configured_addresses: Mutex<SortedMap<BrokerId, PeerAddress>>,
 }
 
 impl fmt::Debug for Peers {
@@ -120,56 +120,61 @@ impl fmt::Debug for Peers {
 impl Peers {
     /// Creates the transport with `open` and starts listening. No frame handlers are registered yet.
     pub fn open(open: OpenPeers, local: LocalPeer, control: Handle, bulk: Handle, seed: u64) -> Arc<Self> {
-        let dispatch = Arc::new(Dispatch::default());
-        let handler: Weak<dyn PeerHandler> = Arc::downgrade(&dispatch) as Weak<dyn PeerHandler>;
+        let dispatcher = Arc::new(PeerDispatcher::default());
+        let handler: Weak<dyn PeerHandler> = Arc::downgrade(&dispatcher) as Weak<dyn PeerHandler>;
         let counters = Arc::new(PeerCounters::default());
         let setup = PeersSetup { local, control, bulk, seed, handler, counters: counters.clone() };
-        Arc::new(Self { transport: open(setup), counters, dispatch, placed: Mutex::default() })
+        Arc::new(Self {
+            transport: open(setup),
+            counters,
+            dispatcher,
+            configured_addresses: Mutex::default(),
+        })
     }
 
     /// Registers `handler` for all frames of `kind`, for as long as the handler is alive.
-    pub fn handle(&self, kind: FrameKind, handler: Weak<dyn FrameHandler>) {
+    pub fn register_handler(&self, kind: FrameKind, handler: Weak<dyn FrameHandler>) {
         assert_ne!(kind, FrameKind::Link, "the transport's own frames are not for handlers");
-        let mut handlers = self.dispatch.handlers.write();
-        let at = usize::from(kind.code());
-        if handlers.frames.len() <= at {
-            handlers.frames.resize(at + 1, None);
+        let mut handlers = self.dispatcher.handlers.write();
+        let index = usize::from(kind.code());
+        if handlers.frames.len() <= index {
+            handlers.frames.resize(index + 1, None);
         }
-        handlers.frames[at] = Some(handler);
+        handlers.frames[index] = Some(handler);
     }
 
     /// Registers `watcher` for link events, for as long as the watcher is alive.
     pub fn watch_links(&self, watcher: Weak<dyn LinkWatcher>) {
-        self.dispatch.handlers.write().links.push(watcher);
+        self.dispatcher.handlers.write().links.push(watcher);
     }
 
     /// Like [`Peers::send`], but appends `parts`, which may be file regions, to the frame's payload.
     pub(crate) fn send_parts(
         &self,
         to: BrokerId,
-        class: Class,
+        class: TrafficClass,
         frame: Frame,
-        parts: Vec<Part>,
+        parts: Vec<PayloadPart>,
     ) -> Result<(), SendError> {
         self.transport.try_send_parts(to, class, frame, parts)
     }
 
     /// Sends a frame without blocking. An error means that the frame was not sent; success does not guarantee
     /// delivery.
-    pub fn send(&self, to: BrokerId, class: Class, frame: Frame) -> Result<(), SendError> {
+    pub fn send(&self, to: BrokerId, class: TrafficClass, frame: Frame) -> Result<(), SendError> {
         self.transport.try_send(to, class, frame)
     }
 
     /// Sets a peer's address from the static configuration. Call this before [`Peers::set_address`], because
     /// the transport tries newer addresses first.
-    pub fn place(&self, peer: BrokerId, address: PeerAddress) {
-        self.placed.lock().insert(peer, address.clone());
+    pub fn set_configured_address(&self, peer: BrokerId, address: PeerAddress) {
+        self.configured_addresses.lock().insert(peer, address.clone());
         self.transport.set_address(peer, Some(address));
     }
 
     /// Gives the transport a configured address of a node whose id is not known yet.
-    pub fn find(&self, at: PeerAddress) {
-        self.transport.find(at);
+    pub fn discover(&self, address: PeerAddress) {
+        self.transport.find(address);
     }
 
     /// Sets a peer's address from the metadata. `None` means that the peer was removed, and restores its
@@ -178,23 +183,23 @@ impl Peers {
     /// The metadata take precedence, because the configuration may date from the cluster's creation. If no node
     /// responds at the new address, the transport falls back on earlier addresses.
     pub fn set_address(&self, peer: BrokerId, address: Option<PeerAddress>) {
-        let is_gone = address.is_none();
+        let is_removed = address.is_none();
         self.transport.set_address(peer, address);
-        let placed = || self.placed.lock().get(&peer).cloned();
-        if let (true, Some(placed)) = (is_gone, placed()) {
-            self.transport.set_address(peer, Some(placed));
+        let configured = || self.configured_addresses.lock().get(&peer).cloned();
+        if let (true, Some(configured)) = (is_removed, configured()) {
+            self.transport.set_address(peer, Some(configured));
         }
     }
 
     /// Returns the listening address that `peer` announced when it connected to this node, if it has connected.
-    pub(crate) fn caller(&self, peer: BrokerId) -> Option<PeerAddress> {
-        self.dispatch.callers.lock().get(&peer).cloned()
+    pub(crate) fn announced_address(&self, peer: BrokerId) -> Option<PeerAddress> {
+        self.dispatcher.announced_addresses.lock().get(&peer).cloned()
     }
 
     /// Returns the id of another cluster whose node responded at a peer's address. Returns `None` if that has
     /// not happened since a link to a peer last came up.
-    pub fn other_cluster(&self) -> Option<String> {
-        self.dispatch.strangers().values().next().cloned()
+    pub fn foreign_cluster_id(&self) -> Option<String> {
+        self.dispatcher.foreign_clusters().values().next().cloned()
     }
 
     /// Returns the underlying transport.
@@ -210,12 +215,12 @@ impl Peers {
     /// Returns the number of frames that were dropped because their kind had no handler.
     #[cfg(test)]
     pub(crate) fn unhandled(&self) -> u64 {
-        self.dispatch.unhandled.load(Relaxed)
+        self.dispatcher.unhandled.load(Relaxed)
     }
 }
 
-impl PeerHandler for Dispatch {
-    fn received(&self, from: &PeerIdentity, _class: Class, frame: Frame) {
+impl PeerHandler for PeerDispatcher {
+    fn on_frame(&self, from: &PeerIdentity, _class: TrafficClass, frame: Frame) {
         let handler = {
             let handlers = self.handlers.read();
             handlers.frames.get(usize::from(frame.kind.code())).cloned().flatten()
@@ -228,26 +233,26 @@ impl PeerHandler for Dispatch {
         }
     }
 
-    fn link(&self, peer: BrokerId, link: LinkEvent) {
+    fn on_link_event(&self, peer: BrokerId, link: LinkEvent) {
         if link == LinkEvent::Up {
-            self.strangers().clear();
+            self.foreign_clusters().clear();
         }
-        self.watchers().for_each(|watcher| watcher.link(peer, link));
+        self.watchers().for_each(|watcher| watcher.link_changed(peer, link));
     }
 
-    fn strange(&self, peer: BrokerId, cluster_id: &str) {
-        self.strangers().insert(peer, cluster_id.to_owned());
+    fn on_foreign_cluster(&self, peer: BrokerId, cluster_id: &str) {
+        self.foreign_clusters().insert(peer, cluster_id.to_owned());
     }
 
-    fn called(&self, peer: BrokerId, from: &PeerAddress) {
-        self.callers.lock().insert(peer, from.clone());
-        self.watchers().for_each(|watcher| watcher.called(peer, from));
+    fn on_peer_address(&self, peer: BrokerId, from: &PeerAddress) {
+        self.announced_addresses.lock().insert(peer, from.clone());
+        self.watchers().for_each(|watcher| watcher.peer_connected(peer, from));
     }
 }
 
-impl Dispatch {
-    fn strangers(&self) -> MutexGuard<'_, SortedMap<BrokerId, String>> {
-        self.strangers.lock()
+impl PeerDispatcher {
+    fn foreign_clusters(&self) -> MutexGuard<'_, SortedMap<BrokerId, String>> {
+        self.foreign_clusters.lock()
     }
 
     fn watchers(&self) -> impl Iterator<Item = Arc<dyn LinkWatcher>> + use<> {

@@ -3,7 +3,7 @@
 use super::{OpenPeers, PeersSetup};
 use highwater_client::Dial;
 use highwater_net_tcp::Listen;
-use highwater_net_tcp::peer::{PeerOptions, PeerParts, TcpPeers};
+use highwater_net_tcp::peer::{PeerOptions, TcpPeers, TcpPeersConfig};
 
 /// Returns a peer transport that accepts connections on `listener` and opens connections with `dial`.
 pub fn over<D: Dial, L: Listen>(dial: D, listener: L) -> OpenPeers {
@@ -14,7 +14,7 @@ pub fn over<D: Dial, L: Listen>(dial: D, listener: L) -> OpenPeers {
 pub fn over_with<D: Dial, L: Listen>(dial: D, listener: L, options: PeerOptions) -> OpenPeers {
     Box::new(move |setup: PeersSetup| {
         let PeersSetup { local, control, bulk, seed, handler, counters } = setup;
-        let parts = PeerParts { local, handler, control, bulk, seed, options, counters };
+        let parts = TcpPeersConfig { local, handler, control, bulk, seed, options, counters };
         TcpPeers::start(parts, dial, Some(listener))
     })
 }

@@ -1,28 +1,30 @@
 //! The broker's side of registration. [`BrokerMembership`] drives the broker lifecycle machine: it feeds the
 //! machine with replies, metadata and timeouts, and sends the machine's requests to the active controller.
 
-use super::is_alone;
+use super::is_only_broker;
 use crate::controller::ControllerCell;
-use crate::partition::Shell;
+use crate::partition::PartitionShell;
 use crate::peers::FrameHandler;
-use crate::registration::producer_ids::ProducerIds;
+use crate::registration::producer_ids::ProducerIdPool;
 use crate::replication::{IsrChannel, Replication};
 use crate::runtime::cell::CellLock;
-use crate::runtime::timers::Timed;
+use crate::runtime::timers::DeadlineHandler;
 use crate::storage::log::DataDir;
-use crate::view::{UNREGISTERED, View};
+use crate::view::{NodeView, UNREGISTERED};
 use highwater_core::ids::{BrokerEpoch, BrokerId, TopicPartition};
 use highwater_core::machine::{Machine, Outbox};
 use highwater_core::metadata::peer::{
     AlterPartition, BROKER_MESSAGE_VERSION, BrokerReply, BrokerRequest, BrokerRequestBody, DiskReport,
     RegisterBroker,
 };
-use highwater_core::metadata::{MetadataImage, Overruled};
-use highwater_core::registration::{BrokerLifecycle, Effect, Input, LifecycleConfig, Standing};
+use highwater_core::metadata::{MetadataImage, OverriddenSetting};
+use highwater_core::registration::{
+    BrokerLifecycle, LifecycleConfig, LifecycleEffect, LifecycleInput, RegistrationState,
+};
 use highwater_core::sync::Mutex;
 use highwater_core::tier::PointerProposal;
-use highwater_core::time::{Alarm, Instant};
-use highwater_core::transport::{Class, Frame, FrameKind, PeerIdentity};
+use highwater_core::time::{ArmedDeadline, Instant};
+use highwater_core::transport::{Frame, FrameKind, PeerIdentity, TrafficClass};
 use std::fmt;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -30,90 +32,94 @@ use tokio::sync::watch;
 
 /// The initial parameters of a process's [`BrokerMembership`].
 #[derive(Clone, Debug)]
-pub struct Beginning {
+pub struct MembershipSetup {
     /// The node's id.
     pub id: BrokerId,
     /// The random id that identifies this process among the node's incarnations.
     pub incarnation: [u8; 16],
     /// The registration request that describes this broker to the controller.
-    pub announced: RegisterBroker,
+    pub registration: RegisterBroker,
     /// The timing of heartbeats and other requests to the controller.
     pub config: LifecycleConfig,
     /// The broker epoch, if this node is the cluster's only node and has already registered itself.
     pub epoch: Option<BrokerEpoch>,
     /// Whether the node has the broker role. A node without that role never registers.
-    pub is_member: bool,
+    pub is_broker: bool,
 }
 
 /// The mutable state of a [`BrokerMembership`], protected by its lock.
-struct State {
+struct MembershipState {
     machine: BrokerLifecycle,
-    out: Outbox<Effect>,
+    out: Outbox<LifecycleEffect>,
     /// Whether the broker sends requests to the active controller. `false` as long as a self-registered broker
     /// is the only one in the cluster.
-    is_driven: bool,
-    alarm: Alarm,
+    uses_controller: bool,
+    alarm: ArmedDeadline,
 }
 
 /// This process's membership in the cluster as a broker. It registers with the active controller, sends
 /// heartbeats and ISR changes, and requests producer ids.
-pub struct Membership {
+pub struct BrokerMembership {
     id: BrokerId,
     incarnation: [u8; 16],
-    is_member: bool,
+    is_broker: bool,
     me: Weak<Self>,
-    cell: CellLock<State>,
-    standing: watch::Sender<Standing>,
-    producer_ids: ProducerIds,
+    cell: CellLock<MembershipState>,
+    registration_state: watch::Sender<RegistrationState>,
+    producer_ids: ProducerIdPool,
     /// The settings of this node that the cluster overrides, as of the last warning to the operator.
-    overruled: Mutex<Vec<Overruled>>,
-    shell: Arc<Shell>,
-    view: Arc<View>,
+    overridden: Mutex<Vec<OverriddenSetting>>,
+    shell: Arc<PartitionShell>,
+    view: Arc<NodeView>,
     controller: Arc<ControllerCell>,
     replication: Arc<Replication>,
     data_dir: Arc<DataDir>,
 }
 
-impl fmt::Debug for Membership {
+impl fmt::Debug for BrokerMembership {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Membership")
+        f.debug_struct("BrokerMembership")
             .field("id", &self.id)
             .field("epoch", &self.epoch())
             .finish_non_exhaustive()
     }
 }
 
-impl Membership {
+impl BrokerMembership {
     /// Creates the membership of a process that has just started. It sends nothing until it learns of an active
     /// controller.
     pub fn new(
-        beginning: Beginning,
-        shell: Arc<Shell>,
-        view: Arc<View>,
+        setup: MembershipSetup,
+        shell: Arc<PartitionShell>,
+        view: Arc<NodeView>,
         controller: Arc<ControllerCell>,
         replication: Arc<Replication>,
         data_dir: Arc<DataDir>,
     ) -> Arc<Self> {
-        let Beginning { id, incarnation, announced, config, epoch, is_member } = beginning;
+        let MembershipSetup { id, incarnation, registration, config, epoch, is_broker } = setup;
         let machine = match epoch {
-            Some(epoch) => BrokerLifecycle::registered(incarnation, announced, config, epoch),
-            None => BrokerLifecycle::new(incarnation, announced, config),
+            Some(epoch) => BrokerLifecycle::registered(incarnation, registration, config, epoch),
+            None => BrokerLifecycle::new(incarnation, registration, config),
         };
         if let Some(epoch) = epoch {
-            view.registered(epoch);
+            view.set_broker_epoch(epoch);
         }
-        let standing = watch::Sender::new(machine.standing());
-        let state =
-            State { machine, out: Outbox::new(), is_driven: epoch.is_none(), alarm: Alarm::default() };
+        let registration_state = watch::Sender::new(machine.state());
+        let state = MembershipState {
+            machine,
+            out: Outbox::new(),
+            uses_controller: epoch.is_none(),
+            alarm: ArmedDeadline::default(),
+        };
         let membership = Arc::new_cyclic(|me: &Weak<Self>| Self {
             id,
             incarnation,
-            is_member,
+            is_broker,
             me: me.clone(),
             cell: CellLock::new(state),
-            standing,
-            producer_ids: ProducerIds::new(),
-            overruled: Mutex::default(),
+            registration_state,
+            producer_ids: ProducerIdPool::new(),
+            overridden: Mutex::default(),
             shell,
             view,
             controller,
@@ -121,18 +127,18 @@ impl Membership {
             data_dir,
         });
         let handler: Weak<dyn FrameHandler> = membership.me.clone();
-        membership.shell.peers.handle(FrameKind::BrokerReply, handler);
+        membership.shell.peers.register_handler(FrameKind::BrokerReply, handler);
         membership
     }
 
     /// Whether this node has the broker role.
-    pub(crate) const fn is_member(&self) -> bool {
-        self.is_member
+    pub(crate) const fn is_broker(&self) -> bool {
+        self.is_broker
     }
 
     /// Whether `image` is recent enough to contain the registration of this process.
-    pub(crate) fn is_known(&self, image: &MetadataImage) -> bool {
-        image.knows_process(self.id, self.incarnation)
+    pub(crate) fn is_registered_in(&self, image: &MetadataImage) -> bool {
+        image.has_incarnation(self.id, self.incarnation)
     }
 
     /// Returns the broker epoch of this process, or `None` before it has registered.
@@ -141,83 +147,83 @@ impl Membership {
     }
 
     /// Returns the state of this process's registration with the controller.
-    pub fn standing(&self) -> Standing {
-        *self.standing.borrow()
+    pub fn registration_state(&self) -> RegistrationState {
+        *self.registration_state.borrow()
     }
 
     /// Whether this broker holds its lease: the controller cannot have moved its leaderships to other brokers
     /// because of missed heartbeats or a stalled disk.
-    pub fn holds_lease(&self) -> bool {
+    pub fn has_lease(&self) -> bool {
         let now = self.shell.control_clock().mono();
-        let may_be_replaced = self.data_dir.spare_room().waits().holds_up_node();
-        !may_be_replaced && self.cell.lock().is_ok_and(|state| state.machine.holds_lease(now))
+        let is_disk_stalled = self.data_dir.spare_space().in_flight_ops().is_stalling_node();
+        !is_disk_stalled && self.cell.lock().is_ok_and(|state| state.machine.has_lease(now))
     }
 
     /// Returns a receiver for changes of this process's registration state.
-    pub fn subscribe(&self) -> watch::Receiver<Standing> {
-        self.standing.subscribe()
+    pub fn subscribe(&self) -> watch::Receiver<RegistrationState> {
+        self.registration_state.subscribe()
     }
 
     /// Handles a possible change of the active controller.
     pub fn controller_changed(&self) {
         let controller = self.controller.active_controller();
-        self.drive(|state| state.is_driven, Input::Controller(controller));
+        self.drive(|state| state.uses_controller, LifecycleInput::ControllerChanged(controller));
     }
 
     /// Handles newly applied metadata. `image` is the result of applying them.
-    pub fn applied(&self, image: &MetadataImage) {
-        let is_alone = is_alone(image, self.id);
+    pub fn metadata_applied(&self, image: &MetadataImage) {
+        let is_standalone = is_only_broker(image, self.id);
         let offset = image.offset();
         // This must precede unfencing, so that the broker is not elected for a partition whose log has failed.
-        self.drive(|_| true, Input::TakesHealth(image.takes_replica_health()));
+        self.drive(|_| true, LifecycleInput::HealthReportsEnabled(image.supports_replica_health()));
         // As soon as another broker exists, this broker also sends requests to the controller.
         self.drive(
             |state| {
-                state.is_driven |= !is_alone;
+                state.uses_controller |= !is_standalone;
                 true
             },
-            Input::Applied(offset),
+            LifecycleInput::Applied(offset),
         );
         if self.producer_ids.discard_below(image.producer_id_floor()) {
             self.refill_producer_ids();
         }
         self.controller_changed();
-        self.warn_of_overruled_settings(image);
+        self.warn_about_overridden_settings(image);
     }
 
-    fn warn_of_overruled_settings(&self, image: &MetadataImage) {
-        if self.is_member && !self.is_known(image) {
+    fn warn_about_overridden_settings(&self, image: &MetadataImage) {
+        if self.is_broker && !self.is_registered_in(image) {
             // The metadata still contain the settings of this node's previous process.
             return;
         }
-        let overruled = image.overruled(self.view.fixed());
-        let told = std::mem::replace(&mut *self.overruled.lock(), overruled.clone());
-        for setting in overruled.iter().filter(|setting| !told.contains(setting)) {
+        let overridden = image.overridden_settings(self.view.static_config());
+        let reported = std::mem::replace(&mut *self.overridden.lock(), overridden.clone());
+        for setting in overridden.iter().filter(|setting| !reported.contains(setting)) {
             // A dedicated controller need not repeat the settings of brokers.
-            if self.is_member || !setting.is_default {
+            if self.is_broker || !setting.is_default {
                 tracing::warn!("{setting}");
             }
         }
     }
 
     /// Makes this membership the channel through which local leaders send ISR changes to the controller.
-    pub(crate) fn carry_isr_changes(&self) {
+    pub(crate) fn register_as_isr_channel(&self) {
         self.replication.set_isr_channel(self.me.clone());
     }
 
     /// Returns this node's pool of producer ids.
-    pub const fn producer_ids(&self) -> &ProducerIds {
+    pub const fn producer_ids(&self) -> &ProducerIdPool {
         &self.producer_ids
     }
 
     /// Requests the next block of producer ids from the controller if the pool is running low.
     pub(crate) fn refill_producer_ids(&self) {
-        if !self.producer_ids.wants_block() {
+        if !self.producer_ids.take_refill_request() {
             return;
         }
         let controller = &self.controller;
         let Some(epoch) = self.epoch().filter(|_| controller.is_active()) else {
-            return self.drive(|_| true, Input::WantProducerIds);
+            return self.drive(|_| true, LifecycleInput::RequestProducerIds);
         };
         let (me, id) = (self.me.clone(), self.id);
         controller.submit(
@@ -225,8 +231,8 @@ impl Membership {
             move |block| {
                 let Some(me) = me.upgrade() else { return };
                 match block {
-                    Ok(block) => me.producer_ids.fill(block.ok()),
-                    Err(_) => me.drive(|_| true, Input::WantProducerIds),
+                    Ok(block) => me.producer_ids.complete_refill(block.ok()),
+                    Err(_) => me.drive(|_| true, LifecycleInput::RequestProducerIds),
                 }
             },
         );
@@ -235,13 +241,13 @@ impl Membership {
     /// Reports to the controller that the log of a local replica has failed, so that the replica loses its
     /// leadership and leaves the ISR.
     pub(crate) fn log_failed(&self, partition: TopicPartition) {
-        self.drive(|_| true, Input::Health { partition, is_failed: true });
+        self.drive(|_| true, LifecycleInput::Health { partition, is_failed: true });
     }
 
     /// Reports to the controller that a replica whose log had failed was recreated. The replica may rejoin the
     /// ISR once it has caught up.
-    pub(crate) fn log_mended(&self, partition: TopicPartition) {
-        self.drive(|_| true, Input::Health { partition, is_failed: false });
+    pub(crate) fn log_repaired(&self, partition: TopicPartition) {
+        self.drive(|_| true, LifecycleInput::Health { partition, is_failed: false });
     }
 
     /// Reports the disk's health to the controller. The report may be lost; the metadata show whether it
@@ -252,34 +258,37 @@ impl Membership {
         // own.
         let body = BrokerRequestBody::DiskHealth(report);
         let request = BrokerRequest { incarnation: self.incarnation, correlation: 0, body };
-        self.carry_out(Effect::Send { to, request });
+        self.apply_effect(LifecycleEffect::Send { to, request });
     }
 
     /// Tells the lifecycle machine that this node no longer hosts a replica of `partition`.
     pub(crate) fn replica_removed(&self, partition: TopicPartition) {
-        self.drive(|_| true, Input::Removed(partition));
+        self.drive(|_| true, LifecycleInput::Removed(partition));
     }
 
     /// Whether this node is a broker in a cluster with other brokers, to which it can hand over its
     /// leaderships.
-    pub(crate) fn hands_over(&self) -> bool {
-        self.is_member && self.cell.lock().is_ok_and(|state| state.is_driven)
+    pub(crate) fn can_hand_over(&self) -> bool {
+        self.is_broker && self.cell.lock().is_ok_and(|state| state.uses_controller)
     }
 
     /// Performs a controlled shutdown. Returns when other brokers have taken over this broker's leaderships, or
     /// after `timeout`.
-    pub async fn leave(&self, limit: Duration) {
-        if !self.hands_over() {
+    pub async fn leave(&self, timeout: Duration) {
+        if !self.can_hand_over() {
             return;
         }
-        let mut standing = self.subscribe();
-        self.drive(|_| true, Input::Shutdown);
-        let is_over = |standing: &Standing| matches!(standing, Standing::Stopped | Standing::Unregistered);
+        let mut receiver = self.subscribe();
+        self.drive(|_| true, LifecycleInput::Shutdown);
+        let is_finished = |receiver: &RegistrationState| {
+            matches!(receiver, RegistrationState::Stopped | RegistrationState::Unregistered)
+        };
         let clock = self.shell.control_clock();
-        let left = clock.before(Some(clock.mono() + limit), standing.wait_for(is_over)).await.is_some();
-        if !left {
+        let has_left =
+            clock.before(Some(clock.mono() + timeout), receiver.wait_for(is_finished)).await.is_some();
+        if !has_left {
             tracing::warn!(
-                limit_ms = limit.as_millis(),
+                limit_ms = timeout.as_millis(),
                 "leadership was not handed over in time; the node stops anyway, and will be fenced when its session expires"
             );
         }
@@ -287,41 +296,41 @@ impl Membership {
 
     /// Passes an input to the lifecycle machine if `should_handle` returns `true`, and applies the resulting
     /// effects.
-    fn drive(&self, wants: impl FnOnce(&mut State) -> bool, input: Input) {
-        if !self.is_member {
+    fn drive(&self, should_handle: impl FnOnce(&mut MembershipState) -> bool, input: LifecycleInput) {
+        if !self.is_broker {
             return;
         }
         let now = self.shell.control_clock().now();
-        let Ok(mut held) = self.cell.lock() else { return };
-        let state = &mut *held;
-        if !wants(state) {
+        let Ok(mut guard) = self.cell.lock() else { return };
+        let state = &mut *guard;
+        if !should_handle(state) {
             return;
         }
         state.machine.handle(now, input, &mut state.out);
-        let effects: Vec<Effect> = state.out.drain().collect();
-        self.arm(state);
-        drop(held);
-        self.finish(effects);
+        let effects: Vec<LifecycleEffect> = state.out.drain().collect();
+        self.arm_timer(state);
+        drop(guard);
+        self.apply_effects(effects);
     }
 
-    fn arm(&self, state: &mut State) {
+    fn arm_timer(&self, state: &mut MembershipState) {
         let next = state.machine.next_timeout();
         if let Some(next) = state.alarm.arm(next) {
-            let me: Weak<dyn Timed> = self.me.clone();
+            let me: Weak<dyn DeadlineHandler> = self.me.clone();
             self.shell.control_timers.arm(next, me);
         }
     }
 
     /// Applies the lifecycle machine's effects. Must be called without the lock.
-    fn finish(&self, effects: Vec<Effect>) {
+    fn apply_effects(&self, effects: Vec<LifecycleEffect>) {
         for effect in effects {
-            self.carry_out(effect);
+            self.apply_effect(effect);
         }
     }
 
-    fn carry_out(&self, effect: Effect) {
+    fn apply_effect(&self, effect: LifecycleEffect) {
         match effect {
-            Effect::Send { to, request } => {
+            LifecycleEffect::Send { to, request } => {
                 let frame = Frame {
                     kind: FrameKind::BrokerRequest,
                     version: BROKER_MESSAGE_VERSION,
@@ -329,71 +338,75 @@ impl Membership {
                     payload: Vec::new(),
                 };
                 // The machine resends lost requests.
-                if let Err(error) = self.shell.peers.send(to, Class::Control, frame) {
+                if let Err(error) = self.shell.peers.send(to, TrafficClass::Control, frame) {
                     tracing::debug!(controller = to.0, %error, "cannot send a request to the controller");
                 }
             }
-            Effect::Registered(epoch) => self.registered(epoch),
-            Effect::Standing(standing) => self.stands(standing),
-            Effect::IsrAnswered { item, result } => self.replication.isr_answered(item, result),
-            Effect::ProducerIds(block) => self.producer_ids.fill(block),
-            Effect::MayStop => tracing::info!("this broker leads nothing any more"),
+            LifecycleEffect::Registered(epoch) => self.handle_registered(epoch),
+            LifecycleEffect::StateChanged(registration_state) => self.handle_state_change(registration_state),
+            LifecycleEffect::IsrReply { proposal, result } => {
+                self.replication.handle_isr_reply(proposal, result)
+            }
+            LifecycleEffect::ProducerIds(block) => self.producer_ids.complete_refill(block),
+            LifecycleEffect::MayStop => tracing::info!("this broker leads nothing any more"),
         }
     }
 
-    fn registered(&self, epoch: BrokerEpoch) {
-        self.view.registered(epoch);
+    fn handle_registered(&self, epoch: BrokerEpoch) {
+        self.view.set_broker_epoch(epoch);
         tracing::info!(broker_epoch = epoch.0, "registered with the controller");
-        self.replication.registered();
+        self.replication.handle_registration();
         let me = self.me.clone();
         self.shell.jobs.submit(move || {
             let Some(me) = me.upgrade() else { return };
-            remember(&me.data_dir, epoch);
-            me.drive(|_| true, Input::Remembered(epoch));
+            persist_broker_epoch(&me.data_dir, epoch);
+            me.drive(|_| true, LifecycleInput::EpochPersisted(epoch));
             me.refill_producer_ids();
         });
     }
 
-    fn stands(&self, standing: Standing) {
-        match standing {
-            Standing::Starting => {
-                tracing::warn!("the controller has a different registration for this broker: registering again");
+    fn handle_state_change(&self, registration_state: RegistrationState) {
+        match registration_state {
+            RegistrationState::Starting => {
+                tracing::warn!(
+                    "the controller has a different registration for this broker: registering again"
+                );
             }
-            Standing::Refused(why) => {
-                tracing::error!(%why, "the controller rejected this broker's registration; retrying");
+            RegistrationState::Rejected(reason) => {
+                tracing::error!(why = %reason, "the controller rejected this broker's registration; retrying");
             }
-            Standing::Fenced => tracing::info!(
+            RegistrationState::Fenced => tracing::info!(
                 "this broker is fenced: it leads nothing until it has caught up with the metadata"
             ),
-            Standing::Active => {
+            RegistrationState::Active => {
                 tracing::info!("this broker is unfenced: it may lead partitions and join ISRs");
-                self.replication.registered();
+                self.replication.handle_registration();
             }
-            Standing::Stopping => tracing::info!("handing over this broker's leaderships"),
-            Standing::Stopped => {}
-            Standing::Unregistered => tracing::error!(
+            RegistrationState::Stopping => tracing::info!("handing over this broker's leaderships"),
+            RegistrationState::Stopped => {}
+            RegistrationState::Unregistered => tracing::error!(
                 "an operator has unregistered this broker: it leads nothing more, and joins again only if it is started again"
             ),
         }
-        self.standing.send_replace(standing);
+        self.registration_state.send_replace(registration_state);
     }
 }
 
 /// Persists the broker epoch for the next process that uses this data directory. Blocks until the epoch is on
 /// disk, and only logs a warning if the write fails.
-pub(crate) fn remember(data_dir: &DataDir, epoch: BrokerEpoch) {
-    if let Err(error) = data_dir.recovery_points().remember_broker_epoch(epoch) {
+pub(crate) fn persist_broker_epoch(data_dir: &DataDir, epoch: BrokerEpoch) {
+    if let Err(error) = data_dir.recovery_points().persist_broker_epoch(epoch) {
         tracing::warn!(%error, "failed to persist the broker epoch; the shutdown of this process will count as unclean");
     }
 }
 
-impl Membership {
+impl BrokerMembership {
     /// Proposes a new manifest pointer for a partition to the controller. The proposal may be lost.
     pub(crate) fn propose_pointer(&self, proposal: PointerProposal) {
         // The only broker of a cluster is itself the controller, so it submits the change directly.
-        let is_alone = self.cell.lock().is_ok_and(|state| !state.is_driven);
-        let Some(epoch) = self.epoch().filter(|_| is_alone) else {
-            return self.drive(|_| true, Input::ProposePointer(proposal));
+        let is_standalone = self.cell.lock().is_ok_and(|state| !state.uses_controller);
+        let Some(epoch) = self.epoch().filter(|_| is_standalone) else {
+            return self.drive(|_| true, LifecycleInput::ProposePointer(proposal));
         };
         let context = self.view.plan_context();
         self.controller
@@ -401,10 +414,10 @@ impl Membership {
     }
 }
 
-impl IsrChannel for Membership {
+impl IsrChannel for BrokerMembership {
     fn alter_partitions(&self, items: Vec<AlterPartition>) {
         for item in items {
-            self.drive(|_| true, Input::Alter(item));
+            self.drive(|_| true, LifecycleInput::ProposeIsr(item));
         }
     }
 
@@ -413,27 +426,29 @@ impl IsrChannel for Membership {
     }
 }
 
-impl Timed for Membership {
-    fn due(&self, at: Instant) {
+impl DeadlineHandler for BrokerMembership {
+    fn on_deadline(&self, at: Instant) {
         let now = self.shell.control_clock().now();
-        let Ok(mut held) = self.cell.lock() else { return };
-        let state = &mut *held;
-        state.alarm.fired(at);
+        let Ok(mut guard) = self.cell.lock() else { return };
+        let state = &mut *guard;
+        state.alarm.on_fired(at);
         if state.machine.next_timeout().is_some_and(|next| next <= now.mono) {
             state.machine.handle_timeout(now, &mut state.out);
         }
-        let effects: Vec<Effect> = state.out.drain().collect();
-        self.arm(state);
-        drop(held);
-        self.finish(effects);
+        let effects: Vec<LifecycleEffect> = state.out.drain().collect();
+        self.arm_timer(state);
+        drop(guard);
+        self.apply_effects(effects);
     }
 }
 
-impl FrameHandler for Membership {
+impl FrameHandler for BrokerMembership {
     fn received(&self, from: &PeerIdentity, frame: Frame) {
         match BrokerReply::decode(frame.version, &frame.header) {
-            Ok(reply) => self.drive(|_| true, Input::Reply(reply)),
-            Err(error) => tracing::warn!(from = from.id.0, %error, "dropping a reply from the controller that cannot be decoded"),
+            Ok(reply) => self.drive(|_| true, LifecycleInput::Reply(reply)),
+            Err(error) => {
+                tracing::warn!(from = from.id.0, %error, "dropping a reply from the controller that cannot be decoded")
+            }
         }
     }
 }

@@ -19,8 +19,8 @@ pub mod producer_ids;
 mod registrar;
 mod report;
 
-pub(crate) use membership::remember;
-pub use membership::{Beginning, Membership};
+pub(crate) use membership::persist_broker_epoch;
+pub use membership::{BrokerMembership, MembershipSetup};
 pub(crate) use registrar::BrokerRegistrar;
 pub use registrar::{rebalance_interval, session_limits};
 
@@ -35,6 +35,6 @@ pub(crate) fn peer_address(registration: &BrokerRegistration) -> Option<PeerAddr
 }
 
 /// Whether the metadata contain no broker other than `node`.
-pub(crate) fn is_alone(image: &MetadataImage, node: BrokerId) -> bool {
+pub(crate) fn is_only_broker(image: &MetadataImage, node: BrokerId) -> bool {
     image.brokers().all(|(id, _)| id == node)
 }

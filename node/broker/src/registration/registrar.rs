@@ -5,42 +5,46 @@
 //! disk, so it may still show a fenced broker as active, and that broker would then be granted a lease.
 
 use super::report;
-use super::{is_alone, peer_address};
+use super::{is_only_broker, peer_address};
 use crate::controller::ControllerCell;
-use crate::partition::Shell;
+use crate::partition::PartitionShell;
 use crate::peers::{FrameHandler, LinkWatcher};
 use crate::runtime::cell::CellLock;
-use crate::runtime::counters::Counters;
-use crate::runtime::timers::Timed;
-use crate::view::View;
+use crate::runtime::counters::NodeCounters;
+use crate::runtime::timers::DeadlineHandler;
+use crate::view::NodeView;
 use highwater_core::cell::quorum::NotController;
 use highwater_core::config::BrokerConfig;
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::peer::{
     BROKER_MESSAGE_VERSION, BrokerReplyBody, BrokerRequest, BrokerRequestBody,
 };
-use highwater_core::metadata::{BrokerState, Committed, Expired, MetadataImage, Record, SessionLimits};
-use highwater_core::registration::desk::{Asker, Duty, RegistrationResult, Seat};
+use highwater_core::metadata::{
+    BrokerState, CommittedMetadata, ExpiredSession, MetadataImage, Record, SessionLimits,
+};
+use highwater_core::registration::handler::{
+    BrokerSessionTracker, ControllerTask, RegistrationResult, RequestingBroker,
+};
 use highwater_core::time::Instant;
-use highwater_core::transport::{Class, Frame, FrameKind, LinkEvent, PeerIdentity};
+use highwater_core::transport::{Frame, FrameKind, LinkEvent, PeerIdentity, TrafficClass};
 use std::fmt;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// The session timeout is divided by this number for a broker whose peer address refuses connections, so that a
 /// dead process is fenced sooner.
-const REFUSED_SHARE: u32 = 3;
+const CONNECTION_REFUSED_TIMEOUT_DIVISOR: u32 = 3;
 
 /// Handles brokers' registrations, heartbeats and other requests on the active controller, and tracks their
 /// sessions.
 pub(crate) struct BrokerRegistrar {
     id: BrokerId,
     me: Weak<Self>,
-    shell: Arc<Shell>,
-    view: Arc<View>,
+    shell: Arc<PartitionShell>,
+    view: Arc<NodeView>,
     controller: Arc<ControllerCell>,
-    counters: Arc<Counters>,
-    cell: CellLock<Seat>,
+    counters: Arc<NodeCounters>,
+    cell: CellLock<BrokerSessionTracker>,
 }
 
 impl fmt::Debug for BrokerRegistrar {
@@ -53,10 +57,10 @@ impl BrokerRegistrar {
     /// Creates the registrar and registers it with the peers. It registers no broker until this node is the
     /// active controller.
     pub(crate) fn new(
-        shell: Arc<Shell>,
-        view: Arc<View>,
+        shell: Arc<PartitionShell>,
+        view: Arc<NodeView>,
         controller: Arc<ControllerCell>,
-        counters: Arc<Counters>,
+        counters: Arc<NodeCounters>,
     ) -> Arc<Self> {
         let registrar = Arc::new_cyclic(|me: &Weak<Self>| Self {
             id: view.id(),
@@ -65,10 +69,10 @@ impl BrokerRegistrar {
             view,
             controller,
             counters,
-            cell: CellLock::new(Seat::default()),
+            cell: CellLock::new(BrokerSessionTracker::default()),
         });
         let handler: Weak<dyn FrameHandler> = registrar.me.clone();
-        registrar.shell.peers.handle(FrameKind::BrokerRequest, handler);
+        registrar.shell.peers.register_handler(FrameKind::BrokerRequest, handler);
         let watcher: Weak<dyn LinkWatcher> = registrar.me.clone();
         registrar.shell.peers.watch_links(watcher);
         registrar
@@ -81,25 +85,30 @@ impl BrokerRegistrar {
         // committed.
         let is_active = self.controller.is_active();
         let Some(image) = self.controller.committed_image() else { return };
-        let sits = is_active && !is_alone(&image, self.id);
-        if self.cell.lock().is_ok_and(|seat| sits == seat.is_taken()) {
+        let should_track = is_active && !is_only_broker(&image, self.id);
+        if self.cell.lock().is_ok_and(|tracker| should_track == tracker.is_active()) {
             return;
         }
         let limits = self.limits(&image);
-        let silent = self.controller.silent_predecessor();
+        let silent_predecessor = self.controller.silent_predecessor();
         let now = self.shell.control_clock().mono();
-        let Ok(mut seat) = self.cell.lock() else { return };
-        if sits == seat.is_taken() {
+        let Ok(mut tracker) = self.cell.lock() else { return };
+        if should_track == tracker.is_active() {
             return;
         }
-        if sits {
-            seat.take(now, limits, (&image, silent), rebalance_interval(&self.view.broker_config()));
+        if should_track {
+            tracker.activate(
+                now,
+                limits,
+                (&image, silent_predecessor),
+                rebalance_interval(&self.view.broker_config()),
+            );
         } else {
-            seat.leave();
+            tracker.deactivate();
         }
-        self.arm(&mut seat);
-        drop(seat);
-        if sits {
+        self.arm_timer(&mut tracker);
+        drop(tracker);
+        if should_track {
             tracing::debug!("starting new sessions for all brokers");
             self.reconsider_elections();
         }
@@ -107,7 +116,7 @@ impl BrokerRegistrar {
 
     /// Handles the `committed` metadata that were applied to the image `before`: updates peer addresses and
     /// session timeouts, and logs failures and elections.
-    pub(crate) fn applied(&self, before: &MetadataImage, committed: &Committed) {
+    pub(crate) fn metadata_applied(&self, before: &MetadataImage, committed: &CommittedMetadata) {
         for record in &committed.records {
             match record {
                 Record::RegisterBroker { id, registration } if *id != self.id => {
@@ -120,23 +129,23 @@ impl BrokerRegistrar {
             }
         }
         self.controller_changed();
-        if committed.image.has_other_agreement(before)
+        if committed.image.has_agreed_settings_changed(before)
             && let Some(image) = self.controller.committed_image()
         {
             // Update the limits before replying to the broker that announced a longer timeout, because the
             // reply grants it a lease of that length.
             let limits = self.limits(&image);
-            self.with_seat(|seat| seat.sessions().configure(limits));
+            self.with_tracker(|tracker| tracker.sessions().configure(limits));
             self.reconsider_elections();
         }
-        if self.controller.is_active() && self.controller.is_news(committed) {
-            report::failures(committed);
-            report::elections(before, committed, &self.counters);
+        if self.controller.is_active() && self.controller.should_log(committed) {
+            report::log_failures(committed);
+            report::log_elections(before, committed, &self.counters);
         }
     }
 
     /// Initializes the peer addresses of all other brokers from the metadata image at the node's start.
-    pub(crate) fn started(&self, image: &MetadataImage) {
+    pub(crate) fn initialize(&self, image: &MetadataImage) {
         for (id, registration) in image.brokers().filter(|(id, _)| *id != self.id) {
             if let Some(address) = peer_address(registration) {
                 self.shell.peers.set_address(id, Some(address));
@@ -146,87 +155,93 @@ impl BrokerRegistrar {
     }
 
     fn limits(&self, image: &MetadataImage) -> SessionLimits {
-        session_limits(&image.broker_config(self.id, self.view.fixed()))
+        session_limits(&image.broker_config(self.id, self.view.static_config()))
     }
 
-    fn arm(&self, seat: &mut Seat) {
-        if let Some(next) = seat.deadline_to_arm() {
-            let me: Weak<dyn Timed> = self.me.clone();
+    fn arm_timer(&self, tracker: &mut BrokerSessionTracker) {
+        if let Some(next) = tracker.deadline_to_arm() {
+            let me: Weak<dyn DeadlineHandler> = self.me.clone();
             self.shell.control_timers.arm(next, me);
         }
     }
 
-    fn with_seat<R>(&self, then: impl FnOnce(&mut Seat) -> R) -> Option<R> {
-        let mut seat = self.cell.lock().ok()?;
-        let result = then(&mut seat);
-        self.arm(&mut seat);
+    fn with_tracker<R>(&self, action: impl FnOnce(&mut BrokerSessionTracker) -> R) -> Option<R> {
+        let mut tracker = self.cell.lock().ok()?;
+        let result = action(&mut tracker);
+        self.arm_timer(&mut tracker);
         Some(result)
     }
 
-    fn answer(&self, asker: Asker) {
+    fn handle_request(&self, requester: RequestingBroker) {
         let Some(image) = self.controller.committed_image() else { return };
         let now = self.shell.control_clock().mono();
-        let is_alive = self.with_seat(|seat| asker.note(now, seat.sessions(), &image)).unwrap_or(false);
-        let (me, asking) = (self.me.clone(), asker.clone());
+        let is_alive = self
+            .with_tracker(|tracker| requester.record_heartbeat(now, tracker.sessions(), &image))
+            .unwrap_or(false);
+        let (me, planner) = (self.me.clone(), requester.clone());
         self.controller.submit(
-            |controller| asking.plan(controller, self.view.plan_context(), is_alive),
+            |controller| planner.plan(controller, self.view.plan_context(), is_alive),
             move |outcome| {
                 if let Some(me) = me.upgrade() {
-                    me.reply(&asker, outcome);
+                    me.reply(&requester, outcome);
                 }
             },
         );
     }
 
-    fn reply(&self, asker: &Asker, outcome: Result<RegistrationResult, NotController>) {
+    fn reply(&self, requester: &RequestingBroker, outcome: Result<RegistrationResult, NotController>) {
         let Some(image) = self.controller.committed_image() else { return };
         let now = self.shell.control_clock().mono();
         let is_followed = self.controller.is_followed();
-        let reply = self.with_seat(|seat| asker.reply(now, seat.sessions(), (&image, is_followed), outcome));
+        let reply = self
+            .with_tracker(|tracker| requester.reply(now, tracker.sessions(), (&image, is_followed), outcome));
         let Some(reply) = reply else { return };
-        let broker = asker.from.0;
-        let is_registration = matches!(asker.request.body, BrokerRequestBody::Register(_));
+        let broker = requester.from.0;
+        let is_registration = matches!(requester.request.body, BrokerRequestBody::Register(_));
         match &reply.body {
             BrokerReplyBody::Registered { broker_epoch } => {
                 tracing::info!(broker, broker_epoch = broker_epoch.0, "a broker has registered");
             }
-            BrokerReplyBody::Refused(why) if is_registration => {
-                tracing::warn!(broker, %why, "rejected a broker's registration");
+            BrokerReplyBody::Rejected(reason) if is_registration => {
+                tracing::warn!(broker, why = %reason, "rejected a broker's registration");
             }
-            BrokerReplyBody::Refused(why) => {
-                tracing::warn!(broker, %why, "a broker's request is refused; it has to register anew");
+            BrokerReplyBody::Rejected(reason) => {
+                tracing::warn!(broker, why = %reason, "a broker's request is refused; it has to register anew");
             }
             _ => {}
         }
         let frame = Frame::new(FrameKind::BrokerReply, BROKER_MESSAGE_VERSION, reply.encode());
-        if let Err(error) = self.shell.peers.send(asker.from, Class::Control, frame) {
+        if let Err(error) = self.shell.peers.send(requester.from, TrafficClass::Control, frame) {
             tracing::debug!(broker, %error, "cannot send a reply to a broker");
         }
     }
 
-    fn fence(&self, expired: Vec<Expired>) {
-        let silent: Vec<BrokerId> = expired.iter().map(|expired| expired.id).collect();
+    fn fence(&self, expired: Vec<ExpiredSession>) {
+        let brokers: Vec<BrokerId> = expired.iter().map(|expired| expired.id).collect();
         let image = self.view.image();
         let was_stopping =
             move |id| image.broker(id).is_some_and(|broker| broker.state == BrokerState::Stopping);
         self.controller.submit(
-            |controller| controller.plan_fence_brokers(self.view.plan_context(), &silent),
+            |controller| controller.plan_fence_brokers(self.view.plan_context(), &brokers),
             move |fenced| {
                 let Ok(fenced) = fenced else { return };
                 for expired in expired.iter().filter(|expired| fenced.contains(&expired.id)) {
                     let broker = expired.id.0;
                     if was_stopping(expired.id) {
-                        tracing::info!(broker, "a broker has shut down cleanly; it no longer led any partition");
+                        tracing::info!(
+                            broker,
+                            "a broker has shut down cleanly; it no longer led any partition"
+                        );
                         continue;
                     }
-                    let why = match expired.is_refused {
+                    let reason = match expired.is_refused {
                         true => "its machine refuses connections: the process is gone",
                         false => "nothing was heard of it for too long",
                     };
                     tracing::warn!(
                         broker,
-                        silent_ms = expired.silence.as_millis(),
-                        why,
+                        silent_ms = expired.idle_time.as_millis(),
+                        why = reason,
                         "a broker is fenced: it leads nothing and is in no ISR until it returns"
                     );
                 }
@@ -257,10 +272,10 @@ impl BrokerRegistrar {
 /// Returns the heartbeat interval, and the session timeouts after which the controller fences a broker.
 pub fn session_limits(config: &BrokerConfig) -> SessionLimits {
     let millis = |ms: i32| Duration::from_millis(u64::try_from(ms).unwrap_or(0));
-    let silence_max = millis(config.broker_session_timeout_ms);
+    let session_timeout = millis(config.broker_session_timeout_ms);
     SessionLimits {
-        silence_max,
-        refused_silence_max: silence_max / REFUSED_SHARE,
+        session_timeout,
+        refused_session_timeout: session_timeout / CONNECTION_REFUSED_TIMEOUT_DIVISOR,
         heartbeat_interval: millis(config.broker_heartbeat_interval_ms),
     }
 }
@@ -287,44 +302,46 @@ impl FrameHandler for BrokerRegistrar {
                 "a request of another process than the one that sent it is dropped"
             );
         }
-        let asker = Asker { from: from.id, request: Arc::new(request) };
+        let requester = RequestingBroker { from: from.id, request: Arc::new(request) };
         if self.controller.is_active() {
             self.controller_changed();
-            self.answer(asker);
+            self.handle_request(requester);
         } else {
-            self.reply(&asker, Err(NotController));
+            self.reply(&requester, Err(NotController));
         }
     }
 }
 
 impl LinkWatcher for BrokerRegistrar {
-    fn link(&self, peer: BrokerId, link: LinkEvent) {
+    fn link_changed(&self, peer: BrokerId, link: LinkEvent) {
         let Some(image) = self.controller.committed_image() else { return };
         let now = self.shell.control_clock().mono();
-        self.with_seat(|seat| {
-            seat.sessions().note_registrations(&image);
-            seat.link(now, peer, link);
+        self.with_tracker(|tracker| {
+            tracker.sessions().sync_registrations(&image);
+            tracker.handle_link_event(now, peer, link);
         });
     }
 }
 
-impl Timed for BrokerRegistrar {
-    fn due(&self, at: Instant) {
+impl DeadlineHandler for BrokerRegistrar {
+    fn on_deadline(&self, at: Instant) {
         let now = self.shell.control_clock().mono();
-        if let Ok(mut seat) = self.cell.lock() {
-            seat.due(at);
+        if let Ok(mut tracker) = self.cell.lock() {
+            tracker.handle_deadline(at);
         }
         if self.controller.is_active() {
             let interval = rebalance_interval(&self.view.broker_config());
-            while let Some(duty) = self.cell.lock().ok().and_then(|mut seat| seat.duty(now, interval)) {
-                match duty {
-                    Duty::Fence(expired) => self.fence(expired),
-                    Duty::RebalanceLeaders => self.rebalance_leaders(),
+            while let Some(task) =
+                self.cell.lock().ok().and_then(|mut tracker| tracker.next_task(now, interval))
+            {
+                match task {
+                    ControllerTask::Fence(expired) => self.fence(expired),
+                    ControllerTask::RebalanceLeaders => self.rebalance_leaders(),
                 }
             }
         } else {
             self.controller_changed();
         }
-        self.with_seat(|_| ());
+        self.with_tracker(|_| ());
     }
 }

@@ -1,33 +1,33 @@
 //! Logs leader elections and replica failures for operators, and counts unclean elections.
 
-use crate::runtime::counters::Counters;
+use crate::runtime::counters::NodeCounters;
 use highwater_core::ids::TopicPartition;
-use highwater_core::metadata::{Committed, DiskFault, MetadataImage, PartitionState, Record};
+use highwater_core::metadata::{CommittedMetadata, DiskFault, MetadataImage, PartitionState, Record};
 use highwater_core::planted;
 use highwater_core::sorted::SortedMap;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// The maximum number of leader changes in one commit that are logged individually. If there are more, a
 /// summary line follows.
-const LINES_MAX: usize = 20;
+const LOGGED_ELECTIONS_MAX: usize = 20;
 
 /// Logs the leader changes in `committed`, which was applied to the image `before`. A lagging node commits many
 /// changes at once, so each change is compared with the partition's preceding state rather than with the image.
-pub(super) fn elections(before: &MetadataImage, committed: &Committed, counters: &Counters) {
-    let (mut elected, mut leaderless, mut told) = (0usize, 0usize, 0usize);
+pub(super) fn log_elections(before: &MetadataImage, committed: &CommittedMetadata, counters: &NodeCounters) {
+    let (mut elected, mut leaderless, mut changed) = (0usize, 0usize, 0usize);
     let mut newest: SortedMap<TopicPartition, &PartitionState> = SortedMap::new();
     for record in &committed.records {
         let Record::PartitionChange { partition, state: after } = record else { continue };
         let last = newest.insert(*partition, after);
-        let Some(was) = last.or_else(|| before.partition(*partition)) else { continue };
-        let is_next = after.partition_epoch.0 == was.partition_epoch.0 + 1;
-        if was.leader == after.leader || !is_next {
+        let Some(previous) = last.or_else(|| before.partition(*partition)) else { continue };
+        let is_next = after.partition_epoch.0 == previous.partition_epoch.0 + 1;
+        if previous.leader == after.leader || !is_next {
             continue;
         }
         let topic = committed.image.topic_by_id(partition.topic_id).map(|topic| topic.name.clone());
         let topic = topic.as_deref().unwrap_or("a deleted topic");
         let index = partition.partition.0;
-        if after.is_unclean_election(was) {
+        if after.is_unclean_election(previous) {
             counters.unclean_elections.fetch_add(planted!(UncleanElectionCounted, 0, 1), Relaxed);
             tracing::error!(
                 topic,
@@ -42,22 +42,22 @@ pub(super) fn elections(before: &MetadataImage, committed: &Committed, counters:
             Some(_) => elected += 1,
             None => leaderless += 1,
         }
-        told += 1;
-        if told <= LINES_MAX {
-            tell(topic, index, was, after);
+        changed += 1;
+        if changed <= LOGGED_ELECTIONS_MAX {
+            log_leader_change(topic, index, previous, after);
         }
     }
-    if told > LINES_MAX {
-        tracing::info!(elected, leaderless, "leaders of {told} partitions have changed");
+    if changed > LOGGED_ELECTIONS_MAX {
+        tracing::info!(elected, leaderless, "leaders of {changed} partitions have changed");
     }
 }
 
 /// Logs the changes of disk and replica health in `committed`, including partitions that a failed log leaves
 /// offline.
-pub(super) fn failures(committed: &Committed) {
+pub(super) fn log_failures(committed: &CommittedMetadata) {
     for record in &committed.records {
         if let Record::DiskHealth { broker, fault, .. } = record {
-            disk(broker.0, *fault);
+            log_disk_health(broker.0, *fault);
         }
         let Record::ReplicaHealth { partition, broker, is_failed, .. } = record else { continue };
         let image = &committed.image;
@@ -94,7 +94,7 @@ pub(super) fn failures(committed: &Committed) {
     }
 }
 
-fn disk(broker: i32, fault: Option<DiskFault>) {
+fn log_disk_health(broker: i32, fault: Option<DiskFault>) {
     match fault {
         Some(fault) => tracing::warn!(
             broker,
@@ -108,11 +108,11 @@ fn disk(broker: i32, fault: Option<DiskFault>) {
     }
 }
 
-fn tell(topic: &str, partition: i32, was: &PartitionState, after: &PartitionState) {
+fn log_leader_change(topic: &str, partition: i32, previous: &PartitionState, after: &PartitionState) {
     let ids = |brokers: &[highwater_core::ids::BrokerId]| {
         brokers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
     };
-    let before = was.leader.map(|leader| leader.0);
+    let before = previous.leader.map(|leader| leader.0);
     let (isr, elr, epoch) = (ids(&after.isr), ids(&after.elr), after.leader_epoch.0);
     match after.leader {
         Some(leader) => tracing::info!(
@@ -148,23 +148,23 @@ mod tests {
 
     fn unclean_elections(states: &[PartitionState]) -> u64 {
         let first = PartitionState::new(vec![BrokerId(1), BrokerId(2)], vec![BrokerId(1)]);
-        let made = [
+        let initial = [
             Record::Topic { id: PARTITION.topic_id, name: "t".to_owned() },
             Record::Partition { partition: PARTITION, state: first },
         ];
-        let before = MetadataImage::default().replayed(&made);
+        let before = MetadataImage::default().replayed(&initial);
         let records: Vec<_> = states
             .iter()
             .map(|state| Record::PartitionChange { partition: PARTITION, state: state.clone() })
             .collect();
         let image = Arc::new(before.replayed(&records));
-        let counters = Counters::default();
-        elections(&before, &Committed { image, records }, &counters);
+        let counters = NodeCounters::default();
+        log_elections(&before, &CommittedMetadata { image, records }, &counters);
         counters.unclean_elections.load(Relaxed)
     }
 
     #[test]
-    fn each_change_is_held_against_the_one_before_it() {
+    fn each_change_is_compared_with_the_preceding_state() {
         let both = PartitionState {
             isr: vec![BrokerId(1), BrokerId(2)],
             partition_epoch: PartitionEpoch(1),

@@ -1,57 +1,59 @@
 //! The broker's local replicas, which are opened, configured and deleted as metadata records are committed.
 
-mod following;
-mod mending;
 mod orphans;
 mod reopening;
+mod repair;
+mod updater;
 
-use crate::partition::{OpenError, Opened, Opening, Shell};
-use crate::partition_table::Entry;
-use crate::registration::Membership;
+use crate::maintenance::checkpoints::Checkpoints;
+use crate::partition::{OpenedPartition, PartitionOpenError, PartitionOpener, PartitionShell};
+use crate::partition_table::PartitionEntry;
+use crate::registration::BrokerMembership;
 use crate::replication::Replication;
-use crate::requests::listing::Listing;
-use crate::storage::log::{DataDir, FoundLog, LogError};
-use crate::upkeep::checkpoints::Checkpoints;
-use crate::view::View;
-use following::{Following, OpenedSum};
+use crate::requests::listing::PartitionSummary;
+use crate::storage::log::{DataDir, LogDirEntry, LogError};
+use crate::view::NodeView;
 use highwater_core::config::TopicConfig;
 use highwater_core::coordinator::group::{DeletedTopic, GroupCoordinator, GroupRequest};
 use highwater_core::coordinator::internal_topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use highwater_core::coordinator::share_state::{ShareStateCoordinator, ShareStateRequest};
-use highwater_core::coordinator::{Coordinators, coordinators_of};
+use highwater_core::coordinator::{Coordinators, create_coordinators};
 use highwater_core::ids::{TopicId, TopicPartition};
-use highwater_core::metadata::{Changes, METADATA_TOPIC, MetadataImage, PartitionState, Replicas, Topic};
+use highwater_core::metadata::{
+    METADATA_TOPIC, MetadataChanges, MetadataImage, PartitionState, ReplicaHost, Topic,
+};
 use highwater_core::sync::Mutex;
 use highwater_protocol::Uuid;
-use reopening::Reopened;
+use reopening::ReopenedLogs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use updater::{LogOpenStats, ReplicaUpdater};
 
 /// Manages the replicas that this broker hosts. See the [module](self).
 #[derive(Debug)]
 pub(crate) struct LocalReplicas {
-    shell: Arc<Shell>,
-    view: Arc<View>,
+    shell: Arc<PartitionShell>,
+    view: Arc<NodeView>,
     data_dir: Arc<DataDir>,
     checkpoints: Checkpoints,
-    membership: Arc<Membership>,
+    membership: Arc<BrokerMembership>,
     replication: Arc<Replication>,
     /// Whether the logs that the metadata assigns to this broker have been opened and recovered.
-    are_open: AtomicBool,
-    reopened: Mutex<Reopened>,
+    is_open: AtomicBool,
+    reopened: Mutex<ReopenedLogs>,
 }
 
 impl LocalReplicas {
     /// Creates the set without opening any log; see [`LocalReplicas::start`].
     pub(crate) fn new(
-        shell: Arc<Shell>,
-        view: Arc<View>,
+        shell: Arc<PartitionShell>,
+        view: Arc<NodeView>,
         data_dir: Arc<DataDir>,
         checkpoints: Checkpoints,
-        membership: Arc<Membership>,
+        membership: Arc<BrokerMembership>,
         replication: Arc<Replication>,
     ) -> Self {
-        let are_open = AtomicBool::new(false);
+        let is_open = AtomicBool::new(false);
         Self {
             shell,
             view,
@@ -59,7 +61,7 @@ impl LocalReplicas {
             checkpoints,
             membership,
             replication,
-            are_open,
+            is_open,
             reopened: Mutex::default(),
         }
     }
@@ -67,57 +69,57 @@ impl LocalReplicas {
     /// Opens the local logs if the metadata already contains this process's registration. Otherwise
     /// [`LocalReplicas::apply_metadata`] opens them once the metadata has caught up.
     pub(crate) fn start(&self) -> Result<(), LogError> {
-        match self.membership.is_member() {
-            true if self.membership.is_known(&self.view.image()) => self.open_all(),
+        match self.membership.is_broker() {
+            true if self.membership.is_registered_in(&self.view.image()) => self.open_all(),
             true => Ok(()),
-            false => self.leave_alone(),
+            false => self.start_without_broker_role(),
         }
     }
 
     /// Starts a node without the broker role, which opens no logs. Logs from its time as a broker are not
     /// deleted as strays. After an unclean shutdown they are not marked as recovered either, so that recovery
     /// runs when the node is a broker again.
-    fn leave_alone(&self) -> Result<(), LogError> {
-        let is_log = |found: &FoundLog| found.topic != METADATA_TOPIC;
+    fn start_without_broker_role(&self) -> Result<(), LogError> {
+        let is_log = |log_dir: &LogDirEntry| log_dir.topic != METADATA_TOPIC;
         if self.data_dir.last_run().was_clean || !self.data_dir.logs()?.iter().any(is_log) {
-            self.are_open_now();
+            self.mark_open();
         }
         Ok(())
     }
 
     /// Whether the logs are open. A broker opens them only after the metadata contains this process's
     /// registration.
-    pub(crate) fn are_open(&self) -> bool {
-        self.are_open.load(Ordering::Acquire)
+    pub(crate) fn is_open(&self) -> bool {
+        self.is_open.load(Ordering::Acquire)
     }
 
     /// Records that every local log has been recovered.
-    fn are_open_now(&self) {
-        self.data_dir.recovery_points().logs_are_recovered();
-        self.are_open.store(true, Ordering::Release);
+    fn mark_open(&self) {
+        self.data_dir.recovery_points().mark_logs_recovered();
+        self.is_open.store(true, Ordering::Release);
     }
 
     /// Applies committed metadata `changes`, which lead from the image `previous` to `image`, to the local
     /// replicas.
-    pub(crate) fn follow(
+    pub(crate) fn apply_metadata(
         &self,
-        before: &MetadataImage,
+        previous: &MetadataImage,
         image: &MetadataImage,
-        changes: &Changes,
+        changes: &MetadataChanges,
     ) -> Result<(), LogError> {
-        if !self.membership.is_member() {
+        if !self.membership.is_broker() {
             // A node without the broker role hosts no partitions.
-        } else if self.are_open() {
-            let mut following = Following::new(self, before, image);
-            changes.follow(image, self.view.id(), &mut following);
-            following.tell();
-        } else if self.membership.is_known(image) {
+        } else if self.is_open() {
+            let mut updater = ReplicaUpdater::new(self, previous, image);
+            changes.apply(image, self.view.id(), &mut updater);
+            updater.log_summary();
+        } else if self.membership.is_registered_in(image) {
             self.open_all()?;
         }
-        if changes.is_activity {
-            self.tell_inactive(image);
+        if changes.has_availability_change {
+            self.update_inactive_replicas(image);
         }
-        self.mend(image);
+        self.repair_corrupt_replicas(image);
         Ok(())
     }
 
@@ -125,64 +127,67 @@ impl LocalReplicas {
     /// its role.
     fn open_all(&self) -> Result<(), LogError> {
         let image = self.view.image();
-        let begun = self.shell.clock.mono();
-        self.sweep(&image)?;
-        let nothing = MetadataImage::default();
-        let mut following = Following::new(self, &nothing, &image);
+        let started = self.shell.clock.mono();
+        self.delete_stray_logs(&image)?;
+        let empty_image = MetadataImage::default();
+        let mut updater = ReplicaUpdater::new(self, &empty_image, &image);
         for topic in image.topics() {
             for (partition, state) in topic.partitions.iter() {
                 if state.replicas.contains(&self.view.id()) {
-                    following.open(topic, TopicPartition { topic_id: topic.id, partition: *partition });
+                    updater.open(topic, TopicPartition { topic_id: topic.id, partition: *partition });
                 }
             }
         }
         let (partitions, offline) = self.view.partition_table().counts();
-        let OpenedSum { bytes_read, bytes_replayed, bytes_cut, indexes_rebuilt } = following.opened;
-        let took_ms = u64::try_from(self.shell.clock.mono().since(begun).as_millis()).unwrap_or(u64::MAX);
-        let stop = if self.data_dir.last_run().was_clean { "a clean" } else { "an unclean" };
+        let LogOpenStats { bytes_read, bytes_replayed, bytes_truncated, indexes_rebuilt } =
+            updater.open_stats;
+        let took_ms = u64::try_from(self.shell.clock.mono().since(started).as_millis()).unwrap_or(u64::MAX);
+        let shutdown_kind = if self.data_dir.last_run().was_clean { "a clean" } else { "an unclean" };
         if partitions + offline > 0 {
             tracing::info!(
                 partitions,
                 offline,
                 bytes_read,
                 bytes_replayed,
-                bytes_cut,
+                bytes_cut = bytes_truncated,
                 indexes_rebuilt,
                 took_ms,
-                "logs are open after {stop} stop"
+                "logs are open after {shutdown_kind} stop"
             );
         }
-        image.topics().for_each(|topic| topic.follow(self.view.id(), &mut following));
-        following.tell();
-        self.are_open_now();
+        image.topics().for_each(|topic| topic.reconcile_replicas(self.view.id(), &mut updater));
+        updater.log_summary();
+        self.mark_open();
         Ok(())
     }
 
     /// Deletes the log directories whose topic was deleted or whose replica was reassigned to other brokers. A
     /// failed deletion is logged and does not prevent startup.
-    fn sweep(&self, image: &MetadataImage) -> Result<(), LogError> {
-        let (mut elsewhere, mut gone) = (Listing::default(), Listing::default());
-        for found in self.data_dir.logs()? {
-            if found.topic == METADATA_TOPIC {
+    fn delete_stray_logs(&self, image: &MetadataImage) -> Result<(), LogError> {
+        let (mut reassigned, mut deleted) = (PartitionSummary::default(), PartitionSummary::default());
+        for log_dir in self.data_dir.logs()? {
+            if log_dir.topic == METADATA_TOPIC {
                 continue;
             }
-            if self.mends_identity(image, &found) {
+            if self.try_repair_topic_id(image, &log_dir) {
                 continue;
             }
-            let Some(topic_id) = found.topic_id else { continue };
-            let partition = image.partition(TopicPartition { topic_id, partition: found.partition });
+            let Some(topic_id) = log_dir.topic_id else { continue };
+            let partition = image.partition(TopicPartition { topic_id, partition: log_dir.partition });
             match partition {
                 Some(state) if state.replicas.contains(&self.view.id()) => continue,
-                Some(_) => elsewhere.add(&found.topic, found.partition),
-                None => gone.add(&found.topic, found.partition),
+                Some(_) => reassigned.add(&log_dir.topic, log_dir.partition),
+                None => deleted.add(&log_dir.topic, log_dir.partition),
             }
-            if let Err(error) = self.data_dir.delete_stray(&found) {
-                tracing::error!(topic = %found.topic, partition = found.partition.0, %error, "a stray log stays");
+            if let Err(error) = self.data_dir.delete_stray(&log_dir) {
+                tracing::error!(topic = %log_dir.topic, partition = log_dir.partition.0, %error, "a stray log stays");
             }
         }
-        for (strays, why) in [(elsewhere, "replicas were moved elsewhere"), (gone, "topics were deleted")] {
+        for (strays, reason) in
+            [(reassigned, "replicas were moved elsewhere"), (deleted, "topics were deleted")]
+        {
             if !strays.is_empty() {
-                tracing::warn!("removing stray logs of {strays}: their {why} while this node was offline");
+                tracing::warn!("removing stray logs of {strays}: their {reason} while this node was offline");
             }
         }
         Ok(())
@@ -191,14 +196,14 @@ impl LocalReplicas {
     /// Repairs the stored topic id of a log directory if it is damaged and the image assigns that partition to
     /// this broker. Returns `true` if the directory must be kept, although its topic id did not match the
     /// image.
-    fn mends_identity(&self, image: &MetadataImage, found: &FoundLog) -> bool {
-        let Some(topic) = image.topic(&found.topic) else { return false };
-        let id = TopicPartition { topic_id: topic.id, partition: found.partition };
-        let is_here = image.partition(id).is_some_and(|state| state.replicas.contains(&self.view.id()));
-        if !is_here || found.topic_id == Some(topic.id) {
+    fn try_repair_topic_id(&self, image: &MetadataImage, log_dir: &LogDirEntry) -> bool {
+        let Some(topic) = image.topic(&log_dir.topic) else { return false };
+        let id = TopicPartition { topic_id: topic.id, partition: log_dir.partition };
+        let is_assigned = image.partition(id).is_some_and(|state| state.replicas.contains(&self.view.id()));
+        if !is_assigned || log_dir.topic_id == Some(topic.id) {
             return false;
         }
-        self.data_dir.mend_identity(&topic.name, id).unwrap_or_else(|error| {
+        self.data_dir.repair_identity(&topic.name, id).unwrap_or_else(|error| {
             // Keep the directory if the check fails. Opening the log will then fail and report the reason.
             tracing::error!(topic = %topic.name, partition = id.partition.0, %error, "a log's topic id cannot be checked");
             true
@@ -212,19 +217,19 @@ impl LocalReplicas {
         topic: &Topic,
         id: TopicPartition,
         config: &Arc<TopicConfig>,
-        sum: &mut OpenedSum,
+        stats: &mut LogOpenStats,
     ) {
         let broker_config = self.view.broker_config();
         let coordinators = || {
             if !topic.is_internal() {
                 return Coordinators::default();
             }
-            coordinators_of(&topic.name, || {
+            create_coordinators(&topic.name, || {
                 crate::partition::settings::coordinator_config(&broker_config, config)
             })
         };
-        let open = |keeps_damaged| {
-            let opening = Opening {
+        let open = |keep_damaged| {
+            let opening = PartitionOpener {
                 data_dir: &self.data_dir,
                 shell: &self.shell,
                 broker: self.view.id(),
@@ -232,22 +237,22 @@ impl LocalReplicas {
                 id,
                 config: config.clone(),
                 broker_config: broker_config.clone(),
-                snapshot: self.checkpoints.get(id),
+                checkpoint: self.checkpoints.get(id),
                 pointer: self.view.image().pointer(id).copied(),
                 coordinators: coordinators(),
-                keeps_damaged,
+                keep_damaged,
             };
             opening.open()
         };
         let opened = open(false).or_else(|error| match self.has_last_copy(id) && error.is_corruption() {
-            true => open(true).inspect(|opened| self.tell_lost(opened, &error)).map_err(|_| error),
+            true => open(true).inspect(|opened| self.report_lost_records(opened, &error)).map_err(|_| error),
             false => Err(error),
         });
-        let lacks_room = opened.as_ref().is_err_and(OpenError::is_disk_full);
+        let is_disk_full = opened.as_ref().is_err_and(PartitionOpenError::is_disk_full);
         let entry = match opened {
             Ok(opened) => {
-                sum.add(&opened);
-                Entry::Online(opened.partition)
+                stats.add(&opened);
+                PartitionEntry::Online(opened.partition)
             }
             Err(error) => {
                 tracing::error!(
@@ -265,19 +270,19 @@ impl LocalReplicas {
                          then restores the records that it contains. New records reuse the other offsets"
                     );
                 }
-                let why = error.to_string().into();
+                let reason = error.to_string().into();
                 if error.is_corruption() {
-                    self.shell.integrity.damages.fetch_add(1, Ordering::Relaxed);
-                    Entry::Corrupt(why, None)
+                    self.shell.integrity.damaged_ranges.fetch_add(1, Ordering::Relaxed);
+                    PartitionEntry::Corrupt(reason, None)
                 } else {
-                    Entry::Offline(why)
+                    PartitionEntry::Offline(reason)
                 }
             }
         };
-        let is_online = matches!(entry, Entry::Online(_));
+        let is_online = matches!(entry, PartitionEntry::Online(_));
         self.view.partition_table().insert(&topic.name, id, entry);
-        if lacks_room {
-            self.view.partition_table().starve(id);
+        if is_disk_full {
+            self.view.partition_table().mark_disk_full(id);
         }
         if !is_online {
             self.membership.log_failed(id);
@@ -285,11 +290,11 @@ impl LocalReplicas {
     }
 
     /// Logs and counts the data that was lost when the last copy of a partition was opened despite corruption.
-    fn tell_lost(&self, opened: &Opened, error: &OpenError) {
-        opened.report.lost.iter().for_each(|damage| opened.partition.tell_damage(damage, false));
+    fn report_lost_records(&self, opened: &OpenedPartition, error: &PartitionOpenError) {
+        opened.report.lost.iter().for_each(|damage| opened.partition.report_damage(damage, false));
         if opened.report.lost.is_empty() {
             // The log's tail is missing, so there is no damaged range that would have been counted above.
-            self.shell.integrity.damages.fetch_add(1, Ordering::Relaxed);
+            self.shell.integrity.damaged_ranges.fetch_add(1, Ordering::Relaxed);
         }
         let (topic, partition) = (opened.partition.topic(), opened.partition.id().partition.0);
         tracing::warn!(%topic, partition, %error, "a corrupt log is served without its lost records: there is no other copy");
@@ -298,22 +303,22 @@ impl LocalReplicas {
     /// Whether no other broker is in the partition's ISR or ELR. In that case this broker serves the intact
     /// part of a corrupt log.
     fn has_last_copy(&self, id: TopicPartition) -> bool {
-        let (image, here) = (self.view.image(), self.view.id());
-        let complete =
-            |state: &PartitionState| state.isr.iter().chain(&state.elr).all(|broker| *broker == here);
-        image.partition(id).is_some_and(complete)
+        let (image, local_id) = (self.view.image(), self.view.id());
+        let has_no_other_complete_replica =
+            |state: &PartitionState| state.isr.iter().chain(&state.elr).all(|broker| *broker == local_id);
+        image.partition(id).is_some_and(has_no_other_complete_replica)
     }
 
     /// Passes the inactive replicas to each partition that this broker leads, after brokers were fenced, were
     /// unfenced or started to shut down. Leaders propose only active brokers for the ISR.
-    fn tell_inactive(&self, image: &MetadataImage) {
+    fn update_inactive_replicas(&self, image: &MetadataImage) {
         for partition in self.view.partition_table().all() {
             if let Some(state) = image.partition(partition.id())
                 && state.leader == Some(self.view.id())
                 && state.replicas.len() > 1
             {
                 // Ignore the error: a cell that has panicked no longer acts as leader.
-                let _ = partition.inactive(image.inactive_replicas(partition.id(), state));
+                let _ = partition.set_inactive_brokers(image.inactive_replicas(partition.id(), state));
             }
         }
     }
@@ -325,38 +330,38 @@ impl LocalReplicas {
         }
         let config = self.view.topic_config(image, id);
         let broker_config = self.view.broker_config();
-        for partition in self.view.partition_table().of_topic(id) {
+        for partition in self.view.partition_table().topic_partitions(id) {
             let _ = partition.configure(config.clone(), &broker_config);
         }
     }
 
-    fn remove_topics(&self, before: &MetadataImage, removed: &[TopicId]) {
-        let (mut deleted, mut gone) = (Vec::new(), Listing::default());
+    fn remove_topics(&self, previous: &MetadataImage, removed: &[TopicId]) {
+        let (mut deleted, mut removed_partitions) = (Vec::new(), PartitionSummary::default());
         for id in removed {
-            let Some(topic) = before.topic_by_id(*id) else { continue };
+            let Some(topic) = previous.topic_by_id(*id) else { continue };
             for (id, entry) in self.view.partition_table().remove_topic(&topic.name, *id) {
-                gone.add(&topic.name, id.partition);
+                removed_partitions.add(&topic.name, id.partition);
                 self.remove_replica(&topic.name, id, entry);
             }
             deleted.push(DeletedTopic { name: topic.name.to_string(), topic_id: Uuid(id.0) });
         }
         if !deleted.is_empty() {
-            self.forget_offsets(&deleted);
-            self.shell.rolled.bell().ring();
+            self.delete_group_offsets(&deleted);
+            self.shell.rolled.notifier().notify();
         }
-        self.tell_removed(&gone, "their topics were deleted");
+        self.log_scheduled_deletion(&removed_partitions, "their topics were deleted");
     }
 
-    fn tell_removed(&self, partitions: &Listing, why: &str) {
+    fn log_scheduled_deletion(&self, partitions: &PartitionSummary, reason: &str) {
         if !partitions.is_empty() {
             let delay_ms = self.view.broker_config().log_delete_delay_ms;
-            tracing::info!("the logs of {partitions} will be deleted in {delay_ms} ms: {why}");
+            tracing::info!("the logs of {partitions} will be deleted in {delay_ms} ms: {reason}");
         }
     }
 
     /// Stops a replica and schedules the deletion of its log directory.
-    fn remove_replica(&self, topic: &str, id: TopicPartition, entry: Entry) {
-        if let Entry::Online(partition) | Entry::Corrupt(_, Some(partition)) = entry {
+    fn remove_replica(&self, topic: &str, id: TopicPartition, entry: PartitionEntry) {
+        if let PartitionEntry::Online(partition) | PartitionEntry::Corrupt(_, Some(partition)) = entry {
             partition.remove();
             match partition.with_log(|log| self.data_dir.delete_log(log)) {
                 Ok(Ok(())) => {}
@@ -364,23 +369,26 @@ impl LocalReplicas {
                 Err(broken) => tracing::error!(topic, error = %broken, "failed to delete the log directory"),
             }
         }
-        self.checkpoints.forget(id);
+        self.checkpoints.remove(id);
         self.membership.replica_removed(id);
     }
 
     /// Notifies the local group and share coordinators of deleted topics, so that their committed offsets never
     /// apply to a new topic with the same name (OF-06).
-    fn forget_offsets(&self, deleted: &[DeletedTopic]) {
+    fn delete_group_offsets(&self, deleted: &[DeletedTopic]) {
         let image = self.view.image();
         let partitions =
-            |topic| image.topic(topic).map(|topic| self.view.partition_table().of_topic(topic.id));
+            |topic| image.topic(topic).map(|topic| self.view.partition_table().topic_partitions(topic.id));
         for partition in partitions(OFFSETS_TOPIC).into_iter().flatten() {
-            partition.coordinate::<GroupCoordinator>(GroupRequest::TopicsDeleted(deleted.to_vec()), |_| {});
+            partition.request_coordinator_raw::<GroupCoordinator>(
+                GroupRequest::TopicsDeleted(deleted.to_vec()),
+                |_| {},
+            );
         }
         let ids: Vec<TopicId> = deleted.iter().map(|topic| TopicId(topic.topic_id.0)).collect();
         for partition in partitions(SHARE_STATE_TOPIC).into_iter().flatten() {
             let request = ShareStateRequest::TopicsDeleted(ids.clone());
-            partition.coordinate::<ShareStateCoordinator>(request, |_| {});
+            partition.request_coordinator_raw::<ShareStateCoordinator>(request, |_| {});
         }
     }
 
@@ -399,7 +407,7 @@ impl LocalReplicas {
                 first_error.lock().get_or_insert(error);
             }
         });
-        self.data_dir.sync_names()?;
+        self.data_dir.sync_dir()?;
         first_error.into_inner().map_or(Ok(()), Err)
     }
 }

@@ -9,7 +9,7 @@
 //! - A broker may already have deleted a replica that the recovered metadata still considers complete.
 
 use super::LocalReplicas;
-use crate::partition_table::Entry;
+use crate::partition_table::PartitionEntry;
 use crate::storage::log::{LogError, RecoveryPoint, dir_name};
 use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::metadata::{METADATA_TOPIC, MetadataImage, PartitionState};
@@ -19,14 +19,15 @@ use std::path::PathBuf;
 impl LocalReplicas {
     /// Reconciles the local logs with the first image of a recovered quorum. Must run before the broker acts on
     /// that image.
-    pub(crate) fn meet_recovery(&self, image: &MetadataImage) -> Result<(), LogError> {
+    pub(crate) fn reconcile_after_quorum_recovery(&self, image: &MetadataImage) -> Result<(), LogError> {
         // Skip this for a new disk: it has deleted no replica, and its registration already reports that it is
         // empty.
         let directory_id = self.data_dir.directory_id().0;
-        if image.broker(self.view.id()).is_some_and(|own| own.directory_id == directory_id) {
-            self.mark_given_up(image)?;
+        if image.broker(self.view.id()).is_some_and(|registration| registration.directory_id == directory_id)
+        {
+            self.mark_missing_logs_damaged(image)?;
         }
-        self.keep_orphans(image)
+        self.retain_orphan_logs(image)
     }
 
     /// Marks each replica as damaged that is in the ELR but has no log directory, by giving it a recovery point
@@ -34,17 +35,17 @@ impl LocalReplicas {
     ///
     /// Otherwise an empty log could replace one that was reassigned, become leader, and make the complete
     /// replicas follow it. A damaged replica leads only if no other replica is complete.
-    fn mark_given_up(&self, image: &MetadataImage) -> Result<(), LogError> {
-        let (here, disk) = (self.view.id(), &self.data_dir.context().disk);
+    fn mark_missing_logs_damaged(&self, image: &MetadataImage) -> Result<(), LogError> {
+        let (local_id, disk) = (self.view.id(), &self.data_dir.context().disk);
         for topic in image.topics() {
-            let is_counted_on = |state: &PartitionState| state.elr.contains(&here);
-            for (index, _) in topic.partitions.iter().filter(|(_, state)| is_counted_on(state)) {
+            let is_in_elr = |state: &PartitionState| state.elr.contains(&local_id);
+            for (index, _) in topic.partitions.iter().filter(|(_, state)| is_in_elr(state)) {
                 let dir = self.data_dir.path().join(dir_name(&topic.name, *index));
                 match disk.create_dir(&dir) {
                     Ok(()) => {
                         let id = TopicPartition { topic_id: topic.id, partition: *index };
                         let point = RecoveryPoint { flushed: Offset(1), ..RecoveryPoint::default() };
-                        self.data_dir.recovery_points().note(id, point);
+                        self.data_dir.recovery_points().set(id, point);
                     }
                     Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
                     Err(source) => return Err(LogError::Io { what: "create", path: dir, source }),
@@ -55,19 +56,19 @@ impl LocalReplicas {
     }
 
     /// Sets aside, without deleting it, each log that `image` does not assign to this broker.
-    fn keep_orphans(&self, image: &MetadataImage) -> Result<(), LogError> {
-        for found in self.data_dir.logs()?.into_iter().filter(|found| found.topic != METADATA_TOPIC) {
-            let Some(topic_id) = found.topic_id else { continue };
-            let id = TopicPartition { topic_id, partition: found.partition };
+    fn retain_orphan_logs(&self, image: &MetadataImage) -> Result<(), LogError> {
+        for log_dir in self.data_dir.logs()?.into_iter().filter(|log_dir| log_dir.topic != METADATA_TOPIC) {
+            let Some(topic_id) = log_dir.topic_id else { continue };
+            let id = TopicPartition { topic_id, partition: log_dir.partition };
             if image.partition(id).is_some_and(|state| state.replicas.contains(&self.view.id())) {
                 continue;
             }
-            let kept = self.set_orphan_aside(&found.topic, id)?;
+            let retained_dir = self.set_orphan_aside(&log_dir.topic, id)?;
             tracing::error!(
-                topic = %found.topic,
+                topic = %log_dir.topic,
                 partition = id.partition.0,
                 "the recovered metadata do not know this replica: its records are kept, and `highwater log dump {}` reads them",
-                kept.display()
+                retained_dir.display()
             );
         }
         Ok(())
@@ -76,13 +77,14 @@ impl LocalReplicas {
     /// Stops an orphan replica and renames its directory. Returns the new path.
     fn set_orphan_aside(&self, topic: &str, id: TopicPartition) -> Result<PathBuf, LogError> {
         let entry = self.view.partition_table().remove(id);
-        self.checkpoints.forget(id);
+        self.checkpoints.remove(id);
         self.membership.replica_removed(id);
-        let Some(Entry::Online(partition) | Entry::Corrupt(_, Some(partition))) = entry else {
-            return self.data_dir.set_aside(topic, id, None);
+        let Some(PartitionEntry::Online(partition) | PartitionEntry::Corrupt(_, Some(partition))) = entry
+        else {
+            return self.data_dir.quarantine_log(topic, id, None);
         };
         partition.remove();
-        let kept = partition.with_log(|log| self.data_dir.set_aside(topic, id, Some(log)));
-        kept.unwrap_or_else(|broken| Err(LogError::Poisoned { cause: broken.to_string() }))
+        let retained_dir = partition.with_log(|log| self.data_dir.quarantine_log(topic, id, Some(log)));
+        retained_dir.unwrap_or_else(|broken| Err(LogError::Poisoned { cause: broken.to_string() }))
     }
 }

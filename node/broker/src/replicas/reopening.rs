@@ -5,52 +5,53 @@
 //! leader epoch, in which no broker remembers the old log's progress.
 
 use super::LocalReplicas;
-use crate::registration::is_alone;
+use crate::registration::is_only_broker;
 use highwater_core::ids::TopicPartition;
 use highwater_core::metadata::MetadataImage;
 use highwater_core::metadata::peer::ReplicaHealth;
 use highwater_core::sorted::{SortedMap, SortedSet};
 
 /// The maximum number of reopened logs in one report to the controller. The rest follow in later reports.
-const REPORTED_MAX: usize = 1000;
+const REPORTED_LOGS_MAX: usize = 1000;
 
 /// Tracks the logs that were reopened after the disk was full.
 #[derive(Debug, Default)]
-pub(super) struct Reopened {
+pub(super) struct ReopenedLogs {
     /// Pending health reports for reopened logs that are their partition's last complete replica. The
     /// controller elects such a replica only after it learns that the replica still has its records.
     unreported: SortedMap<TopicPartition, ReplicaHealth>,
     /// The logs that the broker has tried to reopen while the disk is still full. Each gets one attempt, so
     /// that it does not fail repeatedly.
-    tried: SortedSet<TopicPartition>,
+    attempted: SortedSet<TopicPartition>,
 }
 
 impl LocalReplicas {
     /// Reopens the logs that failed on a full disk, if there is free space again. The last complete replica of
     /// a partition is reopened even without free space, so that it stays readable. Runs on the worker that
     /// applies metadata.
-    pub(crate) fn reopen_starved(&self) {
-        let (image, here) = (self.view.image(), self.view.id());
-        let has_room = self.data_dir.spare_room().has_room();
-        if has_room {
-            self.reopened.lock().tried.clear();
+    pub(crate) fn reopen_disk_full_logs(&self) {
+        let (image, local_id) = (self.view.image(), self.view.id());
+        let has_free_space = self.data_dir.spare_space().has_free_space();
+        if has_free_space {
+            self.reopened.lock().attempted.clear();
         }
-        for id in self.view.partition_table().starved() {
+        for id in self.view.partition_table().disk_full_partitions() {
             let Some(state) = image.partition(id) else { continue };
-            let is_last = state.isr.contains(&here) || state.elr.contains(&here);
-            let is_noted = image.is_failed(id, here) && (!is_last || image.takes_disk_health());
+            let is_last_replica = state.isr.contains(&local_id) || state.elr.contains(&local_id);
+            let is_failure_committed =
+                image.is_failed(id, local_id) && (!is_last_replica || image.supports_disk_health());
             // The only broker of a cluster reports no failures and has no followers, so it need not wait for
             // the controller.
-            if !is_noted && !is_alone(&image, here) {
+            if !is_failure_committed && !is_only_broker(&image, local_id) {
                 continue;
             }
-            if has_room || (is_last && self.reopened.lock().tried.insert(id)) {
-                self.reopen(&image, id, is_last);
+            if has_free_space || (is_last_replica && self.reopened.lock().attempted.insert(id)) {
+                self.reopen(&image, id, is_last_replica);
             }
         }
     }
 
-    fn reopen(&self, image: &MetadataImage, id: TopicPartition, is_last: bool) {
+    fn reopen(&self, image: &MetadataImage, id: TopicPartition, is_last_replica: bool) {
         let Some(topic) = image.topic_by_id(id.topic_id) else { return };
         if let Some(failed) = self.view.partition_table().get(id) {
             failed.remove();
@@ -58,20 +59,20 @@ impl LocalReplicas {
                 return;
             }
         }
-        if !self.open_again(image, topic, id) {
+        if !self.reopen_replica(image, topic, id) {
             return;
         }
         tracing::info!(topic = %topic.name, partition = id.partition.0, "a log that had no room is open again");
-        if is_last && let Some(report) = image.reopening(id, self.view.id()) {
+        if is_last_replica && let Some(report) = image.reopened_report(id, self.view.id()) {
             self.reopened.lock().unreported.insert(id, report);
         }
     }
 
     /// Returns the health reports to send to the controller for reopened logs that the metadata still lists as
     /// failed.
-    pub(crate) fn unreported(&self, image: &MetadataImage) -> Vec<ReplicaHealth> {
+    pub(crate) fn pending_health_reports(&self, image: &MetadataImage) -> Vec<ReplicaHealth> {
         let mut reopened = self.reopened.lock();
-        reopened.unreported.retain(|id, report| image.reopening(*id, self.view.id()) == Some(*report));
-        reopened.unreported.values().copied().take(REPORTED_MAX).collect()
+        reopened.unreported.retain(|id, report| image.reopened_report(*id, self.view.id()) == Some(*report));
+        reopened.unreported.values().copied().take(REPORTED_LOGS_MAX).collect()
     }
 }

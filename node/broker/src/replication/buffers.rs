@@ -8,48 +8,48 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 /// The buffer sizes that are pooled. Smaller buffers are cheap to allocate, and larger ones are rare.
-const KEPT_BYTES: RangeInclusive<usize> = 32 << 10..=2 << 20;
-const KEPT_MAX: usize = 8;
+const POOLED_BYTES: RangeInclusive<usize> = 32 << 10..=2 << 20;
+const POOLED_BUFFERS_MAX: usize = 8;
 
 /// A pool of the buffers that no replica fetch reply currently uses. Clones share the pool.
 #[derive(Clone, Default)]
-pub(super) struct Buffers(Arc<Mutex<Vec<Vec<u8>>>>);
+pub(super) struct ReplyBufferPool(Arc<Mutex<Vec<Vec<u8>>>>);
 
 /// The first `len` bytes of a buffer from the pool. The buffer returns to the pool on drop, after the reply was
 /// sent.
-struct Lent {
+struct PooledBuffer {
     buffer: Vec<u8>,
     len: usize,
-    home: Buffers,
+    pool: ReplyBufferPool,
 }
 
-impl Buffers {
+impl ReplyBufferPool {
     /// Calls `fill` with a buffer of `len` bytes and returns those bytes. Returns `None` if `fill` returns
     /// `false`, which means that it could not write all of them.
-    pub(super) fn filled(
+    pub(super) fn fill_buffer(
         &self,
         len: usize,
         fill: impl FnOnce(&mut [u8]) -> io::Result<bool>,
     ) -> io::Result<Option<Bytes>> {
-        let kept = if KEPT_BYTES.contains(&len) { self.0.lock().pop() } else { None };
-        let buffer = kept.filter(|buffer| buffer.len() >= len).unwrap_or_else(|| vec![0; len]);
-        let mut lent = Lent { buffer, len, home: self.clone() };
-        Ok(fill(&mut lent.buffer[..len])?.then(|| Bytes::from_owner(lent)))
+        let reused = if POOLED_BYTES.contains(&len) { self.0.lock().pop() } else { None };
+        let buffer = reused.filter(|buffer| buffer.len() >= len).unwrap_or_else(|| vec![0; len]);
+        let mut pooled = PooledBuffer { buffer, len, pool: self.clone() };
+        Ok(fill(&mut pooled.buffer[..len])?.then(|| Bytes::from_owner(pooled)))
     }
 }
 
-impl AsRef<[u8]> for Lent {
+impl AsRef<[u8]> for PooledBuffer {
     fn as_ref(&self) -> &[u8] {
         &self.buffer[..self.len]
     }
 }
 
-impl Drop for Lent {
+impl Drop for PooledBuffer {
     fn drop(&mut self) {
-        if KEPT_BYTES.contains(&self.buffer.len()) {
-            let mut kept = self.home.0.lock();
-            if kept.len() < KEPT_MAX {
-                kept.push(std::mem::take(&mut self.buffer));
+        if POOLED_BYTES.contains(&self.buffer.len()) {
+            let mut idle = self.pool.0.lock();
+            if idle.len() < POOLED_BUFFERS_MAX {
+                idle.push(std::mem::take(&mut self.buffer));
             }
         }
     }
@@ -60,26 +60,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_buffer_is_used_again_once_its_bytes_are_gone_and_shows_nothing_of_them() {
-        let buffers = Buffers::default();
-        let of = |byte: u8, len: usize| {
+    fn buffer_is_reused_after_drop_without_exposing_old_bytes() {
+        let buffers = ReplyBufferPool::default();
+        let filled_with = |byte: u8, len: usize| {
             let fill = |buffer: &mut [u8]| {
                 buffer.fill(byte);
                 Ok(true)
             };
-            buffers.filled(len, fill).unwrap().unwrap()
+            buffers.fill_buffer(len, fill).unwrap().unwrap()
         };
-        let first = of(1, 100_000);
-        let (place, part) = (first.as_ptr(), first.slice(..10));
+        let first = filled_with(1, 100_000);
+        let (address, part) = (first.as_ptr(), first.slice(..10));
         drop(first);
-        let second = of(2, 100_000);
+        let second = filled_with(2, 100_000);
         assert_eq!(part, [1; 10][..], "a part of the first is still in use");
         drop(part);
-        let third = of(3, 50_000);
-        assert!(third.as_ptr() == place && third == vec![3; 50_000] && second == vec![2; 100_000]);
+        let third = filled_with(3, 50_000);
+        assert!(third.as_ptr() == address && third == vec![3; 50_000] && second == vec![2; 100_000]);
 
-        drop((0..20).map(|_| of(4, 100_000)).collect::<Vec<_>>());
-        assert_eq!(buffers.0.lock().len(), KEPT_MAX);
-        assert_eq!(buffers.filled(100_000, |_| Ok(false)).unwrap(), None);
+        drop((0..20).map(|_| filled_with(4, 100_000)).collect::<Vec<_>>());
+        assert_eq!(buffers.0.lock().len(), POOLED_BUFFERS_MAX);
+        assert_eq!(buffers.fill_buffer(100_000, |_| Ok(false)).unwrap(), None);
     }
 }

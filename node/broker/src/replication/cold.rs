@@ -10,71 +10,75 @@
 
 use crate::storage::log::ReadPlan;
 use bytes::Bytes;
-use highwater_core::fetch::Slot;
+use highwater_core::fetch::FetchSlot;
 use highwater_core::ids::{LeaderEpoch, Offset, TopicPartition};
-use highwater_core::replica::PartitionAnswer;
+use highwater_core::replica::PartitionFetchReply;
 use highwater_core::sorted::SortedMap;
 use std::io;
 
 /// A follower's leader epoch and fetch offset. The result of a cold read is valid only for the position that it
 /// was started for.
-type Position = (LeaderEpoch, Offset);
+type FollowerPosition = (LeaderEpoch, Offset);
 
 /// The in-flight, completed and queued cold reads of one follower session.
 #[derive(Debug, Default)]
 pub(super) struct ColdReads {
     /// The size in bytes of each partition's in-flight read.
-    under_way: SortedMap<TopicPartition, usize>,
+    in_flight: SortedMap<TopicPartition, usize>,
     /// The results of completed reads, each with its follower position, until the session takes them.
-    ready: SortedMap<TopicPartition, (Position, io::Result<Bytes>)>,
+    ready: SortedMap<TopicPartition, (FollowerPosition, io::Result<Bytes>)>,
     /// The total size of the in-flight reads and of the results in `ready`.
     bytes: usize,
     /// The slots of the partitions that wait for another read to complete.
-    queued: Vec<Slot>,
+    queued: Vec<FetchSlot>,
 }
 
 impl ColdReads {
     /// Registers a read of `bytes` bytes and returns `true`. Returns `false` if another read must complete
     /// first; [`Self::complete`] then returns `slot` for a retry.
-    pub(super) fn begin(
+    pub(super) fn try_start(
         &mut self,
-        slot: Slot,
-        answer: &PartitionAnswer,
+        slot: FetchSlot,
+        reply: &PartitionFetchReply,
         bytes: usize,
         bytes_max: usize,
     ) -> bool {
-        let partition = answer.partition;
-        let is_full = !self.under_way.is_empty() && self.bytes + bytes > bytes_max;
-        if is_full || self.under_way.contains_key(&partition) {
+        let partition = reply.partition;
+        let is_full = !self.in_flight.is_empty() && self.bytes + bytes > bytes_max;
+        if is_full || self.in_flight.contains_key(&partition) {
             self.queued.push(slot);
             return false;
         }
-        self.under_way.insert(partition, bytes);
+        self.in_flight.insert(partition, bytes);
         self.bytes += bytes;
         true
     }
 
     /// Stores the result of a read. Returns the slots of the queued partitions, which may now retry.
-    pub(super) fn done(&mut self, answer: &PartitionAnswer, read: io::Result<Bytes>) -> Vec<Slot> {
-        if self.under_way.remove(&answer.partition).is_some() {
-            self.ready.insert(answer.partition, (position(answer), read));
+    pub(super) fn complete(
+        &mut self,
+        reply: &PartitionFetchReply,
+        read: io::Result<Bytes>,
+    ) -> Vec<FetchSlot> {
+        if self.in_flight.remove(&reply.partition).is_some() {
+            self.ready.insert(reply.partition, (position(reply), read));
         }
-        self.sum();
+        self.recount_bytes();
         std::mem::take(&mut self.queued)
     }
 
     /// Takes the completed read for the partition of `reply`, if any. Discards a result that was read for
     /// another position.
-    pub(super) fn take(&mut self, answer: &PartitionAnswer) -> Option<io::Result<Bytes>> {
-        let (known, read) = self.ready.remove(&answer.partition)?;
-        self.sum();
-        (known == position(answer)).then_some(read)
+    pub(super) fn take(&mut self, reply: &PartitionFetchReply) -> Option<io::Result<Bytes>> {
+        let (read_position, read) = self.ready.remove(&reply.partition)?;
+        self.recount_bytes();
+        (read_position == position(reply)).then_some(read)
     }
 
     /// Discards the completed read of a partition that the follower no longer fetches.
-    pub(super) fn forget(&mut self, partition: TopicPartition) {
+    pub(super) fn discard(&mut self, partition: TopicPartition) {
         if self.ready.remove(&partition).is_some() {
-            self.sum();
+            self.recount_bytes();
         }
     }
 
@@ -82,17 +86,17 @@ impl ColdReads {
     pub(super) fn clear(&mut self) {
         self.ready.clear();
         self.queued.clear();
-        self.sum();
+        self.recount_bytes();
     }
 
-    fn sum(&mut self) {
+    fn recount_bytes(&mut self) {
         let ready = self.ready.values().map(|(_, read)| read.as_ref().map_or(0, Bytes::len));
-        self.bytes = self.under_way.values().sum::<usize>() + ready.sum::<usize>();
+        self.bytes = self.in_flight.values().sum::<usize>() + ready.sum::<usize>();
     }
 }
 
-const fn position(answer: &PartitionAnswer) -> Position {
-    (answer.leader_epoch, answer.offset)
+const fn position(reply: &PartitionFetchReply) -> FollowerPosition {
+    (reply.leader_epoch, reply.offset)
 }
 
 /// Fills `bytes` with the data of `plan` from the page cache. Returns `false` if some of the data is not
@@ -115,8 +119,8 @@ mod tests {
     use highwater_core::ids::{PartitionIndex, TopicId};
     use highwater_core::replica::FetchOutcome;
 
-    fn answer(index: i32, offset: i64) -> PartitionAnswer {
-        PartitionAnswer {
+    fn data_reply(index: i32, offset: i64) -> PartitionFetchReply {
+        PartitionFetchReply {
             partition: TopicPartition { topic_id: TopicId([1; 16]), partition: PartitionIndex(index) },
             leader_epoch: LeaderEpoch(1),
             offset: Offset(offset),
@@ -126,46 +130,46 @@ mod tests {
     }
 
     #[test]
-    fn what_was_read_is_for_one_position_and_taken_once() {
+    fn result_is_valid_for_one_position_and_taken_once() {
         let mut cold = ColdReads::default();
-        let at = answer(0, 5);
-        assert!(cold.begin(Slot(0), &at, 10, 100));
-        assert!(cold.take(&at).is_none(), "the read is still in flight");
-        cold.done(&at, Ok(Bytes::from_static(b"0123456789")));
-        let read = cold.take(&at).expect("the read has completed").expect("the read succeeded");
+        let reply = data_reply(0, 5);
+        assert!(cold.try_start(FetchSlot(0), &reply, 10, 100));
+        assert!(cold.take(&reply).is_none(), "the read is still in flight");
+        cold.complete(&reply, Ok(Bytes::from_static(b"0123456789")));
+        let read = cold.take(&reply).expect("the read has completed").expect("the read succeeded");
         assert_eq!(read, "0123456789");
-        assert!(cold.take(&at).is_none());
-        assert!(cold.begin(Slot(0), &at, 10, 100));
-        cold.done(&at, Ok(Bytes::from_static(b"0123456789")));
-        assert!(cold.take(&answer(0, 6)).is_none(), "the follower is at another position");
+        assert!(cold.take(&reply).is_none());
+        assert!(cold.try_start(FetchSlot(0), &reply, 10, 100));
+        cold.complete(&reply, Ok(Bytes::from_static(b"0123456789")));
+        assert!(cold.take(&data_reply(0, 6)).is_none(), "the follower is at another position");
         assert_eq!(cold.bytes, 0);
     }
 
     #[test]
-    fn more_than_a_reply_waits_its_turn() {
+    fn reads_beyond_the_reply_size_are_queued() {
         let mut cold = ColdReads::default();
-        let (one, two) = (answer(1, 0), answer(2, 0));
-        assert!(cold.begin(Slot(1), &one, 500, 100), "the first read starts regardless of its size");
-        assert!(!cold.begin(Slot(2), &two, 10, 100));
-        assert!(!cold.begin(Slot(1), &one, 500, 100), "a partition has at most one read in flight");
-        let waited = cold.done(&one, Err(io::ErrorKind::UnexpectedEof.into()));
-        assert_eq!(waited, [Slot(2), Slot(1)]);
-        assert!(cold.begin(Slot(2), &two, 10, 100));
+        let (one, two) = (data_reply(1, 0), data_reply(2, 0));
+        assert!(cold.try_start(FetchSlot(1), &one, 500, 100), "the first read starts regardless of its size");
+        assert!(!cold.try_start(FetchSlot(2), &two, 10, 100));
+        assert!(!cold.try_start(FetchSlot(1), &one, 500, 100), "a partition has at most one read in flight");
+        let queued = cold.complete(&one, Err(io::ErrorKind::UnexpectedEof.into()));
+        assert_eq!(queued, [FetchSlot(2), FetchSlot(1)]);
+        assert!(cold.try_start(FetchSlot(2), &two, 10, 100));
         assert!(cold.take(&one).expect("the read has completed").is_err());
     }
 
     #[test]
-    fn a_follower_that_went_leaves_nothing_behind() {
+    fn discard_and_clear_release_completed_reads() {
         let mut cold = ColdReads::default();
         for index in 0..3 {
-            assert!(cold.begin(Slot(0), &answer(index, 0), 10, 100));
-            cold.done(&answer(index, 0), Ok(Bytes::from_static(b"0123456789")));
+            assert!(cold.try_start(FetchSlot(0), &data_reply(index, 0), 10, 100));
+            cold.complete(&data_reply(index, 0), Ok(Bytes::from_static(b"0123456789")));
         }
-        cold.forget(answer(0, 0).partition);
-        assert!(cold.take(&answer(0, 0)).is_none());
+        cold.discard(data_reply(0, 0).partition);
+        assert!(cold.take(&data_reply(0, 0)).is_none());
         assert_eq!(cold.bytes, 20);
         cold.clear();
-        assert!(cold.take(&answer(1, 0)).is_none());
+        assert!(cold.take(&data_reply(1, 0)).is_none());
         assert_eq!(cold.bytes, 0);
     }
 }

@@ -4,12 +4,12 @@
 //! This module never retries: a leader repeats its proposal until it receives a reply.
 
 use super::ReplicationCounters;
-use super::report::{News, Reports};
+use super::report::{IsrEvent, IsrEventLogger};
 use crate::partition::IsrProposal;
-use crate::view::View;
+use crate::view::NodeView;
 use highwater_core::ids::{BrokerId, TopicPartition};
 use highwater_core::metadata::MetadataImage;
-use highwater_core::metadata::peer::{AlterPartition, AlterPartitionRefusal, AlteredPartition};
+use highwater_core::metadata::peer::{AlterPartition, AlterPartitionRejection, AlteredPartition};
 use highwater_core::registration::isr;
 use highwater_core::sync::Mutex;
 use std::fmt;
@@ -28,18 +28,18 @@ pub(crate) trait IsrChannel: Send + Sync {
 
 /// Sends ISR proposals to the controller, routes its replies to the partitions, and logs ISR changes.
 #[derive(Default)]
-pub(super) struct Proposals {
+pub(super) struct IsrProposalSender {
     channel: Mutex<Option<Weak<dyn IsrChannel>>>,
-    pub(super) reports: Arc<Reports>,
+    pub(super) event_logger: Arc<IsrEventLogger>,
 }
 
-impl fmt::Debug for Proposals {
+impl fmt::Debug for IsrProposalSender {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Proposals")
+        f.write_str("IsrProposalSender")
     }
 }
 
-impl Proposals {
+impl IsrProposalSender {
     pub(super) fn set_channel(&self, channel: Weak<dyn IsrChannel>) {
         *self.channel.lock() = Some(channel);
     }
@@ -49,33 +49,39 @@ impl Proposals {
     }
 
     /// Sends a proposal to the controller. Drops it if no channel is set yet; the leader will retry.
-    pub(super) fn propose(&self, view: &View, partition: TopicPartition, proposal: IsrProposal) {
+    pub(super) fn propose(&self, view: &NodeView, partition: TopicPartition, proposal: IsrProposal) {
         let Some(channel) = self.channel() else { return };
         let image = view.image();
-        self.note(view, &image, partition, &proposal);
-        let registered = |id| match id == view.id() {
+        self.log_lagging_replicas(view, &image, partition, &proposal);
+        let broker_epoch_of = |id| match id == view.id() {
             true => Some(view.broker_epoch()),
             false => image.broker(id).map(|broker| broker.epoch),
         };
-        channel.alter_partitions(vec![isr::item(partition, &proposal, registered)]);
+        channel.alter_partitions(vec![isr::to_request_item(partition, &proposal, broker_epoch_of)]);
     }
 
     /// Logs the replicas that a proposal removes from the ISR because they lag. Additions are logged only once
     /// committed.
-    fn note(&self, view: &View, image: &MetadataImage, partition: TopicPartition, proposal: &IsrProposal) {
+    fn log_lagging_replicas(
+        &self,
+        view: &NodeView,
+        image: &MetadataImage,
+        partition: TopicPartition,
+        proposal: &IsrProposal,
+    ) {
         let Some(state) = image.partition(partition) else { return };
         let Some(topic) = image.topic_by_id(partition.topic_id) else { return };
-        let next: Vec<_> = proposal.isr.iter().map(|member| member.broker).collect();
+        let proposed_isr: Vec<_> = proposal.isr.iter().map(|member| member.broker).collect();
         let lag_ms = view.broker_config().replica_lag_ms_max;
-        for broker in without(&state.isr, &next) {
-            self.reports.note(News::Lags { broker, lag_ms }, &topic.name, partition.partition);
+        for broker in without(&state.isr, &proposed_isr) {
+            self.event_logger.record(IsrEvent::Lagging { broker, lag_ms }, &topic.name, partition.partition);
         }
     }
 
     /// Counts and logs a change to the ISR of a partition that this broker leads.
-    pub(super) fn changed(
+    pub(super) fn record_change(
         &self,
-        view: &View,
+        view: &NodeView,
         counters: &ReplicationCounters,
         partition: TopicPartition,
         before: &[BrokerId],
@@ -89,30 +95,30 @@ impl Proposals {
         }
         let image = view.image();
         let Some(topic) = image.topic_by_id(partition.topic_id) else { return };
-        let left = without(before, after).map(|broker| News::Left { broker });
-        let joined = without(after, before).map(|broker| News::Joined { broker });
-        for news in left.chain(joined) {
-            self.reports.note(news, &topic.name, partition.partition);
+        let left = without(before, after).map(|broker| IsrEvent::Left { broker });
+        let joined = without(after, before).map(|broker| IsrEvent::Joined { broker });
+        for event in left.chain(joined) {
+            self.event_logger.record(event, &topic.name, partition.partition);
         }
     }
 
-    pub(super) fn answered(
+    pub(super) fn handle_reply(
         &self,
-        view: &View,
+        view: &NodeView,
         counters: &ReplicationCounters,
         item: AlterPartition,
-        result: Result<AlteredPartition, AlterPartitionRefusal>,
+        result: Result<AlteredPartition, AlterPartitionRejection>,
     ) {
         let Some(partition) = view.partition_table().get(item.partition) else { return };
-        if let Err(refusal) = &result {
+        if let Err(rejection) = &result {
             counters.isr_failures.fetch_add(1, Relaxed);
-            let news = News::Refused { why: refusal.to_string() };
-            self.reports.note(news, partition.topic(), item.partition.partition);
+            let event = IsrEvent::Rejected { reason: rejection.to_string() };
+            self.event_logger.record(event, partition.topic(), item.partition.partition);
         }
-        partition.isr_answered(isr::answered(item, result));
+        partition.handle_isr_reply(isr::to_replica_input(item, result));
     }
 }
 
-fn without<'a>(all: &'a [BrokerId], those: &'a [BrokerId]) -> impl Iterator<Item = BrokerId> + 'a {
-    all.iter().copied().filter(|broker| !those.contains(broker))
+fn without<'a>(all: &'a [BrokerId], excluded: &'a [BrokerId]) -> impl Iterator<Item = BrokerId> + 'a {
+    all.iter().copied().filter(|broker| !excluded.contains(broker))
 }

@@ -8,24 +8,26 @@
 use super::Replication;
 use super::cold::{self, ColdReads};
 use super::throttle;
-use crate::partition::{Partition, Waiter, Woken};
+use crate::partition::{Partition, PartitionWaiter, WakeTarget};
 use crate::storage::log::ReadPlan;
 use crate::storage::region::FollowerPart;
-use crate::view::View;
+use crate::view::NodeView;
 use bytes::Bytes;
-use highwater_core::cell::{self, Ask, Leader, Loaded, Served};
+use highwater_core::cell::{
+    self, BatchLoadResult, FollowerRead, ReplicaSessionHost, SessionPartitionRequest,
+};
 use highwater_core::config::BrokerConfig;
 use highwater_core::error_code::ErrorCode;
-use highwater_core::fetch::{Slot, WatchNumber};
+use highwater_core::fetch::{FetchSlot, WatchNumber};
 use highwater_core::ids::{BrokerEpoch, BrokerId, Token, TopicPartition};
 use highwater_core::replica::{
-    PartitionAnswer, REPLICATION_VERSION, ReplicaFetch, ReplicaFetchBody, ReplicaFetchReply, SessionConfig,
-    SessionRefusal,
+    PartitionFetchReply, REPLICATION_VERSION, ReplicaFetch, ReplicaFetchBody, ReplicaFetchReply,
+    ReplicaSessionConfig, SessionRejection,
 };
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use highwater_core::time::from_millis;
-use highwater_core::transport::{Class, FRAME_PARTS_MAX, Frame, FrameKind, Part};
+use highwater_core::transport::{FRAME_PARTS_MAX, Frame, FrameKind, PayloadPart, TrafficClass};
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
@@ -42,85 +44,85 @@ const STREAMING_BYTES_MIN: u64 = 32 << 10;
 
 /// The reason why the session must read a partition's slot again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum News {
+enum SessionWakeup {
     /// The watch with this number has fired at the slot's partition.
-    Fired(Slot, WatchNumber),
+    WatchFired(FetchSlot, WatchNumber),
     /// A cold read has completed, either for this slot or for one that it was queued after. The slot's watch is
     /// unaffected.
-    Read(Slot),
+    ColdReadCompleted(FetchSlot),
 }
 
 /// The state under a [`FollowerSession`]'s lock.
-struct State {
-    cell: cell::SessionCell<Watch>,
+struct FollowerSessionState {
+    cell: cell::ReplicaSessionCell<FollowerWatch>,
     cold: ColdReads,
 }
 
 /// Identifies a registered watch by its partition and its token, so that it can be removed.
-type Watch = (Weak<Partition>, Token);
+type FollowerWatch = (Weak<Partition>, Token);
 
 /// Serves all partitions that one follower replicates from this broker.
-pub(super) struct SessionCell {
-    hub: Weak<Replication>,
+pub(super) struct FollowerSession {
+    replication: Weak<Replication>,
     follower: BrokerId,
-    me: Weak<SessionCell>,
+    weak_self: Weak<FollowerSession>,
     /// The session's state. This lock is held while partitions are served, so callbacks from partitions must
-    /// not take it; see the implementation of [`Woken`] below.
-    state: Mutex<State>,
+    /// not take it; see the implementation of [`WakeTarget`] below.
+    state: Mutex<FollowerSessionState>,
     /// The pending wakeups, which name the slots to read again.
-    woken: Mutex<Vec<News>>,
+    wakeups: Mutex<Vec<SessionWakeup>>,
     /// Whether the last reply was large. If so, the task yields before it replies, since fewer replies matter
     /// more than latency.
     is_streaming: AtomicBool,
-    bell: Notify,
+    notifier: Notify,
 }
 
 /// The read plan for the batches that one partition contributes to a reply.
 #[derive(Default)]
-struct Batches {
+struct PlannedBatches {
     plan: ReadPlan,
     /// Whether the batches count against the leader throttle.
     is_throttled: bool,
 }
 
-impl SessionCell {
-    pub(super) fn new(hub: Weak<Replication>, follower: BrokerId, view: &View) -> Arc<Self> {
-        let cell = cell::SessionCell::new(follower, session_config(&view.broker_config()));
-        let state = State { cell, cold: ColdReads::default() };
-        Arc::new_cyclic(|me| Self {
-            hub,
+impl FollowerSession {
+    pub(super) fn new(replication: Weak<Replication>, follower: BrokerId, view: &NodeView) -> Arc<Self> {
+        let cell = cell::ReplicaSessionCell::new(follower, session_config(&view.broker_config()));
+        let state = FollowerSessionState { cell, cold: ColdReads::default() };
+        Arc::new_cyclic(|weak_self| Self {
+            replication,
             follower,
-            me: me.clone(),
+            weak_self: weak_self.clone(),
             state: Mutex::new(state),
-            woken: Mutex::default(),
+            wakeups: Mutex::default(),
             is_streaming: AtomicBool::new(false),
-            bell: Notify::new(),
+            notifier: Notify::new(),
         })
     }
 
     /// Returns the number of partitions in the follower's session.
-    pub(super) fn partitions(&self) -> usize {
-        self.state.lock().cell.session().partitions()
+    pub(super) fn partition_count(&self) -> usize {
+        self.state.lock().cell.session().partition_count()
     }
 
     /// Resumes the throttled partitions after the throttle's configuration has changed.
-    pub(super) fn unhold(&self) {
-        self.state.lock().cell.unhold();
-        self.bell.notify_one();
+    pub(super) fn resume_throttled(&self) {
+        self.state.lock().cell.clear_throttling();
+        self.notifier.notify_one();
     }
 
     /// Runs the session's task, which serves the follower after wakeups and timeouts until the node stops.
     pub(super) async fn run(&self) {
         loop {
-            let Some(hub) = self.hub.upgrade() else { return };
-            let next = {
+            let Some(replication) = self.replication.upgrade() else { return };
+            let deadline = {
                 let mut state = self.state.lock();
-                self.advance(&hub, &mut state);
+                self.advance(&replication, &mut state);
                 state.cell.session().next_timeout()
             };
-            let clock = hub.clock.clone();
-            drop(hub);
-            clock.before(next, self.bell.notified()).await;
+            let clock = replication.clock.clone();
+            drop(replication);
+            clock.before(deadline, self.notifier.notified()).await;
             if self.is_streaming.load(Relaxed) {
                 // Let other producers' batches that have already arrived be appended, so that they join the
                 // same reply.
@@ -130,8 +132,8 @@ impl SessionCell {
     }
 
     /// Handles a fetch from the follower. Runs on the task of the follower's connection.
-    pub(super) fn received(&self, frame: &Frame) {
-        let Some(hub) = self.hub.upgrade() else { return };
+    pub(super) fn handle_fetch(&self, frame: &Frame) {
+        let Some(replication) = self.replication.upgrade() else { return };
         let Ok(fetch) = ReplicaFetch::decode(frame.version, &frame.header) else {
             tracing::warn!(
                 follower = self.follower.0,
@@ -140,27 +142,31 @@ impl SessionCell {
             return;
         };
         let mut state = self.state.lock();
-        match state.cell.begin(hub.clock.mono(), &fetch) {
+        match state.cell.start_fetch(replication.clock.mono(), &fetch) {
             Ok(replaced) => {
                 if let Some(sequence) = replaced {
-                    let nothing = ReplicaFetchBody::Answers(Vec::new());
-                    self.reply(&hub, (fetch.session, sequence), nothing, Vec::new());
+                    let empty_body = ReplicaFetchBody::Partitions(Vec::new());
+                    self.reply(&replication, (fetch.session, sequence), empty_body, Vec::new());
                 }
                 if fetch.sequence == 0 {
                     state.cold.clear();
                 }
-                fetch.forgotten.iter().for_each(|partition| state.cold.forget(*partition));
-                self.advance(&hub, &mut state);
+                fetch.forgotten.iter().for_each(|partition| state.cold.discard(*partition));
+                self.advance(&replication, &mut state);
                 drop(state);
                 // The fetch has a new deadline, which the task must pick up.
-                self.bell.notify_one();
+                self.notifier.notify_one();
             }
-            Err(SessionRefusal::Stale) => {}
-            Err(refusal @ (SessionRefusal::Unknown | SessionRefusal::TooLarge)) => {
+            Err(SessionRejection::Stale) => {}
+            Err(rejection @ (SessionRejection::Unknown | SessionRejection::TooLarge)) => {
                 drop(state);
-                tracing::debug!(follower = self.follower.0, error = refusal.code().name(), "fetch rejected");
+                tracing::debug!(
+                    follower = self.follower.0,
+                    error = rejection.code().name(),
+                    "fetch rejected"
+                );
                 self.reply(
-                    &hub,
+                    &replication,
                     (fetch.session, fetch.sequence),
                     ReplicaFetchBody::UnknownSession,
                     Vec::new(),
@@ -171,56 +177,57 @@ impl SessionCell {
 
     /// Reads the partitions that have updates, and replies to the pending fetch if the machine decides that a
     /// reply is due.
-    fn advance(&self, hub: &Replication, state: &mut State) {
-        let Some(view) = hub.view() else { return };
-        let State { cell, cold } = state;
-        let mut partitions = Partitions {
+    fn advance(&self, replication: &Replication, state: &mut FollowerSessionState) {
+        let Some(view) = replication.view() else { return };
+        let FollowerSessionState { cell, cold } = state;
+        let mut partitions = LocalSessionHost {
             session: self,
-            hub,
+            replication,
             view: &view,
             cold,
             is_throttled: false,
             throttled_bytes: 0,
-            parts: 0,
+            part_count: 0,
         };
         // Take the wakeups before the loop: in the loop header, the lock would stay held while partitions are
         // read.
-        let woken = std::mem::take(&mut *self.woken.lock());
-        for news in woken {
-            match news {
-                News::Fired(slot, number) => cell.fired(slot, number),
-                News::Read(slot) => cell.loaded(slot, &mut partitions),
+        let wakeups = std::mem::take(&mut *self.wakeups.lock());
+        for wakeup in wakeups {
+            match wakeup {
+                SessionWakeup::WatchFired(slot, number) => cell.handle_watch_fired(slot, number),
+                SessionWakeup::ColdReadCompleted(slot) => cell.handle_batches_loaded(slot, &mut partitions),
             }
         }
         cell.configure(session_config(&view.broker_config()));
-        if let Some(reply) = cell.advance(hub.clock.mono(), &mut partitions) {
-            let waiting = (reply.session, reply.sequence);
-            self.reply(hub, waiting, ReplicaFetchBody::Answers(reply.answers), reply.payload);
+        if let Some(reply) = cell.advance(replication.clock.mono(), &mut partitions) {
+            let fetch_id = (reply.session, reply.sequence);
+            self.reply(replication, fetch_id, ReplicaFetchBody::Partitions(reply.results), reply.payload);
         }
     }
 
     /// Stores the result of a cold read and wakes the session. Runs on the reader's thread.
-    fn has_read(&self, slot: Slot, answer: &PartitionAnswer, read: io::Result<Bytes>) {
-        let waited = self.state.lock().cold.done(answer, read);
-        let mut woken = self.woken.lock();
-        woken.push(News::Read(slot));
-        woken.extend(waited.into_iter().map(News::Read));
-        drop(woken);
-        self.bell.notify_one();
+    fn complete_cold_read(&self, slot: FetchSlot, reply: &PartitionFetchReply, read: io::Result<Bytes>) {
+        let queued = self.state.lock().cold.complete(reply, read);
+        let mut wakeups = self.wakeups.lock();
+        wakeups.push(SessionWakeup::ColdReadCompleted(slot));
+        wakeups.extend(queued.into_iter().map(SessionWakeup::ColdReadCompleted));
+        drop(wakeups);
+        self.notifier.notify_one();
     }
 
     fn reply(
         &self,
-        hub: &Replication,
+        replication: &Replication,
         (session, sequence): (u64, u64),
         body: ReplicaFetchBody,
-        payload: Vec<Part>,
+        payload: Vec<PayloadPart>,
     ) {
-        self.is_streaming.store(payload.iter().map(Part::size).sum::<u64>() >= STREAMING_BYTES_MIN, Relaxed);
-        let broker_epoch = hub.view().map_or(BrokerEpoch(-1), |view| view.broker_epoch());
+        self.is_streaming
+            .store(payload.iter().map(PayloadPart::size).sum::<u64>() >= STREAMING_BYTES_MIN, Relaxed);
+        let broker_epoch = replication.view().map_or(BrokerEpoch(-1), |view| view.broker_epoch());
         let reply = ReplicaFetchReply { broker_epoch, session, sequence, body };
         let frame = Frame::new(FrameKind::ReplicaFetchReply, REPLICATION_VERSION, reply.encode());
-        if let Err(error) = hub.peers.send_parts(self.follower, Class::Bulk, frame, payload) {
+        if let Err(error) = replication.peers.send_parts(self.follower, TrafficClass::Bulk, frame, payload) {
             // The follower opens a new session when its fetch times out.
             tracing::debug!(follower = self.follower.0, %error, "a reply was not sent");
         }
@@ -228,8 +235,8 @@ impl SessionCell {
 }
 
 /// Derives the limits of a follower's session (maximum wait and reply sizes) from the broker configuration.
-pub fn session_config(settings: &BrokerConfig) -> SessionConfig {
-    SessionConfig {
+pub fn session_config(settings: &BrokerConfig) -> ReplicaSessionConfig {
+    ReplicaSessionConfig {
         wait_max: from_millis(settings.replica_fetch_wait_ms_max),
         offsets_linger: OFFSETS_LINGER,
         partition_bytes_max: settings.replica_fetch_bytes_max,
@@ -239,31 +246,31 @@ pub fn session_config(settings: &BrokerConfig) -> SessionConfig {
 
 /// Gives a follower's session machine access to the local partitions during one call of
 /// [`FollowerSession::advance`].
-struct Partitions<'a> {
-    session: &'a SessionCell,
-    hub: &'a Replication,
-    view: &'a Arc<View>,
+struct LocalSessionHost<'a> {
+    session: &'a FollowerSession,
+    replication: &'a Replication,
+    view: &'a Arc<NodeView>,
     cold: &'a mut ColdReads,
     /// Whether the partition that is currently being served counts against the leader throttle.
     is_throttled: bool,
     /// The bytes planned for throttled partitions in the current scan.
     throttled_bytes: usize,
     /// The number of partitions that have added a payload part to the reply.
-    parts: usize,
+    part_count: usize,
 }
 
-impl Leader for Partitions<'_> {
-    type Watch = Watch;
-    type Batches = Batches;
-    type Payload = Part;
+impl ReplicaSessionHost for LocalSessionHost<'_> {
+    type Watch = FollowerWatch;
+    type Batches = PlannedBatches;
+    type Payload = PayloadPart;
 
-    fn begin_look(&mut self, _is_second: bool) -> bool {
+    fn start_scan(&mut self, _is_second: bool) -> bool {
         self.throttled_bytes = 0;
         true
     }
 
-    fn held_until(&mut self, partition: TopicPartition) -> Option<Instant> {
-        let leading = &self.hub.throttles.leading;
+    fn throttled_until(&mut self, partition: TopicPartition) -> Option<Instant> {
+        let leading = &self.replication.throttles.leading;
         let is_listed =
             |replica: Arc<Partition>| throttle::is_leader_listed(self.view, &replica.config(), partition);
         self.is_throttled =
@@ -271,107 +278,127 @@ impl Leader for Partitions<'_> {
         if !self.is_throttled || throttle::is_in_sync(self.view, partition, self.session.follower) {
             return None;
         }
-        leading.admit(self.hub.clock.mono(), self.throttled_bytes).err()
+        leading.admit(self.replication.clock.mono(), self.throttled_bytes).err()
     }
 
-    fn serve(&mut self, ask: &Ask) -> Served<Batches, Watch> {
-        let Some(replica) = self.view.partition_table().get(ask.partition) else {
+    fn serve(&mut self, request: &SessionPartitionRequest) -> FollowerRead<PlannedBatches, FollowerWatch> {
+        let Some(replica) = self.view.partition_table().get(request.partition) else {
             // The replica may be about to open, or may have been deleted. The follower learns which from its
             // metadata.
-            return Served::refused(ErrorCode::UnknownTopicId);
+            return FollowerRead::rejected(ErrorCode::UnknownTopicId);
         };
-        let watch = ask.watch.map(|(slot, number)| {
-            let waker: Arc<dyn Woken> = Arc::new(Waker(self.session.me.clone(), number));
-            Waiter::Fetch(waker, slot.0 as usize)
+        let watch = request.watch.map(|(slot, number)| {
+            let waker: Arc<dyn WakeTarget> = Arc::new(SessionWaker(self.session.weak_self.clone(), number));
+            PartitionWaiter::Fetch(waker, slot.0 as usize)
         });
-        let Served { outcome, batches: plan, is_cut, watch } =
-            replica.serve_follower(&ask.fetch, ask.is_new, ask.limit, watch);
+        let FollowerRead { outcome, batches: plan, is_size_limited, watch } =
+            replica.serve_follower(&request.fetch, request.is_new, request.limit, watch);
         if self.is_throttled {
             self.throttled_bytes += plan.bytes;
         }
-        let batches = Batches { plan, is_throttled: self.is_throttled };
-        Served { outcome, batches, is_cut, watch: watch.map(|token| (Arc::downgrade(&replica), token)) }
+        let batches = PlannedBatches { plan, is_throttled: self.is_throttled };
+        FollowerRead {
+            outcome,
+            batches,
+            is_size_limited,
+            watch: watch.map(|token| (Arc::downgrade(&replica), token)),
+        }
     }
 
-    fn load(&mut self, slot: Slot, answer: &PartitionAnswer, batches: Batches) -> Loaded<Part> {
-        if self.parts == FRAME_PARTS_MAX {
-            return Loaded::Full;
+    fn load(
+        &mut self,
+        slot: FetchSlot,
+        reply: &PartitionFetchReply,
+        batches: PlannedBatches,
+    ) -> BatchLoadResult<PayloadPart> {
+        if self.part_count == FRAME_PARTS_MAX {
+            return BatchLoadResult::ReplyFull;
         }
-        match self.part(slot, answer, batches.plan) {
-            Ok(None) => Loaded::Later,
+        match self.load_part(slot, reply, batches.plan) {
+            Ok(None) => BatchLoadResult::Pending,
             Ok(Some(part)) => {
-                self.parts += 1;
+                self.part_count += 1;
                 let bytes = part.size();
-                self.hub.counters.bytes_out.fetch_add(bytes, Relaxed);
+                self.replication.counters.bytes_out.fetch_add(bytes, Relaxed);
                 if batches.is_throttled {
-                    self.hub.throttles.leading.record(self.hub.clock.mono(), bytes as usize);
+                    self.replication.throttles.leading.record(self.replication.clock.mono(), bytes as usize);
                 }
-                Loaded::Now(part, bytes as u32)
+                BatchLoadResult::Ready(part, bytes as u32)
             }
             Err(error) => {
                 tracing::error!(%error, "a segment cannot be read for a follower");
-                Loaded::Failed(ErrorCode::KafkaStorageError)
+                BatchLoadResult::Failed(ErrorCode::KafkaStorageError)
             }
         }
     }
 
-    fn unwatch(&mut self, (partition, token): Watch) {
+    fn unwatch(&mut self, (partition, token): FollowerWatch) {
         if let Some(partition) = partition.upgrade() {
-            partition.forget(token);
+            partition.cancel_wait(token);
         }
     }
 }
 
-impl Partitions<'_> {
+impl LocalSessionHost<'_> {
     /// Returns the batches of `plan` as a file range that can be sent without copying, if possible, or else as
     /// bytes from [`LocalSessionHost::read`].
-    fn part(&mut self, slot: Slot, answer: &PartitionAnswer, mut plan: ReadPlan) -> io::Result<Option<Part>> {
-        if answer.may_be_sent_from_file() && plan.is_checked() {
+    fn load_part(
+        &mut self,
+        slot: FetchSlot,
+        reply: &PartitionFetchReply,
+        mut plan: ReadPlan,
+    ) -> io::Result<Option<PayloadPart>> {
+        if reply.can_send_from_file() && plan.is_checked() {
             match FollowerPart::new(plan) {
                 Ok(part) => {
-                    self.cold.forget(answer.partition);
-                    return Ok(Some(Part::File(Arc::new(part))));
+                    self.cold.discard(reply.partition);
+                    return Ok(Some(PayloadPart::File(Arc::new(part))));
                 }
-                Err(in_several_files) => plan = in_several_files,
+                Err(multi_file_plan) => plan = multi_file_plan,
             }
         }
-        Ok(self.read(slot, answer, plan)?.map(Part::Bytes))
+        Ok(self.read(slot, reply, plan)?.map(PayloadPart::Bytes))
     }
 
     /// Returns the bytes of `plan` from a completed cold read or the page cache. Returns `None` if they must
     /// first be read from disk or verified on a worker, which then wakes the session.
-    fn read(&mut self, slot: Slot, answer: &PartitionAnswer, plan: ReadPlan) -> io::Result<Option<Bytes>> {
-        if let Some(read) = self.cold.take(answer) {
+    fn read(
+        &mut self,
+        slot: FetchSlot,
+        reply: &PartitionFetchReply,
+        plan: ReadPlan,
+    ) -> io::Result<Option<Bytes>> {
+        if let Some(read) = self.cold.take(reply) {
             // This is a new plan, and the current reply may have less space than the one for which the read was
             // started.
             return read.map(|bytes| Some(bytes.slice(..bytes.len().min(plan.bytes))));
         }
         if plan.is_checked()
             && let Some(bytes) =
-                self.hub.buffers.filled(plan.bytes, |bytes| cold::read_cached(&plan, bytes))?
-            && !plan.is_void()
+                self.replication.buffers.fill_buffer(plan.bytes, |bytes| cold::read_cached(&plan, bytes))?
+            && !plan.is_invalidated()
         {
             return Ok(Some(bytes));
         }
         let bytes_max = self.view.broker_config().replica_fetch_response_bytes_max;
-        if self.cold.begin(slot, answer, plan.bytes, usize::try_from(bytes_max).unwrap_or(0)) {
-            let (me, answer) = (self.session.me.clone(), *answer);
-            let replica = self.view.partition_table().get(answer.partition);
-            self.hub.cold.submit(move || {
+        if self.cold.try_start(slot, reply, plan.bytes, usize::try_from(bytes_max).unwrap_or(0)) {
+            let (weak_self, reply) = (self.session.weak_self.clone(), *reply);
+            let replica = self.view.partition_table().get(reply.partition);
+            self.replication.cold_reads.submit(move || {
                 let read = match plan.check() {
-                    Ok(()) => plan.read().and_then(|bytes| match plan.is_void() {
+                    Ok(()) => plan.read().and_then(|bytes| match plan.is_invalidated() {
                         true => Err(io::Error::other("the log was cut while it was read")),
                         false => Ok(bytes),
                     }),
                     Err(error) => {
                         if let Some(replica) = replica {
-                            replica.read_failed(&error);
+                            replica.handle_read_error(&error);
                         }
                         Err(io::Error::other(error))
                     }
                 };
-                if let Some(session) = me.upgrade() {
-                    session.has_read(slot, &answer, read);
+                if let Some(session) = weak_self.upgrade() {
+                    session.complete_cold_read(slot, &reply, read);
                 }
             });
         }
@@ -381,14 +408,14 @@ impl Partitions<'_> {
 
 /// Wakes a follower's session when a watch fires. Runs inside a partition's delivery, possibly while the
 /// session's state is locked.
-struct Waker(Weak<SessionCell>, WatchNumber);
+struct SessionWaker(Weak<FollowerSession>, WatchNumber);
 
-impl Woken for Waker {
+impl WakeTarget for SessionWaker {
     #[allow(clippy::cast_possible_truncation, reason = "made from a 32-bit slot")]
     fn wake(&self, index: usize) {
         if let Some(session) = self.0.upgrade() {
-            session.woken.lock().push(News::Fired(Slot(index as u32), self.1));
-            session.bell.notify_one();
+            session.wakeups.lock().push(SessionWakeup::WatchFired(FetchSlot(index as u32), self.1));
+            session.notifier.notify_one();
         }
     }
 }

@@ -29,17 +29,17 @@ pub(crate) use isr::IsrChannel;
 use crate::partition::{FollowChange, IsrProposal, Partition, ReplicaWatcher};
 use crate::peers::{FrameHandler, LinkWatcher, Peers};
 use crate::runtime::clock::Clock;
-use crate::runtime::jobs::Jobs;
-use crate::view::View;
+use crate::runtime::jobs::JobQueue;
+use crate::view::NodeView;
 use follower::FetcherCell;
 use highwater_core::config::BrokerConfig;
 use highwater_core::ids::{BrokerId, TopicPartition};
-use highwater_core::metadata::peer::{AlterPartition, AlterPartitionRefusal, AlteredPartition};
-use highwater_core::replica::PartitionChange;
+use highwater_core::metadata::peer::{AlterPartition, AlterPartitionRejection, AlteredPartition};
+use highwater_core::replica::FetchPartitionChange;
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
 use highwater_core::transport::{Frame, FrameKind, LinkEvent, PeerIdentity};
-use leader::SessionCell;
+use leader::FollowerSession;
 use std::fmt;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
@@ -64,19 +64,19 @@ pub struct ReplicationCounters {
 /// A node's replication service. Owns the fetchers and follower sessions, the throttles and the path of ISR
 /// proposals.
 pub struct Replication {
-    me: Weak<Replication>,
+    weak_self: Weak<Replication>,
     clock: Clock,
     peers: Arc<Peers>,
     runtime: Handle,
-    view: Weak<View>,
+    view: Weak<NodeView>,
     fetchers: Mutex<SortedMap<BrokerId, Arc<FetcherCell>>>,
-    sessions: Mutex<SortedMap<BrokerId, Arc<SessionCell>>>,
+    sessions: Mutex<SortedMap<BrokerId, Arc<FollowerSession>>>,
     tasks: Mutex<Vec<tokio::task::JoinHandle<()>>>,
-    isr: isr::Proposals,
+    isr: isr::IsrProposalSender,
     throttles: ReplicationThrottles,
     /// The queue of blocking disk reads for batches that followers need and that are not in the page cache.
-    cold: Arc<Jobs>,
-    buffers: buffers::Buffers,
+    cold_reads: Arc<JobQueue>,
+    buffers: buffers::ReplyBufferPool,
     counters: ReplicationCounters,
 }
 
@@ -89,14 +89,14 @@ impl fmt::Debug for Replication {
 impl Replication {
     /// Creates the service, without fetchers or sessions. Must be called inside the runtime on which its tasks
     /// are to run.
-    pub fn new(view: Weak<View>, clock: Clock, peers: Arc<Peers>) -> Arc<Self> {
-        let replication = Arc::new_cyclic(|me: &Weak<Self>| {
-            let handler: Weak<dyn FrameHandler> = me.clone();
-            peers.handle(FrameKind::ReplicaFetch, handler.clone());
-            peers.handle(FrameKind::ReplicaFetchReply, handler);
-            peers.watch_links(me.clone());
+    pub fn new(view: Weak<NodeView>, clock: Clock, peers: Arc<Peers>) -> Arc<Self> {
+        let replication = Arc::new_cyclic(|weak_self: &Weak<Self>| {
+            let handler: Weak<dyn FrameHandler> = weak_self.clone();
+            peers.register_handler(FrameKind::ReplicaFetch, handler.clone());
+            peers.register_handler(FrameKind::ReplicaFetchReply, handler);
+            peers.watch_links(weak_self.clone());
             Self {
-                me: me.clone(),
+                weak_self: weak_self.clone(),
                 clock,
                 peers,
                 runtime: Handle::current(),
@@ -104,36 +104,36 @@ impl Replication {
                 fetchers: Mutex::default(),
                 sessions: Mutex::default(),
                 tasks: Mutex::default(),
-                isr: isr::Proposals::default(),
+                isr: isr::IsrProposalSender::default(),
                 throttles: ReplicationThrottles::new(),
-                cold: Arc::new(Jobs::new()),
-                buffers: buffers::Buffers::default(),
+                cold_reads: Arc::new(JobQueue::new()),
+                buffers: buffers::ReplyBufferPool::default(),
                 counters: ReplicationCounters::default(),
             }
         });
-        let (reports, clock) = (replication.isr.reports.clone(), replication.clock.clone());
+        let (reports, clock) = (replication.isr.event_logger.clone(), replication.clock.clone());
         replication.spawn(async move { reports.run(&clock).await });
         replication
     }
 
     /// Applies the broker's current configuration. If a throttle changed, resumes all throttled partitions.
     pub fn configure(&self, settings: &BrokerConfig) {
-        let is_other = self.throttles.configure(settings);
-        if is_other {
+        let has_changed = self.throttles.configure(settings);
+        if has_changed {
             let fetchers: Vec<_> = self.fetchers.lock().values().cloned().collect();
             let sessions: Vec<_> = self.sessions.lock().values().cloned().collect();
-            sessions.iter().for_each(|session| session.unhold());
+            sessions.iter().for_each(|session| session.resume_throttled());
             fetchers.iter().for_each(|fetcher| fetcher.resume());
         }
     }
 
     /// Returns the queue of blocking disk reads. The node must start the worker that runs it.
-    pub(crate) const fn cold_reads(&self) -> &Arc<Jobs> {
-        &self.cold
+    pub(crate) const fn cold_reads(&self) -> &Arc<JobQueue> {
+        &self.cold_reads
     }
 
     /// Returns the node's view, or `None` while the node shuts down.
-    fn view(&self) -> Option<Arc<View>> {
+    fn view(&self) -> Option<Arc<NodeView>> {
         self.view.upgrade()
     }
 
@@ -149,7 +149,7 @@ impl Replication {
         if let Some(fetcher) = fetchers.get(&leader) {
             return Some(fetcher.clone());
         }
-        let fetcher = FetcherCell::new(self.me.clone(), leader, &view);
+        let fetcher = FetcherCell::new(self.weak_self.clone(), leader, &view);
         fetchers.insert(leader, fetcher.clone());
         drop(fetchers);
         let task = fetcher.clone();
@@ -158,13 +158,13 @@ impl Replication {
     }
 
     /// Returns the session of `follower`, starting it on first use. Returns `None` while the node shuts down.
-    fn session(&self, follower: BrokerId) -> Option<Arc<SessionCell>> {
+    fn session(&self, follower: BrokerId) -> Option<Arc<FollowerSession>> {
         let view = self.view()?;
         let mut sessions = self.sessions.lock();
         if let Some(session) = sessions.get(&follower) {
             return Some(session.clone());
         }
-        let session = SessionCell::new(self.me.clone(), follower, &view);
+        let session = FollowerSession::new(self.weak_self.clone(), follower, &view);
         sessions.insert(follower, session.clone());
         drop(sessions);
         let task = session.clone();
@@ -184,44 +184,49 @@ impl Replication {
     }
 
     /// Passes the controller's reply to an ISR proposal on to the partition that made the proposal.
-    pub(crate) fn isr_answered(
+    pub(crate) fn handle_isr_reply(
         &self,
         item: AlterPartition,
-        result: Result<AlteredPartition, AlterPartitionRefusal>,
+        result: Result<AlteredPartition, AlterPartitionRejection>,
     ) {
         if let Some(view) = self.view() {
-            self.isr.answered(&view, &self.counters, item, result);
+            self.isr.handle_reply(&view, &self.counters, item, result);
         }
     }
 
     /// Counts and logs a change to the ISR of a partition that this broker leads.
-    pub(crate) fn isr_changed(&self, partition: TopicPartition, before: &[BrokerId], after: &[BrokerId]) {
+    pub(crate) fn record_isr_change(
+        &self,
+        partition: TopicPartition,
+        before: &[BrokerId],
+        after: &[BrokerId],
+    ) {
         if let Some(view) = self.view() {
-            self.isr.changed(&view, &self.counters, partition, before, after);
+            self.isr.record_change(&view, &self.counters, partition, before, after);
         }
     }
 
     /// Notifies all fetchers that this broker has registered again or was unfenced, so that they announce every
     /// replica to their leaders again.
-    pub fn registered(&self) {
+    pub fn handle_registration(&self) {
         let fetchers: Vec<_> = self.fetchers.lock().values().cloned().collect();
-        fetchers.iter().for_each(|fetcher| fetcher.registered());
+        fetchers.iter().for_each(|fetcher| fetcher.handle_registration());
     }
 
     /// Returns the cumulative totals of the leader throttle and the follower throttle (KIP-73), in that order.
     /// Each pair holds the bytes that counted against the limit, and the number of times that replicas were
     /// delayed.
-    pub fn throttled(&self) -> [(u64, u64); 2] {
+    pub fn throttle_totals(&self) -> [(u64, u64); 2] {
         [self.throttles.leading.totals(), self.throttles.following.totals()]
     }
 
     /// Returns the number of partitions that this broker fetches, and the number that followers fetch from it,
     /// summed over all followers.
-    pub fn partitions(&self) -> (usize, usize) {
+    pub fn partition_counts(&self) -> (usize, usize) {
         let fetchers: Vec<_> = self.fetchers.lock().values().cloned().collect();
         let sessions: Vec<_> = self.sessions.lock().values().cloned().collect();
-        let followed = fetchers.iter().map(|fetcher| fetcher.partitions()).sum();
-        (followed, sessions.iter().map(|session| session.partitions()).sum())
+        let followed = fetchers.iter().map(|fetcher| fetcher.partition_count()).sum();
+        (followed, sessions.iter().map(|session| session.partition_count()).sum())
     }
 
     /// Aborts the tasks of all fetchers and sessions.
@@ -231,36 +236,36 @@ impl Replication {
 }
 
 impl ReplicaWatcher for Replication {
-    fn follows(&self, partition: TopicPartition, change: FollowChange) {
-        if let Some(left) = change.left
-            && let Some(fetcher) = self.fetchers.lock().get(&left).cloned()
+    fn following_changed(&self, partition: TopicPartition, change: FollowChange) {
+        if let Some(previous_leader) = change.previous_leader
+            && let Some(fetcher) = self.fetchers.lock().get(&previous_leader).cloned()
         {
-            fetcher.tell(PartitionChange::Unfollow { partition });
+            fetcher.enqueue_change(FetchPartitionChange::Unfollow { partition });
         }
-        if let Some((leader, position)) = change.at
+        if let Some((leader, position)) = change.current
             && let Some(fetcher) = self.fetcher(leader)
         {
-            fetcher.tell(PartitionChange::Follow { partition, position });
+            fetcher.enqueue_change(FetchPartitionChange::Follow { partition, position });
         }
     }
 
-    fn propose(&self, partition: TopicPartition, proposal: IsrProposal) {
+    fn propose_isr(&self, partition: TopicPartition, proposal: IsrProposal) {
         if let Some(view) = self.view() {
             self.isr.propose(&view, partition, proposal);
         }
     }
 
-    fn log_damaged(&self, partition: &Arc<Partition>, why: &str) {
+    fn log_damaged(&self, partition: &Arc<Partition>, reason: &str) {
         if let Some(view) = self.view() {
-            view.partition_table().damaged(partition, why);
+            view.partition_table().mark_corrupt(partition, reason);
         }
     }
 
     fn log_failed(&self, partition: TopicPartition) {
         if let Some(view) = self.view()
-            && view.partition_table().get(partition).is_some_and(|failed| failed.lacked_room())
+            && view.partition_table().get(partition).is_some_and(|failed| failed.has_failed_on_full_disk())
         {
-            view.partition_table().starve(partition);
+            view.partition_table().mark_disk_full(partition);
         }
         if let Some(channel) = self.isr.channel() {
             channel.log_failed(partition);
@@ -273,13 +278,13 @@ impl FrameHandler for Replication {
         match frame.kind {
             FrameKind::ReplicaFetch => {
                 if let Some(session) = self.session(from.id) {
-                    session.received(&frame);
+                    session.handle_fetch(&frame);
                 }
             }
             FrameKind::ReplicaFetchReply => {
                 let fetcher = self.fetchers.lock().get(&from.id).cloned();
                 if let Some(fetcher) = fetcher {
-                    fetcher.received(&frame);
+                    fetcher.handle_reply(&frame);
                 }
             }
             _ => {}
@@ -288,10 +293,10 @@ impl FrameHandler for Replication {
 }
 
 impl LinkWatcher for Replication {
-    fn link(&self, peer: BrokerId, link: LinkEvent) {
+    fn link_changed(&self, peer: BrokerId, link: LinkEvent) {
         let fetcher = self.fetchers.lock().get(&peer).cloned();
         if let Some(fetcher) = fetcher {
-            fetcher.link(link);
+            fetcher.handle_link_event(link);
         }
     }
 }

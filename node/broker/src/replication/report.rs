@@ -4,7 +4,7 @@
 //! short interval are merged into one line per broker and reason, with the number of partitions and the names
 //! of the first few.
 
-use crate::requests::listing::Listing;
+use crate::requests::listing::PartitionSummary;
 use crate::runtime::clock::Clock;
 use highwater_core::ids::{BrokerId, PartitionIndex};
 use highwater_core::sorted::SortedMap;
@@ -13,63 +13,63 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 /// How long the logger collects further ISR events after the first, before it logs them together.
-const GATHERING: Duration = Duration::from_millis(250);
+const BATCH_INTERVAL: Duration = Duration::from_millis(250);
 
 /// An event concerning a partition's ISR that is logged for the operator.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum News {
+pub(super) enum IsrEvent {
     /// The leader proposes to remove `broker` from the ISR, because it has lagged for more than `lag_ms`.
-    Lags { broker: BrokerId, lag_ms: i64 },
+    Lagging { broker: BrokerId, lag_ms: i64 },
     /// The replica on `broker` has left the ISR.
     Left { broker: BrokerId },
     /// The replica on `broker` has joined the ISR.
     Joined { broker: BrokerId },
     /// The controller rejected a proposal and left the ISR unchanged.
-    Refused { why: String },
+    Rejected { reason: String },
 }
 
 /// Collects ISR events and logs them in batches.
 #[derive(Debug, Default)]
-pub(super) struct Reports {
-    gathered: Mutex<SortedMap<News, Listing>>,
-    bell: Notify,
+pub(super) struct IsrEventLogger {
+    pending: Mutex<SortedMap<IsrEvent, PartitionSummary>>,
+    notifier: Notify,
 }
 
-impl Reports {
-    pub(super) fn note(&self, news: News, topic: &str, partition: PartitionIndex) {
-        self.gathered.lock().entry(news).or_default().add(topic, partition);
-        self.bell.notify_one();
+impl IsrEventLogger {
+    pub(super) fn record(&self, event: IsrEvent, topic: &str, partition: PartitionIndex) {
+        self.pending.lock().entry(event).or_default().add(topic, partition);
+        self.notifier.notify_one();
     }
 
     /// Logs the recorded events in batches until the node stops.
     pub(super) async fn run(&self, clock: &Clock) {
         loop {
-            self.bell.notified().await;
-            clock.sleep(GATHERING).await;
-            let gathered = std::mem::take(&mut *self.gathered.lock());
-            for (news, partitions) in gathered {
-                tell(&news, &partitions);
+            self.notifier.notified().await;
+            clock.sleep(BATCH_INTERVAL).await;
+            let pending = std::mem::take(&mut *self.pending.lock());
+            for (event, partitions) in pending {
+                log_event(&event, &partitions);
             }
         }
     }
 }
 
-fn tell(news: &News, partitions: &Listing) {
-    match news {
-        News::Lags { broker, lag_ms } => tracing::warn!(
+fn log_event(event: &IsrEvent, partitions: &PartitionSummary) {
+    match event {
+        IsrEvent::Lagging { broker, lag_ms } => tracing::warn!(
             "asking the controller to take broker {broker} out of the ISR of {partitions}: \
              it has lagged for more than {lag_ms} ms"
         ),
-        News::Left { broker } => {
+        IsrEvent::Left { broker } => {
             tracing::info!(
                 "broker {broker} is no longer in the ISR of {partitions}, which this broker leads"
             );
         }
-        News::Joined { broker } => {
+        IsrEvent::Joined { broker } => {
             tracing::info!("broker {broker} is in the ISR of {partitions}, which this broker leads");
         }
-        News::Refused { why } => {
-            tracing::info!("the controller rejected a change to the ISR of {partitions}: {why}");
+        IsrEvent::Rejected { reason } => {
+            tracing::info!("the controller rejected a change to the ISR of {partitions}: {reason}");
         }
     }
 }

@@ -5,7 +5,7 @@
 //! it is in the topic's throttled list and not in the ISR, since the throttle exists to protect the ISR's
 //! members.
 
-use crate::view::View;
+use crate::view::NodeView;
 use highwater_core::config::{BrokerConfig, TopicConfig};
 use highwater_core::ids::{BrokerId, TopicPartition};
 use highwater_core::quota::ReplicationQuota;
@@ -17,15 +17,15 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 #[derive(Debug)]
 pub(super) struct ReplicationThrottles {
     /// Limits the bytes that local leaders send to followers.
-    pub(super) leading: Throttle,
+    pub(super) leading: ReplicationThrottle,
     /// Limits the bytes that local followers fetch from leaders.
-    pub(super) following: Throttle,
+    pub(super) following: ReplicationThrottle,
 }
 
 /// The rate limit and counters for one direction of replication: sending as a leader, or fetching as a
 /// follower.
 #[derive(Debug)]
-pub(super) struct Throttle {
+pub(super) struct ReplicationThrottle {
     is_limited: AtomicBool,
     quota: Mutex<ReplicationQuota>,
     /// The name of the setting that holds the limit, for log messages.
@@ -33,18 +33,18 @@ pub(super) struct Throttle {
     /// The total bytes that have counted against the limit.
     bytes: AtomicU64,
     /// The number of times that replicas were delayed because of the limit.
-    holds: AtomicU64,
+    delay_count: AtomicU64,
 }
 
 impl ReplicationThrottles {
     pub(super) fn new() -> Self {
         let window = BrokerConfig::default().replication_quota_window;
-        let throttle = |setting| Throttle {
+        let throttle = |setting| ReplicationThrottle {
             is_limited: AtomicBool::new(false),
             quota: Mutex::new(ReplicationQuota::new(window)),
             setting,
             bytes: AtomicU64::new(0),
-            holds: AtomicU64::new(0),
+            delay_count: AtomicU64::new(0),
         };
         Self {
             leading: throttle("leader.replication.throttled.rate"),
@@ -58,27 +58,30 @@ impl ReplicationThrottles {
             (&self.leading, settings.leader_throttled_rate),
             (&self.following, settings.follower_throttled_rate),
         ];
-        let mut is_other = false;
+        let mut has_changed = false;
         for (throttle, rate) in sides {
-            is_other |= throttle.configure(settings, rate);
+            has_changed |= throttle.configure(settings, rate);
         }
-        is_other
+        has_changed
     }
 }
 
-impl Throttle {
+impl ReplicationThrottle {
     fn configure(&self, settings: &BrokerConfig, rate: Option<i64>) -> bool {
-        let is_other = self.quota.lock().configure(settings.replication_quota_window, rate);
+        let has_changed = self.quota.lock().configure(settings.replication_quota_window, rate);
         self.is_limited.store(rate.is_some(), Ordering::Relaxed);
-        if is_other {
+        if has_changed {
             match rate {
                 Some(rate) => {
-                    tracing::info!("{}: throttled replicas are limited to {rate} bytes per second", self.setting);
+                    tracing::info!(
+                        "{}: throttled replicas are limited to {rate} bytes per second",
+                        self.setting
+                    );
                 }
                 None => tracing::info!("{}: no replica is throttled any more", self.setting),
             }
         }
-        is_other
+        has_changed
     }
 
     /// Whether a rate limit is configured.
@@ -96,31 +99,32 @@ impl Throttle {
     /// error holds the instant at which they may resume.
     pub(super) fn admit(&self, now: Instant, planned: usize) -> Result<(), Instant> {
         self.quota.lock().admit(now, planned as u64).inspect_err(|_| {
-            self.holds.fetch_add(1, Ordering::Relaxed);
+            self.delay_count.fetch_add(1, Ordering::Relaxed);
         })
     }
 
     /// Returns the total bytes that have counted against the limit, and the number of times that replicas were
     /// delayed.
     pub(super) fn totals(&self) -> (u64, u64) {
-        (self.bytes.load(Ordering::Relaxed), self.holds.load(Ordering::Relaxed))
+        (self.bytes.load(Ordering::Relaxed), self.delay_count.load(Ordering::Relaxed))
     }
 }
 
 /// Whether this broker's replica is in the topic's list of throttled leaders, so that its outgoing bytes are
 /// counted and may be delayed.
-pub(super) fn is_leader_listed(view: &View, config: &TopicConfig, partition: TopicPartition) -> bool {
-    config.leader_throttled.has(partition.partition, view.id())
+pub(super) fn is_leader_listed(view: &NodeView, config: &TopicConfig, partition: TopicPartition) -> bool {
+    config.leader_throttled.contains(partition.partition, view.id())
 }
 
 /// Whether this broker's replica is in the topic's list of throttled followers, so that its fetches are counted
 /// and may be delayed.
-pub(super) fn is_follower_listed(view: &View, partition: TopicPartition) -> bool {
+pub(super) fn is_follower_listed(view: &NodeView, partition: TopicPartition) -> bool {
     let replica = view.partition_table().get(partition);
-    replica.is_some_and(|replica| replica.config().follower_throttled.has(partition.partition, view.id()))
+    replica
+        .is_some_and(|replica| replica.config().follower_throttled.contains(partition.partition, view.id()))
 }
 
 /// Whether `broker` is in the partition's ISR according to the committed metadata.
-pub(super) fn is_in_sync(view: &View, partition: TopicPartition, broker: BrokerId) -> bool {
+pub(super) fn is_in_sync(view: &NodeView, partition: TopicPartition, broker: BrokerId) -> bool {
     view.image().partition(partition).is_some_and(|state| state.isr.contains(&broker))
 }

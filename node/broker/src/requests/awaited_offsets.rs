@@ -18,7 +18,7 @@ pub(crate) struct AwaitedOffsets(Mutex<SortedMap<String, Arc<AtomicBool>>>);
 /// A handle on one awaited TxnOffsetCommit. Dropping it ends the wait.
 #[derive(Debug)]
 pub(crate) struct AwaitedCommit {
-    all: Arc<AwaitedOffsets>,
+    registry: Arc<AwaitedOffsets>,
     transactional_id: String,
     has_arrived: Arc<AtomicBool>,
 }
@@ -28,11 +28,11 @@ impl AwaitedOffsets {
     pub(crate) fn expect(self: &Arc<Self>, transactional_id: &str) -> AwaitedCommit {
         let has_arrived = Arc::new(AtomicBool::new(false));
         self.0.lock().insert(transactional_id.to_owned(), has_arrived.clone());
-        AwaitedCommit { all: self.clone(), transactional_id: transactional_id.to_owned(), has_arrived }
+        AwaitedCommit { registry: self.clone(), transactional_id: transactional_id.to_owned(), has_arrived }
     }
 
     /// Records that a group coordinator has received offsets from the producer with this transactional id.
-    pub(crate) fn arrived(&self, transactional_id: &str) {
+    pub(crate) fn mark_arrived(&self, transactional_id: &str) {
         if let Some(has_arrived) = self.0.lock().get(transactional_id) {
             has_arrived.store(true, Relaxed);
         }
@@ -47,12 +47,12 @@ impl AwaitedCommit {
 
 impl Drop for AwaitedCommit {
     fn drop(&mut self) {
-        let mut all = self.all.0.lock();
+        let mut awaited = self.registry.0.lock();
         // A later request from the same producer may have replaced this entry.
         let is_current =
-            all.get(&self.transactional_id).is_some_and(|flag| Arc::ptr_eq(flag, &self.has_arrived));
+            awaited.get(&self.transactional_id).is_some_and(|flag| Arc::ptr_eq(flag, &self.has_arrived));
         if is_current {
-            all.remove(&self.transactional_id);
+            awaited.remove(&self.transactional_id);
         }
     }
 }

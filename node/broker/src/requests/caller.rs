@@ -1,9 +1,9 @@
 //! The identity and quotas of the client that sent a request. Handlers access both only through [`Caller`].
 
-use crate::requests::throttle::Throttles;
-use crate::runtime::counters::Counters;
+use crate::requests::throttle::ClientThrottles;
+use crate::runtime::counters::NodeCounters;
 use crate::security::HTTP_CLIENT_ID;
-use highwater_core::quota::{Client, QuotaKind};
+use highwater_core::quota::{QuotaClient, QuotaKind};
 use highwater_core::security::NODE;
 use highwater_core::time::Instant;
 use std::sync::Arc;
@@ -16,12 +16,12 @@ pub struct Caller {
     /// The client's principal, including the type prefix. It is `User:ANONYMOUS` without authentication.
     principal: Arc<str>,
     client_id: Option<Arc<str>>,
-    throttles: Arc<Throttles>,
+    throttles: Arc<ClientThrottles>,
 }
 
 impl Caller {
     /// Creates a caller from its principal and the client id in its request header.
-    pub fn new(principal: &Arc<str>, client_id: Option<Arc<str>>, throttles: &Arc<Throttles>) -> Self {
+    pub fn new(principal: &Arc<str>, client_id: Option<Arc<str>>, throttles: &Arc<ClientThrottles>) -> Self {
         Self { principal: principal.clone(), client_id, throttles: throttles.clone() }
     }
 
@@ -41,18 +41,18 @@ impl Caller {
     }
 
     /// Returns the client id, or an empty string if the client sent none.
-    pub fn name(&self) -> &str {
+    pub fn client_id_or_empty(&self) -> &str {
         self.client_id.as_deref().unwrap_or_default()
     }
 
-    fn client(&self) -> Client<'_> {
-        Client { user: self.user(), id: self.name() }
+    fn quota_client(&self) -> QuotaClient<'_> {
+        QuotaClient { user: self.user(), id: self.client_id_or_empty() }
     }
 
     /// Whether the caller is exempt from quotas. Only the internal client of a node's HTTP port is: it serves
     /// many users, who are charged at that port, and a default quota must not throttle them all together.
     fn is_exempt(&self) -> bool {
-        &*self.principal == NODE && self.name().starts_with(HTTP_CLIENT_ID)
+        &*self.principal == NODE && self.client_id_or_empty().starts_with(HTTP_CLIENT_ID)
     }
 
     /// Charges `bytes` to the client's quota and returns the throttle time.
@@ -60,12 +60,12 @@ impl Caller {
         if self.is_exempt() {
             return Duration::ZERO;
         }
-        self.throttles.bytes(kind, self.client(), bytes)
+        self.throttles.charge_bytes(kind, self.quota_client(), bytes)
     }
 
     /// Refunds bytes that were charged but then left out of the response.
-    pub fn take_back(&self, kind: QuotaKind, bytes: u64) {
-        self.throttles.take_back(kind, self.client(), bytes);
+    pub fn refund(&self, kind: QuotaKind, bytes: u64) {
+        self.throttles.refund(kind, self.quota_client(), bytes);
     }
 
     /// Charges the record bytes of a fetch response and returns the throttle time, which is at least
@@ -74,16 +74,16 @@ impl Caller {
     pub(crate) fn charge_fetch(
         &self,
         bytes: usize,
-        by_handler: Duration,
-        counters: &Counters,
-        cut: impl FnOnce(),
+        handler_throttle: Duration,
+        counters: &NodeCounters,
+        remove_records: impl FnOnce(),
     ) -> Duration {
-        let throttle = self.charge(QuotaKind::Fetch, bytes as u64).max(by_handler);
+        let throttle = self.charge(QuotaKind::Fetch, bytes as u64).max(handler_throttle);
         if throttle.is_zero() {
             counters.bytes_out.fetch_add(bytes as u64, Ordering::Relaxed);
         } else {
-            self.take_back(QuotaKind::Fetch, bytes as u64);
-            cut();
+            self.refund(QuotaKind::Fetch, bytes as u64);
+            remove_records();
         }
         throttle
     }
@@ -91,45 +91,46 @@ impl Caller {
     /// Checks whether the client may create or delete this number of partitions now (KIP-599). The error holds
     /// the time to wait.
     pub(crate) fn admit_mutations(&self, partitions: i32) -> Result<(), Duration> {
-        self.throttles.admit_mutations(self.client(), f64::from(partitions))
+        self.throttles.admit_mutations(self.quota_client(), f64::from(partitions))
     }
 
     /// Starts to time the request's handler. Returns `None` if no request quota is configured or the caller is
     /// exempt.
-    pub fn begin(&self) -> Option<Arc<HandlerTime>> {
-        let is_timed = self.throttles.are_requests_timed() && !self.is_exempt();
+    pub fn start_handler_timer(&self) -> Option<Arc<HandlerTimer>> {
+        let is_timed = self.throttles.has_request_quotas() && !self.is_exempt();
         is_timed.then(|| {
-            let began = self.throttles.now();
-            Arc::new(HandlerTime { caller: self.clone(), began, took_ns: AtomicU64::new(0) })
+            let started = self.throttles.now();
+            Arc::new(HandlerTimer { caller: self.clone(), started, elapsed_ns: AtomicU64::new(0) })
         })
     }
 }
 
 /// Measures the time that one request spends in its handler, for request quotas (KIP-124).
 #[derive(Debug)]
-pub struct HandlerTime {
+pub struct HandlerTimer {
     caller: Caller,
-    began: Instant,
+    started: Instant,
     /// The handler's run time in nanoseconds, or 0 until the handler returns. The response may be sent much
     /// later.
-    took_ns: AtomicU64,
+    elapsed_ns: AtomicU64,
 }
 
-impl HandlerTime {
+impl HandlerTimer {
     /// Stops the timer when the handler returns, whether or not the response is ready.
-    pub fn end(&self) {
-        let took = self.caller.throttles.now().since(self.began);
-        self.took_ns.store(u64::try_from(took.as_nanos()).unwrap_or(u64::MAX).max(1), Ordering::Relaxed);
+    pub fn stop(&self) {
+        let elapsed = self.caller.throttles.now().since(self.started);
+        self.elapsed_ns
+            .store(u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX).max(1), Ordering::Relaxed);
     }
 
     /// Charges the handler time so far to the client's request quota and returns the throttle time. Call it
     /// once, for the response.
-    pub fn throttle(&self) -> Duration {
+    pub fn charge(&self) -> Duration {
         let now = self.caller.throttles.now();
-        let took = match self.took_ns.load(Ordering::Relaxed) {
-            0 => now.since(self.began),
+        let elapsed = match self.elapsed_ns.load(Ordering::Relaxed) {
+            0 => now.since(self.started),
             ns => Duration::from_nanos(ns),
         };
-        self.caller.throttles.request(self.caller.client(), took)
+        self.caller.throttles.charge_handler_time(self.caller.quota_client(), elapsed)
     }
 }

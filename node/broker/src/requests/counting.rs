@@ -13,91 +13,96 @@ const STEP_BYTES: usize = 256 << 20;
 
 /// Accumulates the number of consumable records over one or more offset ranges of a partition.
 #[derive(Debug, Default)]
-pub(super) struct Count {
+pub(super) struct RecordCounter {
     /// The number of scanned records that a consumer would receive.
     records: i64,
     /// The number of scanned transaction markers and aborted records.
-    passed: i64,
+    skipped: i64,
     /// The number of offsets that were not scanned, whose records must be estimated.
-    unread: i64,
+    unscanned: i64,
     /// The header of the first batch that contains a consumable record.
     pub(super) first: Option<BatchHeader>,
 }
 
-impl Count {
+impl RecordCounter {
     /// Creates a counter that starts with `unscanned` offsets, whose records are only estimated.
-    pub(super) fn with_unread(unread: i64) -> Self {
-        Self { unread, ..Self::default() }
+    pub(super) fn with_unscanned(unscanned: i64) -> Self {
+        Self { unscanned, ..Self::default() }
     }
 
     /// Counts the records from `first` to `last` inclusive, in a partition that is readable up to `end`.
     /// `reads_left` is the remaining budget of disk reads; one read covers the headers in 4 KiB of the log.
     /// Offsets beyond the budget count as unscanned.
-    pub(super) fn add(
+    pub(super) fn add_range(
         &mut self,
         partition: &Partition,
         (first, last): (Offset, Offset),
         end: Offset,
-        reads: &mut usize,
+        reads_left: &mut usize,
     ) {
-        let mut at = first;
-        while at <= last && *reads > 0 {
-            *reads -= 1;
+        let mut offset = first;
+        while offset <= last && *reads_left > 0 {
+            *reads_left -= 1;
             let planned = partition.inspect(|replica, log| {
-                let until = at.plus(log.config().step_offsets()).min(last.plus(1));
-                let aborted = replica.producers().aborted().within(at, until);
-                log.read(at, STEP_BYTES, end, true).map(|plan| (plan, aborted, until))
+                let until = offset.plus(log.config().step_offsets()).min(last.plus(1));
+                let aborted = replica.producers().aborted().overlapping(offset, until);
+                log.read(offset, STEP_BYTES, end, true).map(|plan| (plan, aborted, until))
             });
             let Ok(Ok((plan, aborted, until))) = planned else { break };
-            let next = self.walk(&plan, &AbortedBatches::of(&aborted), (at, until), reads);
-            if next == at {
+            let next = self.scan_headers(
+                &plan,
+                &AbortedBatches::from_transactions(&aborted),
+                (offset, until),
+                reads_left,
+            );
+            if next == offset {
                 break;
             }
-            at = next;
+            offset = next;
         }
-        self.unread += (last.0 - at.0 + 1).max(0);
+        self.unscanned += (last.0 - offset.0 + 1).max(0);
     }
 
     /// Counts the records of `plan` from `offset` up to but excluding `until`. Returns the offset that the scan
     /// reached.
-    fn walk(
+    fn scan_headers(
         &mut self,
         plan: &ReadPlan,
         aborted: &AbortedBatches,
-        (mut at, until): (Offset, Offset),
-        reads: &mut usize,
+        (mut offset, until): (Offset, Offset),
+        reads_left: &mut usize,
     ) -> Offset {
         if plan.regions.is_empty() {
             // Compaction has removed all records in this range.
             return until;
         }
         for region in &plan.regions {
-            let mut headers = RegionHeaders::of(region);
+            let mut headers = RegionHeaders::new(region);
             loop {
-                if headers.has_to_read() {
-                    let Some(left) = reads.checked_sub(1) else { return at };
-                    *reads = left;
+                if headers.needs_read() {
+                    let Some(remaining) = reads_left.checked_sub(1) else { return offset };
+                    *reads_left = remaining;
                 }
                 let batch = match headers.next() {
                     Ok(Some((batch, _))) => batch,
                     Ok(None) => break,
-                    Err(_) => return at,
+                    Err(_) => return offset,
                 };
-                self.take(&batch, aborted.contains(&batch), (at, until));
-                at = at.max(batch.next_offset());
-                if at >= until {
+                self.count_batch(&batch, aborted.contains(&batch), (offset, until));
+                offset = offset.max(batch.next_offset());
+                if offset >= until {
                     return until;
                 }
             }
         }
-        at
+        offset
     }
 
-    fn take(&mut self, batch: &BatchHeader, is_aborted: bool, (from, until): (Offset, Offset)) {
+    fn count_batch(&mut self, batch: &BatchHeader, is_aborted: bool, (from, until): (Offset, Offset)) {
         let offsets = until.min(batch.next_offset()).0 - from.max(batch.base_offset).0;
         let records = offsets.clamp(0, i64::from(batch.record_count));
         if is_aborted || batch.attributes.is_control() {
-            self.passed += records;
+            self.skipped += records;
         } else if records > 0 {
             self.records += records;
             self.first.get_or_insert(*batch);
@@ -110,10 +115,10 @@ impl Count {
         if self.records == 0 {
             // A sample without consumable records says little about the rest, and a lag of 0 would wrongly
             // suggest that there is no backlog.
-            return self.unread;
+            return self.unscanned;
         }
-        let share = self.records as f64 / (self.records + self.passed) as f64;
-        self.records + (self.unread as f64 * share).ceil() as i64
+        let consumable_ratio = self.records as f64 / (self.records + self.skipped) as f64;
+        self.records + (self.unscanned as f64 * consumable_ratio).ceil() as i64
     }
 }
 
@@ -122,8 +127,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_not_read_is_taken_to_be_like_the_rest() {
-        let count = |records, passed, unread| Count { records, passed, unread, first: None }.records();
+    fn unscanned_offsets_are_extrapolated_from_scanned_ones() {
+        let count = |records, skipped, unscanned| {
+            RecordCounter { records, skipped, unscanned, first: None }.records()
+        };
         assert_eq!(count(600, 600, 0), 600);
         assert_eq!(count(600, 600, 1000), 1100);
         assert_eq!(count(10, 0, 1000), 1010);

@@ -9,12 +9,12 @@
 //! concern healthy partitions, would wait as well. The client retries, as it does with Kafka. With a
 //! controller, the first response already contains the leaders.
 
-use crate::audit::{self, Actor};
+use crate::audit::{self, AuditActor};
 use crate::config::HTTP_LISTENER;
 use crate::controller::ControllerCell;
-use crate::forward::{Forwarder, Heard, Raw, Responder, Unheard};
-use crate::partition::Shell;
-use crate::requests::gathering::{Collected, Gathering};
+use crate::forward::{Forwarder, InternalRequestError, RawRequest, Responder, ResponseCallback};
+use crate::partition::PartitionShell;
+use crate::requests::response_collector::{CollectedParts, ResponseCollector};
 use crate::security::HTTP_CLIENT_ID;
 use highwater_core::coordinator::internal_topics::CoordinatorTopic;
 use highwater_core::security::NODE;
@@ -34,36 +34,36 @@ use tokio::sync::oneshot;
 
 /// How long a client's request waits for the controller to create its topics. It equals the clients' usual
 /// retry backoff.
-const PATIENCE: Duration = Duration::from_millis(100);
+const CREATION_TIMEOUT: Duration = Duration::from_millis(100);
 /// The maximum number of topics whose creation is in flight. Further topics are created when a client requests
 /// them again.
-const UNDER_WAY_MAX: usize = 10_000;
+const IN_FLIGHT_TOPICS_MAX: usize = 10_000;
 
 /// A client request that waits for the creation of one or more topics.
-type Waiting = Arc<Gathering<Collected<()>>>;
+type CreationWaiter = Arc<ResponseCollector<CollectedParts<()>>>;
 /// The channel that receives the controller's CreateTopics response.
-type Tell = oneshot::Sender<CreateTopicsResponse>;
+type CreateTopicsSender = oneshot::Sender<CreateTopicsResponse>;
 
 /// The client on whose behalf a topic is created: its connection, principal and client id.
-pub(crate) type OnBehalf<'a> = (&'a ConnInfo, &'a str, Option<Arc<str>>);
+pub(crate) type CreationRequester<'a> = (&'a ConnInfo, &'a str, Option<Arc<str>>);
 
 /// Creates missing topics through the controller, and tracks the creations in flight and the requests that wait
 /// for them.
 #[derive(Debug)]
-pub struct Creations {
-    shell: Arc<Shell>,
+pub struct AutoTopicCreator {
+    shell: Arc<PartitionShell>,
     controller: Arc<ControllerCell>,
     forwarder: Arc<Forwarder>,
-    state: Mutex<State>,
+    state: Mutex<InFlightCreations>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct InFlightCreations {
     /// The requests that wait for each topic whose creation is in flight, by topic name.
-    under_way: SortedMap<String, Vec<Waiting>>,
+    in_flight: SortedMap<String, Vec<CreationWaiter>>,
     /// When a creation last finished, or when `in_flight` last became non-empty. Wait deadlines count from this
     /// instant.
-    silent_since: Instant,
+    last_progress: Instant,
 }
 
 /// Returns a request entry for a topic with the cluster's default partition count and replication factor.
@@ -71,53 +71,57 @@ fn with_defaults(name: String) -> CreatableTopic {
     CreatableTopic { name, num_partitions: -1, replication_factor: -1, ..Default::default() }
 }
 
-impl Creations {
+impl AutoTopicCreator {
     /// Creates an instance with no creation in flight.
-    pub fn new(shell: Arc<Shell>, controller: Arc<ControllerCell>, forwarder: Arc<Forwarder>) -> Arc<Self> {
+    pub fn new(
+        shell: Arc<PartitionShell>,
+        controller: Arc<ControllerCell>,
+        forwarder: Arc<Forwarder>,
+    ) -> Arc<Self> {
         Arc::new(Self { shell, controller, forwarder, state: Mutex::default() })
     }
 
     /// Marks the topics as in flight and registers `waiter` for them, unless the deadline has already passed.
     /// Returns the topics that were not in flight before, and that deadline.
-    fn begin(
+    fn register(
         &self,
         now: Instant,
-        patience: Duration,
+        timeout: Duration,
         names: Vec<String>,
-        waiting: &Waiting,
+        waiter: &CreationWaiter,
     ) -> (Vec<String>, Instant) {
         let mut state = self.state.lock();
-        if state.under_way.is_empty() {
-            state.silent_since = now;
+        if state.in_flight.is_empty() {
+            state.last_progress = now;
         }
-        let until = state.silent_since + patience;
+        let deadline = state.last_progress + timeout;
         let mut new = Vec::new();
         for name in names {
-            if !state.under_way.contains_key(&name) {
-                if state.under_way.len() >= UNDER_WAY_MAX {
+            if !state.in_flight.contains_key(&name) {
+                if state.in_flight.len() >= IN_FLIGHT_TOPICS_MAX {
                     continue;
                 }
                 new.push(name.clone());
             }
-            let who = state.under_way.entry(name).or_default();
-            if now < until {
-                waiting.expect_one();
-                who.push(waiting.clone());
+            let waiters = state.in_flight.entry(name).or_default();
+            if now < deadline {
+                waiter.expect_one();
+                waiters.push(waiter.clone());
             }
         }
-        (new, until)
+        (new, deadline)
     }
 
     /// Ends the creation of these topics, whether it succeeded or failed, and completes the requests that wait
     /// for them.
-    fn end(&self, names: &[String]) {
+    fn finish(&self, names: &[String]) {
         let mut state = self.state.lock();
-        state.silent_since = self.shell.clock.mono();
-        let over: Vec<Waiting> =
-            names.iter().filter_map(|name| state.under_way.remove(name)).flatten().collect();
+        state.last_progress = self.shell.clock.mono();
+        let waiters: Vec<CreationWaiter> =
+            names.iter().filter_map(|name| state.in_flight.remove(name)).flatten().collect();
         drop(state);
-        for waiting in over {
-            waiting.complete(Vec::new());
+        for waiter in waiters {
+            waiter.complete(Vec::new());
         }
     }
 
@@ -125,61 +129,78 @@ impl Creations {
     /// out.
     pub(crate) fn create_then(
         self: &Arc<Self>,
-        client: &OnBehalf<'_>,
+        client: &CreationRequester<'_>,
         names: Vec<String>,
-        answer: impl FnOnce() + Send + 'static,
+        respond: impl FnOnce() + Send + 'static,
     ) {
-        let waiting = Gathering::new();
+        let waiter = ResponseCollector::new();
         let is_controller_known = self.controller.active_controller().is_some();
-        let patience = if is_controller_known { PATIENCE } else { Duration::ZERO };
-        let (mut new, until) = self.begin(self.shell.clock.mono(), patience, names, &waiting);
-        for topic in CoordinatorTopic::findable() {
-            if let Some(at) = new.iter().position(|name| name == topic.name) {
-                new.swap_remove(at);
-                self.ask_for_internal_topic(&(client.0, NODE, client.2.clone()), topic);
+        let timeout = if is_controller_known { CREATION_TIMEOUT } else { Duration::ZERO };
+        let (mut new, deadline) = self.register(self.shell.clock.mono(), timeout, names, &waiter);
+        for topic in CoordinatorTopic::discoverable() {
+            if let Some(index) = new.iter().position(|name| name == topic.name) {
+                new.swap_remove(index);
+                self.request_coordinator_topic(&(client.0, NODE, client.2.clone()), topic);
             }
         }
         if !new.is_empty() {
-            self.ask_for(client, new.into_iter().map(with_defaults).collect(), None);
+            self.request_topics(client, new.into_iter().map(with_defaults).collect(), None);
         }
-        waiting.start_until(Collected::new(move |_| answer()), until, &self.shell.timers);
+        waiter.start_until(CollectedParts::new(move |_| respond()), deadline, &self.shell.timers);
     }
 
     /// Requests a topic for a caller of the HTTP port; the controller checks the caller's permissions and
     /// quota. `response_sender` is dropped if the creation is already in flight or no controller responds.
-    pub fn create_over_http(self: &Arc<Self>, principal: &str, host: IpAddr, name: String, tell: Tell) {
-        let (new, _) = self.begin(self.shell.clock.mono(), Duration::ZERO, vec![name], &Gathering::new());
+    pub fn create_over_http(
+        self: &Arc<Self>,
+        principal: &str,
+        host: IpAddr,
+        name: String,
+        response_sender: CreateTopicsSender,
+    ) {
+        let (new, _) =
+            self.register(self.shell.clock.mono(), Duration::ZERO, vec![name], &ResponseCollector::new());
         if !new.is_empty() {
             let conn =
                 ConnInfo { id: ConnId(0), peer: SocketAddr::new(host, 0), listener: HTTP_LISTENER.into() };
             let client = (&conn, principal, Some(HTTP_CLIENT_ID.into()));
-            self.ask_for(&client, new.into_iter().map(with_defaults).collect(), Some(tell));
+            self.request_topics(&client, new.into_iter().map(with_defaults).collect(), Some(response_sender));
         }
     }
 
     /// Requests the internal topics of a streams group, except those already in flight. Does not wait for the
     /// result.
-    pub(crate) fn create_for(self: &Arc<Self>, client: &OnBehalf<'_>, mut topics: Vec<CreatableTopic>) {
+    pub(crate) fn create_streams_topics(
+        self: &Arc<Self>,
+        client: &CreationRequester<'_>,
+        mut topics: Vec<CreatableTopic>,
+    ) {
         let names = topics.iter().map(|topic| topic.name.clone()).collect();
-        let (new, _) = self.begin(self.shell.clock.mono(), Duration::ZERO, names, &Gathering::new());
+        let (new, _) =
+            self.register(self.shell.clock.mono(), Duration::ZERO, names, &ResponseCollector::new());
         let new = SortedSet::from_iter(new);
         topics.retain(|topic| new.contains(&topic.name));
         if !topics.is_empty() {
-            self.ask_for(client, topics, None);
+            self.request_topics(client, topics, None);
         }
     }
 
-    fn ask_for(self: &Arc<Self>, client: &OnBehalf<'_>, topics: Vec<CreatableTopic>, tell: Option<Tell>) {
+    fn request_topics(
+        self: &Arc<Self>,
+        client: &CreationRequester<'_>,
+        topics: Vec<CreatableTopic>,
+        response_sender: Option<CreateTopicsSender>,
+    ) {
         let names: Vec<_> = topics.iter().map(|topic| topic.name.clone()).collect();
         let request = CreateTopicsRequest { topics, ..Default::default() };
-        let me = self.clone();
-        self.ask(client, &request, move |response| {
-            if let (Some(tell), Ok(response)) = (tell, &response) {
+        let creator = self.clone();
+        self.forward_to_controller(client, &request, move |response| {
+            if let (Some(response_sender), Ok(response)) = (response_sender, &response) {
                 // The caller may have gone.
-                let _ = tell.send(response.clone());
+                let _ = response_sender.send(response.clone());
             }
-            me.tell_outcome(&names, response);
-            me.end(&names);
+            creator.log_failures(&names, response);
+            creator.finish(&names);
         });
     }
 
@@ -203,82 +224,85 @@ impl Creations {
             ..Default::default()
         };
         let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
-        let here = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-        let here = ConnInfo { id: ConnId(0), peer: here, listener: Arc::from("") };
-        let (me, names) = (self.clone(), [name.to_owned()]);
-        self.ask(&(&here, NODE, None), &request, move |response| me.tell_outcome(&names, response));
+        let local_address = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+        let local_address = ConnInfo { id: ConnId(0), peer: local_address, listener: Arc::from("") };
+        let (creator, names) = (self.clone(), [name.to_owned()]);
+        self.forward_to_controller(&(&local_address, NODE, None), &request, move |response| {
+            creator.log_failures(&names, response)
+        });
     }
 
     /// Requests a coordinator's internal topic by sending FindCoordinator, which makes the active controller
     /// create the topic.
-    fn ask_for_internal_topic(self: &Arc<Self>, client: &OnBehalf<'_>, topic: &CoordinatorTopic) {
+    fn request_coordinator_topic(self: &Arc<Self>, client: &CreationRequester<'_>, topic: &CoordinatorTopic) {
         let CoordinatorTopic { name: topic, key_type, .. } = *topic;
         let request =
             FindCoordinatorRequest { coordinator_keys: vec![String::new()], key_type, ..Default::default() };
-        let me = self.clone();
-        self.ask(client, &request, move |response| {
-            if let Err(unheard) = response {
-                me.tell_unheard(topic, &unheard);
+        let creator = self.clone();
+        self.forward_to_controller(client, &request, move |response| {
+            if let Err(error) = response {
+                creator.log_forward_error(topic, &error);
             }
-            me.end(&[topic.to_owned()]);
+            creator.finish(&[topic.to_owned()]);
         });
     }
 
     /// Forwards `request` to the active controller, as soon as there is one, and calls `on_response` with the
     /// result.
-    fn ask<R: Request>(
+    fn forward_to_controller<R: Request>(
         &self,
-        (conn, principal, client_id): &OnBehalf<'_>,
+        (conn, principal, client_id): &CreationRequester<'_>,
         request: &R,
-        then: impl FnOnce(Result<R::Response, Unheard>) + Send + 'static,
+        on_response: impl FnOnce(Result<R::Response, InternalRequestError>) + Send + 'static,
     ) {
         let (api_version, client_id) = (R::VERSIONS.max, client_id.clone());
         let header = RequestHeader { api_key: R::KEY.code(), api_version, correlation_id: 0, client_id };
         let body = match request.to_bytes(api_version) {
             Ok(body) => body,
-            Err(error) => return then(Err(Unheard::Refused(error.to_string().into()))),
+            Err(error) => return on_response(Err(InternalRequestError::Rejected(error.to_string().into()))),
         };
-        let heard = Heard::new(move |answer| {
-            then(answer.and_then(|frame| match decode_response::<R>(&frame, api_version) {
+        let callback = ResponseCallback::new(move |result| {
+            on_response(result.and_then(|frame| match decode_response::<R>(&frame, api_version) {
                 Ok((_, response)) => Ok(response),
-                Err(error) => Err(Unheard::Refused(error.to_string().into())),
+                Err(error) => Err(InternalRequestError::Rejected(error.to_string().into())),
             }));
         });
-        let raw = Raw { header, body };
-        let mut responder = Responder::to_node(heard, &raw.header);
+        let raw = RawRequest { header, body };
+        let mut responder = Responder::to_node(callback, &raw.header);
         if R::KEY == ApiKey::CreateTopics {
-            let actor = Actor::of_client((*principal).into(), conn, &raw.header);
-            responder = responder.audited(audit::History::begin_automatic(actor, &raw));
+            let actor = AuditActor::for_client((*principal).into(), conn, &raw.header);
+            responder =
+                responder.with_audit(audit::ConnectionAuditState::start_auto_create_line(actor, &raw));
         }
         self.forwarder.forward(conn, principal, &raw, responder);
     }
 
-    fn tell_outcome(&self, names: &[String], response: Result<CreateTopicsResponse, Unheard>) {
+    fn log_failures(&self, names: &[String], response: Result<CreateTopicsResponse, InternalRequestError>) {
         match response {
-            Ok(response) => response.topics.iter().for_each(|result| self.tell_refusal(result)),
-            Err(unheard) => names.iter().for_each(|name| self.tell_unheard(name, &unheard)),
+            Ok(response) => response.topics.iter().for_each(|result| self.log_rejection(result)),
+            Err(error) => names.iter().for_each(|name| self.log_forward_error(name, &error)),
         }
     }
 
-    fn tell_refusal(&self, result: &CreatableTopicResult) {
+    fn log_rejection(&self, result: &CreatableTopicResult) {
         if !matches!(result.error_code, ErrorCode::None | ErrorCode::TopicAlreadyExists) {
-            let why = result.error_message.as_deref().unwrap_or_default();
-            self.tell(&result.name, &format!("{} ({})", why, result.error_code.name()));
+            let reason = result.error_message.as_deref().unwrap_or_default();
+            self.log_creation_failure(&result.name, &format!("{} ({})", reason, result.error_code.name()));
         }
     }
 
-    fn tell_unheard(&self, topic: &str, unheard: &Unheard) {
-        match unheard {
+    fn log_forward_error(&self, topic: &str, error: &InternalRequestError) {
+        match error {
             // Clients will retry, and this node then forwards the request again.
-            Unheard::NotController => {}
-            Unheard::Refused(why) => self.tell(topic, why),
+            InternalRequestError::NotController => {}
+            InternalRequestError::Rejected(reason) => self.log_creation_failure(topic, reason),
         }
     }
 
     /// Logs, with a rate limit, why a topic that clients request cannot be created.
-    pub(crate) fn tell(&self, topic: &str, why: &str) {
-        if let Some(suppressed) = self.shell.notice_is_due(format!("topic {topic}")) {
-            tracing::warn!(topic, suppressed, "clients request a topic that cannot be created: {why}");
+    pub(crate) fn log_creation_failure(&self, topic: &str, reason: &str) {
+        if let Some(suppressed) = self.shell.should_log(format!("topic {topic}")) {
+            tracing::warn!(topic, suppressed, "clients request a topic that cannot be created: {reason}");
         }
     }
 }

@@ -4,8 +4,10 @@
 //! then a session. No further lock may be taken while a session's lock is held.
 
 use crate::partition::Partition;
-use highwater_core::cell::{FetchHome, FetchSessionCell, SessionLock};
-use highwater_core::fetch::{FetchPartition, SessionRequest, Sessions, SessionsLimits, TopicKey};
+use highwater_core::cell::{FetchScope, FetchSessionCell, SessionLock};
+use highwater_core::fetch::{
+    FetchPartition, FetchSessionCache, FetchSessionLimits, SessionRequest, TopicKey,
+};
 use highwater_core::ids::{PartitionIndex, Token};
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
@@ -20,69 +22,69 @@ pub(crate) trait WaitingFetch: Send + Sync {
 }
 
 /// Identifies a registered watch by its partition and its token, so that it can be removed.
-pub(crate) type Watch = (Weak<Partition>, Token);
+pub(crate) type FetchWatch = (Weak<Partition>, Token);
 
 /// Removes watches from their partitions. The caller must not hold any lock.
-pub(crate) fn unwatch(watches: impl IntoIterator<Item = Watch>) {
+pub(crate) fn unwatch(watches: impl IntoIterator<Item = FetchWatch>) {
     for (partition, token) in watches {
         if let Some(partition) = partition.upgrade() {
-            partition.forget(token);
+            partition.cancel_wait(token);
         }
     }
 }
 
 /// A shared handle to one fetch session's cell and its lock.
 #[derive(Clone, Debug)]
-pub(crate) struct Session(Arc<Mutex<FetchSessionCell<Self>>>);
+pub(crate) struct SharedFetchSession(Arc<Mutex<FetchSessionCell<Self>>>);
 
-impl SessionLock for Session {
-    type Watch = Watch;
+impl SessionLock for SharedFetchSession {
+    type Watch = FetchWatch;
     type Fetch = Weak<dyn WaitingFetch>;
 
     fn new(cell: FetchSessionCell<Self>) -> Self {
         Self(Arc::new(Mutex::new(cell)))
     }
 
-    fn with<T>(&self, step: impl FnOnce(&mut FetchSessionCell<Self>) -> T) -> T {
+    fn with_cell<T>(&self, step: impl FnOnce(&mut FetchSessionCell<Self>) -> T) -> T {
         step(&mut self.0.lock())
     }
 }
 
 /// The cache of all fetch sessions of a node, behind its lock.
-pub struct FetchHub {
-    sessions: Mutex<Sessions<Session>>,
+pub struct FetchSessionRegistry {
+    sessions: Mutex<FetchSessionCache<SharedFetchSession>>,
 }
 
-impl fmt::Debug for FetchHub {
+impl fmt::Debug for FetchSessionRegistry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("FetchHub")
+        f.write_str("FetchSessionRegistry")
     }
 }
 
-impl FetchHub {
+impl FetchSessionRegistry {
     /// Creates an empty cache. Session ids are derived from `seed`.
-    pub fn new(limits: SessionsLimits, seed: u64) -> Arc<Self> {
-        Arc::new(Self { sessions: Mutex::new(Sessions::new(limits, seed)) })
+    pub fn new(limits: FetchSessionLimits, seed: u64) -> Arc<Self> {
+        Arc::new(Self { sessions: Mutex::new(FetchSessionCache::new(limits, seed)) })
     }
 
     /// Returns the number of sessions and the total number of partitions in them.
     pub fn counts(&self) -> (usize, usize) {
         let sessions = self.sessions.lock();
-        (sessions.len(), sessions.partitions())
+        (sessions.len(), sessions.partition_count())
     }
 
-    /// Starts a fetch; see [`FetchHome::begin`].
-    pub(crate) fn begin(
+    /// Starts a fetch; see [`FetchScope::start`].
+    pub(crate) fn start_fetch(
         &self,
         now: Instant,
         request: SessionRequest,
         partitions: Vec<FetchPartition>,
         forgotten: &[(TopicKey, PartitionIndex)],
-    ) -> Result<FetchHome<Session>, ErrorCode> {
+    ) -> Result<FetchScope<SharedFetchSession>, ErrorCode> {
         let mut released = Vec::new();
-        let home =
-            FetchHome::begin(|| self.sessions.lock(), now, request, partitions, forgotten, &mut released);
+        let scope =
+            FetchScope::start(|| self.sessions.lock(), now, request, partitions, forgotten, &mut released);
         unwatch(released);
-        home
+        scope
     }
 }

@@ -8,21 +8,21 @@ const NAMES_MAX: usize = 3;
 
 /// A set of partitions for a log line. Displays as their number and the names of the first few.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Listing {
+pub(crate) struct PartitionSummary {
     count: usize,
-    first: Vec<String>,
+    first_names: Vec<String>,
 }
 
-impl Listing {
+impl PartitionSummary {
     /// Adds a partition. Duplicates are detected only among the first few, whose names are stored.
     pub(crate) fn add(&mut self, topic: &str, partition: PartitionIndex) {
         let name = format!("{topic}-{}", partition.0);
-        if self.first.contains(&name) {
+        if self.first_names.contains(&name) {
             return;
         }
         self.count += 1;
-        if self.first.len() < NAMES_MAX {
-            self.first.push(name);
+        if self.first_names.len() < NAMES_MAX {
+            self.first_names.push(name);
         }
     }
 
@@ -32,12 +32,12 @@ impl Listing {
     }
 }
 
-impl fmt::Display for Listing {
+impl fmt::Display for PartitionSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let names = self.first.join(", ");
+        let names = self.first_names.join(", ");
         match self.count {
             1 => f.write_str(&names),
-            count if count <= self.first.len() => write!(f, "{count} partitions ({names})"),
+            count if count <= self.first_names.len() => write!(f, "{count} partitions ({names})"),
             count => write!(f, "{count} partitions ({names}, ..)"),
         }
     }
@@ -48,13 +48,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_names_the_first_and_counts_the_rest() {
-        let mut listing = Listing::default();
-        assert!(listing.is_empty());
+    fn names_the_first_partitions_and_counts_the_rest() {
+        let mut summary = PartitionSummary::default();
+        assert!(summary.is_empty());
         let mut lines = Vec::new();
         for partition in [0, 0, 1, 2, 3] {
-            listing.add("orders", PartitionIndex(partition));
-            lines.push(listing.to_string());
+            summary.add("orders", PartitionIndex(partition));
+            lines.push(summary.to_string());
         }
         assert_eq!(lines[..2], ["orders-0", "orders-0"]);
         assert_eq!(lines[2], "2 partitions (orders-0, orders-1)");

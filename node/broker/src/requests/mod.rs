@@ -2,14 +2,14 @@
 //! creation, and responses that are assembled from parts.
 
 pub(crate) mod awaited_offsets;
+pub mod backlog;
 pub mod caller;
 mod counting;
 pub mod creation;
 pub mod fetches;
-pub(crate) mod gathering;
-pub mod left;
 pub(crate) mod listing;
 pub mod pauses;
 pub(crate) mod presence;
-pub(crate) mod scratches;
+pub(crate) mod response_collector;
+pub(crate) mod scratch_pool;
 pub mod throttle;

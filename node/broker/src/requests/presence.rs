@@ -12,50 +12,50 @@ use std::time::Duration;
 
 /// A node's record of when brokers became inactive or active again, and of whether it has been unfenced itself.
 #[derive(Debug, Default)]
-pub(crate) struct Presence {
-    is_let_in: AtomicBool,
-    departures: Mutex<Departures>,
+pub(crate) struct BrokerPresence {
+    has_been_unfenced: AtomicBool,
+    departures: Mutex<BrokerDepartures>,
     /// A counter in the form of a reference count: each connection on which librdkafka 2.10 or later has
     /// fetched holds a clone.
     librdkafka_readers: Arc<()>,
 }
 
 #[derive(Debug, Default)]
-struct Departures {
+struct BrokerDepartures {
     /// The registered brokers that are inactive, each with the instant at which this process first saw it
     /// inactive.
-    away_since: SortedMap<BrokerId, Instant>,
-    latest: Option<Instant>,
+    inactive_since: SortedMap<BrokerId, Instant>,
+    latest_departure: Option<Instant>,
     latest_return: Option<Instant>,
 }
 
-impl Presence {
+impl BrokerPresence {
     /// Records the broker states in `image`, before the image is published. `is_self_active` is `true` if the
     /// image shows this process as an active broker.
-    pub(crate) fn note(&self, now: Instant, image: &MetadataImage, is_own_active: bool) {
-        let was_let_in = self.is_let_in();
-        if !was_let_in && !is_own_active {
+    pub(crate) fn observe(&self, now: Instant, image: &MetadataImage, is_self_active: bool) {
+        let was_unfenced = self.has_been_unfenced();
+        if !was_unfenced && !is_self_active {
             return;
         }
         let brokers = image.brokers().map(|(id, registration)| (id, registration.is_active()));
-        self.departures.lock().note(now, brokers.collect(), !was_let_in);
-        self.is_let_in.store(true, Ordering::Release);
+        self.departures.lock().observe(now, brokers.collect(), !was_unfenced);
+        self.has_been_unfenced.store(true, Ordering::Release);
     }
 
     /// Whether the controller has ever unfenced this process. Until then its metadata may be as stale as the
     /// copy on its disk. Stays `true` if the broker is fenced later.
-    pub(crate) fn is_let_in(&self) -> bool {
-        self.is_let_in.load(Ordering::Acquire)
+    pub(crate) fn has_been_unfenced(&self) -> bool {
+        self.has_been_unfenced.load(Ordering::Acquire)
     }
 
     /// Returns the inactive brokers that became inactive less than `time` ago.
-    pub(crate) fn away_for_less_than(&self, time: Duration, now: Instant) -> Vec<BrokerId> {
-        self.departures.lock().away_for_less_than(time, now)
+    pub(crate) fn inactive_for_less_than(&self, time: Duration, now: Instant) -> Vec<BrokerId> {
+        self.departures.lock().inactive_for_less_than(time, now)
     }
 
     /// Returns when any broker last became inactive, even if it has since returned.
     pub(crate) fn latest_departure(&self) -> Option<Instant> {
-        self.departures.lock().latest
+        self.departures.lock().latest_departure
     }
 
     /// Returns when any broker last became active again. The start of this process counts as a return, since
@@ -74,27 +74,27 @@ impl Presence {
     }
 }
 
-impl Departures {
+impl BrokerDepartures {
     /// Updates the departures from `brokers`, which maps every registered broker to whether it is active.
-    fn note(&mut self, now: Instant, brokers: SortedMap<BrokerId, bool>, is_first: bool) {
+    fn observe(&mut self, now: Instant, brokers: SortedMap<BrokerId, bool>, is_first: bool) {
         if is_first && brokers.len() > 1 {
             // The other brokers have reported this broker to their clients as offline.
-            self.latest = Some(now);
+            self.latest_departure = Some(now);
         }
-        if is_first || self.away_since.keys().any(|id| brokers.get(id) == Some(&true)) {
+        if is_first || self.inactive_since.keys().any(|id| brokers.get(id) == Some(&true)) {
             self.latest_return = Some(now);
         }
-        self.away_since.retain(|id, _| brokers.get(id) == Some(&false));
+        self.inactive_since.retain(|id, _| brokers.get(id) == Some(&false));
         for (id, is_active) in brokers {
-            if !is_active && !self.away_since.contains_key(&id) {
-                self.away_since.insert(id, now);
-                self.latest = Some(now);
+            if !is_active && !self.inactive_since.contains_key(&id) {
+                self.inactive_since.insert(id, now);
+                self.latest_departure = Some(now);
             }
         }
     }
 
-    fn away_for_less_than(&self, time: Duration, now: Instant) -> Vec<BrokerId> {
-        self.away_since.iter().filter(|(_, since)| now < **since + time).map(|(id, _)| *id).collect()
+    fn inactive_for_less_than(&self, time: Duration, now: Instant) -> Vec<BrokerId> {
+        self.inactive_since.iter().filter(|(_, since)| now < **since + time).map(|(id, _)| *id).collect()
     }
 }
 
@@ -103,20 +103,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_absence_counts_from_its_beginning_and_ends_with_the_return() {
+    fn inactivity_counts_from_first_observation_until_return() {
         let at = |seconds| Instant::ZERO + Duration::from_secs(seconds);
-        let two = |is_active| SortedMap::from([(BrokerId(1), true), (BrokerId(2), is_active)]);
-        let (mut departures, nine) = (Departures::default(), Duration::from_secs(9));
-        departures.note(at(0), SortedMap::from([(BrokerId(1), true)]), true);
-        departures.note(at(1), two(true), false);
-        assert_eq!(departures.latest, None);
-        departures.note(at(10), two(false), false);
-        departures.note(at(15), two(false), false);
-        assert_eq!(departures.away_for_less_than(nine, at(18)), [BrokerId(2)]);
-        assert_eq!(departures.away_for_less_than(nine, at(19)), []);
-        departures.note(at(20), two(true), false);
-        assert_eq!((departures.latest, departures.latest_return), (Some(at(10)), Some(at(20))));
-        departures.note(at(21), two(false), false);
-        assert_eq!(departures.away_for_less_than(nine, at(22)), [BrokerId(2)]);
+        let two_brokers = |is_active| SortedMap::from([(BrokerId(1), true), (BrokerId(2), is_active)]);
+        let (mut departures, nine_seconds) = (BrokerDepartures::default(), Duration::from_secs(9));
+        departures.observe(at(0), SortedMap::from([(BrokerId(1), true)]), true);
+        departures.observe(at(1), two_brokers(true), false);
+        assert_eq!(departures.latest_departure, None);
+        departures.observe(at(10), two_brokers(false), false);
+        departures.observe(at(15), two_brokers(false), false);
+        assert_eq!(departures.inactive_for_less_than(nine_seconds, at(18)), [BrokerId(2)]);
+        assert_eq!(departures.inactive_for_less_than(nine_seconds, at(19)), []);
+        departures.observe(at(20), two_brokers(true), false);
+        assert_eq!((departures.latest_departure, departures.latest_return), (Some(at(10)), Some(at(20))));
+        departures.observe(at(21), two_brokers(false), false);
+        assert_eq!(departures.inactive_for_less_than(nine_seconds, at(22)), [BrokerId(2)]);
     }
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 /// The maximum number of threads that [`for_each`] uses for concurrent blocking work.
-const SIDE_BY_SIDE_MAX: usize = 32;
+const PARALLEL_THREADS_MAX: usize = 32;
 
 /// The delays that a worker on a task cycles through before each run. They simulate that a notified thread is
 /// not scheduled at once, so that the simulator exercises what other work does in the meantime.
@@ -24,59 +24,59 @@ const SCHEDULING_DELAYS_MS: [u64; 5] = [12, 1, 4, 1, 1];
 pub trait Worker: Send + Sync + 'static {
     /// Does the pending work, and returns how long to sleep unless notified. `None` sleeps until the next
     /// notification.
-    fn turn(&self) -> Option<Duration>;
+    fn run_once(&self) -> Option<Duration>;
 }
 
 /// Wakes one background worker. A notification is remembered if the worker is not currently sleeping.
 #[derive(Clone, Debug, Default)]
-pub struct Bell(Arc<Rings>);
+pub struct WorkerNotifier(Arc<NotifierState>);
 
 /// A weak reference to a [`WorkerNotifier`], which does not keep the notifier alive after its node has stopped.
 #[derive(Debug)]
-pub(super) struct WeakBell(Weak<Rings>);
+pub(super) struct WeakWorkerNotifier(Weak<NotifierState>);
 
 #[derive(Debug, Default)]
-struct Rings {
-    has_rung: Mutex<bool>,
+struct NotifierState {
+    is_notified: Mutex<bool>,
     thread: Condvar,
     task: Notify,
 }
 
-impl Bell {
+impl WorkerNotifier {
     /// Creates a notifier without a pending notification.
     pub fn new() -> Self {
         Self::default()
     }
 
     /// Wakes the worker, or makes its next sleep return immediately.
-    pub(crate) fn ring(&self) {
-        let had_rung = std::mem::replace(&mut *self.0.has_rung.lock(), true);
-        if !had_rung {
+    pub(crate) fn notify(&self) {
+        let was_notified = std::mem::replace(&mut *self.0.is_notified.lock(), true);
+        if !was_notified {
             self.0.thread.notify_one();
         }
         self.0.task.notify_one();
     }
 
-    pub(super) fn downgrade(&self) -> WeakBell {
-        WeakBell(Arc::downgrade(&self.0))
+    pub(super) fn downgrade(&self) -> WeakWorkerNotifier {
+        WeakWorkerNotifier(Arc::downgrade(&self.0))
     }
 
-    fn rest_thread(&self, at_most: Option<Duration>) {
-        let mut has_rung = self.0.has_rung.lock();
-        if !*has_rung {
-            has_rung = match at_most {
-                Some(rest) => self.0.thread.wait_timeout(has_rung, rest),
-                None => self.0.thread.wait(has_rung),
+    fn wait_blocking(&self, timeout: Option<Duration>) {
+        let mut is_notified = self.0.is_notified.lock();
+        if !*is_notified {
+            is_notified = match timeout {
+                Some(duration) => self.0.thread.wait_timeout(is_notified, duration),
+                None => self.0.thread.wait(is_notified),
             };
         }
-        *has_rung = false;
+        *is_notified = false;
     }
 }
 
-impl WeakBell {
+impl WeakWorkerNotifier {
     /// Notifies the worker. Returns `false` if the notifier has been dropped.
-    pub(super) fn ring(&self) -> bool {
-        self.0.upgrade().map(Bell).inspect(Bell::ring).is_some()
+    pub(super) fn notify(&self) -> bool {
+        self.0.upgrade().map(WorkerNotifier).inspect(WorkerNotifier::notify).is_some()
     }
 }
 
@@ -92,11 +92,21 @@ pub enum Workers {
 
 impl Workers {
     /// Starts a worker. Time that `clock` skips also ends the worker's sleep.
-    pub fn start(self, clock: &Clock, name: &str, worker: Arc<dyn Worker>, bell: &Bell) -> Running {
-        clock.wakes(bell);
+    pub fn start(
+        self,
+        clock: &Clock,
+        name: &str,
+        worker: Arc<dyn Worker>,
+        notifier: &WorkerNotifier,
+    ) -> WorkerHandle {
+        clock.notify_on_skip(notifier);
         match self {
-            Self::Threads => start(name, worker, bell),
-            Self::Tasks => Running(On::Task(tokio::spawn(work(clock.clone(), worker, bell.clone())))),
+            Self::Threads => start(name, worker, notifier),
+            Self::Tasks => WorkerHandle(WorkerJoinHandle::Task(tokio::spawn(run_on_task(
+                clock.clone(),
+                worker,
+                notifier.clone(),
+            )))),
         }
     }
 
@@ -120,25 +130,25 @@ impl Workers {
 
 /// A handle to a running background worker, used to stop it.
 #[derive(Debug)]
-pub struct Running(On);
+pub struct WorkerHandle(WorkerJoinHandle);
 
 #[derive(Debug)]
-enum On {
-    Thread { thread: thread::JoinHandle<()>, stopping: Arc<AtomicBool>, bell: Bell },
+enum WorkerJoinHandle {
+    Thread { thread: thread::JoinHandle<()>, stopping: Arc<AtomicBool>, notifier: WorkerNotifier },
     Task(tokio::task::JoinHandle<()>),
 }
 
-impl Running {
+impl WorkerHandle {
     /// Stops the worker after its current run. Joins the worker's thread, if it has one.
     pub fn stop(self) {
         match self.0 {
-            On::Thread { thread, stopping, bell } => {
+            WorkerJoinHandle::Thread { thread, stopping, notifier } => {
                 stopping.store(true, Ordering::Release);
-                bell.ring();
+                notifier.notify();
                 // The worker's thread has already printed any panic, so the error is ignored.
                 let _ = thread.join();
             }
-            On::Task(task) => task.abort(),
+            WorkerJoinHandle::Task(task) => task.abort(),
         }
     }
 }
@@ -147,39 +157,39 @@ impl Running {
 /// Returns when all calls have finished.
 pub fn for_each<T: Sync>(items: &[T], work: impl Fn(&T) + Sync) {
     let next = AtomicUsize::new(0);
-    let take = || {
+    let process_items = || {
         while let Some(item) = items.get(next.fetch_add(1, Ordering::Relaxed)) {
             work(item);
         }
     };
     thread::scope(|scope| {
-        for _ in 1..SIDE_BY_SIDE_MAX.min(items.len()) {
-            scope.spawn(take);
+        for _ in 1..PARALLEL_THREADS_MAX.min(items.len()) {
+            scope.spawn(process_items);
         }
-        take();
+        process_items();
     });
 }
 
 /// Starts a worker on its own thread. `name` is the thread name that operators see, and is limited to 15 bytes.
-pub fn start(name: &str, worker: Arc<dyn Worker>, bell: &Bell) -> Running {
+pub fn start(name: &str, worker: Arc<dyn Worker>, notifier: &WorkerNotifier) -> WorkerHandle {
     let stopping = Arc::new(AtomicBool::new(false));
-    let (stop, own) = (stopping.clone(), bell.clone());
+    let (stop, thread_notifier) = (stopping.clone(), notifier.clone());
     let body = move || {
         while !stop.load(Ordering::Acquire) {
-            own.rest_thread(worker.turn());
+            thread_notifier.wait_blocking(worker.run_once());
         }
     };
     let thread = thread::Builder::new()
         .name(name.to_owned())
         .spawn(body)
         .expect("failed to spawn a worker thread at startup");
-    Running(On::Thread { thread, stopping, bell: bell.clone() })
+    WorkerHandle(WorkerJoinHandle::Thread { thread, stopping, notifier: notifier.clone() })
 }
 
-async fn work(clock: Clock, worker: Arc<dyn Worker>, bell: Bell) {
+async fn run_on_task(clock: Clock, worker: Arc<dyn Worker>, notifier: WorkerNotifier) {
     for delay in SCHEDULING_DELAYS_MS.into_iter().cycle() {
         clock.sleep(Duration::from_millis(delay)).await;
-        let until = worker.turn().map(|rest| clock.mono() + rest);
-        clock.before(until, bell.0.task.notified()).await;
+        let deadline = worker.run_once().map(|duration| clock.mono() + duration);
+        clock.before(deadline, notifier.0.task.notified()).await;
     }
 }

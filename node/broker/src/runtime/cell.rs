@@ -13,42 +13,46 @@ use std::sync::{Mutex, MutexGuard};
 pub struct CellLock<T> {
     inner: Mutex<T>,
     /// Whether the node can continue without this cell after a panic in it.
-    is_spare: bool,
+    is_nonessential: bool,
 }
 
 /// The guard of a locked cell. It is not `Send`, so it cannot be held across an await.
 #[derive(Debug)]
-pub struct Held<'a, T> {
+pub struct CellLockGuard<'a, T> {
     guard: MutexGuard<'a, T>,
-    _mark: mark::Mark,
-    _vital: Option<vital::Vital>,
+    _mark: mark::CellLockMarker,
+    _essential: Option<vital::EssentialCellMarker>,
 }
 
 /// The error from locking a cell in which an earlier step panicked, so that its state can no longer be trusted.
 /// The cell is offline, while the rest of the node continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a step of this partition panicked earlier; it stays offline until the node restarts")]
-pub struct CellBroken;
+pub struct CellPoisoned;
 
 impl<T> CellLock<T> {
     /// Creates the lock of an essential cell, without which the node cannot continue.
     pub const fn new(value: T) -> Self {
-        Self { inner: Mutex::new(value), is_spare: false }
+        Self { inner: Mutex::new(value), is_nonessential: false }
     }
 
     /// Creates the lock of a nonessential cell, such as a partition. A panic takes only this cell offline.
-    pub(crate) const fn spare(value: T) -> Self {
-        Self { inner: Mutex::new(value), is_spare: true }
+    pub(crate) const fn nonessential(value: T) -> Self {
+        Self { inner: Mutex::new(value), is_nonessential: true }
     }
 
     /// Blocks until the cell is locked.
     ///
     /// # Errors
     /// [`CellPoisoned`] if a thread has panicked while it held the lock.
-    pub fn lock(&self) -> Result<Held<'_, T>, CellBroken> {
-        let mark = mark::Mark::take();
-        let guard = self.inner.lock().map_err(|_| CellBroken)?;
-        Ok(Held { guard, _mark: mark, _vital: (!self.is_spare).then(vital::Vital::take) })
+    pub fn lock(&self) -> Result<CellLockGuard<'_, T>, CellPoisoned> {
+        let mark = mark::CellLockMarker::acquire();
+        let guard = self.inner.lock().map_err(|_| CellPoisoned)?;
+        Ok(CellLockGuard {
+            guard,
+            _mark: mark,
+            _essential: (!self.is_nonessential).then(vital::EssentialCellMarker::acquire),
+        })
     }
 }
 
@@ -58,7 +62,7 @@ impl<T> fmt::Debug for CellLock<T> {
     }
 }
 
-impl<T> Deref for Held<'_, T> {
+impl<T> Deref for CellLockGuard<'_, T> {
     type Target = T;
 
     fn deref(&self) -> &T {
@@ -66,28 +70,31 @@ impl<T> Deref for Held<'_, T> {
     }
 }
 
-impl<T> DerefMut for Held<'_, T> {
+impl<T> DerefMut for CellLockGuard<'_, T> {
     fn deref_mut(&mut self) -> &mut T {
         &mut self.guard
     }
 }
 
 /// Whether this thread holds the lock of an essential cell, in which case a panic must stop the node.
-pub fn holds_vital() -> bool {
+pub fn is_holding_essential_cell() -> bool {
     vital::is_held()
 }
 
 /// Asserts in debug builds that this thread holds a cell's lock. Used for work that must happen in the order of
 /// the cell's steps.
 #[track_caller]
-pub(crate) fn assert_held(what: &str) {
-    assert!(mark::is_held() != Some(false), "{what} after the unlock, where another thread can overtake");
+pub(crate) fn assert_held(operation: &str) {
+    assert!(
+        mark::is_held() != Some(false),
+        "{operation} after the unlock, where another thread can overtake"
+    );
 }
 
 /// Makes this thread call `pause` after each unlock, so that a test can let other threads overtake it. Has no
 /// effect in release builds.
 pub fn pause_after_unlocks(pause: fn()) {
-    mark::pause_with(pause);
+    mark::set_pause(pause);
 }
 
 mod vital {
@@ -101,16 +108,16 @@ mod vital {
 
     /// Marks this thread as holding the lock of an essential cell, until it is dropped.
     #[derive(Debug)]
-    pub(super) struct Vital(());
+    pub(super) struct EssentialCellMarker(());
 
-    impl Vital {
-        pub(super) fn take() -> Self {
+    impl EssentialCellMarker {
+        pub(super) fn acquire() -> Self {
             HELD.set(true);
             Self(())
         }
     }
 
-    impl Drop for Vital {
+    impl Drop for EssentialCellMarker {
         fn drop(&mut self) {
             HELD.set(false);
         }
@@ -136,22 +143,22 @@ mod mark {
         Some(HELD.get())
     }
 
-    pub(super) fn pause_with(pause: fn()) {
+    pub(super) fn set_pause(pause: fn()) {
         PAUSE.set(Some(pause));
     }
 
     /// Marks this thread as holding exactly one cell's lock, until it is dropped.
     #[derive(Debug)]
-    pub(super) struct Mark(());
+    pub(super) struct CellLockMarker(());
 
-    impl Mark {
-        pub(super) fn take() -> Self {
+    impl CellLockMarker {
+        pub(super) fn acquire() -> Self {
             assert!(!HELD.replace(true), "a thread may hold one cell at a time");
             Self(())
         }
     }
 
-    impl Drop for Mark {
+    impl Drop for CellLockMarker {
         fn drop(&mut self) {
             HELD.set(false);
             // The fields of `CellLockGuard` are dropped in declaration order, so the mutex is already unlocked.
@@ -169,14 +176,14 @@ mod mark {
         None
     }
 
-    pub(super) const fn pause_with(_: fn()) {}
+    pub(super) const fn set_pause(_: fn()) {}
 
     /// The empty release-build variant of the marker that tracks whether a thread holds a cell's lock.
     #[derive(Debug)]
-    pub(super) struct Mark;
+    pub(super) struct CellLockMarker;
 
-    impl Mark {
-        pub(super) const fn take() -> Self {
+    impl CellLockMarker {
+        pub(super) const fn acquire() -> Self {
             Self
         }
     }
@@ -187,32 +194,35 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_panicked_step_takes_the_cell_offline_and_nothing_else() {
-        let cell = CellLock::spare(1);
-        let other = CellLock::spare(2);
+    fn panic_poisons_only_the_locked_cell() {
+        let cell = CellLock::nonessential(1);
+        let other = CellLock::nonessential(2);
         let step = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            let _held = cell.lock();
+            let _guard = cell.lock();
             panic!("a broken invariant");
         }));
         assert!(step.is_err());
-        assert_eq!(cell.lock().map(|c| *c), Err(CellBroken));
+        assert_eq!(cell.lock().map(|c| *c), Err(CellPoisoned));
         assert_eq!(other.lock().map(|c| *c), Ok(2));
     }
 
     #[test]
-    fn a_thread_tells_whether_the_node_hangs_on_what_it_holds() {
-        let (one_of_many, only_one) = (CellLock::spare(1), CellLock::new(2));
-        let told = |cell: &CellLock<i32>| {
-            let _held = cell.lock();
-            holds_vital()
+    fn thread_reports_whether_it_holds_an_essential_cell() {
+        let (nonessential, essential) = (CellLock::nonessential(1), CellLock::new(2));
+        let is_essential = |cell: &CellLock<i32>| {
+            let _guard = cell.lock();
+            is_holding_essential_cell()
         };
-        assert_eq!((told(&one_of_many), told(&only_one), holds_vital()), (false, true, false));
+        assert_eq!(
+            (is_essential(&nonessential), is_essential(&essential), is_holding_essential_cell()),
+            (false, true, false)
+        );
     }
 
     #[test]
     #[cfg(debug_assertions)]
     #[should_panic(expected = "one cell at a time")]
-    fn two_cells_at_once_are_a_programming_error() {
+    fn locking_two_cells_at_once_panics() {
         let (a, b) = (CellLock::new(1), CellLock::new(2));
         let _first = a.lock();
         let _second = b.lock();

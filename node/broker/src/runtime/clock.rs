@@ -4,8 +4,8 @@
 //! The simulator intercepts the system time, so there the clock is determined by the run's seed. Tests on a
 //! real system skip time with a [`FastForward`].
 
-use super::background::{Bell, WeakBell};
-use highwater_core::ageing::{ClockNews, ClockWatch, Jump};
+use super::background::{WeakWorkerNotifier, WorkerNotifier};
+use highwater_core::ageing::{ClockEvent, ClockJump, ClockJumpDetector};
 use highwater_core::sync::Mutex;
 use highwater_core::time::millis;
 use highwater_core::time::{Instant, Now, Timestamp};
@@ -25,7 +25,7 @@ pub struct Clock {
     /// Whether the monotonic time ignores skips; see [`Clock::steady`].
     is_steady: bool,
     wall_error: Option<WallError>,
-    watch: Arc<Mutex<ClockWatch>>,
+    jump_detector: Arc<Mutex<ClockJumpDetector>>,
 }
 
 /// Offsets a node's wall clock, for tests and the simulator. Unlike a [`FastForward`], it does not affect the
@@ -42,8 +42,8 @@ impl WallError {
     }
 
     /// Returns `clock` with this offset applied to its wall clock.
-    pub fn on(&self, clock: Clock) -> Clock {
-        Clock { wall_error: Some(self.clone()), ..clock }.believed()
+    pub fn apply_to(&self, clock: Clock) -> Clock {
+        Clock { wall_error: Some(self.clone()), ..clock }.with_fresh_jump_detector()
     }
 }
 
@@ -55,13 +55,13 @@ pub struct FastForward {
     /// Wakes sleeping tasks after a skip, in a deterministic order. A tokio `watch` channel would draw the
     /// order from an unseeded generator.
     skips: Arc<Notify>,
-    workers: Arc<Mutex<Vec<WeakBell>>>,
+    workers: Arc<Mutex<Vec<WeakWorkerNotifier>>>,
 }
 
 impl FastForward {
     /// Creates a clock for a node that starts now. Its wall clock includes all earlier skips.
     pub fn clock(&self) -> Clock {
-        Clock { forward: Some((self.clone(), self.skipped())), ..Clock::start() }.believed()
+        Clock { forward: Some((self.clone(), self.skipped())), ..Clock::start() }.with_fresh_jump_detector()
     }
 
     /// Skips time. Deadlines within the skipped time fire, and due background work starts. Does not wait for
@@ -71,7 +71,7 @@ impl FastForward {
         *skipped = skipped.saturating_add(by);
         drop(skipped);
         self.skips.notify_waiters();
-        self.workers.lock().retain(WeakBell::ring);
+        self.workers.lock().retain(WeakWorkerNotifier::notify);
     }
 
     fn skipped(&self) -> Duration {
@@ -82,13 +82,20 @@ impl FastForward {
 impl Clock {
     /// Creates a clock that follows the system time. Its monotonic time starts at zero now.
     pub fn start() -> Self {
-        let watch = Arc::new(Mutex::new(ClockWatch::new(Now { mono: Instant::ZERO, wall: Self::wall() })));
-        Self { start: tokio::time::Instant::now(), forward: None, is_steady: false, wall_error: None, watch }
+        let jump_detector =
+            Arc::new(Mutex::new(ClockJumpDetector::new(Now { mono: Instant::ZERO, wall: Self::wall() })));
+        Self {
+            start: tokio::time::Instant::now(),
+            forward: None,
+            is_steady: false,
+            wall_error: None,
+            jump_detector,
+        }
     }
 
     /// Returns this clock with a new jump detector, which takes the current wall time as correct.
-    fn believed(self) -> Self {
-        Self { watch: Arc::new(Mutex::new(ClockWatch::new(self.now()))), ..self }
+    fn with_fresh_jump_detector(self) -> Self {
+        Self { jump_detector: Arc::new(Mutex::new(ClockJumpDetector::new(self.now()))), ..self }
     }
 
     /// Returns a clone whose monotonic time ignores skips. Nodes use it to monitor each other, so that a skip
@@ -104,30 +111,30 @@ impl Clock {
 
     /// Returns the time that the monotonic clock has skipped since it started.
     pub fn skipped(&self) -> Duration {
-        self.since_start(self.all_skipped())
+        self.skipped_since_start(self.total_skipped())
     }
 
     /// Returns the total skipped time, including skips before this clock started.
-    fn all_skipped(&self) -> Duration {
+    fn total_skipped(&self) -> Duration {
         self.forward.as_ref().map_or(Duration::ZERO, |(forward, _)| forward.skipped())
     }
 
     /// Returns the part of `total_skipped` that applies to the monotonic time.
-    fn since_start(&self, all_skipped: Duration) -> Duration {
+    fn skipped_since_start(&self, total_skipped: Duration) -> Duration {
         let forward = self.forward.as_ref().filter(|_| !self.is_steady);
-        forward.map_or(Duration::ZERO, |(_, before)| all_skipped - *before)
+        forward.map_or(Duration::ZERO, |(_, skipped_at_start)| total_skipped - *skipped_at_start)
     }
 
     /// Returns the current monotonic time and wall time.
     pub fn now(&self) -> Now {
-        self.now_after(self.all_skipped())
+        self.now_after(self.total_skipped())
     }
 
     /// Reads both clocks with the same `total_skipped`. Otherwise a skip between the two readings would look
     /// like a wall clock jump.
-    fn now_after(&self, all_skipped: Duration) -> Now {
-        let mono = Instant::ZERO + self.start.elapsed() + self.since_start(all_skipped);
-        Now { mono, wall: self.wall_after(all_skipped) }
+    fn now_after(&self, total_skipped: Duration) -> Now {
+        let mono = Instant::ZERO + self.start.elapsed() + self.skipped_since_start(total_skipped);
+        Now { mono, wall: self.wall_after(total_skipped) }
     }
 
     /// Returns the current monotonic time.
@@ -137,44 +144,44 @@ impl Clock {
 
     /// Returns the current wall time.
     pub fn timestamp(&self) -> Timestamp {
-        self.wall_after(self.all_skipped())
+        self.wall_after(self.total_skipped())
     }
 
-    fn wall_after(&self, all_skipped: Duration) -> Timestamp {
+    fn wall_after(&self, total_skipped: Duration) -> Timestamp {
         let error = self.wall_error.as_ref().map_or(0, |error| error.0.load(Ordering::Relaxed));
-        Timestamp(Self::wall().0.saturating_add(millis(all_skipped)).saturating_add(error))
+        Timestamp(Self::wall().0.saturating_add(millis(total_skipped)).saturating_add(error))
     }
 
     /// Returns the time against which ages are measured. This is the wall time, unless the wall clock has
     /// recently jumped ahead. A skip does not count as a jump.
     pub(crate) fn ageing_time(&self) -> Timestamp {
-        self.watch.lock().ageing_time(self.now())
+        self.jump_detector.lock().ageing_time(self.now())
     }
 
     /// Whether the wall clock agrees with the time that the node has tracked with its monotonic clock.
-    pub(crate) fn is_believed(&self) -> bool {
-        self.watch.lock().believes(self.now())
+    pub(crate) fn is_wall_clock_trusted(&self) -> bool {
+        self.jump_detector.lock().is_trusted(self.now())
     }
 
-    /// Checks whether the wall clock has jumped; see [`ClockWatch::look`].
-    pub(crate) fn look_for_jump(&self, wait: Duration) -> Option<ClockNews> {
-        self.watch.lock().look(self.now(), wait)
+    /// Checks whether the wall clock has jumped; see [`ClockJumpDetector::check`].
+    pub(crate) fn check_for_jump(&self, wait: Duration) -> Option<ClockEvent> {
+        self.jump_detector.lock().check(self.now(), wait)
     }
 
     /// Returns the tracked wall time to persist for the node's next process. It excludes skips, so that a skip
     /// while the node is down does not count as a jump either.
-    pub(crate) fn time_to_recall(&self) -> Timestamp {
-        let watch = self.watch.lock();
-        let all_skipped = self.all_skipped();
-        watch.counted(self.now_after(all_skipped).mono).minus_ms(millis(all_skipped))
+    pub(crate) fn time_to_persist(&self) -> Timestamp {
+        let jump_detector = self.jump_detector.lock();
+        let total_skipped = self.total_skipped();
+        jump_detector.expected_wall_time(self.now_after(total_skipped).mono).minus_ms(millis(total_skipped))
     }
 
     /// Compares the wall clock with the [`Clock::time_to_persist`] of the node's previous process, and returns
-    /// the jump, if any. See [`ClockWatch::recall`].
-    pub(crate) fn recall(&self, last: Timestamp, gap_max: Duration) -> Option<Jump> {
-        let all_skipped = self.all_skipped();
-        let last = Timestamp(last.0.saturating_add(millis(all_skipped)));
-        self.watch.lock().recall(self.now_after(all_skipped), last, gap_max)
+    /// the jump, if any. See [`ClockJumpDetector::restore`].
+    pub(crate) fn restore(&self, last: Timestamp, gap_max: Duration) -> Option<ClockJump> {
+        let total_skipped = self.total_skipped();
+        let last = Timestamp(last.0.saturating_add(millis(total_skipped)));
+        self.jump_detector.lock().restore(self.now_after(total_skipped), last, gap_max)
     }
 
     /// Returns the system's wall time, or 0 before 1970. For clients and commands; a node uses
@@ -223,16 +230,16 @@ impl Clock {
         let Some(at) = deadline else { return Some(work.await) };
         tokio::select! {
             biased;
-            done = work => Some(done),
+            output = work => Some(output),
             () = self.sleep_until(at) => None,
         }
     }
 
     /// Registers `notifier` to be notified after each skip, because a sleeping thread would not notice the
     /// skip.
-    pub(super) fn wakes(&self, bell: &Bell) {
+    pub(super) fn notify_on_skip(&self, notifier: &WorkerNotifier) {
         if let Some((forward, _)) = &self.forward {
-            forward.workers.lock().push(bell.downgrade());
+            forward.workers.lock().push(notifier.downgrade());
         }
     }
 }

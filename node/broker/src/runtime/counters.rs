@@ -1,7 +1,7 @@
 //! A node's counters and gauges for metrics. Each node owns its own; none is process-wide.
 
 use super::clock::Clock;
-use super::latency::Latency;
+use super::latency::LatencyHistogram;
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
 use highwater_protocol::ApiKey;
@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 /// The exclusive upper bound of Kafka's API keys, and the size of the array of request counters.
-const KEYS: usize = 96;
+const API_KEY_LIMIT: usize = 96;
 
 /// The general counters and gauges of one node, for metrics.
 #[derive(Debug)]
-pub struct Counters {
-    requests: [AtomicU64; KEYS],
+pub struct NodeCounters {
+    requests: [AtomicU64; API_KEY_LIMIT],
     /// The number of open client connections.
     pub connections: AtomicU64,
     /// Bytes of record batches received from producers.
@@ -28,7 +28,7 @@ pub struct Counters {
     /// The number of dead letters stored for records that share groups gave up.
     pub dead_letters: AtomicU64,
     /// The number of failed authentication attempts.
-    pub logins_failed: AtomicU64,
+    pub failed_authentications: AtomicU64,
     /// The number of operations that ACLs denied.
     pub access_denials: AtomicU64,
     /// The number of unclean elections that this node decided as the active controller. The elected leaders may
@@ -39,7 +39,7 @@ pub struct Counters {
     http: Mutex<Option<Arc<HttpCounters>>>,
 }
 
-impl Default for Counters {
+impl Default for NodeCounters {
     fn default() -> Self {
         Self {
             requests: std::array::from_fn(|_| AtomicU64::new(0)),
@@ -49,7 +49,7 @@ impl Default for Counters {
             produce_errors: AtomicU64::new(0),
             produce_pauses: AtomicU64::new(0),
             dead_letters: AtomicU64::new(0),
-            logins_failed: AtomicU64::new(0),
+            failed_authentications: AtomicU64::new(0),
             access_denials: AtomicU64::new(0),
             unclean_elections: AtomicU64::new(0),
             is_disk_stalled: AtomicBool::new(false),
@@ -58,30 +58,30 @@ impl Default for Counters {
     }
 }
 
-impl Counters {
+impl NodeCounters {
     pub(crate) fn count_request(&self, key: ApiKey) {
-        if let Some(counter) = usize::try_from(key.code()).ok().and_then(|at| self.requests.get(at)) {
+        if let Some(counter) = usize::try_from(key.code()).ok().and_then(|index| self.requests.get(index)) {
             counter.fetch_add(1, Relaxed);
         }
     }
 
     /// Adds `count` to the number of stored dead letters.
-    pub(crate) fn count_dead_letters(&self, letters: u64) {
-        self.dead_letters.fetch_add(letters, Relaxed);
+    pub(crate) fn count_dead_letters(&self, count: u64) {
+        self.dead_letters.fetch_add(count, Relaxed);
     }
 
     /// Returns the number of requests received for each API, omitting APIs without any request.
     pub fn requests(&self) -> impl Iterator<Item = (ApiKey, u64)> + '_ {
         ApiKey::ALL.iter().filter_map(|key| {
-            let at = usize::try_from(key.code()).ok()?;
-            let count = self.requests.get(at)?.load(Relaxed);
+            let index = usize::try_from(key.code()).ok()?;
+            let count = self.requests.get(index)?.load(Relaxed);
             (count > 0).then_some((*key, count))
         })
     }
 
     /// Returns the counters of the HTTP records port, creating them on first use. From then on the node's
     /// metrics include them.
-    pub fn open_http(&self) -> Arc<HttpCounters> {
+    pub fn enable_http(&self) -> Arc<HttpCounters> {
         self.http.lock().get_or_insert_default().clone()
     }
 
@@ -100,7 +100,7 @@ pub struct HttpCounters {
     /// The number of open event streams.
     pub streams: AtomicU64,
     /// The number of open event streams that lag and fetch older records separately.
-    pub streams_behind: AtomicU64,
+    pub lagging_streams: AtomicU64,
     /// The number of HTTP consumer instances on this node.
     pub instances: AtomicU64,
     /// The number of records written through the HTTP port.
@@ -127,21 +127,21 @@ impl HttpCounters {
 /// Latency histograms for the requests that applications wait for.
 #[derive(Debug)]
 pub struct RequestLatencies {
-    pub produce: Arc<Latency>,
+    pub produce: Arc<LatencyHistogram>,
     /// The latency of Fetch requests. Followers replicate through another protocol, so they are not included.
-    pub fetch: Arc<Latency>,
+    pub fetch: Arc<LatencyHistogram>,
     /// The latency of OffsetCommit and TxnOffsetCommit requests.
-    pub offset_commit: Arc<Latency>,
+    pub offset_commit: Arc<LatencyHistogram>,
 }
 
 impl RequestLatencies {
     pub(crate) fn new(clock: &Clock) -> Self {
-        let latency = || Arc::new(Latency::new(clock));
+        let latency = || Arc::new(LatencyHistogram::new(clock));
         Self { produce: latency(), fetch: latency(), offset_commit: latency() }
     }
 
     /// Returns the histogram for requests of this API, or `None` if their latency is not measured.
-    pub(crate) const fn of(&self, key: ApiKey) -> Option<&Arc<Latency>> {
+    pub(crate) const fn for_api(&self, key: ApiKey) -> Option<&Arc<LatencyHistogram>> {
         match key {
             ApiKey::Produce => Some(&self.produce),
             ApiKey::Fetch => Some(&self.fetch),

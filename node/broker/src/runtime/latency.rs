@@ -18,13 +18,13 @@ const BOUNDS_MICROS: [u64; 17] = [
 #[derive(Debug)]
 // The alignment prevents false sharing between the threads that write here and readers of neighbouring data.
 #[repr(align(64))]
-pub struct Latency {
+pub struct LatencyHistogram {
     clock: Clock,
     sum_nanos: AtomicU64,
     counts: [AtomicU64; BOUNDS_MICROS.len() + 1],
 }
 
-impl Latency {
+impl LatencyHistogram {
     pub(crate) fn new(clock: &Clock) -> Self {
         Self { clock: clock.clone(), sum_nanos: AtomicU64::new(0), counts: Default::default() }
     }
@@ -35,13 +35,13 @@ impl Latency {
     }
 
     /// Records the duration from `started` until now, and returns it.
-    pub(crate) fn count_since(&self, began: Instant) -> Duration {
-        let took = self.now().since(began);
-        let nanos = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
+    pub(crate) fn record_since(&self, started: Instant) -> Duration {
+        let elapsed = self.now().since(started);
+        let nanos = u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX);
         let bucket = BOUNDS_MICROS.iter().take_while(|bound| **bound * 1000 < nanos).count();
         self.counts[bucket].fetch_add(1, Relaxed);
         self.sum_nanos.fetch_add(nanos, Relaxed);
-        took
+        elapsed
     }
 
     /// Returns each bucket's upper bound (`None` for the last) and its non-cumulative count.
@@ -64,28 +64,28 @@ impl Latency {
 /// Measures the latency of one request. Nothing is recorded if the request never gets a response.
 #[derive(Debug)]
 pub(crate) struct Stopwatch {
-    latency: Arc<Latency>,
+    latency: Arc<LatencyHistogram>,
     /// When the measurement started. `None` while the request is in a wait that its client asked for.
-    began: Option<Instant>,
+    started: Option<Instant>,
 }
 
 impl Stopwatch {
-    pub(crate) fn started_at(latency: &Arc<Latency>, began: Instant) -> Self {
-        Self { latency: latency.clone(), began: Some(began) }
+    pub(crate) fn started_at(latency: &Arc<LatencyHistogram>, started: Instant) -> Self {
+        Self { latency: latency.clone(), started: Some(started) }
     }
 
     /// Discards the time measured so far and pauses the stopwatch, because the request is waiting on purpose.
     pub(crate) const fn reset(&mut self) {
-        self.began = None;
+        self.started = None;
     }
 
     /// Restarts the stopwatch after a reset. Has no effect if it is running.
     pub(crate) fn resume(&mut self) {
-        self.began.get_or_insert_with(|| self.latency.now());
+        self.started.get_or_insert_with(|| self.latency.now());
     }
 
     /// Records the measured time in the histogram. Called when the response is sent.
     pub(crate) fn stop(self) {
-        self.latency.count_since(self.began.unwrap_or_else(|| self.latency.now()));
+        self.latency.record_since(self.started.unwrap_or_else(|| self.latency.now()));
     }
 }

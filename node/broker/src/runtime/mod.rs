@@ -6,9 +6,9 @@ pub mod clock;
 pub mod counters;
 pub mod jobs;
 pub mod latency;
+pub mod time_slicing;
 pub mod timers;
 pub mod traffic;
-pub mod turns;
 
 /// A node's clock, and the executor of its background work.
 #[derive(Clone, Debug)]

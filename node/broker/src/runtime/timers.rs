@@ -14,66 +14,66 @@ use std::sync::Weak;
 use tokio::sync::Notify;
 
 /// The maximum number of expired deadlines that the timer task fires before it yields to other tasks.
-const DUE_PER_TURN_MAX: usize = 256;
+const FIRED_BEFORE_YIELD_MAX: usize = 256;
 
 /// An owner of deadlines in [`Timers`], such as a cell or a waiting fetch.
-pub(crate) trait Timed: Send + Sync {
+pub(crate) trait DeadlineHandler: Send + Sync {
     /// Called when the deadline armed for `at` has passed. No lock is held, and the handler may arm another
     /// deadline.
-    fn due(&self, at: Instant);
+    fn on_deadline(&self, at: Instant);
 }
 
-struct Entry {
+struct TimerEntry {
     at: Instant,
     /// Breaks ties between equal deadlines: they fire in the order in which they were armed, so that a run can
     /// be replayed.
     sequence: u64,
-    owner: Weak<dyn Timed>,
+    owner: Weak<dyn DeadlineHandler>,
 }
 
-impl PartialEq for Entry {
+impl PartialEq for TimerEntry {
     fn eq(&self, other: &Self) -> bool {
         self.cmp(other).is_eq()
     }
 }
 
-impl Eq for Entry {}
+impl Eq for TimerEntry {}
 
-impl PartialOrd for Entry {
+impl PartialOrd for TimerEntry {
     fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl Ord for Entry {
+impl Ord for TimerEntry {
     fn cmp(&self, other: &Self) -> std::cmp::Ordering {
         (self.at, self.sequence).cmp(&(other.at, other.sequence))
     }
 }
 
 #[derive(Default)]
-struct Heap {
-    entries: BinaryHeap<Reverse<Entry>>,
+struct TimerHeap {
+    entries: BinaryHeap<Reverse<TimerEntry>>,
     sequence: u64,
 }
 
 /// The node's timer service. It stores all armed deadlines and calls their owners when they expire.
 pub struct Timers {
     clock: Clock,
-    heap: Mutex<Heap>,
-    earlier: Notify,
+    heap: Mutex<TimerHeap>,
+    earlier_deadline: Notify,
 }
 
 impl std::fmt::Debug for Timers {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Timers").field("armed", &self.armed()).finish()
+        f.debug_struct("Timers").field("armed", &self.armed_count()).finish()
     }
 }
 
 impl Timers {
     /// Creates the service without deadlines. Nothing fires until [`Timers::run`] is running.
     pub fn new(clock: Clock) -> Self {
-        Self { clock, heap: Mutex::default(), earlier: Notify::new() }
+        Self { clock, heap: Mutex::default(), earlier_deadline: Notify::new() }
     }
 
     /// Returns the clock against which the deadlines are measured.
@@ -82,31 +82,31 @@ impl Timers {
     }
 
     /// Arms a deadline: calls `owner.on_deadline(at)` once `at` has passed, unless the owner has been dropped.
-    pub(crate) fn arm(&self, at: Instant, owner: Weak<dyn Timed>) {
+    pub(crate) fn arm(&self, at: Instant, owner: Weak<dyn DeadlineHandler>) {
         let mut heap = self.heap.lock();
         let first = heap.entries.peek().map(|Reverse(e)| e.at);
         heap.sequence += 1;
         let sequence = heap.sequence;
-        heap.entries.push(Reverse(Entry { at, sequence, owner }));
+        heap.entries.push(Reverse(TimerEntry { at, sequence, owner }));
         drop(heap);
         if first.is_none_or(|first| at < first) {
-            self.earlier.notify_one();
+            self.earlier_deadline.notify_one();
         }
     }
 
     /// Returns the number of armed deadlines, including those whose owner has been dropped.
-    pub fn armed(&self) -> usize {
+    pub fn armed_count(&self) -> usize {
         self.heap.lock().entries.len()
     }
 
     /// Fires deadlines until the task is dropped.
     pub async fn run(&self) {
         loop {
-            self.fire();
-            match self.next() {
+            self.fire_expired();
+            match self.next_deadline() {
                 Some(at) if at <= self.clock.mono() => tokio::task::yield_now().await,
                 next => {
-                    self.clock.before(next, self.earlier.notified()).await;
+                    self.clock.before(next, self.earlier_deadline.notified()).await;
                 }
             }
         }
@@ -114,7 +114,7 @@ impl Timers {
 
     /// Returns the earliest deadline whose owner is alive, and discards the earlier ones. Most fetches complete
     /// long before their deadline; without this, the task would still wake up once for each of them.
-    fn next(&self) -> Option<Instant> {
+    fn next_deadline(&self) -> Option<Instant> {
         let mut heap = self.heap.lock();
         while let Some(first) = heap.entries.peek_mut() {
             if first.0.owner.strong_count() > 0 {
@@ -126,8 +126,8 @@ impl Timers {
     }
 
     /// Fires the expired deadlines, at most [`FIRED_BEFORE_YIELD_MAX`] of them.
-    fn fire(&self) {
-        for _ in 0..DUE_PER_TURN_MAX {
+    fn fire_expired(&self) {
+        for _ in 0..FIRED_BEFORE_YIELD_MAX {
             let now = self.clock.mono();
             let mut heap = self.heap.lock();
             if heap.entries.peek().is_none_or(|Reverse(e)| e.at > now) {
@@ -136,7 +136,7 @@ impl Timers {
             let Some(Reverse(entry)) = heap.entries.pop() else { return };
             drop(heap);
             if let Some(owner) = entry.owner.upgrade() {
-                owner.due(entry.at);
+                owner.on_deadline(entry.at);
             }
         }
     }
@@ -148,27 +148,27 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    struct Fetch;
+    struct StubFetch;
 
-    impl Timed for Fetch {
-        fn due(&self, _at: Instant) {}
+    impl DeadlineHandler for StubFetch {
+        fn on_deadline(&self, _at: Instant) {}
     }
 
     #[test]
-    fn deadlines_of_whom_is_gone_wake_nobody() {
+    fn deadlines_of_dropped_owners_cause_no_wakeup() {
         let clock = Clock::start();
         let timers = Timers::new(clock.clone());
-        let waiting = Arc::new(Fetch);
+        let waiting = Arc::new(StubFetch);
         let at = |ms| clock.mono() + Duration::from_millis(ms);
         for ms in 0..1000 {
-            let over: Arc<dyn Timed> = Arc::new(Fetch);
-            timers.arm(at(ms), Arc::downgrade(&over));
+            let completed: Arc<dyn DeadlineHandler> = Arc::new(StubFetch);
+            timers.arm(at(ms), Arc::downgrade(&completed));
         }
         let live = at(5000);
-        timers.arm(live, Arc::downgrade(&(waiting.clone() as Arc<dyn Timed>)));
-        assert_eq!(timers.next(), Some(live));
-        assert_eq!(timers.armed(), 1);
+        timers.arm(live, Arc::downgrade(&(waiting.clone() as Arc<dyn DeadlineHandler>)));
+        assert_eq!(timers.next_deadline(), Some(live));
+        assert_eq!(timers.armed_count(), 1);
         drop(waiting);
-        assert_eq!(timers.next(), None);
+        assert_eq!(timers.next_deadline(), None);
     }
 }

@@ -11,19 +11,19 @@ use std::sync::{Arc, Weak};
 
 /// The registry in which a replica that is being opened finds the traffic counters of its topic.
 #[derive(Clone, Debug, Default)]
-pub struct TrafficByTopic(Arc<Mutex<SortedMap<TopicId, Weak<Traffic>>>>);
+pub struct TrafficByTopic(Arc<Mutex<SortedMap<TopicId, Weak<TopicTraffic>>>>);
 
 impl TrafficByTopic {
-    pub(crate) fn of(&self, topic_id: TopicId) -> Arc<Traffic> {
+    pub(crate) fn for_topic(&self, topic_id: TopicId) -> Arc<TopicTraffic> {
         let mut topics = self.0.lock();
         if let Some(traffic) = topics.get(&topic_id).and_then(Weak::upgrade) {
             return traffic;
         }
-        let traffic = Arc::new(Traffic {
+        let traffic = Arc::new(TopicTraffic {
             produced: AtomicU64::new(0),
             fetched: AtomicU64::new(0),
             topic_id,
-            listed_in: self.clone(),
+            registry: self.clone(),
         });
         topics.insert(topic_id, Arc::downgrade(&traffic));
         traffic
@@ -32,14 +32,14 @@ impl TrafficByTopic {
 
 /// The cumulative produced and fetched bytes of one topic on one node.
 #[derive(Debug)]
-pub struct Traffic {
+pub struct TopicTraffic {
     produced: AtomicU64,
     fetched: AtomicU64,
     topic_id: TopicId,
-    listed_in: TrafficByTopic,
+    registry: TrafficByTopic,
 }
 
-impl Traffic {
+impl TopicTraffic {
     pub(crate) fn count_produced(&self, bytes: usize) {
         self.produced.fetch_add(bytes as u64, Relaxed);
     }
@@ -59,9 +59,9 @@ impl Traffic {
     }
 }
 
-impl Drop for Traffic {
+impl Drop for TopicTraffic {
     fn drop(&mut self) {
-        let mut topics = self.listed_in.0.lock();
+        let mut topics = self.registry.0.lock();
         // A new replica of the topic may have registered new counters in the meantime.
         if topics.get(&self.topic_id).is_some_and(|listed| listed.strong_count() == 0) {
             topics.remove(&self.topic_id);

@@ -1,12 +1,12 @@
 //! Forwards schema registry calls to other nodes, and serves the calls that other nodes forward to this one.
 
-use super::{Miss, SchemaCall, Schemas};
+use super::{AttemptFailure, SchemaCall, SchemaRegistryService};
 use crate::peers::{FrameHandler, LinkWatcher};
 use bytes::Bytes;
 use highwater_core::ids::BrokerId;
 use highwater_core::time::Instant;
-use highwater_core::transport::{Class, Frame, FrameKind, LinkEvent, PeerIdentity};
-use highwater_registry::{Request, Response};
+use highwater_core::transport::{Frame, FrameKind, LinkEvent, PeerIdentity, TrafficClass};
+use highwater_registry::{RegistryRequest, RegistryResponse};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -18,12 +18,12 @@ use tokio::sync::oneshot;
 /// reads.
 const VERSION: u8 = 0;
 /// How often a forwarded call checks whether its target is still the node that serves the registry.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The frame header of a forwarded schema registry call; the call's body is the payload. New fields may only be
 /// appended.
 #[derive(Debug, Serialize, Deserialize)]
-struct PeerCall {
+struct ForwardedCallHeader {
     correlation: u64,
     method: String,
     target: String,
@@ -31,30 +31,30 @@ struct PeerCall {
     principal: String,
     host: IpAddr,
     /// How long the forwarding node waits for the reply, in milliseconds.
-    patience_ms: u32,
+    timeout_ms: u32,
 }
 
 /// The frame header of the reply to a forwarded call; the response's body is the payload.
 #[derive(Debug, Serialize, Deserialize)]
-struct PeerReply {
+struct ForwardedReplyHeader {
     correlation: u64,
-    /// The response's HTTP status and [`Response::lasting_for`], or the reason why there is no response.
-    outcome: Result<(u16, Option<String>), Miss>,
+    /// The response's HTTP status and [`RegistryResponse::cacheable_for_topic`], or the reason why there is no response.
+    outcome: Result<(u16, Option<String>), AttemptFailure>,
 }
 
 /// A call that was forwarded to another node and awaits its reply. Dropping it reports an unknown outcome to
 /// the caller.
-pub(super) struct Waiting {
+pub(super) struct PendingForwardedCall {
     node: BrokerId,
-    tell: oneshot::Sender<Result<Response, Miss>>,
+    sender: oneshot::Sender<Result<RegistryResponse, AttemptFailure>>,
 }
 
 /// Removes a forwarded call from the pending calls when its caller stops waiting, for any reason.
-struct Open<'a>(&'a Schemas, u64);
+struct PendingCallGuard<'a>(&'a SchemaRegistryService, u64);
 
-impl Drop for Open<'_> {
+impl Drop for PendingCallGuard<'_> {
     fn drop(&mut self) {
-        self.0.asked.lock().close(self.1);
+        self.0.forwarded.lock().remove(self.1);
     }
 }
 
@@ -63,102 +63,107 @@ fn frame(kind: FrameKind, header: &impl Serialize, body: Bytes) -> Frame {
     Frame::with_payload(kind, VERSION, header, vec![body])
 }
 
-impl Schemas {
+impl SchemaRegistryService {
     /// Makes one attempt to have `node` serve the call, and waits for its reply until `deadline`.
-    pub(super) async fn ask(
+    pub(super) async fn forward(
         &self,
         node: BrokerId,
         call: &SchemaCall,
         deadline: Instant,
-    ) -> Result<Response, Miss> {
-        let (tell, mut reply) = oneshot::channel();
-        let correlation = self.asked.lock().open(|_| Waiting { node, tell });
-        let _open = Open(self, correlation);
-        let header = PeerCall {
+    ) -> Result<RegistryResponse, AttemptFailure> {
+        let (sender, mut reply) = oneshot::channel();
+        let correlation = self.forwarded.lock().register(|_| PendingForwardedCall { node, sender });
+        let _guard = PendingCallGuard(self, correlation);
+        let header = ForwardedCallHeader {
             correlation,
             method: call.method.clone(),
             target: call.target.clone(),
             principal: call.principal.to_string(),
             host: call.host,
-            patience_ms: u32::try_from(deadline.since(self.clock.mono()).as_millis()).unwrap_or(u32::MAX),
+            timeout_ms: u32::try_from(deadline.since(self.clock.mono()).as_millis()).unwrap_or(u32::MAX),
         };
-        let sent =
-            self.shell.peers.send(node, Class::Bulk, frame(FrameKind::Schemas, &header, call.body.clone()));
-        sent.map_err(|_| Miss::Untried)?;
-        let mut was_answerer = true;
+        let sent = self.shell.peers.send(
+            node,
+            TrafficClass::Bulk,
+            frame(FrameKind::Schemas, &header, call.body.clone()),
+        );
+        sent.map_err(|_| AttemptFailure::NotApplied)?;
+        let mut was_serving = true;
         loop {
-            let look_at = deadline.min(self.clock.mono() + LOOK_INTERVAL);
-            if let Some(reply) = self.clock.before(Some(look_at), &mut reply).await {
-                return reply.unwrap_or(Err(Miss::Unconfirmed));
+            let poll_at = deadline.min(self.clock.mono() + POLL_INTERVAL);
+            if let Some(reply) = self.clock.before(Some(poll_at), &mut reply).await {
+                return reply.unwrap_or(Err(AttemptFailure::Unconfirmed));
             }
             // A node that has handed over leadership cleanly still reports the call's outcome, so wait for one
             // more interval.
-            if !was_answerer || look_at == deadline || self.is_stopped.load(Relaxed) {
-                return Err(Miss::Unconfirmed);
+            if !was_serving || poll_at == deadline || self.is_stopped.load(Relaxed) {
+                return Err(AttemptFailure::Unconfirmed);
             }
-            was_answerer = self.answerer() == Ok(Some(node));
+            was_serving = self.serving_node() == Ok(Some(node));
         }
     }
 
-    async fn answer_peer(self: Arc<Self>, from: BrokerId, header: PeerCall, body: Bytes) {
-        let PeerCall { correlation, method, target, principal, host, patience_ms } = header;
+    async fn serve_forwarded(self: Arc<Self>, from: BrokerId, header: ForwardedCallHeader, body: Bytes) {
+        let ForwardedCallHeader { correlation, method, target, principal, host, timeout_ms } = header;
         let call = SchemaCall { method, target, body, principal: principal.into(), host };
-        let deadline = self.clock.mono() + Duration::from_millis(patience_ms.into());
-        let attempt = match (Request::parse(&call.method, &call.target, call.body.clone()), self.admit(&call))
-        {
-            (Ok(request), Ok(_admitted)) => self.answer(&call, &Arc::new(request), deadline).await,
-            (Err(problem), _) | (_, Err(problem)) => Ok(problem.into()),
+        let deadline = self.clock.mono() + Duration::from_millis(timeout_ms.into());
+        let attempt = match (
+            RegistryRequest::parse(&call.method, &call.target, call.body.clone()),
+            self.admit(&call),
+        ) {
+            (Ok(request), Ok(_admitted)) => self.serve_locally(&call, &Arc::new(request), deadline).await,
+            (Err(error), _) | (_, Err(error)) => Ok(error.into()),
         };
         let (outcome, body) = match attempt {
-            Ok(Response { status, body, lasting_for }) => (Ok((status, lasting_for)), body),
-            Err(miss) => (Err(miss), Bytes::new()),
+            Ok(RegistryResponse { status, body, cacheable_for_topic }) => {
+                (Ok((status, cacheable_for_topic)), body)
+            }
+            Err(failure) => (Err(failure), Bytes::new()),
         };
-        let reply = frame(FrameKind::SchemasReply, &PeerReply { correlation, outcome }, body);
+        let reply = frame(FrameKind::SchemasReply, &ForwardedReplyHeader { correlation, outcome }, body);
         // Retry, because the return link may still be connecting or may be full. Without the reply, the client
         // would wait until its deadline.
-        while self.shell.peers.send(from, Class::Bulk, reply.clone()).is_err() && self.pause(deadline).await {
-        }
+        while self.shell.peers.send(from, TrafficClass::Bulk, reply.clone()).is_err()
+            && self.back_off(deadline).await
+        {}
     }
 
-    fn answered(&self, reply: PeerReply, body: Bytes) {
-        let Some(waiting) = self.asked.lock().close(reply.correlation) else { return };
+    fn handle_reply(&self, reply: ForwardedReplyHeader, body: Bytes) {
+        let Some(pending) = self.forwarded.lock().remove(reply.correlation) else { return };
         // The caller may have stopped waiting.
-        let _ = waiting.tell.send(reply.outcome.map(|(status, lasting_for)| Response {
+        let _ = pending.sender.send(reply.outcome.map(|(status, cacheable_for_topic)| RegistryResponse {
             status,
             body,
-            lasting_for,
+            cacheable_for_topic,
         }));
     }
 }
 
-impl FrameHandler for Schemas {
+impl FrameHandler for SchemaRegistryService {
     fn received(&self, from: &PeerIdentity, frame: Frame) {
         let body = frame.payload.into_iter().next().unwrap_or_default();
         if frame.version == VERSION
             && frame.kind == FrameKind::Schemas
             && let Ok((call, _)) = postcard::take_from_bytes(&frame.header)
         {
-            if let Some(me) = self.me.upgrade() {
-                tokio::spawn(me.answer_peer(from.id, call, body));
+            if let Some(service) = self.weak_self.upgrade() {
+                tokio::spawn(service.serve_forwarded(from.id, call, body));
             }
         } else if frame.version == VERSION
             && frame.kind == FrameKind::SchemasReply
             && let Ok((reply, _)) = postcard::take_from_bytes(&frame.header)
         {
-            self.answered(reply, body);
+            self.handle_reply(reply, body);
         } else {
-            tracing::warn!(
-                from = from.id.0,
-                "dropping a schema registry message that cannot be decoded"
-            );
+            tracing::warn!(from = from.id.0, "dropping a schema registry message that cannot be decoded");
         }
     }
 }
 
-impl LinkWatcher for Schemas {
-    fn link(&self, peer: BrokerId, link: LinkEvent) {
+impl LinkWatcher for SchemaRegistryService {
+    fn link_changed(&self, peer: BrokerId, link: LinkEvent) {
         if link == LinkEvent::Reset {
-            let lost = self.asked.lock().close_if(|waiting| waiting.node == peer);
+            let lost = self.forwarded.lock().remove_if(|pending| pending.node == peer);
             drop(lost);
         }
     }
@@ -169,19 +174,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_that_other_releases_read() {
+    fn wire_format_is_stable() {
         let (method, target, principal) = ("GET".to_owned(), "/".to_owned(), "P".to_owned());
-        let call = PeerCall {
+        let call = ForwardedCallHeader {
             correlation: 5,
             method,
             target,
             principal,
             host: [127, 0, 0, 1].into(),
-            patience_ms: 9,
+            timeout_ms: 9,
         };
         assert_eq!(postcard::to_allocvec(&call).unwrap(), b"\x05\x03GET\x01/\x01P\x00\x7f\x00\x00\x01\x09");
-        let bytes = |outcome| postcard::to_allocvec(&PeerReply { correlation: 5, outcome }).unwrap();
+        let bytes =
+            |outcome| postcard::to_allocvec(&ForwardedReplyHeader { correlation: 5, outcome }).unwrap();
         assert_eq!(bytes(Ok((200, Some("t".to_owned())))), b"\x05\x00\xc8\x01\x01\x01t");
-        assert_eq!([Miss::Untried, Miss::Unconfirmed].map(|miss| bytes(Err(miss))), [[5, 1, 0], [5, 1, 1]]);
+        assert_eq!(
+            [AttemptFailure::NotApplied, AttemptFailure::Unconfirmed].map(|failure| bytes(Err(failure))),
+            [[5, 1, 0], [5, 1, 1]]
+        );
     }
 }

@@ -1,37 +1,41 @@
 //! Runs a schema registry task on the time-sliced pool for costly work, so that no schema can delay a producer.
 
-use super::Miss;
-use crate::runtime::turns::{Steps, Turns, Unfinished};
-use highwater_net_tcp::contain;
-use highwater_registry::{Code, Outcome, Problem, Task};
+use super::AttemptFailure;
+use crate::runtime::time_slicing::{TaskAborted, TimeSlicedPool, TimeSlicedTask};
+use highwater_net_tcp::contain_call;
+use highwater_registry::{RegistryApiError, RegistryErrorCode, RegistryTask, RegistryTaskOutcome};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use tokio::sync::oneshot;
 
 /// Adapts a registry task to the time-sliced pool, and sends its outcome to the waiting call.
-struct Work {
-    task: Task,
-    outcome: Option<Outcome>,
-    tell: oneshot::Sender<Result<Outcome, Miss>>,
+struct SlicedRegistryTask {
+    task: RegistryTask,
+    outcome: Option<RegistryTaskOutcome>,
+    sender: oneshot::Sender<Result<RegistryTaskOutcome, AttemptFailure>>,
 }
 
-pub(super) async fn run(turns: &Turns, task: Task) -> Result<Outcome, Miss> {
-    let (tell, outcome) = oneshot::channel();
-    turns.submit(Work { task, outcome: None, tell });
-    outcome.await.unwrap_or(Err(Miss::Untried))
+pub(super) async fn run(
+    pool: &TimeSlicedPool,
+    task: RegistryTask,
+) -> Result<RegistryTaskOutcome, AttemptFailure> {
+    let (sender, outcome) = oneshot::channel();
+    pool.submit(SlicedRegistryTask { task, outcome: None, sender });
+    outcome.await.unwrap_or(Err(AttemptFailure::NotApplied))
 }
 
-fn refusal(code: Code, message: String) -> Outcome {
-    Outcome::Response(Problem::new(code, message).into())
+fn error_outcome(code: RegistryErrorCode, message: String) -> RegistryTaskOutcome {
+    RegistryTaskOutcome::Response(RegistryApiError::new(code, message).into())
 }
 
-impl Steps for Work {
+impl TimeSlicedTask for SlicedRegistryTask {
     fn step(&mut self) -> bool {
         // A task has its own copy of the state, so a panic in a parser affects only this call.
-        let step =
-            catch_unwind(AssertUnwindSafe(|| contain("a call of the schema registry", || self.task.step())));
+        let step = catch_unwind(AssertUnwindSafe(|| {
+            contain_call("a call of the schema registry", || self.task.step())
+        }));
         self.outcome = step.unwrap_or_else(|_| {
-            Some(refusal(
-                Code::Internal,
+            Some(error_outcome(
+                RegistryErrorCode::Internal,
                 "The registry has a bug with this request. The node's log has more.".to_owned(),
             ))
         });
@@ -39,22 +43,22 @@ impl Steps for Work {
     }
 
     fn is_awaited(&self) -> bool {
-        !self.tell.is_closed()
+        !self.sender.is_closed()
     }
 
-    fn finish(self, end: Result<(), Unfinished>) {
-        let outcome = match end {
+    fn finish(self, result: Result<(), TaskAborted>) {
+        let outcome = match result {
             Ok(()) => Ok(self.outcome.expect("the last step sets the outcome")),
-            Err(Unfinished::Busy) => Err(Miss::Untried),
-            Err(Unfinished::TooCostly(limit)) => {
+            Err(TaskAborted::Busy) => Err(AttemptFailure::NotApplied),
+            Err(TaskAborted::TimeLimitExceeded(limit)) => {
                 let message = format!(
                     "The request takes more than {} s. Ask for less, or use a level that is not transitive.",
                     limit.as_secs()
                 );
-                Ok(refusal(Code::TooLarge, message))
+                Ok(error_outcome(RegistryErrorCode::TooLarge, message))
             }
         };
         // The caller may have stopped waiting.
-        let _ = self.tell.send(outcome);
+        let _ = self.sender.send(outcome);
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// The minimum age at which the generations of failure counts rotate, unless the newer one is full. A count is
 /// dropped at its second rotation.
-const MEMORY: Duration = Duration::from_secs(60);
+const GENERATION_DURATION: Duration = Duration::from_secs(60);
 const CLIENTS_MAX: usize = 10_000;
 const NAME_BYTES_MAX: usize = 64;
 const DOUBLINGS_MAX: u32 = 4;
@@ -15,18 +15,18 @@ const DOUBLINGS_MAX: u32 = 4;
 /// Counts recent authentication failures by address and claimed user, so that other users at the same address
 /// are not delayed.
 #[derive(Debug, Default)]
-pub struct Attempts {
+pub struct FailedAuthAttempts {
     newer: SortedMap<(IpAddr, String), u32>,
     older: SortedMap<(IpAddr, String), u32>,
-    turned_at: Instant,
+    rotated_at: Instant,
 }
 
-impl Attempts {
+impl FailedAuthAttempts {
     /// Records an attempt, and returns the multiple of the configured delay by which its result must be
     /// delayed. A success after a failure is delayed too; otherwise the delay itself would reveal a failure.
-    pub fn delays(&mut self, now: Instant, host: IpAddr, user: &str, has_failed: bool) -> u32 {
-        if now.since(self.turned_at) >= MEMORY || self.newer.len() >= CLIENTS_MAX {
-            (self.older, self.turned_at) = (std::mem::take(&mut self.newer), now);
+    pub fn delay_multiplier(&mut self, now: Instant, host: IpAddr, user: &str, has_failed: bool) -> u32 {
+        if now.since(self.rotated_at) >= GENERATION_DURATION || self.newer.len() >= CLIENTS_MAX {
+            (self.older, self.rotated_at) = (std::mem::take(&mut self.newer), now);
         }
         let client = (host, user[..user.floor_char_boundary(NAME_BYTES_MAX)].to_owned());
         let failures = self.newer.remove(&client).or_else(|| self.older.remove(&client)).unwrap_or(0);
@@ -42,10 +42,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_who_keeps_failing_waits_longer() {
-        let mut attempts = Attempts::default();
-        let mut delays =
-            |user, has_failed| attempts.delays(Instant::ZERO, [10, 0, 0, 1].into(), user, has_failed);
+    fn only_repeated_failures_increase_the_delay() {
+        let mut attempts = FailedAuthAttempts::default();
+        let mut delays = |user, has_failed| {
+            attempts.delay_multiplier(Instant::ZERO, [10, 0, 0, 1].into(), user, has_failed)
+        };
         assert_eq!([true; 6].map(|has_failed| delays("ada", has_failed)), [1, 2, 4, 8, 16, 16]);
         assert_eq!([delays("bob", false), delays("ada", false), delays("ada", false)], [0, 16, 0]);
     }

@@ -5,16 +5,16 @@
 //! expires or is revoked like the authentication of a Kafka connection.
 
 use super::NodeSecurity;
-use super::revocation::{Account, Standing};
+use super::revocation::{Account, AccountStatus};
 use crate::config::{HTTP_LISTENER, HttpAccess};
-use crate::runtime::turns::{Steps, Turns, Unfinished};
+use crate::runtime::time_slicing::{TaskAborted, TimeSlicedPool, TimeSlicedTask};
 use highwater_core::metadata::MetadataImage;
-use highwater_core::security::sasl::{Claims, Exchange, Mechanism, Realm, Step};
-use highwater_core::security::scram::{Credential, Hash};
+use highwater_core::security::sasl::{AuthenticationContext, Mechanism, OAuthClaims, SaslExchange, SaslStep};
+use highwater_core::security::scram::{Hash, ScramCredential};
 use highwater_core::security::{ANONYMOUS, Secret, quoted};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::time::Timestamp;
-use highwater_registry::{Code, Problem};
+use highwater_registry::{RegistryApiError, RegistryErrorCode};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -45,7 +45,7 @@ pub struct HttpClient {
     /// The client's IP address.
     pub host: IpAddr,
     /// The user named by the client's TLS certificate, if it presented one.
-    pub certified: Option<String>,
+    pub certificate_user: Option<String>,
 }
 
 /// The authenticated identity of an HTTP client, with the conditions under which it stays valid.
@@ -56,38 +56,39 @@ pub struct HttpLogin {
     /// The record key to which the client's token is bound. Only the HTTP records port accepts such a token.
     pub key: Option<String>,
     /// After password authentication, the shared status that shows whether the account has been removed.
-    standing: Option<Arc<Standing>>,
+    account_status: Option<Arc<AccountStatus>>,
     /// After token authentication, the token's expiry time.
     expires: Option<Timestamp>,
 }
 
 impl HttpLogin {
-    fn of(user: &str) -> Self {
-        Self::lasting(format!("User:{user}").into())
+    fn for_user(user: &str) -> Self {
+        Self::permanent(format!("User:{user}").into())
     }
 
-    fn of_token(Claims { user, expires, key }: Claims) -> Self {
-        Self { key, expires: Some(expires), ..Self::of(&user) }
+    fn from_claims(OAuthClaims { user, expires, key }: OAuthClaims) -> Self {
+        Self { key, expires: Some(expires), ..Self::for_user(&user) }
     }
 
     /// Creates a login that depends on no password or token checked by this node, and therefore never expires.
-    pub const fn lasting(principal: Arc<str>) -> Self {
-        Self { principal, key: None, standing: None, expires: None }
+    pub const fn permanent(principal: Arc<str>) -> Self {
+        Self { principal, key: None, account_status: None, expires: None }
     }
 
     /// Whether the client authenticated with a token, so that the login expires.
-    pub const fn is_by_token(&self) -> bool {
+    pub const fn is_token_based(&self) -> bool {
         self.expires.is_some()
     }
 
     /// Whether the client authenticated with a password or token, and not only with a certificate.
-    pub const fn is_by_credentials(&self) -> bool {
-        self.standing.is_some() || self.expires.is_some()
+    pub const fn has_credentials(&self) -> bool {
+        self.account_status.is_some() || self.expires.is_some()
     }
 
     /// Whether the login is still valid: its account has not been removed and its token has not expired.
-    pub fn holds(&self, now: Timestamp) -> bool {
-        let is_revoked = self.standing.as_ref().is_some_and(|standing| standing.is_revoked());
+    pub fn is_valid(&self, now: Timestamp) -> bool {
+        let is_revoked =
+            self.account_status.as_ref().is_some_and(|account_status| account_status.is_revoked());
         !is_revoked && self.expires.is_none_or(|end| now < end)
     }
 }
@@ -95,30 +96,30 @@ impl HttpLogin {
 /// A cache of verified SCRAM passwords, because a full SCRAM check takes milliseconds. Maps a hash and user to
 /// the credential that matched and a cheap digest of the password. It has at most one entry per hash for each
 /// user that has ever existed.
-pub(super) type KnownPasswords = SortedMap<(Hash, String), (Credential, Secret)>;
+pub(super) type VerifiedPasswords = SortedMap<(Hash, String), (ScramCredential, Secret)>;
 
 /// A task that checks one password against one SCRAM credential, off the async runtime.
-struct Hashing {
+struct ScramPasswordCheck {
     image: Arc<MetadataImage>,
     account: (Hash, String),
     password: String,
-    is_right: bool,
-    tell: oneshot::Sender<bool>,
+    is_correct: bool,
+    sender: oneshot::Sender<bool>,
 }
 
-impl Steps for Hashing {
+impl TimeSlicedTask for ScramPasswordCheck {
     fn step(&mut self) -> bool {
-        self.is_right = self.image.security().has_password(self.account.0, &self.account.1, &self.password);
+        self.is_correct = self.image.security().has_password(self.account.0, &self.account.1, &self.password);
         false
     }
 
     fn is_awaited(&self) -> bool {
-        !self.tell.is_closed()
+        !self.sender.is_closed()
     }
 
-    fn finish(self, _: Result<(), Unfinished>) {
+    fn finish(self, _: Result<(), TaskAborted>) {
         // The client may have disconnected.
-        let _ = self.tell.send(self.is_right);
+        let _ = self.sender.send(self.is_correct);
     }
 }
 
@@ -126,45 +127,47 @@ impl NodeSecurity {
     /// Returns the SASL mechanisms whose passwords and tokens an HTTP port accepts.
     pub fn mechanisms_over_http(&self, access: &HttpAccess) -> Vec<Mechanism> {
         let image = self.view.image();
-        let proofs = access.proofs(self.settings(&image, access.port));
+        let proofs = access.auth_methods(self.settings(&image, access.port));
         let listeners = proofs.credentials.iter().chain(&proofs.certified_credentials);
         listeners.flat_map(|listener| self.settings(&image, listener).mechanisms()).collect()
     }
 
     /// Authenticates an HTTP client from its certificate and credentials. It gets the principal that it would
     /// have on one of the port's listeners.
-    pub(crate) async fn identify_over_http(
+    pub(crate) async fn authenticate_http_client(
         &self,
-        turns: &Turns,
+        pool: &TimeSlicedPool,
         access: &HttpAccess,
         client: &HttpClient,
         credentials: Option<HttpCredentials>,
-    ) -> Result<HttpLogin, Problem> {
-        let proofs = access.proofs(self.settings(&self.view.image(), access.port));
+    ) -> Result<HttpLogin, RegistryApiError> {
+        let proofs = access.auth_methods(self.settings(&self.view.image(), access.port));
         let mut listeners = proofs.credentials.clone();
-        if client.certified.is_some() {
+        if client.certificate_user.is_some() {
             listeners.extend(&proofs.certified_credentials);
         }
-        match (credentials, &client.certified) {
+        match (credentials, &client.certificate_user) {
             (Some(credentials), _) if !listeners.is_empty() => {
-                self.log_in_over_http(turns, access, &listeners, client.host, credentials).await
+                self.verify_http_credentials(pool, access, &listeners, client.host, credentials).await
             }
-            (_, Some(user)) if proofs.certificate => Ok(HttpLogin::of(user)),
-            _ if !access.needs_login => Ok(HttpLogin::lasting(ANONYMOUS.into())),
-            _ if proofs.are_none() => {
-                let message = format!("This port admits {}.", access.nobody());
-                Err(Problem::new(Code::Unauthenticated, message))
+            (_, Some(user)) if proofs.accepts_certificate => Ok(HttpLogin::for_user(user)),
+            _ if !access.needs_login => Ok(HttpLogin::permanent(ANONYMOUS.into())),
+            _ if proofs.is_empty() => {
+                let message = format!("This port admits {}.", access.locked_out_description());
+                Err(RegistryApiError::new(RegistryErrorCode::Unauthenticated, message))
             }
             _ => {
-                let mut sentences =
-                    vec![format!("This port needs the credentials of a broker user: {}.", proofs.in_words())];
+                let mut sentences = vec![format!(
+                    "This port needs the credentials of a broker user: {}.",
+                    proofs.description()
+                )];
                 if !listeners.is_empty() {
                     sentences.push("Send a password as Basic, or a token as Bearer.".to_owned());
                 }
-                if client.certified.is_none() && proofs.include_certificates() {
+                if client.certificate_user.is_none() && proofs.uses_certificates() {
                     let port = access.port.to_ascii_lowercase();
                     let setting = format!("highwater.{port}.tls");
-                    sentences.push(if self.view.fixed().get(&setting).is_some_and(|value| value == "true") {
+                    sentences.push(if self.view.static_config().get(&setting).is_some_and(|value| value == "true") {
                         "No certificate came. Give your client one, as with curl's --cert.".to_owned()
                     } else {
                         format!(
@@ -172,56 +175,63 @@ impl NodeSecurity {
                         )
                     });
                 }
-                Err(Problem::new(Code::Unauthenticated, sentences.join(" ")))
+                Err(RegistryApiError::new(RegistryErrorCode::Unauthenticated, sentences.join(" ")))
             }
         }
     }
 
     /// Verifies a password or token against the mechanisms of `listeners`. After a failure the result is
     /// delayed, as with SASL.
-    async fn log_in_over_http(
+    async fn verify_http_credentials(
         &self,
-        turns: &Turns,
+        pool: &TimeSlicedPool,
         access: &HttpAccess,
         listeners: &[&str],
         host: IpAddr,
         credentials: HttpCredentials,
-    ) -> Result<HttpLogin, Problem> {
+    ) -> Result<HttpLogin, RegistryApiError> {
         let image = self.view.image();
         let mut offered = Vec::new();
         for listener in listeners {
             let settings = self.settings(&image, listener);
             offered.extend(settings.mechanisms().map(|mechanism| (*listener, mechanism)));
         }
-        let (claimed, verdict) = match &credentials {
+        let (claimed_user, result) = match &credentials {
             HttpCredentials::Basic(user, password) => {
-                let account = self.check_password(turns, &image, &offered, user, password).await;
-                let login =
-                    |account| HttpLogin { standing: Some(self.enter(account)), ..HttpLogin::of(user) };
+                let account = self.check_password(pool, &image, &offered, user, password).await;
+                let login = |account| HttpLogin {
+                    account_status: Some(self.register_account(account)),
+                    ..HttpLogin::for_user(user)
+                };
                 (user.as_str(), account.map(login))
             }
             HttpCredentials::Bearer(token) => match self.check_token(access, &offered, token)? {
                 // A signature cannot be guessed, so a valid token is never delayed, even if other clients of
                 // the same proxy sent expired ones.
                 Ok(login) => return Ok(login),
-                Err(why) => ("", Err(why)),
+                Err(reason) => ("", Err(reason)),
             },
         };
         let clock = self.view.clock().steady();
-        let delays = self.attempts.lock().delays(self.view.clock().mono(), host, claimed, verdict.is_err());
-        if delays > 0 {
+        let delay_multiplier = self.failed_attempts.lock().delay_multiplier(
+            self.view.clock().mono(),
+            host,
+            claimed_user,
+            result.is_err(),
+        );
+        if delay_multiplier > 0 {
             let listener = listeners.first().copied().unwrap_or_default();
             let delay_ms =
                 self.settings(&image, listener).number("connection.failed.authentication.delay.ms");
-            clock.sleep(Duration::from_millis(delay_ms.unsigned_abs()) * delays).await;
+            clock.sleep(Duration::from_millis(delay_ms.unsigned_abs()) * delay_multiplier).await;
         }
-        verdict.map_err(|why| {
-            self.counters.logins_failed.fetch_add(1, Relaxed);
-            let due = self.refusals.lock().are_due(self.view.clock().mono(), format!("login from {host}"));
+        result.map_err(|reason| {
+            self.counters.failed_authentications.fetch_add(1, Relaxed);
+            let due = self.denial_log_limiter.lock().try_log(self.view.clock().mono(), format!("login from {host}"));
             if let Some(suppressed) = due {
-                tracing::warn!(suppressed, user = %quoted(claimed), "authentication failed at {} from {host}: {why}", access.title());
+                tracing::warn!(suppressed, user = %quoted(claimed_user), "authentication failed at {} from {host}: {reason}", access.title());
             }
-            Problem::new(Code::Unauthenticated, format!("Authentication failed: {why}."))
+            RegistryApiError::new(RegistryErrorCode::Unauthenticated, format!("Authentication failed: {reason}."))
         })
     }
 
@@ -229,7 +239,7 @@ impl NodeSecurity {
     /// error message that is safe to show to the client.
     async fn check_password(
         &self,
-        turns: &Turns,
+        pool: &TimeSlicedPool,
         image: &Arc<MetadataImage>,
         offered: &[(&str, Mechanism)],
         user: &str,
@@ -248,21 +258,27 @@ impl NodeSecurity {
         let digest = Secret(Hash::Sha256.salted_password(password.as_bytes(), user.as_bytes(), 1));
         let accounts = Vec::from_iter(hashes.iter().map(|hash| (*hash, user.to_owned())));
         let credential = |account| image.security().credentials.get(account);
-        let is_known = |account| {
-            let known = self.passwords.lock();
-            known
-                .get(account)
-                .is_some_and(|(fitted, right)| Some(fitted) == credential(account) && *right == digest)
+        let is_cached = |account| {
+            let cache = self.verified_passwords.lock();
+            cache.get(account).is_some_and(|(cached_credential, cached_digest)| {
+                Some(cached_credential) == credential(account) && *cached_digest == digest
+            })
         };
-        if let Some((hash, _)) = accounts.iter().find(|account| is_known(*account)) {
+        if let Some((hash, _)) = accounts.iter().find(|account| is_cached(*account)) {
             return Ok(Account::Scram { hash: *hash, user: user.to_owned() });
         }
         for account in &accounts {
-            let (tell, is_right) = oneshot::channel();
+            let (sender, is_correct) = oneshot::channel();
             let (image, password) = (image.clone(), password.to_owned());
-            turns.submit(Hashing { image, account: account.clone(), password, is_right: false, tell });
-            if let (Ok(true), Some(credential)) = (is_right.await, credential(account)) {
-                self.passwords.lock().insert(account.clone(), (credential.clone(), digest));
+            pool.submit(ScramPasswordCheck {
+                image,
+                account: account.clone(),
+                password,
+                is_correct: false,
+                sender,
+            });
+            if let (Ok(true), Some(credential)) = (is_correct.await, credential(account)) {
+                self.verified_passwords.lock().insert(account.clone(), (credential.clone(), digest));
                 return Ok(Account::Scram { hash: account.0, user: user.to_owned() });
             }
         }
@@ -270,15 +286,18 @@ impl NodeSecurity {
     }
 
     fn is_plain_user(&self, image: &MetadataImage, listener: &str, user: &str, password: &str) -> bool {
-        let realm = Realm {
-            settings: self.settings(image, listener).with(Mechanism::Plain),
+        let realm = AuthenticationContext {
+            settings: self.settings(image, listener).with_mechanism(Mechanism::Plain),
             security: image.security(),
-            bearers: None,
+            bearer_validator: None,
             now: self.view.clock().timestamp(),
             nonce: "",
         };
         let message = format!("\0{user}\0{password}");
-        matches!(Exchange::new(Mechanism::Plain).step(realm, message.as_bytes()), Ok(Step::Proven(_)))
+        matches!(
+            SaslExchange::new(Mechanism::Plain).step(realm, message.as_bytes()),
+            Ok(SaslStep::Authenticated(_))
+        )
     }
 
     /// Verifies a bearer token. The inner error means that authentication failed, after which clients give up.
@@ -288,21 +307,24 @@ impl NodeSecurity {
         access: &HttpAccess,
         offered: &[(&str, Mechanism)],
         token: &str,
-    ) -> Result<Result<HttpLogin, String>, Problem> {
-        let mut verdict = Err("no listener of this broker has OAUTHBEARER".to_owned());
+    ) -> Result<Result<HttpLogin, String>, RegistryApiError> {
+        let mut result = Err("no listener of this broker has OAUTHBEARER".to_owned());
         for (listener, _) in offered.iter().filter(|(_, mechanism)| *mechanism == Mechanism::OAuthBearer) {
-            let Some(validator) = self.bearers.lock().get(*listener).cloned() else { continue };
+            let Some(validator) = self.bearer_validators.lock().get(*listener).cloned() else { continue };
             if !validator.has_keys() {
-                return Err(Problem::new(Code::Internal, "The OAuth provider has not given its keys yet."));
+                return Err(RegistryApiError::new(
+                    RegistryErrorCode::Internal,
+                    "The OAuth provider has not given its keys yet.",
+                ));
             }
-            verdict = validator.verify(token, self.view.clock().timestamp());
-            if verdict.is_ok() {
+            result = validator.verify(token, self.view.clock().timestamp());
+            if result.is_ok() {
                 break;
             }
         }
         if access.port != HTTP_LISTENER {
-            verdict = verdict.and_then(Claims::unbound);
+            result = result.and_then(OAuthClaims::require_unbound);
         }
-        Ok(verdict.map(HttpLogin::of_token))
+        Ok(result.map(HttpLogin::from_claims))
     }
 }

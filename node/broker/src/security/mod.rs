@@ -2,67 +2,67 @@
 
 mod attempts;
 mod http;
-mod login;
-mod person;
+mod permissions;
 mod revocation;
-mod rights;
+mod sasl_session;
+mod ui_user;
 
-pub use attempts::Attempts;
+pub use attempts::FailedAuthAttempts;
 pub use http::{HTTP_CLIENT_ID, HttpClient, HttpCredentials, HttpLogin};
-pub(crate) use login::Session;
-pub use person::{Identity, Permissions, Person};
-pub(crate) use rights::Rights;
+pub(crate) use permissions::ConnectionPermissions;
+pub(crate) use sasl_session::SaslSession;
+pub use ui_user::{UiIdentity, UiUser, UserPermissions};
 
-use crate::runtime::counters::Counters;
-use crate::view::{UNREGISTERED, View};
+use crate::runtime::counters::NodeCounters;
+use crate::view::{NodeView, UNREGISTERED};
 use highwater_core::config::ConfigMap;
 use highwater_core::ids::BrokerId;
+use highwater_core::log_limiter::LogRateLimiter;
 use highwater_core::metadata::CHECKS_ACLS;
-use highwater_core::metadata::{BrokerState, Changes, MetadataImage, Record};
-use highwater_core::notices::Notices;
+use highwater_core::metadata::{BrokerState, MetadataChanges, MetadataImage, Record};
 use highwater_core::planted;
 use highwater_core::security::sasl::BearerValidator;
 use highwater_core::security::sasl::Mechanism;
 use highwater_core::security::{Authorizer, ListenerSettings, jaas};
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
-use revocation::{Account, LoggedIn, Standing};
+use revocation::{Account, AccountStatus, ActiveAccounts};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 /// The reason given for closing a connection while [`NodeSecurity::has_current_metadata`] is false. Clients
 /// reconnect after a close, whereas they treat a rejection as fatal.
-pub(crate) const UNINFORMED: &str =
+pub(crate) const STALE_METADATA_REASON: &str =
     "this broker has just started, and waits for the present users and ACLs from the controller";
 
 /// The authentication and authorization state that all connections of a node share.
 #[derive(Debug)]
 pub struct NodeSecurity {
-    view: Arc<View>,
-    counters: Arc<Counters>,
+    view: Arc<NodeView>,
+    counters: Arc<NodeCounters>,
     authorizer: Option<Arc<Authorizer>>,
-    is_informed: AtomicBool,
-    bearers: Mutex<SortedMap<String, Arc<dyn BearerValidator>>>,
-    attempts: Mutex<Attempts>,
-    refusals: Mutex<Notices<String>>,
-    logged_in: Mutex<LoggedIn>,
-    passwords: Mutex<http::KnownPasswords>,
+    has_current_metadata: AtomicBool,
+    bearer_validators: Mutex<SortedMap<String, Arc<dyn BearerValidator>>>,
+    failed_attempts: Mutex<FailedAuthAttempts>,
+    denial_log_limiter: Mutex<LogRateLimiter<String>>,
+    active_accounts: Mutex<ActiveAccounts>,
+    verified_passwords: Mutex<http::VerifiedPasswords>,
     has_warned_of_acls: AtomicBool,
 }
 
 impl NodeSecurity {
-    pub(crate) fn new(view: Arc<View>, counters: Arc<Counters>) -> Arc<Self> {
+    pub(crate) fn new(view: Arc<NodeView>, counters: Arc<NodeCounters>) -> Arc<Self> {
         let security = Arc::new(Self {
-            authorizer: Authorizer::of(view.fixed()).map(Arc::new),
+            authorizer: Authorizer::from_config(view.static_config()).map(Arc::new),
             view,
             counters,
-            is_informed: AtomicBool::new(false),
-            bearers: Mutex::default(),
-            attempts: Mutex::default(),
-            refusals: Mutex::default(),
-            logged_in: Mutex::default(),
-            passwords: Mutex::default(),
+            has_current_metadata: AtomicBool::new(false),
+            bearer_validators: Mutex::default(),
+            failed_attempts: Mutex::default(),
+            denial_log_limiter: Mutex::default(),
+            active_accounts: Mutex::default(),
+            verified_passwords: Mutex::default(),
             has_warned_of_acls: AtomicBool::new(false),
         });
         security.warn_of_ignored_acls();
@@ -71,32 +71,32 @@ impl NodeSecurity {
 
     /// Reacts to metadata records whose image has been published: revokes removed accounts, and warns if this
     /// node ignores ACLs.
-    pub(crate) fn applied(&self, records: &[Record], changes: &Changes) {
-        let is_about_security = records.iter().any(|record| matches!(record, Record::Security(_)));
-        if planted!(RemovedAccountEnds, false, is_about_security) || changes.are_settings {
-            let mut logged_in = self.logged_in.lock();
-            logged_in.revoke_unless(self.accounts_of(&self.view.image()));
+    pub(crate) fn apply_records(&self, records: &[Record], changes: &MetadataChanges) {
+        let has_security_record = records.iter().any(|record| matches!(record, Record::Security(_)));
+        if planted!(RemovedAccountEnds, false, has_security_record) || changes.has_settings_change {
+            let mut active_accounts = self.active_accounts.lock();
+            active_accounts.revoke_unless(self.account_exists_in(&self.view.image()));
         }
-        if is_about_security || changes.is_activity || changes.is_registration {
+        if has_security_record || changes.has_availability_change || changes.has_registration_change {
             self.warn_of_ignored_acls();
         }
     }
 
     /// Registers an authenticated account and returns its shared status, which is revoked when the account is
     /// removed.
-    fn enter(&self, account: Account) -> Arc<Standing> {
-        let mut logged_in = self.logged_in.lock();
+    fn register_account(&self, account: Account) -> Arc<AccountStatus> {
+        let mut active_accounts = self.active_accounts.lock();
         // The account may have been removed since its password was checked.
-        if self.accounts_of(&self.view.image())(&account) {
-            return logged_in.enter(account);
+        if self.account_exists_in(&self.view.image())(&account) {
+            return active_accounts.register(account);
         }
-        let standing = Standing::default();
-        standing.revoke();
-        Arc::new(standing)
+        let status = AccountStatus::default();
+        status.revoke();
+        Arc::new(status)
     }
 
     /// Returns a predicate that tests whether an account exists in `image`.
-    fn accounts_of<'a>(&'a self, image: &'a MetadataImage) -> impl FnMut(&Account) -> bool + 'a {
+    fn account_exists_in<'a>(&'a self, image: &'a MetadataImage) -> impl FnMut(&Account) -> bool + 'a {
         let mut jaas_options: SortedMap<Arc<str>, ConfigMap> = SortedMap::new();
         move |account| match account {
             Account::Scram { hash, user } => {
@@ -109,8 +109,10 @@ impl NodeSecurity {
                 .is_some_and(|token| self.view.clock().now().wall < token.expires),
             Account::Plain { listener, user } => {
                 let options = jaas_options.entry(listener.clone()).or_insert_with(|| {
-                    let entry =
-                        self.settings(image, listener).with(Mechanism::Plain).text("sasl.jaas.config");
+                    let entry = self
+                        .settings(image, listener)
+                        .with_mechanism(Mechanism::Plain)
+                        .text("sasl.jaas.config");
                     jaas::options(entry.unwrap_or_default()).unwrap_or_default()
                 });
                 options.contains_key(&format!("user_{user}"))
@@ -120,15 +122,15 @@ impl NodeSecurity {
 
     /// Returns a warning if this node has no authorizer although its cluster uses ACLs, so that clients can
     /// bypass them through this node.
-    pub fn ignored_acls(&self) -> Option<String> {
-        if self.has_acls() {
+    pub fn ignored_acls_warning(&self) -> Option<String> {
+        if self.has_authorizer() {
             return None;
         }
         let image = self.view.image();
-        let checker = image.brokers().find(|(id, broker)| {
+        let enforcing_broker = image.brokers().find(|(id, broker)| {
             *id != self.view.id() && broker.features.iter().any(|feature| feature.name == CHECKS_ACLS)
         });
-        let evidence = match checker {
+        let evidence = match enforcing_broker {
             Some((id, _)) => format!("broker {id} checks ACLs"),
             None => image.security().acls.iter().next().map(|_| "the cluster has ACLs".to_owned())?,
         };
@@ -140,8 +142,8 @@ impl NodeSecurity {
     }
 
     /// Returns an unfenced broker that enforces ACLs, if this node has no authorizer. Otherwise returns `None`.
-    pub fn stricter_broker(&self) -> Option<BrokerId> {
-        if self.has_acls() {
+    pub fn acl_enforcing_broker(&self) -> Option<BrokerId> {
+        if self.has_authorizer() {
             return None;
         }
         let image = self.view.image();
@@ -153,52 +155,56 @@ impl NodeSecurity {
 
     fn warn_of_ignored_acls(&self) {
         if !self.has_warned_of_acls.load(Relaxed)
-            && let Some(why) = self.ignored_acls()
+            && let Some(warning) = self.ignored_acls_warning()
         {
             self.has_warned_of_acls.store(true, Relaxed);
-            tracing::warn!("{why}");
+            tracing::warn!("{warning}");
         }
     }
 
     /// Sets the token validator with which clients of `listener` authenticate through OAUTHBEARER.
-    pub fn check_bearers(&self, listener: &str, validator: Arc<dyn BearerValidator>) {
-        self.bearers.lock().insert(listener.to_owned(), validator);
+    pub fn set_bearer_validator(&self, listener: &str, validator: Arc<dyn BearerValidator>) {
+        self.bearer_validators.lock().insert(listener.to_owned(), validator);
     }
 
-    pub(crate) const fn has_acls(&self) -> bool {
+    pub(crate) const fn has_authorizer(&self) -> bool {
         self.authorizer.is_some()
     }
 
     /// Returns a client's permissions, or `None` if it may do everything because it is a super user or there is
     /// no authorizer.
-    pub(crate) fn rights(self: &Arc<Self>, principal: &Arc<str>, host: IpAddr) -> Option<Arc<Rights>> {
+    pub(crate) fn permissions(
+        self: &Arc<Self>,
+        principal: &Arc<str>,
+        host: IpAddr,
+    ) -> Option<Arc<ConnectionPermissions>> {
         let authorizer = self.authorizer.clone().filter(|authorizer| !authorizer.is_super_user(principal))?;
-        Some(Arc::new(Rights::new(self.clone(), authorizer, principal.clone(), host)))
+        Some(Arc::new(ConnectionPermissions::new(self.clone(), authorizer, principal.clone(), host)))
     }
 
     /// Counts the denial of a request that a key-bound token does not cover, and logs it with a rate limit. The
     /// key is user data and is never logged.
-    pub fn report_bound_token(&self, principal: &str, host: IpAddr, wish: &str) {
+    pub fn report_bound_token(&self, principal: &str, host: IpAddr, action: &str) {
         self.counters.access_denials.fetch_add(1, Relaxed);
-        let what = format!(
-            "{} at {host} has a token that is bound to a key, and cannot {wish}",
+        let denial = format!(
+            "{} at {host} has a token that is bound to a key, and cannot {action}",
             principal.escape_debug()
         );
-        let due = self.refusals.lock().are_due(self.view.clock().mono(), what.clone());
+        let due = self.denial_log_limiter.lock().try_log(self.view.clock().mono(), denial.clone());
         if let Some(suppressed) = due {
-            tracing::warn!(request = "HTTP", suppressed, "access denied: {what}");
+            tracing::warn!(request = "HTTP", suppressed, "access denied: {denial}");
         }
     }
 
     /// Whether the metadata has caught up with this process's registration. Older metadata may lack a user, or
     /// contain a permission that was since revoked.
-    pub fn is_informed(&self) -> bool {
-        self.is_informed.load(Relaxed) || {
+    pub fn has_current_metadata(&self) -> bool {
+        self.has_current_metadata.load(Relaxed) || {
             let (epoch, image) = (self.view.broker_epoch(), self.view.image());
-            let is_informed =
-                epoch != UNREGISTERED && image.broker(self.view.id()).is_some_and(|own| own.epoch >= epoch);
-            self.is_informed.fetch_or(is_informed, Relaxed);
-            is_informed
+            let has_current_metadata = epoch != UNREGISTERED
+                && image.broker(self.view.id()).is_some_and(|registration| registration.epoch >= epoch);
+            self.has_current_metadata.fetch_or(has_current_metadata, Relaxed);
+            has_current_metadata
         }
     }
 
@@ -207,6 +213,6 @@ impl NodeSecurity {
         image: &'a MetadataImage,
         listener: &'a str,
     ) -> ListenerSettings<'a> {
-        ListenerSettings::new(image.layers(self.view.id(), self.view.fixed()), listener)
+        ListenerSettings::new(image.layers(self.view.id(), self.view.static_config()), listener)
     }
 }

@@ -28,7 +28,12 @@ pub(super) enum Account {
 impl Account {
     /// Returns the account that a successful authentication used. Returns `None` for OAUTHBEARER, whose session
     /// ends when its token expires.
-    pub(super) fn of(mechanism: Mechanism, listener: &Arc<str>, user: &str, is_token: bool) -> Option<Self> {
+    pub(super) fn for_mechanism(
+        mechanism: Mechanism,
+        listener: &Arc<str>,
+        user: &str,
+        is_token: bool,
+    ) -> Option<Self> {
         let user = user.to_owned();
         match mechanism {
             Mechanism::Plain => Some(Self::Plain { listener: listener.clone(), user }),
@@ -42,11 +47,11 @@ impl Account {
 /// The revocation flag that all connections of an account share. Each connection checks it before every
 /// request.
 #[derive(Debug, Default)]
-pub(super) struct Standing {
+pub(super) struct AccountStatus {
     is_revoked: AtomicBool,
 }
 
-impl Standing {
+impl AccountStatus {
     pub(super) fn is_revoked(&self) -> bool {
         self.is_revoked.load(Relaxed)
     }
@@ -58,26 +63,26 @@ impl Standing {
 
 /// The accounts that have authenticated connections, each with its shared status.
 #[derive(Debug, Default)]
-pub(super) struct LoggedIn(SortedMap<Account, Weak<Standing>>);
+pub(super) struct ActiveAccounts(SortedMap<Account, Weak<AccountStatus>>);
 
-impl LoggedIn {
-    pub(super) fn enter(&mut self, account: Account) -> Arc<Standing> {
+impl ActiveAccounts {
+    pub(super) fn register(&mut self, account: Account) -> Arc<AccountStatus> {
         let shared = self.0.entry(account).or_default();
         shared.upgrade().unwrap_or_else(|| {
-            let standing = Arc::default();
-            *shared = Arc::downgrade(&standing);
-            standing
+            let status = Arc::default();
+            *shared = Arc::downgrade(&status);
+            status
         })
     }
 
     /// Revokes the accounts that no longer exist, and removes the entries of accounts without connections.
     pub(super) fn revoke_unless(&mut self, mut exists: impl FnMut(&Account) -> bool) {
-        self.0.retain(|account, standing| match standing.upgrade() {
-            Some(standing) if !exists(account) => {
-                standing.revoke();
+        self.0.retain(|account, status| match status.upgrade() {
+            Some(status) if !exists(account) => {
+                status.revoke();
                 false
             }
-            standing => standing.is_some(),
+            status => status.is_some(),
         });
     }
 }

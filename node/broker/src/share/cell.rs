@@ -8,64 +8,68 @@
 //!
 //! Records in the object store that are temporarily unreadable are never skipped: the group waits for them.
 
-use super::batches::{Batch, Found, Stored, batches_of, cold_batches_of, stored_with};
-use super::letters::{self, Source, Unwritten, Written};
-use super::{ShareStates, Shares};
-use crate::partition::{Partition, Shell, Unlisted, Waiter, Woken};
-use crate::runtime::cell::{CellBroken, CellLock};
-use crate::runtime::timers::Timed;
-use crate::runtime::traffic::Traffic;
-use highwater_core::cell::{self, Claimed, ShareTask, ShareView, share_begins_at, share_isolation};
+use super::batches::{
+    BatchLocation, LocatedBatch, ScannedBatches, locations_of_acquired, scan_cold_batches, scan_local_batches,
+};
+use super::dead_letters::{self, DeadLetterError, DeadLetterSource, DeadLetterWriteOutcome};
+use super::{ShareService, ShareStateClient};
+use crate::partition::{ListOffsetError, Partition, PartitionShell, PartitionWaiter, WakeTarget};
+use crate::runtime::cell::{CellLock, CellPoisoned};
+use crate::runtime::timers::DeadlineHandler;
+use crate::runtime::traffic::TopicTraffic;
+use highwater_core::cell::{
+    self, ShareCellStatus, ShareClaimOutcome, ShareTask, share_isolation, share_start_offset,
+};
 use highwater_core::config::ShareGroupConfig;
-use highwater_core::coordinator::share_state::{Kept, ShareKey, ShareStateReply};
+use highwater_core::coordinator::share_state::{PersistedShareState, ShareKey, ShareStateReply};
 use highwater_core::fetch::ReadLimit;
 use highwater_core::ids::{LeaderEpoch, Offset};
-use highwater_core::replica::FetchFrom;
+use highwater_core::replica::ConsumerFetchParams;
 use highwater_core::share::{
-    Acknowledgement, AcknowledgementError, AcquireLimits, Acquired, Bury, Holder, Input, Revision,
-    ShareFigures,
+    Acknowledgement, AcknowledgementError, AcquireLimits, AcquiredRange, DeadLetterRequest, HolderId,
+    SharePartitionInput, ShareStats, StateRevision,
 };
 use highwater_core::sync::Mutex;
 use highwater_core::time::{Instant, Now, Timestamp};
 use highwater_protocol::ErrorCode;
-use highwater_tier::cold::{ColdLog, Goal, TimeSearch, Unread, Wanted};
+use highwater_tier::cold::{ColdLog, ColdReadError, ColdReadGoal, ColdReadRange, TimeSearch};
 use std::sync::{Arc, Weak};
 
 /// The callback that receives the result of an acknowledgement.
-pub(crate) type Acknowledged = Box<dyn FnOnce(Result<(), AcknowledgementError>) + Send>;
+pub(crate) type AcknowledgeCallback = Box<dyn FnOnce(Result<(), AcknowledgementError>) + Send>;
 
 /// A waiting fetch, and the index of this partition within that fetch.
-type Waits = (Weak<dyn Woken>, usize);
+type WaitingShareFetch = (Weak<dyn WakeTarget>, usize);
 
 /// The state under a [`ShareCell`]'s lock.
-type State = cell::ShareCell<Acknowledged, Waits>;
+type ShareCellState = cell::ShareCell<AcknowledgeCallback, WaitingShareFetch>;
 
 /// Serves one partition to one share group on the partition's leader. See the [module](self).
 pub(crate) struct ShareCell {
-    me: Weak<Self>,
+    weak_self: Weak<Self>,
     key: ShareKey,
     leader_epoch: LeaderEpoch,
     partition: Arc<Partition>,
-    shares: Weak<Shares>,
-    states: Arc<ShareStates>,
-    shell: Arc<Shell>,
-    cell: CellLock<State>,
+    shares: Weak<ShareService>,
+    states: Arc<ShareStateClient>,
+    shell: Arc<PartitionShell>,
+    cell: CellLock<ShareCellState>,
     /// The start time and progress of the search for the group's start offset, retained while that search waits
     /// for the object store.
-    beginning: Mutex<Option<(Timestamp, TimeSearch)>>,
+    start_offset_search: Mutex<Option<(Timestamp, TimeSearch)>>,
 }
 
 /// The batches that are available to a share fetch in one partition, before it acquires any records.
-pub(crate) struct Look {
+pub(crate) struct ShareFetchView {
     /// The offset from which the log was read, or `None` if no record can be acquired now.
-    at: Option<Offset>,
+    offset: Option<Offset>,
     /// The offset up to which the partition is readable.
     end: Offset,
-    batches: Vec<Batch>,
+    batches: Vec<LocatedBatch>,
     /// The number of bytes available to the fetch, or 0 if there are no batches.
     pub(crate) bytes: usize,
     /// The goal of the object store read that is still pending, if the fetch has to wait for one.
-    later: Option<Goal>,
+    pending_cold_read: Option<ColdReadGoal>,
 }
 
 impl std::fmt::Debug for ShareCell {
@@ -83,25 +87,25 @@ impl ShareCell {
         key: ShareKey,
         leader_epoch: LeaderEpoch,
         partition: Arc<Partition>,
-        shares: &Shares,
+        shares: &ShareService,
         config: Arc<ShareGroupConfig>,
     ) -> Arc<Self> {
-        let state = State::new(key.clone(), leader_epoch, config);
+        let state = ShareCellState::new(key.clone(), leader_epoch, config);
         Arc::new_cyclic(|me| Self {
-            me: me.clone(),
+            weak_self: me.clone(),
             key,
             leader_epoch,
             partition,
-            shares: shares.me.clone(),
+            shares: shares.weak_self.clone(),
             states: shares.states.clone(),
             shell: shares.shell.clone(),
-            cell: CellLock::spare(state),
-            beginning: Mutex::default(),
+            cell: CellLock::nonessential(state),
+            start_offset_search: Mutex::default(),
         })
     }
 
     /// Returns the traffic counters of the partition's topic.
-    pub(crate) fn traffic(&self) -> &Arc<Traffic> {
+    pub(crate) fn traffic(&self) -> &Arc<TopicTraffic> {
         self.partition.traffic()
     }
 
@@ -111,36 +115,36 @@ impl ShareCell {
     }
 
     /// Whether this cell is still the one to use in `leader_epoch`. If not, the caller creates a new cell.
-    pub(super) fn is_of(&self, leader_epoch: LeaderEpoch) -> bool {
-        self.cell.lock().is_ok_and(|state| !state.is_spent(leader_epoch))
+    pub(super) fn is_valid_for(&self, leader_epoch: LeaderEpoch) -> bool {
+        self.cell.lock().is_ok_and(|state| !state.should_replace(leader_epoch))
     }
 
     /// Claims the group's state from the share coordinator for this leader epoch.
     pub(super) fn claim(&self) {
-        let Ok(request) = self.cell.lock().map(|state| state.claim()) else { return };
-        let me = self.me.clone();
-        self.states.ask(request, move |answer| {
+        let Ok(request) = self.cell.lock().map(|state| state.claim_request()) else { return };
+        let me = self.weak_self.clone();
+        self.states.request_state(request, move |reply| {
             let Some(me) = me.upgrade() else { return };
-            match Claimed::of(answer) {
-                Claimed::Kept(kept) => me.claimed(&kept),
-                Claimed::Deposed => {
+            match ShareClaimOutcome::from_reply(reply) {
+                ShareClaimOutcome::Granted(persisted) => me.start_serving(&persisted),
+                ShareClaimOutcome::Deposed => {
                     me.step(|state, _| state.depose());
                     me.unwatch();
                 }
-                Claimed::Again => me.claim_again(),
+                ShareClaimOutcome::Retry => me.retry_claim(),
             }
         });
     }
 
-    fn claim_again(&self) {
-        if !self.ends_if_replaced() {
-            self.step(State::claim_again);
+    fn retry_claim(&self) {
+        if !self.end_if_superseded() {
+            self.step(ShareCellState::schedule_claim_retry);
         }
     }
 
     /// Ends the cell if the partition has a newer leader epoch or no longer exists, and returns whether it did.
     /// Called before retries, because a cell without members would not otherwise learn of an election.
-    fn ends_if_replaced(&self) -> bool {
+    fn end_if_superseded(&self) -> bool {
         let is_replaced = self.shares.upgrade().is_some_and(|shares| {
             shares
                 .view
@@ -154,30 +158,31 @@ impl ShareCell {
         is_replaced
     }
 
-    fn claimed(&self, kept: &Kept) {
-        let begins_at = match kept.at {
+    fn start_serving(&self, persisted: &PersistedShareState) {
+        let start_offset = match persisted.revision_and_start {
             Some(_) => Ok(Offset::ZERO),
-            None => self.begin(),
+            None => self.find_start_offset(),
         };
-        let Ok(begins_at) = begins_at else { return self.claim_again() };
+        let Ok(start_offset) = start_offset else { return self.retry_claim() };
         let log_start = self.partition.watermarks().map(|(_, log_start)| log_start).unwrap_or_default();
-        self.step(|state, now| state.serve(now, kept, begins_at, log_start));
+        self.step(|state, now| state.start_serving(now, persisted, start_offset, log_start));
     }
 
-    fn begin(&self) -> Result<Offset, ErrorCode> {
+    fn find_start_offset(&self) -> Result<Offset, ErrorCode> {
         let config = self.config();
-        let under_way = self.beginning.lock().take();
-        let (now, search) = under_way.unwrap_or_else(|| (self.shell.clock.now().wall, TimeSearch::default()));
-        share_begins_at(&config, now, |timestamp| {
+        let pending_search = self.start_offset_search.lock().take();
+        let (now, search) =
+            pending_search.unwrap_or_else(|| (self.shell.clock.now().wall, TimeSearch::default()));
+        share_start_offset(&config, now, |timestamp| {
             let isolation = share_isolation(&config);
             let mut search = search;
             match self.partition.list_offset(timestamp, isolation, Some(self.leader_epoch), &mut search) {
                 Ok(listed) => Ok(listed.offset),
-                Err(Unlisted::Failed(code)) => Err(code),
-                Err(Unlisted::Later(_)) => {
+                Err(ListOffsetError::Failed(code)) => Err(code),
+                Err(ListOffsetError::Pending(_)) => {
                     // The next claim searches for the same timestamp, and therefore finds the result of this
                     // object store read.
-                    *self.beginning.lock() = Some((now, search));
+                    *self.start_offset_search.lock() = Some((now, search));
                     Err(ErrorCode::OffsetNotAvailable)
                 }
             }
@@ -186,7 +191,7 @@ impl ShareCell {
 
     pub(super) fn config(&self) -> Arc<ShareGroupConfig> {
         let config = self.cell.lock().map(|state| state.config().clone());
-        config.unwrap_or_else(|CellBroken| Arc::new(ShareGroupConfig::default()))
+        config.unwrap_or_else(|CellPoisoned| Arc::new(ShareGroupConfig::default()))
     }
 
     /// Applies the group's changed configuration.
@@ -196,31 +201,37 @@ impl ShareCell {
 
     /// Finds the batches that are available to a fetch of up to `records_max` records and `bytes_max` bytes,
     /// without acquiring records.
-    pub(crate) fn look(
+    pub(crate) fn peek(
         &self,
         records_max: usize,
         bytes_max: usize,
-        is_first_whole: bool,
-    ) -> Result<Look, ErrorCode> {
+        at_least_one_batch: bool,
+    ) -> Result<ShareFetchView, ErrorCode> {
         let now = self.shell.clock.now();
-        let nothing = Look { at: None, end: Offset::ZERO, batches: Vec::new(), bytes: 0, later: None };
-        let (at, isolation) = match self.cell.lock()?.view(now) {
-            ShareView::Serving(Some(at), isolation) => (at, isolation),
-            ShareView::Serving(None, _) | ShareView::Claiming => return Ok(nothing),
-            ShareView::Over(code) => return Err(code),
+        let empty_view = ShareFetchView {
+            offset: None,
+            end: Offset::ZERO,
+            batches: Vec::new(),
+            bytes: 0,
+            pending_cold_read: None,
         };
-        let from = FetchFrom {
+        let (at, isolation) = match self.cell.lock()?.status(now) {
+            ShareCellStatus::Serving(Some(at), isolation) => (at, isolation),
+            ShareCellStatus::Serving(None, _) | ShareCellStatus::Claiming => return Ok(empty_view),
+            ShareCellStatus::Closed(code) => return Err(code),
+        };
+        let from = ConsumerFetchParams {
             offset: at,
             current_leader_epoch: Some(self.leader_epoch),
             last_fetched_epoch: None,
             isolation,
-            from_follower: false,
+            allow_follower: false,
         };
-        let fetched = match self.partition.fetch(from, bytes_max, is_first_whole) {
+        let fetched = match self.partition.fetch(from, bytes_max, at_least_one_batch) {
             Ok(fetched) => fetched,
-            Err(ErrorCode::OffsetOutOfRange) => return self.out_of_range(at, nothing),
-            Err(ErrorCode::CorruptMessage) if self.pass_lost(at) => {
-                return self.look(records_max, bytes_max, is_first_whole);
+            Err(ErrorCode::OffsetOutOfRange) => return self.handle_out_of_range(at, empty_view),
+            Err(ErrorCode::CorruptMessage) if self.try_skip_lost(at) => {
+                return self.peek(records_max, bytes_max, at_least_one_batch);
             }
             Err(code) => {
                 let code = if is_deposed(code) { ErrorCode::NotLeaderOrFollower } else { code };
@@ -228,43 +239,51 @@ impl ShareCell {
                 return Err(code);
             }
         };
-        let seen = Look { at: Some(at), end: fetched.bounds.news_beyond(isolation), ..nothing };
+        let base_view =
+            ShareFetchView { offset: Some(at), end: fetched.bounds.watch_offset(isolation), ..empty_view };
         if let Some(log) = &fetched.cold {
-            let limit = ReadLimit { bytes_max, at_least_one_batch: is_first_whole };
-            let wanted =
-                Wanted { offset: at, until: fetched.bounds.end, offsets_max: records_max, isolation, limit };
-            return Ok(self.look_cold(log, &wanted, seen));
+            let limit = ReadLimit { bytes_max, at_least_one_batch };
+            let range = ColdReadRange {
+                offset: at,
+                until: fetched.bounds.end,
+                offsets_max: records_max,
+                isolation,
+                limit,
+            };
+            return Ok(self.peek_cold(log, &range, base_view));
         }
-        let found = batches_of(&fetched, at, records_max).map_err(|error| {
+        let scanned = scan_local_batches(&fetched, at, records_max).map_err(|error| {
             tracing::error!(topic = %self.partition.topic(), partition = self.key.partition.partition.0, %error, "reading for a share group failed");
             ErrorCode::KafkaStorageError
         })?;
-        Ok(self.look_at(found, fetched.plan.bytes_there, seen))
+        Ok(self.build_view(scanned, fetched.plan.bytes_available, base_view))
     }
 
-    fn look_cold(&self, log: &ColdLog, wanted: &Wanted, nothing: Look) -> Look {
-        let at = wanted.offset;
-        match self.partition.read_cold(log, wanted) {
+    fn peek_cold(&self, log: &ColdLog, range: &ColdReadRange, empty_view: ShareFetchView) -> ShareFetchView {
+        let at = range.offset;
+        match self.partition.read_cold(log, range) {
             Ok(batches) => {
                 // A cold read stops at the end of its block, so waiting would not add data. Report the full
                 // limit as available.
-                let bytes_there = batches.bytes.len().max(wanted.limit.bytes_max);
-                return self.look_at(cold_batches_of(&batches, at), bytes_there, nothing);
+                let available_bytes = batches.bytes.len().max(range.limit.bytes_max);
+                return self.build_view(scan_cold_batches(&batches, at), available_bytes, empty_view);
             }
-            Err(Unread::Later(goal)) => return Look { later: Some(goal), ..nothing },
-            Err(Unread::Unavailable) => {} // The object store raises its own alarm.
-            Err(Unread::Lost { next }) => self.pass(at, next),
-            Err(Unread::Damaged { next }) => self.tell_blocked(at, next),
+            Err(ColdReadError::Pending(goal)) => {
+                return ShareFetchView { pending_cold_read: Some(goal), ..empty_view };
+            }
+            Err(ColdReadError::Unavailable) => {} // The object store raises its own alarm.
+            Err(ColdReadError::Lost { next }) => self.skip_lost_range(at, next),
+            Err(ColdReadError::Damaged { next }) => self.log_blocked_by_damaged_object(at, next),
         }
-        nothing
+        empty_view
     }
 
     /// Logs that the group is blocked by a damaged or missing object. Only an operator may skip such records:
     /// the object may be restored, and with a misconfigured bucket every object appears to be missing.
-    fn tell_blocked(&self, at: Offset, next: Offset) {
+    fn log_blocked_by_damaged_object(&self, at: Offset, next: Offset) {
         let (group, topic, partition) =
             (&self.key.group_id, self.partition.topic(), self.key.partition.partition.0);
-        if let Some(suppressed) = self.shell.notice_is_due(format!("damaged object before {group}")) {
+        if let Some(suppressed) = self.shell.should_log(format!("damaged object before {group}")) {
             tracing::error!(
                 group, %topic, partition, suppressed,
                 "a share group waits at offset {at}, whose object in the store is damaged or missing: put the object back, or \
@@ -275,86 +294,98 @@ impl ShareCell {
 
     /// Builds the fetch's view from the scanned batches, and reports the offsets without records to the
     /// machine.
-    fn look_at(&self, Found { batches, missing }: Found, bytes_there: usize, nothing: Look) -> Look {
+    fn build_view(
+        &self,
+        ScannedBatches { batches, missing }: ScannedBatches,
+        available_bytes: usize,
+        empty_view: ShareFetchView,
+    ) -> ShareFetchView {
         if !missing.is_empty() {
             self.step(|state, now| {
-                missing.into_iter().for_each(|(first, last)| state.input(now, Input::Missing(first, last)));
+                missing.into_iter().for_each(|(first, last)| {
+                    state.handle_input(now, SharePartitionInput::Missing(first, last))
+                });
             });
         }
-        let bytes = if batches.is_empty() { 0 } else { bytes_there };
-        Look { batches, bytes, ..nothing }
+        let bytes = if batches.is_empty() { 0 } else { available_bytes };
+        ShareFetchView { batches, bytes, ..empty_view }
     }
 
     /// Skips the corrupt records at `at`, as if compaction had removed them. Returns `false` if no later offset
     /// is readable.
-    fn pass_lost(&self, at: Offset) -> bool {
+    fn try_skip_lost(&self, at: Offset) -> bool {
         let Some(next) = self.partition.readable_from(at).filter(|next| *next > at) else { return false };
-        self.pass(at, next);
+        self.skip_lost_range(at, next);
         true
     }
 
-    fn pass(&self, at: Offset, next: Offset) {
+    fn skip_lost_range(&self, at: Offset, next: Offset) {
         let last = next.plus(-1);
         let (topic, partition) = (self.partition.topic(), self.key.partition.partition.0);
         tracing::error!(
             %topic, partition, group = %self.key.group_id, first = at.0, last = last.0,
             "a share group skips records that are damaged on disk"
         );
-        self.step(|state, now| state.input(now, Input::Missing(at, last)));
+        self.step(|state, now| state.handle_input(now, SharePartitionInput::Missing(at, last)));
     }
 
     /// Handles a read at an offset outside the log. If the log now starts after that offset, reports the new
     /// log start to the machine.
-    fn out_of_range(&self, at: Offset, nothing: Look) -> Result<Look, ErrorCode> {
+    fn handle_out_of_range(
+        &self,
+        at: Offset,
+        empty_view: ShareFetchView,
+    ) -> Result<ShareFetchView, ErrorCode> {
         let (high_watermark, log_start) = self.partition.watermarks()?;
         if at < log_start {
-            self.step(|state, now| state.input(now, Input::LogStart(log_start)));
+            self.step(|state, now| state.handle_input(now, SharePartitionInput::LogStart(log_start)));
         }
-        Ok(Look { at: Some(at), end: high_watermark, ..nothing })
+        Ok(ShareFetchView { offset: Some(at), end: high_watermark, ..empty_view })
     }
 
     /// Acquires records from the batches in `view` for a member. Returns the acquired ranges and the locations
     /// of their batches.
     pub(crate) fn acquire(
         &self,
-        by: Holder,
-        look: &Look,
+        holder: HolderId,
+        view: &ShareFetchView,
         limits: AcquireLimits,
-    ) -> (Vec<Acquired>, Vec<Stored>) {
-        if look.batches.is_empty() {
+    ) -> (Vec<AcquiredRange>, Vec<BatchLocation>) {
+        if view.batches.is_empty() {
             return (Vec::new(), Vec::new());
         }
-        let batches = look.batches.iter().map(|batch| (batch.first, batch.last)).collect();
-        let acquired = self.step(|state, now| state.acquire(now, by, batches, limits)).unwrap_or_default();
-        let stored = stored_with(&look.batches, &acquired);
-        (acquired, stored)
+        let batches = view.batches.iter().map(|batch| (batch.first, batch.last)).collect();
+        let acquired =
+            self.step(|state, now| state.acquire(now, holder, batches, limits)).unwrap_or_default();
+        let locations = locations_of_acquired(&view.batches, &acquired);
+        (acquired, locations)
     }
 
     /// Registers `fetch` to be woken when more is available than `view` showed. Returns `false` if that is
     /// already the case.
-    pub(crate) fn wait(&self, fetch: Weak<dyn Woken>, index: usize, look: &Look) -> bool {
+    pub(crate) fn wait(&self, fetch: Weak<dyn WakeTarget>, index: usize, view: &ShareFetchView) -> bool {
         let now = self.shell.clock.now();
-        let waits = self.cell.lock().is_ok_and(|mut state| {
+        let is_waiting = self.cell.lock().is_ok_and(|mut state| {
             let me = fetch.clone();
-            let is_other = |(fetch, _): &Waits| fetch.strong_count() > 0 && !fetch.ptr_eq(&me);
-            state.wait(now, (fetch, index), (look.at, look.end), is_other)
+            let is_other = |(fetch, _): &WaitingShareFetch| fetch.strong_count() > 0 && !fetch.ptr_eq(&me);
+            state.add_waiting_fetch(now, (fetch, index), (view.offset, view.end), is_other)
         });
-        if waits {
+        if is_waiting {
             self.watch();
-            if let Some(goal) = look.later {
+            if let Some(goal) = view.pending_cold_read {
                 self.watch_store(goal);
             }
         }
-        waits
+        is_waiting
     }
 
     /// Registers a watch that fires when the object store read for `goal` has completed.
-    fn watch_store(&self, goal: Goal) {
-        if !self.cell.lock().is_ok_and(|mut state| state.watch_store()) {
-            return self.partition.wake_if_answered(goal);
+    fn watch_store(&self, goal: ColdReadGoal) {
+        if !self.cell.lock().is_ok_and(|mut state| state.arm_store_watch()) {
+            return self.partition.wake_if_store_responded(goal);
         }
-        let watcher = Arc::new(StoreWatcher(self.me.clone()));
-        if let Err(code) = self.partition.watch_store(goal, Waiter::Fetch(watcher, 0)) {
+        let watcher = Arc::new(StoreWatcher(self.weak_self.clone()));
+        if let Err(code) = self.partition.watch_store(goal, PartitionWaiter::Fetch(watcher, 0)) {
             self.end(code);
         }
     }
@@ -362,29 +393,29 @@ impl ShareCell {
     /// Registers a watch for new records at the partition, if any fetch is waiting for them.
     fn watch(&self) {
         let now = self.shell.clock.now();
-        let wanted = self.cell.lock().ok().and_then(|mut state| state.watch(now));
-        let Some((number, beyond, isolation)) = wanted else { return };
-        let watcher = Arc::new(Watcher { cell: self.me.clone(), number });
-        let Ok(token) = self.partition.watch(beyond, isolation, Waiter::Fetch(watcher, 0)) else {
+        let request = self.cell.lock().ok().and_then(|mut state| state.prepare_watch(now));
+        let Some((number, beyond, isolation)) = request else { return };
+        let watcher = Arc::new(PartitionWatcher { cell: self.weak_self.clone(), number });
+        let Ok(token) = self.partition.watch(beyond, isolation, PartitionWaiter::Fetch(watcher, 0)) else {
             return self.end(ErrorCode::KafkaStorageError);
         };
-        if !self.cell.lock().is_ok_and(|mut state| state.watched(number, token)) {
-            self.partition.forget(token);
+        if !self.cell.lock().is_ok_and(|mut state| state.register_watch(number, token)) {
+            self.partition.cancel_wait(token);
         }
     }
 
     /// Removes the cell's watch from the partition, because the cell is no longer in use.
     pub(super) fn unwatch(&self) {
-        if let Some(token) = self.cell.lock().ok().and_then(|mut state| state.unwatch()) {
-            self.partition.forget(token);
+        if let Some(token) = self.cell.lock().ok().and_then(|mut state| state.take_watch()) {
+            self.partition.cancel_wait(token);
         }
     }
 
     /// Wakes the waiting fetches one at a time, for as long as records remain.
-    fn call_waiting(&self) {
-        let count = self.cell.lock().map_or(0, |state| state.waiting());
+    fn wake_waiting_fetches(&self) {
+        let count = self.cell.lock().map_or(0, |state| state.waiting_fetch_count());
         for _ in 0..count {
-            let next = self.cell.lock().ok().and_then(|mut state| state.take_waiting());
+            let next = self.cell.lock().ok().and_then(|mut state| state.pop_waiting_fetch());
             let Some((fetch, index)) = next else { break };
             let Some(fetch) = fetch.upgrade() else { continue };
             fetch.wake(index);
@@ -397,55 +428,57 @@ impl ShareCell {
 
     fn has_more(&self) -> bool {
         let now = self.shell.clock.now();
-        let Ok(view) = self.cell.lock().map(|state| state.view(now)) else { return true };
+        let Ok(view) = self.cell.lock().map(|state| state.status(now)) else { return true };
         match view {
-            ShareView::Serving(Some(at), _) => self.partition.watermarks().is_ok_and(|(end, _)| at < end),
-            ShareView::Serving(None, _) | ShareView::Claiming => false,
-            ShareView::Over(_) => true,
+            ShareCellStatus::Serving(Some(at), _) => {
+                self.partition.watermarks().is_ok_and(|(end, _)| at < end)
+            }
+            ShareCellStatus::Serving(None, _) | ShareCellStatus::Claiming => false,
+            ShareCellStatus::Closed(_) => true,
         }
     }
 
     /// Applies a member's acknowledgements. `on_result` receives whether they were accepted and persisted.
     pub(crate) fn acknowledge(
         &self,
-        by: Holder,
+        holder: HolderId,
         acknowledgements: Vec<Acknowledgement>,
-        then: impl FnOnce(Result<(), AcknowledgementError>) + Send + 'static,
+        on_result: impl FnOnce(Result<(), AcknowledgementError>) + Send + 'static,
     ) {
-        let mut asked: Option<Acknowledged> = Some(Box::new(then));
-        let mut why = AcknowledgementError::NotStored(ErrorCode::KafkaStorageError);
+        let mut pending_callback: Option<AcknowledgeCallback> = Some(Box::new(on_result));
+        let mut error = AcknowledgementError::NotStored(ErrorCode::KafkaStorageError);
         self.step(|state, now| {
-            let Some(then) = asked.take() else { return };
-            if let Err((then, refused)) = state.acknowledge(now, by, acknowledgements, then) {
-                (asked, why) = (Some(then), refused);
+            let Some(on_result) = pending_callback.take() else { return };
+            if let Err((on_result, rejection)) = state.acknowledge(now, holder, acknowledgements, on_result) {
+                (pending_callback, error) = (Some(on_result), rejection);
             }
         });
-        if let Some(then) = asked {
-            then(Err(why));
+        if let Some(on_result) = pending_callback {
+            on_result(Err(error));
         }
     }
 
     /// Makes records available again that were acquired for a member but never sent to it.
-    pub(crate) fn give_back(&self, by: Holder, acquired: Vec<Acquired>) {
-        self.step(|state, now| state.input(now, Input::Return { by, acquired }));
+    pub(crate) fn return_unsent(&self, holder: HolderId, acquired: Vec<AcquiredRange>) {
+        self.step(|state, now| state.handle_input(now, SharePartitionInput::Return { holder, acquired }));
     }
 
     /// Returns the stats of this share partition, or `None` if the cell is not serving.
-    pub(crate) fn figures(&self) -> Option<ShareFigures> {
+    pub(crate) fn stats(&self) -> Option<ShareStats> {
         let now = self.shell.clock.now();
-        self.cell.lock().ok()?.machine().map(|machine| machine.figures(now))
+        self.cell.lock().ok()?.machine().map(|machine| machine.stats(now))
     }
 
     /// Releases the records of a member whose session has ended. `is_unused` is `true` if no other member of
     /// the group reads this partition.
-    pub(super) fn release(&self, by: Holder, is_left: bool) {
-        self.step(|state, now| state.release(now, by, is_left));
+    pub(super) fn release(&self, holder: HolderId, is_unused: bool) {
+        self.step(|state, now| state.release(now, holder, is_unused));
     }
 
     /// Records that a member is reading this partition, possibly after a period without readers.
-    pub(super) fn enter(&self) {
+    pub(super) fn mark_in_use(&self) {
         if let Ok(mut state) = self.cell.lock() {
-            state.enter();
+            state.mark_used();
         }
     }
 
@@ -456,143 +489,147 @@ impl ShareCell {
 
     /// Ends the cell and unregisters it. Waiting requests fail with `code`.
     pub(super) fn end(&self, code: ErrorCode) {
-        if self.step(|state, _| state.end(code)) != Some(true) {
+        if self.step(|state, _| state.close(code)) != Some(true) {
             return;
         }
         self.unwatch();
         if let Some(shares) = self.shares.upgrade() {
-            shares.forget(self);
+            shares.remove_cell(self);
         }
     }
 
     /// Runs `step` under the lock, then runs the resulting tasks unless another thread is already running them.
     /// Returns `None` if the cell is poisoned.
-    fn step<R>(&self, step: impl FnOnce(&mut State, Now) -> R) -> Option<R> {
+    fn step<R>(&self, step: impl FnOnce(&mut ShareCellState, Now) -> R) -> Option<R> {
         let now = self.shell.clock.now();
-        let (result, is_mine, is_left) = {
+        let (result, has_task_permit, is_unused) = {
             let mut state = self.cell.lock().ok()?;
             let result = step(&mut state, now);
             if let Some(at) = state.deadline_to_arm() {
-                let me: Weak<dyn Timed> = self.me.clone();
+                let me: Weak<dyn DeadlineHandler> = self.weak_self.clone();
                 self.shell.timers.arm(at, me);
             }
-            (result, state.begin_turn(), state.is_left())
+            (result, state.try_start_draining(), state.is_unused())
         };
-        if is_mine {
+        if has_task_permit {
             while let Some(task) = self.next_task() {
-                self.carry_out(task);
+                self.run_task(task);
             }
         }
         // Check for idleness here, because the last event that the cell waited for may have produced no task.
-        if is_left
+        if is_unused
             && self.is_idle()
             && let Some(shares) = self.shares.upgrade()
         {
-            shares.forget_idle(self);
+            shares.remove_cell_if_idle(self);
         }
         Some(result)
     }
 
-    fn next_task(&self) -> Option<ShareTask<Acknowledged>> {
+    fn next_task(&self) -> Option<ShareTask<AcknowledgeCallback>> {
         self.cell.lock().ok()?.next_task()
     }
 
-    fn carry_out(&self, task: ShareTask<Acknowledged>) {
+    fn run_task(&self, task: ShareTask<AcknowledgeCallback>) {
         match task {
-            ShareTask::Acknowledged(then, result) => then(result),
+            ShareTask::Acknowledged(on_result, result) => on_result(result),
             ShareTask::Store(revision, request) => {
-                let me = self.me.clone();
-                self.states.ask(request, move |answer| {
+                let me = self.weak_self.clone();
+                self.states.request_state(request, move |reply| {
                     if let Some(me) = me.upgrade() {
-                        me.stored(revision, answer);
+                        me.handle_write_reply(revision, reply);
                     }
                 });
             }
-            ShareTask::Wake => self.call_waiting(),
-            ShareTask::Bury(letters) => self.bury(letters),
-            ShareTask::Paused => self.tell_pause(),
+            ShareTask::Wake => self.wake_waiting_fetches(),
+            ShareTask::WriteDeadLetters(requests) => self.schedule_dead_letters(requests),
+            ShareTask::Paused => self.log_pause(),
         }
     }
 
-    fn stored(&self, revision: Revision, answer: Result<ShareStateReply, ErrorCode>) {
-        if let Some(Err(code)) = self.step(|state, now| state.stored(now, revision, answer)) {
+    fn handle_write_reply(&self, revision: StateRevision, reply: Result<ShareStateReply, ErrorCode>) {
+        if let Some(Err(code)) = self.step(|state, now| state.handle_write_result(now, revision, reply)) {
             self.end(code);
         }
     }
 
     /// Schedules the writing of dead letters on the job queue, off the caller's thread, because their records
     /// must be read from disk.
-    fn bury(&self, letters: Vec<Bury>) {
-        if let Some(me) = self.me.upgrade() {
-            self.shell.jobs.submit(move || me.write_letters(letters));
+    fn schedule_dead_letters(&self, requests: Vec<DeadLetterRequest>) {
+        if let Some(me) = self.weak_self.upgrade() {
+            self.shell.jobs.submit(move || me.write_dead_letters(requests));
         }
     }
 
-    fn write_letters(&self, letters: Vec<Bury>) {
-        if self.ends_if_replaced() {
+    fn write_dead_letters(&self, requests: Vec<DeadLetterRequest>) {
+        if self.end_if_superseded() {
             return;
         }
         let Some(shares) = self.shares.upgrade() else { return };
-        let (me, asked) = (self.me.clone(), letters.clone());
+        let (me, requested) = (self.weak_self.clone(), requests.clone());
         let counters = shares.counters.clone();
-        let source = Source { key: &self.key, partition: &self.partition, leader_epoch: self.leader_epoch };
-        letters::write(&shares, &source, &self.config(), &letters, move |outcome| {
+        let source =
+            DeadLetterSource { key: &self.key, partition: &self.partition, leader_epoch: self.leader_epoch };
+        dead_letters::write(&shares, &source, &self.config(), &requests, move |outcome| {
             let Some(me) = me.upgrade() else { return };
             match outcome {
-                Err(Unwritten::Deposed) => return me.end(ErrorCode::NotLeaderOrFollower),
-                Err(Unwritten::Later(goal)) => return me.bury_when_loaded(goal, asked),
+                Err(DeadLetterError::Deposed) => return me.end(ErrorCode::NotLeaderOrFollower),
+                Err(DeadLetterError::ColdReadPending(goal)) => {
+                    return me.retry_dead_letters_when_loaded(goal, requested);
+                }
                 _ => {}
             }
-            let Written { letters, count, stayed, result, left } = outcome.unwrap_or_else(|why| Written {
-                letters: asked,
-                count: 0,
-                stayed: 0,
-                result: Err(why),
-                left: Vec::new(),
-            });
+            let DeadLetterWriteOutcome { requests, count, skipped, result, remaining } = outcome
+                .unwrap_or_else(|error| DeadLetterWriteOutcome {
+                    requests: requested,
+                    count: 0,
+                    skipped: 0,
+                    result: Err(error),
+                    remaining: Vec::new(),
+                });
             let input = match result {
                 Ok(()) => {
                     counters.count_dead_letters(count);
-                    me.tell_stayed(stayed);
-                    Input::Buried(letters)
+                    me.log_skipped_dead_letters(skipped);
+                    SharePartitionInput::DeadLettersWritten(requests)
                 }
-                Err(why) => {
-                    me.tell_unwritten(&why);
-                    Input::BuryFailed(letters)
+                Err(error) => {
+                    me.log_dead_letter_error(&error);
+                    SharePartitionInput::DeadLettersFailed(requests)
                 }
             };
-            me.step(|state, now| state.input(now, input));
-            if !left.is_empty() {
-                me.bury(left);
+            me.step(|state, now| state.handle_input(now, input));
+            if !remaining.is_empty() {
+                me.schedule_dead_letters(remaining);
             }
         });
     }
 
     /// Retries these dead letters once the object store read for their records has completed.
-    fn bury_when_loaded(&self, goal: Goal, letters: Vec<Bury>) {
-        let watcher = Arc::new(LettersWatcher { cell: self.me.clone(), letters });
-        if let Err(code) = self.partition.watch_store(goal, Waiter::Fetch(watcher, 0)) {
+    fn retry_dead_letters_when_loaded(&self, goal: ColdReadGoal, requests: Vec<DeadLetterRequest>) {
+        let watcher = Arc::new(DeadLetterReadWatcher { cell: self.weak_self.clone(), requests });
+        if let Err(code) = self.partition.watch_store(goal, PartitionWaiter::Fetch(watcher, 0)) {
             self.end(code);
         }
     }
 
-    fn tell_unwritten(&self, why: &Unwritten) {
-        if matches!(why, Unwritten::Creating | Unwritten::Uncommitted) {
+    fn log_dead_letter_error(&self, error: &DeadLetterError) {
+        if matches!(error, DeadLetterError::CreatingTopic | DeadLetterError::Uncommitted) {
             return; // These errors are transient, and a failed topic creation is logged separately.
         }
         let group = &self.key.group_id;
-        if let Some(suppressed) = self.shell.notice_is_due(format!("dead letters of {group}")) {
+        if let Some(suppressed) = self.shell.should_log(format!("dead letters of {group}")) {
             let (topic, partition) = (self.partition.topic(), self.key.partition.partition.0);
-            tracing::warn!(group, %topic, partition, suppressed, "dead letters wait, and their records stay pending: {why}");
+            tracing::warn!(group, %topic, partition, suppressed, "dead letters wait, and their records stay pending: {error}");
         }
     }
 
     /// Logs the records that got no dead letter because they are dead letters that have failed again. Writing
     /// further dead letters for them would loop forever.
-    fn tell_stayed(&self, records: u64) {
+    fn log_skipped_dead_letters(&self, records: u64) {
         let group = &self.key.group_id;
         if records > 0
-            && let Some(suppressed) = self.shell.notice_is_due(format!("letters that stay with {group}"))
+            && let Some(suppressed) = self.shell.should_log(format!("letters that stay with {group}"))
         {
             let (topic, partition) = (self.partition.topic(), self.key.partition.partition.0);
             tracing::warn!(
@@ -607,7 +644,7 @@ impl ShareCell {
         }
     }
 
-    fn tell_pause(&self) {
+    fn log_pause(&self) {
         let (topic, partition) = (self.partition.topic(), self.key.partition.partition.0);
         tracing::warn!(
             group = self.key.group_id,
@@ -619,52 +656,52 @@ impl ShareCell {
 }
 
 /// Wakes a share cell's waiting fetches when its partition changes. Does not keep the cell alive.
-struct Watcher {
+struct PartitionWatcher {
     cell: Weak<ShareCell>,
     number: u64,
 }
 
-impl Woken for Watcher {
+impl WakeTarget for PartitionWatcher {
     /// Called when the partition has new records or its role has changed.
     fn wake(&self, _index: usize) {
         let Some(cell) = self.cell.upgrade() else { return };
         if let Ok(mut state) = cell.cell.lock() {
-            state.watch_fired(self.number);
+            state.handle_watch_fired(self.number);
         }
-        cell.call_waiting();
+        cell.wake_waiting_fetches();
     }
 }
 
 /// Wakes a share cell's waiting fetches when a read from the object store has completed.
 struct StoreWatcher(Weak<ShareCell>);
 
-impl Woken for StoreWatcher {
+impl WakeTarget for StoreWatcher {
     fn wake(&self, _index: usize) {
         let Some(cell) = self.0.upgrade() else { return };
         if let Ok(mut state) = cell.cell.lock() {
-            state.store_watch_fired();
+            state.handle_store_watch_fired();
         }
-        cell.call_waiting();
+        cell.wake_waiting_fetches();
     }
 }
 
 /// Retries dead letters when the object store read for their records has completed.
-struct LettersWatcher {
+struct DeadLetterReadWatcher {
     cell: Weak<ShareCell>,
-    letters: Vec<Bury>,
+    requests: Vec<DeadLetterRequest>,
 }
 
-impl Woken for LettersWatcher {
+impl WakeTarget for DeadLetterReadWatcher {
     fn wake(&self, _index: usize) {
         if let Some(cell) = self.cell.upgrade() {
-            cell.bury(self.letters.clone());
+            cell.schedule_dead_letters(self.requests.clone());
         }
     }
 }
 
-impl Timed for ShareCell {
-    fn due(&self, at: Instant) {
-        if self.step(|state, now| state.due(now, at)) == Some(true) {
+impl DeadlineHandler for ShareCell {
+    fn on_deadline(&self, at: Instant) {
+        if self.step(|state, now| state.handle_timeout(now, at)) == Some(true) {
             self.claim();
         }
     }

@@ -6,23 +6,23 @@
 
 mod batches;
 mod cell;
-mod letters;
-mod states;
+mod dead_letters;
+mod state_client;
 
-pub(crate) use batches::{Headers as RegionHeaders, Stored};
-pub(crate) use cell::{Look, ShareCell};
+pub(crate) use batches::{BatchHeaderReader as RegionHeaders, BatchLocation};
+pub(crate) use cell::{ShareCell, ShareFetchView};
 pub(crate) use highwater_core::share::told_figures;
-pub(crate) use states::ShareStates;
+pub(crate) use state_client::ShareStateClient;
 
-use crate::partition::Shell;
-use crate::requests::creation::Creations;
-use crate::runtime::counters::Counters;
-use crate::view::View;
+use crate::partition::PartitionShell;
+use crate::requests::creation::AutoTopicCreator;
+use crate::runtime::counters::NodeCounters;
+use crate::view::NodeView;
 use highwater_core::config::ShareGroupConfig;
 use highwater_core::coordinator::share_state::ShareKey;
 use highwater_core::ids::TopicPartition;
 use highwater_core::planted;
-use highwater_core::share::{EndedShareSession, ShareSessionKey, ShareSessions, ShareTurn};
+use highwater_core::share::{EndedShareSession, ShareSessionContext, ShareSessionKey, ShareSessions};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::sync::Mutex;
 use highwater_protocol::ErrorCode;
@@ -32,57 +32,57 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// Holds the share sessions and share partitions of this broker.
-pub struct Shares {
-    me: Weak<Self>,
-    shell: Arc<Shell>,
-    view: Arc<View>,
-    creations: Arc<Creations>,
-    counters: Arc<Counters>,
-    states: Arc<ShareStates>,
-    inner: Mutex<Inner>,
+pub struct ShareService {
+    weak_self: Weak<Self>,
+    shell: Arc<PartitionShell>,
+    view: Arc<NodeView>,
+    topic_creator: Arc<AutoTopicCreator>,
+    counters: Arc<NodeCounters>,
+    states: Arc<ShareStateClient>,
+    inner: Mutex<SessionsAndCells>,
 }
 
 #[derive(Debug, Default)]
-struct Inner {
+struct SessionsAndCells {
     sessions: ShareSessions,
     cells: SortedMap<ShareKey, Arc<ShareCell>>,
 }
 
-impl Inner {
+impl SessionsAndCells {
     /// Whether `cell` is the cell that is currently registered for its group and partition.
-    fn knows(&self, cell: &ShareCell) -> bool {
+    fn is_current(&self, cell: &ShareCell) -> bool {
         self.cells.get(cell.key()).is_some_and(|known| std::ptr::eq(&raw const **known, cell))
     }
 }
 
-impl std::fmt::Debug for Shares {
+impl std::fmt::Debug for ShareService {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Shares").field("inner", &self.inner.lock()).finish_non_exhaustive()
+        f.debug_struct("ShareService").field("inner", &self.inner.lock()).finish_non_exhaustive()
     }
 }
 
-impl Shares {
+impl ShareService {
     /// Creates the service without sessions or cells.
     pub fn new(
-        shell: Arc<Shell>,
-        view: Arc<View>,
-        creations: Arc<Creations>,
-        counters: Arc<Counters>,
+        shell: Arc<PartitionShell>,
+        view: Arc<NodeView>,
+        topic_creator: Arc<AutoTopicCreator>,
+        counters: Arc<NodeCounters>,
         seed: u64,
     ) -> Arc<Self> {
-        Arc::new_cyclic(|me: &Weak<Self>| Self {
-            me: me.clone(),
-            states: ShareStates::new(shell.clone(), view.clone(), me.clone(), seed),
+        Arc::new_cyclic(|weak_self: &Weak<Self>| Self {
+            weak_self: weak_self.clone(),
+            states: ShareStateClient::new(shell.clone(), view.clone(), weak_self.clone(), seed),
             shell,
             view,
-            creations,
+            topic_creator,
             counters,
             inner: Mutex::default(),
         })
     }
 
     /// Returns the client for the share coordinators.
-    pub const fn states(&self) -> &Arc<ShareStates> {
+    pub const fn states(&self) -> &Arc<ShareStateClient> {
         &self.states
     }
 
@@ -94,16 +94,16 @@ impl Shares {
     }
 
     /// Returns the stats of each share group, summed over the partitions that this broker leads.
-    pub fn figures(&self) -> SortedMap<String, highwater_core::share::ShareFigures> {
+    pub fn stats(&self) -> SortedMap<String, highwater_core::share::ShareStats> {
         let cells: Vec<_> = self.inner.lock().cells.values().cloned().collect();
-        let mut figures = SortedMap::<String, highwater_core::share::ShareFigures>::new();
+        let mut stats = SortedMap::<String, highwater_core::share::ShareStats>::new();
         for cell in cells {
-            if let Some(of_cell) = cell.figures() {
-                let sum = figures.entry(cell.key().group_id.clone()).or_default();
-                *sum = std::mem::take(sum).and(&of_cell);
+            if let Some(cell_stats) = cell.stats() {
+                let sum = stats.entry(cell.key().group_id.clone()).or_default();
+                *sum = std::mem::take(sum).merge(&cell_stats);
             }
         }
-        figures
+        stats
     }
 
     /// Advances a share session with a ShareFetch request; see [`ShareSessions::fetch`].
@@ -114,12 +114,16 @@ impl Shares {
         named: &[TopicPartition],
         forgotten: &[TopicPartition],
         sessions_max: usize,
-    ) -> Result<ShareTurn, ErrorCode> {
+    ) -> Result<ShareSessionContext, ErrorCode> {
         self.inner.lock().sessions.fetch((key, connection), epoch, named, forgotten, sessions_max)
     }
 
     /// Advances a share session with a ShareAcknowledge request.
-    pub(crate) fn acknowledge(&self, key: &ShareSessionKey, epoch: i32) -> Result<ShareTurn, ErrorCode> {
+    pub(crate) fn acknowledge(
+        &self,
+        key: &ShareSessionKey,
+        epoch: i32,
+    ) -> Result<ShareSessionContext, ErrorCode> {
         self.inner.lock().sessions.acknowledge(key, epoch)
     }
 
@@ -130,19 +134,19 @@ impl Shares {
     }
 
     /// Ends the share session whose connection has closed, and releases its acquired records.
-    pub(crate) fn disconnected(&self, key: &ShareSessionKey, connection: u64) {
-        let ended = self.inner.lock().sessions.disconnected(key, connection);
+    pub(crate) fn handle_disconnect(&self, key: &ShareSessionKey, connection: u64) {
+        let ended = self.inner.lock().sessions.handle_disconnect(key, connection);
         self.release(ended);
     }
 
     /// Releases the records that the member of an ended session had acquired.
     fn release(&self, ended: Option<EndedShareSession>) {
-        let Some(EndedShareSession { group_id, holder, touched }) = ended else { return };
-        for partition in touched {
+        let Some(EndedShareSession { group_id, holder, used_partitions }) = ended else { return };
+        for partition in used_partitions {
             let key = ShareKey { group_id: group_id.clone(), partition };
             let (cell, is_read) = {
                 let inner = self.inner.lock();
-                (inner.cells.get(&key).cloned(), inner.sessions.is_read(&group_id, partition))
+                (inner.cells.get(&key).cloned(), inner.sessions.is_partition_in_use(&group_id, partition))
             };
             if let Some(cell) = cell {
                 cell.release(holder, !is_read);
@@ -170,18 +174,18 @@ impl Shares {
         }
         let key = ShareKey { group_id: group_id.to_owned(), partition };
         let known = self.inner.lock().cells.get(&key).cloned();
-        if let Some(cell) = known.filter(|cell| cell.is_of(state.leader_epoch)) {
-            cell.enter();
+        if let Some(cell) = known.filter(|cell| cell.is_valid_for(state.leader_epoch)) {
+            cell.mark_in_use();
             return Ok(cell);
         }
-        let led = self.view.partition_table().find(topic, partition.partition.0)?;
+        let led_partition = self.view.partition_table().find(topic, partition.partition.0)?;
         let config = self.view.share_group_config(group_id);
         let lock_duration = planted!(ShareLockAsConfigured, config.lock_duration / 2, config.lock_duration);
         let config = Arc::new(ShareGroupConfig { lock_duration, ..config });
-        let cell = ShareCell::new(key.clone(), state.leader_epoch, led, self, config);
-        let before = self.inner.lock().cells.insert(key, cell.clone());
-        if let Some(before) = before {
-            before.end(ErrorCode::NotLeaderOrFollower);
+        let cell = ShareCell::new(key.clone(), state.leader_epoch, led_partition, self, config);
+        let previous = self.inner.lock().cells.insert(key, cell.clone());
+        if let Some(previous) = previous {
+            previous.end(ErrorCode::NotLeaderOrFollower);
         }
         cell.claim();
         Ok(cell)
@@ -204,28 +208,29 @@ impl Shares {
     }
 
     /// Returns the share cell for a group and partition if it exists, without creating one.
-    pub(crate) fn known_cell(&self, group_id: &str, partition: TopicPartition) -> Option<Arc<ShareCell>> {
+    pub(crate) fn existing_cell(&self, group_id: &str, partition: TopicPartition) -> Option<Arc<ShareCell>> {
         self.inner.lock().cells.get(&ShareKey { group_id: group_id.to_owned(), partition }).cloned()
     }
 
     /// Unregisters a cell that has ended, unless a newer cell has replaced it.
-    fn forget(&self, cell: &ShareCell) {
+    fn remove_cell(&self, cell: &ShareCell) {
         let mut inner = self.inner.lock();
-        if inner.knows(cell) {
+        if inner.is_current(cell) {
             inner.cells.remove(cell.key());
         }
     }
 
     /// Unregisters a cell if no session reads its partition and it has no pending work.
-    fn forget_idle(&self, cell: &ShareCell) {
-        let forgotten = {
+    fn remove_cell_if_idle(&self, cell: &ShareCell) {
+        let removed = {
             let mut inner = self.inner.lock();
             let ShareKey { group_id, partition } = cell.key();
-            let is_left =
-                inner.knows(cell) && !inner.sessions.is_read(group_id, *partition) && cell.is_idle();
-            if is_left { inner.cells.remove(cell.key()) } else { None }
+            let is_unused = inner.is_current(cell)
+                && !inner.sessions.is_partition_in_use(group_id, *partition)
+                && cell.is_idle();
+            if is_unused { inner.cells.remove(cell.key()) } else { None }
         };
-        if let Some(cell) = forgotten {
+        if let Some(cell) = removed {
             cell.unwatch();
         }
     }
@@ -235,8 +240,8 @@ impl Shares {
         for group_id in groups {
             let cells: Vec<_> = {
                 let inner = self.inner.lock();
-                let of_group = inner.cells.iter().filter(|(key, _)| key.group_id == *group_id);
-                of_group.map(|(_, cell)| cell.clone()).collect()
+                let group_cells = inner.cells.iter().filter(|(key, _)| key.group_id == *group_id);
+                group_cells.map(|(_, cell)| cell.clone()).collect()
             };
             if !cells.is_empty() {
                 let config: Arc<ShareGroupConfig> = Arc::new(self.view.share_group_config(group_id));
@@ -247,7 +252,7 @@ impl Shares {
 
     /// Ends a cell after an operator has altered or deleted the group's offsets. The next fetch creates a new
     /// cell from the persisted state.
-    pub(crate) fn begin_anew(&self, key: &ShareKey) {
+    pub(crate) fn invalidate_cell(&self, key: &ShareKey) {
         let cell = self.inner.lock().cells.get(key).cloned();
         if let Some(cell) = cell {
             cell.end(ErrorCode::NotLeaderOrFollower);

@@ -5,11 +5,11 @@
 //! implemented.
 
 use crate::config::Roles;
-use highwater_core::metadata::voting::OBSERVES_ONLY;
+use highwater_core::metadata::voting::OBSERVER_ONLY_FEATURE;
 use highwater_core::metadata::{
     CHECKS_ACLS, FORMAT_FEATURE, FORMAT_NEWEST, FORMAT_REPLICA_HEALTH, FeatureRange, MetadataImage,
 };
-use highwater_protocol::Features;
+use highwater_protocol::BrokerFeatures;
 use highwater_protocol::messages::{FinalizedFeatureKey, SupportedFeatureKey};
 
 /// The `metadata.version` level that corresponds to Kafka's 4.3-IV0.
@@ -53,14 +53,18 @@ const SUPPORTED: &[(&str, i16, i16)] = &[
 
 /// Returns the feature ranges that this node announces to the controller. They include pseudo-features that
 /// report whether the node is only an observer of the quorum, and whether it checks ACLs.
-pub fn supported(roles: Roles, checks_acls: bool) -> Vec<FeatureRange> {
-    let observes = (!roles.controller).then_some((OBSERVES_ONLY, 0, 0));
-    let all = SUPPORTED.iter().copied().chain(observes).chain(checks_acls.then_some((CHECKS_ACLS, 0, 0)));
+pub fn supported(roles: Roles, has_authorizer: bool) -> Vec<FeatureRange> {
+    let observer_feature = (!roles.controller).then_some((OBSERVER_ONLY_FEATURE, 0, 0));
+    let all = SUPPORTED.iter().copied().chain(observer_feature).chain(has_authorizer.then_some((
+        CHECKS_ACLS,
+        0,
+        0,
+    )));
     all.map(|(name, min, max)| FeatureRange { name: name.to_owned(), min, max }).collect()
 }
 
 /// Returns the supported and the finalized features for an ApiVersions response.
-pub fn of(image: &MetadataImage) -> Features {
+pub fn api_versions_features(image: &MetadataImage) -> BrokerFeatures {
     let supported = SUPPORTED.iter().map(|(name, min, max)| SupportedFeatureKey {
         name: (*name).to_owned(),
         min_version: *min,
@@ -71,7 +75,7 @@ pub fn of(image: &MetadataImage) -> Features {
         max_version_level: level,
         min_version_level: level,
     });
-    Features {
+    BrokerFeatures {
         supported: supported.collect(),
         finalized_epoch: image.offset().0,
         finalized: finalized.collect(),

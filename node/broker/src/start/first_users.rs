@@ -8,8 +8,8 @@ use highwater_core::security::first_users::{SETTING, parse};
 
 /// Plans the metadata records that add the initial SCRAM users from the static settings. The plan is empty if
 /// the cluster has ever had a SCRAM user.
-pub(crate) fn plan(controller: &Controller, fixed: &ConfigMap) -> Plan<()> {
-    let Some(text) = fixed.get(SETTING) else { return Plan { records: Vec::new(), response: () } };
+pub(crate) fn plan(controller: &Controller, static_config: &ConfigMap) -> Plan<()> {
+    let Some(text) = static_config.get(SETTING) else { return Plan { records: Vec::new(), response: () } };
     let users = || match parse(text, &random_text()) {
         Ok(users) => {
             tracing::info!(passwords = users.len(), "adding the first SCRAM users of the cluster");

@@ -67,7 +67,7 @@ pub struct Platform {
 /// Factories for a node's connections to systems outside its cluster. If a factory is `None`, the node rejects
 /// the feature that needs it.
 #[derive(Clone, Default)]
-pub struct Outside {
+pub struct ExternalConnectors {
     /// Opens the object store that the settings name.
     pub open_store: Option<crate::tiering::OpenStore>,
     /// Opens a connection to a mirror's source cluster.
@@ -76,9 +76,9 @@ pub struct Outside {
     pub open_registry: Option<crate::mirrors::OpenRegistry>,
 }
 
-impl fmt::Debug for Outside {
+impl fmt::Debug for ExternalConnectors {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Outside").finish_non_exhaustive()
+        f.debug_struct("ExternalConnectors").finish_non_exhaustive()
     }
 }
 
@@ -115,7 +115,7 @@ impl fmt::Display for StartError {
             Self::Metadata(error) => error.fmt(f),
             Self::Logs(error) => error.fmt(f),
             Self::MetaStore(error) => error.fmt(f),
-            Self::Roles(why) | Self::Listener(why) => f.write_str(why),
+            Self::Roles(reason) | Self::Listener(reason) => f.write_str(reason),
         }
     }
 }

@@ -8,9 +8,9 @@
 //! disk while any operation is pending, and delivers the results to their cells. Operations on real files are
 //! never pending.
 
-use crate::runtime::background::{Bell, Worker};
+use crate::runtime::background::{Worker, WorkerNotifier};
 use crate::storage::disk::{Completion, Disk, OpId, Submitted};
-use crate::storage::log::{FlushJob, FlushNote, RecoveryPoints, StartNote};
+use crate::storage::log::{FlushJob, FlushTicket, LogStartTicket, RecoveryPoints};
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::{Mutex, MutexGuard};
 use std::io;
@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The interval at which the flusher polls the disk for completions while an operation is pending.
-const OWED_INTERVAL: Duration = Duration::from_millis(1);
+const COMPLETION_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The delay before the flusher retries after it failed to persist log start offsets.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -30,21 +30,21 @@ pub trait Flush: Send + Sync {
     fn flush_job(&self) -> Option<FlushJob>;
 
     /// Receives the result of the flush job that `ticket` belongs to.
-    fn flushed(&self, note: &FlushNote, result: io::Result<()>);
+    fn on_flushed(&self, ticket: &FlushTicket, result: io::Result<()>);
 
     /// Returns the log start offset to persist in the recovery points, or `None` if that is no longer needed.
-    fn start_note(&self) -> Option<StartNote> {
+    fn log_start_ticket(&self) -> Option<LogStartTicket> {
         None
     }
 
     /// Called after the log start offset in `ticket` has been persisted in the recovery points.
-    fn start_kept(&self, note: &StartNote) {
-        let _ = note;
+    fn on_log_start_persisted(&self, ticket: &LogStartTicket) {
+        let _ = ticket;
     }
 
     /// Receives the result of a pending append. Called only for appends that were registered with
     /// [`Flusher::track_pending_append`].
-    fn appended(&self, id: OpId, result: io::Result<()>) {
+    fn on_append_completed(&self, id: OpId, result: io::Result<()>) {
         let _ = (id, result);
     }
 }
@@ -54,184 +54,190 @@ pub trait Flush: Send + Sync {
 #[derive(Debug)]
 pub struct Flusher {
     disk: Arc<dyn Disk>,
-    points: Arc<RecoveryPoints>,
-    waiting: Mutex<Waiting>,
+    recovery_points: Arc<RecoveryPoints>,
+    sync_queue: Mutex<FlushQueue>,
     /// The cells whose log start offset has advanced and must be persisted to survive a crash.
-    starts: Mutex<Waiting>,
-    owed: Mutex<Owed>,
-    bell: Bell,
+    log_start_queue: Mutex<FlushQueue>,
+    pending_ops: Mutex<PendingDiskOps>,
+    notifier: WorkerNotifier,
 }
 
 /// The cells that wait for the flusher, in order of arrival.
 #[derive(Default)]
-struct Waiting(Vec<Arc<dyn Flush>>);
+struct FlushQueue(Vec<Arc<dyn Flush>>);
 
 /// The appends and syncs that the disk has not completed yet, each with the cell that waits for the result.
 #[derive(Default)]
-struct Owed {
+struct PendingDiskOps {
     appends: SortedMap<OpId, Arc<dyn Flush>>,
-    syncs: SortedMap<OpId, UnderWay>,
+    syncs: SortedMap<OpId, InFlightFlush>,
 }
 
 /// A flush job that waits for one pending sync. It resumes at `next_target` when that sync completes.
-struct UnderWay {
+struct InFlightFlush {
     cell: Arc<dyn Flush>,
     job: FlushJob,
-    next: usize,
+    next_target: usize,
 }
 
-impl std::fmt::Debug for Owed {
+impl std::fmt::Debug for PendingDiskOps {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Owed({} appends, {} syncs)", self.appends.len(), self.syncs.len())
+        write!(f, "PendingDiskOps({} appends, {} syncs)", self.appends.len(), self.syncs.len())
     }
 }
 
-impl std::fmt::Debug for Waiting {
+impl std::fmt::Debug for FlushQueue {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Waiting({})", self.0.len())
+        write!(f, "FlushQueue({})", self.0.len())
     }
 }
 
 impl Flusher {
     /// Creates a flusher with empty queues. The caller must start its [`Worker`] with [`Flusher::notifier`].
-    pub fn new(disk: Arc<dyn Disk>, points: Arc<RecoveryPoints>) -> Self {
+    pub fn new(disk: Arc<dyn Disk>, recovery_points: Arc<RecoveryPoints>) -> Self {
         Self {
             disk,
-            points,
-            waiting: Mutex::default(),
-            starts: Mutex::default(),
-            owed: Mutex::default(),
-            bell: Bell::new(),
+            recovery_points,
+            sync_queue: Mutex::default(),
+            log_start_queue: Mutex::default(),
+            pending_ops: Mutex::default(),
+            notifier: WorkerNotifier::new(),
         }
     }
 
     /// Returns the notifier that wakes the flusher.
-    pub(crate) const fn bell(&self) -> &Bell {
-        &self.bell
+    pub(crate) const fn notifier(&self) -> &WorkerNotifier {
+        &self.notifier
     }
 
     /// Enqueues a cell for a sync. The cell must ensure that it is in the queue at most once.
-    pub fn request(&self, cell: Arc<dyn Flush>) {
-        let mut waiting = self.waiting.lock();
-        let was_empty = waiting.0.is_empty();
-        waiting.0.push(cell);
-        drop(waiting);
+    pub fn request_flush(&self, cell: Arc<dyn Flush>) {
+        let mut sync_queue = self.sync_queue.lock();
+        let was_empty = sync_queue.0.is_empty();
+        sync_queue.0.push(cell);
+        drop(sync_queue);
         if was_empty {
-            self.bell.ring();
+            self.notifier.notify();
         }
     }
 
     /// Enqueues a cell whose log start offset must be persisted. The flusher calls
     /// [`Flush::on_log_start_persisted`] afterwards.
-    pub(crate) fn keep_start(&self, cell: Arc<dyn Flush>) {
-        self.starts.lock().0.push(cell);
-        self.bell.ring();
+    pub(crate) fn request_log_start_persist(&self, cell: Arc<dyn Flush>) {
+        self.log_start_queue.lock().0.push(cell);
+        self.notifier.notify();
     }
 
     /// Writes the recovery points if any queued cell has a log start offset to persist. Returns `true` if the
     /// write failed and must be retried.
-    fn keep_starts(&self) -> bool {
-        let cells = std::mem::take(&mut self.starts.lock().0);
-        let noted: Vec<_> =
-            cells.into_iter().filter_map(|cell| cell.start_note().map(|note| (cell, note))).collect();
-        if noted.is_empty() {
+    fn persist_log_starts(&self) -> bool {
+        let cells = std::mem::take(&mut self.log_start_queue.lock().0);
+        let tickets: Vec<_> = cells
+            .into_iter()
+            .filter_map(|cell| cell.log_start_ticket().map(|ticket| (cell, ticket)))
+            .collect();
+        if tickets.is_empty() {
             return false;
         }
-        if let Err(error) = self.points.write() {
+        if let Err(error) = self.recovery_points.write() {
             tracing::error!(%error, "failed to persist log start offsets; will retry");
-            let mut starts = self.starts.lock();
-            starts.0.extend(noted.into_iter().map(|(cell, _)| cell));
+            let mut log_start_queue = self.log_start_queue.lock();
+            log_start_queue.0.extend(tickets.into_iter().map(|(cell, _)| cell));
             return true;
         }
-        noted.iter().for_each(|(cell, note)| cell.start_kept(note));
+        tickets.iter().for_each(|(cell, ticket)| cell.on_log_start_persisted(ticket));
         false
     }
 
     /// Registers the pending append `id`, so that the flusher delivers its result to `cell`.
-    pub fn expect(&self, id: OpId, cell: Arc<dyn Flush>) {
-        self.owed().appends.insert(id, cell);
-        self.bell.ring();
+    pub fn track_pending_append(&self, id: OpId, cell: Arc<dyn Flush>) {
+        self.pending_ops().appends.insert(id, cell);
+        self.notifier.notify();
     }
 
     /// Returns whether the disk has completed every append and sync that the flusher tracks.
-    pub fn is_settled(&self) -> bool {
-        let owed = self.owed();
-        owed.appends.is_empty() && owed.syncs.is_empty()
+    pub fn has_no_pending_ops(&self) -> bool {
+        let pending_ops = self.pending_ops();
+        pending_ops.appends.is_empty() && pending_ops.syncs.is_empty()
     }
 
-    fn owed(&self) -> MutexGuard<'_, Owed> {
-        self.owed.lock()
+    fn pending_ops(&self) -> MutexGuard<'_, PendingDiskOps> {
+        self.pending_ops.lock()
     }
 
     /// Polls the disk for completed operations, delivers their results and resumes the flush jobs that waited.
     /// Returns whether sealed segments were synced.
-    fn settle(&self) -> bool {
-        if self.is_settled() {
+    fn deliver_completions(&self) -> bool {
+        if self.has_no_pending_ops() {
             return false;
         }
         let mut outcomes = Vec::new();
         self.disk.completions(&mut outcomes);
-        let mut seals = false;
+        let mut has_synced_sealed = false;
         for Completion { id, result } in outcomes {
-            let append = self.owed().appends.remove(&id);
+            let append = self.pending_ops().appends.remove(&id);
             if let Some(cell) = append {
-                cell.appended(id, result);
+                cell.on_append_completed(id, result);
                 continue;
             }
-            let sync = self.owed().syncs.remove(&id);
+            let sync = self.pending_ops().syncs.remove(&id);
             match (sync, result) {
-                (Some(UnderWay { cell, job, next }), Ok(())) => seals |= self.sync(cell, job, next),
-                (Some(UnderWay { cell, job, .. }), Err(error)) => cell.flushed(&job.note, Err(error)),
+                (Some(InFlightFlush { cell, job, next_target }), Ok(())) => {
+                    has_synced_sealed |= self.sync(cell, job, next_target)
+                }
+                (Some(InFlightFlush { cell, job, .. }), Err(error)) => {
+                    cell.on_flushed(&job.ticket, Err(error))
+                }
                 // No cell waits for this operation.
                 (None, _) => {}
             }
         }
-        seals
+        has_synced_sealed
     }
 
     /// Syncs the job's targets from index `next_target` on, and reports the result to the cell. If a sync is
     /// pending, saves the job to resume later. Returns whether the job completed and included sealed segments.
-    fn sync(&self, cell: Arc<dyn Flush>, job: FlushJob, next: usize) -> bool {
-        for (at, target) in job.targets.iter().enumerate().skip(next) {
+    fn sync(&self, cell: Arc<dyn Flush>, job: FlushJob, next_target: usize) -> bool {
+        for (index, target) in job.targets.iter().enumerate().skip(next_target) {
             match target.sync(&*self.disk) {
                 Submitted::Done(Ok(())) => {}
                 Submitted::Done(Err(error)) => {
-                    cell.flushed(&job.note, Err(error));
+                    cell.on_flushed(&job.ticket, Err(error));
                     return false;
                 }
                 Submitted::Pending(id) => {
-                    self.owed().syncs.insert(id, UnderWay { cell, job, next: at + 1 });
+                    self.pending_ops().syncs.insert(id, InFlightFlush { cell, job, next_target: index + 1 });
                     return false;
                 }
             }
         }
-        cell.flushed(&job.note, Ok(()));
-        job.seals
+        cell.on_flushed(&job.ticket, Ok(()));
+        job.has_sealed_segments
     }
 }
 
 impl Worker for Flusher {
-    fn turn(&self) -> Option<Duration> {
-        let mut seals = self.settle();
+    fn run_once(&self) -> Option<Duration> {
+        let mut has_synced_sealed = self.deliver_completions();
         loop {
-            let cells = std::mem::take(&mut self.waiting.lock().0);
+            let cells = std::mem::take(&mut self.sync_queue.lock().0);
             if cells.is_empty() {
                 break;
             }
             for cell in cells {
                 if let Some(job) = cell.flush_job() {
-                    seals |= self.sync(cell, job, 0);
+                    has_synced_sealed |= self.sync(cell, job, 0);
                 }
             }
         }
         // Segments are sealed rarely, and the cells that waited for a sync have already been notified.
-        if seals && let Err(error) = self.points.write() {
+        if has_synced_sealed && let Err(error) = self.recovery_points.write() {
             tracing::error!(%error, "failed to write the recovery points; the next start will read more of the logs");
         }
-        let is_start_owed = self.keep_starts();
-        match self.is_settled() {
-            false => Some(OWED_INTERVAL),
-            true => is_start_owed.then_some(RETRY_INTERVAL),
+        let should_retry_log_starts = self.persist_log_starts();
+        match self.has_no_pending_ops() {
+            false => Some(COMPLETION_POLL_INTERVAL),
+            true => should_retry_log_starts.then_some(RETRY_INTERVAL),
         }
     }
 }

@@ -9,41 +9,41 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
 /// A node's counters of log damage and scrubbing, and the offset ranges that are lost in each partition.
 #[derive(Debug, Default)]
-pub struct Integrity {
+pub struct IntegrityStats {
     /// The number of damaged ranges that readers of any kind have found in logs.
-    pub damages: AtomicU64,
+    pub damaged_ranges: AtomicU64,
     /// The number of bytes of sealed segments that the background scrubber has verified.
     pub scrubbed_bytes: AtomicU64,
     /// The time at which the scrubber last completed a pass over all sealed segments, in Unix milliseconds. 0
     /// if it never has.
     scrubbed_at: AtomicI64,
-    lost: Mutex<SortedMap<TopicPartition, Vec<LostRange>>>,
+    lost_ranges: Mutex<SortedMap<TopicPartition, Vec<LostRange>>>,
 }
 
-impl Integrity {
+impl IntegrityStats {
     /// Replaces the offset ranges of `partition` that are unreadable on this node. An empty slice means that
     /// nothing is lost.
-    pub(crate) fn lost_are(&self, partition: TopicPartition, ranges: &[LostRange]) {
+    pub(crate) fn set_lost_ranges(&self, partition: TopicPartition, ranges: &[LostRange]) {
         if ranges.is_empty() {
-            self.lost.lock().remove(&partition);
+            self.lost_ranges.lock().remove(&partition);
         } else {
-            self.lost.lock().insert(partition, ranges.to_vec());
+            self.lost_ranges.lock().insert(partition, ranges.to_vec());
         }
     }
 
     /// Returns each partition that has lost records, with the lost offset ranges.
-    pub fn lost(&self) -> Vec<(TopicPartition, Vec<LostRange>)> {
-        self.lost.lock().iter().map(|(partition, ranges)| (*partition, ranges.clone())).collect()
+    pub fn lost_ranges(&self) -> Vec<(TopicPartition, Vec<LostRange>)> {
+        self.lost_ranges.lock().iter().map(|(partition, ranges)| (*partition, ranges.clone())).collect()
     }
 
     /// Records that the scrubber has completed a pass over all sealed segments.
-    pub(crate) fn pass_ended(&self, at: Timestamp) {
-        self.scrubbed_at.store(at.0, Relaxed);
+    pub(crate) fn record_scrub_pass(&self, ended_at: Timestamp) {
+        self.scrubbed_at.store(ended_at.0, Relaxed);
     }
 
     /// Returns the time at which the scrubber last completed a pass over all sealed segments, or `None` if it
     /// never has.
-    pub fn last_pass(&self) -> Option<Timestamp> {
-        Some(self.scrubbed_at.load(Relaxed)).filter(|at| *at > 0).map(Timestamp)
+    pub fn last_scrub_pass(&self) -> Option<Timestamp> {
+        Some(self.scrubbed_at.load(Relaxed)).filter(|ended_at| *ended_at > 0).map(Timestamp)
     }
 }

@@ -9,7 +9,7 @@
 
 use super::disk::{Completion, DirEntry, DirLock, DirtyMemory, Disk, DiskFile, OpenMode, Space, Submitted};
 use crate::runtime::clock::Clock;
-use crate::runtime::latency::Latency;
+use crate::runtime::latency::LatencyHistogram;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use std::io::{self, IoSlice};
@@ -25,7 +25,7 @@ const WINDOW: Duration = Duration::from_secs(60);
 /// The thresholds above which slow writes or slow syncs cause a warning. The alert `HighwaterSlowDisk` uses the
 /// same `slow_min`.
 #[derive(Debug)]
-struct Limits {
+struct SlowDiskThresholds {
     name: &'static str,
     /// The duration from which a single operation counts as slow.
     slow_min: Duration,
@@ -37,7 +37,7 @@ struct Limits {
 
 /// The warning thresholds for writes. A write only goes to the page cache, but blocks all requests on its
 /// thread, so even a few slow writes are harmful.
-const WRITES: Limits = Limits {
+const WRITES: SlowDiskThresholds = SlowDiskThresholds {
     name: "writes",
     slow_min: Duration::from_millis(100),
     total_min: Duration::from_secs(2),
@@ -46,7 +46,7 @@ const WRITES: Limits = Limits {
 
 /// The warning thresholds for syncs. They are higher than for writes, because even a healthy disk needs time to
 /// sync a large segment, and many syncs wait concurrently.
-const SYNCS: Limits = Limits {
+const SYNCS: SlowDiskThresholds = SlowDiskThresholds {
     name: "syncs",
     slow_min: Duration::from_millis(250),
     total_min: Duration::from_secs(10),
@@ -56,98 +56,101 @@ const SYNCS: Limits = Limits {
 /// Latency measurements for the writes and syncs of a node's disk.
 #[derive(Debug)]
 pub struct DiskMeter {
-    writes: Meter,
-    syncs: Meter,
+    writes: OperationMeter,
+    syncs: OperationMeter,
 }
 
 impl DiskMeter {
     /// Creates a meter with no measurements.
     pub fn new(clock: &Clock) -> Arc<Self> {
-        Arc::new(Self { writes: Meter::new(clock, WRITES), syncs: Meter::new(clock, SYNCS) })
+        Arc::new(Self {
+            writes: OperationMeter::new(clock, WRITES),
+            syncs: OperationMeter::new(clock, SYNCS),
+        })
     }
 
     /// Wraps `disk` so that this meter measures its writes and syncs.
-    pub fn around(self: &Arc<Self>, disk: Arc<dyn Disk>) -> Arc<dyn Disk> {
+    pub fn wrap(self: &Arc<Self>, disk: Arc<dyn Disk>) -> Arc<dyn Disk> {
         Arc::new(MeteredDisk { disk, meter: self.clone() })
     }
 
     /// Returns the latency statistics of file writes.
-    pub const fn writes(&self) -> &Latency {
+    pub const fn writes(&self) -> &LatencyHistogram {
         &self.writes.latency
     }
 
     /// Returns the latency statistics of file and directory syncs.
-    pub const fn syncs(&self) -> &Latency {
+    pub const fn syncs(&self) -> &LatencyHistogram {
         &self.syncs.latency
     }
 }
 
 /// Measures the latency of one kind of disk operation (writes or syncs), and warns when too many are slow.
 #[derive(Debug)]
-struct Meter {
-    latency: Latency,
-    limits: Limits,
+struct OperationMeter {
+    latency: LatencyHistogram,
+    thresholds: SlowDiskThresholds,
     /// The current window of slow operations, if any. Only a slow operation acquires this lock.
-    window: Mutex<Option<Window>>,
+    window: Mutex<Option<SlowOperationWindow>>,
 }
 
 /// Totals of the slow disk operations in one time window. The first slow operation opens the window.
 #[derive(Debug)]
-struct Window {
+struct SlowOperationWindow {
     opened_at: Instant,
     /// The number of operations, slow or not, that had completed before the window opened.
     count_before: u64,
-    slow: u64,
+    slow_count: u64,
     total: Duration,
     longest: Duration,
-    is_told: bool,
+    is_logged: bool,
 }
 
-impl Meter {
-    fn new(clock: &Clock, limits: Limits) -> Self {
-        Self { latency: Latency::new(clock), limits, window: Mutex::default() }
+impl OperationMeter {
+    fn new(clock: &Clock, thresholds: SlowDiskThresholds) -> Self {
+        Self { latency: LatencyHistogram::new(clock), thresholds, window: Mutex::default() }
     }
 
     fn measure<T>(&self, operation: impl FnOnce() -> T) -> T {
-        let began = self.latency.now();
+        let started_at = self.latency.now();
         let outcome = operation();
-        let took = self.latency.count_since(began);
-        if took >= self.limits.slow_min {
-            self.note_slow(took);
+        let elapsed = self.latency.record_since(started_at);
+        if elapsed >= self.thresholds.slow_min {
+            self.record_slow(elapsed);
         }
         outcome
     }
 
     #[cold]
-    fn note_slow(&self, took: Duration) {
+    fn record_slow(&self, elapsed: Duration) {
         let mut window = self.window.lock();
         let now = self.latency.now();
         let count = self.latency.count();
         window.take_if(|window| now.since(window.opened_at) >= WINDOW);
-        let window = window.get_or_insert(Window {
+        let window = window.get_or_insert(SlowOperationWindow {
             opened_at: now,
             count_before: count - 1,
-            slow: 0,
+            slow_count: 0,
             total: Duration::ZERO,
             longest: Duration::ZERO,
-            is_told: false,
+            is_logged: false,
         });
-        window.slow += 1;
-        window.total += took;
-        window.longest = window.longest.max(took);
+        window.slow_count += 1;
+        window.total += elapsed;
+        window.longest = window.longest.max(elapsed);
 
-        let Limits { name, slow_min, total_min, percent_min } = self.limits;
+        let SlowDiskThresholds { name, slow_min, total_min, percent_min } = self.thresholds;
         // `count_before` may include operations that completed concurrently with the first slow one.
-        let all = (count - window.count_before).max(window.slow);
-        let is_worth_telling = window.total >= total_min && window.slow * 100 >= all * percent_min;
-        if is_worth_telling && !window.is_told {
-            window.is_told = true;
+        let total_count = (count - window.count_before).max(window.slow_count);
+        let should_log = window.total >= total_min && window.slow_count * 100 >= total_count * percent_min;
+        if should_log && !window.is_logged {
+            window.is_logged = true;
             // Restart the window, so that the next warning is at least a full window later.
             window.opened_at = now;
             tracing::warn!(
-                "the disk is slow: {} of the last {all} {name} took over {} ms, and the longest {} ms; check the device, or \
+                "the disk is slow: {} of the last {total_count} {name} took over {} ms, and the longest {} ms; check the device, or \
                  move this node's leaders away with `highwater cluster drain`",
-                window.slow,
+                window.slow_count,
                 slow_min.as_millis(),
                 window.longest.as_millis(),
             );
@@ -175,15 +178,15 @@ impl Disk for MeteredDisk {
     }
 
     fn without_spare_room(&self) -> Option<Arc<dyn Disk>> {
-        self.disk.without_spare_room().map(|disk| self.meter.around(disk))
+        self.disk.without_spare_room().map(|disk| self.meter.wrap(disk))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.disk.rename(from, to)
     }
 
-    fn exchange(&self, one: &Path, other: &Path) -> io::Result<()> {
-        self.disk.exchange(one, other)
+    fn exchange(&self, first: &Path, second: &Path) -> io::Result<()> {
+        self.disk.exchange(first, second)
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
@@ -222,12 +225,12 @@ impl Disk for MeteredDisk {
         self.disk.page_cache_id()
     }
 
-    fn page_cache_id_beside(&self, witness: &Path) -> io::Result<String> {
-        self.disk.page_cache_id_beside(witness)
+    fn page_cache_id_beside(&self, marker_file: &Path) -> io::Result<String> {
+        self.disk.page_cache_id_beside(marker_file)
     }
 
-    fn waits_for_room(&self, tries: u32) -> bool {
-        self.disk.waits_for_room(tries)
+    fn waits_for_room(&self, attempts: u32) -> bool {
+        self.disk.waits_for_room(attempts)
     }
 
     fn completions(&self, out: &mut Vec<Completion>) {

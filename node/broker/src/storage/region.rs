@@ -44,13 +44,15 @@ impl FilePart for FollowerPart {
 
     fn read_at(&self, pos: u64, buf: &mut [u8]) -> io::Result<usize> {
         let read = read_at(&self.0.regions[0], pos, buf);
-        let is_void = self.0.is_void();
+        let is_invalidated = self.0.is_invalidated();
         match read {
-            Ok(read @ 1..) if !is_void => return Ok(read),
-            Err(error) if !is_void => tracing::error!(%error, "a segment cannot be read for a follower"),
+            Ok(read @ 1..) if !is_invalidated => return Ok(read),
+            Err(error) if !is_invalidated => {
+                tracing::error!(%error, "a segment cannot be read for a follower")
+            }
             _ => {}
         }
-        let zeroes = wanted(&self.0.regions[0], pos, buf);
+        let zeroes = readable_len(&self.0.regions[0], pos, buf);
         buf[..zeroes].fill(0);
         Ok(zeroes)
     }
@@ -58,24 +60,24 @@ impl FilePart for FollowerPart {
 
 /// Returns the file region of `part` if the kernel can send it with `sendfile`: the file must be local, and a
 /// follower's read plan must still be valid.
-pub fn sendable(part: &dyn FilePart) -> Option<&FileRegion> {
+pub fn sendfile_region(part: &dyn FilePart) -> Option<&FileRegion> {
     let part: &dyn Any = part;
     let region = match (part.downcast_ref(), part.downcast_ref()) {
         (Some(RegionPart(region)), _) => region,
-        (_, Some(FollowerPart(plan))) if !plan.is_void() => &plan.regions[0],
+        (_, Some(FollowerPart(plan))) if !plan.is_invalidated() => &plan.regions[0],
         _ => return None,
     };
     region.is_local().then_some(region)
 }
 
 /// Returns how many bytes of `buf` the region can fill, starting at `pos` within the region.
-fn wanted(region: &FileRegion, pos: u64, buf: &[u8]) -> usize {
-    let left = (region.len as u64).saturating_sub(pos);
-    buf.len().min(usize::try_from(left).unwrap_or(0))
+fn readable_len(region: &FileRegion, pos: u64, buf: &[u8]) -> usize {
+    let remaining = (region.len as u64).saturating_sub(pos);
+    buf.len().min(usize::try_from(remaining).unwrap_or(0))
 }
 
 fn read_at(region: &FileRegion, pos: u64, buf: &mut [u8]) -> io::Result<usize> {
-    let wanted = wanted(region, pos, buf);
-    let read = region.file.handle()?.read_at(&mut buf[..wanted], region.from + pos);
-    read.inspect_err(|error| region.read_failed(error))
+    let len = readable_len(region, pos, buf);
+    let read = region.file.handle()?.read_at(&mut buf[..len], region.from + pos);
+    read.inspect_err(|error| region.report_read_error(error))
 }

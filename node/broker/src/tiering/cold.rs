@@ -4,17 +4,19 @@
 //! Readers call the machine while they hold a fetch's lock, and waking a fetch needs the same lock. So readers
 //! only notify a single task, which carries out all effects.
 
-use super::cold_answers::Unsent;
+use super::cold_responses::UnsentResponses;
 use crate::forward::Responder;
-use crate::partition::Shell;
+use crate::partition::PartitionShell;
 use crate::runtime::clock::Clock;
-use crate::runtime::jobs::Jobs;
-use crate::view::View;
+use crate::runtime::jobs::JobQueue;
+use crate::view::NodeView;
 use bytes::Bytes;
 use highwater_core::config::TieringConfig;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
-use highwater_tier::cold::{ColdFigures, ColdReads, ColdSettings, Damage, Effect, Get};
+use highwater_tier::cold::{
+    ColdGetRequest, ColdReadDamage, ColdReadEffect, ColdReadStats, ColdReads, ColdSettings,
+};
 use highwater_tier::store::{Store, StoreError, StoreErrorKind};
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,23 +24,23 @@ use tokio::sync::Notify;
 
 /// When no cold read has obtained memory for this long, the node closes the connections whose responses have
 /// been unsent for at least as long.
-const STALL_MAX: Duration = Duration::from_secs(5);
+const MEMORY_STALL_MAX: Duration = Duration::from_secs(5);
 
 /// Reads records that exist only in the object store (cold reads), for all partitions of a node.
 #[derive(Debug)]
 pub struct ColdReader {
     clock: Clock,
-    inner: Mutex<Inner>,
+    state: Mutex<ColdReaderState>,
     /// Wakes the `run` task when the machine has new effects or an earlier timeout.
-    news: Notify,
-    unsent: Unsent,
+    notifier: Notify,
+    unsent: UnsentResponses,
     /// The worker that verifies data received from the store. Verification takes time per byte, and must not
     /// delay other clients.
-    checks: Arc<Jobs>,
+    verify_jobs: Arc<JobQueue>,
 }
 
 #[derive(Debug)]
-struct Inner {
+struct ColdReaderState {
     reads: ColdReads,
     /// The deadline of the `run` task's timer, or `None` if no timer is set.
     wakes_at: Option<Instant>,
@@ -47,47 +49,56 @@ struct Inner {
 impl ColdReader {
     /// Creates the node's cold reader. It loads nothing until the [`run`] task has started.
     pub(crate) fn new(clock: Clock, config: &TieringConfig) -> Arc<Self> {
-        let inner = Mutex::new(Inner { reads: ColdReads::new(ColdSettings::of(config)), wakes_at: None });
+        let state = Mutex::new(ColdReaderState {
+            reads: ColdReads::new(ColdSettings::from_config(config)),
+            wakes_at: None,
+        });
         Arc::new(Self {
             clock,
-            inner,
-            news: Notify::new(),
-            unsent: Unsent::default(),
-            checks: Arc::new(Jobs::new()),
+            state,
+            notifier: Notify::new(),
+            unsent: UnsentResponses::default(),
+            verify_jobs: Arc::new(JobQueue::new()),
         })
     }
 
     /// Returns the worker that verifies downloaded data. The node must start it.
-    pub(crate) const fn checks(&self) -> &Arc<Jobs> {
-        &self.checks
+    pub(crate) const fn verify_jobs(&self) -> &Arc<JobQueue> {
+        &self.verify_jobs
     }
 
     /// Returns the cold read statistics for operators.
-    pub fn figures(&self) -> ColdFigures {
-        self.inner.lock().reads.figures()
+    pub fn stats(&self) -> ColdReadStats {
+        self.state.lock().reads.stats()
     }
 
     /// Runs `step` on the cold read machine under its lock, and wakes the `run` task if necessary. No other
     /// lock may be acquired inside `step`.
-    pub(crate) fn with<T>(&self, step: impl FnOnce(&mut ColdReads, Instant) -> T) -> T {
-        let mut inner = self.inner.lock();
-        let result = step(&mut inner.reads, self.clock.mono());
-        let is_earlier =
-            inner.reads.next_timeout().is_some_and(|at| inner.wakes_at.is_none_or(|armed| at < armed));
-        let has_news = is_earlier || inner.reads.has_effects();
-        drop(inner);
-        if has_news {
-            self.news.notify_one();
+    pub(crate) fn with_reads<T>(&self, step: impl FnOnce(&mut ColdReads, Instant) -> T) -> T {
+        let mut state = self.state.lock();
+        let result = step(&mut state.reads, self.clock.mono());
+        let is_earlier = state
+            .reads
+            .next_timeout()
+            .is_some_and(|at| state.wakes_at.is_none_or(|scheduled| at < scheduled));
+        let should_notify = is_earlier || state.reads.has_effects();
+        drop(state);
+        if should_notify {
+            self.notifier.notify_one();
         }
         result
     }
 
     /// Starts to track a response with cold records that is about to be sent, so that a client that does not
     /// read it can be disconnected. See [`UnsentResponses`].
-    pub(crate) fn hand_out<'a>(&self, to: &Responder, records: impl Iterator<Item = &'a mut Bytes>) {
+    pub(crate) fn track_response<'a>(
+        &self,
+        responder: &Responder,
+        records: impl Iterator<Item = &'a mut Bytes>,
+    ) {
         let mut records = records.filter(|bytes| !bytes.is_empty()).peekable();
         if records.peek().is_some()
-            && let Some(connection) = to.connection()
+            && let Some(connection) = responder.connection()
         {
             self.unsent.add(self.clock.mono(), connection, records);
         }
@@ -97,72 +108,76 @@ impl ColdReader {
     /// it. Returns the number of connections closed.
     fn close_stalled(&self) -> usize {
         let now = self.clock.mono();
-        let lacks_memory_for = self.inner.lock().reads.lacks_memory_for(now);
-        if lacks_memory_for < STALL_MAX { 0 } else { self.unsent.close_older(now - STALL_MAX) }
+        let lacks_memory_for = self.state.lock().reads.memory_stall_duration(now);
+        if lacks_memory_for < MEMORY_STALL_MAX {
+            0
+        } else {
+            self.unsent.close_older_than(now - MEMORY_STALL_MAX)
+        }
     }
 
     /// Applies `settings` and handles timeouts. Returns the effects produced since the last call, and the next
     /// deadline.
-    fn turn(&self, settings: ColdSettings) -> (Vec<Effect>, Option<Instant>) {
-        let mut inner = self.inner.lock();
+    fn poll(&self, settings: ColdSettings) -> (Vec<ColdReadEffect>, Option<Instant>) {
+        let mut state = self.state.lock();
         let now = self.clock.mono();
-        inner.reads.configure(now, settings);
-        inner.reads.handle_timeout(now);
+        state.reads.configure(now, settings);
+        state.reads.handle_timeout(now);
         #[cfg(sim)]
-        inner.reads.assert_invariants();
-        inner.wakes_at = inner.reads.next_timeout();
-        (inner.reads.take_effects(), inner.wakes_at)
+        state.reads.assert_invariants();
+        state.wakes_at = state.reads.next_timeout();
+        (state.reads.take_effects(), state.wakes_at)
     }
 
-    async fn get(self: Arc<Self>, store: Option<Arc<dyn Store>>, get: Get) {
-        let answer = match store {
-            Some(store) => store.get(&get.object().to_string(), get.range()).await,
+    async fn execute_get(self: Arc<Self>, store: Option<Arc<dyn Store>>, request: ColdGetRequest) {
+        let response = match store {
+            Some(store) => store.get(&request.object().to_string(), request.range()).await,
             None => Err(StoreError::new(StoreErrorKind::Unavailable, "no object store is set")),
         };
         // The reader owns the job queue, so a queued job must not keep the reader alive.
-        let me = Arc::downgrade(&self);
-        self.checks.submit(move || {
-            let loaded = get.check(answer);
-            if let Some(me) = me.upgrade() {
-                me.with(|reads, now| reads.loaded(now, loaded));
+        let reader = Arc::downgrade(&self);
+        self.verify_jobs.submit(move || {
+            let loaded = request.decode_response(response);
+            if let Some(reader) = reader.upgrade() {
+                reader.with_reads(|reads, now| reads.handle_response(now, loaded));
             }
         });
     }
 }
 
 /// Carries out the effects of cold reads until the task is dropped.
-pub(crate) async fn run(shell: Arc<Shell>, view: Arc<View>) {
+pub(crate) async fn run(shell: Arc<PartitionShell>, view: Arc<NodeView>) {
     let cold = &shell.cold;
     loop {
-        let (effects, next) = cold.turn(ColdSettings::of(&view.broker_config().tiering));
+        let (effects, next) = cold.poll(ColdSettings::from_config(&view.broker_config().tiering));
         for effect in effects {
             match effect {
-                Effect::Get(get) => {
+                ColdReadEffect::Get(request) => {
                     let store = shell.bucket.store();
                     if store.is_none() {
-                        tell_no_store(&shell);
+                        log_missing_store(&shell);
                     }
-                    tokio::spawn(cold.clone().get(store, get));
+                    tokio::spawn(cold.clone().execute_get(store, request));
                 }
-                Effect::Answered(partition) => {
+                ColdReadEffect::ReadsCompleted(partition) => {
                     if let Some(partition) = view.partition_table().get(partition) {
-                        partition.store_answered();
+                        partition.wake_store_waiters();
                     }
                 }
-                Effect::Damaged(damage) => {
+                ColdReadEffect::Damaged(damage) => {
                     shell.bucket.count_damage();
-                    tell_damage(&view, &damage);
+                    log_damage(&view, &damage);
                 }
             }
         }
-        tell_closed(&shell, cold.close_stalled());
-        cold.clock.before(next, cold.news.notified()).await;
+        log_closed_connections(&shell, cold.close_stalled());
+        cold.clock.before(next, cold.notifier.notified()).await;
     }
 }
 
-fn tell_closed(shell: &Shell, connections: usize) {
+fn log_closed_connections(shell: &PartitionShell, connections: usize) {
     if connections > 0
-        && let Some(suppressed) = shell.notice_is_due("stalled cold readers".to_owned())
+        && let Some(suppressed) = shell.should_log("stalled cold readers".to_owned())
     {
         tracing::warn!(
             connections,
@@ -175,8 +190,8 @@ fn tell_closed(shell: &Shell, connections: usize) {
 
 /// Logs, with a rate limit, that clients request cold records although no store is configured. A failing store
 /// raises its own alarm, but a missing store cannot.
-fn tell_no_store(shell: &Shell) {
-    if let Some(suppressed) = shell.notice_is_due("cold reads without a store".to_owned()) {
+fn log_missing_store(shell: &PartitionShell) {
+    if let Some(suppressed) = shell.should_log("cold reads without a store".to_owned()) {
         tracing::error!(
             suppressed,
             "clients request records that lie only in the object store, but this broker has none: check highwater.tiering.url"
@@ -184,7 +199,7 @@ fn tell_no_store(shell: &Shell) {
     }
 }
 
-fn tell_damage(view: &View, Damage { object, first, next, cause }: &Damage) {
+fn log_damage(view: &NodeView, ColdReadDamage { object, first, next, cause }: &ColdReadDamage) {
     let image = view.image();
     let Some(topic) = image.topic_by_id(object.partition.topic_id) else { return };
     let (first, last) = (first.0, next.0 - 1);

@@ -1,97 +1,107 @@
 //! The active controller's handling of the `highwater backup` commands ([`highwater_tier::control`]).
 
-use super::duties::Duties;
-use super::orders::Orders;
+use super::backup_requests::BackupRequests;
+use super::store_maintenance::StoreMaintenance;
 use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::metadata::{FORMAT_FEATURE, MetadataImage, Topic};
 use highwater_core::time::Timestamp;
-use highwater_tier::claim::{self, ClaimError, Owner, Standing};
-use highwater_tier::control::{Answer, Command, Ownership, Status, TopicStatus};
-use highwater_tier::restore::{self, Receipt};
+use highwater_tier::control::{
+    BackupControlReply, BackupControlRequest, BackupOverview, OwnershipReport, TopicBackupStatus,
+};
+use highwater_tier::ownership::{self, OwnershipError, OwnershipStatus, StoreOwner};
+use highwater_tier::restore::{self, RestoreReceipt};
 use highwater_tier::store::Store;
-use highwater_tier::upload::Rules;
+use highwater_tier::upload::UploaderSettings;
 use highwater_tier::{backup, lease};
 use std::error::Error;
 
 /// The reason why a `highwater backup` command was rejected, as a message for the operator.
-type Refusal = Box<dyn Error + Send + Sync>;
+type CommandError = Box<dyn Error + Send + Sync>;
 
-impl Orders {
+impl BackupRequests {
     /// Executes a `highwater backup` command on the active controller.
-    pub(crate) async fn command(&self, command: Command) -> Result<Answer, Refusal> {
-        let (bucket, image) = (&self.duties.bucket, self.duties.view.image());
-        if !bucket.is_set() {
+    pub(crate) async fn handle_command(
+        &self,
+        command: BackupControlRequest,
+    ) -> Result<BackupControlReply, CommandError> {
+        let (bucket, image) = (&self.maintenance.bucket, self.maintenance.view.image());
+        if !bucket.is_configured() {
             return Err(
                 "the active controller has no object store: set highwater.tiering.url on every node".into()
             );
         }
-        if command != Command::Status && !image.takes_store_lease() {
-            let why = format!(
+        if command != BackupControlRequest::Status && !image.supports_store_lease() {
+            let reason = format!(
                 "this needs level 7 of {FORMAT_FEATURE}; `highwater cluster features upgrade` raises it"
             );
-            return Err(why.into());
+            return Err(reason.into());
         }
         match command {
-            Command::Status => {
+            BackupControlRequest::Status => {
                 // Serialize status requests: each loads a complete backup, and any principal that may describe
                 // the cluster can send one.
-                let _turn = self.status_turn.lock().await;
-                let status = status(&self.duties, &image).await?;
-                Ok(Answer::Status(Status { missing: self.missing(&image), ..status }))
+                let _guard = self.status_lock.lock().await;
+                let status = status(&self.maintenance, &image).await?;
+                Ok(BackupControlReply::Status(BackupOverview { missing: self.missing(&image), ..status }))
             }
-            Command::BackUp(order) => match bucket.trouble() {
+            BackupControlRequest::BackUp(request) => match bucket.fault_message() {
                 // Waiting is futile, because only an operator can resolve this.
-                Some(why) if bucket.is_taken() => Err(why.into()),
-                Some(why) if !bucket.is_usable() => Ok(Answer::Waiting(why)),
-                _ if bucket.generation().is_none() => {
-                    Ok(Answer::Waiting("the controller does not hold the lease on the store yet".to_owned()))
-                }
-                _ => Ok(self.ask(order)),
+                Some(reason) if bucket.is_owned_elsewhere() => Err(reason.into()),
+                Some(reason) if !bucket.is_usable() => Ok(BackupControlReply::InProgress(reason)),
+                _ if bucket.generation().is_none() => Ok(BackupControlReply::InProgress(
+                    "the controller does not hold the lease on the store yet".to_owned(),
+                )),
+                _ => Ok(self.poll_backup(request)),
             },
-            Command::Reclaim { after, executes } => reclaim(&self.duties, &image, after, executes).await,
+            BackupControlRequest::Reclaim { expected_generation, execute: should_execute } => {
+                reclaim(&self.maintenance, &image, expected_generation, should_execute).await
+            }
         }
     }
 }
 
-async fn status(duties: &Duties, image: &MetadataImage) -> Result<Status, Refusal> {
-    let (bucket, config) = (&duties.bucket, duties.view.broker_config());
-    let store = bucket.store().ok_or_else(|| bucket.trouble().unwrap_or_default())?;
+async fn status(
+    maintenance: &StoreMaintenance,
+    image: &MetadataImage,
+) -> Result<BackupOverview, CommandError> {
+    let (bucket, config) = (&maintenance.bucket, maintenance.view.broker_config());
+    let store = bucket.store().ok_or_else(|| bucket.fault_message().unwrap_or_default())?;
     let mut backups = backup::list(&*store).await?;
     let newest = restore::newest_backup(&*store, &backups, None).await?.map(|chosen| chosen.backup);
     // A backup from another cluster, or from a copy of this one, contains none of this cluster's records.
-    let is_ours = |saved: &backup::Backup| {
+    let is_own_backup = |saved: &backup::MetadataBackup| {
         is_own_history(image, &saved.image)
             || (bucket.is_usable() && saved.image.store_mark() == image.store_mark())
     };
-    let newest = newest.filter(is_ours);
+    let newest = newest.filter(is_own_backup);
     backups.retain(|name| newest.as_ref().is_some_and(|newest| *name <= newest.name));
-    let of_topic = |topic: &Topic| TopicStatus {
+    let topic_status = |topic: &Topic| TopicBackupStatus {
         name: topic.name.to_string(),
-        is_uploaded: Rules::new(
-            &duties.view.topic_config(image, topic.id),
+        is_upload_enabled: UploaderSettings::new(
+            &maintenance.view.topic_config(image, topic.id),
             topic.is_internal(),
             &config.tiering,
         )
-        .uploads,
-        ends: ends_of(topic, newest.as_ref().map(|newest| &newest.image)),
-        uploads: ends_of(topic, Some(image)),
+        .is_upload_enabled,
+        backup_ends: uploaded_ends(topic, newest.as_ref().map(|newest| &newest.image)),
+        uploaded_ends: uploaded_ends(topic, Some(image)),
     };
     let millis = |time: std::time::Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-    let behind = bucket.backup_status().behind_since.map(|since| duties.clock().mono().since(since));
-    Ok(Status {
+    let staleness = bucket.backup_status().stale_since.map(|since| maintenance.clock().mono().since(since));
+    Ok(BackupOverview {
         url: config.tiering.store.as_ref().map(|store| store.url.clone()).unwrap_or_default(),
         backups,
-        behind_ms: behind.map_or(0, millis),
-        interval_ms: millis(config.tiering.interval),
-        fault: bucket.trouble(),
+        lag_ms: staleness.map_or(0, millis),
+        interval_ms: millis(config.tiering.upload_interval),
+        fault: bucket.fault_message(),
         may_write: bucket.generation().is_some(),
         missing: Vec::new(),
-        topics: image.topics().map(|topic| of_topic(topic)).collect(),
+        topics: image.topics().map(|topic| topic_status(topic)).collect(),
     })
 }
 
 /// Returns, for each partition of `topic`, the end offset and time of its last upload according to `image`.
-fn ends_of(topic: &Topic, image: Option<&MetadataImage>) -> Vec<Option<(Offset, Timestamp)>> {
+fn uploaded_ends(topic: &Topic, image: Option<&MetadataImage>) -> Vec<Option<(Offset, Timestamp)>> {
     let end = |index| {
         let pointer = image?.pointer(TopicPartition { topic_id: topic.id, partition: index })?;
         Some((pointer.end, pointer.uploaded_at))
@@ -100,17 +110,20 @@ fn ends_of(topic: &Topic, image: Option<&MetadataImage>) -> Vec<Option<(Offset, 
 }
 
 /// Whether the `current` metadata descends from the `saved` metadata of a backup.
-fn is_own_history(present: &MetadataImage, saved: &MetadataImage) -> bool {
+fn is_own_history(current: &MetadataImage, saved: &MetadataImage) -> bool {
     let last_token = saved.store_lease().tokens.last();
-    saved.store_mark() == present.store_mark()
-        && last_token.is_none_or(|token| present.store_lease().tokens.contains(token))
+    saved.store_mark() == current.store_mark()
+        && last_token.is_none_or(|token| current.store_lease().tokens.contains(token))
 }
 
 /// Returns the names of the user topics for which the backup `saved` has records beyond the `current` manifest
 /// pointers.
-fn topics_ahead(saved: &MetadataImage, present: &MetadataImage) -> Vec<String> {
-    let ahead = saved.pointers().filter(|(partition, theirs)| {
-        theirs.has_records() && present.pointer(*partition).is_none_or(|ours| ours.end < theirs.end)
+fn topics_ahead(saved: &MetadataImage, current: &MetadataImage) -> Vec<String> {
+    let ahead = saved.pointers().filter(|(partition, saved_pointer)| {
+        saved_pointer.has_records()
+            && current
+                .pointer(*partition)
+                .is_none_or(|current_pointer| current_pointer.end < saved_pointer.end)
     });
     let topics = ahead.filter_map(|(partition, _)| saved.topic_by_id(partition.topic_id));
     let mut names =
@@ -122,86 +135,95 @@ fn topics_ahead(saved: &MetadataImage, present: &MetadataImage) -> Vec<String> {
 /// Handles `highwater backup reclaim`: reports who owns the store, and takes ownership if `should_execute` is
 /// set and the newest ownership marker still has the generation `after`.
 async fn reclaim(
-    duties: &Duties,
+    maintenance: &StoreMaintenance,
     image: &MetadataImage,
     after: Option<u32>,
-    executes: bool,
-) -> Result<Answer, Refusal> {
-    let store = duties.bucket.open_anew()?;
-    let owner = Owner::of(image).ok_or("the cluster has not looked at its store yet; try again")?;
-    let newest = match claim::newest(&*store, None).await {
-        Err(ClaimError::Unreadable { generation, .. }) => Some((generation, None)),
-        read => read?.map(|claim| (claim.generation, Some(claim.owner))),
+    should_execute: bool,
+) -> Result<BackupControlReply, CommandError> {
+    let store = maintenance.bucket.reopen_unguarded()?;
+    let owner =
+        StoreOwner::from_image(image).ok_or("the cluster has not looked at its store yet; try again")?;
+    let newest = match ownership::newest(&*store, None).await {
+        Err(OwnershipError::Unreadable { generation, .. }) => Some((generation, None)),
+        read => read?.map(|marker| (marker.generation, Some(marker.owner))),
     };
-    let mut found = ownership(duties, &*store, image, newest.as_ref()).await?;
-    found.is_settled &= newest.as_ref().is_some_and(|(_, whose)| whose.as_ref() == Some(&owner));
-    let present = newest.map(|(generation, _)| generation);
+    let mut report = ownership_report(maintenance, &*store, image, newest.as_ref()).await?;
+    report.is_owned &= newest.as_ref().is_some_and(|(_, marker_owner)| marker_owner.as_ref() == Some(&owner));
+    let current_generation = newest.map(|(generation, _)| generation);
     // `recover-quorum` without any metadata preserves the cluster id, but loses the store mark.
-    let has_our_id = found.claim.as_ref().is_some_and(|(_, id)| *id == owner.cluster_id);
-    found.was_never_ours =
-        !found.is_settled && !has_our_id && !claim::was_ever_of(&*store, &owner, image).await?;
-    if found.is_settled || found.was_never_ours {
-        return Ok(Answer::Owner(found));
+    let has_our_id = report.marker.as_ref().is_some_and(|(_, id)| *id == owner.cluster_id);
+    report.is_unrelated =
+        !report.is_owned && !has_our_id && !ownership::can_reclaim(&*store, &owner, image).await?;
+    if report.is_owned || report.is_unrelated {
+        return Ok(BackupControlReply::Owner(report));
     }
     let backups = backup::list(&*store).await?;
     let newest = restore::newest_backup(&*store, &backups, None).await?.map(|chosen| chosen.backup);
-    if let Some(theirs) = newest.filter(|it| !is_own_history(image, &it.image)) {
-        found.newest_backup_at = Some(theirs.name.time);
-        found.topics_ahead = topics_ahead(&theirs.image, image);
+    if let Some(foreign_backup) = newest.filter(|saved| !is_own_history(image, &saved.image)) {
+        report.newest_backup_at = Some(foreign_backup.name.time);
+        report.topics_ahead = topics_ahead(&foreign_backup.image, image);
     }
-    if !executes || present != after {
-        return Ok(Answer::Owner(found));
+    if !should_execute || current_generation != after {
+        return Ok(BackupControlReply::Owner(report));
     }
-    let of_backups = backups.last().map(|name| name.generation);
-    let generation = present.max(of_backups).unwrap_or(0).max(image.restored_generation()) + 1;
-    take_store(duties, &*store, generation, owner).await
+    let backup_generation = backups.last().map(|name| name.generation);
+    let generation =
+        current_generation.max(backup_generation).unwrap_or(0).max(image.restored_generation()) + 1;
+    take_ownership(maintenance, &*store, generation, owner).await
 }
 
 /// Takes ownership of the store by writing an ownership marker with the unused `generation`, and commits that
 /// generation to the metadata.
-async fn take_store(
-    duties: &Duties,
+async fn take_ownership(
+    maintenance: &StoreMaintenance,
     store: &dyn Store,
     generation: u32,
-    owner: Owner,
-) -> Result<Answer, Refusal> {
-    let Standing::Ours(_) = claim::claim(store, generation, &owner, duties.clock().timestamp()).await? else {
+    owner: StoreOwner,
+) -> Result<BackupControlReply, CommandError> {
+    let OwnershipStatus::Owned(_) =
+        ownership::acquire(store, generation, &owner, maintenance.clock().timestamp()).await?
+    else {
         return Err("another cluster has just taken ownership of the store".into());
     };
-    Receipt::default().write(store, &Receipt::name(generation)).await?;
-    duties
+    RestoreReceipt::default().write(store, &RestoreReceipt::name(generation)).await?;
+    maintenance
         .commit(|controller| controller.plan_reclaimed(generation))
         .await
         .ok_or("the controller has changed; try again")?;
     tracing::warn!(generation, "an operator has reclaimed the object store for this cluster");
-    Ok(Answer::Owner(Ownership {
-        claim: Some((generation, owner.cluster_id)),
-        is_settled: true,
-        ..Ownership::default()
+    Ok(BackupControlReply::Owner(OwnershipReport {
+        marker: Some((generation, owner.cluster_id)),
+        is_owned: true,
+        ..OwnershipReport::default()
     }))
 }
 
-async fn ownership(
-    duties: &Duties,
+async fn ownership_report(
+    maintenance: &StoreMaintenance,
     store: &dyn Store,
     image: &MetadataImage,
-    claim: Option<&(u32, Option<Owner>)>,
-) -> Result<Ownership, Refusal> {
-    let Some((generation, owner)) = claim else { return Ok(Ownership::default()) };
+    marker: Option<&(u32, Option<StoreOwner>)>,
+) -> Result<OwnershipReport, CommandError> {
+    let Some((generation, owner)) = marker else { return Ok(OwnershipReport::default()) };
     let newest = lease::newest(store, *generation, None).await?;
     let is_known = |token| image.store_lease().tokens.contains(&token);
-    let is_foreign = |lease: &lease::Lease| !is_known(lease.token) || duties.bucket.has_lost_lease();
-    let is_fresh =
-        |lease: &lease::Lease| !lease.is_released && lease.age(duties.clock().timestamp()) < lease.duration();
+    let is_foreign = |lease: &lease::Lease| !is_known(lease.token) || maintenance.bucket.has_lost_lease();
+    let is_fresh = |lease: &lease::Lease| {
+        !lease.is_released && lease.age(maintenance.clock().timestamp()) < lease.duration()
+    };
     let is_own = newest.is_none_or(|lease| lease.is_ok_and(|lease| !is_foreign(&lease)));
     let is_contested = lease::is_contested(store, *generation).await?;
-    Ok(Ownership {
-        claim: Some((
+    Ok(OwnershipReport {
+        marker: Some((
             *generation,
             owner.as_ref().map_or("unknown".to_owned(), |owner| owner.cluster_id.clone()),
         )),
-        is_settled: is_own && !is_contested && !backup::awaits_restore(image, *generation),
-        held_by: newest.and_then(Result::ok).filter(is_foreign).filter(is_fresh).map(|lease| lease.node),
-        ..Ownership::default()
+        is_owned: is_own && !is_contested && !backup::is_restore_pending(image, *generation),
+        foreign_lease_holder: newest
+            .and_then(Result::ok)
+            .filter(is_foreign)
+            .filter(is_fresh)
+            .map(|lease| lease.node),
+        ..OwnershipReport::default()
     })
 }

@@ -1,12 +1,12 @@
 //! The active controller's tasks that delete unneeded objects from the object store
 //! ([`highwater_tier::garbage`]) and audit the store for lost objects.
 
-use super::duties::Duties;
-use super::orders::Orders;
+use super::backup_requests::BackupRequests;
+use super::store_maintenance::StoreMaintenance;
 use highwater_core::time::Instant;
 use highwater_tier::backup::BackupError;
-use highwater_tier::claim::{Claim, Standing};
-use highwater_tier::garbage::{self, Collected, Collection, CollectionError};
+use highwater_tier::garbage::{self, CollectionError, CollectionParams, CollectionSummary};
+use highwater_tier::ownership::{OwnershipMarker, OwnershipStatus};
 use highwater_tier::store::{Store, StoreErrorKind};
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,99 +16,114 @@ const TICK: Duration = Duration::from_secs(1);
 
 /// The delay before a new controller's first garbage collection, and before the retry of a failed one, unless
 /// the regular interval is shorter.
-const SOON: Duration = Duration::from_secs(60);
+const RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// The interval between audits of the store for lost objects, as a multiple of the metadata backup interval.
 const BACKUPS_PER_AUDIT: u32 = 30;
 
 /// Audits the store periodically or on request while this node holds the lease, and has the leaders upload lost
 /// objects again.
-pub(super) async fn run_audits(orders: Arc<Orders>) {
-    let (duties, clock) = (&orders.duties, orders.duties.clock().steady());
+pub(super) async fn run_audits(requests: Arc<BackupRequests>) {
+    let (maintenance, clock) = (&requests.maintenance, requests.maintenance.clock().steady());
     let mut audited_at = clock.mono();
     loop {
-        duties.bucket.rest(&clock, TICK).await;
-        let interval = duties.view.broker_config().tiering.backup_interval.saturating_mul(BACKUPS_PER_AUDIT);
-        let may_write = duties.bucket.lease().is_some() && duties.bucket.generation().is_some();
-        if may_write && (duties.bucket.take_wish_for_audit() || clock.mono().since(audited_at) >= interval) {
-            orders.repair().await;
+        maintenance.bucket.sleep_until_configured(&clock, TICK).await;
+        let interval =
+            maintenance.view.broker_config().tiering.backup_interval.saturating_mul(BACKUPS_PER_AUDIT);
+        let may_write = maintenance.bucket.lease().is_some() && maintenance.bucket.generation().is_some();
+        if may_write
+            && (maintenance.bucket.take_audit_request() || clock.mono().since(audited_at) >= interval)
+        {
+            requests.repair().await;
             audited_at = clock.mono();
         }
     }
 }
 
 /// Collects garbage periodically while this node is the active controller of the cluster that owns the store.
-pub(super) async fn run_sweeps(duties: Duties) {
-    let clock = duties.clock();
+pub(super) async fn run_garbage_collection(maintenance: StoreMaintenance) {
+    let clock = maintenance.clock();
     // The time at which the last collection ended, or this node became responsible, and whether that collection
     // completed.
     let mut last: Option<(Instant, bool)> = None;
-    let mut told = None;
+    let mut last_logged = None;
     loop {
-        duties.bucket.rest(clock, TICK).await;
-        let (true, Some(store), Some(Standing::Ours(claim))) =
-            (duties.controller.is_active(), duties.bucket.store(), duties.bucket.standing())
+        maintenance.bucket.sleep_until_configured(clock, TICK).await;
+        let (true, Some(store), Some(OwnershipStatus::Owned(marker))) =
+            (maintenance.controller.is_active(), maintenance.bucket.store(), maintenance.bucket.ownership())
         else {
             last = None;
             continue;
         };
-        let delay = duties.view.broker_config().tiering.delete_delay;
-        let (at, was_complete) = *last.get_or_insert((clock.mono(), false));
-        let pause = if was_complete { garbage::interval(delay) } else { garbage::interval(delay).min(SOON) };
-        if clock.mono().since(at) < pause {
+        let delay = maintenance.view.broker_config().tiering.delete_delay;
+        let (last_at, was_complete) = *last.get_or_insert((clock.mono(), false));
+        let pause =
+            if was_complete { garbage::interval(delay) } else { garbage::interval(delay).min(RETRY_DELAY) };
+        if clock.mono().since(last_at) < pause {
             continue;
         }
-        let outcome = sweep_while_active(&duties, &*store, &claim, delay).await;
+        let outcome = collect_while_active(&maintenance, &*store, &marker, delay).await;
         last = Some((clock.mono(), matches!(outcome, Some(Ok(_)))));
         let Some(outcome) = outcome else { continue };
-        let problem = note(&duties, outcome);
+        let problem = log_outcome(&maintenance, outcome);
         if let Some(problem) = &problem
-            && told.as_ref() != Some(problem)
+            && last_logged.as_ref() != Some(problem)
         {
             tracing::warn!("failed to delete unneeded objects from the object store: {problem}");
         }
-        told = problem;
+        last_logged = problem;
     }
 }
 
 /// Runs one garbage collection. Returns `None` if this node lacks the lease, or if it stops being the active
 /// controller or the delete delay changes during the run.
-async fn sweep_while_active(
-    duties: &Duties,
+async fn collect_while_active(
+    maintenance: &StoreMaintenance,
     store: &dyn Store,
-    claim: &Claim,
+    marker: &OwnershipMarker,
     delay: Duration,
-) -> Option<Result<Collected, CollectionError>> {
-    let present = duties.view.image();
-    let lease = duties.bucket.lease().filter(|lease| lease.generation == claim.generation);
-    if lease.is_none() && present.takes_store_lease() {
+) -> Option<Result<CollectionSummary, CollectionError>> {
+    let image = maintenance.view.image();
+    let lease = maintenance.bucket.lease().filter(|lease| lease.generation == marker.generation);
+    if lease.is_none() && image.supports_store_lease() {
         return None;
     }
-    let sweep = Collection { claim, lease, now: duties.clock().ageing_time(), delay, present: &present };
+    let params = CollectionParams {
+        ownership_marker: marker,
+        lease,
+        now: maintenance.clock().ageing_time(),
+        delay,
+        current_image: &image,
+    };
     let is_outdated = async {
-        while duties.controller.is_active() && duties.view.broker_config().tiering.delete_delay == delay {
-            duties.clock().sleep(TICK).await;
+        while maintenance.controller.is_active()
+            && maintenance.view.broker_config().tiering.delete_delay == delay
+        {
+            maintenance.clock().sleep(TICK).await;
         }
     };
     tokio::select! {
         biased;
         () = is_outdated => None,
-        outcome = garbage::collect(store, sweep) => Some(outcome),
+        outcome = garbage::collect(store, params) => Some(outcome),
     }
 }
 
 /// Logs the number of objects and bytes that a garbage collection deleted. Returns a description of its
 /// failure, if any, unless the bucket already reports that failure.
-fn note(duties: &Duties, outcome: Result<Collected, CollectionError>) -> Option<String> {
+fn log_outcome(
+    maintenance: &StoreMaintenance,
+    outcome: Result<CollectionSummary, CollectionError>,
+) -> Option<String> {
     match outcome {
-        Ok(Collected { backups, objects, bytes, skipped, first_error, .. }) => {
+        Ok(CollectionSummary { backups, objects, bytes, skipped, first_error, .. }) => {
             if objects > 0 {
                 tracing::info!(objects, bytes, backups, "deleted unneeded objects from the object store");
             }
             first_error.map(|first| format!("{first} (errors in all: {skipped})"))
         }
-        Err(CollectionError::Overtaken) => {
-            duties.bucket.look_again();
+        Err(CollectionError::OwnershipLost) => {
+            maintenance.bucket.recheck_ownership();
             None
         }
         Err(CollectionError::Store(_) | CollectionError::Contested) => None,
@@ -118,7 +133,7 @@ fn note(duties: &Duties, outcome: Result<Collected, CollectionError>) -> Option<
             None
         }
         Err(error @ (CollectionError::Basis(_) | CollectionError::ForeignBasis(_))) => {
-            duties.bucket.count_damage();
+            maintenance.bucket.count_damage();
             Some(error.to_string())
         }
     }

@@ -2,27 +2,27 @@
 //! and the active controller's lease, metadata backups and garbage collection. The decisions are made in
 //! `highwater_tier`.
 
+mod backup_requests;
 mod backups;
 mod bucket;
 mod cold;
-mod cold_answers;
+mod cold_responses;
 mod commands;
-mod duties;
 mod garbage;
 mod leasing;
-mod orders;
+mod store_maintenance;
 mod tasks;
 mod tiers;
-mod turns;
+mod upload_queue;
 mod uploads;
 
+pub(crate) use backup_requests::BackupRequests;
 pub use backups::BackupStatus;
-pub use bucket::{Bucket, OpenStore, Operation, StoreCounters};
+pub use bucket::{Bucket, OpenStore, StoreCounters, StoreOperation};
 pub use cold::ColdReader;
 pub(crate) use cold::run as run_cold_reads;
-pub(crate) use duties::Duties;
-pub(crate) use orders::Orders;
+pub(crate) use store_maintenance::StoreMaintenance;
 pub(crate) use tasks::StoreTasks;
-pub use tiers::{is_uploaded, tiers_of};
-pub use turns::Turns as UploadTurns;
-pub(crate) use uploads::Uploads;
+pub use tiers::{is_uploaded, partition_tiers};
+pub use upload_queue::UploadQueue as UploadTurns;
+pub(crate) use uploads::UploadDriver;

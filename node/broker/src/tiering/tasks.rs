@@ -15,8 +15,8 @@ impl StoreTasks {
         // active.
         if tasks.len() == tasks.capacity() {
             tasks.retain(|task| !task.is_finished());
-            let left = tasks.len();
-            tasks.reserve(left);
+            let running = tasks.len();
+            tasks.reserve(running);
         }
         tasks.extend(new);
     }
@@ -29,7 +29,7 @@ impl StoreTasks {
     }
 
     /// Aborts all tasks, including those that they spawn in the meantime, and waits until all have ended.
-    pub(crate) async fn end(&self) {
+    pub(crate) async fn shut_down(&self) {
         loop {
             let tasks = self.abort();
             if tasks.is_empty() {

@@ -6,17 +6,18 @@ use highwater_core::config::TieringConfig;
 use highwater_core::metadata::MetadataImage;
 use highwater_core::tier::PointerKind;
 use highwater_protocol::messages::PartitionTiers;
-use highwater_tier::upload::Rules;
+use highwater_tier::upload::UploaderSettings;
 
 /// Whether the settings require new records of `partition` to be uploaded to the object store.
 pub fn is_uploaded(partition: &Partition, image: &MetadataImage, config: &TieringConfig) -> bool {
     let Some(topic) = image.topic_by_id(partition.id().topic_id) else { return false };
-    config.store.is_some() && Rules::new(&partition.config(), topic.is_internal(), config).uploads
+    config.store.is_some()
+        && UploaderSettings::new(&partition.config(), topic.is_internal(), config).is_upload_enabled
 }
 
 /// Returns the local and remote storage statistics of a partition that this node leads. Returns `None` if the
 /// partition has no records in the store and is not configured for uploads.
-pub fn tiers_of(
+pub fn partition_tiers(
     partition: &Partition,
     image: &MetadataImage,
     config: &TieringConfig,
@@ -26,9 +27,9 @@ pub fn tiers_of(
         return None;
     }
     let backlog = partition.upload_backlog()?;
-    let look =
+    let snapshot =
         partition.inspect(|replica, log| (*replica.pointer(), replica.local_start(), log.size_bytes()));
-    let (pointer, local_start, local_bytes) = look.ok()?;
+    let (pointer, local_start, local_bytes) = snapshot.ok()?;
     let kind = match pointer.kind {
         PointerKind::Tiered => 0,
         // Before the first upload, only the topic's settings show that the partition is tiered.
@@ -38,7 +39,7 @@ pub fn tiers_of(
     };
     let (store_start, store_end) =
         if pointer.has_records() { (pointer.start.0, pointer.end.0) } else { (-1, -1) };
-    let signed = |figure: u64| i64::try_from(figure).unwrap_or(i64::MAX);
+    let signed = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
     Some(PartitionTiers {
         kind,
         local_start: local_start.0,
@@ -47,6 +48,6 @@ pub fn tiers_of(
         store_end,
         store_bytes: signed(pointer.bytes),
         lag_bytes: signed(backlog.bytes),
-        lag_ms: backlog.waited.map_or(-1, |waited| i64::try_from(waited.as_millis()).unwrap_or(i64::MAX)),
+        lag_ms: backlog.age.map_or(-1, |waited| i64::try_from(waited.as_millis()).unwrap_or(i64::MAX)),
     })
 }

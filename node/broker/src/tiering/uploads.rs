@@ -5,45 +5,45 @@
 //! limit and one disk worker. Producers never wait for any of these.
 
 use super::tasks::StoreTasks;
-use super::turns::{Allowance, Turns};
-use crate::partition::{Partition, Shell, Surroundings};
-use crate::registration::Membership;
-use crate::runtime::background::{Bell, Worker};
-use crate::runtime::jobs::Jobs;
+use super::upload_queue::{UploadLimits, UploadQueue};
+use crate::partition::{Partition, PartitionShell, UploaderEnvironment};
+use crate::registration::BrokerMembership;
+use crate::runtime::background::{Worker, WorkerNotifier};
+use crate::runtime::jobs::JobQueue;
 use crate::storage::log::DataDir;
-use crate::view::View;
+use crate::view::NodeView;
 use bytes::Bytes;
 use highwater_core::random::SplitMix64;
-use highwater_core::replica::Input;
+use highwater_core::replica::ReplicaInput;
 use highwater_core::time::Instant;
 use highwater_tier::store::{Store, StoreError, StoreErrorKind};
-use highwater_tier::upload::{Failure, Rules, Task, Uploader};
+use highwater_tier::upload::{Uploader, UploaderError, UploaderSettings, UploaderTask};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 /// The number of uploader runs that are started before the loop yields to other tasks of the runtime.
-const TURNS_IN_A_ROW: usize = 64;
+const RUNS_PER_YIELD: usize = 64;
 
 /// Drives the uploaders of one node, and executes their uploads, downloads and deletions of local segments.
 #[derive(Debug)]
-pub(crate) struct Uploads {
-    shell: Arc<Shell>,
-    view: Arc<View>,
-    membership: Arc<Membership>,
+pub(crate) struct UploadDriver {
+    shell: Arc<PartitionShell>,
+    view: Arc<NodeView>,
+    membership: Arc<BrokerMembership>,
     data_dir: Arc<DataDir>,
     /// The disk worker that reads chunks from logs, writes producer snapshots and removes uploaded segments.
-    disk_jobs: Arc<Jobs>,
-    allowance: Allowance,
-    is_disk_short: AtomicBool,
+    disk_jobs: Arc<JobQueue>,
+    limits: UploadLimits,
+    is_disk_low: AtomicBool,
 }
 
-impl Uploads {
+impl UploadDriver {
     /// Creates the driver, which does nothing until [`UploadDriver::run`] is started.
     pub(crate) fn new(
-        shell: Arc<Shell>,
-        view: Arc<View>,
-        membership: Arc<Membership>,
+        shell: Arc<PartitionShell>,
+        view: Arc<NodeView>,
+        membership: Arc<BrokerMembership>,
         data_dir: Arc<DataDir>,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -51,19 +51,19 @@ impl Uploads {
             view,
             membership,
             data_dir,
-            disk_jobs: Arc::new(Jobs::new()),
-            allowance: Allowance::new(),
-            is_disk_short: AtomicBool::new(false),
+            disk_jobs: Arc::new(JobQueue::new()),
+            limits: UploadLimits::new(),
+            is_disk_low: AtomicBool::new(false),
         })
     }
 
     /// Returns the disk worker and its notifier. The node must start the worker.
-    pub(crate) fn worker(&self) -> (Arc<dyn Worker>, &Bell) {
-        (self.disk_jobs.clone(), self.disk_jobs.bell())
+    pub(crate) fn worker(&self) -> (Arc<dyn Worker>, &WorkerNotifier) {
+        (self.disk_jobs.clone(), self.disk_jobs.notifier())
     }
 
-    fn turns(&self) -> &Turns {
-        &self.shell.upload_turns
+    fn queue(&self) -> &UploadQueue {
+        &self.shell.upload_queue
     }
 
     /// Runs the uploaders of queued partitions until this task is aborted. The tasks spawned for uploaders with
@@ -71,31 +71,32 @@ impl Uploads {
     pub(crate) async fn run(self: Arc<Self>, seed: u64, tasks: Arc<StoreTasks>) {
         let clock = self.shell.clock.clone();
         let mut seeds = SplitMix64::new(seed);
-        let mut claims = self.shell.bucket.changed();
+        let mut bucket_changes = self.shell.bucket.changed();
         let mut round_at = clock.mono();
         loop {
-            if self.turns().take_round() || round_at <= clock.mono() {
-                self.begin_round();
+            if self.queue().take_round_request() || round_at <= clock.mono() {
+                self.start_round();
                 round_at = clock.mono() + self.view.broker_config().tiering.task_interval;
             }
-            let (listed, next_alarm) = self.turns().take(clock.mono(), TURNS_IN_A_ROW);
-            let is_idle = listed.is_empty();
-            let begun = listed.into_iter().filter_map(|partition| self.begin(partition, seeds.next_u64()));
-            tasks.add(begun.collect::<Vec<_>>());
+            let (ready, next_timer) = self.queue().take_ready(clock.mono(), RUNS_PER_YIELD);
+            let is_idle = ready.is_empty();
+            let spawned =
+                ready.into_iter().filter_map(|partition| self.start_run(partition, seeds.next_u64()));
+            tasks.add(spawned.collect::<Vec<_>>());
             if !is_idle {
                 tokio::task::yield_now().await;
                 continue;
             }
-            let round = self.turns().has_store().then_some(round_at);
-            let until = next_alarm.into_iter().chain(round).min();
-            let news = async {
+            let round = self.queue().has_store().then_some(round_at);
+            let until = next_timer.into_iter().chain(round).min();
+            let wakeup = async {
                 tokio::select! {
                     biased;
-                    _ = claims.changed() => true,
-                    () = self.turns().listed() => false,
+                    _ = bucket_changes.changed() => true,
+                    () = self.queue().notified() => false,
                 }
             };
-            if clock.before(until, news).await == Some(true) {
+            if clock.before(until, wakeup).await == Some(true) {
                 round_at = clock.mono();
             }
         }
@@ -103,77 +104,94 @@ impl Uploads {
 
     /// Queues the uploader of every partition that uses the store, so that it handles time-based work and
     /// changed settings.
-    fn begin_round(&self) {
+    fn start_round(&self) {
         let has_store = self.view.broker_config().tiering.store.is_some();
-        self.turns().set_has_store(has_store);
+        self.queue().set_has_store(has_store);
         if !has_store {
             return;
         }
-        self.look_at_disk();
+        self.refresh_disk_status();
         let image = self.view.image();
-        let backs_up_all = self.view.broker_config().tiering.backs_up_all;
+        let backs_up_all = self.view.broker_config().tiering.back_up_all_topics;
         for topic in image.topics() {
-            let partitions = self.view.partition_table().of_topic(topic.id);
+            let partitions = self.view.partition_table().topic_partitions(topic.id);
             let Some(first) = partitions.first() else { continue };
             let uploads = backs_up_all || topic.is_internal() || first.config().tiering.is_enabled;
-            let takes_part = |partition: &&Arc<Partition>| uploads || image.pointer(partition.id()).is_some();
-            partitions.iter().filter(takes_part).for_each(|partition| partition.wake_uploader());
+            let participates =
+                |partition: &&Arc<Partition>| uploads || image.pointer(partition.id()).is_some();
+            partitions.iter().filter(participates).for_each(|partition| partition.wake_uploader());
         }
     }
 
-    fn look_at_disk(&self) {
+    fn refresh_disk_status(&self) {
         // Ignore an error: the maintenance worker reports a disk whose free space cannot be determined.
-        let is_short = self.data_dir.is_low().unwrap_or(false) || !self.data_dir.spare_room().has_room();
-        self.is_disk_short.store(is_short, Ordering::Relaxed);
+        let is_low =
+            self.data_dir.is_low_on_space().unwrap_or(false) || !self.data_dir.spare_space().has_free_space();
+        self.is_disk_low.store(is_low, Ordering::Relaxed);
     }
 
     /// Starts a run of the partition's uploader. Spawns a task only if the uploader has work, which most runs
     /// do not.
-    fn begin(self: &Arc<Self>, partition: Arc<Partition>, seed: u64) -> Option<tokio::task::JoinHandle<()>> {
-        let mut uploader = partition.begin_turn(seed).ok()?;
+    fn start_run(
+        self: &Arc<Self>,
+        partition: Arc<Partition>,
+        seed: u64,
+    ) -> Option<tokio::task::JoinHandle<()>> {
+        let mut uploader = partition.start_uploader_run(seed).ok()?;
         match self.next_task(&partition, &mut uploader)? {
-            Task::Rest(rest) => {
-                self.rest(&partition, uploader, rest.until);
+            UploaderTask::Sleep(rest) => {
+                self.end_run(&partition, uploader, rest.until);
                 None
             }
-            task => Some(tokio::spawn(self.clone().work(partition, uploader, task))),
+            task => Some(tokio::spawn(self.clone().run_uploader(partition, uploader, task))),
         }
     }
 
     /// Returns the uploader's next task, or `None` if the partition was deleted or has failed. Its uploader
     /// then never runs again.
-    fn next_task(&self, partition: &Partition, uploader: &mut Uploader) -> Option<Task> {
+    fn next_task(&self, partition: &Partition, uploader: &mut Uploader) -> Option<UploaderTask> {
         let image = self.view.image();
         // Garbage collection relies on the topic existing in the metadata at the offset that is stamped on its
         // objects.
         let topic = image.topic_by_id(partition.id().topic_id)?;
-        let around = Surroundings {
-            rules: Rules::new(&partition.config(), topic.is_internal(), &self.view.broker_config().tiering),
+        let context = UploaderEnvironment {
+            settings: UploaderSettings::new(
+                &partition.config(),
+                topic.is_internal(),
+                &self.view.broker_config().tiering,
+            ),
             generation: self.shell.bucket.generation(),
             metadata_offset: image.offset(),
             ageing_time: self.shell.clock.ageing_time(),
-            is_disk_short: self.is_disk_short.load(Ordering::Relaxed),
+            is_disk_nearly_full: self.is_disk_low.load(Ordering::Relaxed),
         };
-        partition.next_task(uploader, &around).ok()
+        partition.next_task(uploader, &context).ok()
     }
 
-    fn rest(&self, partition: &Arc<Partition>, uploader: Box<Uploader>, until: Option<Instant>) {
-        self.turns().set_alarm(partition, until);
-        partition.end_turn(uploader);
+    fn end_run(&self, partition: &Arc<Partition>, uploader: Box<Uploader>, until: Option<Instant>) {
+        self.queue().set_timer(partition, until);
+        partition.finish_uploader_run(uploader);
     }
 
     /// Executes the uploader's tasks, starting with `task`, until the uploader becomes idle.
-    async fn work(self: Arc<Self>, partition: Arc<Partition>, mut uploader: Box<Uploader>, mut task: Task) {
+    async fn run_uploader(
+        self: Arc<Self>,
+        partition: Arc<Partition>,
+        mut uploader: Box<Uploader>,
+        mut task: UploaderTask,
+    ) {
         // The memory permit for the chunk that is being uploaded.
         let mut memory = None;
         loop {
-            if let Task::Rest(rest) = task {
-                return self.rest(&partition, uploader, rest.until);
+            if let UploaderTask::Sleep(rest) = task {
+                return self.end_run(&partition, uploader, rest.until);
             }
-            let Some(after) = self.carry_out(&partition, uploader, task, &mut memory).await else { return };
-            uploader = after;
+            let Some(returned) = self.execute_task(&partition, uploader, task, &mut memory).await else {
+                return;
+            };
+            uploader = returned;
             let Some(next) = self.next_task(&partition, &mut uploader) else { return };
-            if !matches!(next, Task::Put { .. }) {
+            if !matches!(next, UploaderTask::Put { .. }) {
                 memory = None;
             }
             task = next;
@@ -182,82 +200,98 @@ impl Uploads {
 
     /// Executes one task and passes its result to the uploader. Returns the uploader, or `None` if the node
     /// stopped in the meantime.
-    async fn carry_out(
+    async fn execute_task(
         &self,
         partition: &Arc<Partition>,
         mut uploader: Box<Uploader>,
-        task: Task,
+        task: UploaderTask,
         memory: &mut Option<OwnedSemaphorePermit>,
     ) -> Option<Box<Uploader>> {
         let config = self.view.broker_config();
-        let held = partition.clone();
+        let owned_partition = partition.clone();
         let result = match task {
-            Task::Get { name, range, offsets } => {
-                let _place = self.allowance.request(&config.tiering).await;
-                let got = async { self.store()?.get(&name.to_string(), range).await }.await;
-                uploader.done(got.map_err(|error| Failure::of_get(error, name, offsets)))
+            UploaderTask::Get { name, range, offsets } => {
+                let _permit = self.limits.acquire_request(&config.tiering).await;
+                let response = async { self.store()?.get(&name.to_string(), range).await }.await;
+                uploader.complete_task(
+                    response.map_err(|error| UploaderError::from_get_error(error, name, offsets)),
+                )
             }
-            Task::Put { name, parts } => {
+            UploaderTask::Put { name, parts } => {
                 let bytes = parts.iter().map(Bytes::len).sum();
                 self.shell
                     .clock
-                    .sleep_until(self.allowance.pace(self.shell.clock.mono(), bytes, &config.tiering))
+                    .sleep_until(self.limits.reserve_bandwidth(
+                        self.shell.clock.mono(),
+                        bytes,
+                        &config.tiering,
+                    ))
                     .await;
-                let _place = self.allowance.request(&config.tiering).await;
+                let _permit = self.limits.acquire_request(&config.tiering).await;
                 let put = async { self.store()?.put(&name.to_string(), parts).await }.await;
-                uploader.done(put.map(|()| Bytes::new()).map_err(Failure::Store))
+                uploader.complete_task(put.map(|()| Bytes::new()).map_err(UploaderError::Store))
             }
-            Task::ReadLog { from, until, bytes_max } => {
-                *memory = Some(self.allowance.memory(bytes_max, &config.tiering).await);
+            UploaderTask::ReadLog { from, until, bytes_max } => {
+                *memory = Some(self.limits.acquire_memory(bytes_max, &config.tiering).await);
                 let read = move || {
-                    let result = uploader.done(held.read_for_upload(from, until, bytes_max));
+                    let result =
+                        uploader.complete_task(owned_partition.read_for_upload(from, until, bytes_max));
                     (uploader, result)
                 };
-                let (back, result) = self.on_disk(read).await?;
-                uploader = back;
+                let (returned, result) = self.run_on_disk_worker(read).await?;
+                uploader = returned;
                 result
             }
-            Task::KeepBorder(border) => {
-                let kept = self.on_disk(move || held.keep_border(&border)).await?;
-                uploader.done(kept.map(|()| Bytes::new()))
+            UploaderTask::PersistProducerSnapshot(snapshot) => {
+                let persisted = self
+                    .run_on_disk_worker(move || owned_partition.persist_producer_snapshot(&snapshot))
+                    .await?;
+                uploader.complete_task(persisted.map(|()| Bytes::new()))
             }
-            Task::Propose(proposal) => {
+            UploaderTask::Propose(proposal) => {
                 self.membership.propose_pointer(proposal);
                 Ok(())
             }
-            Task::Input(input) => self.hand_in(held, input).await?,
-            Task::Report(failure) => Err(failure),
-            Task::Rest(_) => unreachable!("an idle uploader ends its run"),
+            UploaderTask::Input(input) => self.submit_input(owned_partition, input).await?,
+            UploaderTask::Report(failure) => Err(failure),
+            UploaderTask::Sleep(_) => unreachable!("an idle uploader ends its run"),
         };
         if let Err(failure) = result {
-            self.report(partition, &failure);
+            self.log_failure(partition, &failure);
         }
         Some(uploader)
     }
 
     /// Passes `input` to the replica on the disk worker, because the input may append to or truncate the log
     /// and so block on the disk. Returns `None` if the node has stopped.
-    async fn hand_in(&self, partition: Arc<Partition>, input: Input) -> Option<Result<(), Failure>> {
-        let (deletes, points) =
-            (matches!(input, Input::DeleteLocal { .. }), self.data_dir.recovery_points().clone());
+    async fn submit_input(
+        &self,
+        partition: Arc<Partition>,
+        input: ReplicaInput,
+    ) -> Option<Result<(), UploaderError>> {
+        let (is_deletion, points) =
+            (matches!(input, ReplicaInput::DeleteLocal { .. }), self.data_dir.recovery_points().clone());
         let step = move || {
-            partition.hand_in(input);
-            if deletes { partition.remove_uploaded(&points) } else { Ok(()) }
+            partition.apply_tier_input(input);
+            if is_deletion { partition.remove_uploaded(&points) } else { Ok(()) }
         };
-        let removed = self.on_disk(step).await?;
-        if deletes {
-            self.look_at_disk();
+        let removed = self.run_on_disk_worker(step).await?;
+        if is_deletion {
+            self.refresh_disk_status();
         }
-        Some(removed.map_err(|error| Failure::Disk(error.to_string())))
+        Some(removed.map_err(|error| UploaderError::Disk(error.to_string())))
     }
 
     fn store(&self) -> Result<Arc<dyn Store>, StoreError> {
-        let why = "this node has no object store to use: see highwater.tiering.url";
-        self.shell.bucket.store().ok_or_else(|| StoreError::new(StoreErrorKind::Refused, why))
+        let reason = "this node has no object store to use: see highwater.tiering.url";
+        self.shell.bucket.store().ok_or_else(|| StoreError::new(StoreErrorKind::Rejected, reason))
     }
 
     /// Runs `work` on the disk worker and returns its result, or `None` if the node has stopped.
-    async fn on_disk<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    async fn run_on_disk_worker<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
         let (sender, receiver) = oneshot::channel();
         self.disk_jobs.submit(move || drop(sender.send(work())));
         receiver.await.ok()
@@ -265,25 +299,26 @@ impl Uploads {
 
     /// Logs an uploader's failure, with a rate limit. The bucket reports a failing store once for the entire
     /// node.
-    fn report(&self, partition: &Partition, failure: &Failure) {
+    fn log_failure(&self, partition: &Partition, failure: &UploaderError) {
         let (topic, number) = (partition.topic(), partition.id().partition.0);
         let has_store = self.shell.bucket.store().is_some();
-        let is_of_store = matches!(failure, Failure::Store(_));
-        let waits = is_of_store && partition.inspect(|replica, _| replica.waits_to_lead()).unwrap_or(false);
-        if waits && self.shell.notice_is_due(format!("backup of {topic}-{number}")).is_some() {
+        let is_store_error = matches!(failure, UploaderError::Store(_));
+        let is_waiting_to_lead =
+            is_store_error && partition.inspect(|replica, _| replica.is_waiting_to_lead()).unwrap_or(false);
+        if is_waiting_to_lead && self.shell.should_log(format!("backup of {topic}-{number}")).is_some() {
             tracing::error!(
                 %topic, partition = number,
                 "the partition has no leader until the object store restores the records that this replica lacks: \
                  {failure}. If the backup is permanently lost, give the cluster an empty store, and run `highwater backup reclaim`"
             );
         }
-        if is_of_store && (has_store || waits) {
+        if is_store_error && (has_store || is_waiting_to_lead) {
             return tracing::debug!(%topic, partition = number, %failure, "a request to the object store failed");
         }
-        if self.shell.notice_is_due(format!("tiering of {topic}-{number}")).is_none() {
+        if self.shell.should_log(format!("tiering of {topic}-{number}")).is_none() {
             return;
         }
-        if matches!(failure, Failure::Object { .. }) {
+        if matches!(failure, UploaderError::Object { .. }) {
             self.shell.bucket.count_damage();
         }
         tracing::error!(%topic, partition = number, "the upload to tiered storage failed and will be retried: {failure}");

@@ -23,21 +23,21 @@ fn open(config: &DataDirConfig) -> Result<DataDir, DataDirError> {
     DataDir::open(LogContext::new(Arc::new(RealDisk), 8), config)
 }
 
-fn message(config: &DataDirConfig) -> String {
+fn open_error_message(config: &DataDirConfig) -> String {
     open(config).expect_err("the directory cannot be used").to_string()
 }
 
 #[test]
-fn a_directory_is_made_with_those_above_it_and_keeps_its_cluster() {
+fn directory_is_created_with_its_parents_and_retains_its_cluster_id() {
     let root = tempfile::tempdir().unwrap();
     let path = root.path().join("deep/down");
     assert_eq!(open(&config(&path)).unwrap().cluster_id().as_deref(), Some("first-cluster"));
-    let again = DataDirConfig { cluster_id_if_new: Some("other".to_owned()), ..config(&path) };
-    assert_eq!(open(&again).unwrap().cluster_id().as_deref(), Some("first-cluster"));
+    let reopened = DataDirConfig { cluster_id_if_new: Some("other".to_owned()), ..config(&path) };
+    assert_eq!(open(&reopened).unwrap().cluster_id().as_deref(), Some("first-cluster"));
 }
 
 #[test]
-fn a_directory_has_an_id_of_its_own_and_one_of_an_older_release_gets_one() {
+fn directory_id_is_stable_and_is_assigned_to_a_directory_of_an_older_release() {
     let root = tempfile::tempdir().unwrap();
     assert_eq!(open(&config(root.path())).unwrap().directory_id(), DirectoryId([7; 16]));
     let other = DataDirConfig { directory_id_if_new: DirectoryId([8; 16]), ..config(root.path()) };
@@ -48,11 +48,15 @@ fn a_directory_has_an_id_of_its_own_and_one_of_an_older_release_gets_one() {
     let lines: Vec<&str> = text.lines().filter(|line| !line.starts_with("directory.id")).collect();
     std::fs::write(&path, lines.join("\n")).unwrap();
     assert_eq!(open(&other).unwrap().directory_id(), DirectoryId([8; 16]));
-    assert_eq!(open(&config(root.path())).unwrap().directory_id(), DirectoryId([8; 16]), "the new id is persisted");
+    assert_eq!(
+        open(&config(root.path())).unwrap().directory_id(),
+        DirectoryId([8; 16]),
+        "the new id is persisted"
+    );
 }
 
 #[test]
-fn a_directory_without_a_cluster_learns_it_once() {
+fn directory_without_a_cluster_id_joins_only_one_cluster() {
     let root = tempfile::tempdir().unwrap();
     let joining = DataDirConfig { cluster_id_if_new: None, ..config(root.path()) };
     let dir = open(&joining).unwrap();
@@ -65,24 +69,28 @@ fn a_directory_without_a_cluster_learns_it_once() {
 }
 
 #[test]
-fn a_directory_keeps_the_controllers_it_was_made_with() {
+fn directory_retains_its_initial_controllers() {
     let root = tempfile::tempdir().unwrap();
-    let made = DataDirConfig {
+    let initial = DataDirConfig {
         cluster_id_if_new: None,
         initial_controllers_if_new: Some("1@a:1,2@b:1".to_owned()),
         ..config(root.path())
     };
-    let dir = open(&made).unwrap();
+    let dir = open(&initial).unwrap();
     dir.join_cluster("found").unwrap();
     drop(dir);
     let dir = open(&config(root.path())).unwrap();
     assert_eq!(dir.initial_controllers(), Some("1@a:1,2@b:1"), "neither joining nor starting changes them");
 
-    let alone = tempfile::tempdir().unwrap();
-    assert_eq!(open(&config(alone.path())).unwrap().initial_controllers(), None);
+    let single_node = tempfile::tempdir().unwrap();
+    assert_eq!(open(&config(single_node.path())).unwrap().initial_controllers(), None);
     let later =
-        DataDirConfig { initial_controllers_if_new: Some("1@a:1".to_owned()), ..config(alone.path()) };
-    assert_eq!(open(&later).unwrap().initial_controllers(), None, "a node that bootstrapped alone ignores initial controllers that are set later");
+        DataDirConfig { initial_controllers_if_new: Some("1@a:1".to_owned()), ..config(single_node.path()) };
+    assert_eq!(
+        open(&later).unwrap().initial_controllers(),
+        None,
+        "a node that bootstrapped alone ignores initial controllers that are set later"
+    );
 }
 
 #[test]
@@ -90,8 +98,8 @@ fn a_directory_is_formatted_once() {
     let root = tempfile::tempdir().unwrap();
     let context = || LogContext::new(Arc::new(RealDisk), 8);
     drop(DataDir::format(context(), &config(root.path())).unwrap());
-    let again = DataDir::format(context(), &config(root.path())).map(|_| ());
-    assert!(matches!(again, Err(DataDirError::Formatted(_))), "{again:?}");
+    let second_format = DataDir::format(context(), &config(root.path())).map(|_| ());
+    assert!(matches!(second_format, Err(DataDirError::Formatted(_))), "{second_format:?}");
     assert!(
         open(&config(root.path())).unwrap().last_run().was_clean,
         "nothing is recovered at the first start"
@@ -99,49 +107,50 @@ fn a_directory_is_formatted_once() {
 }
 
 #[test]
-fn a_second_process_is_told_that_the_directory_is_in_use() {
+fn second_open_fails_while_the_directory_is_in_use() {
     let root = tempfile::tempdir().unwrap();
     let first = open(&config(root.path())).unwrap();
-    assert!(message(&config(root.path())).ends_with("is in use by another process"));
+    assert!(open_error_message(&config(root.path())).ends_with("is in use by another process"));
     drop(first);
     open(&config(root.path())).unwrap();
 }
 
 #[test]
-fn a_newer_format_and_other_owners_are_refused_by_name() {
+fn newer_format_and_other_node_or_cluster_are_rejected_with_specific_errors() {
     let root = tempfile::tempdir().unwrap();
     drop(open(&config(root.path())).unwrap());
     let other_node = DataDirConfig { node_id: BrokerId(2), ..config(root.path()) };
-    assert!(message(&other_node).ends_with("belongs to node 1, but node 2 is configured"));
+    assert!(open_error_message(&other_node).ends_with("belongs to node 1, but node 2 is configured"));
     let other_cluster = DataDirConfig { cluster_id: Some("x".to_owned()), ..config(root.path()) };
     assert!(
-        message(&other_cluster).ends_with("belongs to cluster first-cluster, but cluster x is configured")
+        open_error_message(&other_cluster)
+            .ends_with("belongs to cluster first-cluster, but cluster x is configured")
     );
 
     let path = root.path().join("meta.properties");
     let text = std::fs::read_to_string(&path).unwrap();
     std::fs::write(&path, text.replace("highwater.format=1", "highwater.format=2")).unwrap();
     assert!(matches!(open(&config(root.path())), Err(DataDirError::FormatTooNew { .. })));
-    assert!(message(&config(root.path())).contains("has format version 2"));
+    assert!(open_error_message(&config(root.path())).contains("has format version 2"));
 }
 
 #[test]
-fn somebody_elses_directory_is_left_alone() {
+fn foreign_directory_is_rejected() {
     let root = tempfile::tempdir().unwrap();
     std::fs::write(root.path().join("holiday.jpg"), b"x").unwrap();
-    assert!(message(&config(root.path())).ends_with("it has holiday.jpg but no meta.properties"));
+    assert!(open_error_message(&config(root.path())).ends_with("it has holiday.jpg but no meta.properties"));
     std::fs::remove_file(root.path().join("holiday.jpg")).unwrap();
     // A `meta.properties` file as Apache Kafka writes it.
     std::fs::write(root.path().join("meta.properties"), "version=1\nnode.id=1\ncluster.id=k\n").unwrap();
-    assert!(message(&config(root.path())).contains("no highwater.format"));
+    assert!(open_error_message(&config(root.path())).contains("no highwater.format"));
 }
 
 #[test]
-fn a_directory_that_cannot_be_one_is_reported_and_lost_recovery_points_are_no_clean_stop() {
+fn unusable_path_is_reported_and_lost_recovery_points_mean_unclean_shutdown() {
     let root = tempfile::tempdir().unwrap();
     let file = root.path().join("file");
     std::fs::write(&file, b"x").unwrap();
-    assert!(message(&config(&file)).starts_with("cannot read the data directory"));
+    assert!(open_error_message(&config(&file)).starts_with("cannot read the data directory"));
 
     let path = root.path().join("data");
     drop(open(&config(&path)).unwrap());
@@ -154,10 +163,10 @@ fn a_directory_that_cannot_be_one_is_reported_and_lost_recovery_points_are_no_cl
 }
 
 #[test]
-fn the_low_water_mark_is_checked_against_what_is_available() {
+fn low_water_mark_is_compared_with_available_space() {
     let root = tempfile::tempdir().unwrap();
     let dir = open(&DataDirConfig { available_bytes_min: u64::MAX, ..config(root.path()) }).unwrap();
-    assert!(dir.is_low().unwrap());
+    assert!(dir.is_low_on_space().unwrap());
     drop(dir);
-    assert!(!open(&config(root.path())).unwrap().is_low().unwrap());
+    assert!(!open(&config(root.path())).unwrap().is_low_on_space().unwrap());
 }

@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use highwater_broker::storage::disk::{Disk, RealDisk, Submitted};
 use highwater_broker::storage::log::{
-    DataDir, DataDirConfig, FlushScope, Log, LogConfig, LogContext, LogError, ReadPlan, RecoveryReport,
-    Searched,
+    BatchSearchResult, DataDir, DataDirConfig, FlushScope, Log, LogConfig, LogContext, LogError, ReadPlan,
+    RecoveryReport,
 };
-use highwater_core::batch::{Builder, Codec, StampedBatch, records, stamp};
+use highwater_core::batch::{BatchBuilder, Codec, StampedBatch, records, stamp};
 use highwater_core::ids::{
     BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition,
 };
@@ -17,21 +17,21 @@ use std::sync::Arc;
 const TP: TopicPartition = TopicPartition { topic_id: TopicId([7; 16]), partition: PartitionIndex(0) };
 
 /// A temporary data directory with one log, which a test can close, crash and reopen.
-struct House {
+struct LogFixture {
     root: tempfile::TempDir,
     config: LogConfig,
     dir: Option<DataDir>,
 }
 
-impl House {
+impl LogFixture {
     fn new(config: LogConfig) -> Self {
         let root = tempfile::tempdir().unwrap();
-        let mut house = Self { root, config, dir: None };
-        house.enter();
-        house
+        let mut fixture = Self { root, config, dir: None };
+        fixture.open_data_dir();
+        fixture
     }
 
-    fn enter(&mut self) {
+    fn open_data_dir(&mut self) {
         self.dir = Some(DataDir::open(context(64), &self.dir_config()).unwrap());
     }
 
@@ -65,14 +65,14 @@ impl House {
     fn crash(&mut self, log: Log) {
         drop(log);
         self.dir = None;
-        self.enter();
+        self.open_data_dir();
     }
 
     fn close(&mut self, mut log: Log) {
         log.close().unwrap();
         drop(log);
         self.dir.take().unwrap().close().unwrap();
-        self.enter();
+        self.open_data_dir();
     }
 
     fn file(&self, name: &str) -> PathBuf {
@@ -94,7 +94,7 @@ fn small_segments() -> LogConfig {
 
 /// Builds a batch with one record per timestamp. Each record's value is `value <offset>`.
 fn batch(base: Offset, epoch: i32, timestamps: &[i64], codec: Codec) -> StampedBatch {
-    let mut builder = Builder::new(codec);
+    let mut builder = BatchBuilder::new(codec);
     for (i, timestamp) in timestamps.iter().enumerate() {
         let value = format!("value {}", base.0 + i as i64);
         builder.push(Timestamp(*timestamp), Some(b"key"), Some(value.as_bytes()), &[]);
@@ -116,8 +116,8 @@ fn append_batch(log: &mut Log, batch: &StampedBatch) -> Result<Offset, LogError>
 /// Appends batches of two records until the log ends at `end`.
 fn fill(log: &mut Log, end: i64) {
     while log.end().0 < end {
-        let at = log.end().0;
-        append(log, 0, &[at, at + 1]).unwrap();
+        let offset = log.end().0;
+        append(log, 0, &[offset, offset + 1]).unwrap();
     }
 }
 
@@ -126,9 +126,9 @@ fn offsets(log: &Log, from: i64, bytes_max: usize, until: i64) -> Vec<i64> {
     let plan = log.read(Offset(from), bytes_max, Offset(until), true).unwrap();
     let mut bytes = Vec::new();
     for region in &plan.regions {
-        let mut piece = vec![0; region.len];
-        region.read_into(&mut piece).unwrap();
-        bytes.extend_from_slice(&piece);
+        let mut buffer = vec![0; region.len];
+        region.read_into(&mut buffer).unwrap();
+        bytes.extend_from_slice(&buffer);
     }
     assert_eq!(bytes.len(), plan.bytes);
     let mut bytes = Bytes::from(bytes);
@@ -149,9 +149,9 @@ fn offsets(log: &Log, from: i64, bytes_max: usize, until: i64) -> Vec<i64> {
 fn batch_sizes(plan: &ReadPlan) -> impl Iterator<Item = usize> {
     let mut bytes = Vec::new();
     for region in &plan.regions {
-        let at = bytes.len();
-        bytes.resize(at + region.len, 0);
-        region.read_into(&mut bytes[at..]).unwrap();
+        let start = bytes.len();
+        bytes.resize(start + region.len, 0);
+        region.read_into(&mut bytes[start..]).unwrap();
     }
     let mut rest = Bytes::from(bytes);
     std::iter::from_fn(move || {
@@ -164,13 +164,13 @@ fn batch_sizes(plan: &ReadPlan) -> impl Iterator<Item = usize> {
 fn flush(log: &mut Log) {
     let job = log.flush_job(FlushScope::All).unwrap();
     let result = job.run(&RealDisk);
-    log.flushed(&job.note, result).unwrap();
+    log.complete_flush(&job.ticket, result).unwrap();
 }
 
 #[test]
-fn what_is_appended_is_read_from_any_offset_across_segments() {
-    let house = House::new(small_segments());
-    let (mut log, _) = house.open();
+fn appended_records_are_readable_from_any_offset_across_segments() {
+    let fixture = LogFixture::new(small_segments());
+    let (mut log, _) = fixture.open();
     fill(&mut log, 100);
     assert!(log.segments().len() > 3);
     assert_eq!(log.segments().map(|s| s.bytes).sum::<u64>(), log.size_bytes());
@@ -191,8 +191,8 @@ fn what_is_appended_is_read_from_any_offset_across_segments() {
 /// that batch twice.
 #[test]
 fn large_reads_end_at_a_batch_boundary_and_miss_nothing() {
-    let house = House::new(LogConfig { segment_bytes: 300 << 10, ..LogConfig::default() });
-    let (mut log, _) = house.open();
+    let fixture = LogFixture::new(LogConfig { segment_bytes: 300 << 10, ..LogConfig::default() });
+    let (mut log, _) = fixture.open();
     fill(&mut log, 12_000);
     flush(&mut log);
     fill(&mut log, 16_000);
@@ -201,14 +201,17 @@ fn large_reads_end_at_a_batch_boundary_and_miss_nothing() {
         let (mut from, mut reads) = (0, 0);
         while from < 16_000 {
             let plan = log.read(Offset(from), bytes_max, Offset(16_000), true).unwrap();
-            assert!(plan.bytes <= bytes_max && plan.bytes_there <= bytes_max);
-            let whole: usize = batch_sizes(&plan).sum();
-            assert_eq!(plan.bytes, whole, "from {from}: no batch is split");
+            assert!(plan.bytes <= bytes_max && plan.bytes_available <= bytes_max);
+            let complete_bytes: usize = batch_sizes(&plan).sum();
+            assert_eq!(plan.bytes, complete_bytes, "from {from}: no batch is split");
             let found = offsets(&log, from, bytes_max, 16_000);
             let end = from + i64::try_from(found.len()).unwrap();
             assert_eq!(found, (from..end).collect::<Vec<_>>());
             if end < 16_000 {
-                assert_eq!(plan.bytes_there, bytes_max, "a fetch that waits for this many bytes is satisfied");
+                assert_eq!(
+                    plan.bytes_available, bytes_max,
+                    "a fetch that waits for this many bytes is satisfied"
+                );
                 assert!(plan.bytes + (8 << 10) > bytes_max, "at most an index interval is left out");
             }
             // Interleave a read at a distant offset.
@@ -220,9 +223,9 @@ fn large_reads_end_at_a_batch_boundary_and_miss_nothing() {
 }
 
 #[test]
-fn the_first_batch_is_whole_if_wanted_and_the_limit_holds_for_the_rest() {
-    let house = House::new(LogConfig::default());
-    let (mut log, _) = house.open();
+fn first_batch_can_exceed_the_limit_on_request_and_later_batches_cannot() {
+    let fixture = LogFixture::new(LogConfig::default());
+    let (mut log, _) = fixture.open();
     fill(&mut log, 100);
     assert_eq!(offsets(&log, 4, 1, 100), [4, 5], "a batch larger than the limit is returned complete");
     assert!(log.read(Offset(4), 1, Offset(100), false).unwrap().regions.is_empty());
@@ -232,16 +235,20 @@ fn the_first_batch_is_whole_if_wanted_and_the_limit_holds_for_the_rest() {
 }
 
 #[test]
-fn a_clean_restart_reads_nothing_and_goes_on_where_it_ended() {
-    let mut house = House::new(small_segments());
-    let (mut log, _) = house.open();
+fn clean_restart_skips_recovery_and_resumes_at_the_log_end() {
+    let mut fixture = LogFixture::new(small_segments());
+    let (mut log, _) = fixture.open();
     fill(&mut log, 100);
-    house.close(log);
-    assert!(house.dir().last_run().was_clean);
-    let (mut log, report) = house.open();
-    assert_eq!(report.cut, None);
+    fixture.close(log);
+    assert!(fixture.dir().last_run().was_clean);
+    let (mut log, report) = fixture.open();
+    assert_eq!(report.truncated_tail, None);
     assert_eq!(report.indexes_rebuilt, 0);
-    assert!(report.bytes_read < 400, "only the bytes after the last index entry are read: {}", report.bytes_read);
+    assert!(
+        report.bytes_read < 400,
+        "only the bytes after the last index entry are read: {}",
+        report.bytes_read
+    );
     assert_eq!(log.end(), Offset(100));
     fill(&mut log, 120);
     assert_eq!(offsets(&log, 50, 1 << 20, 120), (50..120).collect::<Vec<_>>());
@@ -249,77 +256,77 @@ fn a_clean_restart_reads_nothing_and_goes_on_where_it_ended() {
 
 #[test]
 fn a_killed_process_loses_nothing_and_only_unflushed_bytes_are_read() {
-    let mut house = House::new(small_segments());
-    let (mut log, _) = house.open();
+    let mut fixture = LogFixture::new(small_segments());
+    let (mut log, _) = fixture.open();
     fill(&mut log, 80);
     flush(&mut log);
-    house.dir().recovery_points().write().unwrap();
+    fixture.dir().recovery_points().write().unwrap();
     let flushed_bytes = log.size_bytes();
     fill(&mut log, 100);
     let unflushed_bytes = log.size_bytes() - flushed_bytes;
-    house.crash(log);
-    assert!(!house.dir().last_run().was_clean);
-    let (log, report) = house.open();
+    fixture.crash(log);
+    assert!(!fixture.dir().last_run().was_clean);
+    let (log, report) = fixture.open();
     assert_eq!(log.end(), Offset(100));
     assert!(report.bytes_read < unflushed_bytes + 1000, "{report:?}");
     assert_eq!(offsets(&log, 0, 1 << 20, 100), (0..100).collect::<Vec<_>>());
 }
 
 #[test]
-fn a_torn_last_batch_is_cut_and_reported() {
-    let mut house = House::new(small_segments());
-    let (mut log, _) = house.open();
+fn torn_last_batch_is_truncated_and_reported() {
+    let mut fixture = LogFixture::new(small_segments());
+    let (mut log, _) = fixture.open();
     fill(&mut log, 6);
-    house.crash(log);
-    let path = house.file("00000000000000000000.log");
+    fixture.crash(log);
+    let path = fixture.file("00000000000000000000.log");
     let len = std::fs::metadata(&path).unwrap().len();
     std::fs::OpenOptions::new().write(true).open(&path).unwrap().set_len(len - 5).unwrap();
-    let (mut log, report) = house.open();
-    let cut = report.cut.unwrap();
-    assert_eq!((cut.end, log.end()), (Offset(4), Offset(4)));
-    assert_eq!(std::fs::metadata(&path).unwrap().len(), cut.position);
+    let (mut log, report) = fixture.open();
+    let truncation = report.truncated_tail.unwrap();
+    assert_eq!((truncation.end, log.end()), (Offset(4), Offset(4)));
+    assert_eq!(std::fs::metadata(&path).unwrap().len(), truncation.position);
     fill(&mut log, 8);
     assert_eq!(offsets(&log, 0, 1 << 20, 8), (0..8).collect::<Vec<_>>());
 }
 
 #[test]
-fn a_bad_batch_in_front_of_good_ones_is_corruption_and_nothing_is_cut() {
-    let mut house = House::new(LogConfig::default());
-    let (mut log, _) = house.open();
+fn damaged_batch_before_intact_batches_is_corruption_and_is_not_truncated() {
+    let mut fixture = LogFixture::new(LogConfig::default());
+    let (mut log, _) = fixture.open();
     fill(&mut log, 20);
-    house.crash(log);
-    let path = house.file("00000000000000000000.log");
+    fixture.crash(log);
+    let path = fixture.file("00000000000000000000.log");
     let mut bytes = std::fs::read(&path).unwrap();
-    for at in [70, 10, 16] {
-        bytes[at] ^= 1;
+    for position in [70, 10, 16] {
+        bytes[position] ^= 1;
         std::fs::write(&path, &bytes).unwrap();
-        let error = house.try_open().unwrap_err();
-        assert!(matches!(error, LogError::Corrupt(_)), "byte {at}: {error}");
+        let error = fixture.try_open().unwrap_err();
+        assert!(matches!(error, LogError::Corrupt(_)), "byte {position}: {error}");
         assert!(error.to_string().contains("00000000000000000000.log is corrupt at byte 0"), "{error}");
         assert_eq!(std::fs::read(&path).unwrap(), bytes, "nothing was truncated");
-        bytes[at] ^= 1;
+        bytes[position] ^= 1;
     }
     std::fs::write(&path, &bytes).unwrap();
-    assert_eq!(house.open().0.end(), Offset(20));
+    assert_eq!(fixture.open().0.end(), Offset(20));
 }
 
 #[test]
 fn missing_or_bad_bytes_below_the_recovery_point_are_corruption() {
-    let mut house = House::new(small_segments());
-    let (mut log, _) = house.open();
+    let mut fixture = LogFixture::new(small_segments());
+    let (mut log, _) = fixture.open();
     fill(&mut log, 20);
-    house.close(log);
-    let last = house.files().into_iter().rfind(|f| f.ends_with(".log")).unwrap();
-    let path = house.file(&last);
+    fixture.close(log);
+    let last = fixture.files().into_iter().rfind(|f| f.ends_with(".log")).unwrap();
+    let path = fixture.file(&last);
     let bytes = std::fs::read(&path).unwrap();
     std::fs::write(&path, &bytes[..bytes.len() - 1]).unwrap();
-    assert!(matches!(house.try_open(), Err(LogError::Corrupt(_))), "a truncated segment");
+    assert!(matches!(fixture.try_open(), Err(LogError::Corrupt(_))), "a truncated segment");
     std::fs::remove_file(&path).unwrap();
-    assert!(matches!(house.try_open(), Err(LogError::Corrupt(_))), "a lost segment");
+    assert!(matches!(fixture.try_open(), Err(LogError::Corrupt(_))), "a lost segment");
     std::fs::write(&path, &bytes).unwrap();
-    house.open();
-    std::fs::remove_dir_all(house.file("")).unwrap();
-    assert!(matches!(house.try_open(), Err(LogError::Corrupt(_))), "a lost directory");
+    fixture.open();
+    std::fs::remove_dir_all(fixture.file("")).unwrap();
+    assert!(matches!(fixture.try_open(), Err(LogError::Corrupt(_))), "a lost directory");
 }
 
 #[test]
@@ -339,14 +346,14 @@ fn lost_and_damaged_indexes_are_rebuilt() {
             std::fs::write(path, bytes).unwrap();
         },
     ] {
-        let mut house = House::new(small_segments());
-        let (mut log, _) = house.open();
+        let mut fixture = LogFixture::new(small_segments());
+        let (mut log, _) = fixture.open();
         fill(&mut log, 100);
-        house.close(log);
-        for name in house.files().into_iter().filter(|f| f.ends_with(".index")) {
-            damage(house.file(&name));
+        fixture.close(log);
+        for name in fixture.files().into_iter().filter(|f| f.ends_with(".index")) {
+            damage(fixture.file(&name));
         }
-        let (log, report) = house.open();
+        let (log, report) = fixture.open();
         assert!(report.bytes_read > 0);
         for from in 0..100 {
             assert_eq!(offsets(&log, from, 1 << 20, 100).first(), Some(&(from / 2 * 2)));
@@ -355,12 +362,12 @@ fn lost_and_damaged_indexes_are_rebuilt() {
 }
 
 #[test]
-fn a_truncated_log_ends_at_a_batch_and_goes_on_in_a_new_epoch() {
-    let mut house = House::new(small_segments());
-    let (mut log, _) = house.open();
+fn truncated_log_ends_at_a_batch_boundary_and_continues_in_a_new_epoch() {
+    let mut fixture = LogFixture::new(small_segments());
+    let (mut log, _) = fixture.open();
     fill(&mut log, 100);
     flush(&mut log);
-    house.dir().recovery_points().write().unwrap();
+    fixture.dir().recovery_points().write().unwrap();
     assert_eq!(
         log.truncate_to(Offset(200), Timestamp(0)).unwrap(),
         Offset(100),
@@ -376,9 +383,9 @@ fn a_truncated_log_ends_at_a_batch_and_goes_on_in_a_new_epoch() {
         append(&mut log, 1, &[1]).unwrap();
     }
     assert_eq!(offsets(&log, 40, 1 << 20, 70), (40..70).collect::<Vec<_>>());
-    house.crash(log);
-    let (mut log, report) = house.open();
-    assert_eq!((log.end(), report.cut), (Offset(70), None));
+    fixture.crash(log);
+    let (mut log, report) = fixture.open();
+    assert_eq!((log.end(), report.truncated_tail), (Offset(70), None));
     assert_eq!(log.epoch_last(), LeaderEpoch(1));
     assert_eq!(log.truncate_to(Offset(0), Timestamp(0)).unwrap(), Offset(0));
     assert_eq!(log.epoch_last(), LeaderEpoch::NONE);
@@ -386,9 +393,9 @@ fn a_truncated_log_ends_at_a_batch_and_goes_on_in_a_new_epoch() {
 }
 
 #[test]
-fn batches_that_do_not_continue_the_log_are_refused() {
-    let house = House::new(LogConfig::default());
-    let (mut log, _) = house.open();
+fn out_of_order_batches_are_rejected() {
+    let fixture = LogFixture::new(LogConfig::default());
+    let (mut log, _) = fixture.open();
     append(&mut log, 5, &[1, 2]).unwrap();
     for (base, epoch) in [(1, 5), (2, 4)] {
         let stale = batch(Offset(base), epoch, &[1], Codec::None);
@@ -404,8 +411,8 @@ fn batches_that_do_not_continue_the_log_are_refused() {
 #[test]
 fn segments_roll_by_size_time_index_and_offset() {
     let roll = |config: LogConfig, append_all: &dyn Fn(&mut Log)| {
-        let house = House::new(config);
-        let (mut log, _) = house.open();
+        let fixture = LogFixture::new(config);
+        let (mut log, _) = fixture.open();
         append_all(&mut log);
         log.segments().map(|s| s.base.0).collect::<Vec<_>>()
     };
@@ -436,53 +443,54 @@ fn segments_roll_by_size_time_index_and_offset() {
 }
 
 #[test]
-fn batches_that_are_appended_together_leave_the_files_that_single_appends_leave() {
+fn grouped_appends_produce_the_same_files_as_single_appends() {
     let by_time = LogConfig { segment_ms: 7, ..LogConfig::default() };
     let by_index =
         LogConfig { index_interval_bytes: 150, segment_index_bytes_max: 24, ..LogConfig::default() };
-    let of_epoch = |at: i64| batch(Offset(2 * at), (at / 9) as i32, &[at, at], Codec::None);
-    let batches = Vec::from_iter((0..40).map(of_epoch));
+    let nth_batch = |index: i64| batch(Offset(2 * index), (index / 9) as i32, &[index, index], Codec::None);
+    let batches = Vec::from_iter((0..40).map(nth_batch));
     for config in [small_segments(), by_time, by_index] {
-        let (mut singly, mut together) = (House::new(config.clone()), House::new(config.clone()));
-        let (mut one, mut other) = (singly.open().0, together.open().0);
+        let (mut single_fixture, mut grouped_fixture) =
+            (LogFixture::new(config.clone()), LogFixture::new(config.clone()));
+        let (mut single_log, mut grouped_log) = (single_fixture.open().0, grouped_fixture.open().0);
         for batch in &batches {
-            append_batch(&mut one, batch).unwrap();
+            append_batch(&mut single_log, batch).unwrap();
         }
-        let (mut left, mut writes) = (&batches[..], 0);
-        while !left.is_empty() {
-            let (taken, outcome) = other.append_together(left, Timestamp(0));
-            let end = left[taken - 1].header.next_offset();
+        let (mut remaining, mut writes) = (&batches[..], 0);
+        while !remaining.is_empty() {
+            let (count, outcome) = grouped_log.append_together(remaining, Timestamp(0));
+            let end = remaining[count - 1].header.next_offset();
             assert!(matches!(outcome, Submitted::Done(Ok(appended)) if appended.end == end));
-            (left, writes) = (&left[taken..], writes + 1);
+            (remaining, writes) = (&remaining[count..], writes + 1);
         }
-        assert!(writes < batches.len() && one.segments().len() > 2, "{writes} writes");
-        assert_eq!(offsets(&other, 75, 1 << 20, 80), offsets(&one, 75, 1 << 20, 80));
-        singly.close(one);
-        together.close(other);
-        let contents = |house: &House| {
+        assert!(writes < batches.len() && single_log.segments().len() > 2, "{writes} writes");
+        assert_eq!(offsets(&grouped_log, 75, 1 << 20, 80), offsets(&single_log, 75, 1 << 20, 80));
+        single_fixture.close(single_log);
+        grouped_fixture.close(grouped_log);
+        let contents = |fixture: &LogFixture| {
             Vec::from_iter(
-                house.files().into_iter().map(|name| (std::fs::read(house.file(&name)).unwrap(), name)),
+                fixture.files().into_iter().map(|name| (std::fs::read(fixture.file(&name)).unwrap(), name)),
             )
         };
-        assert!(contents(&singly) == contents(&together), "{config:?}");
+        assert!(contents(&single_fixture) == contents(&grouped_fixture), "{config:?}");
     }
 }
 
 #[test]
-fn a_batch_that_does_not_continue_the_one_before_is_no_part_of_its_write() {
-    let house = House::new(LogConfig::default());
-    let (mut log, _) = house.open();
+fn out_of_order_batch_is_excluded_from_a_grouped_write() {
+    let fixture = LogFixture::new(LogConfig::default());
+    let (mut log, _) = fixture.open();
     let batches = [0, 1, 1].map(|base| batch(Offset(base), 0, &[1], Codec::None));
     assert!(matches!(log.append_together(&batches, Timestamp(0)), (2, Submitted::Done(Ok(_)))));
-    let refused = log.append_together(&batches[2..], Timestamp(0));
-    assert!(matches!(refused, (1, Submitted::Done(Err(LogError::OutOfOrder { .. })))));
+    let rejected = log.append_together(&batches[2..], Timestamp(0));
+    assert!(matches!(rejected, (1, Submitted::Done(Err(LogError::OutOfOrder { .. })))));
 }
 
 #[test]
 fn timestamps_are_found_exactly_inside_batches_too() {
     for codec in [Codec::None, Codec::Gzip, Codec::Lz4, Codec::Snappy, Codec::Zstd] {
-        let house = House::new(small_segments());
-        let (mut log, _) = house.open();
+        let fixture = LogFixture::new(small_segments());
+        let (mut log, _) = fixture.open();
         assert_eq!(log.offset_for_timestamp(Timestamp(0)).unwrap(), None);
         assert_eq!(log.max_timestamp_offset().unwrap(), None);
         for base in (0..200).step_by(10) {
@@ -514,72 +522,75 @@ fn timestamps_are_found_exactly_inside_batches_too() {
 }
 
 #[test]
-fn retention_takes_whole_old_segments_and_the_log_start_stays_moved() {
+fn retention_deletes_entire_old_segments_and_the_log_start_survives_a_crash() {
     let config = LogConfig { retention_ms: Some(1000), file_delete_delay_ms: 500, ..small_segments() };
-    let mut house = House::new(config);
-    let (mut log, _) = house.open();
+    let mut fixture = LogFixture::new(config);
+    let (mut log, _) = fixture.open();
     fill(&mut log, 100);
     let stats: Vec<_> = log.segments().collect();
-    assert_eq!(log.retention_cut(Offset(100), Timestamp(500)), None);
+    assert_eq!(log.retention_log_start(Offset(100), Timestamp(500)), None);
     let now = Timestamp(stats[1].max_timestamp.0 + 1001);
-    assert_eq!(log.retention_cut(Offset(100), now), Some(stats[1].end));
+    assert_eq!(log.retention_log_start(Offset(100), now), Some(stats[1].end));
     assert_eq!(
-        log.retention_cut(Offset(stats[1].end.0 - 1), now),
+        log.retention_log_start(Offset(stats[1].end.0 - 1), now),
         Some(stats[0].end),
         "never beyond the bound"
     );
     log.advance_log_start(stats[1].end, now).unwrap();
-    house.dir().recovery_points().write().unwrap();
-    assert!(house.files().contains(&"00000000000000000000.log".to_owned()), "the file remains until the delete delay has passed");
-    assert_eq!(log.remove_doomed(now).unwrap(), Some(Timestamp(now.0 + 500)));
-    assert_eq!(log.remove_doomed(Timestamp(now.0 + 500)).unwrap(), None);
-    assert!(!house.files().contains(&"00000000000000000000.log".to_owned()));
+    fixture.dir().recovery_points().write().unwrap();
+    assert!(
+        fixture.files().contains(&"00000000000000000000.log".to_owned()),
+        "the file remains until the delete delay has passed"
+    );
+    assert_eq!(log.delete_due_segments(now).unwrap(), Some(Timestamp(now.0 + 500)));
+    assert_eq!(log.delete_due_segments(Timestamp(now.0 + 500)).unwrap(), None);
+    assert!(!fixture.files().contains(&"00000000000000000000.log".to_owned()));
 
-    let far = Timestamp(1_000_000);
-    assert_eq!(log.retention_cut(Offset(100), far), Some(Offset(100)), "the active segment too");
-    log.advance_log_start(Offset(100), far).unwrap();
+    let far_future = Timestamp(1_000_000);
+    assert_eq!(log.retention_log_start(Offset(100), far_future), Some(Offset(100)), "the active segment too");
+    log.advance_log_start(Offset(100), far_future).unwrap();
     assert_eq!((log.log_start(), log.end(), log.size_bytes()), (Offset(100), Offset(100), 0));
-    house.dir().recovery_points().write().unwrap();
-    house.crash(log);
-    let (mut log, _) = house.open();
+    fixture.dir().recovery_points().write().unwrap();
+    fixture.crash(log);
+    let (mut log, _) = fixture.open();
     assert_eq!((log.log_start(), log.end()), (Offset(100), Offset(100)), "offsets are never reused");
-    assert_eq!(house.files().iter().filter(|f| f.ends_with(".log")).count(), 1);
+    assert_eq!(fixture.files().iter().filter(|f| f.ends_with(".log")).count(), 1);
     append(&mut log, 0, &[1]).unwrap();
     assert_eq!(offsets(&log, 100, 1 << 20, 101), [100]);
 }
 
 #[test]
-fn retention_by_size_keeps_at_least_so_much() {
+fn size_retention_retains_at_least_retention_bytes() {
     let config = LogConfig { retention_bytes: Some(2500), ..small_segments() };
-    let house = House::new(config);
-    let (mut log, _) = house.open();
+    let fixture = LogFixture::new(config);
+    let (mut log, _) = fixture.open();
     fill(&mut log, 100);
-    let cut = log.retention_cut(Offset(100), Timestamp(0)).unwrap();
-    log.advance_log_start(cut, Timestamp(0)).unwrap();
+    let new_start = log.retention_log_start(Offset(100), Timestamp(0)).unwrap();
+    log.advance_log_start(new_start, Timestamp(0)).unwrap();
     assert!((2500..3500).contains(&log.size_bytes()), "{}", log.size_bytes());
-    assert_eq!(log.retention_cut(Offset(100), Timestamp(0)), None);
+    assert_eq!(log.retention_log_start(Offset(100), Timestamp(0)), None);
 }
 
 #[test]
 fn deleted_records_inside_a_segment_stay_deleted() {
-    let mut house = House::new(LogConfig::default());
-    let (mut log, _) = house.open();
+    let mut fixture = LogFixture::new(LogConfig::default());
+    let (mut log, _) = fixture.open();
     fill(&mut log, 20);
     log.advance_log_start(Offset(7), Timestamp(0)).unwrap();
     log.advance_log_start(Offset(3), Timestamp(0)).unwrap();
     assert_eq!(log.log_start(), Offset(7), "the log start never moves back");
     assert!(log.advance_log_start(Offset(21), Timestamp(0)).is_err());
-    house.dir().recovery_points().write().unwrap();
-    house.crash(log);
-    let (log, _) = house.open();
+    fixture.dir().recovery_points().write().unwrap();
+    fixture.crash(log);
+    let (log, _) = fixture.open();
     assert_eq!(log.log_start(), Offset(7));
     assert!(matches!(log.read(Offset(6), 100, Offset(20), true), Err(LogError::OutOfRange { .. })));
 }
 
 #[test]
-fn headers_are_listed_for_rebuilding_what_derives_from_the_log() {
-    let house = House::new(small_segments());
-    let (mut log, _) = house.open();
+fn batch_headers_can_be_listed_from_any_offset() {
+    let fixture = LogFixture::new(small_segments());
+    let (mut log, _) = fixture.open();
     fill(&mut log, 100);
     let bases =
         |from| log.batches_from(Offset(from)).map(|b| b.unwrap().header.base_offset.0).collect::<Vec<_>>();
@@ -589,25 +600,25 @@ fn headers_are_listed_for_rebuilding_what_derives_from_the_log() {
 }
 
 #[test]
-fn a_batch_is_found_without_the_log() {
-    let house = House::new(small_segments());
-    let (mut log, _) = house.open();
+fn prepared_search_finds_the_batch_of_every_offset() {
+    let fixture = LogFixture::new(small_segments());
+    let (mut log, _) = fixture.open();
     fill(&mut log, 3000);
     for offset in (0..3000).map(Offset) {
         let search = log.search(offset).expect("the offset is in the log");
         let expected = log.batches_from(offset).next().expect("the offset is in the log").unwrap().header;
-        assert_eq!(search.run().unwrap(), Searched::Found(expected), "{offset}");
+        assert_eq!(search.run().unwrap(), BatchSearchResult::Found(expected), "{offset}");
     }
     assert!(log.search(Offset(3000)).is_none());
 }
 
 #[test]
-fn a_failed_sync_poisons_the_log_at_once() {
-    let house = House::new(LogConfig::default());
-    let (mut log, _) = house.open();
+fn failed_sync_poisons_the_log_immediately() {
+    let fixture = LogFixture::new(LogConfig::default());
+    let (mut log, _) = fixture.open();
     fill(&mut log, 4);
     let job = log.flush_job(FlushScope::All).unwrap();
-    assert!(log.flushed(&job.note, Err(std::io::ErrorKind::Other.into())).is_err());
+    assert!(log.complete_flush(&job.ticket, Err(std::io::ErrorKind::Other.into())).is_err());
     assert!(matches!(append(&mut log, 0, &[1]), Err(LogError::Poisoned { .. })));
     assert!(log.flush_job(FlushScope::All).is_none(), "a second sync would falsely report success");
     assert_eq!(log.flushed_through(), Offset(0));
@@ -615,36 +626,36 @@ fn a_failed_sync_poisons_the_log_at_once() {
 }
 
 #[test]
-fn a_segment_that_goes_while_it_waits_for_its_sync_needs_none() {
-    let house = House::new(LogConfig { file_delete_delay_ms: 0, ..small_segments() });
-    let (mut log, _) = house.open();
+fn segment_deleted_before_its_pending_sync_is_skipped() {
+    let fixture = LogFixture::new(LogConfig { file_delete_delay_ms: 0, ..small_segments() });
+    let (mut log, _) = fixture.open();
     // Create more files than may be open, so that the files of the oldest segments are closed.
     fill(&mut log, 1000);
     let job = log.flush_job(FlushScope::All).unwrap();
     log.advance_log_start(Offset(900), Timestamp(1)).unwrap();
-    assert_eq!(log.remove_doomed(Timestamp(1)).unwrap(), None);
+    assert_eq!(log.delete_due_segments(Timestamp(1)).unwrap(), None);
     let synced = job.run(&RealDisk);
-    assert_eq!(log.flushed(&job.note, synced).unwrap(), Offset(1000));
+    assert_eq!(log.complete_flush(&job.ticket, synced).unwrap(), Offset(1000));
     append(&mut log, 0, &[1]).unwrap();
 }
 
 #[test]
-fn a_flush_noted_before_a_cut_says_nothing_about_what_came_after() {
-    let house = House::new(LogConfig::default());
-    let (mut log, _) = house.open();
+fn flush_planned_before_a_truncation_does_not_cover_later_appends() {
+    let fixture = LogFixture::new(LogConfig::default());
+    let (mut log, _) = fixture.open();
     fill(&mut log, 10);
     let job = log.flush_job(FlushScope::All).unwrap();
     log.truncate_to(Offset(4), Timestamp(0)).unwrap();
     while log.end().0 < 10 {
         append(&mut log, 1, &[1]).unwrap();
     }
-    assert_eq!(log.flushed(&job.note, Ok(())).unwrap(), Offset(0));
+    assert_eq!(log.complete_flush(&job.ticket, Ok(())).unwrap(), Offset(0));
     flush(&mut log);
     assert_eq!(log.flushed_through(), Offset(10));
 }
 
 #[test]
-fn many_logs_live_with_few_descriptors() {
+fn many_logs_work_with_few_file_descriptors() {
     let root = tempfile::tempdir().unwrap();
     let context = context(16);
     let config = DataDirConfig {
@@ -675,39 +686,39 @@ fn many_logs_live_with_few_descriptors() {
 }
 
 #[test]
-fn a_deleted_log_makes_room_for_another_of_its_name() {
-    let house = House::new(LogConfig::default());
-    let (mut log, _) = house.open();
+fn deleted_log_can_be_replaced_by_one_with_the_same_name() {
+    let fixture = LogFixture::new(LogConfig::default());
+    let (mut log, _) = fixture.open();
     fill(&mut log, 10);
     let plan = log.read(Offset(0), 1 << 20, Offset(10), true).unwrap();
-    house.dir().delete_log(&mut log).unwrap();
+    fixture.dir().delete_log(&mut log).unwrap();
     assert!(append(&mut log, 0, &[1]).is_err());
-    let again = TopicPartition { topic_id: TopicId([8; 16]), ..TP };
-    let (new, _) = house.dir().open_log("t", again, LogConfig::default(), Timestamp(0)).unwrap();
+    let recreated = TopicPartition { topic_id: TopicId([8; 16]), ..TP };
+    let (new, _) = fixture.dir().open_log("t", recreated, LogConfig::default(), Timestamp(0)).unwrap();
     assert_eq!(new.end(), Offset(0));
     let mut bytes = vec![0; plan.regions[0].len];
     plan.regions[0].read_into(&mut bytes).unwrap();
-    let deleted = house.dir().take_deleted();
+    let deleted = fixture.dir().take_deleted();
     assert_eq!(deleted.len(), 1);
-    house.dir().remove_deleted(&deleted[0].dir).unwrap();
-    assert!(house.dir().take_deleted().is_empty());
-    let error = house.try_open().unwrap_err();
+    fixture.dir().remove_deleted(&deleted[0].dir).unwrap();
+    assert!(fixture.dir().take_deleted().is_empty());
+    let error = fixture.try_open().unwrap_err();
     assert!(error.to_string().contains("belongs to topic id"), "{error}");
 }
 
 #[test]
-fn a_sync_that_a_deletion_overtakes_is_no_disk_failure() {
-    let house = House::new(LogConfig::default());
-    let (mut log, _) = house.open();
+fn sync_that_races_with_a_deletion_is_not_a_disk_failure() {
+    let fixture = LogFixture::new(LogConfig::default());
+    let (mut log, _) = fixture.open();
     fill(&mut log, 10);
     let job = log.flush_job(FlushScope::All).unwrap();
-    house.dir().delete_log(&mut log).unwrap();
-    let gone = house.dir().take_deleted();
-    house.dir().remove_deleted(&gone[0].dir).unwrap();
-    let result = job.run(&*house.dir().context().disk);
+    fixture.dir().delete_log(&mut log).unwrap();
+    let deleted = fixture.dir().take_deleted();
+    fixture.dir().remove_deleted(&deleted[0].dir).unwrap();
+    let result = job.run(&*fixture.dir().context().disk);
     assert!(result.is_err(), "the log's directory was deleted");
     assert_eq!(
-        log.flushed(&job.note, result).unwrap(),
+        log.complete_flush(&job.ticket, result).unwrap(),
         Offset(0),
         "nothing was made durable, and nothing failed"
     );
@@ -715,23 +726,23 @@ fn a_sync_that_a_deletion_overtakes_is_no_disk_failure() {
 
 /// Creates the log of partition 1 with the same offsets and batch sizes as the log under test, but different
 /// records.
-fn neighbour(house: &House) -> Log {
+fn sibling_log(fixture: &LogFixture) -> Log {
     let tp = TopicPartition { partition: PartitionIndex(1), ..TP };
-    let (mut log, _) = house.dir().open_log("t", tp, house.config.clone(), Timestamp(0)).unwrap();
+    let (mut log, _) = fixture.dir().open_log("t", tp, fixture.config.clone(), Timestamp(0)).unwrap();
     while log.end().0 < 100 {
-        let at = 5000 + log.end().0;
-        append(&mut log, 0, &[at, at + 1]).unwrap();
+        let timestamp = 5000 + log.end().0;
+        append(&mut log, 0, &[timestamp, timestamp + 1]).unwrap();
     }
     log
 }
 
 /// Simulates a misdirected write: overwrites the file `name` of the log under test with that of partition 1.
-fn misdirect(house: &House, name: &str) {
-    let other = house.root.path().join("data/t-1").join(name);
-    std::fs::copy(other, house.file(name)).unwrap();
+fn misdirect(fixture: &LogFixture, name: &str) {
+    let other = fixture.root.path().join("data/t-1").join(name);
+    std::fs::copy(other, fixture.file(name)).unwrap();
 }
 
-fn cause_of(result: Result<impl std::fmt::Debug, LogError>) -> String {
+fn corruption_message(result: Result<impl std::fmt::Debug, LogError>) -> String {
     match result {
         Err(LogError::Corrupt(corruption)) => corruption.to_string(),
         other => panic!("batches of another partition were accepted as this partition's: {other:?}"),
@@ -739,19 +750,19 @@ fn cause_of(result: Result<impl std::fmt::Debug, LogError>) -> String {
 }
 
 #[test]
-fn a_finished_segment_of_another_partition_is_refused_when_it_is_read() {
-    let mut house = House::new(small_segments());
-    let (mut log, _) = house.open();
+fn sealed_segment_of_another_partition_is_rejected_on_read() {
+    let mut fixture = LogFixture::new(small_segments());
+    let (mut log, _) = fixture.open();
     fill(&mut log, 100);
     let second = log.segments().nth(1).unwrap();
-    neighbour(&house).close().unwrap();
-    house.close(log);
-    misdirect(&house, &format!("{:020}.log", second.base.0));
-    let (log, _) = house.open();
+    sibling_log(&fixture).close().unwrap();
+    fixture.close(log);
+    misdirect(&fixture, &format!("{:020}.log", second.base.0));
+    let (log, _) = fixture.open();
     let read = |from: Offset| log.read(from, 1 << 20, from.plus(2), true);
     // The batches after the last index entry cannot be verified; all earlier batches can.
     for from in (second.base.0..second.end.0 - 4).step_by(2) {
-        let cause = cause_of(read(Offset(from)));
+        let cause = corruption_message(read(Offset(from)));
         assert!(cause.contains("are not those that were appended here"), "{cause}");
     }
     assert_eq!(offsets(&log, 0, 1 << 20, second.base.0), (0..second.base.0).collect::<Vec<_>>());
@@ -760,16 +771,16 @@ fn a_finished_segment_of_another_partition_is_refused_when_it_is_read() {
 }
 
 #[test]
-fn an_active_segment_of_another_partition_is_refused_at_the_start() {
-    let mut house = House::new(LogConfig { index_interval_bytes: 200, ..LogConfig::default() });
-    let (mut log, _) = house.open();
+fn active_segment_of_another_partition_is_rejected_on_open() {
+    let mut fixture = LogFixture::new(LogConfig { index_interval_bytes: 200, ..LogConfig::default() });
+    let (mut log, _) = fixture.open();
     fill(&mut log, 100);
-    neighbour(&house).close().unwrap();
-    house.close(log);
-    misdirect(&house, "00000000000000000000.log");
-    let cause = cause_of(house.try_open());
+    sibling_log(&fixture).close().unwrap();
+    fixture.close(log);
+    misdirect(&fixture, "00000000000000000000.log");
+    let cause = corruption_message(fixture.try_open());
     assert!(cause.contains("are not those that were appended here"), "{cause}");
-    misdirect(&house, "00000000000000000000.index");
-    let cause = cause_of(house.try_open());
+    misdirect(&fixture, "00000000000000000000.index");
+    let cause = corruption_message(fixture.try_open());
     assert!(cause.contains("this is the index of partition 1"), "{cause}");
 }

@@ -2,21 +2,21 @@
 
 use highwater_broker::storage::disk::{RealDisk, Submitted};
 use highwater_broker::storage::log::{
-    Cleaning, CleaningRules, CleaningStep, DataDir, DataDirConfig, FileRegion, Log, LogConfig, LogContext,
+    CleaningPass, CleaningRules, CleaningStep, DataDir, DataDirConfig, FileRegion, Log, LogConfig, LogContext,
 };
-use highwater_core::batch::{BatchHeader, Builder, Codec, Content, records, stamp};
+use highwater_core::batch::{BatchBuilder, BatchContent, BatchHeader, Codec, records, stamp};
 use highwater_core::ids::{
     BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence, TopicId,
     TopicPartition,
 };
 use highwater_core::replica::Producers;
-use highwater_core::replica::producers::Verdict;
+use highwater_core::replica::producers::BatchCheckResult;
 use highwater_core::time::Timestamp;
 use std::sync::Arc;
 
 const TP: TopicPartition = TopicPartition { topic_id: TopicId([7; 16]), partition: PartitionIndex(0) };
 
-fn compacted() -> LogConfig {
+fn compacted_config() -> LogConfig {
     LogConfig {
         segment_bytes: 600,
         index_interval_bytes: 100,
@@ -47,14 +47,14 @@ fn open(root: &std::path::Path, config: LogConfig) -> (DataDir, Log) {
 
 /// Appends one batch with a record for each key and value in `pairs`.
 fn put(log: &mut Log, codec: Codec, pairs: &[(&str, Option<&str>)]) {
-    let mut builder = Builder::new(codec);
+    let mut builder = BatchBuilder::new(codec);
     for (key, value) in pairs {
         builder.push(Timestamp(1), Some(key.as_bytes()), value.map(str::as_bytes), &[]);
     }
     put_batch(log, builder);
 }
 
-fn put_batch(log: &mut Log, builder: Builder) {
+fn put_batch(log: &mut Log, builder: BatchBuilder) {
     let batch = stamp(&builder.build(), log.end(), LeaderEpoch(0), None);
     let appended = log.append(&batch.header, batch.head(), batch.rest(), Timestamp(0));
     assert!(matches!(appended, Submitted::Done(Ok(_))));
@@ -67,11 +67,11 @@ fn rules(log: &Log) -> CleaningRules {
 /// Runs one complete compaction pass in small steps. Returns `false` if the log needed no compaction.
 fn clean_with(log: &mut Log, rules: CleaningRules, now: i64) -> bool {
     let Some(cleaning) = log.plan_cleaning(rules, Timestamp(now)) else { return false };
-    carry_out(log, cleaning);
+    run_pass(log, cleaning);
     true
 }
 
-fn carry_out(log: &mut Log, mut cleaning: Cleaning) {
+fn run_pass(log: &mut Log, mut cleaning: CleaningPass) {
     loop {
         match cleaning.step(100).unwrap() {
             CleaningStep::More => {}
@@ -90,19 +90,19 @@ fn clean(log: &mut Log, now: i64) -> bool {
 /// Returns the offset, key and value of every record in the log.
 fn contents(log: &Log) -> Vec<(i64, String, Option<String>)> {
     let plan = log.read(log.log_start(), 1 << 20, log.end(), true).unwrap();
-    regions(&plan.regions)
+    decode_records(&plan.regions)
 }
 
-fn regions(regions: &[FileRegion]) -> Vec<(i64, String, Option<String>)> {
+fn decode_records(regions: &[FileRegion]) -> Vec<(i64, String, Option<String>)> {
     let mut found = Vec::new();
     let text = |bytes: bytes::Bytes| String::from_utf8(bytes.to_vec()).unwrap();
     for region in regions {
-        let mut piece = vec![0; region.len];
-        region.read_into(&mut piece).unwrap();
-        let mut bytes = bytes::Bytes::from(piece);
+        let mut buffer = vec![0; region.len];
+        region.read_into(&mut buffer).unwrap();
+        let mut bytes = bytes::Bytes::from(buffer);
         while let Ok(batch) = records(&bytes) {
             let size = batch.batch().size_bytes();
-            assert!(highwater_core::batch::crc_holds(&bytes[..size]));
+            assert!(highwater_core::batch::is_crc_valid(&bytes[..size]));
             found.extend(
                 batch.map(Result::unwrap).map(|r| (r.offset.0, text(r.key.unwrap()), r.value.map(text))),
             );
@@ -113,10 +113,10 @@ fn regions(regions: &[FileRegion]) -> Vec<(i64, String, Option<String>)> {
 }
 
 #[test]
-fn the_newest_record_of_each_key_stays_at_its_offset() {
+fn newest_record_of_each_key_is_retained_at_its_offset() {
     for codec in [Codec::None, Codec::Gzip, Codec::Lz4, Codec::Snappy, Codec::Zstd] {
         let root = tempfile::tempdir().unwrap();
-        let (dir, mut log) = open(root.path(), compacted());
+        let (dir, mut log) = open(root.path(), compacted_config());
         for round in 0..10 {
             let value = format!("round {round}");
             let value = value.as_str();
@@ -130,31 +130,35 @@ fn the_newest_record_of_each_key_stays_at_its_offset() {
         put(&mut log, codec, &[("a", Some("active"))]);
         let end = log.end();
         let before = log.read(Offset(0), 1 << 20, end, true).unwrap();
-        let all = regions(&before.regions);
+        let all = decode_records(&before.regions);
         assert!(clean(&mut log, 0));
-        let want = [
+        let expected = [
             (8, "once".to_owned(), Some("x".to_owned())),
             (19, "a".to_owned(), Some("round 9".to_owned())),
             (20, "b".to_owned(), Some("round 9".to_owned())),
             (21, "a".to_owned(), Some("active".to_owned())),
         ];
-        assert_eq!(contents(&log), want, "{codec:?}");
+        assert_eq!(contents(&log), expected, "{codec:?}");
         assert_eq!((log.end(), log.cleaned_through()), (end, Offset(21)));
-        assert_eq!(regions(&before.regions), all, "a read planned before the compaction still sees the old records");
+        assert_eq!(
+            decode_records(&before.regions),
+            all,
+            "a read planned before the compaction still sees the old records"
+        );
         assert!(!clean(&mut log, 0), "a clean log is not compacted again");
         log.close().unwrap();
         drop(log);
         dir.close().unwrap();
-        let (_dir, log) = open(root.path(), compacted());
-        assert_eq!(contents(&log), want);
+        let (_dir, log) = open(root.path(), compacted_config());
+        assert_eq!(contents(&log), expected);
         assert_eq!((log.end(), log.cleaned_through()), (end, Offset(21)));
     }
 }
 
 #[test]
-fn reads_begin_at_the_next_record_that_is_left() {
+fn reads_start_at_the_next_retained_record() {
     let root = tempfile::tempdir().unwrap();
-    let (_dir, mut log) = open(root.path(), compacted());
+    let (_dir, mut log) = open(root.path(), compacted_config());
     for _ in 0..30 {
         put(&mut log, Codec::None, &[("k", Some("v"))]);
     }
@@ -163,15 +167,15 @@ fn reads_begin_at_the_next_record_that_is_left() {
     assert!(clean(&mut log, 0));
     for from in 0..30 {
         let plan = log.read(Offset(from), 1 << 20, log.end(), true).unwrap();
-        let found: Vec<i64> = regions(&plan.regions).into_iter().map(|r| r.0).collect();
+        let found: Vec<i64> = decode_records(&plan.regions).into_iter().map(|r| r.0).collect();
         assert_eq!(found, [29, 30], "from {from}");
     }
 }
 
 #[test]
-fn a_tombstone_removes_its_key_and_goes_itself_after_its_time() {
+fn tombstone_removes_its_key_and_expires_after_delete_retention() {
     let root = tempfile::tempdir().unwrap();
-    let (_dir, mut log) = open(root.path(), compacted());
+    let (_dir, mut log) = open(root.path(), compacted_config());
     put(&mut log, Codec::None, &[("gone", Some("1")), ("kept", Some("2"))]);
     put(&mut log, Codec::None, &[("gone", None)]);
     log.roll(Timestamp(0)).unwrap();
@@ -192,43 +196,46 @@ fn a_tombstone_removes_its_key_and_goes_itself_after_its_time() {
 }
 
 #[test]
-fn a_tombstone_neither_ages_nor_goes_while_a_replica_is_away() {
+fn tombstone_neither_ages_nor_expires_while_a_replica_is_out_of_sync() {
     let root = tempfile::tempdir().unwrap();
-    let (_dir, mut log) = open(root.path(), compacted());
+    let (_dir, mut log) = open(root.path(), compacted_config());
     put(&mut log, Codec::None, &[("gone", Some("1"))]);
     put(&mut log, Codec::None, &[("gone", None)]);
     // The first pass with all replicas in sync sets the delete horizon, to 6000.
-    for (now, are_all_in_sync, left) in [(0, false, 1), (5000, true, 1), (7000, false, 1), (7000, true, 0)] {
+    for (now, are_all_in_sync, remaining) in
+        [(0, false, 1), (5000, true, 1), (7000, false, 1), (7000, true, 0)]
+    {
         put(&mut log, Codec::None, &[("end", Some("x"))]);
         log.roll(Timestamp(0)).unwrap();
         let cleaning = log.plan_cleaning(rules(&log), Timestamp(now)).unwrap();
-        carry_out(&mut log, cleaning.dropping_tombstones(are_all_in_sync));
-        assert_eq!(contents(&log).iter().filter(|record| record.1 == "gone").count(), left, "at {now}");
+        run_pass(&mut log, cleaning.with_tombstone_removal(are_all_in_sync));
+        assert_eq!(contents(&log).iter().filter(|record| record.1 == "gone").count(), remaining, "at {now}");
     }
 }
 
 #[test]
-fn nothing_at_or_above_the_bound_and_nothing_too_young_is_touched() {
+fn records_at_or_above_the_bound_or_within_the_compaction_lag_are_not_compacted() {
     let root = tempfile::tempdir().unwrap();
-    let (_dir, mut log) = open(root.path(), LogConfig { compaction_lag_ms_min: 100, ..compacted() });
+    let (_dir, mut log) = open(root.path(), LogConfig { compaction_lag_ms_min: 100, ..compacted_config() });
     for _ in 0..4 {
         put(&mut log, Codec::None, &[("k", Some("v"))]);
         log.roll(Timestamp(0)).unwrap();
     }
     assert!(!clean(&mut log, 100), "records with timestamp 1 are not old enough");
-    let two = CleaningRules { bound: Offset(2), ..rules(&log) };
-    assert!(clean_with(&mut log, two, 101));
+    let bounded_rules = CleaningRules { bound: Offset(2), ..rules(&log) };
+    assert!(clean_with(&mut log, bounded_rules, 101));
     assert_eq!(contents(&log).iter().map(|r| r.0).collect::<Vec<_>>(), [1, 2, 3]);
 }
 
 #[test]
-fn markers_and_the_last_batches_of_producers_stay() {
+fn markers_and_last_producer_batches_are_retained() {
     let root = tempfile::tempdir().unwrap();
-    let (_dir, mut log) = open(root.path(), compacted());
-    let mut idempotent = Builder::new(Codec::None).idempotent(ProducerId(4), ProducerEpoch(1), Sequence(9));
+    let (_dir, mut log) = open(root.path(), compacted_config());
+    let mut idempotent =
+        BatchBuilder::new(Codec::None).idempotent(ProducerId(4), ProducerEpoch(1), Sequence(9));
     idempotent.push(Timestamp(1), Some(b"k"), Some(b"old"), &[]);
     put_batch(&mut log, idempotent);
-    let mut marker = Builder::new(Codec::None)
+    let mut marker = BatchBuilder::new(Codec::None)
         .idempotent(ProducerId(5), ProducerEpoch(0), Sequence(-1))
         .transactional()
         .control();
@@ -251,10 +258,10 @@ fn markers_and_the_last_batches_of_producers_stay() {
 
 /// Appends twelve batches of one idempotent producer, each in its own segment, and returns their headers. Only
 /// the first batch has a key that no later record supersedes.
-fn numbered_batches(log: &mut Log) -> Vec<BatchHeader> {
+fn append_sequenced_batches(log: &mut Log) -> Vec<BatchHeader> {
     for sequence in 0..12 {
         let mut builder =
-            Builder::new(Codec::None).idempotent(ProducerId(4), ProducerEpoch(1), Sequence(sequence));
+            BatchBuilder::new(Codec::None).idempotent(ProducerId(4), ProducerEpoch(1), Sequence(sequence));
         builder.push(Timestamp(1), Some(if sequence == 0 { b"a" } else { b"k" }), Some(b"old"), &[]);
         put_batch(log, builder);
         put(log, Codec::None, &[("k", Some("new"))]);
@@ -269,7 +276,7 @@ fn numbered_batches(log: &mut Log) -> Vec<BatchHeader> {
 fn producers_of(log: &Log) -> Producers {
     let mut producers = Producers::new();
     for batch in log.batches_from(Offset(0)) {
-        producers.observe(&batch.unwrap().header, Content::Records);
+        producers.observe(&batch.unwrap().header, BatchContent::Records);
     }
     producers
 }
@@ -277,28 +284,28 @@ fn producers_of(log: &Log) -> Producers {
 /// The producer has received no acknowledgement for its last five batches. Any number of them may be committed,
 /// and the rest may be truncated.
 #[test]
-fn a_producer_goes_on_with_a_replica_that_knows_only_the_compacted_log() {
+fn producer_state_rebuilt_from_a_compacted_log_lets_the_producer_continue() {
     for committed in 7..=12 {
         let temp = tempfile::tempdir().unwrap();
-        let (_dir, mut log) = open(temp.path(), compacted());
-        let sent = numbered_batches(&mut log);
+        let (_dir, mut log) = open(temp.path(), compacted_config());
+        let sent = append_sequenced_batches(&mut log);
         let bound = sent.get(committed).map_or(log.end(), |batch| batch.base_offset);
         let producers = producers_of(&log);
         let rules =
             CleaningRules { bound, producer_batches: producers.batches_to_keep(bound), ..rules(&log) };
         let cleaning = log.plan_cleaning(rules, Timestamp(0)).expect("the entire log is dirty");
-        carry_out(&mut log, cleaning);
+        run_pass(&mut log, cleaning);
         log.truncate_to(bound, Timestamp(0)).unwrap();
 
         let rebuilt = producers_of(&log);
         for batch in &sent[7..committed] {
-            let Ok(Verdict::Duplicate(first)) = rebuilt.check(batch) else {
+            let Ok(BatchCheckResult::Duplicate(first)) = rebuilt.check(batch) else {
                 panic!("{committed} are committed, and {batch:?} is not recognised");
             };
             assert_eq!(first.base_offset, batch.base_offset);
         }
         if let Some(next) = sent.get(committed) {
-            assert_eq!(rebuilt.check(next), Ok(Verdict::Append), "{committed} are committed");
+            assert_eq!(rebuilt.check(next), Ok(BatchCheckResult::Append), "{committed} are committed");
         }
         let headers = log.batches_from(Offset(0)).map(|batch| batch.unwrap().header);
         let emptied = headers.filter(|header| header.has_producer_id() && header.record_count == 0);
@@ -313,10 +320,11 @@ fn a_producer_goes_on_with_a_replica_that_knows_only_the_compacted_log() {
 /// If an emptied batch retained its codec, consumers would try to decompress an empty payload and stall at that
 /// batch forever.
 #[test]
-fn a_batch_that_stays_without_records_has_no_codec() {
+fn retained_empty_batch_has_no_codec() {
     let temp = tempfile::tempdir().unwrap();
-    let (_dir, mut log) = open(temp.path(), compacted());
-    let mut builder = Builder::new(Codec::Snappy).idempotent(ProducerId(7), ProducerEpoch(0), Sequence(0));
+    let (_dir, mut log) = open(temp.path(), compacted_config());
+    let mut builder =
+        BatchBuilder::new(Codec::Snappy).idempotent(ProducerId(7), ProducerEpoch(0), Sequence(0));
     builder.push(Timestamp(5), Some(b"a"), Some(b"old"), &[]);
     put_batch(&mut log, builder);
     put(&mut log, Codec::None, &[("a", Some("new"))]);
@@ -325,17 +333,21 @@ fn a_batch_that_stays_without_records_has_no_codec() {
     let mut rules = rules(&log);
     rules.producer_batches = producers_of(&log).batches_to_keep(log.end());
     assert!(clean_with(&mut log, rules, 10_000));
-    let kept = log.batches_from(Offset(0)).next().expect("the producer's last batch").unwrap().header;
-    assert_eq!((kept.base_offset, kept.record_count), (Offset(0), 0));
-    assert_eq!(kept.attributes.codec(), Ok(Codec::None));
-    assert_eq!(kept.max_timestamp, Timestamp(5), "the timestamp is retained, because the producer's expiry counts from it");
+    let retained = log.batches_from(Offset(0)).next().expect("the producer's last batch").unwrap().header;
+    assert_eq!((retained.base_offset, retained.record_count), (Offset(0), 0));
+    assert_eq!(retained.attributes.codec(), Ok(Codec::None));
+    assert_eq!(
+        retained.max_timestamp,
+        Timestamp(5),
+        "the timestamp is retained, because the producer's expiry counts from it"
+    );
 }
 
 /// As in Kafka, the dirty ratio must strictly exceed the minimum, so a minimum ratio of 1 prevents compaction.
 #[test]
-fn a_log_that_is_no_more_than_as_dirty_as_allowed_is_left_alone() {
+fn log_at_or_below_the_dirty_ratio_is_not_compacted() {
     let temp = tempfile::tempdir().unwrap();
-    let config = LogConfig { dirty_billionths_min: 1_000_000_000, ..compacted() };
+    let config = LogConfig { dirty_billionths_min: 1_000_000_000, ..compacted_config() };
     let (_dir, mut log) = open(temp.path(), config);
     for _ in 0..20 {
         put(&mut log, Codec::None, &[("a", Some("again and again"))]);
@@ -344,9 +356,9 @@ fn a_log_that_is_no_more_than_as_dirty_as_allowed_is_left_alone() {
 }
 
 #[test]
-fn more_keys_than_a_pass_remembers_take_several_passes() {
+fn more_keys_than_the_key_limit_need_several_passes() {
     let root = tempfile::tempdir().unwrap();
-    let (_dir, mut log) = open(root.path(), compacted());
+    let (_dir, mut log) = open(root.path(), compacted_config());
     for round in 0..3 {
         for key in 0..50 {
             put(&mut log, Codec::None, &[(&format!("key {key}"), Some(&format!("{round}")))]);
@@ -365,9 +377,9 @@ fn more_keys_than_a_pass_remembers_take_several_passes() {
 }
 
 #[test]
-fn small_segments_become_one() {
+fn small_segments_are_merged() {
     let root = tempfile::tempdir().unwrap();
-    let (_dir, mut log) = open(root.path(), compacted());
+    let (_dir, mut log) = open(root.path(), compacted_config());
     for _ in 0..20 {
         put(&mut log, Codec::None, &[("k", Some("v"))]);
         log.roll(Timestamp(0)).unwrap();
@@ -380,9 +392,9 @@ fn small_segments_become_one() {
 }
 
 #[test]
-fn a_copy_of_what_was_cut_meanwhile_is_dropped() {
+fn compaction_output_is_discarded_after_a_concurrent_truncation() {
     let root = tempfile::tempdir().unwrap();
-    let (_dir, mut log) = open(root.path(), compacted());
+    let (_dir, mut log) = open(root.path(), compacted_config());
     for _ in 0..20 {
         put(&mut log, Codec::None, &[("k", Some("v"))]);
     }
@@ -393,6 +405,6 @@ fn a_copy_of_what_was_cut_meanwhile_is_dropped() {
     log.truncate_to(Offset(3), Timestamp(0)).unwrap();
     assert!(!log.swap_cleaned(&mut cleaning).unwrap());
     assert_eq!(contents(&log).len(), 3);
-    let left = std::fs::read_dir(root.path().join("t-0")).unwrap();
-    assert!(left.flatten().all(|e| !e.file_name().to_string_lossy().contains("cleaned")));
+    let entries = std::fs::read_dir(root.path().join("t-0")).unwrap();
+    assert!(entries.flatten().all(|e| !e.file_name().to_string_lossy().contains("cleaned")));
 }

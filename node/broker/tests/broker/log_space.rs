@@ -2,7 +2,7 @@
 
 use highwater_broker::storage::disk::{Disk, OpenMode, RealDisk, Submitted};
 use highwater_broker::storage::log::{DataDir, DataDirConfig, Log, LogConfig, LogContext};
-use highwater_core::batch::{Builder, Codec, stamp};
+use highwater_core::batch::{BatchBuilder, Codec, stamp};
 use highwater_core::ids::{
     BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition,
 };
@@ -38,7 +38,7 @@ fn open_log(dir: &DataDir, config: &LogConfig) -> Log {
 /// Appends records of 100 KB until the log's size is at least `bytes`.
 fn fill(log: &mut Log, bytes: u64) {
     while log.size_bytes() < bytes {
-        let mut builder = Builder::new(Codec::None);
+        let mut builder = BatchBuilder::new(Codec::None);
         builder.push(NOW, None, Some(&[b'x'; 100_000]), &[]);
         let batch = stamp(&builder.build(), log.end(), LeaderEpoch(0), None);
         let appended = log.append(&batch.header, batch.head(), batch.rest(), NOW);
@@ -47,30 +47,30 @@ fn fill(log: &mut Log, bytes: u64) {
 }
 
 /// Returns the total length of the log's segment files, and the bytes allocated for them on the device.
-fn held_and_taken(log: &Log) -> (u64, u64) {
+fn length_and_allocation(log: &Log) -> (u64, u64) {
     let files = RealDisk.list(log.dir()).unwrap();
-    let batches = files.iter().filter(|file| file.name.ends_with(".log"));
-    batches.fold((0, 0), |(held, taken), file| (held + file.len, taken + file.allocated))
+    let segment_files = files.iter().filter(|file| file.name.ends_with(".log"));
+    segment_files.fold((0, 0), |(len, allocated), file| (len + file.len, allocated + file.allocated))
 }
 
 fn assert_nothing_reserved(log: &Log) {
-    let (held, taken) = held_and_taken(log);
-    assert_eq!(held, log.size_bytes());
-    assert!(taken <= held + OVERHEAD_BYTES, "{held} bytes take {taken}");
+    let (len, allocated) = length_and_allocation(log);
+    assert_eq!(len, log.size_bytes());
+    assert!(allocated <= len + OVERHEAD_BYTES, "{len} bytes take {allocated}");
 }
 
 /// Whether the file system of `root` supports preallocating blocks for a file.
 fn can_reserve(root: &Path) -> bool {
     let file = RealDisk.open(&root.join("probe"), OpenMode::CreateNew).unwrap();
-    let can = file.preallocate(0, 1 << 20).is_ok();
-    if !can {
+    let is_supported = file.preallocate(0, 1 << 20).is_ok();
+    if !is_supported {
         println!("skipped: the file system below {} reserves nothing", root.display());
     }
-    can
+    is_supported
 }
 
 #[test]
-fn a_log_takes_what_its_records_need() {
+fn log_allocates_only_the_space_for_its_records() {
     let root = tempfile::tempdir().unwrap();
     let dir = open_dir(&root.path().join("data"));
     let mut log = open_log(&dir, &LogConfig::default());
@@ -81,7 +81,7 @@ fn a_log_takes_what_its_records_need() {
 }
 
 #[test]
-fn a_busy_log_reserves_a_little_until_it_is_quiet() {
+fn busy_log_preallocates_a_little_until_it_is_idle() {
     let root = tempfile::tempdir().unwrap();
     if !can_reserve(root.path()) {
         return;
@@ -89,15 +89,15 @@ fn a_busy_log_reserves_a_little_until_it_is_quiet() {
     let dir = open_dir(&root.path().join("data"));
     let mut log = open_log(&dir, &LogConfig::default());
     fill(&mut log, 17 << 20);
-    let (held, taken) = held_and_taken(&log);
-    assert!((held + OVERHEAD_BYTES..held + (4 << 20)).contains(&taken), "{held} bytes take {taken}");
-    log.note_quiet().unwrap();
+    let (len, allocated) = length_and_allocation(&log);
+    assert!((len + OVERHEAD_BYTES..len + (4 << 20)).contains(&allocated), "{len} bytes take {allocated}");
+    log.mark_idle().unwrap();
     fill(&mut log, 18 << 20);
     assert_nothing_reserved(&log);
 }
 
 #[test]
-fn what_is_preallocated_is_no_more_than_the_log_holds_and_is_given_back() {
+fn preallocation_is_bounded_by_the_log_size_and_is_released() {
     let root = tempfile::tempdir().unwrap();
     if !can_reserve(root.path()) {
         return;
@@ -107,9 +107,9 @@ fn what_is_preallocated_is_no_more_than_the_log_holds_and_is_given_back() {
     let dir = open_dir(&path);
     let mut log = open_log(&dir, &config);
     fill(&mut log, 1 << 20);
-    let (held, taken) = held_and_taken(&log);
-    assert!(taken > held + OVERHEAD_BYTES, "nothing is reserved: {held} bytes take {taken}");
-    assert!(taken <= 2 * held + OVERHEAD_BYTES, "{held} bytes take {taken}");
+    let (len, allocated) = length_and_allocation(&log);
+    assert!(allocated > len + OVERHEAD_BYTES, "nothing is reserved: {len} bytes take {allocated}");
+    assert!(allocated <= 2 * len + OVERHEAD_BYTES, "{len} bytes take {allocated}");
 
     log.roll(NOW).unwrap();
     assert_nothing_reserved(&log);
@@ -128,8 +128,8 @@ fn what_is_preallocated_is_no_more_than_the_log_holds_and_is_given_back() {
     drop(log);
     let mut log = open_log(&dir, &config);
     fill(&mut log, 6 << 20);
-    let (held, taken) = held_and_taken(&log);
-    assert!(taken > held + OVERHEAD_BYTES, "nothing is reserved: {held} bytes take {taken}");
+    let (len, allocated) = length_and_allocation(&log);
+    assert!(allocated > len + OVERHEAD_BYTES, "nothing is reserved: {len} bytes take {allocated}");
     drop((log, dir));
     let log = open_log(&open_dir(&path), &LogConfig::default());
     assert_eq!(log.end(), Offset(i64::try_from(log.size_bytes() / 100_000).unwrap()));
@@ -137,7 +137,7 @@ fn what_is_preallocated_is_no_more_than_the_log_holds_and_is_given_back() {
 }
 
 #[test]
-fn a_log_that_was_deleted_before_a_kill_begins_anew_and_one_that_vanished_is_corrupt() {
+fn log_deleted_before_a_kill_is_recreated_and_a_vanished_log_is_corrupt() {
     for is_deleted in [true, false] {
         let root = tempfile::tempdir().unwrap();
         let path = root.path().join("data");
@@ -151,7 +151,7 @@ fn a_log_that_was_deleted_before_a_kill_begins_anew_and_one_that_vanished_is_cor
             false => std::fs::remove_dir_all(log.dir()).unwrap(),
         }
         drop((log, dir));
-        for _life in 0..2 {
+        for _restart in 0..2 {
             let end = open_dir(&path).open_log("t", TP, LogConfig::default(), NOW).map(|(log, _)| log.end());
             assert_eq!(end.ok(), is_deleted.then_some(Offset::ZERO));
         }

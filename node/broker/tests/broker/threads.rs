@@ -14,10 +14,10 @@ use highwater_broker::runtime::clock::Clock;
 use highwater_broker::storage::disk::RealDisk;
 use highwater_broker::storage::meta_store::{MetaStore, MetaStoreError, Put};
 use highwater_client::{ClientOptions, Connection, TcpDial};
-use highwater_core::batch::{self, Builder, Codec};
+use highwater_core::batch::{self, BatchBuilder, Codec};
 use highwater_core::ids::{BrokerId, PartitionIndex, ProducerEpoch, ProducerId, Sequence};
 use highwater_core::metadata::{Controller, Endpoint};
-use highwater_core::registration::Standing;
+use highwater_core::registration::RegistrationState;
 use highwater_core::sorted::SortedMap;
 use highwater_core::transport::PeerAddress;
 use highwater_net_tcp::{Listen, SocketOptions, TcpListen};
@@ -34,11 +34,11 @@ const PRODUCERS: i64 = 3;
 const ROUNDS: i32 = 100;
 
 /// The test timeout, which is so long that only a hanging test reaches it.
-const PATIENCE: Duration = Duration::from_secs(300);
+const TEST_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Lets other threads run after an unlock. A yield has no effect while cores are free, so the thread
 /// occasionally sleeps for about the duration of a commit.
-fn give_way() {
+fn yield_or_sleep() {
     thread_local! { static UNLOCKS: Cell<u32> = const { Cell::new(0) }; }
     if UNLOCKS.replace(UNLOCKS.get() + 1).is_multiple_of(23) {
         std::thread::sleep(Duration::from_millis(8));
@@ -49,9 +49,9 @@ fn give_way() {
 
 /// A `MetaStore` that discards all writes, which a node must tolerate.
 #[derive(Debug)]
-struct Forgetful;
+struct NoopMetaStore;
 
-impl MetaStore for Forgetful {
+impl MetaStore for NoopMetaStore {
     fn get(&self, _: &[u8]) -> Result<Option<Bytes>, MetaStoreError> {
         Ok(None)
     }
@@ -77,9 +77,9 @@ async fn listen() -> (TcpListen, u16) {
 
 /// Starts three brokers under `dir`, and returns each with its client port.
 async fn start(dir: &Path) -> Vec<(Broker, u16)> {
-    let doors = [listen().await, listen().await, listen().await];
+    let peer_listeners = [listen().await, listen().await, listen().await];
     let voters: Vec<_> = (0..)
-        .zip(&doors)
+        .zip(&peer_listeners)
         .map(|(id, (_, port))| InitialController {
             id: BrokerId(id),
             host: HOST.into(),
@@ -88,7 +88,7 @@ async fn start(dir: &Path) -> Vec<(Broker, u16)> {
         })
         .collect();
     let mut brokers = Vec::new();
-    for (id, (door, peer_port)) in (0..).zip(doors) {
+    for (id, (peer_listener, peer_port)) in (0..).zip(peer_listeners) {
         let (clients, port) = listen().await;
         let setup = NodeSetup {
             node_id: BrokerId(id),
@@ -106,8 +106,8 @@ async fn start(dir: &Path) -> Vec<(Broker, u16)> {
         };
         let platform = Platform {
             disk: Arc::new(RealDisk),
-            open_meta_store: Box::new(|_| Ok(Arc::new(Forgetful))),
-            open_peers: highwater_broker::peers::over(TcpDial::default(), door),
+            open_meta_store: Box::new(|_| Ok(Arc::new(NoopMetaStore))),
+            open_peers: highwater_broker::peers::over(TcpDial::default(), peer_listener),
             move_door: None,
             control: tokio::runtime::Handle::current(),
         };
@@ -121,12 +121,12 @@ async fn start(dir: &Path) -> Vec<(Broker, u16)> {
     brokers
 }
 
-struct Client {
+struct StressClient {
     brokers: Arc<Vec<(Broker, u16)>>,
     connection: Option<Connection>,
 }
 
-impl Client {
+impl StressClient {
     /// Returns the test topic's id and the index of its leader in `brokers`, according to the first node's
     /// metadata.
     fn topic(&self) -> Option<(Uuid, usize)> {
@@ -137,7 +137,7 @@ impl Client {
 
     /// Sends a request to the partition leader, and retries until it succeeds. Retries are needed because a
     /// busy machine may cause elections.
-    async fn ask<R: Request>(
+    async fn send_until_ok<R: Request>(
         &mut self,
         request: impl Fn(Uuid) -> R,
         code: impl Fn(&R::Response) -> ErrorCode,
@@ -145,17 +145,17 @@ impl Client {
         loop {
             let (topic_id, leader) = self.topic().unwrap_or_default();
             if self.connection.is_none() {
-                let options = ClientOptions { request_max: 2 * PATIENCE, ..Default::default() };
+                let options = ClientOptions { request_max: 2 * TEST_TIMEOUT, ..Default::default() };
                 self.connection =
                     Connection::connect(&TcpDial::default(), HOST, self.brokers[leader].1, options)
                         .await
                         .ok();
             }
             if let Some(connection) = &self.connection
-                && let Ok(answer) = connection.send(&request(topic_id)).await
-                && matches!(code(&answer), ErrorCode::None | ErrorCode::TopicAlreadyExists)
+                && let Ok(response) = connection.send(&request(topic_id)).await
+                && matches!(code(&response), ErrorCode::None | ErrorCode::TopicAlreadyExists)
             {
-                return answer;
+                return response;
             }
             self.connection = None;
             tokio::time::sleep(Duration::from_millis(50)).await;
@@ -171,7 +171,7 @@ impl Client {
         };
         let request =
             wire::CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, validate_only: false };
-        self.ask(|_| request.clone(), |answer| answer.topics[0].error_code).await;
+        self.send_until_ok(|_| request.clone(), |response| response.topics[0].error_code).await;
     }
 
     /// Changes the topic setting `name` repeatedly. Each change is a metadata commit, which every node must
@@ -190,13 +190,14 @@ impl Client {
             };
             let request =
                 wire::IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
-            self.ask(|_| request.clone(), |answer| answer.responses[0].error_code).await;
+            self.send_until_ok(|_| request.clone(), |response| response.responses[0].error_code).await;
         }
     }
 
     async fn produce(mut self, id: ProducerId) {
         for round in 0..ROUNDS {
-            let mut builder = Builder::new(Codec::None).idempotent(id, ProducerEpoch(0), Sequence(round));
+            let mut builder =
+                BatchBuilder::new(Codec::None).idempotent(id, ProducerEpoch(0), Sequence(round));
             builder.push(Clock::wall(), None, Some(b"order"), &[]);
             let data =
                 wire::PartitionProduceData { index: 0, records: Some(builder.build().bytes().clone()) };
@@ -210,7 +211,8 @@ impl Client {
                 }],
                 transactional_id: None,
             };
-            self.ask(request, |answer| answer.responses[0].partition_responses[0].error_code).await;
+            self.send_until_ok(request, |response| response.responses[0].partition_responses[0].error_code)
+                .await;
         }
     }
 
@@ -231,10 +233,11 @@ impl Client {
                 }],
                 ..Default::default()
             };
-            let answer = self.ask(request, |answer| answer.responses[0].partitions[0].error_code).await;
-            for (header, _) in
-                batch::whole_batches(answer.responses[0].partitions[0].records.clone().unwrap_or_default())
-            {
+            let response =
+                self.send_until_ok(request, |response| response.responses[0].partitions[0].error_code).await;
+            for (header, _) in batch::complete_batches(
+                response.responses[0].partitions[0].records.clone().unwrap_or_default(),
+            ) {
                 let next = sequences.entry(header.producer_id).or_insert(0);
                 assert_eq!((header.base_offset.0, header.base_sequence.0), (fetch_offset, *next));
                 *next += 1;
@@ -246,7 +249,7 @@ impl Client {
 
 async fn stress(dir: &Path) {
     let brokers = Arc::new(start(dir).await);
-    let client = || Client { brokers: brokers.clone(), connection: None };
+    let client = || StressClient { brokers: brokers.clone(), connection: None };
     client().create().await;
     let mut clients = JoinSet::new();
     for id in 0..PRODUCERS {
@@ -260,7 +263,7 @@ async fn stress(dir: &Path) {
     let nodes = || brokers.iter().map(|(broker, _)| broker.node());
     let newest = nodes().map(|node| node.image().offset()).max().unwrap();
     for node in nodes() {
-        node.until_applied(newest).await;
+        node.wait_until_applied(newest).await;
         assert_eq!(node.halt_reason(), None);
         assert!(
             node.partition_table().all().iter().all(|partition| partition.watermarks().is_ok()),
@@ -270,35 +273,35 @@ async fn stress(dir: &Path) {
 }
 
 #[test]
-fn nothing_depends_on_who_runs_first_after_an_unlock() {
+fn correctness_does_not_depend_on_thread_order_after_an_unlock() {
     let dir = tempfile::tempdir().unwrap();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(12)
-        .on_thread_start(|| pause_after_unlocks(give_way))
+        .on_thread_start(|| pause_after_unlocks(yield_or_sleep))
         .enable_all()
         .build()
         .unwrap();
-    let ended = runtime.block_on(async { tokio::time::timeout(PATIENCE, stress(dir.path())).await });
-    ended.expect("the test hangs: a wake-up was lost, or a worker has panicked");
+    let result = runtime.block_on(async { tokio::time::timeout(TEST_TIMEOUT, stress(dir.path())).await });
+    result.expect("the test hangs: a wake-up was lost, or a worker has panicked");
 }
 
 /// The active controller has fenced its own broker, but cannot apply the fencing because its job worker is
 /// blocked, as by a slow disk. The broker must lose its lease anyway.
 #[test]
-fn a_controller_that_is_behind_with_its_jobs_gives_a_fenced_broker_no_lease() {
+fn controller_with_blocked_jobs_grants_no_lease_to_a_fenced_broker() {
     let dir = tempfile::tempdir().unwrap();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(6).enable_all().build().unwrap();
     let brokers = runtime.block_on(start(dir.path()));
-    let _inside = runtime.enter();
-    let deadline = std::time::Instant::now() + PATIENCE;
-    let wait = |what: &str| {
-        assert!(std::time::Instant::now() < deadline, "{what}");
+    let _guard = runtime.enter();
+    let deadline = std::time::Instant::now() + TEST_TIMEOUT;
+    let wait = |message: &str| {
+        assert!(std::time::Instant::now() < deadline, "{message}");
         std::thread::sleep(Duration::from_millis(10));
     };
     // A busy machine may cause an election. In that case, retry with the next controller.
     loop {
         let mut nodes = brokers.iter().map(|(broker, _)| broker.node());
-        let Some(node) = nodes.find(|node| node.controller().is_active() && node.membership().holds_lease())
+        let Some(node) = nodes.find(|node| node.controller().is_active() && node.membership().has_lease())
         else {
             wait("no controller is elected");
             continue;
@@ -309,13 +312,15 @@ fn a_controller_that_is_behind_with_its_jobs_gives_a_fenced_broker_no_lease() {
         let fence =
             |controller: &Controller| controller.plan_fence_brokers(node.plan_context(), &[node.id()]);
         node.controller().submit(fence, |_| {});
-        while node.membership().standing() != Standing::Fenced && node.controller().epoch() == epoch {
+        while node.membership().registration_state() != RegistrationState::Fenced
+            && node.controller().epoch() == epoch
+        {
             wait("the broker is never told that it is fenced");
         }
-        let is_shown = node.controller().epoch() == epoch;
-        assert!(!is_shown || !node.membership().holds_lease());
+        let is_same_epoch = node.controller().epoch() == epoch;
+        assert!(!is_same_epoch || !node.membership().has_lease());
         drop(release);
-        if is_shown {
+        if is_same_epoch {
             return;
         }
     }

@@ -6,7 +6,7 @@ use super::target::Target;
 use super::{Shape, transactions};
 use bytes::Bytes;
 use clap::ValueEnum;
-use highwater_core::batch::{BatchHeader, Builder, Codec};
+use highwater_core::batch::{BatchBuilder, BatchHeader, Codec};
 use highwater_core::sorted::SortedMap;
 use highwater_protocol::messages::{
     FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionProduceData, ProduceRequest,
@@ -95,7 +95,7 @@ pub(super) fn value(n: usize, seed: usize) -> Vec<u8> {
 }
 
 fn batch(records: usize, record_bytes: usize, codec: Codec) -> Bytes {
-    let mut builder = Builder::new(codec);
+    let mut builder = BatchBuilder::new(codec);
     let now = highwater_host::wall_time();
     for i in 0..records {
         builder.push(now, None, Some(&value(record_bytes, i)), &[]);

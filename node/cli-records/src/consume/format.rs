@@ -4,7 +4,7 @@ use highwater_cli_common::escapes::escape;
 use highwater_cli_common::output::plain;
 use highwater_client::ConsumedRecord;
 use highwater_core::batch::Header;
-use highwater_registry_client::{DecodedRecord, Part};
+use highwater_registry_client::{DecodedRecord, RecordPart};
 use highwater_report::datetime;
 use highwater_report::record::RecordJson;
 use std::io::{self, Write};
@@ -113,8 +113,8 @@ impl Format {
         decoded: &DecodedRecord,
         is_terminal: bool,
     ) -> io::Result<()> {
-        let key = decoded.json(Part::Key).map(str::as_bytes).or(record.key.as_deref());
-        let value = decoded.json(Part::Value).map(str::as_bytes).or(record.value.as_deref());
+        let key = decoded.json(RecordPart::Key).map(str::as_bytes).or(record.key.as_deref());
+        let value = decoded.json(RecordPart::Value).map(str::as_bytes).or(record.value.as_deref());
         let write_all = |out: &mut _, bytes: &[u8]| match is_terminal {
             true => Write::write_all(out, plain(&String::from_utf8_lossy(bytes)).as_bytes()),
             false => Write::write_all(out, bytes),

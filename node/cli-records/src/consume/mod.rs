@@ -14,7 +14,7 @@ use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::note;
 use highwater_cli_common::registry::RegistryArgs;
-use highwater_cli_common::waiting::listed;
+use highwater_cli_common::waiting::format_name_list;
 use highwater_client::{Consumer, ConsumerOptions, MembershipOptions, Reset};
 use highwater_core::client::producer::Lane;
 use highwater_core::ids::{Offset, PartitionIndex};
@@ -195,7 +195,7 @@ async fn tell_deleted(group: &str, places: &[Place], cluster: &Client) {
         Some(format!("offsets {first} to {} of {place}", start - 1))
     }));
     if !deleted.is_empty() {
-        note(format!("deleted before group {group} read them: {}", listed(&deleted)));
+        note(format!("deleted before group {group} read them: {}", format_name_list(&deleted)));
     }
 }
 

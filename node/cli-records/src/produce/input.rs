@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use highwater_cli_common::output::note;
-use highwater_host::text::{self, Unmarked, unmarked_utf16};
+use highwater_host::text::{self, BomStrippingReader, detect_utf16_without_bom};
 use highwater_report::CliError;
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
@@ -53,7 +53,7 @@ impl Input {
             let failed = match cut {
                 Cut::Whole => read_whole(reader, &chunks),
                 Cut::At(end) => Records::new(reader, end, false).read(&chunks),
-                Cut::Lines => Records::new(Unmarked::new(reader), vec![b'\n'], true).read(&chunks),
+                Cut::Lines => Records::new(BomStrippingReader::new(reader), vec![b'\n'], true).read(&chunks),
             };
             if let Err(why) = failed {
                 // The command may have ended before its input.
@@ -98,7 +98,7 @@ impl<R: Read> Records<R> {
 
     fn read(mut self, chunks: &mpsc::Sender<Chunk>) -> Result<(), String> {
         let head = if self.is_text { self.reader.fill_buf().map_err(unreadable)? } else { &[] };
-        if let Some(encoding) = unmarked_utf16(head).filter(|_| head.len() >= 4) {
+        if let Some(encoding) = detect_utf16_without_bom(head).filter(|_| head.len() >= 4) {
             let encoding = encoding.name();
             return Err(format!(
                 "the input is {encoding} without a byte-order mark; `iconv -f {encoding} -t UTF-8` converts it\n  \

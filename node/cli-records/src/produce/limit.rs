@@ -5,7 +5,7 @@
 
 use highwater_cli_common::output::bytes;
 use highwater_cli_common::topic_configs;
-use highwater_core::batch::{Builder, Codec};
+use highwater_core::batch::{BatchBuilder, Codec};
 use highwater_core::client::producer::NewRecord;
 use highwater_core::config::ConfigMap;
 use highwater_core::security::Operation;
@@ -36,7 +36,7 @@ impl Limit {
     pub(super) fn refusal(self, record: &NewRecord, codec: Codec) -> Option<String> {
         // Only a record that may be too large is worth being packed twice.
         let limit = self.0.filter(|limit| record.size_bytes() + HEADER_BYTES > *limit)?;
-        let mut batch = Builder::new(codec);
+        let mut batch = BatchBuilder::new(codec);
         batch.push(record.timestamp, record.key.as_deref(), record.value.as_deref(), &record.headers);
         let size = batch.build().bytes().len();
         let text = |size: usize| bytes(size as u64);

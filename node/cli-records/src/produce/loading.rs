@@ -10,7 +10,7 @@ use highwater_core::config::ConfigMap;
 use highwater_core::ids::{Offset, PartitionIndex};
 use highwater_core::sorted::SortedSet;
 use highwater_core::time::Timestamp;
-use highwater_registry_client::{Decoder, Encoders, Part};
+use highwater_registry_client::{Decoder, Encoders, RecordPart};
 use highwater_report::CliError;
 use highwater_report::client::Client;
 use highwater_report::record::framed;
@@ -30,7 +30,7 @@ pub(super) struct Loading<'a> {
     expired_before: Option<Timestamp>,
     decoder: Decoder,
     /// The schemas with which the registry could not decode a record.
-    missing: SortedSet<(Part, SchemaId)>,
+    missing: SortedSet<(RecordPart, SchemaId)>,
 }
 
 impl<'a> Loading<'a> {
@@ -75,8 +75,8 @@ impl<'a> Loading<'a> {
         let (key_encoder, value_encoder) =
             encoders.map_or((None, None), |it| (it.key.as_mut(), it.value.as_mut()));
         for (part, json, message, encoder) in [
-            (Part::Key, key_decoded, key_message, key_encoder),
-            (Part::Value, value_decoded, value_message, value_encoder),
+            (RecordPart::Key, key_decoded, key_message, key_encoder),
+            (RecordPart::Value, value_decoded, value_message, value_encoder),
         ] {
             match json {
                 Some(json) if encoder.is_some() => replace(&mut record, part, json),
@@ -115,14 +115,19 @@ impl<'a> Loading<'a> {
     }
 
     /// Refuses bytes that readers would not decode to the JSON beside them: that was edited, or the id means another schema here.
-    async fn check_schema(&mut self, record: &NewRecord, part: Part, dumped: &str) -> Result<(), CliError> {
+    async fn check_schema(
+        &mut self,
+        record: &NewRecord,
+        part: RecordPart,
+        dumped: &str,
+    ) -> Result<(), CliError> {
         let NewRecord { timestamp, key, value, headers } = record.clone();
         let lane = Lane { topic: self.args.topic.as_str().into(), partition: PartitionIndex(0) };
         let record = ConsumedRecord { lane, offset: Offset::ZERO, timestamp, key, value, headers };
         let Some((id, _)) = framed(&record, part) else { return Ok(()) };
         let decoded = self.decoder.decode(&record, &record.lane.topic).await;
         let name = part.name();
-        let flag = if part == Part::Key { "--key-schema" } else { "--schema" };
+        let flag = if part == RecordPart::Key { "--key-schema" } else { "--schema" };
         let Some(read) = decoded.json(part) else {
             if self.missing.len() < SCHEMAS_MAX && self.missing.insert((part, id)) {
                 note(format!(
@@ -164,10 +169,10 @@ fn is_same(one: &Value, other: &Value) -> bool {
 }
 
 /// Puts JSON in the place of a part, and drops the header that names its old schema.
-fn replace(record: &mut NewRecord, part: Part, json: &str) {
+fn replace(record: &mut NewRecord, part: RecordPart, json: &str) {
     let (bytes, header) = match part {
-        Part::Key => (&mut record.key, KEY_HEADER),
-        Part::Value => (&mut record.value, VALUE_HEADER),
+        RecordPart::Key => (&mut record.key, KEY_HEADER),
+        RecordPart::Value => (&mut record.value, VALUE_HEADER),
     };
     *bytes = Some(Bytes::copy_from_slice(json.as_bytes()));
     record.headers.retain(|it| it.key != header.as_bytes());

@@ -2,7 +2,7 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use highwater_broker::security::HttpCredentials;
-use highwater_registry::{Code, Problem};
+use highwater_registry::{RegistryApiError, RegistryErrorCode};
 use hyper::header::HeaderMap;
 use std::net::IpAddr;
 
@@ -36,7 +36,7 @@ fn names_this_machine(host: &str) -> bool {
     name == "localhost" || name.ends_with(".localhost") || name.parse::<IpAddr>().is_ok()
 }
 
-pub(crate) fn credentials(headers: &HeaderMap) -> Result<Option<HttpCredentials>, Problem> {
+pub(crate) fn credentials(headers: &HeaderMap) -> Result<Option<HttpCredentials>, RegistryApiError> {
     let Some(header) = headers.get("authorization") else { return Ok(None) };
     let read = || {
         let (scheme, value) = header.to_str().ok()?.split_once(' ')?;
@@ -54,8 +54,12 @@ pub(crate) fn credentials(headers: &HeaderMap) -> Result<Option<HttpCredentials>
         let (user, password) = pair.split_once(':')?;
         Some(HttpCredentials::Basic(user.to_owned(), password.to_owned()))
     };
-    let unreadable =
-        || Problem::new(Code::Unauthenticated, "The header Authorization is neither Basic nor Bearer.");
+    let unreadable = || {
+        RegistryApiError::new(
+            RegistryErrorCode::Unauthenticated,
+            "The header Authorization is neither Basic nor Bearer.",
+        )
+    };
     read().map(Some).ok_or_else(unreadable)
 }
 

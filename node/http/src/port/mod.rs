@@ -15,7 +15,9 @@ use body::Content;
 use highwater_broker::config::HttpAccess;
 use highwater_broker::security::HttpClient;
 use highwater_core::sync::Mutex;
-use highwater_net_tcp::{AcceptTrouble, Listen, Lobby, Seat, Stream, contained};
+use highwater_net_tcp::{
+    AcceptLogLimiter, Listen, PendingConnectionPermit, PendingConnections, Stream, contain_task,
+};
 use hyper::body::Incoming;
 use std::fmt;
 use std::future::poll_fn;
@@ -79,7 +81,7 @@ pub(crate) struct Port {
     settled: AtomicUsize,
     /// Each connection holds a receiver.
     is_stopping: watch::Sender<bool>,
-    handshakes: Mutex<AcceptTrouble>,
+    handshakes: Mutex<AcceptLogLimiter>,
 }
 
 impl Port {
@@ -119,7 +121,7 @@ impl Port {
     }
 
     fn tell_failed_handshake(&self, host: IpAddr, error: &dyn fmt::Display) {
-        if let Some(before) = self.handshakes.lock().arises(Instant::now()) {
+        if let Some(before) = self.handshakes.lock().record_failure(Instant::now()) {
             tracing::warn!(before, "a handshake of TLS from {host} has failed at {}: {error}", self.title);
         }
     }
@@ -128,8 +130,8 @@ impl Port {
 /// Accepts connections until the port stops. Beyond `connections_max`, a new one replaces one that is idle or has not
 /// authenticated. If there is none, clients wait in the listener's backlog.
 pub(crate) async fn serve(service: Arc<dyn Service>, mut listener: impl Listen, connections_max: usize) {
-    let lobby = Lobby::new(service.port().title, connections_max);
-    let mut failures = AcceptTrouble::default();
+    let lobby = PendingConnections::new(service.port().title, connections_max);
+    let mut failures = AcceptLogLimiter::default();
     let accepting = async {
         loop {
             let (stream, peer, seat) = lobby.accept(&mut listener, &mut failures).await;
@@ -143,19 +145,24 @@ pub(crate) async fn serve(service: Arc<dyn Service>, mut listener: impl Listen, 
     }
 }
 
-fn spawn(service: Arc<dyn Service>, stream: Box<dyn Stream>, host: IpAddr, seat: Seat) {
+fn spawn(service: Arc<dyn Service>, stream: Box<dyn Stream>, host: IpAddr, seat: PendingConnectionPermit) {
     let seat = Arc::new(seat);
     let meeting = Box::pin(meet(service, stream, host, seat.clone()));
-    tokio::spawn(async move { seat.attend(meeting).await });
+    tokio::spawn(async move { seat.run_until_evicted(meeting).await });
 }
 
-async fn meet(service: Arc<dyn Service>, mut stream: Box<dyn Stream>, host: IpAddr, seat: Arc<Seat>) {
+async fn meet(
+    service: Arc<dyn Service>,
+    mut stream: Box<dyn Stream>,
+    host: IpAddr,
+    seat: Arc<PendingConnectionPermit>,
+) {
     if let Err(pause) = service.admit(host) {
         return sleep(pause).await;
     }
     match timeout(HANDSHAKE_MAX, poll_fn(|cx| stream.poll_handshake(cx))).await {
-        Ok(Ok(certified)) => {
-            attend(service, Box::new(stream), HttpClient { host, certified }, Some(seat)).await;
+        Ok(Ok(certificate_user)) => {
+            attend(service, Box::new(stream), HttpClient { host, certificate_user }, Some(seat)).await;
         }
         Ok(Err(error)) => service.port().tell_failed_handshake(host, &error),
         Err(error) => service.port().tell_failed_handshake(host, &error),
@@ -167,8 +174,8 @@ pub(crate) fn attend(
     service: Arc<dyn Service>,
     socket: Box<dyn Socket>,
     client: HttpClient,
-    seat: Option<Arc<Seat>>,
+    seat: Option<Arc<PendingConnectionPermit>>,
 ) -> Boxed<'static, ()> {
     let visit = Visit::begin(service, client, seat);
-    Box::pin(contained("an HTTP connection", connection::converse(visit, socket)))
+    Box::pin(contain_task("an HTTP connection", connection::converse(visit, socket)))
 }

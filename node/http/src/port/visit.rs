@@ -4,7 +4,7 @@ use super::body::Chunks;
 use super::{Port, Service};
 use highwater_broker::security::HttpClient;
 use highwater_core::sync::Mutex;
-use highwater_net_tcp::Seat;
+use highwater_net_tcp::PendingConnectionPermit;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering::Relaxed;
 pub(crate) struct Visit {
     pub(crate) client: HttpClient,
     pub(super) service: Arc<dyn Service>,
-    seat: Option<Arc<Seat>>,
+    seat: Option<Arc<PendingConnectionPermit>>,
     state: Mutex<State>,
 }
 
@@ -33,7 +33,11 @@ pub(super) struct Endless {
 }
 
 impl Visit {
-    pub(super) fn begin(service: Arc<dyn Service>, client: HttpClient, seat: Option<Arc<Seat>>) -> Arc<Self> {
+    pub(super) fn begin(
+        service: Arc<dyn Service>,
+        client: HttpClient,
+        seat: Option<Arc<PendingConnectionPermit>>,
+    ) -> Arc<Self> {
         if let Some(connections) = service.connections() {
             connections.fetch_add(1, Relaxed);
         }
@@ -52,7 +56,7 @@ impl Visit {
         if !std::mem::replace(&mut state.is_settled, true) {
             self.port().settled.fetch_add(1, Relaxed);
             if let Some(seat) = &self.seat {
-                seat.settle();
+                seat.mark_authenticated();
             }
         }
     }
@@ -62,7 +66,7 @@ impl Visit {
         if std::mem::take(&mut self.state.lock().is_settled) {
             self.port().settled.fetch_sub(1, Relaxed);
             if let Some(seat) = &self.seat {
-                seat.unsettle();
+                seat.mark_idle();
             }
         }
     }

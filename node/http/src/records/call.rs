@@ -5,7 +5,7 @@ use super::caller::Caller;
 use crate::port::body::{Chunks, Content};
 use crate::port::headers;
 use bytes::Bytes;
-use highwater_rest::{Problem, Query, media};
+use highwater_rest::{QueryParameters, RestApiError, media};
 use hyper::http::request::Parts;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use std::time::Duration;
 /// An authenticated request. It holds the connection's read buffer, so a stream must not keep it.
 pub(crate) struct Call {
     pub(crate) caller: Caller,
-    pub(crate) query: Query,
+    pub(crate) query: QueryParameters,
     pub(crate) body: RequestBody,
     pub(super) head: Arc<Parts>,
     pub(super) has_tls: bool,
@@ -88,8 +88,8 @@ impl Response {
     }
 }
 
-impl From<Problem> for Response {
-    fn from(problem: Problem) -> Self {
+impl From<RestApiError> for Response {
+    fn from(problem: RestApiError) -> Self {
         Self {
             status: problem.status,
             retry_after: problem.retry_after,

@@ -7,7 +7,9 @@ use super::{
 use crate::port::body::{self, Content};
 use crate::port::headers::{BASIC_CHALLENGE, credentials, is_browser, text};
 use crate::port::{Boxed, Port, Service, Visit};
-use highwater_rest::{Code, ConsumerRoute, InstanceAction, Problem, Query, Route, media};
+use highwater_rest::{
+    ConsumerRoute, InstanceAction, QueryParameters, RestApiError, RestErrorCode, Route, media,
+};
 use hyper::body::Incoming;
 use hyper::header::{self, HeaderValue};
 use hyper::http::request::Parts;
@@ -81,16 +83,16 @@ async fn answer(
     gateway: &Arc<Gateway>,
     visit: Arc<Visit>,
     head: &Arc<Parts>,
-    route: Result<Route, Problem>,
+    route: Result<Route, RestApiError>,
     body: Unread,
-) -> Result<Response, Problem> {
+) -> Result<Response, RestApiError> {
     origins::check(gateway, head)?;
     // A preflight has no credentials. It passes for any path, so that the page can read the refusal of a wrong one.
     if head.method == Method::OPTIONS {
         return Ok(Response::no_content());
     }
     let route = route?;
-    let query = Query::parse(head.uri.query().unwrap_or_default());
+    let query = QueryParameters::parse(head.uri.query().unwrap_or_default());
     // Where nobody logs in, credentials that are meant for a proxy on the way do no harm.
     let credentials = if gateway.access.needs_login { credentials(&head.headers)? } else { None };
     let caller = caller::identify(gateway, &visit.client, credentials, &route, &query).await?;
@@ -106,7 +108,7 @@ async fn answer(
 }
 
 /// Keeps a few connections free, on which newcomers hear a refusal. Otherwise they would wait in the listener's backlog.
-fn check_room(gateway: &Gateway) -> Result<(), Problem> {
+fn check_room(gateway: &Gateway) -> Result<(), RestApiError> {
     if gateway.is_stopping() {
         return Err(node_stops());
     }
@@ -116,12 +118,12 @@ fn check_room(gateway: &Gateway) -> Result<(), Problem> {
             "This node has {requests_max} requests and streams under way. Try again later or at another node, or raise its \
              limit of open files (ulimit -n)."
         );
-        return Err(Problem::new(Code::Unavailable, message));
+        return Err(RestApiError::new(RestErrorCode::Unavailable, message));
     }
     Ok(())
 }
 
-fn dispatch(gateway: &Arc<Gateway>, call: Call, route: Route) -> Boxed<'_, Result<Response, Problem>> {
+fn dispatch(gateway: &Arc<Gateway>, call: Call, route: Route) -> Boxed<'_, Result<Response, RestApiError>> {
     match route {
         Route::Root => Box::pin(async { Ok(Response::json(media::V2, "{}")) }),
         Route::Metadata(route) => Box::pin(topics::answer(gateway, call, route)),
@@ -143,7 +145,7 @@ const fn is_poll(route: &Route) -> bool {
 /// Whether a browser's `EventSource` asks, or another client that resumes as it does.
 fn is_event_source(request: &Parts) -> bool {
     let takes_events =
-        text(&request.headers, "accept").is_some_and(|accept| media::lists(accept, media::EVENTS));
+        text(&request.headers, "accept").is_some_and(|accept| media::is_listed(accept, media::EVENTS));
     takes_events && (is_browser(&request.headers) || request.headers.contains_key("last-event-id"))
 }
 
@@ -173,8 +175,10 @@ fn with_headers(response: Response, request: &Parts) -> hyper::Response<Content>
         headers.insert(header::CACHE_CONTROL, value("no-store"));
     }
     if status == StatusCode::METHOD_NOT_ALLOWED || request.method == Method::OPTIONS {
-        headers
-            .insert(header::ALLOW, Route::methods(request.uri.path()).try_into().expect("methods are ASCII"));
+        headers.insert(
+            header::ALLOW,
+            Route::allowed_methods(request.uri.path()).try_into().expect("methods are ASCII"),
+        );
     }
     if status == StatusCode::UNAUTHORIZED {
         // For Basic a browser would open its dialog, and send that password with later requests by itself.

@@ -30,7 +30,7 @@ use highwater_broker::runtime::counters::HttpCounters;
 use highwater_broker::security::{HTTP_CLIENT_ID, HttpClient};
 use highwater_client::{Cluster, ClusterOptions};
 use highwater_net_tcp::Listen;
-use highwater_rest::{Code, Problem};
+use highwater_rest::{RestApiError, RestErrorCode};
 use request_body::BodyMemory;
 use std::fmt;
 use std::sync::{Arc, Weak};
@@ -105,7 +105,7 @@ impl Setup {
     /// A limit of the node, with what raises it: its setting, unless the file descriptors allow less.
     fn node_limit(&self, of: fn(&HttpSettings) -> usize, setting: &'static str) -> caller::Limit {
         let max = of(&self.settings);
-        let is_lowered = max < of(&HttpSettings::of(self.node.fixed()));
+        let is_lowered = max < of(&HttpSettings::from_config(self.node.static_config()));
         caller::Limit {
             max,
             setting: if is_lowered { "its limit of open files (ulimit -n)" } else { setting },
@@ -127,11 +127,11 @@ impl Gateway {
     /// Starts the port's tasks on the current runtime.
     pub fn start(setup: GatewaySetup) -> Arc<Self> {
         let GatewaySetup { node, node_runtime, dial, bootstrap, entry, has_tls, connections_max } = setup;
-        let mut settings = HttpSettings::of(node.fixed());
+        let mut settings = HttpSettings::from_config(node.static_config());
         let connections_max = share_descriptors(connections_max, &mut settings);
         let options = ClusterOptions { call_max: settings.request_timeout, ..ClusterOptions::default() };
         let client = new_client(dial, &bootstrap, options);
-        let counters = node.counters().open_http();
+        let counters = node.counters().enable_http();
         Arc::new_cyclic(|gateway| {
             let setup = Setup { node, settings, counters, gateway: gateway.clone(), client };
             Self {
@@ -220,6 +220,6 @@ fn share_descriptors(descriptors: usize, settings: &mut HttpSettings) -> usize {
     clients
 }
 
-fn node_stops() -> Problem {
-    Problem::new(Code::Unavailable, "This node is stopping. Try again at another node.")
+fn node_stops() -> RestApiError {
+    RestApiError::new(RestErrorCode::Unavailable, "This node is stopping. Try again at another node.")
 }

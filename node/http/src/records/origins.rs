@@ -6,14 +6,14 @@
 use super::Gateway;
 use crate::port::headers::{is_browser, may_be_rebound, text};
 use highwater_broker::config::HttpSettings;
-use highwater_rest::{Code, Problem};
+use highwater_rest::{RestApiError, RestErrorCode};
 use highwater_schema::json::shortened;
 use hyper::Method;
 use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::http::request::Parts;
 
 /// Refuses a request of a page whose origin is not named.
-pub(super) fn check(gateway: &Gateway, request: &Parts) -> Result<(), Problem> {
+pub(super) fn check(gateway: &Gateway, request: &Parts) -> Result<(), RestApiError> {
     let headers = &request.headers;
     let require = |origin: &str| {
         if gateway.settings.allows_origin(origin) {
@@ -23,7 +23,7 @@ pub(super) fn check(gateway: &Gateway, request: &Parts) -> Result<(), Problem> {
             "Web pages of the origin '{}' may not use this port. Add it to the node's setting highwater.http.origins.",
             shortened(origin)
         );
-        Err(Problem::new(Code::Forbidden, message))
+        Err(RestApiError::new(RestErrorCode::Forbidden, message))
     };
     if let Some(origin) = text(headers, "origin") {
         return require(origin);
@@ -48,7 +48,7 @@ pub(super) fn check(gateway: &Gateway, request: &Parts) -> Result<(), Problem> {
              add the site to that setting.",
             shortened(host)
         );
-        Err(Problem::new(Code::Forbidden, message))
+        Err(RestApiError::new(RestErrorCode::Forbidden, message))
     };
     // A page gains no credentials by DNS rebinding. Beyond loopback any name is usual, so more must point to a browser.
     let fears_rebinding = may_be_page
@@ -59,8 +59,8 @@ pub(super) fn check(gateway: &Gateway, request: &Parts) -> Result<(), Problem> {
         None if fears_rebinding && may_be_rebound(headers) => require_host(),
         // A program, or an address that somebody has typed.
         None | Some("none") => Ok(()),
-        Some(_) => Err(Problem::new(
-            Code::Forbidden,
+        Some(_) => Err(RestApiError::new(
+            RestErrorCode::Forbidden,
             "This request of a web page names no origin. Use fetch or EventSource, from an origin in highwater.http.origins.",
         )),
     }

@@ -7,7 +7,7 @@ use crate::port::{Boxed, Visit, headers};
 use bytes::Bytes;
 use flate2::bufread::MultiGzDecoder;
 use highwater_core::sync::Mutex;
-use highwater_rest::{Code, Problem};
+use highwater_rest::{RestApiError, RestErrorCode};
 use highwater_schema::json::shortened;
 use hyper::HeaderMap;
 use hyper::body::{Body, Incoming};
@@ -40,10 +40,10 @@ impl BodyMemory {
     }
 
     /// A body must leave as much free as it has, so that large ones that stall never keep small ones out.
-    fn grow(&self, share: &mut Share, size: usize) -> Result<(), Problem> {
+    fn grow(&self, share: &mut Share, size: usize) -> Result<(), RestApiError> {
         share.resize(size)?;
         if self.allowance.used() + size > self.bytes_max {
-            return Err(Problem::new(Code::Unavailable, BodyError::NoMemory.to_string()));
+            return Err(RestApiError::new(RestErrorCode::Unavailable, BodyError::NoMemory.to_string()));
         }
         Ok(())
     }
@@ -86,11 +86,11 @@ pub(crate) struct RequestBody {
     /// When the wait for the next piece ends. It outlives a call of [`Self::next`] that is cancelled, and so does `inflating`.
     deadline: Option<Instant>,
     /// The lock is never contended. It lets a handler hold a `&Call` while it waits.
-    inflating: Mutex<Option<Boxed<'static, Result<Bytes, Problem>>>>,
+    inflating: Mutex<Option<Boxed<'static, Result<Bytes, RestApiError>>>>,
 }
 
 impl RequestBody {
-    pub(super) fn new(sender: Sender, headers: &HeaderMap, unread: Unread) -> Result<Self, Problem> {
+    pub(super) fn new(sender: Sender, headers: &HeaderMap, unread: Unread) -> Result<Self, RestApiError> {
         let encoding = headers::text(headers, "content-encoding").unwrap_or_default().to_ascii_lowercase();
         let is_gzip = match encoding.as_str() {
             "gzip" | "x-gzip" => true,
@@ -101,7 +101,7 @@ impl RequestBody {
                     "The Content-Encoding '{}' is not supported. Use gzip, or none.",
                     shortened(other)
                 );
-                return Err(Problem::new(Code::WrongMediaType, message));
+                return Err(RestApiError::new(RestErrorCode::UnsupportedMediaType, message));
             }
         };
         let is_chunked = unread.0.as_ref().is_some_and(|(body, _)| body.size_hint().exact().is_none());
@@ -122,12 +122,12 @@ impl RequestBody {
     }
 
     /// Reads and decompresses all that is left.
-    pub(crate) fn whole(&mut self) -> Boxed<'static, Result<Bytes, Problem>> {
+    pub(crate) fn whole(&mut self) -> Boxed<'static, Result<Bytes, RestApiError>> {
         Box::pin(self.sender.clone().read_whole(Unread(self.unread.0.take()), self.is_gzip))
     }
 
     /// The next piece of a body of any length. A compressed body comes as one piece. Nothing is lost if the future is dropped.
-    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Problem> {
+    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, RestApiError> {
         if self.is_gzip {
             return self.next_inflated().await;
         }
@@ -143,7 +143,7 @@ impl RequestBody {
         let piece = piece.map_err(|_| {
             let message =
                 format!("No byte of the body has come for {} s. Send a new request.", PAUSE_MAX.as_secs());
-            Problem::new(Code::SlowBody, message)
+            RestApiError::new(RestErrorCode::RequestTimeout, message)
         })?;
         let Some(piece) = piece.map_err(|error| self.sender.refusal(&error))? else {
             self.unread.0 = None;
@@ -155,7 +155,7 @@ impl RequestBody {
         Ok(Some(counted(piece.to_vec(), share)))
     }
 
-    async fn next_inflated(&mut self) -> Result<Option<Bytes>, Problem> {
+    async fn next_inflated(&mut self) -> Result<Option<Bytes>, RestApiError> {
         if self.unread.0.is_some() {
             let whole = self.whole();
             *self.inflating.lock() = Some(whole);
@@ -176,7 +176,7 @@ impl Sender {
         if self.caller.bound_key().is_some() { bytes_max.min(BOUND_TOKEN_BYTES_MAX) } else { bytes_max }
     }
 
-    async fn read_whole(self, mut unread: Unread, is_gzip: bool) -> Result<Bytes, Problem> {
+    async fn read_whole(self, mut unread: Unread, is_gzip: bool) -> Result<Bytes, RestApiError> {
         let Some((body, _)) = &mut unread.0 else { return Ok(Bytes::new()) };
         let memory = &self.gateway.bodies;
         let mut share = memory.allowance.take(&self.caller, 0)?;
@@ -196,7 +196,7 @@ impl Sender {
         self.gateway.apart_for(&self.caller, move || sender.inflate(&bytes)).await?
     }
 
-    fn inflate(&self, compressed: &[u8]) -> Result<Bytes, Problem> {
+    fn inflate(&self, compressed: &[u8]) -> Result<Bytes, RestApiError> {
         let memory = &self.gateway.bodies;
         let mut share = memory.allowance.take(&self.caller, 0)?;
         let mut decoder = MultiGzDecoder::new(compressed);
@@ -204,8 +204,8 @@ impl Sender {
         loop {
             let step =
                 decoder.by_ref().take(INFLATE_STEP_BYTES).read_to_end(&mut bytes).map_err(|error| {
-                    Problem::new(
-                        Code::BadRequest,
+                    RestApiError::new(
+                        RestErrorCode::BadRequest,
                         format!("The Content-Encoding is gzip, but the body is no valid gzip: {error}."),
                     )
                 })?;
@@ -219,7 +219,7 @@ impl Sender {
         }
     }
 
-    fn refusal(&self, error: &BodyError) -> Problem {
+    fn refusal(&self, error: &BodyError) -> RestApiError {
         match error {
             BodyError::TooLarge => {
                 let bytes_max = self.bytes_max();
@@ -232,14 +232,14 @@ impl Sender {
                 let message = format!(
                     "The body has more than {bytes_max} bytes ({limit}). Send fewer records in one request."
                 );
-                Problem::new(Code::TooLarge, message)
+                RestApiError::new(RestErrorCode::TooLarge, message)
             }
-            BodyError::NoMemory => Problem::new(Code::Unavailable, error.to_string()),
-            BodyError::Slow => Problem::new(
-                Code::SlowBody,
+            BodyError::NoMemory => RestApiError::new(RestErrorCode::Unavailable, error.to_string()),
+            BodyError::Slow => RestApiError::new(
+                RestErrorCode::RequestTimeout,
                 format!("{error} Check its Content-Length, or send a smaller one."),
             ),
-            BodyError::Broken { .. } => Problem::new(Code::BadRequest, error.to_string()),
+            BodyError::Broken { .. } => RestApiError::new(RestErrorCode::BadRequest, error.to_string()),
         }
     }
 }

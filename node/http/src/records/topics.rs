@@ -8,7 +8,7 @@ use highwater_core::security::Operation::{Describe, DescribeConfigs};
 use highwater_core::security::Resource;
 use highwater_core::time::Timestamp;
 use highwater_rest::topics::{self, find_partition, find_topic};
-use highwater_rest::{Code, MetadataRoute, Problem, media};
+use highwater_rest::{MetadataRoute, RestApiError, RestErrorCode, media};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -21,7 +21,7 @@ pub(crate) async fn answer(
     gateway: &Arc<Gateway>,
     call: Call,
     route: MetadataRoute,
-) -> Result<Response, Problem> {
+) -> Result<Response, RestApiError> {
     let image = gateway.node.image();
     let caller = &call.caller;
     let described = |name: &str| {
@@ -67,7 +67,7 @@ fn clusters_url(call: &Call) -> String {
 }
 
 /// Asks the partition's leader, and waits through an election.
-async fn offsets(gateway: &Gateway, lane: &Lane) -> Result<String, Problem> {
+async fn offsets(gateway: &Gateway, lane: &Lane) -> Result<String, RestApiError> {
     let mut why = ClientError::TimedOut;
     let attempts = async {
         loop {
@@ -88,7 +88,7 @@ async fn offsets(gateway: &Gateway, lane: &Lane) -> Result<String, Problem> {
         let Lane { topic, partition } = lane;
         let message =
             format!("No leader of partition {partition} of topic {topic} has answered ({why}). Try again.");
-        Err(Problem::new(Code::Unavailable, message))
+        Err(RestApiError::new(RestErrorCode::Unavailable, message))
     })
 }
 

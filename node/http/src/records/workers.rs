@@ -2,8 +2,8 @@
 
 use super::Gateway;
 use super::caller::Caller;
-use highwater_net_tcp::contain;
-use highwater_rest::{Code, Problem};
+use highwater_net_tcp::contain_call;
+use highwater_rest::{RestApiError, RestErrorCode};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use tokio::runtime::Handle;
@@ -35,7 +35,7 @@ impl Workers {
         let _first = self.queues[hash as usize % QUEUES].lock().await;
         let thread = self.threads.clone().acquire_owned().await;
         self.runtime.spawn_blocking(move || {
-            contain("work for an HTTP request", work);
+            contain_call("work for an HTTP request", work);
             drop(thread);
         });
     }
@@ -44,11 +44,14 @@ impl Workers {
         &self,
         caller: Option<&Caller>,
         work: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, Problem> {
+    ) -> Result<T, RestApiError> {
         let (tell, outcome) = oneshot::channel();
         self.start(caller, Box::new(move || drop(tell.send(work())))).await;
         outcome.await.map_err(|_| {
-            Problem::new(Code::Internal, "The work on this request has failed. See the node's log.")
+            RestApiError::new(
+                RestErrorCode::Internal,
+                "The work on this request has failed. See the node's log.",
+            )
         })
     }
 }
@@ -58,7 +61,7 @@ impl Gateway {
     pub(super) fn apart<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
-    ) -> impl Future<Output = Result<T, Problem>> {
+    ) -> impl Future<Output = Result<T, RestApiError>> {
         self.workers.run(None, work)
     }
 
@@ -67,7 +70,7 @@ impl Gateway {
         &'a self,
         caller: &'a Caller,
         work: impl FnOnce() -> T + Send + 'static,
-    ) -> impl Future<Output = Result<T, Problem>> {
+    ) -> impl Future<Output = Result<T, RestApiError>> {
         self.workers.run(Some(caller), work)
     }
 }

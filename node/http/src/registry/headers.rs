@@ -1,7 +1,7 @@
 //! What the headers of a request to the registry say: whether a web page asks, and which media type it takes.
 
 use crate::port::headers::{may_be_rebound, text};
-use highwater_registry::{Code, Problem};
+use highwater_registry::{RegistryApiError, RegistryErrorCode};
 use hyper::Method;
 use hyper::header::HeaderMap;
 
@@ -19,23 +19,30 @@ pub(super) fn media_type(headers: &HeaderMap) -> &'static str {
 
 /// Any page that somebody opens can make the browser send requests to this port, with a login that the browser remembers. The
 /// registry has no page of its own, so a browser may only follow a link to it.
-pub(super) fn refuse_web_pages(method: &Method, headers: &HeaderMap, is_local: bool) -> Result<(), Problem> {
+pub(super) fn refuse_web_pages(
+    method: &Method,
+    headers: &HeaderMap,
+    is_local: bool,
+) -> Result<(), RegistryApiError> {
     let site = text(headers, "sec-fetch-site");
     let is_link = method.is_safe() && text(headers, "sec-fetch-mode") == Some("navigate");
     if headers.contains_key("origin") || (site.is_some() && !is_link) {
-        return Err(Problem::new(Code::Forbidden, "The schema registry does not answer to web pages."));
+        return Err(RegistryApiError::new(
+            RegistryErrorCode::Forbidden,
+            "The schema registry does not answer to web pages.",
+        ));
     }
     if is_local && may_be_rebound(headers) {
-        return Err(Problem::new(
-            Code::Forbidden,
+        return Err(RegistryApiError::new(
+            RegistryErrorCode::Forbidden,
             "A browser reaches this port only as localhost or 127.0.0.1.",
         ));
     }
     let media = text(headers, "content-type").unwrap_or_default().trim().to_ascii_lowercase();
     if matches!(*method, Method::POST | Method::PUT) && FORM_TYPES.iter().any(|form| media.starts_with(form))
     {
-        return Err(Problem::new(
-            Code::WrongMediaType,
+        return Err(RegistryApiError::new(
+            RegistryErrorCode::WrongMediaType,
             "Send the body with the header Content-Type: application/json.",
         ));
     }
@@ -66,10 +73,24 @@ mod tests {
             "fetch of Node.js"
         );
 
-        assert_eq!(code(Method::POST, &link), Some(Code::Forbidden), "a form");
-        assert_eq!(code(Method::GET, &[("sec-fetch-site", "cross-site")]), Some(Code::Forbidden), "a script");
-        assert_eq!(code(Method::DELETE, &[("origin", "http://localhost:8081")]), Some(Code::Forbidden));
-        assert_eq!(code(Method::GET, &browser("localhost.example:8081")), Some(Code::Forbidden), "rebinding");
-        assert_eq!(code(Method::POST, &[("content-type", "Text/Plain; a=b")]), Some(Code::WrongMediaType));
+        assert_eq!(code(Method::POST, &link), Some(RegistryErrorCode::Forbidden), "a form");
+        assert_eq!(
+            code(Method::GET, &[("sec-fetch-site", "cross-site")]),
+            Some(RegistryErrorCode::Forbidden),
+            "a script"
+        );
+        assert_eq!(
+            code(Method::DELETE, &[("origin", "http://localhost:8081")]),
+            Some(RegistryErrorCode::Forbidden)
+        );
+        assert_eq!(
+            code(Method::GET, &browser("localhost.example:8081")),
+            Some(RegistryErrorCode::Forbidden),
+            "rebinding"
+        );
+        assert_eq!(
+            code(Method::POST, &[("content-type", "Text/Plain; a=b")]),
+            Some(RegistryErrorCode::WrongMediaType)
+        );
     }
 }

@@ -6,11 +6,13 @@ use crate::port::body::{self, BodyError, Content};
 use crate::port::headers::{BASIC_CHALLENGE, credentials};
 use crate::port::{self, Boxed, Entry, Port, Service, Visit};
 use bytes::Bytes;
-use highwater_broker::schemas::{SchemaCall, Schemas};
+use highwater_broker::schemas::{SchemaCall, SchemaRegistryService};
 use highwater_broker::security::HttpClient;
 use highwater_core::security::ANONYMOUS;
 use highwater_net_tcp::Listen;
-use highwater_registry::{BODY_BYTES_MAX, Code, Problem, Request, Response};
+use highwater_registry::{
+    BODY_BYTES_MAX, RegistryApiError, RegistryErrorCode, RegistryRequest, RegistryResponse,
+};
 use hyper::body::Incoming;
 use hyper::header::{self, HeaderMap};
 use hyper::http::request::Parts;
@@ -27,7 +29,7 @@ const STALL_MAX: Duration = Duration::from_secs(300);
 const BODIES_BYTES_MAX: usize = 128 << 20;
 
 /// Finds a node's registry, with the runtime on which that node runs. A test cluster has none while all its nodes are dead.
-pub type FindRegistry = Box<dyn Fn() -> Option<(Arc<Schemas>, Handle)> + Send + Sync>;
+pub type FindRegistry = Box<dyn Fn() -> Option<(Arc<SchemaRegistryService>, Handle)> + Send + Sync>;
 
 /// The schema registry's HTTP port.
 pub struct RegistryPort {
@@ -84,8 +86,8 @@ impl RegistryPort {
             None => node_is_gone().into(),
             Some((schemas, runtime)) => {
                 self.call(&schemas, &runtime, visit, &head, &mut body).await.unwrap_or_else(|problem| {
-                    let response = Response::from(problem);
-                    schemas.count(&response);
+                    let response = RegistryResponse::from(problem);
+                    schemas.count_response(&response);
                     response
                 })
             }
@@ -106,12 +108,12 @@ impl RegistryPort {
     /// The login comes before the body, so that a stranger holds no memory.
     async fn call(
         &self,
-        schemas: &Arc<Schemas>,
+        schemas: &Arc<SchemaRegistryService>,
         runtime: &Handle,
         visit: &Visit,
         head: &Parts,
         body: &mut Incoming,
-    ) -> Result<Response, Problem> {
+    ) -> Result<RegistryResponse, RegistryApiError> {
         headers::refuse_web_pages(&head.method, &head.headers, self.entry.is_local)?;
         let principal = self.identify(schemas, runtime, &visit.client, &head.headers).await?;
         visit.settle();
@@ -132,19 +134,19 @@ impl RegistryPort {
 
     async fn identify(
         &self,
-        schemas: &Arc<Schemas>,
+        schemas: &Arc<SchemaRegistryService>,
         runtime: &Handle,
         client: &HttpClient,
         headers: &HeaderMap,
-    ) -> Result<Arc<str>, Problem> {
+    ) -> Result<Arc<str>, RegistryApiError> {
         let access = &self.entry.access;
-        if !access.needs_login && client.certified.is_none() {
+        if !access.needs_login && client.certificate_user.is_none() {
             return Ok(ANONYMOUS.into());
         }
         // Where nobody logs in, a password that a client was given for another registry does no harm.
         let credentials = if access.needs_login { credentials(headers)? } else { None };
         let (schemas, access, client) = (schemas.clone(), access.clone(), client.clone());
-        let login = runtime.spawn(async move { schemas.log_in(&access, &client, credentials).await });
+        let login = runtime.spawn(async move { schemas.authenticate(&access, &client, credentials).await });
         Ok(login.await.map_err(|_| node_is_gone())??.principal)
     }
 
@@ -152,23 +154,25 @@ impl RegistryPort {
         &self,
         visit: &Visit,
         body: &mut Incoming,
-    ) -> Result<(Bytes, SemaphorePermit<'_>), Problem> {
-        let mut memory = self.bodies.try_acquire_many(0).map_err(|_| Problem::busy())?;
+    ) -> Result<(Bytes, SemaphorePermit<'_>), RegistryApiError> {
+        let mut memory = self.bodies.try_acquire_many(0).map_err(|_| RegistryApiError::busy())?;
         let mut reserve = |size: usize| {
             let more = u32::try_from(size - memory.num_permits()).expect("it is below the limit of a body");
             self.bodies.try_acquire_many(more).map(|more| memory.merge(more)).is_ok()
         };
         let bytes =
             body::whole(body, visit, BODY_BYTES_MAX, &mut reserve).await.map_err(|error| match error {
-                BodyError::TooLarge => Request::body_too_large(),
-                BodyError::NoMemory => Problem::busy(),
-                BodyError::Slow => Problem::new(Code::SlowBody, error.to_string()),
-                BodyError::Broken { .. } => Problem::new(Code::BadRequest, error.to_string()),
+                BodyError::TooLarge => RegistryRequest::body_too_large(),
+                BodyError::NoMemory => RegistryApiError::busy(),
+                BodyError::Slow => RegistryApiError::new(RegistryErrorCode::SlowBody, error.to_string()),
+                BodyError::Broken { .. } => {
+                    RegistryApiError::new(RegistryErrorCode::BadRequest, error.to_string())
+                }
             })?;
         Ok((bytes.into(), memory))
     }
 }
 
-fn node_is_gone() -> Problem {
-    Problem::new(Code::NoLeader, "The node behind this port does not run.")
+fn node_is_gone() -> RegistryApiError {
+    RegistryApiError::new(RegistryErrorCode::NoLeader, "The node behind this port does not run.")
 }

@@ -2,13 +2,13 @@
 //!
 //! It is compared on well-formed messages only: it allocates what a hostile length asks for.
 
-use crate::common::{Codec, Wire, codecs};
+use crate::common::{MessageCodec, MessageGenerator, codecs};
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::{ApiKey, RequestKind, ResponseKind};
 use proptest::prelude::*;
 
 /// What the crate makes of the bytes; none if it does not know the version of this message.
-fn recode_theirs(codec: &Codec, key: ApiKey, version: i16, wire: &Bytes) -> Option<BytesMut> {
+fn recode_theirs(codec: &MessageCodec, key: ApiKey, version: i16, wire: &Bytes) -> Option<BytesMut> {
     let (mut bytes, mut out) = (wire.clone(), BytesMut::new());
     let done = if codec.is_request {
         RequestKind::decode(key, &mut bytes, version).and_then(|m| m.encode(&mut out, version))
@@ -31,10 +31,10 @@ fn compare_all(choices: &[u8]) -> usize {
     for codec in codecs() {
         let Some(key) = codec.key.and_then(|key| ApiKey::try_from(key.code()).ok()) else { continue };
         for version in codec.versions.iter() {
-            let wire = Bytes::from(Wire::message(&codec, version, choices, false));
+            let wire = Bytes::from(MessageGenerator::message(&codec, version, choices, false));
             let Some(theirs) = recode_theirs(&codec, key, version, &wire) else { continue };
             assert_eq!(theirs, wire, "{} version {version}", codec.name);
-            let ours = (codec.recode)(&wire, version).expect("round_trip.rs proves it").bytes;
+            let ours = (codec.reencode)(&wire, version).expect("round_trip.rs proves it").bytes;
             assert_eq!(ours, theirs, "{} version {version}", codec.name);
             compared += 1;
         }

@@ -2,7 +2,7 @@
 //! right for it, but whether its own view of a fail-over and of a silent replica is the one it would have of Kafka.
 
 use crate::harness::{DevCluster, PATIENCE};
-use highwater_core::client::partitioner::partition_of_key;
+use highwater_core::client::partitioner::partition_for_key;
 use rdkafka::admin::{AdminClient, AdminOptions};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::config::ClientConfig;
@@ -98,7 +98,7 @@ async fn it_writes_and_reads_through_the_death_of_a_leader() {
     written.extend(more);
     for (n, (partition, _)) in written.iter().enumerate() {
         let key = format!("rider-{}", n as i32 % RIDERS);
-        assert_eq!(*partition, partition_of_key(key.as_bytes(), PARTITIONS).0, "{key}");
+        assert_eq!(*partition, partition_for_key(key.as_bytes(), PARTITIONS).0, "{key}");
     }
 
     let first = member(&cluster, "places");

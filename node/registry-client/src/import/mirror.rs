@@ -6,7 +6,7 @@ use super::{Contents, Import};
 use crate::{Deleted, Registry, RegistryError, Remote};
 use highwater_core::config::ConfigMap;
 use highwater_mirror_link::schemas::{
-    OwnRegistry, RegistryAnswer, SchemaChanges, SchemaCopier, SchemaReport,
+    LocalRegistry, RegistryFuture, SchemaChanges, SchemaCopier, SchemaReport,
 };
 use highwater_schema::frame::SchemaId;
 
@@ -17,7 +17,7 @@ const PROBE_SUBJECT: &str = "__highwater_mirror_probe";
 pub fn open_registry(
     urls: &str,
     settings: &ConfigMap,
-    own: OwnRegistry,
+    own: LocalRegistry,
 ) -> Result<Box<dyn SchemaCopier>, String> {
     Ok(Box::new(Copier {
         source: Registry::at(Remote::new(urls, settings)?),
@@ -119,15 +119,15 @@ impl Copier {
 }
 
 impl SchemaCopier for Copier {
-    fn has_news(&mut self) -> RegistryAnswer<'_, Result<bool, String>> {
+    fn has_updates(&mut self) -> RegistryFuture<'_, Result<bool, String>> {
         Box::pin(async move { self.glance().await.map_err(|error| error.to_string()) })
     }
 
-    fn is_own(&self) -> RegistryAnswer<'_, bool> {
+    fn is_local(&self) -> RegistryFuture<'_, bool> {
         Box::pin(async move { self.shows_our_change().await.unwrap_or(false) })
     }
 
-    fn copy(&mut self, changes: SchemaChanges) -> RegistryAnswer<'_, Result<SchemaReport, String>> {
+    fn copy(&mut self, changes: SchemaChanges) -> RegistryFuture<'_, Result<SchemaReport, String>> {
         Box::pin(async move { self.read_and_import(changes).await.map_err(|error| error.to_string()) })
     }
 }

@@ -10,7 +10,7 @@ use crate::{Definition, Deleted, Registry, RegistryError, Version, subject};
 use highwater_core::coordinator::schemas::Subject;
 use highwater_schema::frame::SchemaId;
 use highwater_schema::limits::SCHEMA_BYTES_MAX;
-use highwater_schema::{Kind, json, parse_guid};
+use highwater_schema::{SchemaType, json, parse_guid};
 use std::collections::BTreeMap;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -215,7 +215,7 @@ impl<'a> Pass<'a> {
         if is_ours && let Err(why) = Subject::parse(name).validate() {
             return refuse(format!("the subject's name cannot be used: {why}"));
         }
-        if is_ours && definition.type_name().parse::<Kind>().is_err() {
+        if is_ours && definition.type_name().parse::<SchemaType>().is_err() {
             return refuse(format!("schemas of type {} are unknown", definition.type_name()));
         }
         if is_ours && definition.schema.len() > SCHEMA_BYTES_MAX {

@@ -10,7 +10,7 @@ use crate::client::Client;
 use crate::letters::topics;
 use crate::offsets::{self, Place};
 use crate::transactions::holds::ahead_of;
-use highwater_core::share::ShareFigures;
+use highwater_core::share::ShareStats;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_protocol::messages::{
     ShareGroupDescribeResponseDescribedGroup, ShareGroupDescribeResponseMember,
@@ -76,7 +76,7 @@ pub async fn describe(
     let partitions: Vec<_> = all.iter().map(|place| partition(place)).collect();
     let broker = cluster.coordinator(name).await;
     let broker = broker.map_err(|error| CliError::call(format!("group {name}"), &error))?;
-    let together = looks.values().fold(ShareFigures::default(), |sum, (_, figures)| sum.and(figures));
+    let together = looks.values().fold(ShareStats::default(), |sum, (_, figures)| sum.merge(figures));
     let lag = looks.values().map(|(lag, _)| *lag).reduce(Lag::and);
     Ok(Group {
         group: name.clone(),

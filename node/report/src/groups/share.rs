@@ -6,7 +6,7 @@ use crate::CliError;
 use crate::client::Client;
 use crate::offsets::{self, Place};
 use highwater_client::ClientError;
-use highwater_core::share::ShareFigures;
+use highwater_core::share::ShareStats;
 use highwater_core::share::heard_figures;
 use highwater_core::sorted::SortedMap;
 use highwater_protocol::ErrorCode;
@@ -29,7 +29,7 @@ pub struct Progress {
     /// How many records are not done.
     pub lag: Option<i64>,
     /// What is kept of those, if the broker tells.
-    pub figures: Option<ShareFigures>,
+    pub figures: Option<ShareStats>,
 }
 
 /// The share group of this name, if there is one. Brokers that know no share groups have none.
@@ -81,7 +81,7 @@ pub async fn progress(cluster: &Client, group: &str) -> Result<SortedMap<Place, 
 }
 
 /// How far a share group is behind in a partition, and what it does there.
-pub type Look = (Lag, ShareFigures);
+pub type Look = (Lag, ShareStats);
 
 /// Asks the leaders of the partitions that the group has read, if they are in `ends`: the others are deleted.
 pub async fn looks(

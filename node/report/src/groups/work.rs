@@ -2,7 +2,7 @@
 
 use super::lag::duration;
 use crate::words::count;
-use highwater_core::share::ShareFigures;
+use highwater_core::share::ShareStats;
 use highwater_core::sorted::SortedMap;
 use serde::Serialize;
 use std::time::Duration;
@@ -29,16 +29,16 @@ pub struct Work {
     attempts: SortedMap<u16, usize>,
 }
 
-impl From<&ShareFigures> for Work {
-    fn from(figures: &ShareFigures) -> Self {
+impl From<&ShareStats> for Work {
+    fn from(figures: &ShareStats) -> Self {
         let seconds = |time: Option<Duration>| time.map(|time| time.as_secs_f64());
         Self {
-            in_flight: figures.held,
-            in_flight_seconds: seconds(figures.held_longest),
-            retrying: figures.pausing,
+            in_flight: figures.acquired,
+            in_flight_seconds: seconds(figures.oldest_lock_age),
+            retrying: figures.backing_off,
             next_retry_seconds: seconds(figures.next_retry),
-            letters_due: figures.dying,
-            paused_seconds: seconds(figures.paused),
+            letters_due: figures.dead_lettering,
+            paused_seconds: seconds(figures.pause_remaining),
             attempts: figures.deliveries.clone(),
         }
     }
@@ -102,13 +102,13 @@ mod tests {
     #[test]
     fn a_group_at_work_reads_well() {
         let seconds = |n| Some(Duration::from_secs(n));
-        let figures = ShareFigures {
-            held: 1,
-            held_longest: seconds(65),
-            pausing: 2,
+        let figures = ShareStats {
+            acquired: 1,
+            oldest_lock_age: seconds(65),
+            backing_off: 2,
             next_retry: seconds(3),
-            dying: 1,
-            paused: seconds(40),
+            dead_lettering: 1,
+            pause_remaining: seconds(40),
             deliveries: SortedMap::from([(1, 80), (3, 1)]),
         };
         let work = Work::from(&figures);

@@ -10,7 +10,7 @@ use highwater_client::{ClientError, ConsumedRecord, Consumer, ConsumerOptions, R
 use highwater_core::batch::Header;
 use highwater_core::client::producer::Lane;
 use highwater_core::ids::{Offset, PartitionIndex};
-use highwater_core::share::{LetterFrom, origin_of};
+use highwater_core::share::{DeadLetterOrigin, parse_origin};
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 use highwater_protocol::ErrorCode;
@@ -56,7 +56,7 @@ pub struct Letter {
     /// The record as it stands among the dead letters.
     pub record: ConsumedRecord,
     /// Where it comes from.
-    pub from: LetterFrom,
+    pub from: DeadLetterOrigin,
     /// The headers that it had there.
     pub headers: Vec<Header>,
 }
@@ -108,7 +108,7 @@ impl Letter {
 
     /// `None` if the record is no dead letter.
     pub fn read(record: &ConsumedRecord) -> Option<Self> {
-        let (from, headers) = origin_of(&record.headers)?;
+        let (from, headers) = parse_origin(&record.headers)?;
         Some(Self { record: record.clone(), from, headers })
     }
 

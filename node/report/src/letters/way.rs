@@ -11,7 +11,7 @@ use highwater_client::{ClientError, Producer, ProducerOptions, SendError};
 use highwater_core::batch::{Codec, Compression};
 use highwater_core::client::producer::{FailureCause, NewRecord};
 use highwater_core::ids::PartitionIndex;
-use highwater_core::share::redriven;
+use highwater_core::share::redrive_headers;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_host::wall_time;
 use highwater_protocol::ErrorCode;
@@ -153,7 +153,7 @@ impl Way {
                 timestamp: wall_time(),
                 key: letter.record.key.clone(),
                 value: letter.record.value.clone(),
-                headers: redriven(letter.headers.clone(), &letter.from, letter.record_time()),
+                headers: redrive_headers(letter.headers.clone(), &letter.from, letter.record_time()),
             };
             match producer.send(&letter.from.topic, partition, record).await {
                 Ok(sent) => under_way.push((letter, sent)),

@@ -2,16 +2,16 @@
 
 mod state;
 
-pub use highwater_mirror::finding::Verdict;
+pub use highwater_mirror::finding::FindingVerdict;
 pub use state::State;
 
 use crate::client::Client;
 use highwater_client::ClientError;
 use highwater_core::metadata::{MirrorOptions, MirrorPhase};
 use highwater_core::time::Timestamp;
-use highwater_mirror::finding::Finding;
-use highwater_mirror::message::{Answer, Command};
-use highwater_mirror::status::{CopyState, Failure, MirrorStatus, PartitionStatus, Stop, TopicStatus};
+use highwater_mirror::finding::MirrorFinding;
+use highwater_mirror::message::{MirrorControlReply, MirrorControlRequest};
+use highwater_mirror::status::{CopyState, MirrorStatus, OngoingFailure, PartitionStatus, Stop, TopicStatus};
 use serde::{Serialize, Serializer};
 
 /// A mirror, with sums over its topics.
@@ -53,7 +53,7 @@ pub struct MirrorView {
     pub notes: Vec<String>,
     /// The same with verdicts, and with what the operator has left out.
     #[serde(serialize_with = "serialize_findings")]
-    pub findings: Vec<Finding>,
+    pub findings: Vec<MirrorFinding>,
     /// The groups whose offsets follow the source.
     pub copied_groups: Vec<String>,
     /// The groups that have worked here.
@@ -149,16 +149,21 @@ pub struct StopView {
 
 /// Asks the active controller for all mirrors, once.
 pub async fn ask_all(client: &Client) -> Result<Vec<MirrorView>, ClientError> {
-    match highwater_mirror_link::ask(&client.any().await?, &Command::Status { name: None }).await? {
-        Answer::Status(all) => Ok(all.iter().map(MirrorView::of).collect()),
+    match highwater_mirror_link::send_command(
+        &client.any().await?,
+        &MirrorControlRequest::Status { name: None },
+    )
+    .await?
+    {
+        MirrorControlReply::Status(all) => Ok(all.iter().map(MirrorView::of).collect()),
         _ => Err(ClientError::Correlation),
     }
 }
 
-fn serialize_findings<S: Serializer>(findings: &[Finding], serializer: S) -> Result<S::Ok, S::Error> {
+fn serialize_findings<S: Serializer>(findings: &[MirrorFinding], serializer: S) -> Result<S::Ok, S::Error> {
     #[derive(Serialize)]
     struct Shown<'a> {
-        verdict: Verdict,
+        verdict: FindingVerdict,
         topics: &'a [String],
         message: String,
     }
@@ -190,7 +195,7 @@ impl MirrorView {
         // A source is expected to go away once all topics are promoted.
         if mirror.is_paused && !state.takes_writes() {
             state = state.max(State::Paused);
-        } else if status.trouble.is_some() && !state.takes_writes() {
+        } else if status.sync_failure.is_some() && !state.takes_writes() {
             state = state.max(State::Waiting);
         }
         let copied = topics.iter().filter(|topic| !topic.state.takes_writes());
@@ -201,8 +206,8 @@ impl MirrorView {
             source_cluster_id: mirror.cluster_id.clone(),
             topics_pattern: mirror.topics.clone(),
             groups_pattern: mirror.groups.clone(),
-            copies_acls: mirror.copies_rules,
-            keeps_longer: mirror.keeps_longer,
+            copies_acls: mirror.should_copy_rules,
+            keeps_longer: mirror.has_local_retention,
             bytes_per_second_max: mirror.bytes_per_second_max,
             interval_ms: mirror.interval_ms,
             schemas_url: mirror.schemas_url.clone(),
@@ -210,7 +215,7 @@ impl MirrorView {
             lag,
             now_ms: status.now.0,
             synced_at_ms: status.synced_at.map(|at| at.0),
-            trouble: status.trouble.as_ref().map(FailureView::of),
+            trouble: status.sync_failure.as_ref().map(FailureView::of),
             notes: status.notes.clone(),
             findings: status.details.findings.clone().unwrap_or_default(),
             options: status.details.options.clone(),
@@ -229,7 +234,7 @@ impl TopicView {
             let mut view = PartitionView::of(topic, place, partition, status.now);
             // A leader that has not caught up yet knows no such time. One that starts will know it in a moment.
             if !view.state.takes_writes() && !matches!(view.state, State::Starting | State::Unknown) {
-                let noted = status.details.current_at.get(&topic.name);
+                let noted = status.details.caught_up_at.get(&topic.name);
                 view.lag.ms = view.lag.ms.or(noted.map(|at| status.now.ms_since(*at).max(0)));
             }
             view
@@ -240,7 +245,7 @@ impl TopicView {
             state: partitions.iter().map(|partition| partition.state).max().unwrap_or(State::Unknown),
             lag: partitions.iter().map(|partition| partition.lag).fold(Lag::NONE, Lag::and),
             missed: partitions.iter().map(|partition| partition.missed).fold(0, i64::saturating_add),
-            source_grown: topic.grown,
+            source_grown: topic.source_growth,
             partitions,
         }
     }
@@ -264,13 +269,15 @@ impl PartitionView {
             trouble: None,
             stop: None,
         };
-        let Some(report) = partition.report.as_ref().filter(|_| !topic.phase.is_own()) else { return view };
+        let Some(report) = partition.report.as_ref().filter(|_| !topic.phase.is_writable()) else {
+            return view;
+        };
         view.start = Some(report.start.0);
         view.end = Some(report.end.0);
         view.source_start = report.source.map(|source| source.start.0);
         view.source_end = report.source.map(|source| source.end.0);
         view.lag.ms = report.lag_ms(now);
-        view.current_at_ms = report.current_at.map(|at| at.0);
+        view.current_at_ms = report.caught_up_at.map(|at| at.0);
         view.missed = report.missed;
         view.last_missed = report.last_missed.map(|(first, next)| [first.0, next.0 - 1]);
         view.copied_bytes = report.bytes;
@@ -295,8 +302,8 @@ pub fn promoted_end(phase: &MirrorPhase, place: usize) -> Option<i64> {
 }
 
 impl FailureView {
-    fn of(trouble: &Failure) -> Self {
-        Self { since_ms: trouble.since.0, why: trouble.why.clone() }
+    fn of(trouble: &OngoingFailure) -> Self {
+        Self { since_ms: trouble.since.0, why: trouble.reason.clone() }
     }
 }
 
@@ -308,6 +315,6 @@ impl StopView {
             }
             Stop::Deleted | Stop::Recreated => None,
         };
-        Self { reason: stop.word(), offset, message: stop.to_string() }
+        Self { reason: stop.label(), offset, message: stop.to_string() }
     }
 }

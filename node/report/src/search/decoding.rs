@@ -1,9 +1,9 @@
 //! The JSON of keys and values that name a schema, for the filter. A search keeps the schemas that it meets at hand.
 
-use crate::record::{Part, framed};
+use crate::record::{RecordPart, framed};
 use crate::sought::Filter;
 use highwater_client::ConsumedRecord;
-use highwater_core::share::origin_of;
+use highwater_core::share::parse_origin;
 use highwater_core::sorted::SortedMap;
 use highwater_schema::Schema;
 use highwater_schema::frame::SchemaId;
@@ -22,20 +22,20 @@ pub type Asking<'a> = Pin<Box<dyn Future<Output = Answer> + Send + 'a>>;
 /// A registry's client. It is known only by this trait, because its crate builds on this one.
 pub trait SchemaSource: Send + Sync {
     /// The schema that this part of the topic's records means by `id`.
-    fn schema(&self, id: SchemaId, part: Part, topic: Arc<str>) -> Asking<'_>;
+    fn schema(&self, id: SchemaId, part: RecordPart, topic: Arc<str>) -> Asking<'_>;
 }
 
 pub(super) struct Decoding {
     source: Arc<dyn SchemaSource>,
     /// Whether values get the fields that Protobuf leaves out.
     needs_zeros: bool,
-    known: SortedMap<(SchemaId, Part, Arc<str>), Answer>,
+    known: SortedMap<(SchemaId, RecordPart, Arc<str>), Answer>,
     /// How many keys and values stayed bytes, and why the first did.
     undecoded: Option<(u64, Arc<str>)>,
 }
 
 pub(super) fn names_schema(record: &ConsumedRecord) -> bool {
-    framed(record, Part::Value).is_some() || framed(record, Part::Key).is_some()
+    framed(record, RecordPart::Value).is_some() || framed(record, RecordPart::Key).is_some()
 }
 
 impl Decoding {
@@ -45,12 +45,12 @@ impl Decoding {
 
     /// The JSON of key and value. A dead-letter record has the schemas of the topic that it comes from.
     pub(super) async fn decode(&mut self, record: &ConsumedRecord) -> [Option<String>; 2] {
-        let origin = origin_of(&record.headers).map(|(from, _)| from.topic.as_str().into());
+        let origin = parse_origin(&record.headers).map(|(from, _)| from.topic.as_str().into());
         let topic = origin.as_ref().unwrap_or(&record.lane.topic);
-        [self.part(record, Part::Key, topic).await, self.part(record, Part::Value, topic).await]
+        [self.part(record, RecordPart::Key, topic).await, self.part(record, RecordPart::Value, topic).await]
     }
 
-    async fn part(&mut self, record: &ConsumedRecord, part: Part, topic: &Arc<str>) -> Option<String> {
+    async fn part(&mut self, record: &ConsumedRecord, part: RecordPart, topic: &Arc<str>) -> Option<String> {
         let (id, payload) = framed(record, part)?;
         let name = (id, part, topic.clone());
         if !self.known.contains_key(&name) {
@@ -60,8 +60,11 @@ impl Decoding {
             let answer = self.source.schema(id, part, topic.clone()).await;
             self.known.insert(name.clone(), answer);
         }
-        let decode =
-            if self.needs_zeros && part == Part::Value { Schema::decode_with_zeros } else { Schema::decode };
+        let decode = if self.needs_zeros && part == RecordPart::Value {
+            Schema::decode_with_zeros
+        } else {
+            Schema::decode
+        };
         let why = match self.known[&name].as_ref().map(|schema| decode(schema, &payload)) {
             Ok(Ok(json)) => return Some(json),
             Ok(Err(misfit)) => format!("the bytes do not fit schema {id}: {misfit}").into(),

@@ -6,7 +6,7 @@ use crate::error::error_text;
 use crate::offsets::{self, Place};
 use bytes::Bytes;
 use highwater_client::ClientError;
-use highwater_core::batch::{BatchHeader, whole_batches};
+use highwater_core::batch::{BatchHeader, complete_batches};
 use highwater_core::client::producer::Lane;
 use highwater_core::ids::{Offset, ProducerId};
 use highwater_core::replica::Isolation;
@@ -114,7 +114,7 @@ const fn is_deleted(error: &ClientError) -> bool {
 async fn attempt(client: &Client, lane: &Lane, offset: i64, source: Source) -> Result<Fetched, ClientError> {
     let data = ask_leader(client, lane, offset, source).await?;
     let batches = data.records.unwrap_or_default();
-    let advances = whole_batches(batches.clone()).any(|(header, _)| header.next_offset().0 > offset);
+    let advances = complete_batches(batches.clone()).any(|(header, _)| header.next_offset().0 > offset);
     match data.error_code {
         ErrorCode::None if advances => {
             let named = data.aborted_transactions.iter().flatten();

@@ -124,7 +124,7 @@ impl Search {
         assert_eq!(fetching.offset, first, "a fetch ahead begins where the one before it ends");
         match fetching.answer().await? {
             Fetched::Batches(batches, aborted) => {
-                let ends = batch::whole_batches(batches.clone()).map(|(header, _)| header.next_offset().0);
+                let ends = batch::complete_batches(batches.clone()).map(|(header, _)| header.next_offset().0);
                 self.ahead = ends.max().filter(|next| *next < end).map(begin);
                 let searched = self.batches(batches, aborted, stretch).await;
                 searched.map_err(|error| {
@@ -155,8 +155,8 @@ impl Search {
         mut aborted: Aborted,
         stretch: &mut Stretch,
     ) -> Result<(), BatchError> {
-        for (header, batch) in batch::whole_batches(batches) {
-            if !batch::crc_holds(&batch) {
+        for (header, batch) in batch::complete_batches(batches) {
+            if !batch::is_crc_valid(&batch) {
                 return Err(BatchError::Crc { stated: header.crc });
             }
             if !aborted.skips(&header) {

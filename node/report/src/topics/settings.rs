@@ -2,7 +2,7 @@
 
 use crate::client::Client;
 use crate::{CliError, configs};
-use highwater_core::config::{ConfigMap, Layers, TOPIC};
+use highwater_core::config::{ConfigLayers, ConfigMap, TOPIC};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
@@ -90,6 +90,6 @@ fn inherited(config: &DescribeConfigsResourceResult) -> Option<String> {
         }
     }
     let none = ConfigMap::new();
-    let layers = Layers { dynamic: &none, dynamic_default: &none, fixed: &of_broker };
+    let layers = ConfigLayers { dynamic: &none, dynamic_default: &none, static_config: &of_broker };
     layers.topic(&none, TOPIC.definition(&config.name)?).text.map(String::from)
 }

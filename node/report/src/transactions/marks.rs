@@ -4,7 +4,7 @@
 use crate::client::Client;
 use bytes::Bytes;
 use highwater_client::{ClientError, ConsumedRecord};
-use highwater_core::batch::{BatchHeader, Content, Marker, whole_batches};
+use highwater_core::batch::{BatchContent, BatchHeader, TransactionMarker, complete_batches};
 use highwater_core::client::producer::Lane;
 use highwater_core::ids::{Offset, ProducerId};
 use highwater_core::replica::Isolation;
@@ -87,7 +87,7 @@ impl Search {
                 .map(|aborted| (Offset(aborted.first_offset), ProducerId(aborted.producer_id)))
                 .collect();
             let mut aborting = SortedSet::new();
-            for (header, _) in whole_batches(data.records.unwrap_or_default()) {
+            for (header, _) in complete_batches(data.records.unwrap_or_default()) {
                 while ahead.first().is_some_and(|(begin, _)| *begin <= header.last_offset()) {
                     aborting.extend(ahead.pop_first().map(|(_, producer)| producer));
                 }
@@ -118,13 +118,13 @@ impl Search {
             }
             let from = next;
             let data = self.fetch(from, Isolation::ReadUncommitted).await?;
-            for (header, batch) in whole_batches(data.records.unwrap_or_default()) {
+            for (header, batch) in complete_batches(data.records.unwrap_or_default()) {
                 next = header.next_offset();
                 let offsets = self.take_seen(&header);
                 let is_open = open.get(&header.producer_id).is_some_and(|begin| *begin <= header.base_offset);
                 if let Some(marker) = marker_of(&header, &batch) {
                     let ended = before_marker.remove(&header.producer_id).unwrap_or_default();
-                    self.settle(ended, (marker == Marker::Abort).then_some(Mark::Aborted));
+                    self.settle(ended, (marker == TransactionMarker::Abort).then_some(Mark::Aborted));
                 } else if !header.attributes.is_transactional() {
                     self.settle(offsets, None);
                 } else if is_open {
@@ -215,10 +215,10 @@ impl Search {
     }
 }
 
-fn marker_of(header: &BatchHeader, batch: &Bytes) -> Option<Marker> {
-    match Content::of(header, batch) {
-        Content::Marker(marker, _) => Some(marker),
-        Content::Records | Content::OtherControl => None,
+fn marker_of(header: &BatchHeader, batch: &Bytes) -> Option<TransactionMarker> {
+    match BatchContent::from_batch(header, batch) {
+        BatchContent::Marker(marker, _) => Some(marker),
+        BatchContent::Records | BatchContent::OtherControl => None,
     }
 }
 

@@ -8,7 +8,7 @@ use crate::client::Client;
 use crate::offsets::Place;
 use highwater_client::ClientError;
 use highwater_core::coordinator::internal_topics::TRANSACTIONS_TOPIC;
-use highwater_core::coordinator::transaction::Status;
+use highwater_core::coordinator::transaction::TransactionState;
 use highwater_core::ids::BrokerId;
 use highwater_core::sorted::SortedSet;
 use highwater_host::wall_time;
@@ -71,7 +71,7 @@ fn seconds_since(timestamp: i64) -> f64 {
 }
 
 fn open_states() -> impl Iterator<Item = &'static str> {
-    Status::ALL.into_iter().filter(|status| status.is_open()).map(Status::name)
+    TransactionState::ALL.into_iter().filter(|status| status.is_open()).map(TransactionState::name)
 }
 
 /// Turns the error code of a response into a result.

@@ -3,7 +3,7 @@
 use super::{AclArgs, document, rules};
 use highwater_cli_common::Output;
 use highwater_core::metadata::resource_type;
-use highwater_core::security::{Acls, Authorizer, Decision, Subject, WILDCARD};
+use highwater_core::security::{AclDecision, AclSubject, Acls, Authorizer, WILDCARD};
 use highwater_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResource};
 use highwater_report::CliError;
 use highwater_report::client::Client;
@@ -30,7 +30,7 @@ async fn authorizer(cluster: &Client) -> Result<Authorizer, CliError> {
     CliError::unless_ok(WHAT, result.error_code, result.error_message)?;
     let settings =
         result.configs.into_iter().filter_map(|setting| Some((setting.name, setting.value?))).collect();
-    Authorizer::of(&settings).ok_or_else(|| {
+    Authorizer::from_config(&settings).ok_or_else(|| {
         CliError::new(format!("ACLs are off on broker {broker}, so everybody may do everything there"))
     })
 }
@@ -55,11 +55,11 @@ pub(super) fn run(AclArgs { selection, connect }: &AclArgs, output: Output) -> R
     {
         let decision = authorizer.decide(
             &acls,
-            Subject { principal, host: host.unwrap_or(Ipv6Addr::UNSPECIFIED.into()) },
+            AclSubject { principal, host: host.unwrap_or(Ipv6Addr::UNSPECIFIED.into()) },
             operation,
             resource,
         );
-        let verdict = if decision.allows() { "has" } else { "lacks" };
+        let verdict = if decision.is_allowed() { "has" } else { "lacks" };
         human += &format!(
             "{principal} {verdict} the {} permission on {resource}\n  {decision}\n",
             operation.word()
@@ -69,9 +69,9 @@ pub(super) fn run(AclArgs { selection, connect }: &AclArgs, output: Output) -> R
             "operation": operation.word(),
             "resource_type": resource.0.word(),
             "name": resource.1,
-            "allowed": decision.allows(),
+            "allowed": decision.is_allowed(),
             "reason": decision.to_string(),
-            "rule": if let Decision::Rule(acl) = decision { Some(document(acl)) } else { None },
+            "rule": if let AclDecision::Rule(acl) = decision { Some(document(acl)) } else { None },
         }));
     }
     for acl in

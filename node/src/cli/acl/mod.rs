@@ -79,7 +79,7 @@ fn print(output: Output, rules: &[Acl], human: String) -> Result<(), CliError> {
 fn add(args: &AclArgs, permission: Permission, output: Output) -> Result<(), CliError> {
     const WHAT: &str = "a rule cannot be added";
     let rules = args.selection.rules(permission)?;
-    if let Some((acl, doubt)) = rules.iter().find_map(|acl| Some((acl, acl.doubt()?))) {
+    if let Some((acl, doubt)) = rules.iter().find_map(|acl| Some((acl, acl.warning()?))) {
         let advice = if doubt.starts_with('*') {
             "; for beginnings of names, leave it out and use --prefix"
         } else {
@@ -87,7 +87,7 @@ fn add(args: &AclArgs, permission: Permission, output: Output) -> Result<(), Cli
         };
         return Err(CliError::usage(format!("this rule would not apply: {acl}\n  {doubt}{advice}")));
     }
-    let request = CreateAclsRequest { creations: rules.iter().map(Acl::creation).collect() };
+    let request = CreateAclsRequest { creations: rules.iter().map(Acl::to_creation).collect() };
     let answer = args.connect.run(|cluster| async move {
         cluster.send_to_controller(&request).await.map_err(|error| CliError::call(WHAT, &error))
     })?;
@@ -131,7 +131,8 @@ fn remove(
                 && permission.as_ref().is_none_or(|word| word == acl.permission.word())
         });
         if !dry_run {
-            let request = DeleteAclsRequest { filters: found.iter().map(AclFilter::only).collect() };
+            let request =
+                DeleteAclsRequest { filters: found.iter().map(AclFilter::delete_exactly).collect() };
             let answer =
                 cluster.send_to_controller(&request).await.map_err(|error| CliError::call(WHAT, &error))?;
             answer

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use highwater_core::security::{
-    Acl, CLUSTER_NAME, Operation, Pattern, Permission, Resource, ResourceType, WILDCARD,
+    Acl, CLUSTER_NAME, Operation, PatternType, Permission, Resource, ResourceType, WILDCARD,
 };
 use highwater_report::CliError;
 
@@ -65,8 +65,12 @@ impl Selection {
         named.chain(self.cluster.then_some(Resource(ResourceType::Cluster, CLUSTER_NAME))).collect()
     }
 
-    fn pattern(&self, kind: ResourceType) -> Pattern {
-        if self.prefix && kind != ResourceType::Cluster { Pattern::Prefixed } else { Pattern::Literal }
+    fn pattern(&self, kind: ResourceType) -> PatternType {
+        if self.prefix && kind != ResourceType::Cluster {
+            PatternType::Prefixed
+        } else {
+            PatternType::Literal
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -85,14 +89,14 @@ impl Selection {
             .iter()
             .flat_map(|resource| self.operations.iter().map(|operation| (*operation, *resource)));
         let (rights, odd): (Vec<_>, Vec<_>) =
-            pairs.partition(|(operation, resource)| resource.0.has(*operation));
+            pairs.partition(|(operation, resource)| resource.0.supports(*operation));
         match odd.iter().find(|(operation, resource)| {
             rights.iter().all(|right| right.0 != *operation)
                 || rights.iter().all(|right| right.1 != *resource)
         }) {
             None => Ok(rights),
             Some((operation, resource)) => {
-                let known = words(Operation::ALL.iter().filter(|known| resource.0.has(**known)));
+                let known = words(Operation::ALL.iter().filter(|known| resource.0.supports(**known)));
                 Err(CliError::usage(format!(
                     "{resource} has no operation {}; it has {known}",
                     operation.word()

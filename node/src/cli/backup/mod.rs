@@ -14,7 +14,7 @@ use highwater_cli_common::Output;
 use highwater_protocol::messages::RestoreRequest;
 use highwater_report::CliError;
 use highwater_report::client::Client;
-use highwater_tier::control::{Answer, Command};
+use highwater_tier::control::{BackupControlReply, BackupControlRequest};
 
 /// The commands of `highwater backup`.
 #[derive(Debug, Subcommand)]
@@ -43,10 +43,16 @@ pub(super) fn run(command: &BackupCommand, output: Output) -> Result<(), CliErro
     }
 }
 
-async fn ask(client: &Client, command: &Command, failure: &str) -> Result<Answer, CliError> {
-    let request =
-        RestoreRequest { restoration: command.encode(), validate_only: *command == Command::Status };
-    Answer::decode(&target::ask(client, &request, failure).await?.survey).ok_or_else(unreadable)
+async fn ask(
+    client: &Client,
+    command: &BackupControlRequest,
+    failure: &str,
+) -> Result<BackupControlReply, CliError> {
+    let request = RestoreRequest {
+        restoration: command.encode(),
+        validate_only: *command == BackupControlRequest::Status,
+    };
+    BackupControlReply::decode(&target::ask(client, &request, failure).await?.survey).ok_or_else(unreadable)
 }
 
 fn unreadable() -> CliError {

@@ -8,12 +8,14 @@ use crate::cli::restore::telling;
 use clap::Args;
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
-use highwater_cli_common::waiting::listed;
+use highwater_cli_common::waiting::format_name_list;
 use highwater_report::CliError;
 use highwater_report::client::Client;
 use highwater_report::random::random;
-use highwater_tier::control::{Answer, Command, Gaps, Missing, Order};
-use highwater_tier::upload::Shortfall;
+use highwater_tier::control::{
+    BackupControlReply, BackupControlRequest, BackupGaps, BackupRequest, MissingObject,
+};
+use highwater_tier::upload::UploadShortfall;
 use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
@@ -69,16 +71,16 @@ async fn back_up(
     let wanted = logs(client, &before).await;
     let (mut is_anew, mut kept, mut short_orders) = (args.anew, Vec::new(), 0);
     loop {
-        let order = Order {
-            number: u64::from_le_bytes(random()?),
+        let order = BackupRequest {
+            id: u64::from_le_bytes(random()?),
             topics: args.topics.clone(),
-            audits: true,
-            is_anew: std::mem::take(&mut is_anew),
-            gives_up_lost: args.force,
+            audit: true,
+            reupload_all: std::mem::take(&mut is_anew),
+            abandon_lost: args.force,
         };
         let gaps = carry_out(client, order, reason).await?;
         check_missing(&gaps.missing)?;
-        kept.extend(partitions_with(&gaps, Shortfall::DiskLacksRecords));
+        kept.extend(partitions_with(&gaps, UploadShortfall::DiskLacksRecords));
         let mut after = status(client, &args.topics).await?;
         after.topics.retain(|topic| before.topics.iter().any(|known| known.name == topic.name));
         let report = Report::of(&after, &wanted);
@@ -87,9 +89,9 @@ async fn back_up(
         if lacking.is_empty() {
             return Ok((report, kept));
         }
-        let held_back = partitions_with(&gaps, Shortfall::OpenTransaction);
+        let held_back = partitions_with(&gaps, UploadShortfall::OpenTransaction);
         if !held_back.is_empty() {
-            let partitions = listed(&held_back);
+            let partitions = format_name_list(&held_back);
             reason.replace(format!(
                 "open transactions hold back {partitions}; `highwater txn list` shows them"
             ));
@@ -100,13 +102,13 @@ async fn back_up(
         if short_orders == ORDERS_MAX {
             return Err(CliError::new(format!(
                 "the backup may lack records of {}\n  `highwater health` shows partitions without a leader and faults of the store",
-                listed(&lacking)
+                format_name_list(&lacking)
             )));
         }
     }
 }
 
-fn partitions_with(gaps: &Gaps, shortfall: Shortfall) -> Vec<String> {
+fn partitions_with(gaps: &BackupGaps, shortfall: UploadShortfall) -> Vec<String> {
     gaps.shortfalls.iter().filter(|(_, why)| *why == shortfall).map(|(name, _)| name.clone()).collect()
 }
 
@@ -117,30 +119,34 @@ fn check_uploaded_anew(kept: &[String]) -> Result<(), CliError> {
     Err(CliError::new(format!(
         "the backup is current, but these partitions keep their objects, because their disks lack records of them: {}\n  \
          `highwater restore URL --dry-run` checks those objects",
-        listed(kept)
+        format_name_list(kept)
     )))
 }
 
-async fn carry_out(client: &Client, order: Order, reason: &RefCell<String>) -> Result<Gaps, CliError> {
-    let (command, begun) = (Command::BackUp(order), Instant::now());
+async fn carry_out(
+    client: &Client,
+    order: BackupRequest,
+    reason: &RefCell<String>,
+) -> Result<BackupGaps, CliError> {
+    let (command, begun) = (BackupControlRequest::BackUp(order), Instant::now());
     loop {
         match ask(client, &command, "nothing is backed up").await? {
             // Most orders are done at once. Until this one is slow, the reason for repeating it says more.
-            Answer::Waiting(_) if begun.elapsed() < TRANSACTION_PAUSE => {}
-            Answer::Waiting(why) => drop(reason.replace(why)),
-            Answer::BackedUp(gaps) => return Ok(gaps),
-            Answer::Status(_) | Answer::Owner(_) => return Err(unreadable()),
+            BackupControlReply::InProgress(_) if begun.elapsed() < TRANSACTION_PAUSE => {}
+            BackupControlReply::InProgress(why) => drop(reason.replace(why)),
+            BackupControlReply::BackedUp(gaps) => return Ok(gaps),
+            BackupControlReply::Status(_) | BackupControlReply::Owner(_) => return Err(unreadable()),
         }
         tokio::time::sleep(LOOK_INTERVAL).await;
     }
 }
 
-fn check_missing(missing: &[Missing]) -> Result<(), CliError> {
+fn check_missing(missing: &[MissingObject]) -> Result<(), CliError> {
     if missing.is_empty() {
         return Ok(());
     }
     let lines: String = missing.iter().map(|it| format!("\n  {}: {}", it.partition, it.object)).collect();
-    let way_out = if missing.iter().any(|it| it.is_list) {
+    let way_out = if missing.iter().any(|it| it.is_manifest) {
         "--force gives their records up"
     } else {
         "a shorter retention.ms or a DeleteRecords request gives their records up"

@@ -6,10 +6,10 @@ use crate::cli::restore::telling;
 use clap::Args;
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
-use highwater_cli_common::waiting::listed;
+use highwater_cli_common::waiting::format_name_list;
 use highwater_report::client::Client;
 use highwater_report::{CliError, datetime};
-use highwater_tier::control::{Answer, Command, Ownership};
+use highwater_tier::control::{BackupControlReply, BackupControlRequest, OwnershipReport};
 use std::time::{Duration, Instant};
 
 /// The nodes notice a new claim within this time.
@@ -31,15 +31,15 @@ pub(in crate::cli) struct ReclaimArgs {
 pub(super) fn run(args: &ReclaimArgs, output: Output) -> Result<(), CliError> {
     args.connect.run(|client| async move {
         let mut found = ownership(&client, None, false).await?;
-        if found.was_never_ours {
+        if found.is_unrelated {
             return Err(CliError::new(
                 "nothing is changed, because the store has the backups of another cluster, and this one has never had it\n  \
                  `highwater restore URL` brings them into this cluster; another highwater.tiering.url gives it a store of its own",
             ));
         }
-        let takes = args.execute && !found.is_settled;
+        let takes = args.execute && !found.is_owned;
         if takes {
-            if let Some(node) = found.held_by.filter(|_| !args.force) {
+            if let Some(node) = found.foreign_lease_holder.filter(|_| !args.force) {
                 return Err(CliError::new(format!(
                     "nothing is changed, because node {node} of another cluster still renews the lease on the store\n  \
                      stop that cluster first; --force takes the store away from it"
@@ -48,8 +48,8 @@ pub(super) fn run(args: &ReclaimArgs, output: Output) -> Result<(), CliError> {
             if let Some(loss) = loss(&found).filter(|_| !args.force) {
                 return Err(CliError::new(format!("nothing is changed. {loss}")));
             }
-            found = ownership(&client, found.claim.map(|(generation, _)| generation), true).await?;
-            if !found.is_settled {
+            found = ownership(&client, found.marker.map(|(generation, _)| generation), true).await?;
+            if !found.is_owned {
                 return Err(CliError::new(
                     "nothing is changed, because the store has just got another owner: run the command again",
                 ));
@@ -57,10 +57,10 @@ pub(super) fn run(args: &ReclaimArgs, output: Output) -> Result<(), CliError> {
             wait_until_it_writes(&client).await?;
         }
         let document = serde_json::json!({
-            "generation": found.claim.as_ref().map(|(generation, _)| generation),
-            "cluster_id": found.claim.as_ref().map(|(_, cluster_id)| cluster_id),
-            "is_ours": found.is_settled,
-            "held_by_node": found.held_by.map(|node| node.0),
+            "generation": found.marker.as_ref().map(|(generation, _)| generation),
+            "cluster_id": found.marker.as_ref().map(|(_, cluster_id)| cluster_id),
+            "is_ours": found.is_owned,
+            "held_by_node": found.foreign_lease_holder.map(|node| node.0),
             "topics_ahead": found.topics_ahead,
             "was_reclaimed": takes,
         });
@@ -89,33 +89,43 @@ async fn wait_until_it_writes(client: &Client) -> Result<(), CliError> {
     telling(|| "the cluster has not taken the lease on the store yet".to_owned(), waiting).await
 }
 
-async fn ownership(client: &Client, after: Option<u32>, executes: bool) -> Result<Ownership, CliError> {
-    match ask(client, &Command::Reclaim { after, executes }, "the store is not reclaimed").await? {
-        Answer::Owner(found) => Ok(found),
+async fn ownership(
+    client: &Client,
+    expected_generation: Option<u32>,
+    execute: bool,
+) -> Result<OwnershipReport, CliError> {
+    match ask(
+        client,
+        &BackupControlRequest::Reclaim { expected_generation, execute },
+        "the store is not reclaimed",
+    )
+    .await?
+    {
+        BackupControlReply::Owner(found) => Ok(found),
         _ => Err(unreadable()),
     }
 }
 
 /// What only the store may have.
-fn loss(found: &Ownership) -> Option<String> {
+fn loss(found: &OwnershipReport) -> Option<String> {
     let written_at = found.newest_backup_at.filter(|_| !found.topics_ahead.is_empty())?;
     Some(format!(
         "The store's backup of {} has records that this cluster may lack, of {}.\n  \
          `highwater restore URL` brings that backup into nodes with empty data directories, and --read-only into a second \
          cluster; `highwater backup reclaim --execute --force` gives those records up",
         datetime::format(written_at),
-        listed(&found.topics_ahead)
+        format_name_list(&found.topics_ahead)
     ))
 }
 
-fn describe(found: &Ownership, was_reclaimed: bool) -> String {
+fn describe(found: &OwnershipReport, was_reclaimed: bool) -> String {
     if was_reclaimed {
         return "This cluster has its store again. `highwater backup now` checks it, and uploads what it lacks.".to_owned();
     }
-    if found.is_settled {
+    if found.is_owned {
         return "This cluster has its store. Nothing is changed.".to_owned();
     }
-    let owner = match (&found.claim, found.held_by) {
+    let owner = match (&found.marker, found.foreign_lease_holder) {
         (None, _) => "The store has no ownership marker. If it is a directory, make sure that it is mounted."
             .to_owned(),
         (Some((_, id)), Some(node)) => {

@@ -5,7 +5,7 @@ use crate::cli::restore::target;
 use highwater_report::client::Client;
 use highwater_report::offsets::Place;
 use highwater_report::{CliError, datetime};
-use highwater_tier::control::Status;
+use highwater_tier::control::BackupOverview;
 use std::time::Duration;
 
 /// An election must not wait long for a store that is away.
@@ -25,7 +25,7 @@ pub(in crate::cli) async fn what_the_store_has(client: &Client, places: &[Place]
     let asked = tokio::time::timeout(ANSWER_MAX, status(client, &[])).await;
     match asked.unwrap_or_else(|_| Err(CliError::new("it does not answer"))) {
         // The backups of a store with a fault may be another history's, and are not among the ends.
-        Ok(Status { fault: Some(fault), .. }) => vec![format!(
+        Ok(BackupOverview { fault: Some(fault), .. }) => vec![format!(
             "the object store may have more records, which `highwater restore URL --dry-run` shows. It has a fault: {fault}"
         )],
         Ok(status) => places.iter().map(|place| describe(&status, place)).collect(),
@@ -35,9 +35,9 @@ pub(in crate::cli) async fn what_the_store_has(client: &Client, places: &[Place]
     }
 }
 
-fn describe(status: &Status, place: &Place) -> String {
+fn describe(status: &BackupOverview, place: &Place) -> String {
     let topic = status.topics.iter().find(|topic| topic.name == *place.topic);
-    let end = topic.and_then(|topic| *topic.ends.get(usize::try_from(place.partition.0).ok()?)?);
+    let end = topic.and_then(|topic| *topic.backup_ends.get(usize::try_from(place.partition.0).ok()?)?);
     match end {
         Some((end, uploaded_at)) => format!(
             "{place}: the object store has the records before offset {end}, uploaded at {}. The new leader gets them back",

@@ -7,14 +7,14 @@ use clap::Args;
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::{align_right, count, table, text};
-use highwater_cli_common::waiting::listed;
+use highwater_cli_common::waiting::format_name_list;
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 use highwater_report::client::Client;
 use highwater_report::groups::lag::duration;
 use highwater_report::offsets::{self, EARLIEST, Place};
 use highwater_report::{CliError, datetime};
-use highwater_tier::control::{Answer, Command, Status, TopicStatus};
+use highwater_tier::control::{BackupControlReply, BackupControlRequest, BackupOverview, TopicBackupStatus};
 use serde::Serialize;
 use std::ops::Range;
 use std::time::Duration;
@@ -86,8 +86,9 @@ pub(super) fn run(args: &StatusArgs, output: Output) -> Result<(), CliError> {
 }
 
 /// The status, with only the named topics if there are any.
-pub(in crate::cli) async fn status(client: &Client, names: &[String]) -> Result<Status, CliError> {
-    let Answer::Status(mut status) = ask(client, &Command::Status, "the backups cannot be listed").await?
+pub(in crate::cli) async fn status(client: &Client, names: &[String]) -> Result<BackupOverview, CliError> {
+    let BackupControlReply::Status(mut status) =
+        ask(client, &BackupControlRequest::Status, "the backups cannot be listed").await?
     else {
         return Err(unreadable());
     };
@@ -98,12 +99,12 @@ pub(in crate::cli) async fn status(client: &Client, names: &[String]) -> Result<
     Ok(status)
 }
 
-fn places(topic: &TopicStatus) -> impl Iterator<Item = Place> {
-    topic.ends.iter().zip(0..).map(|(_, index)| Place::new(&topic.name, index))
+fn places(topic: &TopicBackupStatus) -> impl Iterator<Item = Place> {
+    topic.backup_ends.iter().zip(0..).map(|(_, index)| Place::new(&topic.name, index))
 }
 
 /// Asks the leaders of these topics. One that does not answer leaves only its own topics unknown.
-pub(super) async fn logs(client: &Client, status: &Status) -> Logs {
+pub(super) async fn logs(client: &Client, status: &BackupOverview) -> Logs {
     let ask = async |topics| tokio::time::timeout(LEADERS_MAX, logs_of(client, topics)).await.ok()?.ok();
     if let Some(logs) = ask(&status.topics[..]).await {
         return logs;
@@ -115,7 +116,7 @@ pub(super) async fn logs(client: &Client, status: &Status) -> Logs {
     found.into_iter().collect()
 }
 
-async fn logs_of(client: &Client, topics: &[TopicStatus]) -> Result<Logs, CliError> {
+async fn logs_of(client: &Client, topics: &[TopicBackupStatus]) -> Result<Logs, CliError> {
     let all = Vec::from_iter(topics.iter().flat_map(places));
     let ends = offsets::ends(client, &all.iter().collect()).await?;
     let ends = SortedMap::from_iter(ends.into_iter().filter_map(|(place, end)| Some((place, end?))));
@@ -128,9 +129,9 @@ async fn logs_of(client: &Client, topics: &[TopicStatus]) -> Result<Logs, CliErr
 }
 
 impl TopicRow {
-    fn of(topic: &TopicStatus, status: &Status, logs: &Logs, now: Timestamp) -> Self {
+    fn of(topic: &TopicBackupStatus, status: &BackupOverview, logs: &Logs, now: Timestamp) -> Self {
         let (mut records, mut waited) = (Some(0), Some(0));
-        for ((place, saved), uploaded) in places(topic).zip(&topic.ends).zip(&topic.uploads) {
+        for ((place, saved), uploaded) in places(topic).zip(&topic.backup_ends).zip(&topic.uploaded_ends) {
             let is_whole = || status.missing.iter().all(|it| it.partition != place.to_string());
             let Some(log) = logs.get(&place).filter(|_| is_whole()) else {
                 (records, waited) = (None, None);
@@ -146,7 +147,7 @@ impl TopicRow {
         }
         Self {
             topic: topic.name.clone(),
-            is_uploaded: topic.is_uploaded,
+            is_uploaded: topic.is_upload_enabled,
             unsaved_records: records,
             unsaved_for_ms: waited,
         }
@@ -159,7 +160,7 @@ fn span(ms: Option<i64>) -> String {
 }
 
 impl Report {
-    pub(super) fn of(status: &Status, logs: &Logs) -> Self {
+    pub(super) fn of(status: &BackupOverview, logs: &Logs) -> Self {
         let (now, newest) = (now(), status.backups.last());
         Self {
             url: status.url.clone(),
@@ -167,7 +168,7 @@ impl Report {
             oldest_timestamp: status.backups.first().map(|name| name.time.0),
             newest_timestamp: newest.map(|name| name.time.0),
             newest_age_ms: newest.map(|name| now.ms_since(name.time).max(0)),
-            metadata_behind_ms: status.behind_ms,
+            metadata_behind_ms: status.lag_ms,
             fault: status.fault.clone(),
             missing_objects: status.missing.iter().map(|it| it.object.clone()).collect(),
             topics: status.topics.iter().map(|topic| TopicRow::of(topic, status, logs, now)).collect(),
@@ -212,7 +213,7 @@ impl Report {
         Err(CliError::new(format!(
             "these topics are not uploaded: {}\n  \
              `highwater config set highwater.tiering.backup=true` uploads all topics; or name only those that matter",
-            listed(&left_out)
+            format_name_list(&left_out)
         )))
     }
 
@@ -255,6 +256,6 @@ impl Report {
         if late.is_empty() {
             return Ok(());
         }
-        fail(format!("the backup is older than --max-age for {}", listed(&late)))
+        fail(format!("the backup is older than --max-age for {}", format_name_list(&late)))
     }
 }

@@ -363,7 +363,8 @@ mod tests {
             let present = Features { features: together(heard), unheard: Vec::new() };
             changed(&Updated { dry_run: false, changes: Vec::new(), held_back: held_back(&present) })
         };
-        let supported_features = highwater_broker::start::features::of(&Default::default()).supported;
+        let supported_features =
+            highwater_broker::start::features::api_versions_features(&Default::default()).supported;
         let new = ApiVersionsResponse { supported_features, ..Default::default() };
         let without = |name: &str| {
             let mut other = new.clone();

@@ -7,7 +7,7 @@ use super::partitions::ids;
 use super::spread::{Move, Places};
 use super::state::{self, Partition, accept, until_none_left};
 use highwater_cli_common::output::note;
-use highwater_cli_common::waiting::listed;
+use highwater_cli_common::waiting::format_name_list;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
@@ -227,7 +227,7 @@ pub(super) async fn check_arrived(client: &Client, moves: &[Move]) -> Result<(),
     if astray.is_empty() {
         return Ok(());
     }
-    let astray = listed(&astray);
+    let astray = format_name_list(&astray);
     Err(CliError::new(format!("another command has cancelled or replaced the move of {astray}")))
 }
 

@@ -1,7 +1,7 @@
 //! Plans of reassignments as Kafka's tool writes them: the JSON alone, or all that `--generate` or `--execute` printed.
 
 use super::spread::Move;
-use highwater_broker::config::text::{self, Legacy};
+use highwater_broker::config::text::{self, EncodingFallback};
 use highwater_cli_common::output::note;
 use highwater_core::sorted::SortedSet;
 use highwater_report::CliError;
@@ -28,7 +28,7 @@ struct Partition {
 
 /// Reads the moves that a file asks for.
 pub(super) fn read(path: &Path) -> Result<Vec<Move>, CliError> {
-    let text = text::read_file(path, PLAN_BYTES_MAX, Legacy::Refused);
+    let text = text::read_file(path, PLAN_BYTES_MAX, EncodingFallback::Reject);
     let moves = text.and_then(|text| moves(find(&text)?));
     moves.map_err(|why| CliError::usage(format!("{}: {why}", path.display())))
 }

@@ -10,7 +10,7 @@ use clap::Args;
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::{align_right, count, note, table, text};
-use highwater_cli_common::waiting::listed;
+use highwater_cli_common::waiting::format_name_list;
 use highwater_core::sorted::SortedMap;
 use highwater_report::CliError;
 use highwater_report::client::Client;
@@ -89,7 +89,7 @@ pub(super) fn run(args: &RebalanceReplicasArgs, output: Output) -> Result<(), Cl
     let why = format!(
         "without a leader nothing can be copied of {}: start a node that had all records, or see `highwater cluster elect \
          --all --unclean`",
-        listed(&rebalanced.leaderless)
+        format_name_list(&rebalanced.leaderless)
     );
     if args.execute {
         return Err(CliError::new(why));

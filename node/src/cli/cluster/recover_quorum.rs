@@ -3,12 +3,12 @@
 use super::partitions::ids;
 use super::running_voters::{self, Running};
 use clap::Args;
-use highwater_broker::controller::rescue::Rescue;
+use highwater_broker::controller::rescue::RescuePlan;
 use highwater_broker::runtime::clock::Clock;
 use highwater_broker::storage::disk::RealDisk;
 use highwater_broker::storage::log::{DataDir, DataDirConfig, DataDirError, LogContext, read_owner};
 use highwater_cli_common::Output;
-use highwater_cli_common::waiting::listed;
+use highwater_cli_common::waiting::format_name_list;
 use highwater_core::ids::{BrokerId, DirectoryId};
 use highwater_report::random::random;
 use highwater_report::{CliError, datetime};
@@ -71,8 +71,8 @@ pub(super) fn run(args: &RecoverQuorumArgs, output: Output) -> Result<(), CliErr
     let failed = |error| {
         CliError::new(format!("no quorum can be recovered from {}: {error}", args.data_dir.display()))
     };
-    let rescue = Rescue::plan(&data_dir, id, Clock::wall()).map_err(failed)?;
-    let executes = args.execute && !rescue.is_needless;
+    let rescue = RescuePlan::plan(&data_dir, id, Clock::wall()).map_err(failed)?;
+    let executes = args.execute && !rescue.is_unnecessary;
     if !args.force {
         refuse_beside(&running_voters::find(&rescue, data_dir.cluster_id())?)?;
     }
@@ -146,7 +146,7 @@ fn refuse_beside(running: &[Running]) -> Result<(), CliError> {
 }
 
 impl Recovery {
-    fn of(data_dir: &DataDir, rescue: &Rescue, executed: bool) -> Self {
+    fn of(data_dir: &DataDir, rescue: &RescuePlan, executed: bool) -> Self {
         let mut partitions_waiting = Vec::new();
         for topic in rescue.image().topics() {
             let waiting = topic.partitions.iter().filter(|(_, state)| !state.elr.contains(&rescue.me.id));
@@ -156,7 +156,7 @@ impl Recovery {
             data_dir: data_dir.path().display().to_string(),
             node: rescue.me.id.0,
             cluster_id: data_dir.cluster_id(),
-            needed: !rescue.is_needless,
+            needed: !rescue.is_unnecessary,
             executed,
             metadata_end_offset: rescue.known_end.0,
             last_change: rescue.changed_at.map(datetime::format),
@@ -192,14 +192,14 @@ impl Recovery {
             losses.push(format!(
                 "The settings of these topics, which are rebuilt from their logs: {}. They keep the records on this disk until you set \
                  their retention or compaction again.",
-                listed(&self.rebuilt_topics)
+                format_name_list(&self.rebuilt_topics)
             ));
         }
         if !self.partitions_waiting.is_empty() {
             losses.push(format!(
                 "The records of these partitions, if no node comes back that was in sync: {}. They stay offline until then; \
                  `highwater cluster elect --all --unclean` shows what it costs to go on without.",
-                listed(&self.partitions_waiting)
+                format_name_list(&self.partitions_waiting)
             ));
         }
         losses

@@ -1,12 +1,12 @@
 //! Which other voters of a stopped node's cluster still run. They are greeted at their listeners for nodes, which answer without
 //! a controller.
 
-use highwater_broker::controller::rescue::Rescue;
+use highwater_broker::controller::rescue::RescuePlan;
 use highwater_cli_common::connect::block_on;
 use highwater_cli_common::output::note;
 use highwater_core::ids::BrokerId;
 use highwater_core::transport::{
-    Class, HandshakeRefusal, Hello, HelloAnswer, LocalPeer, PeerAddress, PeerIdentity,
+    HandshakeRejection, Hello, HelloReply, LocalPeer, PeerAddress, PeerIdentity, TrafficClass,
 };
 use highwater_report::CliError;
 use highwater_report::random::random;
@@ -40,12 +40,12 @@ impl fmt::Display for Running {
 }
 
 /// Greets all other voters at once.
-pub(super) fn find(rescue: &Rescue, cluster_id: Option<String>) -> Result<Vec<Running>, CliError> {
+pub(super) fn find(rescue: &RescuePlan, cluster_id: Option<String>) -> Result<Vec<Running>, CliError> {
     let me = rescue.me;
     let identity = PeerIdentity { id: me.id, incarnation: random()?, directory_id: me.directory_id.0 };
     let local = LocalPeer { identity, cluster_id, address: None };
     let placed = rescue.other_voters.iter().filter_map(|(id, at)| Some((*id, at.clone()?)));
-    let greetings = placed.map(|(id, at)| greet(local.hello(id, Class::Control), at));
+    let greetings = placed.map(|(id, at)| greet(local.hello(id, TrafficClass::Control), at));
     block_on(async { Ok(futures_util::future::join_all(greetings).await.into_iter().flatten().collect()) })
 }
 
@@ -61,20 +61,20 @@ async fn greet(hello: Hello, at: PeerAddress) -> Option<Running> {
     };
     let is_of_cluster = match timeout(ANSWER_MAX, answer(&mut stream, &hello)).await.ok().flatten() {
         // A node with an empty disk has joined no cluster, and cannot vote in this one.
-        Some(HelloAnswer::Accepted { cluster_id: None, .. }) => return None,
-        Some(HelloAnswer::Refused(HandshakeRefusal::ForeignCluster { .. })) => return None,
-        Some(HelloAnswer::Accepted { .. }) => true,
-        Some(HelloAnswer::Refused(_)) | None => false,
+        Some(HelloReply::Accepted { cluster_id: None, .. }) => return None,
+        Some(HelloReply::Rejected(HandshakeRejection::ForeignCluster { .. })) => return None,
+        Some(HelloReply::Accepted { .. }) => true,
+        Some(HelloReply::Rejected(_)) | None => false,
     };
     Some(Running { id, at, is_of_cluster })
 }
 
-async fn answer(stream: &mut TcpStream, hello: &Hello) -> Option<HelloAnswer> {
+async fn answer(stream: &mut TcpStream, hello: &Hello) -> Option<HelloReply> {
     stream.write_all(&hello.encode()).await.ok()?;
     let mut bytes = Vec::new();
     // The decoder refuses an answer beyond its limit.
     while stream.read_buf(&mut bytes).await.ok()? > 0 {
-        if let Some((answer, ..)) = HelloAnswer::decode(&bytes).ok()? {
+        if let Some((answer, ..)) = HelloReply::decode(&bytes).ok()? {
             return Some(answer);
         }
     }

@@ -2,7 +2,7 @@
 
 use highwater_cli_common::alter;
 use highwater_cli_common::output::{note, progress};
-use highwater_cli_common::waiting::{Outlook, Rarely, listed, stale};
+use highwater_cli_common::waiting::{Outlook, Rarely, format_name_list, stale};
 use highwater_client::ClientError;
 use highwater_core::ids::BrokerId;
 use highwater_core::sorted::SortedSet;
@@ -277,7 +277,7 @@ async fn until_empty(
         }
         if rarely.is_due(begun_at.elapsed()) {
             let trouble = trouble().await.map_or_else(String::new, |trouble| format!("; {trouble}"));
-            bar.suspend(|| note(format!("waiting: {}{trouble}", listed(&now))));
+            bar.suspend(|| note(format!("waiting: {}{trouble}", format_name_list(&now))));
         }
         sleep(LOOK_INTERVAL).await;
         now = left().await;

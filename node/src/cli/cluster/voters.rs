@@ -10,8 +10,8 @@ use highwater_cli_common::Output;
 use highwater_cli_common::alter;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::note;
-use highwater_cli_common::waiting::{Rarely, listed};
-use highwater_core::metadata::voting::REPLACING;
+use highwater_cli_common::waiting::{Rarely, format_name_list};
+use highwater_core::metadata::voting::REPLACING_SETTING;
 use highwater_protocol::messages::{AddRaftVoterRequest, Listener, RemoveRaftVoterRequest};
 use highwater_protocol::{ErrorCode, Request, Uuid};
 use highwater_report::CliError;
@@ -148,7 +148,7 @@ async fn replace(client: &Client, args: &ReplaceArgs) -> Result<Replaced, CliErr
         Ok(behind.map(Partition::lack).collect())
     };
     if !until_none_left(client, "replicas in sync", Duration::from_secs(args.wait), left).await {
-        let left = listed(&left().await?);
+        let left = format_name_list(&left().await?);
         return Err(CliError::new(format!("node {node} has not all of its replicas yet: {left}")));
     }
     let partitions = state::partitions(client).await?;
@@ -195,7 +195,7 @@ async fn move_vote(client: &Client, node: i32) -> Result<bool, CliError> {
         // The quorum takes no second vote of a node, so for a moment only this setting tells that it had one.
         let what =
             format!("if this command is interrupted, `highwater cluster add-voter {node}` has to finish it");
-        if let Err(error) = state::set_flag(client, &what, node, REPLACING, true).await {
+        if let Err(error) = state::set_flag(client, &what, node, REPLACING_SETTING, true).await {
             note(error);
         }
         let mut quorum = quorum::describe(client).await?;
@@ -209,15 +209,21 @@ async fn move_vote(client: &Client, node: i32) -> Result<bool, CliError> {
 }
 
 async fn is_replacing(client: &Client, node: i32) -> bool {
-    state::setting_soon(client, node, REPLACING).await.as_deref() == Some("true")
+    state::setting_soon(client, node, REPLACING_SETTING).await.as_deref() == Some("true")
 }
 
 async fn end_replacing(client: &Client, node: i32) -> Result<(), CliError> {
     if !is_replacing(client, node).await {
         return Ok(());
     }
-    state::set_flag(client, &format!("node {node} votes, and keeps {REPLACING}"), node, REPLACING, false)
-        .await
+    state::set_flag(
+        client,
+        &format!("node {node} votes, and keeps {REPLACING_SETTING}"),
+        node,
+        REPLACING_SETTING,
+        false,
+    )
+    .await
 }
 
 /// The directory with which a node follows the quorum without a vote. `None` if it runs with the one that has its vote.
@@ -337,7 +343,7 @@ pub(super) async fn take_vote(client: &Client, quorum: &Quorum, node: i32) -> Re
     }
     // The node may be gone, so nobody can be asked whether the setting is there.
     let what = format!("node {node} may get its vote back");
-    let resource = alter::resource(alter::BROKER, node.to_string(), vec![alter::unset(REPLACING)]);
+    let resource = alter::resource(alter::BROKER, node.to_string(), vec![alter::unset(REPLACING_SETTING)]);
     for answer in alter::alter(client, &what, vec![resource], false).await? {
         match accept(&what, answer.error_code, answer.error_message) {
             Err(_) if answer.error_code == ErrorCode::BrokerIdNotRegistered => {}

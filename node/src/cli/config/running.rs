@@ -7,7 +7,7 @@ use highwater_cli_common::alter::{self, BROKER, TOPIC, parse_setting};
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::{note, table, text};
 use highwater_core::config::{
-    self as known, Class, ConfigSource, Definition, Update, broker_synonyms, topic_synonyms,
+    self as known, ConfigSource, SettingDefinition, SupportLevel, UpdateMode, broker_synonyms, topic_synonyms,
 };
 use highwater_core::ids::BrokerId;
 use highwater_core::sorted::{SortedMap, SortedSet};
@@ -141,7 +141,7 @@ impl Whose {
         }
     }
 
-    fn definition(&self, name: &str) -> Option<&'static Definition> {
+    fn definition(&self, name: &str) -> Option<&'static SettingDefinition> {
         match self {
             Self::AllBrokers | Self::Broker(_) => known::BROKER.definition(name),
             Self::Topic(_) => known::TOPIC.definition(name),
@@ -236,7 +236,8 @@ fn shown(whose: &Whose, change: IncrementalAlterConfigsRequestAlterableConfig) -
     // A listener's own setting has a prefix before the name that the tables know.
     let mut suffixes =
         std::iter::successors(Some(change.name.as_str()), |name| Some(name.split_once('.')?.1));
-    let is_secret = suffixes.find_map(|name| whose.definition(name)).is_none_or(Definition::is_sensitive);
+    let is_secret =
+        suffixes.find_map(|name| whose.definition(name)).is_none_or(SettingDefinition::is_sensitive);
     (change.name, if is_secret { "[hidden]".to_owned() } else { change.value.unwrap_or_default() })
 }
 
@@ -248,10 +249,11 @@ fn advice(
 ) -> String {
     let names = || changes.iter().map(|change| change.name.as_str());
     let of_brokers = matches!(whose, Whose::AllBrokers | Whose::Broker(_));
-    let has = |name: &str, update: Update| whose.definition(name).is_some_and(|known| known.update == update);
-    if of_brokers && let Some(name) = names().find(|name| has(name, Update::ReadOnly)) {
+    let has =
+        |name: &str, update: UpdateMode| whose.definition(name).is_some_and(|known| known.update == update);
+    if of_brokers && let Some(name) = names().find(|name| has(name, UpdateMode::ReadOnly)) {
         // `log.retention.hours` is read at the start, and `log.retention.ms` at any time.
-        let same = broker_synonyms(name).iter().find(|other| !has(other.name, Update::ReadOnly));
+        let same = broker_synonyms(name).iter().find(|other| !has(other.name, UpdateMode::ReadOnly));
         if let Some(same) = same {
             return format!("\n  {} can be changed at any time, and goes before it", same.name);
         }
@@ -261,7 +263,7 @@ fn advice(
             variable(name)
         );
     }
-    if *whose == Whose::AllBrokers && names().any(|name| has(name, Update::PerBroker)) {
+    if *whose == Whose::AllBrokers && names().any(|name| has(name, UpdateMode::PerBroker)) {
         return "\n  --broker ID names one".to_owned();
     }
     if let Some(name) = names().find(|name| of_brokers && whose.definition(name).is_none()) {
@@ -297,7 +299,7 @@ async fn surprises(client: &Client, whose: &Whose, names: &[&str]) -> Vec<String
     let is_ours = is_highwater(client).await;
     let of_brokers = matches!(whose, Whose::AllBrokers | Whose::Broker(_));
     for name in names {
-        let idle = whose.definition(name).is_some_and(|known| known.class == Class::Accepted);
+        let idle = whose.definition(name).is_some_and(|known| known.class == SupportLevel::Accepted);
         if idle && is_ours {
             notes.push(format!("{name} is accepted, but has no effect yet"));
         }
@@ -491,7 +493,7 @@ mod tests {
         {
             assert_eq!(variable(name), expect);
             let variables = [(variable(name), "none".to_owned())];
-            let config = highwater_broker::config::Loader::new()
+            let config = highwater_broker::config::ConfigLoader::new()
                 .environment(variables, &[])
                 .finish()
                 .expect("it is valid");

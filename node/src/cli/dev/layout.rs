@@ -8,8 +8,8 @@
 //! ```
 
 use super::super::serve::PAGE_PORTS_BEHIND;
-use highwater_broker::config::{CLIENT_PORT, Loader};
-use highwater_core::config::{BROKER, Class, ConfigMap};
+use highwater_broker::config::{CLIENT_PORT, ConfigLoader};
+use highwater_core::config::{BROKER, ConfigMap, SupportLevel};
 use highwater_report::CliError;
 use serde::{Deserialize, Serialize};
 use std::ffi::OsString;
@@ -182,7 +182,7 @@ impl Layout {
 
     /// The settings of `--config` and `--set`.
     fn said(&self) -> Result<ConfigMap, CliError> {
-        let mut loader = Loader::new();
+        let mut loader = ConfigLoader::new();
         if let Some(config) = &self.config {
             loader = loader.file(config).map_err(CliError::usage)?;
         }
@@ -205,7 +205,8 @@ impl Layout {
             ("share.coordinator.state.topic.replication.factor", replicas),
             ("share.coordinator.state.topic.min.isr", in_sync),
         ];
-        let has_effect = |name: &str| BROKER.definition(name).is_some_and(|d| d.class == Class::Implemented);
+        let has_effect =
+            |name: &str| BROKER.definition(name).is_some_and(|d| d.class == SupportLevel::Implemented);
         let unsaid = defaults.iter().filter(|(name, _)| has_effect(name) && !said.contains_key(*name));
         let mut settings: Vec<String> = unsaid.map(|(name, value)| format!("{name}={value}")).collect();
         for listener in ["highwater.schemas.listener", "highwater.http.listener"] {

@@ -7,7 +7,7 @@ use highwater_cli_common::output::{json_line, note, plain};
 use highwater_cli_common::registry::RegistryArgs;
 use highwater_core::ids::PartitionIndex;
 use highwater_core::sorted::SortedMap;
-use highwater_registry_client::{DecodedRecord, Part};
+use highwater_registry_client::{DecodedRecord, RecordPart};
 use highwater_report::letters::memory::Memory;
 use highwater_report::letters::reading::{Letter, Reading, Selection, Story};
 use highwater_report::letters::sent::Sent;
@@ -89,11 +89,11 @@ impl Shown {
             self.story.group,
             self.story.message,
             self.decoded
-                .json(Part::Key)
+                .json(RecordPart::Key)
                 .or(self.key.as_deref())
                 .map(|key| format!("{key} = "))
                 .unwrap_or_default(),
-            self.decoded.json(Part::Value).or(self.value.as_deref()).unwrap_or("(no value)")
+            self.decoded.json(RecordPart::Value).or(self.value.as_deref()).unwrap_or("(no value)")
         );
         text.replace('\n', "\n    ") + "\n"
     }

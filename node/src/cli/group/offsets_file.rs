@@ -4,7 +4,7 @@
 //! A line with the names of the columns allows any order and further columns. Without one a line is TOPIC,PARTITION,OFFSET,
 //! with the group in front if there are several.
 
-use highwater_broker::config::text::{self, Legacy};
+use highwater_broker::config::text::{self, EncodingFallback};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_report::CliError;
 use highwater_report::offsets::Place;
@@ -31,7 +31,8 @@ const OFFSETS: &[&str] = &[
 /// Reads the offsets of a group.
 pub(super) fn read(path: &Path, group: &str) -> Result<SortedMap<Place, i64>, CliError> {
     // Names of topics are ASCII, and whatever else there is may be in the characters of an older system.
-    let offsets = text::read_file(path, FILE_BYTES_MAX, Legacy::Latin1).and_then(|text| parse(&text, group));
+    let offsets =
+        text::read_file(path, FILE_BYTES_MAX, EncodingFallback::Latin1).and_then(|text| parse(&text, group));
     offsets.map_err(|why| CliError::usage(format!("--from-file {}: {why}", path.display())))
 }
 

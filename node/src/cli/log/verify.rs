@@ -8,7 +8,7 @@ use super::walk::{Next, Walk};
 use clap::Args;
 use highwater_broker::storage::disk::RealDisk;
 use highwater_broker::storage::log::{
-    FoundIndex, IndexFile, METADATA_FILE, RecoveryPoint, RecoveryPoints, decode_partition_metadata,
+    IndexFile, IndexFileMatch, METADATA_FILE, RecoveryPoint, RecoveryPoints, decode_partition_metadata,
 };
 use highwater_cli_common::Output;
 use highwater_cli_common::output::{align_right, bytes, count, progress, table, text};
@@ -288,15 +288,15 @@ impl Verify<'_> {
     ) -> Option<IndexFile> {
         let path = segment.path.with_extension("index");
         let bytes = std::fs::read(&path).ok().filter(|_| !self.is_live)?;
-        match IndexFile::find(&bytes, progress.id?, segment.base) {
-            FoundIndex::Own(index) => Some(index),
-            FoundIndex::Foreign(other) if !is_last || self.was_clean => {
+        match IndexFile::parse(&bytes, progress.id?, segment.base) {
+            IndexFileMatch::Own(index) => Some(index),
+            IndexFileMatch::Foreign(other) if !is_last || self.was_clean => {
                 let cause =
                     format!("this is the index of partition {} of topic {}", other.partition, other.topic_id);
                 judged.find(true, &path, 0, segment.base.0, cause);
                 None
             }
-            FoundIndex::Foreign(_) | FoundIndex::Nothing => None,
+            IndexFileMatch::Foreign(_) | IndexFileMatch::Missing => None,
         }
     }
 

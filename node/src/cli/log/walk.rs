@@ -1,7 +1,7 @@
 //! Reads a segment file batch by batch. What is read may be damaged in any way.
 
 use bytes::Bytes;
-use highwater_core::batch::{BatchHeader, HEADER_BYTES, crc_holds};
+use highwater_core::batch::{BatchHeader, HEADER_BYTES, is_crc_valid};
 use std::fs::File;
 use std::io::{self, BufReader, Read};
 use std::path::Path;
@@ -16,7 +16,7 @@ pub(super) struct Found {
 
 impl Found {
     pub(super) fn crc_holds(&self) -> bool {
-        crc_holds(&self.bytes)
+        is_crc_valid(&self.bytes)
     }
 }
 

@@ -5,8 +5,8 @@ use clap::Args;
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::{self, note};
-use highwater_mirror::message::{Answer, AttachedOffset, Command, Scope};
-use highwater_mirror::plan::listed;
+use highwater_mirror::message::{AttachedOffset, MirrorControlReply, MirrorControlRequest, MirrorScope};
+use highwater_mirror::plan::format_name_list;
 use highwater_report::CliError;
 use serde::Serialize;
 
@@ -42,13 +42,16 @@ struct Attached<'a> {
 
 /// Lets groups follow the source again.
 pub(super) fn run(args: &AttachArgs, output: Output) -> Result<(), CliError> {
-    let scope = &Scope { mirror: args.name.clone(), topics: Vec::new() };
-    let command =
-        &Command::Attach { mirror: args.name.clone(), groups: args.groups.clone(), executes: args.execute };
+    let scope = &MirrorScope { mirror: args.name.clone(), topics: Vec::new() };
+    let command = &MirrorControlRequest::Attach {
+        mirror: args.name.clone(),
+        groups: args.groups.clone(),
+        execute: args.execute,
+    };
     let answer = args
         .connect
         .run(|client| async move { controller::ask_about(&client, "attach", scope, command).await })?;
-    let Answer::Attached(offsets) = answer else { return Err(controller::unexpected()) };
+    let MirrorControlReply::Attached(offsets) = answer else { return Err(controller::unexpected()) };
     let attached = Attached { mirror: &args.name, groups: &args.groups, dry_run: !args.execute, offsets };
     output.print(&attached, human)?;
     if attached.dry_run && !attached.offsets.is_empty() {
@@ -58,7 +61,7 @@ pub(super) fn run(args: &AttachArgs, output: Output) -> Result<(), CliError> {
 }
 
 fn human(attached: &Attached<'_>) -> String {
-    let groups = listed(attached.groups);
+    let groups = format_name_list(attached.groups);
     if attached.offsets.is_empty() {
         return format!(
             "nothing to attach: each topic of {groups} follows the source already, or has moved for good"

@@ -1,9 +1,9 @@
 //! Sends commands to the active controller, through any node.
 
 use highwater_cli_common::output::note;
-use highwater_cli_common::waiting::{Rarely, listed};
+use highwater_cli_common::waiting::{Rarely, format_name_list};
 use highwater_client::ClientError;
-use highwater_mirror::message::{Answer, Command, STILL_READING, Scope};
+use highwater_mirror::message::{MirrorControlReply, MirrorControlRequest, MirrorScope, STILL_READING};
 use highwater_mirror::status::MirrorStatus;
 use highwater_protocol::ErrorCode;
 use highwater_report::CliError;
@@ -18,11 +18,14 @@ const PATIENCE: Duration = Duration::from_secs(40);
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Sends a command until a controller answers it. Every command can be repeated without harm.
-pub(super) async fn ask(client: &Client, command: &Command) -> Result<Answer, CliError> {
+pub(super) async fn ask(
+    client: &Client,
+    command: &MirrorControlRequest,
+) -> Result<MirrorControlReply, CliError> {
     let begun = Instant::now();
     let (mut heard_at, mut rarely) = (begun, Rarely::new());
     loop {
-        let attempt = async { highwater_mirror_link::ask(&client.any().await?, command).await };
+        let attempt = async { highwater_mirror_link::send_command(&client.any().await?, command).await };
         match attempt.await {
             Ok(answer) => return Ok(answer),
             // The controller is at work, and each of its requests to the source has a time limit.
@@ -64,18 +67,23 @@ fn failure(error: &ClientError) -> CliError {
 pub(super) async fn ask_about(
     client: &Client,
     verb: &str,
-    scope: &Scope,
-    command: &Command,
-) -> Result<Answer, CliError> {
+    scope: &MirrorScope,
+    command: &MirrorControlRequest,
+) -> Result<MirrorControlReply, CliError> {
     let error = match ask(client, command).await {
         Ok(answer) => return Ok(answer),
         Err(error) => error,
     };
     // One attempt is enough for a hint.
-    let all =
-        async { highwater_mirror_link::ask(&client.any().await?, &Command::Status { name: None }).await };
+    let all = async {
+        highwater_mirror_link::send_command(
+            &client.any().await?,
+            &MirrorControlRequest::Status { name: None },
+        )
+        .await
+    };
     match all.await {
-        Ok(Answer::Status(all)) if all.iter().all(|mirror| mirror.name != scope.mirror) => {
+        Ok(MirrorControlReply::Status(all)) if all.iter().all(|mirror| mirror.name != scope.mirror) => {
             Err(topic_for_name(&all, verb, scope).unwrap_or_else(|| no_such_mirror(&all, &scope.mirror)))
         }
         _ => Err(error),
@@ -83,7 +91,7 @@ pub(super) async fn ask_about(
 }
 
 /// Confluent's commands take topics where ours take the mirror's name.
-pub(super) fn topic_for_name(all: &[MirrorStatus], verb: &str, scope: &Scope) -> Option<CliError> {
+pub(super) fn topic_for_name(all: &[MirrorStatus], verb: &str, scope: &MirrorScope) -> Option<CliError> {
     let name = &scope.mirror;
     let first = name.split(',').next()?;
     let owner = &all.iter().find(|mirror| mirror.topics.iter().any(|topic| topic.name == first))?.name;
@@ -101,7 +109,7 @@ fn no_such_mirror(all: &[MirrorStatus], name: &str) -> CliError {
     let hint = if names.is_empty() {
         "this cluster has none; -b HOST:PORT names the cluster that has the copy".to_owned()
     } else {
-        format!("this cluster has {}", listed(&names))
+        format!("this cluster has {}", format_name_list(&names))
     };
     CliError::new(format!("there is no mirror named '{name}'\n  {hint}"))
 }
@@ -112,30 +120,39 @@ pub(super) fn unexpected() -> CliError {
 }
 
 /// The sentences of a command that is done.
-pub(super) fn notes(answer: Answer) -> Result<Vec<String>, CliError> {
+pub(super) fn notes(answer: MirrorControlReply) -> Result<Vec<String>, CliError> {
     match answer {
-        Answer::Done(notes) => Ok(notes),
+        MirrorControlReply::Done(notes) => Ok(notes),
         _ => Err(unexpected()),
     }
 }
 
 /// All mirrors.
 pub(super) async fn all(client: &Client) -> Result<Vec<MirrorStatus>, CliError> {
-    match ask(client, &Command::Status { name: None }).await? {
-        Answer::Status(all) => Ok(all),
+    match ask(client, &MirrorControlRequest::Status { name: None }).await? {
+        MirrorControlReply::Status(all) => Ok(all),
         _ => Err(unexpected()),
     }
 }
 
 /// One mirror, with only the topics of `scope`.
-pub(super) async fn status(client: &Client, verb: &str, scope: &Scope) -> Result<MirrorStatus, CliError> {
-    let command = Command::Status { name: Some(scope.mirror.clone()) };
+pub(super) async fn status(
+    client: &Client,
+    verb: &str,
+    scope: &MirrorScope,
+) -> Result<MirrorStatus, CliError> {
+    let command = MirrorControlRequest::Status { name: Some(scope.mirror.clone()) };
     of_scope(ask_about(client, verb, scope, &command).await?, scope)
 }
 
 /// The same after the controller has compared both clusters once more.
-pub(super) async fn compared(client: &Client, verb: &str, scope: &Scope) -> Result<MirrorStatus, CliError> {
-    let command = Command::Compare { name: scope.mirror.clone(), number: u64::from_le_bytes(random()?) };
+pub(super) async fn compared(
+    client: &Client,
+    verb: &str,
+    scope: &MirrorScope,
+) -> Result<MirrorStatus, CliError> {
+    let command =
+        MirrorControlRequest::Compare { name: scope.mirror.clone(), nonce: u64::from_le_bytes(random()?) };
     let error = match ask(client, &command).await {
         Ok(answer) => return of_scope(answer, scope),
         Err(error) => error,
@@ -145,8 +162,8 @@ pub(super) async fn compared(client: &Client, verb: &str, scope: &Scope) -> Resu
     if status.details.findings.is_none() { Ok(status) } else { Err(error) }
 }
 
-fn of_scope(answer: Answer, scope: &Scope) -> Result<MirrorStatus, CliError> {
-    let Answer::Status(mut found) = answer else { return Err(unexpected()) };
+fn of_scope(answer: MirrorControlReply, scope: &MirrorScope) -> Result<MirrorStatus, CliError> {
+    let MirrorControlReply::Status(mut found) = answer else { return Err(unexpected()) };
     let deleted = || CliError::new(format!("the mirror {} was deleted a moment ago", scope.mirror));
     let mut status = found.pop().ok_or_else(deleted)?;
     let is_unknown = |name: &&String| status.topics.iter().all(|topic| topic.name != **name);

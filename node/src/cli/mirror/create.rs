@@ -9,8 +9,8 @@ use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::{count, note};
 use highwater_core::metadata::{Mirror, MirrorOptions};
-use highwater_mirror::message::{Command, Scope, seal_client};
-use highwater_mirror::plan::listed;
+use highwater_mirror::message::{MirrorControlRequest, MirrorScope, encode_client_settings};
+use highwater_mirror::plan::format_name_list;
 use highwater_registry_client::Remote;
 use highwater_report::CliError;
 use highwater_report::mirrors::MirrorView;
@@ -85,7 +85,7 @@ impl CreateArgs {
     /// Changes in `mirror` what the flags name.
     fn apply(&self, mirror: &mut Mirror, options: &mut MirrorOptions) -> Result<(), CliError> {
         self.selection.apply(mirror, options)?;
-        mirror.keeps_longer |= self.keep_longer;
+        mirror.has_local_retention |= self.keep_longer;
         if let Some(rate) = self.rate {
             mirror.bytes_per_second_max = (rate > 0).then_some(rate);
         }
@@ -123,17 +123,17 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
         if let Some(url) = &mirror.schemas_url {
             Remote::new(url, &settings).map_err(|why| CliError::usage(format!("--schemas: {why}")))?;
         }
-        mirror.client = seal_client(&settings);
+        mirror.client = encode_client_settings(&settings);
 
         let (name, mirror) = (args.name.clone(), Box::new(mirror));
         // Controllers of earlier releases know the first command, too.
         let command = if options == known_options {
-            Command::Create { name, mirror }
+            MirrorControlRequest::Create { name, mirror }
         } else {
-            Command::Define { name, mirror, options: Box::new(options) }
+            MirrorControlRequest::Define { name, mirror, options: Box::new(options) }
         };
         let notes = controller::notes(controller::ask(&client, &command).await?)?;
-        let scope = Scope { mirror: args.name.clone(), topics: Vec::new() };
+        let scope = MirrorScope { mirror: args.name.clone(), topics: Vec::new() };
         let view = MirrorView::of(&controller::status(&client, "status", &scope).await?);
         let topics = view.topics.into_iter().map(|topic| topic.name).collect();
         output.print(&Created { mirror: view.name, source: view.source, topics, notes }, human)?;
@@ -147,7 +147,7 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
 
 fn human(created: &Created) -> String {
     let Created { mirror, source, topics, notes } = created;
-    let names = if topics.is_empty() { String::new() } else { format!(": {}", listed(topics)) };
+    let names = if topics.is_empty() { String::new() } else { format!(": {}", format_name_list(topics)) };
     let topics = count(topics.len() as u64, "topic", "topics");
     format!("mirror {mirror} has {topics} of {source}{names}\n{}", lines(notes))
 }

@@ -7,11 +7,11 @@ use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::note;
 use highwater_core::metadata::MirrorPhase;
-use highwater_mirror::finding::{Verdict, sentences};
-use highwater_mirror::message::{Command, Scope};
-use highwater_mirror::plan::listed;
-use highwater_mirror::selection::Selection;
-use highwater_mirror::status::{CopyState, Details, MirrorStatus, PartitionReport};
+use highwater_mirror::finding::{FindingVerdict, format_findings};
+use highwater_mirror::message::{MirrorControlRequest, MirrorScope};
+use highwater_mirror::plan::format_name_list;
+use highwater_mirror::selection::MirrorSelection;
+use highwater_mirror::status::{CopyState, MirrorDetails, MirrorStatus, PartitionReport};
 use highwater_report::CliError;
 use serde::Serialize;
 
@@ -58,7 +58,7 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
     let deleted = args.connect.run(|client| async move {
         let all = controller::all(&client).await?;
         let known = all.iter().find(|mirror| mirror.name == args.name);
-        let scope = Scope { mirror: args.name.clone(), topics: Vec::new() };
+        let scope = MirrorScope { mirror: args.name.clone(), topics: Vec::new() };
         if known.is_none()
             && let Some(error) = controller::topic_for_name(&all, "delete", &scope)
         {
@@ -66,7 +66,7 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
         }
         let names = |is_own: bool| {
             let topics = known.into_iter().flat_map(|mirror| &mirror.topics);
-            Vec::from_iter(topics.filter(|it| it.phase.is_own() == is_own).map(|it| it.name.clone()))
+            Vec::from_iter(topics.filter(|it| it.phase.is_writable() == is_own).map(|it| it.name.clone()))
         };
         let deleted_topics = names(false);
         let dry_run = args.delete_topics && !args.execute && !deleted_topics.is_empty();
@@ -81,10 +81,10 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
             }
             let is_kept = |topic: &str| !deleted_topics.iter().any(|deleted| deleted == topic);
             found = Found::of(&Vec::from_iter(
-                status.findings().iter().filter_map(|finding| finding.within(is_kept)),
+                status.findings().iter().filter_map(|finding| finding.restricted_to(is_kept)),
             ));
             if !status.copied_groups.is_empty() {
-                let groups = listed(&status.copied_groups);
+                let groups = format_name_list(&status.copied_groups);
                 found.notes.push(format!(
                     "These groups have not moved, and their offsets no longer follow: {groups}."
                 ));
@@ -98,7 +98,8 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
             found.notes.extend(losses(status));
         }
         if known.is_some() && !dry_run {
-            let command = Command::Delete { name: args.name.clone(), deletes_topics: args.execute };
+            let command =
+                MirrorControlRequest::Delete { name: args.name.clone(), delete_topics: args.execute };
             controller::ask(&client, &command).await?;
         }
         let existed = known.is_some();
@@ -124,13 +125,13 @@ fn losses(status: &MirrorStatus) -> Vec<String> {
     if !topics.is_empty() {
         losses.push(format!(
             "These copies may have records that the source no longer has: {}.",
-            listed(&topics)
+            format_name_list(&topics)
         ));
     }
     if !status.moved_groups.is_empty() {
         losses.push(format!(
             "These groups work here, and lose their offsets in the deleted topics: {}.",
-            listed(&status.moved_groups)
+            format_name_list(&status.moved_groups)
         ));
     }
     losses
@@ -140,30 +141,32 @@ fn losses(status: &MirrorStatus) -> Vec<String> {
 fn check_groups(status: &MirrorStatus) -> Result<(), CliError> {
     // Only a failover says that a source which does not answer is gone, with its groups.
     let has_failed_over = status.topics.iter().any(|it| matches!(it.phase, MirrorPhase::FailedOver(_)));
-    let is_source_gone = has_failed_over && status.trouble.is_some();
-    let Details { active_groups, unsettled_groups, .. } = &status.details;
+    let is_source_gone = has_failed_over && status.sync_failure.is_some();
+    let MirrorDetails { active_groups, unsettled_groups, .. } = &status.details;
     if is_source_gone || (active_groups.is_empty() && unsettled_groups.is_empty()) {
         return Ok(());
     }
     let why = if active_groups.is_empty() {
-        let mut causes = sentences(&status.findings(), Verdict::holds_up);
-        let selection = Selection::of(&status.mirror, &status.details.options).map_err(CliError::new)?;
-        let overlooked = Vec::from_iter(unsettled_groups.iter().filter(|id| selection.overlooks_group(id)));
+        let mut causes = format_findings(&status.findings(), FindingVerdict::blocks_promotion);
+        let selection =
+            MirrorSelection::compile(&status.mirror, &status.details.options).map_err(CliError::new)?;
+        let overlooked =
+            Vec::from_iter(unsettled_groups.iter().filter(|id| selection.is_group_unmatched(id)));
         if !overlooked.is_empty() {
             causes.push(format!(
                 "--groups no longer matches {}. `highwater mirror create {}` with a wider --groups copies their offsets \
                  again, and with --exclude-groups keeps those here.",
-                listed(&overlooked),
+                format_name_list(&overlooked),
                 status.name
             ));
         }
         let causes = section("mend this first", &causes);
-        format!("these groups may have wrong offsets here: {}{causes}", listed(unsettled_groups))
+        format!("these groups may have wrong offsets here: {}{causes}", format_name_list(unsettled_groups))
     } else {
         format!(
             "these groups were last seen working at the source, and their offsets would no longer follow: {}\n  \
              move them first, or leave them out with `highwater mirror create {} --exclude-groups GROUP`; ",
-            listed(active_groups),
+            format_name_list(active_groups),
             status.name
         )
     };
@@ -177,10 +180,10 @@ fn human(deleted: &Deleted) -> String {
     let done = if deleted.dry_run { "would be deleted" } else { "deleted" };
     let mut text = format!("mirror {} {done}\n", deleted.mirror);
     if !deleted.deleted_topics.is_empty() {
-        text += &format!("topics {done}: {}\n", listed(&deleted.deleted_topics));
+        text += &format!("topics {done}: {}\n", format_name_list(&deleted.deleted_topics));
     }
     if !deleted.kept_topics.is_empty() {
-        text += &format!("topics that stay: {}\n", listed(&deleted.kept_topics));
+        text += &format!("topics that stay: {}\n", format_name_list(&deleted.kept_topics));
     }
     text + &deleted.found.human()
 }

@@ -9,9 +9,9 @@ use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output;
 use highwater_core::metadata::MirrorPhase;
 use highwater_core::sorted::SortedSet;
-use highwater_mirror::finding::Finding;
-use highwater_mirror::message::{Answer, Command};
-use highwater_mirror::plan::listed;
+use highwater_mirror::finding::MirrorFinding;
+use highwater_mirror::message::{MirrorControlReply, MirrorControlRequest};
+use highwater_mirror::plan::format_name_list;
 use highwater_mirror::status::{CopyState, MirrorStatus, PartitionReport, PartitionStatus, TopicStatus};
 use highwater_report::CliError;
 use highwater_report::mirrors::promoted_end;
@@ -72,14 +72,14 @@ struct Aborted {
 /// Lets producers in, and says what is missing.
 pub(super) fn run(args: &FailoverArgs, output: Output) -> Result<(), CliError> {
     let scope = &args.scope.scope();
-    let command = &Command::Failover(scope.clone());
+    let command = &MirrorControlRequest::Failover(scope.clone());
     let (before, answer) = args.connect.run(|client| async move {
         let before = controller::status(&client, "failover", scope).await?;
         Ok((before, controller::ask_about(&client, "failover", scope, command).await?))
     })?;
-    let Answer::FailedOver(status) = answer else { return Err(controller::unexpected()) };
+    let MirrorControlReply::FailedOver(status) = answer else { return Err(controller::unexpected()) };
     let findings = findings::within(&before.findings(), &scope.topics);
-    let mut found = Found::of(&Vec::from_iter(findings.into_iter().map(Finding::after_failover)));
+    let mut found = Found::of(&Vec::from_iter(findings.into_iter().map(MirrorFinding::after_failover)));
     found.notes.extend(how_to_rewind(&before));
     found.notes.extend(last_complete(&before));
     output.print(&FailedOver::of(&status, found), |done| human(done) + &done.found.human())
@@ -93,7 +93,7 @@ fn how_to_rewind(status: &MirrorStatus) -> Option<String> {
     let names = match groups.as_slice() {
         [] if status.details.findings.is_some() => return None,
         [] => "those that `highwater group list` shows".to_owned(),
-        _ => listed(&groups),
+        _ => format_name_list(&groups),
     };
     let group = if let [only] = groups.as_slice() { only.as_str() } else { "GROUP" };
     Some(format!(
@@ -106,10 +106,12 @@ fn how_to_rewind(status: &MirrorStatus) -> Option<String> {
 /// A leader forgets the source's log when it restarts. The metadata still bound the loss.
 fn last_complete(status: &MirrorStatus) -> Vec<String> {
     let is_unseen = |it: &PartitionStatus| it.report.as_ref().is_none_or(|report| report.source.is_none());
-    let topics =
-        status.topics.iter().filter(|topic| !topic.phase.is_own() && topic.partitions.iter().any(is_unseen));
+    let topics = status
+        .topics
+        .iter()
+        .filter(|topic| !topic.phase.is_writable() && topic.partitions.iter().any(is_unseen));
     let sentence = |topic: &TopicStatus| {
-        let at = moment(status.details.current_at.get(&topic.name)?.0, status.now.0);
+        let at = moment(status.details.caught_up_at.get(&topic.name)?.0, status.now.0);
         Some(format!("{}: the copy was created, or last recorded as complete, at {at}.", topic.name))
     };
     topics.filter_map(sentence).collect()
@@ -147,7 +149,7 @@ impl Loss {
             open.map(|(producer, first)| Aborted { producer_id: producer.0, first_offset: first.0 }).collect()
         };
         let stop = report.and_then(|report| match &report.state {
-            CopyState::Stopped(stop) => Some(stop.word()),
+            CopyState::Stopped(stop) => Some(stop.label()),
             _ => None,
         });
         Self {
@@ -157,7 +159,7 @@ impl Loss {
             // After a stop the source's offsets may be those of other records.
             missing_records: report.filter(|_| stop.is_none()).and_then(PartitionReport::lag_records),
             source_end: source.map(|source| source.end.0),
-            source_seen_at_ms: source.map(|source| source.at.0),
+            source_seen_at_ms: source.map(|source| source.requested_at.0),
             stop,
             missed: report.map(|report| report.missed),
             aborted_transactions: report.map(aborted),
@@ -168,7 +170,7 @@ impl Loss {
 fn human(done: &FailedOver) -> String {
     let mut text = String::new();
     if !done.promoted.is_empty() {
-        text += &format!("promoted before: {}\n", listed(&done.promoted));
+        text += &format!("promoted before: {}\n", format_name_list(&done.promoted));
     }
     if done.failed_over.is_empty() {
         return text + &format!("mirror {} has no topic to fail over\n", done.mirror);
@@ -188,7 +190,7 @@ fn human(done: &FailedOver) -> String {
     text += &format!(
         "failed over: {}\nproducers can write here now\n\n{}\nThe copy lacks whatever the source has from MISSING \
          FROM on. KNOWN MISSING counts only what it had when it was last seen.\n",
-        listed(&done.failed_over),
+        format_name_list(&done.failed_over),
         output::text(&table)
     );
     text + &super::lines(&remarks(&done.partitions))
@@ -217,7 +219,8 @@ fn remarks(losses: &[Loss]) -> Vec<String> {
         }
     }
     if !unknown.is_empty() {
-        remarks.push(format!("it is unknown which transactions were aborted in {}", listed(&unknown)));
+        remarks
+            .push(format!("it is unknown which transactions were aborted in {}", format_name_list(&unknown)));
     } else if losses.iter().all(|loss| loss.aborted_transactions.iter().flatten().next().is_none()) {
         remarks.push("no transaction was open".to_owned());
     }

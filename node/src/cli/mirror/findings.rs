@@ -1,6 +1,6 @@
 //! How commands show what the controller's comparison has found.
 
-use highwater_mirror::finding::{Finding, Verdict, sentences};
+use highwater_mirror::finding::{FindingVerdict, MirrorFinding, format_findings};
 use serde::Serialize;
 
 /// How many sentences of one kind people are shown. JSON has all.
@@ -24,20 +24,20 @@ pub(super) struct Found {
 }
 
 /// The findings about these topics; about all, if none are named.
-pub(super) fn within(findings: &[Finding], topics: &[String]) -> Vec<Finding> {
+pub(super) fn within(findings: &[MirrorFinding], topics: &[String]) -> Vec<MirrorFinding> {
     let is_meant = |topic: &str| topics.is_empty() || topics.iter().any(|it| it == topic);
-    findings.iter().filter_map(|finding| finding.within(is_meant)).collect()
+    findings.iter().filter_map(|finding| finding.restricted_to(is_meant)).collect()
 }
 
 impl Found {
-    pub(super) fn of(findings: &[Finding]) -> Self {
+    pub(super) fn of(findings: &[MirrorFinding]) -> Self {
         Self {
-            differences: sentences(findings, |verdict| {
-                matches!(verdict, Verdict::Differs | Verdict::Pending)
+            differences: format_findings(findings, |verdict| {
+                matches!(verdict, FindingVerdict::Differs | FindingVerdict::Pending)
             }),
-            not_compared: sentences(findings, |verdict| verdict == Verdict::Unknown),
-            notes: sentences(findings, |verdict| verdict == Verdict::Note),
-            excluded: sentences(findings, |verdict| verdict == Verdict::Excluded),
+            not_compared: format_findings(findings, |verdict| verdict == FindingVerdict::Unknown),
+            notes: format_findings(findings, |verdict| verdict == FindingVerdict::Note),
+            excluded: format_findings(findings, |verdict| verdict == FindingVerdict::Excluded),
         }
     }
 

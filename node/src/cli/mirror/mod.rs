@@ -19,7 +19,7 @@ mod wait;
 
 use clap::{Args, Subcommand};
 use highwater_cli_common::Output;
-use highwater_mirror::message::Scope;
+use highwater_mirror::message::MirrorScope;
 use highwater_report::CliError;
 
 /// What to do with mirrors.
@@ -81,8 +81,8 @@ struct ScopeArgs {
 }
 
 impl ScopeArgs {
-    fn scope(&self) -> Scope {
-        Scope { mirror: self.name.clone(), topics: self.topics.clone() }
+    fn scope(&self) -> MirrorScope {
+        MirrorScope { mirror: self.name.clone(), topics: self.topics.clone() }
     }
 }
 

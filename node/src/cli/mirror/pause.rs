@@ -5,8 +5,8 @@ use clap::Args;
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::{self, note};
-use highwater_mirror::message::{Command, Scope};
-use highwater_mirror::plan::listed;
+use highwater_mirror::message::{MirrorControlRequest, MirrorScope};
+use highwater_mirror::plan::format_name_list;
 use highwater_mirror::status::{CopyState, MirrorStatus, Stop};
 use highwater_report::CliError;
 use serde::Serialize;
@@ -74,14 +74,14 @@ struct Cut {
 /// Pauses a mirror, or some of its topics.
 pub(super) fn pause(args: &PauseArgs, output: Output) -> Result<(), CliError> {
     let scope = args.scope.scope();
-    change(&args.connect, "pause", &scope, &Command::Pause(scope.clone()), output)
+    change(&args.connect, "pause", &scope, &MirrorControlRequest::Pause(scope.clone()), output)
 }
 
 /// Resumes a mirror or some of its topics, or shows what `--truncate` would drop.
 pub(super) fn resume(args: &ResumeArgs, output: Output) -> Result<(), CliError> {
     let scope = &args.scope.scope();
     if args.accept_missed {
-        let command = &Command::AcceptMissed(scope.clone());
+        let command = &MirrorControlRequest::AcceptMissed(scope.clone());
         let answer = args
             .connect
             .run(|client| async move { controller::ask_about(&client, "resume", scope, command).await })?;
@@ -101,15 +101,15 @@ pub(super) fn resume(args: &ResumeArgs, output: Output) -> Result<(), CliError> 
         note("nothing has changed yet; --execute drops these records and resumes");
         return Ok(());
     }
-    let command = Command::Resume { scope: scope.clone(), truncates: args.truncate };
+    let command = MirrorControlRequest::Resume { scope: scope.clone(), truncate: args.truncate };
     change(&args.connect, "resume", scope, &command, output)
 }
 
 fn change(
     connect: &ConnectArgs,
     verb: &str,
-    scope: &Scope,
-    command: &Command,
+    scope: &MirrorScope,
+    command: &MirrorControlRequest,
     output: Output,
 ) -> Result<(), CliError> {
     let answer =
@@ -120,7 +120,8 @@ fn change(
         notes: controller::notes(answer)?,
     };
     output.print(&changed, |Changed { mirror, topics, notes }| {
-        let which = if topics.is_empty() { String::new() } else { format!(" for {}", listed(topics)) };
+        let which =
+            if topics.is_empty() { String::new() } else { format!(" for {}", format_name_list(topics)) };
         format!("mirror {mirror} {verb}d{which}\n{}", lines(notes))
     })
 }
@@ -141,7 +142,7 @@ fn cuts(status: &MirrorStatus) -> Vec<Cut> {
             cuts.push(Cut {
                 topic: topic.name.clone(),
                 partition: report.partition.partition.0,
-                reason: stop.word(),
+                reason: stop.label(),
                 from: from.0,
                 offsets: report.end.0 - from.0,
             });

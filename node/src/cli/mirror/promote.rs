@@ -9,10 +9,10 @@ use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::note;
 use highwater_cli_common::waiting::Rarely;
 use highwater_core::metadata::MirrorPhase;
-use highwater_mirror::finding::{Finding, Verdict};
-use highwater_mirror::message::{Answer, Command, Scope};
-use highwater_mirror::plan::listed;
-use highwater_mirror::promotion::LAPSE;
+use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
+use highwater_mirror::message::{MirrorControlReply, MirrorControlRequest, MirrorScope};
+use highwater_mirror::plan::format_name_list;
+use highwater_mirror::promotion::PROMOTION_IDLE_TIMEOUT;
 use highwater_mirror::status::PartitionStatus;
 use highwater_report::CliError;
 use highwater_report::client::Client;
@@ -72,20 +72,20 @@ pub(super) fn run(args: &PromoteArgs, output: Output) -> Result<(), CliError> {
             controller::status(&client, "promote", scope).await
         };
         let mut findings = after.map(|after| after.findings()).unwrap_or_else(|error| {
-            vec![Finding::new(
-                Verdict::Unknown,
+            vec![MirrorFinding::new(
+                FindingVerdict::Unknown,
                 format!("What the controller has found cannot be shown: {error}"),
             )]
         });
         if before.mirror.schemas_url.is_some() {
-            findings.push(Finding::new(Verdict::Note, SAME_VERSIONS));
-            findings.push(Finding::new(Verdict::Note, findings::UNLISTED_SUBJECTS));
+            findings.push(MirrorFinding::new(FindingVerdict::Note, SAME_VERSIONS));
+            findings.push(MirrorFinding::new(FindingVerdict::Note, findings::UNLISTED_SUBJECTS));
         }
-        let keeps_longer = before.mirror.keeps_longer;
+        let keeps_longer = before.mirror.has_local_retention;
         let has_gap = |it: &PartitionStatus| {
             it.report
                 .as_ref()
-                .is_some_and(|report| report.missed > 0 || (keeps_longer && report.starts_later()))
+                .is_some_and(|report| report.missed > 0 || (keeps_longer && report.has_later_start()))
         };
         let with_gaps = before.topics.into_iter().filter(|topic| topic.partitions.iter().any(has_gap));
         let with_gaps =
@@ -93,7 +93,9 @@ pub(super) fn run(args: &PromoteArgs, output: Output) -> Result<(), CliError> {
         Ok((promoted, is_repeated, with_gaps, findings::within(&findings, &scope.topics)))
     })?;
     let differs = |topic: &str| {
-        findings.iter().any(|it| it.verdict == Verdict::Differs && it.within(|name| name == topic).is_some())
+        findings.iter().any(|it| {
+            it.verdict == FindingVerdict::Differs && it.restricted_to(|name| name == topic).is_some()
+        })
     };
     let promoted = Promoted { mirror: scope.mirror.clone(), promoted, found: Found::of(&findings) };
     output.print(&promoted, |Promoted { mirror, promoted, found }| {
@@ -104,16 +106,19 @@ pub(super) fn run(args: &PromoteArgs, output: Output) -> Result<(), CliError> {
         if !whole.is_empty() {
             let how =
                 if is_repeated && !found.not_compared.is_empty() { "before" } else { "with nothing missing" };
-            text += &format!("promoted {how}: {}\n", listed(&whole));
+            text += &format!("promoted {how}: {}\n", format_name_list(&whole));
         }
         if !with_gaps.is_empty() {
             text += &format!(
                 "promoted without old records that one of the clusters has deleted: {}\n",
-                listed(&with_gaps)
+                format_name_list(&with_gaps)
             );
         }
         if !with_differences.is_empty() {
-            text += &format!("promoted, and no longer like the source: {}\n", listed(&with_differences));
+            text += &format!(
+                "promoted, and no longer like the source: {}\n",
+                format_name_list(&with_differences)
+            );
         }
         text += &if promoted.is_empty() {
             format!("mirror {mirror} has no topic to promote\n")
@@ -122,20 +127,20 @@ pub(super) fn run(args: &PromoteArgs, output: Output) -> Result<(), CliError> {
         };
         text + &found.human()
     })?;
-    if is_repeated && findings.iter().any(|finding| finding.verdict == Verdict::Differs) {
+    if is_repeated && findings.iter().any(|finding| finding.verdict == FindingVerdict::Differs) {
         return Err(CliError::new("nothing new is promoted, and the clusters differ"));
     }
     Ok(())
 }
 
-async fn attempts(client: &Client, args: &PromoteArgs, scope: &Scope) -> Result<Vec<String>, CliError> {
-    let command = Command::Promote { scope: scope.clone(), fences: args.fence };
+async fn attempts(client: &Client, args: &PromoteArgs, scope: &MirrorScope) -> Result<Vec<String>, CliError> {
+    let command = MirrorControlRequest::Promote { scope: scope.clone(), fence_source: args.fence };
     let begun = Instant::now();
     let mut rarely = Rarely::new();
     loop {
         let waits = match controller::ask_about(client, "promote", scope, &command).await? {
-            Answer::Promoted(topics) => return Ok(topics),
-            Answer::Waiting(waits) => first_few(&waits),
+            MirrorControlReply::Promoted(topics) => return Ok(topics),
+            MirrorControlReply::Waiting(waits) => first_few(&waits),
             _ => return Err(controller::unexpected()),
         };
         let waited = span(i64::try_from(begun.elapsed().as_millis()).unwrap_or(i64::MAX));
@@ -164,5 +169,8 @@ fn first_few(waits: &[String]) -> String {
 fn if_abandoned(is_fenced: bool) -> String {
     let fence =
         if is_fenced { "; the ACL that denies writes stays at the source until you remove it" } else { "" };
-    format!("without this command the promotion lapses in {} s, and the copy goes on{fence}", LAPSE.as_secs())
+    format!(
+        "without this command the promotion lapses in {} s, and the copy goes on{fence}",
+        PROMOTION_IDLE_TIMEOUT.as_secs()
+    )
 }

@@ -11,7 +11,7 @@ use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 use highwater_mirror::error::SourceError;
 use highwater_mirror_link::SourceDial;
-use highwater_mirror_link::source::Source;
+use highwater_mirror_link::source::SourceClient;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{FetchPartition, FetchRequest, FetchTopic};
 use highwater_report::CliError;
@@ -29,9 +29,10 @@ const FETCH_WAIT_MS: i32 = 500;
 pub(super) type Logs = SortedMap<Lane, Range<Offset>>;
 
 /// A client that reads our own cluster as a mirror reads its source.
-pub(super) fn own_reader(connect: &ConnectArgs, client: &Client) -> Result<Source, CliError> {
+pub(super) fn own_reader(connect: &ConnectArgs, client: &Client) -> Result<SourceClient, CliError> {
     let bootstrap = Vec::from_iter(client.bootstrap().iter().map(ToString::to_string)).join(",");
-    Source::new(SourceDial::new(connect.dial()?), &bootstrap, &ConfigMap::new()).map_err(CliError::usage)
+    SourceClient::new(SourceDial::new(connect.dial()?), &bootstrap, &ConfigMap::new())
+        .map_err(CliError::usage)
 }
 
 /// The first `count` partitions of a topic.
@@ -45,10 +46,10 @@ pub(super) fn place(lane: &Lane) -> String {
 }
 
 /// Where these logs start and end. A partition whose leader does not tell is left out.
-pub(super) async fn logs(cluster: &Source, lanes: &[Lane]) -> Result<Logs, SourceError> {
+pub(super) async fn logs(cluster: &SourceClient, lanes: &[Lane]) -> Result<Logs, SourceError> {
     let mut topics = Vec::from_iter(lanes.iter().map(|lane| &*lane.topic));
     topics.dedup();
-    cluster.cluster().refresh(Some(&topics)).await.map_err(|error| cluster.explain(&error))?;
+    cluster.cluster().refresh(Some(&topics)).await.map_err(|error| cluster.describe_error(&error))?;
     let starts = list(cluster, lanes, EARLIEST).await?;
     let ends = list(cluster, lanes, LATEST).await?;
     let log = |(lane, start): (Lane, Offset)| ends.get(&lane).map(|end| (lane, start..start.max(*end)));
@@ -57,7 +58,7 @@ pub(super) async fn logs(cluster: &Source, lanes: &[Lane]) -> Result<Logs, Sourc
 
 /// The first offset whose record is of this time or newer. `None` if there is none.
 pub(super) async fn first_since(
-    cluster: &Source,
+    cluster: &SourceClient,
     lane: &Lane,
     time: Timestamp,
 ) -> Result<Option<Offset>, SourceError> {
@@ -66,17 +67,17 @@ pub(super) async fn first_since(
 }
 
 async fn list(
-    cluster: &Source,
+    cluster: &SourceClient,
     lanes: &[Lane],
     which: Timestamp,
 ) -> Result<SortedMap<Lane, Offset>, SourceError> {
     let deadline = Instant::now() + PATIENCE / 5;
     loop {
         let found = offsets::list_all(cluster.cluster(), lanes, which).await;
-        let found = found.map_err(|error| cluster.explain(&error))?;
+        let found = found.map_err(|error| cluster.describe_error(&error))?;
         match found.failed {
             Some(error) if error.is_retriable() && Instant::now() < deadline => sleep(PAUSE).await,
-            Some(error) if found.offsets.is_empty() => return Err(cluster.explain(&error)),
+            Some(error) if found.offsets.is_empty() => return Err(cluster.describe_error(&error)),
             _ => return Ok(found.offsets.into_iter().map(|(lane, found)| (lane, found.offset)).collect()),
         }
     }
@@ -84,7 +85,7 @@ async fn list(
 
 /// The batches from `offset` on: at least one, and then up to `bytes_max`. `None` if the log does not have that offset.
 pub(super) async fn fetch(
-    cluster: &Source,
+    cluster: &SourceClient,
     lane: &Lane,
     offset: Offset,
     bytes_max: i32,
@@ -104,8 +105,8 @@ pub(super) async fn fetch(
         ..FetchRequest::default()
     };
     let fetched = cluster
-        .turns
-        .take(|| fetch_patiently(cluster, lane, &request), |it| matches!(it, Ok(Fetched::Throttled)));
+        .fetch_gate
+        .run(|| fetch_patiently(cluster, lane, &request), |it| matches!(it, Ok(Fetched::Throttled)));
     match fetched.await? {
         Fetched::Batches(bytes) => Ok(Some(bytes)),
         Fetched::OutOfRange => Ok(None),
@@ -124,7 +125,7 @@ enum Fetched {
 }
 
 async fn fetch_patiently(
-    cluster: &Source,
+    cluster: &SourceClient,
     lane: &Lane,
     request: &FetchRequest,
 ) -> Result<Fetched, SourceError> {
@@ -141,8 +142,12 @@ async fn fetch_patiently(
     }
 }
 
-async fn fetch_once(cluster: &Source, lane: &Lane, request: &FetchRequest) -> Result<Fetched, SourceError> {
-    let explain = |error: ClientError| cluster.explain(&error);
+async fn fetch_once(
+    cluster: &SourceClient,
+    lane: &Lane,
+    request: &FetchRequest,
+) -> Result<Fetched, SourceError> {
+    let explain = |error: ClientError| cluster.describe_error(&error);
     let (leader, _) = cluster.cluster().leader(&lane.topic, lane.partition).await.map_err(explain)?;
     let answer = cluster.fetch(leader, request, false).await?;
     let (code, bytes) = match answer.responses.into_iter().flat_map(|topic| topic.partitions).next() {

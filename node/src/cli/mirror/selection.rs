@@ -3,7 +3,7 @@
 use clap::Args;
 use highwater_core::metadata::{Mirror, MirrorOptions};
 use highwater_core::sorted::SortedSet;
-use highwater_mirror::selection::Selection;
+use highwater_mirror::selection::MirrorSelection;
 use highwater_report::CliError;
 
 /// Flags of `check` and `create`.
@@ -47,7 +47,7 @@ impl SelectionArgs {
         &self,
         mirror: &mut Mirror,
         options: &mut MirrorOptions,
-    ) -> Result<Selection, CliError> {
+    ) -> Result<MirrorSelection, CliError> {
         if !self.topics.is_empty() {
             // No topic has a blank in its name, but a group may.
             let listed = self.topics.join(",").replace(char::is_whitespace, ",");
@@ -60,16 +60,16 @@ impl SelectionArgs {
             mirror.groups = expression(&self.groups.join(","));
         }
         if self.no_acls || self.acls {
-            mirror.copies_rules = self.acls;
+            mirror.should_copy_rules = self.acls;
         }
         self.exclude(options)?;
-        options.tiers |= self.tiered;
-        Selection::of(mirror, options).map_err(CliError::usage)
+        options.is_tiered |= self.tiered;
+        MirrorSelection::compile(mirror, options).map_err(CliError::usage)
     }
 
     fn exclude(&self, options: &mut MirrorOptions) -> Result<(), CliError> {
         if self.no_exclusions {
-            *options = MirrorOptions { tiers: options.tiers, ..MirrorOptions::default() };
+            *options = MirrorOptions { is_tiered: options.is_tiered, ..MirrorOptions::default() };
         }
         let add = |pattern: &mut String, typed: &str| {
             let known = Vec::from_iter(alternatives(pattern).into_iter().map(str::to_owned));

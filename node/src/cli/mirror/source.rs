@@ -7,7 +7,7 @@ use highwater_core::config::ConfigMap;
 use highwater_core::metadata::Mirror;
 use highwater_core::security::{Secret, jaas};
 use highwater_mirror_link::SourceDial;
-use highwater_mirror_link::source::{REQUEST_TIMEOUT, Source, request_timeout};
+use highwater_mirror_link::source::{REQUEST_TIMEOUT, SourceClient, request_timeout};
 use highwater_registry_client::REGISTRY_SETTINGS;
 use highwater_report::CliError;
 use highwater_security::{SecureDial, inline_stores};
@@ -46,8 +46,8 @@ pub(super) fn default_mirror() -> Mirror {
         cluster_id: String::new(),
         topics: ".*".to_owned(),
         groups: ".*".to_owned(),
-        copies_rules: true,
-        keeps_longer: false,
+        should_copy_rules: true,
+        has_local_retention: false,
         bytes_per_second_max: None,
         interval_ms: INTERVAL_MS,
         is_paused: false,
@@ -101,8 +101,9 @@ fn quote_hint(settings: &ConfigMap) -> String {
 
 impl Access {
     /// A client by which this process reads the source. It connects when it is first used.
-    pub(super) fn reader(&self, bootstrap: &str) -> Result<Source, CliError> {
-        Source::new(SourceDial::new(self.dial.clone()), bootstrap, &self.settings).map_err(CliError::usage)
+    pub(super) fn reader(&self, bootstrap: &str) -> Result<SourceClient, CliError> {
+        SourceClient::new(SourceDial::new(self.dial.clone()), bootstrap, &self.settings)
+            .map_err(CliError::usage)
     }
 
     /// The brokers that the flags name, or else the `known` ones of a mirror.

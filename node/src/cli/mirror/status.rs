@@ -8,9 +8,9 @@ use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::{self, count};
 use highwater_core::sorted::SortedMap;
-use highwater_mirror::finding::Finding;
-use highwater_mirror::message::Scope;
-use highwater_mirror::plan::listed;
+use highwater_mirror::finding::MirrorFinding;
+use highwater_mirror::message::MirrorScope;
+use highwater_mirror::plan::format_name_list;
 use highwater_report::CliError;
 use highwater_report::mirrors::{Lag, MirrorView, State, TopicView};
 use serde::Serialize;
@@ -47,7 +47,7 @@ struct Statuses {
 /// Shows one mirror, or all.
 pub(super) fn run(args: &StatusArgs, output: Output) -> Result<(), CliError> {
     let mirrors = args.connect.run(|client| async move {
-        let scope = |name: &String| Scope { mirror: name.clone(), topics: args.topics.clone() };
+        let scope = |name: &String| MirrorScope { mirror: name.clone(), topics: args.topics.clone() };
         let found = match &args.name {
             Some(name) => vec![controller::status(&client, "status", &scope(name)).await?],
             None => controller::all(&client).await?,
@@ -92,7 +92,7 @@ fn human(mirror: &MirrorView, shows_partitions: bool) -> String {
         }
     }
     let is_told =
-        |finding: &&Finding| mirror.trouble.as_ref().is_some_and(|it| it.why == finding.to_string());
+        |finding: &&MirrorFinding| mirror.trouble.as_ref().is_some_and(|it| it.why == finding.to_string());
     text + &Found::of(&Vec::from_iter(mirror.findings.iter().filter(|it| !is_told(it)).cloned())).human()
 }
 
@@ -159,7 +159,7 @@ fn topic_remarks(topic: &TopicView) -> Vec<String> {
     }
     for (message, partitions) in stopped {
         let (noun, verb) = if partitions.len() == 1 { ("partition", "has") } else { ("partitions", "have") };
-        remarks.push(format!("{name} {noun} {} {verb} stopped: {message}", listed(&partitions)));
+        remarks.push(format!("{name} {noun} {} {verb} stopped: {message}", format_name_list(&partitions)));
     }
     remarks
 }
@@ -177,7 +177,7 @@ fn waits(mirror: &MirrorView) -> Vec<String> {
         }
     }
     let sentence = |(why, (since_ms, places)): (&str, (i64, Vec<String>))| {
-        format!("waiting since {}: {why} ({})", moment(since_ms, mirror.now_ms), listed(&places))
+        format!("waiting since {}: {why} ({})", moment(since_ms, mirror.now_ms), format_name_list(&places))
     };
     reasons.into_iter().map(sentence).collect()
 }
@@ -185,10 +185,10 @@ fn waits(mirror: &MirrorView) -> Vec<String> {
 fn group_remarks(mirror: &MirrorView) -> Vec<String> {
     let mut remarks = Vec::new();
     if !mirror.copied_groups.is_empty() {
-        remarks.push(format!("groups that follow the source: {}", listed(&mirror.copied_groups)));
+        remarks.push(format!("groups that follow the source: {}", format_name_list(&mirror.copied_groups)));
     }
     if !mirror.moved_groups.is_empty() {
-        remarks.push(format!("groups that have moved here: {}", listed(&mirror.moved_groups)));
+        remarks.push(format!("groups that have moved here: {}", format_name_list(&mirror.moved_groups)));
     }
     if let Some(at_ms) = mirror.synced_at_ms.filter(|_| !mirror.state.takes_writes()) {
         let ago = span(mirror.now_ms.saturating_sub(at_ms));

@@ -3,7 +3,7 @@
 use super::controller;
 use highwater_cli_common::output::{note, progress};
 use highwater_cli_common::waiting::Rarely;
-use highwater_mirror::message::Scope;
+use highwater_mirror::message::MirrorScope;
 use highwater_report::CliError;
 use highwater_report::client::Client;
 use highwater_report::mirrors::{MirrorView, PartitionView, State};
@@ -17,7 +17,7 @@ const STOP_GRACE: Duration = Duration::from_secs(1);
 const BAR: &str = "{wide_bar} {human_pos} of {human_len} records, {eta} left";
 
 /// Returns the mirror once it has caught up. Fails if a partition is paused or has stopped, for then it never would.
-pub(super) async fn until_current(client: &Client, scope: &Scope) -> Result<MirrorView, CliError> {
+pub(super) async fn until_current(client: &Client, scope: &MirrorScope) -> Result<MirrorView, CliError> {
     let begun = Instant::now();
     let mut rarely = Rarely::new();
     let bar = progress(None, BAR);

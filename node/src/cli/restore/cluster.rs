@@ -16,12 +16,12 @@ use super::target::{self, LOOK_INTERVAL};
 use super::watch::Watch;
 use super::{RestoreArgs, check_damage, leaders, now, receipts, telling};
 use highwater_cli_common::Output;
-use highwater_cli_common::waiting::listed;
+use highwater_cli_common::waiting::format_name_list;
 use highwater_core::metadata::restoration::Restoration;
 use highwater_report::client::Client;
 use highwater_report::{CliError, datetime};
-use highwater_tier::claim::{self, Claim, Owner, Standing};
-use highwater_tier::restore::{Receipt, Scope};
+use highwater_tier::ownership::{self, OwnershipMarker, OwnershipStatus, StoreOwner};
+use highwater_tier::restore::{RestoreReceipt, RestoreScope};
 use std::time::{Duration, Instant};
 
 /// How long the command waits for nodes of the new cluster that do not run yet.
@@ -58,7 +58,7 @@ pub(super) async fn restore(
     let watch = Watch::begin(home, &claim).await?;
     let chosen = source.backup(args.at).await?;
     let options = args.options(generation, &survey)?;
-    let mut plan = source.plan(args, &chosen.backup, Scope::Cluster, options).await?;
+    let mut plan = source.plan(args, &chosen.backup, RestoreScope::Cluster, options).await?;
     check_damage(args, &plan)?;
     target::check(client, &plan.restoration).await?;
 
@@ -74,7 +74,7 @@ pub(super) async fn restore(
     }
     home.ask("writing the repairs", plan.write_repairs(&*home.store)).await?;
     let receipt = receipts::asked(args, source, Some(chosen.backup.name));
-    home.ask("writing the receipt", receipt.write(&*home.store, &Receipt::name(generation))).await?;
+    home.ask("writing the receipt", receipt.write(&*home.store, &RestoreReceipt::name(generation))).await?;
     let mut notes = target::commit(client, &plan.restoration).await?;
     notes.extend(own.map(|home| note_on_copy(source, &home)));
     output.print(&Report::of(source, &chosen, &plan, Outcome::Restored, notes), Report::text)?;
@@ -86,13 +86,13 @@ async fn finish_earlier_run(
     args: &RestoreArgs,
     (source, home): (&Source, &Source),
     client: &Client,
-    claim: &Claim,
+    claim: &OwnershipMarker,
     output: Output,
 ) -> Result<(), CliError> {
-    let name = Receipt::name(claim.generation);
-    let earlier = home.ask("reading the receipt", Receipt::read(&*home.store, &name)).await?;
+    let name = RestoreReceipt::name(claim.generation);
+    let earlier = home.ask("reading the receipt", RestoreReceipt::read(&*home.store, &name)).await?;
     let has_reclaimed = earlier.as_ref().is_some_and(|earlier| earlier.backup.is_none());
-    let asks_for_own_backup = !args.read_only && args.at.is_some_and(|at| at >= claim.at);
+    let asks_for_own_backup = !args.read_only && args.at.is_some_and(|at| at >= claim.created_at);
     if claim.generation == 0 || has_reclaimed || asks_for_own_backup {
         return Err(CliError::new(format!(
             "this cluster has written the backups in {}, and only an empty one can take them\n  \
@@ -102,9 +102,14 @@ async fn finish_earlier_run(
     }
     let backup = if args.at.is_some() { Some(source.backup(args.at).await?.backup.name) } else { None };
     // An earlier release wrote no receipt, and knew neither copies nor settings.
-    let earlier = earlier.unwrap_or(Receipt { backup, downloads_all: args.download, ..Receipt::default() });
+    let earlier = earlier.unwrap_or(RestoreReceipt {
+        backup,
+        download_all: args.download,
+        ..RestoreReceipt::default()
+    });
     receipts::check_same(&earlier, &receipts::asked(args, source, backup), START_EMPTY)?;
-    let text = format!("This cluster was restored from {} at {}.", source.url, datetime::format(claim.at));
+    let text =
+        format!("This cluster was restored from {} at {}.", source.url, datetime::format(claim.created_at));
     print_done_before(output, source, &text)?;
     leaders::wait_for_topics(client, None).await
 }
@@ -114,12 +119,12 @@ async fn wait_for_nodes(client: &Client) -> Result<(), CliError> {
     let begun = Instant::now();
     let waiting = async {
         loop {
-            let absent = target::survey(client).await?.absent_nodes;
+            let absent = target::survey(client).await?.offline_nodes;
             if absent.is_empty() {
                 return Ok(());
             }
             if begun.elapsed() >= NODES_WAIT_MAX {
-                let ids = listed(&Vec::from_iter(absent.iter().map(ToString::to_string)));
+                let ids = format_name_list(&Vec::from_iter(absent.iter().map(ToString::to_string)));
                 return Err(CliError::new(format!(
                     "nothing is restored, because these nodes of the cluster do not run: {ids}\n  \
                      start them, so that they get their share of the partitions; --force goes on without them"
@@ -131,15 +136,20 @@ async fn wait_for_nodes(client: &Client) -> Result<(), CliError> {
     telling(|| "not all nodes of the cluster run".to_owned(), waiting).await
 }
 
-async fn take_over(source: &Source, client: &Client, generation: u32, owner: &Owner) -> Result<(), CliError> {
-    let claiming = claim::claim(&*source.store, generation, owner, now());
+async fn take_over(
+    source: &Source,
+    client: &Client,
+    generation: u32,
+    owner: &StoreOwner,
+) -> Result<(), CliError> {
+    let claiming = ownership::acquire(&*source.store, generation, owner, now());
     match source.ask("writing the ownership marker", claiming).await? {
-        Standing::Ours(claim) => target::survey_with_claim(client, source, &claim).await.map(drop),
-        Standing::Foreign(other) => Err(CliError::new(format!(
+        OwnershipStatus::Owned(claim) => target::survey_with_claim(client, source, &claim).await.map(drop),
+        OwnershipStatus::Foreign(other) => Err(CliError::new(format!(
             "nothing is restored, because the cluster {} has just taken {} over",
             other.owner.cluster_id, source.url
         ))),
-        Standing::Unclaimed => Err(CliError::new(format!(
+        OwnershipStatus::Unowned => Err(CliError::new(format!(
             "nothing is restored, because {} does not keep the ownership marker",
             source.url
         ))),

@@ -6,7 +6,7 @@
 use super::target::LOOK_INTERVAL;
 use super::telling;
 use highwater_cli_common::output::{count, note};
-use highwater_cli_common::waiting::listed;
+use highwater_cli_common::waiting::format_name_list;
 use highwater_core::ids::{BrokerId, Offset};
 use highwater_core::sorted::SortedMap;
 use highwater_protocol::ErrorCode;
@@ -14,14 +14,14 @@ use highwater_protocol::messages::{ListOffsetsPartition, ListOffsetsRequest, Lis
 use highwater_report::CliError;
 use highwater_report::client::Client;
 use highwater_report::offsets::{LATEST, Place};
-use highwater_tier::restore::Plan;
+use highwater_tier::restore::RestorePlan;
 use std::cell::RefCell;
 
 /// The partitions that do not serve yet, each with the offset that its log has to reach.
 type Awaited = SortedMap<Place, Offset>;
 
 /// Waits for the partitions of a plan.
-pub(super) async fn wait_for_plan(client: &Client, plan: &Plan) -> Result<(), CliError> {
+pub(super) async fn wait_for_plan(client: &Client, plan: &RestorePlan) -> Result<(), CliError> {
     let ends = plan.partitions.iter().map(|end| {
         let place = Place::new(&end.topic, end.partition.partition.0);
         (place, end.restored.map_or(Offset::ZERO, |pointer| pointer.end))
@@ -65,7 +65,7 @@ async fn wait(client: &Client, awaited: Awaited) {
         format!(
             "{} of {all} partitions serve, and the brokers still load {}; they go on if this command ends, and log what fails",
             all - names.len(),
-            listed(&names)
+            format_name_list(&names)
         )
     };
     telling(how_far, looking).await;

@@ -18,11 +18,11 @@ use highwater_cli_common::alter::parse_setting;
 use highwater_cli_common::connect::{ConnectArgs, block_on};
 use highwater_cli_common::output::{count, note};
 use highwater_cli_common::waiting::Rarely;
-use highwater_core::metadata::restoration::{RESTORATION_BYTES_MAX, Survey};
+use highwater_core::metadata::restoration::{RESTORATION_BYTES_MAX, RestoreTargetSummary};
 use highwater_core::time::Timestamp;
 use highwater_report::random::random;
 use highwater_report::{CliError, datetime};
-use highwater_tier::restore::{Options, Plan, Scope};
+use highwater_tier::restore::{RestoreOptions, RestorePlan, RestoreScope};
 use report::{Outcome, Report};
 use source::{Source, StoreArgs};
 use std::path::PathBuf;
@@ -92,18 +92,18 @@ pub(super) struct RestoreArgs {
 
 impl RestoreArgs {
     /// How to plan for the surveyed cluster.
-    fn options(&self, generation: u32, survey: &Survey) -> Result<Options, CliError> {
+    fn options(&self, generation: u32, survey: &RestoreTargetSummary) -> Result<RestoreOptions, CliError> {
         let policy = self.settings.iter().rfind(|(name, _)| name == "cleanup.policy");
         let tiering = self.settings.iter().rfind(|(name, _)| name == "remote.storage.enable");
         // A compacted topic cannot be tiered.
         let is_untiered = policy.is_some_and(|(_, value)| value.contains("compact"))
             || tiering.is_some_and(|(_, value)| value.eq_ignore_ascii_case("false"));
-        Ok(Options {
+        Ok(RestoreOptions {
             generation,
             metadata_offset: survey.metadata_offset,
-            compacts_by_default: survey.compacts_by_default,
-            downloads_all: self.download || is_untiered,
-            checks_all: self.dry_run,
+            compact_by_default: survey.is_compacted_by_default,
+            download_all: self.download || is_untiered,
+            verify_all: self.dry_run,
             now: now(),
             random: u64::from_le_bytes(random()?),
         })
@@ -134,12 +134,13 @@ async fn rehearse(args: &RestoreArgs, source: &Source, output: Output) -> Result
         Some(name) => {
             let current = source.backup(None).await?.backup.image.topic(name).map(|topic| topic.id);
             let (chosen, id) = source.backup_with_topic(args.at, name, current).await?;
-            (chosen, Scope::Topic(id, args.new_name.as_deref().unwrap_or(name)))
+            (chosen, RestoreScope::Topic(id, args.new_name.as_deref().unwrap_or(name)))
         }
-        None => (source.backup(args.at).await?, Scope::Cluster),
+        None => (source.backup(args.at).await?, RestoreScope::Cluster),
     };
-    let plan =
-        source.plan(args, &chosen.backup, scope, args.options(generation, &Survey::default())?).await?;
+    let plan = source
+        .plan(args, &chosen.backup, scope, args.options(generation, &RestoreTargetSummary::default())?)
+        .await?;
     output.print(&Report::of(source, &chosen, &plan, Outcome::Rehearsed, Vec::new()), Report::text)?;
 
     let bytes = plan.restoration.encode().len();
@@ -158,7 +159,7 @@ async fn rehearse(args: &RestoreArgs, source: &Source, output: Output) -> Result
 }
 
 /// Refuses a plan that loses records, unless the operator has allowed that.
-fn check_damage(args: &RestoreArgs, plan: &Plan) -> Result<(), CliError> {
+fn check_damage(args: &RestoreArgs, plan: &RestorePlan) -> Result<(), CliError> {
     if plan.damage.is_empty() || args.skip_damaged {
         return Ok(());
     }

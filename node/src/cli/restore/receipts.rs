@@ -4,22 +4,26 @@ use super::RestoreArgs;
 use super::source::Source;
 use highwater_report::{CliError, datetime};
 use highwater_tier::backup::BackupName;
-use highwater_tier::restore::Receipt;
+use highwater_tier::restore::RestoreReceipt;
 
 /// What this run is asked for.
-pub(super) fn asked(args: &RestoreArgs, source: &Source, backup: Option<BackupName>) -> Receipt {
-    Receipt {
+pub(super) fn asked(args: &RestoreArgs, source: &Source, backup: Option<BackupName>) -> RestoreReceipt {
+    RestoreReceipt {
         backup,
         was_chosen_by_time: args.at.is_some(),
         topic: args.topic.clone(),
         copied_from: args.read_only.then(|| source.url.clone()),
-        downloads_all: args.download,
+        download_all: args.download,
         settings: args.settings.iter().cloned().collect(),
     }
 }
 
 /// Fails unless the earlier run has done what this one is asked for. `way_out` says how to get that.
-pub(super) fn check_same(earlier: &Receipt, asked: &Receipt, way_out: &str) -> Result<(), CliError> {
+pub(super) fn check_same(
+    earlier: &RestoreReceipt,
+    asked: &RestoreReceipt,
+    way_out: &str,
+) -> Result<(), CliError> {
     let is_other_backup =
         if asked.was_chosen_by_time { asked.backup != earlier.backup } else { earlier.was_chosen_by_time };
     let time = earlier.backup.map_or("unknown".to_owned(), |name| datetime::format(name.time));
@@ -27,7 +31,7 @@ pub(super) fn check_same(earlier: &Receipt, asked: &Receipt, way_out: &str) -> R
         (earlier.topic != asked.topic, format!("the topic {}", earlier.topic.as_deref().unwrap_or_default())),
         (earlier.copied_from != asked.copied_from, "another store".to_owned()),
         (is_other_backup, format!("the backup of {time}")),
-        (asked.downloads_all && !earlier.downloads_all, "no --download".to_owned()),
+        (asked.download_all && !earlier.download_all, "no --download".to_owned()),
         (earlier.settings != asked.settings, "other values of --set".to_owned()),
     ];
     match differences.into_iter().find(|(differs, _)| *differs) {

@@ -4,14 +4,14 @@ use super::now;
 use super::source::Source;
 use highwater_cli_common::Output;
 use highwater_cli_common::output::{align_right, bytes, count, table, text};
-use highwater_cli_common::waiting::listed;
+use highwater_cli_common::waiting::format_name_list;
 use highwater_core::metadata::Record;
 use highwater_core::security::SecurityRecord;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::time::Timestamp;
 use highwater_report::groups::lag::duration;
 use highwater_report::{CliError, datetime};
-use highwater_tier::restore::{Chosen, PartitionEnd, Plan};
+use highwater_tier::restore::{PartitionEnd, RestorePlan, SelectedBackup};
 use serde::Serialize;
 use std::fmt::Write;
 use std::sync::atomic::Ordering::Relaxed;
@@ -140,8 +140,8 @@ impl Report {
     /// `notes` are those that the plan cannot know.
     pub(super) fn of(
         source: &Source,
-        chosen: &Chosen,
-        plan: &Plan,
+        chosen: &SelectedBackup,
+        plan: &RestorePlan,
         outcome: Outcome,
         notes: Vec<String>,
     ) -> Self {
@@ -175,7 +175,7 @@ impl Report {
             first_offset: damage.offsets.start.0,
             last_offset: damage.offsets.end.0 - 1,
             object: damage.object.to_string(),
-            why: damage.why.clone(),
+            why: damage.reason.clone(),
         });
         let name = chosen.backup.name;
         Self {
@@ -324,7 +324,7 @@ impl Report {
                 torn.producer_id.to_string(),
                 format!("{} or more", torn.transactions),
                 torn.since_timestamp.map_or("unknown".to_owned(), |since| datetime::format(Timestamp(since))),
-                listed(&torn.partitions),
+                format_name_list(&torn.partitions),
             ]);
         }
         align_right(&mut rows, &[1, 2]);
@@ -337,7 +337,7 @@ fn age(ms: Option<i64>) -> String {
 }
 
 /// What the tables do not say by themselves.
-fn notes_of(plan: &Plan, outcome: Outcome) -> Vec<String> {
+fn notes_of(plan: &RestorePlan, outcome: Outcome) -> Vec<String> {
     let mut notes = Vec::new();
     let saved = plan.partitions.iter().filter(|end| end.saved.is_some_and(|pointer| pointer.has_records()));
     let saved = SortedSet::from_iter(saved.map(|end| &end.topic));
@@ -347,14 +347,14 @@ fn notes_of(plan: &Plan, outcome: Outcome) -> Vec<String> {
         notes.push(format!(
             "The store has no records of these topics, so they come back EMPTY: {}. It gets a topic's records with \
              remote.storage.enable=true, or those of all topics with highwater.tiering.backup=true.",
-            listed(&empty)
+            format_name_list(&empty)
         ));
     }
     if !plan.newly_tiered.is_empty() {
         notes.push(format!(
             "These topics come back with remote.storage.enable=true, and their records stay in the store (--download copies them \
              to the disks instead): {}.",
-            listed(&plan.newly_tiered)
+            format_name_list(&plan.newly_tiered)
         ));
     }
     let is_tiered = |end: &PartitionEnd| end.restored.is_some_and(|it| it.is_tiered() && it.has_records());

@@ -3,16 +3,18 @@
 use super::{RestoreArgs, check_damage, telling};
 use crate::cli::settings;
 use clap::Args;
-use highwater_broker::config::Loader;
+use highwater_broker::config::ConfigLoader;
 use highwater_cli_common::output::{bytes, note};
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::is_internal;
-use highwater_core::metadata::restoration::Survey;
+use highwater_core::metadata::restoration::RestoreTargetSummary;
 use highwater_core::time::Timestamp;
 use highwater_report::{CliError, datetime};
-use highwater_tier::backup::{self, Backup, BackupName};
-use highwater_tier::claim::{self, Claim};
-use highwater_tier::restore::{self, Chosen, Copying, Options, Plan, Progress, Scope};
+use highwater_tier::backup::{self, BackupName, MetadataBackup};
+use highwater_tier::ownership::{self, OwnershipMarker};
+use highwater_tier::restore::{
+    self, CopyParams, RestoreOptions, RestorePlan, RestoreProgress, RestoreScope, SelectedBackup,
+};
 use highwater_tier::store::Store;
 use std::fmt::Display;
 use std::path::PathBuf;
@@ -41,13 +43,13 @@ pub(super) struct Source {
     pub(super) url: String,
     pub(super) store: Arc<dyn Store>,
     /// What the plan has read.
-    pub(super) progress: Progress,
+    pub(super) progress: RestoreProgress,
 }
 
 impl Source {
     /// Reads the settings as a node does: a flag is stronger than a variable, and a variable is stronger than the file.
     pub(super) fn open(args: &StoreArgs) -> Result<Self, CliError> {
-        let mut loader = Loader::new();
+        let mut loader = ConfigLoader::new();
         if let Some(path) = &args.node_config {
             loader = loader.file(path).map_err(CliError::usage)?;
         }
@@ -67,11 +69,11 @@ impl Source {
             ));
         };
         let store = highwater_store::open(&settings).map_err(CliError::usage)?;
-        Ok(Self { url: settings.url, store, progress: Progress::default() })
+        Ok(Self { url: settings.url, store, progress: RestoreProgress::default() })
     }
 
     /// The surveyed cluster's own store, for `--read-only`. Without settings of its own it is reached as the source is.
-    pub(super) fn of_cluster(args: &RestoreArgs, survey: &Survey) -> Result<Self, CliError> {
+    pub(super) fn of_cluster(args: &RestoreArgs, survey: &RestoreTargetSummary) -> Result<Self, CliError> {
         let Some(url) = survey.store_url.clone() else {
             return Err(CliError::new(
                 "this cluster has no object store to copy into\n  \
@@ -100,8 +102,8 @@ impl Source {
     }
 
     /// The claim of the cluster that has the store now.
-    pub(super) async fn claim(&self) -> Result<Claim, CliError> {
-        let newest = self.ask("reading the ownership markers", claim::newest(&*self.store, None)).await?;
+    pub(super) async fn claim(&self) -> Result<OwnershipMarker, CliError> {
+        let newest = self.ask("reading the ownership markers", ownership::newest(&*self.store, None)).await?;
         newest.ok_or_else(|| {
             CliError::new(format!(
                 "no cluster has ever written to {}\n  the URL has to be the old cluster's highwater.tiering.url, with its prefix",
@@ -116,7 +118,7 @@ impl Source {
     }
 
     /// The newest readable backup at or before a time.
-    pub(super) async fn backup(&self, at: Option<Timestamp>) -> Result<Chosen, CliError> {
+    pub(super) async fn backup(&self, at: Option<Timestamp>) -> Result<SelectedBackup, CliError> {
         let names = self.names().await?;
         let chosen =
             self.ask("reading the newest backup", restore::newest_backup(&*self.store, &names, at)).await?;
@@ -133,11 +135,11 @@ impl Source {
         at: Option<Timestamp>,
         name: &str,
         current: Option<TopicId>,
-    ) -> Result<(Chosen, TopicId), CliError> {
+    ) -> Result<(SelectedBackup, TopicId), CliError> {
         let names = self.names().await?;
         let lacks = || self.lacks(&format!("no backup with a topic {name}"), &names, at);
         let what = format!("searching {} backups for the topic {name}", names.len());
-        let all = self.ask(&what, restore::namesakes(&*self.store, &names, at, name)).await?;
+        let all = self.ask(&what, restore::topics_with_name(&*self.store, &names, at, name)).await?;
         let deleted = Vec::from_iter(all.iter().filter(|(id, _)| at.is_none() && Some(*id) != current));
         if deleted.len() > 1 {
             let flag =
@@ -153,8 +155,9 @@ impl Source {
             return Err(lacks().suggesting(name, newest.backup.image.topics().map(|topic| &*topic.name)));
         };
         let is_wanted = |found: TopicId| found == *id;
-        let found =
-            self.ask(&what, restore::deleted_topic(&*self.store, &names, at, name, &is_wanted)).await?;
+        let found = self
+            .ask(&what, restore::newest_backup_with_topic(&*self.store, &names, at, name, &is_wanted))
+            .await?;
         let found = found.ok_or_else(lacks)?;
         tell_unreadable(&found.0);
         Ok(found)
@@ -176,10 +179,10 @@ impl Source {
     pub(super) async fn plan(
         &self,
         args: &RestoreArgs,
-        backup: &Backup,
-        scope: Scope<'_>,
-        options: Options,
-    ) -> Result<Plan, CliError> {
+        backup: &MetadataBackup,
+        scope: RestoreScope<'_>,
+        options: RestoreOptions,
+    ) -> Result<RestorePlan, CliError> {
         let progress = &self.progress;
         let how_far = || {
             let (done, all) = (progress.partitions_done.load(Relaxed), progress.partitions.load(Relaxed));
@@ -189,7 +192,7 @@ impl Source {
         let planned = telling(how_far, restore::plan(&*self.store, backup, scope, options, progress)).await;
         let mut plan = planned
             .map_err(|error| CliError::new(format!("the backup in {} cannot be read: {error}", self.url)))?;
-        plan.restoration.terms.allows_weaker = args.allow_weaker_settings;
+        plan.restoration.conditions.allow_weaker_settings = args.allow_weaker_settings;
         for topic in plan.restoration.topics.iter_mut().filter(|topic| !is_internal(&topic.name)) {
             topic.settings.extend(args.settings.iter().cloned());
         }
@@ -200,14 +203,14 @@ impl Source {
     pub(super) async fn copy(
         &self,
         args: &RestoreArgs,
-        plan: &mut Plan,
+        plan: &mut RestorePlan,
         to: &Self,
-        options: Options,
+        options: RestoreOptions,
     ) -> Result<(), CliError> {
         let progress = &self.progress;
         let how_far =
             || format!("copying records to {}: {} read", to.url, bytes(progress.bytes.load(Relaxed)));
-        let copying = Copying { from: &*self.store, to: &*to.store, options, progress };
+        let copying = CopyParams { source: &*self.store, target: &*to.store, options, progress };
         telling(how_far, plan.copy(copying)).await.map_err(|error| {
             CliError::new(format!("nothing is restored, because copying to {} has failed: {error}", to.url))
         })?;
@@ -217,7 +220,7 @@ impl Source {
     }
 }
 
-fn tell_unreadable(chosen: &Chosen) {
+fn tell_unreadable(chosen: &SelectedBackup) {
     for why in &chosen.unreadable {
         note(format!("warning: a newer backup is passed over: {why}"));
     }

@@ -3,11 +3,11 @@
 use super::source::Source;
 use super::{RestoreArgs, telling};
 use bytes::Bytes;
-use highwater_core::metadata::restoration::{Restoration, Survey};
+use highwater_core::metadata::restoration::{Restoration, RestoreTargetSummary};
 use highwater_protocol::messages::{RestoreRequest, RestoreResponse};
 use highwater_report::CliError;
 use highwater_report::client::Client;
-use highwater_tier::claim::{Claim, Owner};
+use highwater_tier::ownership::{OwnershipMarker, StoreOwner};
 use std::time::{Duration, Instant};
 
 /// How long the active controller may take to read the newest claim.
@@ -20,10 +20,10 @@ const ANSWER_MAX: Duration = Duration::from_secs(300);
 pub(in crate::cli) const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// What the cluster is like.
-pub(in crate::cli) async fn survey(client: &Client) -> Result<Survey, CliError> {
+pub(in crate::cli) async fn survey(client: &Client) -> Result<RestoreTargetSummary, CliError> {
     let request = RestoreRequest { restoration: Bytes::new(), validate_only: true };
     let answer = ask(client, &request, "the cluster cannot take a restore").await?;
-    Survey::decode(&answer.survey).ok_or_else(|| {
+    RestoreTargetSummary::decode(&answer.survey).ok_or_else(|| {
         CliError::new("the cluster's answer cannot be read: run the command of the same release as the nodes")
     })
 }
@@ -56,8 +56,8 @@ pub(super) async fn own_store(
 pub(super) async fn survey_with_claim(
     client: &Client,
     source: &Source,
-    claim: &Claim,
-) -> Result<(Survey, Owner), CliError> {
+    claim: &OwnershipMarker,
+) -> Result<(RestoreTargetSummary, StoreOwner), CliError> {
     let begun = Instant::now();
     let looking = async {
         loop {
@@ -68,8 +68,9 @@ pub(super) async fn survey_with_claim(
                     source.url
                 )));
             };
-            let owner = survey.store_mark.map(|mark| Owner { cluster_id: survey.cluster_id.clone(), mark });
-            match (owner, survey.claim) {
+            let owner =
+                survey.store_mark.map(|mark| StoreOwner { cluster_id: survey.cluster_id.clone(), mark });
+            match (owner, survey.ownership_marker) {
                 (Some(owner), Some(seen)) if seen == (claim.generation, claim.owner.mark) => {
                     return Ok((survey, owner));
                 }
@@ -97,8 +98,10 @@ pub(super) async fn survey_with_claim(
 }
 
 /// Whether waiting is of no use: a claim never changes, so the same generation with another owner lies in another store.
-fn is_another_store(survey: &Survey, claim: &Claim) -> bool {
-    survey.claim.is_some_and(|(generation, mark)| generation == claim.generation && mark != claim.owner.mark)
+fn is_another_store(survey: &RestoreTargetSummary, claim: &OwnershipMarker) -> bool {
+    survey
+        .ownership_marker
+        .is_some_and(|(generation, mark)| generation == claim.generation && mark != claim.owner.mark)
 }
 
 /// Asks whether the controller would take this restoration.

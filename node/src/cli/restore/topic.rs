@@ -10,14 +10,14 @@ use super::{RestoreArgs, check_damage, leaders, now, receipts, target, telling};
 use crate::cli::backup;
 use highwater_cli_common::Output;
 use highwater_core::ids::TopicId;
-use highwater_core::metadata::restoration::Survey;
+use highwater_core::metadata::restoration::RestoreTargetSummary;
 use highwater_core::metadata::{is_internal, validate_topic_name};
 use highwater_report::CliError;
 use highwater_report::client::Client;
 use highwater_report::random::random;
 use highwater_tier::backup::BackupName;
-use highwater_tier::garbage::Hold;
-use highwater_tier::restore::{Receipt, Scope};
+use highwater_tier::garbage::RestoreHold;
+use highwater_tier::restore::{RestoreReceipt, RestoreScope};
 use std::time::{Duration, Instant};
 
 /// A controller that follows a killed one has the lease within this time.
@@ -61,7 +61,7 @@ pub(super) async fn restore(
     };
     let (chosen, old_id) = source.backup_with_topic(args.at, name, current).await?;
     let options = args.options(generation, &survey)?;
-    let mut plan = source.plan(args, &chosen.backup, Scope::Topic(old_id, new_name), options).await?;
+    let mut plan = source.plan(args, &chosen.backup, RestoreScope::Topic(old_id, new_name), options).await?;
     check_damage(args, &plan)?;
     let is_copy = args.read_only || survey.topics.iter().any(|topic| topic.id == old_id);
     let id = if is_copy { TopicId(random()?) } else { old_id };
@@ -89,7 +89,7 @@ pub(super) async fn restore(
 }
 
 /// The survey of the cluster that writes to this store, and the generation of its claim.
-async fn survey_of_owner(home: &Source, client: &Client) -> Result<(Survey, u32), CliError> {
+async fn survey_of_owner(home: &Source, client: &Client) -> Result<(RestoreTargetSummary, u32), CliError> {
     let claim = home.claim().await?;
     let (survey, owner) = target::survey_with_claim(client, home, &claim).await?;
     if claim.owner != owner || survey.restored_generation < claim.generation {
@@ -136,9 +136,10 @@ async fn check_earlier_run(
     let name_is_taken = || {
         CliError::new(format!("nothing is restored, because the cluster has a topic {new_name}\n  {WAY_OUT}"))
     };
-    let holds = home.ask("looking for an earlier restore", Hold::list(&*home.store, existing)).await?;
+    let holds = home.ask("looking for an earlier restore", RestoreHold::list(&*home.store, existing)).await?;
     let hold = holds.into_iter().max_by_key(|hold| hold.time).ok_or_else(name_is_taken)?;
-    let earlier = home.ask("reading the hold", Receipt::read(&*home.store, &hold.name(existing))).await?;
+    let earlier =
+        home.ask("reading the hold", RestoreReceipt::read(&*home.store, &hold.name(existing))).await?;
     // The hold of an earlier release is empty.
     let earlier = earlier.ok_or_else(name_is_taken)?;
     let backup = match args.at {
@@ -162,16 +163,16 @@ async fn check_backup_is_there(source: &Source, backup: BackupName) -> Result<()
 /// Writes the holds of one topic.
 struct Holder<'a> {
     home: &'a Source,
-    survey: &'a Survey,
+    survey: &'a RestoreTargetSummary,
     generation: u32,
     id: TopicId,
-    receipt: Receipt,
+    receipt: RestoreReceipt,
 }
 
 impl Holder<'_> {
     /// Runs `work` under a hold that is renewed without a gap.
     async fn during(&self, work: impl Future<Output = Result<(), CliError>>) -> Result<(), CliError> {
-        let lasts = Hold::time_max(Duration::from_millis(self.survey.delete_delay_ms));
+        let lasts = RestoreHold::restore_timeout(Duration::from_millis(self.survey.delete_delay_ms));
         let check_in_time = |held_at: Instant| {
             if held_at.elapsed() < lasts {
                 return Ok(());
@@ -194,8 +195,11 @@ impl Holder<'_> {
 
     async fn write(&self) -> Result<Instant, CliError> {
         let begun = Instant::now();
-        let hold =
-            Hold { generation: self.generation, metadata_offset: self.survey.metadata_offset, time: now() };
+        let hold = RestoreHold {
+            generation: self.generation,
+            metadata_offset: self.survey.metadata_offset,
+            time: now(),
+        };
         self.home.ask("writing the hold", self.receipt.write(&*self.home.store, &hold.name(self.id))).await?;
         Ok(begun)
     }

@@ -2,12 +2,12 @@
 
 use super::source::Source;
 use super::{now, telling};
-use highwater_core::metadata::restoration::Survey;
+use highwater_core::metadata::restoration::RestoreTargetSummary;
 use highwater_report::CliError;
 use highwater_report::groups::lag::duration;
 use highwater_tier::backup::BackupName;
-use highwater_tier::claim::Claim;
 use highwater_tier::lease::{self, CLOCK_SKEW, Lease};
+use highwater_tier::ownership::OwnershipMarker;
 use std::time::{Duration, Instant};
 
 /// How often the store is read.
@@ -25,7 +25,7 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    pub(super) async fn begin(source: &Source, claim: &Claim) -> Result<Self, CliError> {
+    pub(super) async fn begin(source: &Source, claim: &OwnershipMarker) -> Result<Self, CliError> {
         let begun = Instant::now();
         let lease =
             source.ask("reading the lease", lease::newest(&*source.store, claim.generation, None)).await?;
@@ -36,8 +36,8 @@ impl Watch {
     pub(super) async fn until_silent(
         &self,
         source: &Source,
-        claim: &Claim,
-        survey: &Survey,
+        claim: &OwnershipMarker,
+        survey: &RestoreTargetSummary,
     ) -> Result<(), CliError> {
         let watching = async {
             loop {
@@ -65,14 +65,14 @@ impl Watch {
         telling(why, watching).await
     }
 
-    fn time_left(&self, claim: &Claim, survey: &Survey) -> Duration {
+    fn time_left(&self, claim: &OwnershipMarker, survey: &RestoreTargetSummary) -> Duration {
         let (silence, age) = if let Some(lease) = self.lease {
             // The successor of a controller that has died waits for one duration itself.
             let silence = if lease.is_released { HANDOVER_MAX } else { lease.duration().saturating_mul(2) };
             (silence, lease.age(now()).saturating_sub(CLOCK_SKEW))
         } else {
             // Without a lease, an idle cluster is silent, too.
-            let last_sign = self.backup.map_or(claim.at, |name| name.time.max(claim.at));
+            let last_sign = self.backup.map_or(claim.created_at, |name| name.time.max(claim.created_at));
             let age = Duration::from_millis(u64::try_from(now().ms_since(last_sign)).unwrap_or(0));
             (Duration::from_millis(survey.backup_interval_ms.saturating_mul(2)), age)
         };

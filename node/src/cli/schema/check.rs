@@ -10,7 +10,7 @@ use highwater_registry_client::level::parse_level;
 use highwater_registry_client::review::Earlier;
 use highwater_registry_client::verdict::Verdict;
 use highwater_report::CliError;
-use highwater_schema::Level;
+use highwater_schema::CompatibilityLevel;
 use std::path::{Path, PathBuf};
 
 /// Flags of `highwater schema check`.
@@ -31,7 +31,7 @@ pub(in crate::cli) struct CheckArgs {
     file: PathBuf,
     /// Check at this level [default: the subject's, or BACKWARD]
     #[arg(long, value_parser = parse_level)]
-    level: Option<Level>,
+    level: Option<CompatibilityLevel>,
     /// End with 1 after warnings, too
     #[arg(long)]
     strict: bool,
@@ -77,7 +77,7 @@ pub(super) fn run(args: &CheckArgs, output: Output) -> Result<(), CliError> {
 
 /// The verdict on two files, and on the imports in which they differ.
 fn between_files(args: &CheckArgs, old: SchemaFile, file: &SchemaFile) -> Result<Verdict, CliError> {
-    let level = args.level.unwrap_or(Level::Backward);
+    let level = args.level.unwrap_or(CompatibilityLevel::Backward);
     let Pair { schemas: [schema, new], changed, shared } = args.schema.parse_alone([&old, file])?;
     let mut verdict = Verdict::validated(level, &new, &[Earlier { name: old.name, schema }]);
     for (name, [schema, new]) in changed {

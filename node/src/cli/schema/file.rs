@@ -2,10 +2,10 @@
 
 use super::import_path::{Imported, Imports, own_first};
 use clap::Args;
-use highwater_broker::config::text::{self, Legacy};
+use highwater_broker::config::text::{self, EncodingFallback};
 use highwater_registry_client::{Deleted, Reference, Registry, subject};
 use highwater_report::CliError;
-use highwater_schema::{Kind, Schema, Source};
+use highwater_schema::{ResolvedReference, Schema, SchemaType};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ const FILE_BYTES_MAX: usize = 16 << 20;
 pub(super) struct FileArgs {
     /// The schema's type: avro, protobuf or json [default: by the file's extension, else by its content]
     #[arg(long = "type", value_name = "TYPE", value_parser = parse_kind)]
-    kind: Option<Kind>,
+    kind: Option<SchemaType>,
     /// The type, import or $ref NAME is this subject's latest version, or the given one; may be repeated
     #[arg(long = "reference", value_name = "NAME=SUBJECT[:VERSION]", value_parser = parse_reference)]
     references: Vec<(String, String)>,
@@ -31,7 +31,7 @@ pub(super) struct FileArgs {
 pub(super) struct SchemaFile {
     /// The path as the user gave it.
     pub(super) name: String,
-    pub(super) kind: Kind,
+    pub(super) kind: SchemaType,
     pub(super) text: String,
 }
 
@@ -44,11 +44,11 @@ pub(super) struct Pair {
     pub(super) shared: Vec<String>,
 }
 
-fn parse_kind(text: &str) -> Result<Kind, String> {
+fn parse_kind(text: &str) -> Result<SchemaType, String> {
     match text.to_ascii_lowercase().as_str() {
-        "avro" | "avsc" => Ok(Kind::Avro),
-        "protobuf" | "proto" => Ok(Kind::Protobuf),
-        "json" | "json-schema" | "jsonschema" => Ok(Kind::Json),
+        "avro" | "avsc" => Ok(SchemaType::Avro),
+        "protobuf" | "proto" => Ok(SchemaType::Protobuf),
+        "json" | "json-schema" | "jsonschema" => Ok(SchemaType::Json),
         _ => Err("the types are avro, protobuf and json".to_owned()),
     }
 }
@@ -76,7 +76,7 @@ fn split_version(place: &str) -> (&str, Option<i32>) {
 }
 
 fn read_text(path: &Path) -> Result<String, CliError> {
-    let text = text::read_file(path, FILE_BYTES_MAX, Legacy::Refused);
+    let text = text::read_file(path, FILE_BYTES_MAX, EncodingFallback::Reject);
     let text = text.map_err(|why| CliError::usage(format!("{}: {why}", path.display())))?;
     if text.trim().is_empty() {
         return Err(CliError::usage(format!("{}: the file is empty", path.display())));
@@ -86,10 +86,10 @@ fn read_text(path: &Path) -> Result<String, CliError> {
 }
 
 /// `.json` says nothing: Avro's schemas are often saved so.
-fn kind_of(path: &Path, text: &str) -> Kind {
+fn kind_of(path: &Path, text: &str) -> SchemaType {
     match path.extension().map(|it| it.to_ascii_lowercase()).as_ref().and_then(|it| it.to_str()) {
-        Some("avsc") => return Kind::Avro,
-        Some("proto") => return Kind::Protobuf,
+        Some("avsc") => return SchemaType::Avro,
+        Some("proto") => return SchemaType::Protobuf,
         _ => {}
     }
     let is_avro_type = |name: &str| {
@@ -104,19 +104,21 @@ fn kind_of(path: &Path, text: &str) -> Kind {
                     schema.keys().all(|key| key == "type" || key == "logicalType" || key.contains('.'))
                 }
                 Some("array") => schema.get("items").is_some_and(|items| {
-                    !schema.contains_key("$schema") && kind_of(path, &items.to_string()) == Kind::Avro
+                    !schema.contains_key("$schema") && kind_of(path, &items.to_string()) == SchemaType::Avro
                 }),
                 // A record with a mistake in its type.
                 _ => schema.get("fields").is_some_and(Value::is_array),
             };
-            if is_avro { Kind::Avro } else { Kind::Json }
+            if is_avro { SchemaType::Avro } else { SchemaType::Json }
         }
-        Ok(Value::Bool(_)) => Kind::Json,
-        Ok(_) => Kind::Avro,
+        Ok(Value::Bool(_)) => SchemaType::Json,
+        Ok(_) => SchemaType::Avro,
         // A mistake in the JSON is the same for both, but Avro's files may have comments.
-        Err(_) if text.contains("\"record\"") || text.trim_start().starts_with(['[', '"']) => Kind::Avro,
-        Err(_) if text.trim_start().starts_with('{') => Kind::Json,
-        Err(_) => Kind::Protobuf,
+        Err(_) if text.contains("\"record\"") || text.trim_start().starts_with(['[', '"']) => {
+            SchemaType::Avro
+        }
+        Err(_) if text.trim_start().starts_with('{') => SchemaType::Json,
+        Err(_) => SchemaType::Protobuf,
     }
 }
 
@@ -170,8 +172,8 @@ impl FileArgs {
             ));
         }
         let parse = |file: &SchemaFile, imports: &[Imported]| {
-            let given = texts.iter().map(|(name, text)| Source { name, text });
-            let found = imports.iter().map(|it| Source { name: &it.name, text: &it.file.text });
+            let given = texts.iter().map(|(name, text)| ResolvedReference { name, text });
+            let found = imports.iter().map(|it| ResolvedReference { name: &it.name, text: &it.file.text });
             let sources = Vec::from_iter(given.chain(found));
             Schema::parse(file.kind, &file.text, &sources)
                 .map(Arc::new)
@@ -203,7 +205,7 @@ impl FileArgs {
 
 impl SchemaFile {
     /// Without a `kind`, the name or the content tells it.
-    pub(super) fn read(path: &Path, kind: Option<Kind>) -> Result<Self, CliError> {
+    pub(super) fn read(path: &Path, kind: Option<SchemaType>) -> Result<Self, CliError> {
         let text = read_text(path)?;
         let name = if path == Path::new("-") { "standard input".into() } else { path.display().to_string() };
         Ok(Self { name, kind: kind.unwrap_or_else(|| kind_of(path, &text)), text })
@@ -221,18 +223,18 @@ mod tests {
     #[test]
     fn the_content_tells_the_type_where_the_name_does_not() {
         for (name, text, kind) in [
-            ("a.AVSC", "{}", Kind::Avro),
-            ("a.proto", "{}", Kind::Protobuf),
-            ("a.json", r#"{"type":"record","name":"A","fields":[]}"#, Kind::Avro),
-            ("a.json", r#"{"type":"array","items":"long"}"#, Kind::Avro),
-            ("a.json", r#"{"type":"array","items":{"type":"object"}}"#, Kind::Json),
-            ("a.json", r#"{"type":"string","maxLength":3}"#, Kind::Json),
-            ("a.json", r#"{"properties":{"fields":{}}}"#, Kind::Json),
-            ("-", r#"{"type":"string"}"#, Kind::Avro),
-            ("-", r#"{"type":"Record","fields":[]}"#, Kind::Avro),
-            ("-", r#"["null","int"]"#, Kind::Avro),
-            ("-", "// Ours\n{\"type\":\"record\",\"fields\":[]}", Kind::Avro),
-            ("-", "// Ours\nmessage A {}", Kind::Protobuf),
+            ("a.AVSC", "{}", SchemaType::Avro),
+            ("a.proto", "{}", SchemaType::Protobuf),
+            ("a.json", r#"{"type":"record","name":"A","fields":[]}"#, SchemaType::Avro),
+            ("a.json", r#"{"type":"array","items":"long"}"#, SchemaType::Avro),
+            ("a.json", r#"{"type":"array","items":{"type":"object"}}"#, SchemaType::Json),
+            ("a.json", r#"{"type":"string","maxLength":3}"#, SchemaType::Json),
+            ("a.json", r#"{"properties":{"fields":{}}}"#, SchemaType::Json),
+            ("-", r#"{"type":"string"}"#, SchemaType::Avro),
+            ("-", r#"{"type":"Record","fields":[]}"#, SchemaType::Avro),
+            ("-", r#"["null","int"]"#, SchemaType::Avro),
+            ("-", "// Ours\n{\"type\":\"record\",\"fields\":[]}", SchemaType::Avro),
+            ("-", "// Ours\nmessage A {}", SchemaType::Protobuf),
         ] {
             assert_eq!(kind_of(Path::new(name), text), kind, "{name} {text}");
         }

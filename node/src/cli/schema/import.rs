@@ -3,7 +3,7 @@
 use super::at;
 use super::export::{read, size};
 use clap::Args;
-use highwater_broker::config::text::{self, Legacy};
+use highwater_broker::config::text::{self, EncodingFallback};
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::{ConnectArgs, block_on};
 use highwater_cli_common::output::{count, note, progress};
@@ -77,7 +77,7 @@ pub(super) fn run(args: &ImportArgs, output: Output) -> Result<(), CliError> {
     }
     block_on(async {
         if is_file {
-            let contents = text::read_file(path, FILE_BYTES_MAX, Legacy::Refused)
+            let contents = text::read_file(path, FILE_BYTES_MAX, EncodingFallback::Reject)
                 .and_then(|it| Contents::from_json(&it));
             let contents = contents.map_err(|why| CliError::usage(format!("--from {}: {why}", args.from)))?;
             return once(args, contents, target(args).await?, output).await;

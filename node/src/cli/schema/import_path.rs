@@ -2,7 +2,7 @@
 
 use super::file::SchemaFile;
 use highwater_report::CliError;
-use highwater_schema::{Kind, protobuf};
+use highwater_schema::{SchemaType, protobuf};
 use std::path::{Component, Path, PathBuf};
 
 /// How long a chain of imports may be. The search recurses along it.
@@ -31,7 +31,7 @@ impl Imports {
         if directories.is_empty() {
             return Ok(Self::default());
         }
-        if file.kind != Kind::Protobuf {
+        if file.kind != SchemaType::Protobuf {
             return Err(CliError::usage(format!(
                 "-I finds the imports of Protobuf, and {} is {}: name what it uses with --reference",
                 file.name, file.kind
@@ -87,7 +87,7 @@ impl Search<'_> {
             if self.chain.len() == CHAIN_MAX {
                 return Err(importer.invalid(&format!("imports are nested more than {CHAIN_MAX} deep")));
             }
-            let file = SchemaFile::read(&self.locate(importer, name)?, Some(Kind::Protobuf))?;
+            let file = SchemaFile::read(&self.locate(importer, name)?, Some(SchemaType::Protobuf))?;
             self.chain.push(name.clone());
             let direct = self.visit(&file)?;
             self.chain.pop();

@@ -6,7 +6,7 @@ use highwater_cli_common::Output;
 use highwater_registry_client::level::{level_of, parse_level, set_level};
 use highwater_registry_client::{Registry, RegistryError, subject};
 use highwater_report::CliError;
-use highwater_schema::Level;
+use highwater_schema::CompatibilityLevel;
 use serde_json::json;
 
 /// Flags of `highwater schema level`.
@@ -24,7 +24,7 @@ pub(in crate::cli) struct LevelArgs {
     subject: Option<String>,
     /// Set this level
     #[arg(long, value_name = "LEVEL", value_parser = parse_level)]
-    set: Option<Level>,
+    set: Option<CompatibilityLevel>,
     /// Remove the subject's own level
     #[arg(long, conflicts_with = "set", requires = "subject")]
     unset: bool,
@@ -68,7 +68,11 @@ pub(super) fn run(args: &LevelArgs, output: Output) -> Result<(), CliError> {
 }
 
 /// Makes the change, and returns the level with whether it is the scope's own.
-async fn level(args: &LevelArgs, scope: &str, registry: &Registry) -> Result<(Level, bool), RegistryError> {
+async fn level(
+    args: &LevelArgs,
+    scope: &str,
+    registry: &Registry,
+) -> Result<(CompatibilityLevel, bool), RegistryError> {
     if args.set.is_some() || args.unset {
         set_level(registry, scope, args.set).await?;
     }

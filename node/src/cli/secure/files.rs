@@ -1,6 +1,6 @@
 //! Files with secrets, and the settings of a client in both dialects.
 
-use highwater_broker::config::text::{self, Legacy};
+use highwater_broker::config::text::{self, EncodingFallback};
 use highwater_core::config::ConfigMap;
 use highwater_core::security::jaas;
 use highwater_core::security::sasl::Mechanism;
@@ -61,7 +61,7 @@ impl Folder {
             self.write(name, text)?;
         }
         self.files.push(Listed { name: name.to_owned(), purpose: purpose.to_owned(), is_new });
-        text::read_file(&path, FILE_BYTES_MAX, Legacy::Latin1)
+        text::read_file(&path, FILE_BYTES_MAX, EncodingFallback::Latin1)
             .map_err(|why| CliError::new(format!("{}: {why}", path.display())))
     }
 

@@ -11,7 +11,7 @@ use highwater_client::random_text;
 use highwater_core::config::ConfigMap;
 use highwater_core::security::sasl::Mechanism;
 use highwater_report::CliError;
-use highwater_security::Authority;
+use highwater_security::CertificateAuthority;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
@@ -64,7 +64,7 @@ pub(super) struct InitArgs {
 
 fn parse_node(text: &str) -> Result<HostPort, String> {
     let at = HostPort::parse(text, Some(CLIENT_PORT))?;
-    if at.is_every_address() {
+    if at.is_wildcard() {
         Err("a certificate needs the name or address by which clients reach the node".to_owned())
     } else {
         Ok(at)
@@ -148,17 +148,18 @@ pub(super) fn run(SecureCommand::Init(args): &SecureCommand, output: Output) -> 
     output.print(&folder, |folder| human(folder, args))
 }
 
-fn authority(folder: &mut Folder) -> Result<Authority, CliError> {
+fn authority(folder: &mut Folder) -> Result<CertificateAuthority, CliError> {
     let [certificate_file, key_file] = ["ca.pem", "ca.key"].map(|name| folder.path(name));
     if std::fs::exists(&certificate_file).ok() != std::fs::exists(&key_file).ok() {
         return Err(CliError::new(format!(
             "the authority needs both {certificate_file} and {key_file}: put the missing one back"
         )));
     }
-    let (certificate, key) = Authority::create(valid_for(AUTHORITY_DAYS)).map_err(CliError::new)?;
+    let (certificate, key) =
+        CertificateAuthority::create(valid_for(AUTHORITY_DAYS)).map_err(CliError::new)?;
     let certificate = folder.keep("ca.pem", "the authority that nodes and clients trust", &certificate)?;
     let key = folder.keep("ca.key", "its key; only this command needs it", &key)?;
-    Authority::open(&certificate, &key).map_err(|error| {
+    CertificateAuthority::open(&certificate, &key).map_err(|error| {
         CliError::new(format!("{certificate_file} and {key_file} are no authority: {error}"))
     })
 }

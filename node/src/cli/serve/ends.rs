@@ -57,5 +57,7 @@ async fn parent_gone(parent: Option<u32>) {
 /// Whether the process was started to go on without its parent: `&` in a script (where a shell has SIGINT ignored), `&` at a
 /// prompt (where it leads a group of its own), `nohup`, `setsid`.
 fn is_in_background() -> bool {
-    os::is_signal_ignored(libc::SIGINT) || os::is_signal_ignored(libc::SIGHUP) || os::leads_process_group()
+    os::is_signal_ignored(libc::SIGINT)
+        || os::is_signal_ignored(libc::SIGHUP)
+        || os::is_process_group_leader()
 }

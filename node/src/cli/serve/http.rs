@@ -6,7 +6,7 @@ use highwater_broker::config::NodeConfig;
 use highwater_broker::node::Node;
 use highwater_http::{BoxedDial, Gateway, GatewaySetup};
 use highwater_net_tcp::SocketOptions;
-use highwater_platform::{InnerDial, Keys, TlsListen};
+use highwater_platform::{InternalDial, NodeCredentials, TlsListen};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::runtime::{Handle, Runtime};
@@ -38,19 +38,19 @@ impl RecordsPort {
         bound: HttpListener,
         config: &NodeConfig,
         node: &Arc<Node>,
-        keys: &Arc<Keys>,
+        keys: &Arc<NodeCredentials>,
         peer: SocketAddr,
         connections_max: usize,
     ) -> Result<Self, CliError> {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let runtime = super::runtime("hw-http", Some((cores / 2).clamp(1, THREADS_MAX)), None)?;
-        let dial = InnerDial::new(node.view().clone(), peer, keys.clone());
+        let dial = InternalDial::new(node.view().clone(), peer, keys.clone());
         let setup = GatewaySetup {
             node: node.clone(),
             node_runtime: Handle::current(),
             bootstrap: dial.bootstrap().to_string(),
             dial: BoxedDial::new(dial),
-            entry: bound.entry(&config.doors.http),
+            entry: bound.entry(&config.access.http),
             has_tls: keys.http.is_some(),
             connections_max,
         };

@@ -24,7 +24,7 @@ use advice::NoStart;
 use clap::{Args, ValueEnum};
 pub(super) use ends::Ends;
 pub(super) use ephemeral::EphemeralDir;
-use highwater_broker::config::{HostPort, NodeConfig, Port};
+use highwater_broker::config::{HostPort, NodeConfig, PortKind};
 use highwater_broker::controller::InitialController;
 use highwater_broker::node::{NodeSetup, Platform};
 use highwater_broker::runtime::os;
@@ -32,7 +32,7 @@ use highwater_broker::storage::disk::RealDisk;
 use highwater_broker::storage::meta_store::{MetaStore, MetaStoreError};
 use highwater_cli_common::Output;
 use highwater_core::transport::PeerAddress;
-use highwater_platform::{Keys, PeerListener, SledMeta, serve_visitors, start_broker};
+use highwater_platform::{NodeCredentials, PeerListener, SledMeta, serve_internal_clients, start_broker};
 use highwater_registry_client::import::open_registry;
 use highwater_report::CliError;
 use highwater_report::random::random;
@@ -162,7 +162,7 @@ fn runtime(name: &str, workers: Option<usize>, time_slice: Option<Duration>) -> 
     }
     if let Some(slice) = time_slice {
         builder.on_thread_start(move || {
-            if let Err(error) = os::ask_for_time_slice(slice) {
+            if let Err(error) = os::request_time_slice(slice) {
                 tracing::debug!(%error, "the kernel refuses highwater.time.slice.us");
             }
         });
@@ -176,7 +176,7 @@ fn time_slice(config: &NodeConfig) -> Option<Duration> {
     if config.broker.time_slice_micros == 0 {
         return None;
     }
-    if os::time_slice_is_fatal() {
+    if os::is_time_slice_request_fatal() {
         tracing::info!(
             "a filter of system calls forbids sched_setattr, so highwater.time.slice.us has no effect"
         );
@@ -219,7 +219,7 @@ async fn serve(
     let systemd = Systemd::from_environment();
     control.spawn(systemd.clone().ask_for_patience());
     tokio::spawn(orphans::bury());
-    let keys = Arc::new(Keys::load(config, &args.initial_controllers).map_err(CliError::usage)?);
+    let keys = Arc::new(NodeCredentials::load(config, &args.initial_controllers).map_err(CliError::usage)?);
     let store_check = StoreCheck::run(config, !data_dir.join("meta").exists()).await?;
     let mut clients = ClientPorts::open(config).await?;
     let peers = PeerPort::open(config, control).await?;
@@ -230,10 +230,10 @@ async fn serve(
     let schemas = HttpListener::of_schemas(config, args.schemas_port).await?;
     let records = RecordsPort::bind(config, args.http_port).await?;
     let optional_ports = [
-        (Port::Page, admin.page),
-        (Port::Metrics, admin.page),
-        (Port::Schemas, schemas.as_ref().map(|port| port.address)),
-        (Port::Http, records.as_ref().map(|port| port.address)),
+        (PortKind::WebUi, admin.page),
+        (PortKind::Metrics, admin.page),
+        (PortKind::Schemas, schemas.as_ref().map(|port| port.address)),
+        (PortKind::Http, records.as_ref().map(|port| port.address)),
     ];
     let (open_peers, visitors) = door.open(open_files.peer_callers, open_files.peer_links);
     let setup = NodeSetup {
@@ -249,17 +249,17 @@ async fn serve(
         open_peers,
         move_door: (config.peer.port == 0).then(|| {
             let is_named = config.origins.contains_key("highwater.peer.listener");
-            door.mover(is_named.then(|| config.peer.host.clone()))
+            door.rebinder(is_named.then(|| config.peer.host.clone()))
         }),
         control: control.clone(),
     };
     let started = start_broker(setup, platform, store::opener(), open_registry);
     let mut broker = started.map_err(|error| CliError::new(NoStart(error)))?;
     keys.clone()
-        .follow(broker.node())
+        .attach_to(broker.node())
         .map_err(|error| CliError::new(format!("no thread for the keys: {error}")))?;
     clients.serve(&mut broker, &keys);
-    serve_visitors(&mut broker, visitors);
+    serve_internal_clients(&mut broker, visitors);
     let records = records
         .map(|port| {
             RecordsPort::serve(port, config, broker.node(), &keys, door.local_addr(), open_files.http)

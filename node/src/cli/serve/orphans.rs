@@ -17,6 +17,6 @@ pub(super) async fn bury() {
     }
     let Ok(mut children) = signal(SignalKind::child()) else { return };
     while children.recv().await.is_some() {
-        while os::bury_child() {}
+        while os::reap_child() {}
     }
 }

@@ -1,12 +1,12 @@
 //! What a panic means to a broker.
 //!
-//! Some harm nothing but themselves ([`contained_now`]). After any other something is missing that the node cannot do
+//! Some harm nothing but themselves ([`current_containment`]). After any other something is missing that the node cannot do
 //! without, a timer or a lock's owner: it would stand there, say that it is well, and answer nothing. So the process ends,
 //! and whoever runs it starts it again.
 
 use super::log_output::LogOutput;
 use highwater_broker::runtime::cell;
-use highwater_net_tcp::contained_now;
+use highwater_net_tcp::current_containment;
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::panic::PanicHookInfo;
 use std::thread::Thread;
@@ -21,7 +21,8 @@ const STORE_THREADS: &str = "sled-";
 pub fn end_on_panic(log: LogOutput) {
     std::panic::set_hook(Box::new(move |panic| {
         let thread = std::thread::current();
-        let contained = contained_now().filter(|_| !cell::holds_vital()).or_else(|| store(&thread));
+        let contained =
+            current_containment().filter(|_| !cell::is_holding_essential_cell()).or_else(|| store(&thread));
         tell(panic, &thread, contained);
         if contained.is_none() {
             log.flush();

@@ -7,14 +7,14 @@ use super::log_output::LogOutput;
 use highwater_admin::{Admin, PageSettings};
 use highwater_broker::broker::Broker;
 use highwater_broker::config::{
-    AdminListener, CLIENT_PORT, Doors, HostPort, HttpAccess, Listener, NodeConfig, Port,
+    AdminListener, CLIENT_PORT, HostPort, HttpAccess, Listener, ListenerAccessTable, NodeConfig, PortKind,
 };
 use highwater_broker::node::Node;
 use highwater_core::metadata::Endpoint;
 use highwater_core::transport::{PEER_LISTENER, PeerAddress};
 use highwater_http::{Entry, RegistryPort};
 use highwater_net_tcp::{Listen, SocketOptions, TcpListen};
-use highwater_platform::{Keys, TlsListen, serve_clients};
+use highwater_platform::{NodeCredentials, TlsListen, serve_clients};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -42,7 +42,7 @@ impl ClientPorts {
             let (bound, address) = bind(&listener.name, &listener.bind, options).await?;
             let endpoint = endpoint(listener, address).await;
             let is_named = match &listener.advertised {
-                Some(advertised) => advertised.is_every_address(),
+                Some(advertised) => advertised.is_wildcard(),
                 None => address.ip().is_unspecified(),
             };
             if is_named {
@@ -61,7 +61,7 @@ impl ClientPorts {
     }
 
     /// Lets clients in.
-    pub(super) fn serve(&mut self, broker: &mut Broker, keys: &Keys) {
+    pub(super) fn serve(&mut self, broker: &mut Broker, keys: &NodeCredentials) {
         for (listener, Endpoint { listener: name, host, .. }) in self.listeners.drain(..).zip(&self.endpoints)
         {
             let certified = keys.listeners.get(name).cloned();
@@ -117,10 +117,10 @@ impl AdminPort {
         clients: Option<SocketAddr>,
         wish: Option<u16>,
         log: &LogOutput,
-        keys: &Arc<Keys>,
+        keys: &Arc<NodeCredentials>,
         connections_max: usize,
     ) -> Result<Self, CliError> {
-        let pages = Admin::new(log.losses()).secured(keys.clone(), config.doors.clone());
+        let pages = Admin::new(log.losses()).secured(keys.clone(), config.access.clone());
         let pages = pages.with_schema_registry(highwater_cli_common::registry::of_page(&config.fixed)?);
         let pages = pages.apart_from(Handle::current());
         let runtime = admin_runtime()
@@ -133,7 +133,7 @@ impl AdminPort {
         let settings =
             PageSettings { password: config.admin_password.clone(), may_write: config.admin_may_write };
         runtime.spawn(pages.clone().serve(listener, settings, connections_max));
-        let address = if config.admin == AdminListener::Usual { None } else { page };
+        let address = if config.admin == AdminListener::Default { None } else { page };
         Ok(Self { pages, address, page })
     }
 }
@@ -154,7 +154,7 @@ async fn bind_admin(
 ) -> Result<Option<TcpListen>, CliError> {
     match wanted {
         AdminListener::None => Ok(None),
-        AdminListener::Usual => Ok(usual(clients, wish).await),
+        AdminListener::Default => Ok(usual(clients, wish).await),
         AdminListener::At(at) => {
             let failed = |error| {
                 let why = NoPort(error);
@@ -211,10 +211,10 @@ impl HttpListener {
         self,
         config: &NodeConfig,
         node: &Node,
-        keys: &Keys,
+        keys: &NodeCredentials,
         connections_max: usize,
     ) -> String {
-        let entry = self.entry(&config.doors.schemas);
+        let entry = self.entry(&config.access.schemas);
         let url = self.url(keys.schemas.is_some());
         let (schemas, runtime) = (Arc::downgrade(node.schemas()), Handle::current());
         let port = RegistryPort::new(Box::new(move || Some((schemas.upgrade()?, runtime.clone()))), entry);
@@ -228,16 +228,16 @@ pub(super) fn log_doors(
     config: &NodeConfig,
     clients: &[(String, SocketAddr)],
     peer: SocketAddr,
-    optional: &[(Port, Option<SocketAddr>)],
-) -> Doors {
-    let mut doors = config.doors.clone();
+    optional: &[(PortKind, Option<SocketAddr>)],
+) -> ListenerAccessTable {
+    let mut doors = config.access.clone();
     for (name, address) in clients {
-        doors.bound(&Port::Clients(name.clone()), address);
+        doors.set_bound_address(&PortKind::Clients(name.clone()), address);
     }
-    doors.bound(&Port::Nodes, peer);
+    doors.set_bound_address(&PortKind::Nodes, peer);
     for (port, address) in optional {
         if let Some(address) = address {
-            doors.bound(port, address);
+            doors.set_bound_address(port, address);
         }
     }
     for door in &doors.rows {
@@ -300,7 +300,7 @@ async fn listen(at: &HostPort, options: SocketOptions) -> io::Result<TcpListen> 
 async fn endpoint(listener: &Listener, bound: SocketAddr) -> Endpoint {
     let (host, port) = match &listener.advertised {
         // "All addresses" cannot be connected to.
-        Some(advertised) if advertised.is_every_address() => (hostname::full().await, advertised.port),
+        Some(advertised) if advertised.is_wildcard() => (hostname::full().await, advertised.port),
         Some(advertised) => (advertised.host.clone(), advertised.port),
         None if bound.ip().is_unspecified() => (hostname::full().await, 0),
         None if listener.bind.host.is_empty() => (bound.ip().to_string(), 0),

@@ -3,7 +3,7 @@
 use highwater_broker::config::HostPort;
 use highwater_broker::node::Node;
 use highwater_core::metadata::Endpoint;
-use highwater_core::registration::Standing;
+use highwater_core::registration::RegistrationState;
 use std::convert::Infallible;
 use std::fmt::Write as _;
 use std::io::Write as _;
@@ -42,8 +42,8 @@ async fn tell_of_waiting(node: &Node) -> Infallible {
     }
     loop {
         match node.controller().active_controller() {
-            None if node.peers().other_cluster().is_some() => {
-                let (own, other) = (node.data_dir().cluster_id(), node.peers().other_cluster());
+            None if node.peers().foreign_cluster_id().is_some() => {
+                let (own, other) = (node.data_dir().cluster_id(), node.peers().foreign_cluster_id());
                 tracing::error!(
                     "not ready: the data directory {} belongs to cluster {}, and the nodes that answer to cluster {}. To join \
                      that one, start with an empty directory; to go on with this one, name its own nodes with \
@@ -67,7 +67,7 @@ async fn tell_of_waiting(node: &Node) -> Infallible {
 }
 
 async fn other_cluster_answers(node: &Node) {
-    while node.peers().other_cluster().is_none() {
+    while node.peers().foreign_cluster_id().is_none() {
         tokio::time::sleep(LOOK_INTERVAL * 10).await;
     }
 }
@@ -81,7 +81,7 @@ async fn let_in(node: &Node) {
     }
     let mut standing = node.membership().subscribe();
     // The node goes on for as long as it is waited for.
-    let _ = standing.wait_for(|standing| matches!(standing, Standing::Active)).await;
+    let _ = standing.wait_for(|standing| matches!(standing, RegistrationState::Active)).await;
     // The controller knows it before this node does; only then clients are told of this node here, too, and what it is
     // to lead is led.
     let listed = || {
@@ -91,7 +91,7 @@ async fn let_in(node: &Node) {
     };
     loop {
         match listed() {
-            Some(offset) => return node.until_applied(offset).await,
+            Some(offset) => return node.wait_until_applied(offset).await,
             None => tokio::time::sleep(LOOK_INTERVAL).await,
         }
     }

@@ -7,7 +7,7 @@ use highwater_broker::tiering::OpenStore;
 use highwater_core::config::StoreSettings;
 use highwater_report::CliError;
 use highwater_tier::store::{Store, StoreError, StoreErrorKind};
-use highwater_tier::{claim, probe};
+use highwater_tier::{ownership, probe};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -49,7 +49,7 @@ impl StoreCheck {
         // Only now: a URL that does not open may be a secret in the wrong place.
         tracing::info!(url = settings.url, "checking the object store");
         let Err(error) = try_store(&*store).await else { return Ok(Self::Works) };
-        if error.kind == StoreErrorKind::Refused && !is_in_use(&*store).await {
+        if error.kind == StoreErrorKind::Rejected && !is_in_use(&*store).await {
             return Err(refusal(&error));
         }
         tracing::warn!("the object store fails, and the node starts without it: {error}");
@@ -67,8 +67,9 @@ impl StoreCheck {
             Self::Works => {
                 // A script's first command after `ready` may be a tiered topic, which another cluster's store refuses.
                 let bucket = &node.shell().bucket;
-                let is_unknown =
-                    || bucket.is_set() && bucket.standing().is_none() && node.image().takes_pointers();
+                let is_unknown = || {
+                    bucket.is_configured() && bucket.ownership().is_none() && node.image().supports_pointers()
+                };
                 let known = async {
                     while is_unknown() {
                         sleep(CLAIM_CHECK_INTERVAL).await;
@@ -92,12 +93,12 @@ pub(super) async fn give_up(broker: Broker, refusal: CliError) -> CliError {
 
 /// Whether the settings lead to a store that a cluster uses. If that refuses a write, it is the store that has a fault.
 async fn is_in_use(store: &dyn Store) -> bool {
-    matches!(timeout(probe::TIME_MAX, claim::newest(store, None)).await, Ok(Ok(Some(_))))
+    matches!(timeout(probe::PROBE_TIMEOUT, ownership::newest(store, None)).await, Ok(Ok(Some(_))))
 }
 
 async fn try_store(store: &dyn Store) -> Result<(), StoreError> {
-    timeout(probe::TIME_MAX, probe::check_access(store)).await.unwrap_or_else(|_| {
-        let message = format!("it did not answer within {} s", probe::TIME_MAX.as_secs());
+    timeout(probe::PROBE_TIMEOUT, probe::check_access(store)).await.unwrap_or_else(|_| {
+        let message = format!("it did not answer within {} s", probe::PROBE_TIMEOUT.as_secs());
         Err(StoreError::new(StoreErrorKind::Unavailable, message))
     })
 }

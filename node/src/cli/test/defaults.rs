@@ -19,7 +19,8 @@ const KEYS: &str = "nodes, first-node-id, port, topic, env, service, without, ke
 pub(super) fn fill(args: &mut TestArgs, replay: Option<&Setup>) -> Result<(), CliError> {
     let Some(path) = find() else { return Ok(()) };
     let bad = |why: &dyn std::fmt::Display| CliError::usage(format!("{}: {why}", path.display()));
-    let text = text::read_file(&path, FILE_BYTES_MAX, text::Legacy::Refused).map_err(|why| bad(&why))?;
+    let text =
+        text::read_file(&path, FILE_BYTES_MAX, text::EncodingFallback::Reject).map_err(|why| bad(&why))?;
     let table: Table = text.parse().map_err(|why| bad(&why))?;
     let typed = args.clone();
     let directory = path.parent().unwrap_or(Path::new(""));

@@ -7,7 +7,7 @@ use highwater_core::config::ConfigMap;
 use highwater_core::security::ListenerSettings;
 use highwater_core::security::sasl::Mechanism;
 use highwater_core::security::scram::Hash;
-use highwater_security::{Authority, Role, Socket, Tls};
+use highwater_security::{CertificateAuthority, MaybeTlsStream, TlsContext, TlsRole};
 use highwater_test::access::{Access, Account, ClientStream, TlsAcceptor};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -62,8 +62,8 @@ fn certify() -> Result<(TlsAcceptor, String), CliError> {
     let failed =
         |why: &dyn std::fmt::Display| CliError::new(format!("--tls: no certificate can be made: {why}"));
     let valid = SystemTime::now() - DAY..SystemTime::now() + 365 * DAY;
-    let (authority, key) = Authority::create(valid.clone()).map_err(|why| failed(&why))?;
-    let own = Authority::open(&authority, &key)
+    let (authority, key) = CertificateAuthority::create(valid.clone()).map_err(|why| failed(&why))?;
+    let own = CertificateAuthority::open(&authority, &key)
         .and_then(|authority| authority.issue("localhost", &HOSTS.map(str::to_owned), valid))
         .map_err(|why| failed(&why))?;
     let store = [
@@ -72,9 +72,10 @@ fn certify() -> Result<(TlsAcceptor, String), CliError> {
         ("ssl.keystore.certificate.chain", &own[own.find("-----BEGIN CERTIFICATE").unwrap_or_default()..]),
     ];
     let store = ConfigMap::from_iter(store.map(|(name, value)| (name.to_owned(), value.to_owned())));
-    let tls = Tls::load(ListenerSettings::fixed(&store, ""), Role::Listener).map_err(|why| failed(&why))?;
+    let tls = TlsContext::load(ListenerSettings::fixed(&store, ""), TlsRole::Listener)
+        .map_err(|why| failed(&why))?;
     let acceptor = TlsAcceptor(Arc::new(move |stream| {
-        let mut socket = Socket::accept(tls.clone(), stream);
+        let mut socket = MaybeTlsStream::accept(tls.clone(), stream);
         Box::pin(async move {
             std::future::poll_fn(|cx| socket.poll_handshake(cx)).await?;
             Ok(Box::new(socket) as Box<dyn ClientStream>)

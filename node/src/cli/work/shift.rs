@@ -9,7 +9,7 @@ use highwater_broker::runtime::os::ProcessSignal;
 use highwater_cli_common::hangup::Hangup;
 use highwater_cli_common::output::{count, note};
 use highwater_client::{AcknowledgeType, ClientError, ShareConsumer, ShareOptions, SharedRecord};
-use highwater_core::notices::Notices;
+use highwater_core::log_limiter::LogRateLimiter;
 use highwater_core::time::Instant as CoreInstant;
 use highwater_protocol::Uuid;
 use highwater_report::CliError;
@@ -35,7 +35,7 @@ pub(super) struct Shift<'a> {
     troubles: Troubles,
     /// Records whose commands ended the work without a verdict.
     hindered: Vec<SharedRecord>,
-    told: Notices<String>,
+    told: LogRateLimiter<String>,
     is_trouble_told: bool,
     begun: Instant,
     ends: Ends,
@@ -60,7 +60,7 @@ impl<'a> Shift<'a> {
             ..ShareOptions::of_group(&args.group, Uuid(random()?).to_string())
         };
         let consumer = ShareConsumer::subscribe(cluster, options, [args.topic.clone()]);
-        let (troubles, told) = (Troubles::default(), Notices::default());
+        let (troubles, told) = (Troubles::default(), LogRateLimiter::default());
         let begun = Instant::now();
         Ok(Self {
             args,
@@ -242,7 +242,7 @@ impl<'a> Shift<'a> {
     /// Says so, unless it was said a moment ago.
     fn tell(&mut self, text: String) {
         let nanos = u64::try_from(self.begun.elapsed().as_nanos()).unwrap_or(u64::MAX);
-        if let Some(untold) = self.told.are_due(CoreInstant::from_nanos(nanos), text.clone()) {
+        if let Some(untold) = self.told.try_log(CoreInstant::from_nanos(nanos), text.clone()) {
             let more = if untold > 0 {
                 format!(" ({untold} more lines like this were left out)")
             } else {

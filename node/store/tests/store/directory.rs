@@ -1,6 +1,6 @@
 //! Tests of the directory store: the store contract, unmounted file systems, crash leftovers and invalid names.
 
-use crate::contract::{self, kind, names, put, wait};
+use crate::contract::{self, error_kind, list_names, put, wait};
 use highwater_core::config::StoreSettings;
 use highwater_tier::store::{Store, StoreErrorKind};
 use std::fs::{self, File};
@@ -21,7 +21,7 @@ fn entries(directory: &Path) -> Vec<String> {
 }
 
 #[test]
-fn a_directory_keeps_the_contract_and_leaves_nothing_behind() {
+fn directory_store_satisfies_the_contract_and_leaves_no_files() {
     let dir = tempdir().expect("a directory");
     let root = dir.path().join("new/store");
     contract::check(&*open(&root));
@@ -31,14 +31,14 @@ fn a_directory_keeps_the_contract_and_leaves_nothing_behind() {
 }
 
 #[test]
-fn reading_a_mistyped_path_makes_no_directory() {
+fn reading_a_mistyped_path_creates_no_directory() {
     let dir = tempdir().expect("a directory");
-    assert_eq!(names(&*open(&dir.path().join("typo")), "claims/", None), [""; 0]);
+    assert_eq!(list_names(&*open(&dir.path().join("typo")), "claims/", None), [""; 0]);
     assert_eq!(entries(dir.path()), [""; 0]);
 }
 
 #[test]
-fn a_store_that_is_unmounted_is_away_and_not_empty() {
+fn unmounted_store_is_unavailable_rather_than_empty() {
     let dir = tempdir().expect("a directory");
     let root = dir.path().join("mount");
     let store = open(&root);
@@ -46,11 +46,11 @@ fn a_store_that_is_unmounted_is_away_and_not_empty() {
     fs::rename(&root, dir.path().join("away")).expect("it can be moved");
     fs::create_dir(&root).expect("the mount point stays");
 
-    let away = Some(StoreErrorKind::Unavailable);
-    assert_eq!(kind(wait(store.get("claims/0", None))), away);
-    assert_eq!(kind(wait(store.list("claims/", None))), away);
-    assert_eq!(kind(wait(store.delete("claims/0"))), away);
-    assert_eq!(kind(wait(store.put("topics/a", Vec::new()))), away);
+    let unavailable = Some(StoreErrorKind::Unavailable);
+    assert_eq!(error_kind(wait(store.get("claims/0", None))), unavailable);
+    assert_eq!(error_kind(wait(store.list("claims/", None))), unavailable);
+    assert_eq!(error_kind(wait(store.delete("claims/0"))), unavailable);
+    assert_eq!(error_kind(wait(store.put("topics/a", Vec::new()))), unavailable);
     assert_eq!(entries(&root), [""; 0]);
 
     fs::rename(dir.path().join("away"), &root).expect("it can be moved back");
@@ -58,7 +58,7 @@ fn a_store_that_is_unmounted_is_away_and_not_empty() {
 }
 
 #[test]
-fn leftovers_of_a_crash_go_and_the_writes_of_other_nodes_stay() {
+fn cleanup_removes_crash_leftovers_but_not_writes_in_progress() {
     let dir = tempdir().expect("a directory");
     let incoming = dir.path().join(".incoming");
     fs::create_dir(&incoming).expect("it is new");
@@ -88,19 +88,19 @@ fn a_write_succeeds_while_deletions_remove_its_directory() {
 }
 
 #[test]
-fn no_name_leads_out_of_the_directory() {
+fn object_names_cannot_escape_the_directory() {
     let dir = tempdir().expect("a directory");
     let store = open(&dir.path().join("store"));
     let outside = dir.path().join("outside").display().to_string();
     for name in ["../outside", "a/../../outside", &outside, ""] {
-        assert_eq!(kind(wait(store.put(name, Vec::new()))), Some(StoreErrorKind::Refused), "{name}");
+        assert_eq!(error_kind(wait(store.put(name, Vec::new()))), Some(StoreErrorKind::Rejected), "{name}");
     }
 }
 
 #[test]
-fn a_file_in_place_of_the_directory_is_refused() {
+fn regular_file_as_store_root_is_rejected() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     let error = wait(open(file.path()).list("claims/", None)).expect_err("the root is not a directory");
-    assert_eq!(error.kind, StoreErrorKind::Refused, "{error}");
+    assert_eq!(error.kind, StoreErrorKind::Rejected, "{error}");
     assert!(error.message.contains(&*file.path().to_string_lossy()), "{error}");
 }

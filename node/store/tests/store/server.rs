@@ -8,7 +8,7 @@ use std::net::TcpListener;
 use std::sync::Arc;
 use std::thread;
 
-pub(crate) struct Server {
+pub(crate) struct MockServer {
     pub(crate) endpoint: String,
     /// The received requests: for each, the index of its connection, and its request line and headers in lower
     /// case.
@@ -16,31 +16,31 @@ pub(crate) struct Server {
 }
 
 /// Formats an HTTP response. `extra_headers` contains header lines, each ending with CRLF.
-pub(crate) fn answer(status: u16, more: &str, body: &str) -> String {
-    format!("HTTP/1.1 {status} X\r\ncontent-length: {}\r\n{more}\r\n{body}", body.len())
+pub(crate) fn http_response(status: u16, extra_headers: &str, body: &str) -> String {
+    format!("HTTP/1.1 {status} X\r\ncontent-length: {}\r\n{extra_headers}\r\n{body}", body.len())
 }
 
-impl Server {
-    pub(crate) fn answering(answer: String) -> Self {
-        Self::start(answer, None)
+impl MockServer {
+    pub(crate) fn responding_with(response: String) -> Self {
+        Self::start(response, None)
     }
 
     /// Starts a server that uses TLS with a self-signed certificate. Returns the server and the certificate in
     /// PEM format.
     #[allow(deprecated, reason = "the store's client uses ring, too")]
-    pub(crate) fn with_tls(answer: String) -> (Self, String) {
-        let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
-        let key = PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
+    pub(crate) fn with_tls(response: String) -> (Self, String) {
+        let generated = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
+        let key = PrivateKeyDer::Pkcs8(generated.signing_key.serialize_der().into());
         let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
             .with_safe_default_protocol_versions()
             .and_then(|config| {
-                config.with_no_client_auth().with_single_cert(vec![made.cert.der().clone()], key)
+                config.with_no_client_auth().with_single_cert(vec![generated.cert.der().clone()], key)
             })
             .expect("the key fits");
-        (Self::start(answer, Some(Arc::new(config))), made.cert.pem())
+        (Self::start(response, Some(Arc::new(config))), generated.cert.pem())
     }
 
-    fn start(answer: String, tls: Option<Arc<ServerConfig>>) -> Self {
+    fn start(response: String, tls: Option<Arc<ServerConfig>>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let scheme = if tls.is_some() { "https" } else { "http" };
         let endpoint = format!("{scheme}://{}", listener.local_addr().expect("it is bound"));
@@ -48,13 +48,15 @@ impl Server {
         let server = Self { endpoint, requests: requests.clone() };
         thread::spawn(move || {
             for (number, socket) in listener.incoming().flatten().enumerate() {
-                let (answer, tls, requests) = (answer.clone(), tls.clone(), requests.clone());
-                let note = move |head| requests.lock().push((number, head));
+                let (response, tls, requests) = (response.clone(), tls.clone(), requests.clone());
+                let record_request = move |head| requests.lock().push((number, head));
                 thread::spawn(move || match tls.map(ServerConnection::new) {
-                    Some(tls) => {
-                        serve(&mut StreamOwned::new(tls.expect("a connection"), socket), &answer, &note)
-                    }
-                    None => serve(&mut &socket, &answer, &note),
+                    Some(tls) => serve(
+                        &mut StreamOwned::new(tls.expect("a connection"), socket),
+                        &response,
+                        &record_request,
+                    ),
+                    None => serve(&mut &socket, &response, &record_request),
                 });
             }
         });
@@ -62,11 +64,11 @@ impl Server {
     }
 }
 
-trait Socket: Read + Write {}
+trait ReadWrite: Read + Write {}
 
-impl<T: Read + Write> Socket for T {}
+impl<T: Read + Write> ReadWrite for T {}
 
-fn serve(socket: &mut dyn Socket, answer: &str, note: &dyn Fn(String)) -> io::Result<()> {
+fn serve(socket: &mut dyn ReadWrite, response: &str, record_request: &dyn Fn(String)) -> io::Result<()> {
     let mut socket = BufReader::new(socket);
     // An HTTP method starts with a capital letter, and a TLS handshake does not.
     while socket.fill_buf()?.first().is_some_and(u8::is_ascii_uppercase) {
@@ -75,12 +77,12 @@ fn serve(socket: &mut dyn Socket, answer: &str, note: &dyn Fn(String)) -> io::Re
         let head = head.to_ascii_lowercase();
         let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
         io::copy(&mut socket.by_ref().take(length.unwrap_or(0)), &mut io::sink())?;
-        note(head);
-        socket.get_mut().write_all(answer.as_bytes())?;
+        record_request(head);
+        socket.get_mut().write_all(response.as_bytes())?;
         socket.get_mut().flush()?;
-        if answer.contains("connection: close") {
+        if response.contains("connection: close") {
             return Ok(());
         }
     }
-    socket.get_mut().write_all(self::answer(400, "", "").as_bytes())
+    socket.get_mut().write_all(self::http_response(400, "", "").as_bytes())
 }

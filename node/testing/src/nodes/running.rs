@@ -3,10 +3,10 @@
 use super::host::{Spawner, run_on};
 use highwater_broker::node::Node;
 use highwater_broker::runtime::clock::FastForward;
-use highwater_core::coordinator::group::questions::{DescribeGroups, Expire, Skip};
+use highwater_core::coordinator::group::requests::{DescribeGroups, Expire, Skip};
 use highwater_core::coordinator::internal_topics::{OFFSETS_TOPIC, SCHEMAS_TOPIC};
 use highwater_core::coordinator::schemas::{Catalog, Read};
-use highwater_core::coordinator::{Question, partition_for};
+use highwater_core::coordinator::{CoordinatorRequest, partition_for};
 use highwater_core::ids::{BrokerId, PartitionIndex, TopicPartition};
 use highwater_protocol::messages::{DescribeGroupsRequest, DescribedRebalance};
 use std::sync::Arc;
@@ -45,12 +45,12 @@ impl Running {
         run_on(&self.host, async move {
             let partitions = self.node.partition_table().all();
             for coordinator in partitions.iter().filter(|it| &**it.topic() == OFFSETS_TOPIC) {
-                coordinator.ask(Skip(by), drop);
+                coordinator.request_coordinator(Skip(by), drop);
             }
             time.advance(by);
             for partition in partitions {
                 // A broken partition deletes nothing.
-                let _ = partition.retain(self.node.clock().timestamp());
+                let _ = partition.apply_retention(self.node.clock().timestamp());
             }
         })
         .await
@@ -94,28 +94,28 @@ impl Running {
         Some(tokio::time::timeout(DESCRIPTION_MAX, asked).await.ok()??.ok()?.catalog)
     }
 
-    async fn ask<Q: Question<Answer: Send> + Send + 'static>(
+    async fn ask<Q: CoordinatorRequest<Reply: Send> + Send + 'static>(
         &self,
         group: &str,
         question: Q,
-    ) -> Option<Q::Answer> {
+    ) -> Option<Q::Reply> {
         self.ask_in(OFFSETS_TOPIC, group, question).await
     }
 
     /// Asks the coordinator of `key` in an internal topic, if it is on this node.
-    async fn ask_in<Q: Question<Answer: Send> + Send + 'static>(
+    async fn ask_in<Q: CoordinatorRequest<Reply: Send> + Send + 'static>(
         &self,
         topic: &str,
         key: &str,
         question: Q,
-    ) -> Option<Q::Answer> {
+    ) -> Option<Q::Reply> {
         let topic = self.node.image().topic(topic)?.clone();
         let partition = partition_for(key, topic.partition_count());
         let coordinator =
             self.node.partition_table().get(TopicPartition { topic_id: topic.id, partition })?;
         run_on(&self.host, async move {
             let (tell, answer) = oneshot::channel();
-            coordinator.ask(question, |answer| drop(tell.send(answer)));
+            coordinator.request_coordinator(question, |answer| drop(tell.send(answer)));
             answer.await.ok()
         })
         .await?

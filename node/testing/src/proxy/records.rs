@@ -4,7 +4,7 @@ use super::watched::{Context, ResponseSummary, Watched};
 use crate::Request;
 use crate::timeline::{Excerpt, Fact, Place, RECORDS_MAX, Stored, Write};
 use bytes::Bytes;
-use highwater_core::batch::{records, whole_batches};
+use highwater_core::batch::{complete_batches, records};
 use highwater_core::sorted::SortedMap;
 use highwater_protocol::{ErrorCode, Uuid, messages as wire};
 
@@ -126,7 +126,7 @@ impl Watched for wire::FetchRequest {
         for topic in &answer.responses {
             for it in &topic.partitions {
                 let place = context.place(&topic.topic, topic.topic_id, it.partition_index);
-                let batches = whole_batches(it.records.clone().unwrap_or_default());
+                let batches = complete_batches(it.records.clone().unwrap_or_default());
                 let span = batches
                     .filter(|(batch, _)| !batch.attributes.is_control())
                     .map(|(batch, _)| (batch.base_offset.0, batch.last_offset().0))

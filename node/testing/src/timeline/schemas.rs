@@ -7,7 +7,7 @@ use highwater_core::batch::Record;
 use highwater_core::coordinator::schemas::{self, Catalog, StoredSchema, Subject};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_schema::frame::{self, SchemaId};
-use highwater_schema::{Kind, Schema, Source};
+use highwater_schema::{ResolvedReference, Schema, SchemaType};
 use std::sync::Arc;
 
 /// A longer key or value is not decoded: its producer waits meanwhile, and the timeline shows only the beginning.
@@ -152,12 +152,12 @@ impl Schemas {
 
 fn parse(catalog: &Catalog, id: &schemas::SchemaId) -> Result<Schema, String> {
     let stored = catalog.schema(id).expect("the id was found in this catalog");
-    let kind = stored.kind.parse::<Kind>().map_err(|why| why.to_string())?;
+    let kind = stored.kind.parse::<SchemaType>().map_err(|why| why.to_string())?;
     Schema::parse(kind, &stored.text, &sources(catalog, &id.context, stored)).map_err(|why| why.to_string())
 }
 
 /// All that a schema uses, each behind what that one uses. The parser names what is missing.
-fn sources<'a>(catalog: &'a Catalog, context: &str, stored: &'a StoredSchema) -> Vec<Source<'a>> {
+fn sources<'a>(catalog: &'a Catalog, context: &str, stored: &'a StoredSchema) -> Vec<ResolvedReference<'a>> {
     let mut sources = Vec::new();
     let mut seen = SortedSet::new();
     let mut path = vec![(Arc::<str>::from(context), stored.references.iter(), None)];
@@ -172,7 +172,7 @@ fn sources<'a>(catalog: &'a Catalog, context: &str, stored: &'a StoredSchema) ->
         if let Some(used) = used
             && seen.insert(&reference.name)
         {
-            let source = Source { name: &reference.name, text: &used.text };
+            let source = ResolvedReference { name: &reference.name, text: &used.text };
             path.push((subject.context, used.references.iter(), Some(source)));
         }
     }

@@ -3,7 +3,7 @@
 use super::harness::PATIENCE;
 use bytes::Bytes;
 use highwater_client::{ClientError, ClientOptions, Connection, TcpDial};
-use highwater_core::batch::{self, BatchHeader, Builder, Codec};
+use highwater_core::batch::{self, BatchBuilder, BatchHeader, Codec};
 use highwater_core::time::Timestamp;
 use highwater_protocol::messages::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, DeleteTopicState, DeleteTopicsRequest,
@@ -231,7 +231,7 @@ impl Client {
             while let Ok(header) = BatchHeader::parse(&rest)
                 && header.size_bytes() <= rest.len()
             {
-                assert!(batch::crc_holds(&rest[..header.size_bytes()]), "{topic}-{partition} at {next}");
+                assert!(batch::is_crc_valid(&rest[..header.size_bytes()]), "{topic}-{partition} at {next}");
                 for record in batch::records(&rest).expect("a batch that was stored") {
                     let record = record.expect("a record that was stored");
                     if record.offset.0 >= next {
@@ -375,7 +375,7 @@ pub(crate) async fn patiently<T, F: Future<Output = Result<T, ClientError>>>(
 
 /// Values as a batch of a producer without id.
 pub(crate) fn batch_of(values: &[&[u8]]) -> Bytes {
-    let mut builder = Builder::new(Codec::None);
+    let mut builder = BatchBuilder::new(Codec::None);
     for value in values {
         builder.push(Timestamp(1_700_000_000_000), None, Some(value), &[]);
     }

@@ -122,7 +122,7 @@ async fn are_kept(client: &Client) -> (bool, bool) {
 #[tokio::test]
 async fn a_wall_clock_that_jumps_deletes_nothing_for_an_hour() {
     let (dir, time, error) = (tempfile::tempdir().unwrap(), FastForward::default(), WallError::default());
-    let (broker, client) = start_on(dir.path(), error.on(time.clock())).await;
+    let (broker, client) = start_on(dir.path(), error.apply_to(time.clock())).await;
     client.create_topic("ancient", 1, &[]).await;
     client.create_topic("t", 1, &[("message.timestamp.type", "LogAppendTime")]).await;
     client.append("t", 0, &[b"young"]).await.unwrap();
@@ -138,7 +138,7 @@ async fn a_wall_clock_that_jumps_deletes_nothing_for_an_hour() {
     assert_eq!(are_kept(&client).await, (true, true), "after a jump");
 
     broker.shutdown().await.unwrap();
-    let (broker, client) = start_on(dir.path(), error.on(time.clock())).await;
+    let (broker, client) = start_on(dir.path(), error.apply_to(time.clock())).await;
     assert_eq!(client.committed("g", "t", 0).await, 1);
     for _ in 0..2 {
         pass(&time, &client, HOUR / 5).await;

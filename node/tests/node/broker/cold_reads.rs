@@ -5,7 +5,7 @@ use super::harness::{Broker, PATIENCE, Serve};
 use super::sharing::{ACCEPT, Member, REJECT, RELEASE, configure};
 use bytes::Bytes;
 use highwater_broker::runtime::clock::Clock;
-use highwater_core::batch::{Builder, Codec};
+use highwater_core::batch::{BatchBuilder, Codec};
 use highwater_core::time::Timestamp;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
@@ -89,7 +89,7 @@ impl Orders {
         let (broker, client) = start(&orders.serve()).await;
         client.create_topic(TOPIC, 1, &TIERED).await;
         for first in (0..RECORDS).step_by(2) {
-            let mut batch = Builder::new(Codec::None);
+            let mut batch = BatchBuilder::new(Codec::None);
             for offset in [first, first + 1] {
                 batch.push(Timestamp(orders.time(offset)), None, Some(&value(offset)[..]), &[]);
             }

@@ -2,7 +2,7 @@
 
 use super::client::Client;
 use super::harness::{PATIENCE, Serve};
-use highwater_core::batch::{Builder, Codec};
+use highwater_core::batch::{BatchBuilder, Codec};
 use highwater_core::time::Timestamp;
 use highwater_protocol::ErrorCode;
 use std::time::{Duration, Instant};
@@ -24,7 +24,7 @@ async fn a_log_with_more_keys_than_a_pass_remembers_is_compacted_without_a_pause
     client.create_topic("words", 1, &compacted).await;
     let value = "x".repeat(1000);
     for first in (0..4 * KEYS).step_by(100) {
-        let mut builder = Builder::new(Codec::None);
+        let mut builder = BatchBuilder::new(Codec::None);
         for key in first..first + 100 {
             let key = (key % KEYS).to_string();
             builder.push(Timestamp(1_700_000_000_000), Some(key.as_bytes()), Some(value.as_bytes()), &[]);

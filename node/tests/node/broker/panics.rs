@@ -2,7 +2,7 @@
 
 use highwater::cell::CellLock;
 use highwater::cli::serve::{LogOutput, end_on_panic};
-use highwater_net_tcp::contained;
+use highwater_net_tcp::contain_task;
 use std::process::{Command, Output};
 
 const CASE: &str = "PANIC_CASE";
@@ -21,8 +21,8 @@ fn panic_in(case: &str) -> ! {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().expect("threads");
     let vital = CellLock::new(());
     let task = match case {
-        "client" => runtime.spawn(contained("a test", async { panic!("as the test asked") })),
-        "client that holds a cell" => runtime.spawn(contained("a test", async move {
+        "client" => runtime.spawn(contain_task("a test", async { panic!("as the test asked") })),
+        "client that holds a cell" => runtime.spawn(contain_task("a test", async move {
             let _held = vital.lock();
             panic!("as the test asked")
         })),

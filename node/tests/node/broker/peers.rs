@@ -4,13 +4,13 @@ use super::harness::{Broker, PATIENCE, Serve};
 use super::quorum::done;
 use highwater_core::ids::{BrokerEpoch, BrokerId, Offset};
 use highwater_core::metadata::peer::{
-    BROKER_MESSAGE_VERSION, BrokerHeartbeat, BrokerRefusal, BrokerReply, BrokerReplyBody, BrokerRequest,
+    BROKER_MESSAGE_VERSION, BrokerHeartbeat, BrokerRejection, BrokerReply, BrokerReplyBody, BrokerRequest,
     BrokerRequestBody, RegisterBroker,
 };
 use highwater_core::metadata::{FORMAT_FEATURE, FORMAT_NEWEST, FeatureRange};
 use highwater_core::transport::{
-    Class, FORMATS, Format, FormatRange, Frame, FrameKind, HandshakeRefusal, Hello, HelloAnswer, LocalPeer,
-    PeerIdentity,
+    FORMATS, FormatRange, Frame, FrameFormat, FrameKind, HandshakeRejection, Hello, HelloReply, LocalPeer,
+    PeerIdentity, TrafficClass,
 };
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -27,11 +27,11 @@ fn connect(broker: &Broker) -> TcpStream {
 fn hello(cluster_id: &str) -> Hello {
     let identity = PeerIdentity { id: BrokerId(2), incarnation: [7; 16], directory_id: [8; 16] };
     let cluster_id = Some(cluster_id.to_owned());
-    LocalPeer { identity, cluster_id, address: None }.hello(BrokerId(1), Class::Control)
+    LocalPeer { identity, cluster_id, address: None }.hello(BrokerId(1), TrafficClass::Control)
 }
 
 /// Says hello and hears the answer. The connection lasts as long as the stream.
-fn call(broker: &Broker, hello: &Hello) -> (TcpStream, HelloAnswer) {
+fn call(broker: &Broker, hello: &Hello) -> (TcpStream, HelloReply) {
     let mut stream = connect(broker);
     stream.write_all(&hello.encode()).expect("it listens");
     let mut bytes = Vec::new();
@@ -39,7 +39,7 @@ fn call(broker: &Broker, hello: &Hello) -> (TcpStream, HelloAnswer) {
         let mut byte = [0];
         stream.read_exact(&mut byte).expect("an answer");
         bytes.extend_from_slice(&byte);
-        if let Some((answer, ..)) = HelloAnswer::decode(&bytes).expect("an answer") {
+        if let Some((answer, ..)) = HelloReply::decode(&bytes).expect("an answer") {
             return (stream, answer);
         }
     }
@@ -51,7 +51,7 @@ fn nodes_of_the_cluster_are_let_in() {
     let cluster = broker.told("cluster_id").expect("a cluster id").to_owned();
     let (_stream, answer) = call(&broker, &hello(&cluster));
     assert!(
-        matches!(&answer, HelloAnswer::Accepted { cluster_id, from, .. }
+        matches!(&answer, HelloReply::Accepted { cluster_id, from, .. }
             if cluster_id.as_deref() == Some(&*cluster) && from.id == BrokerId(1)),
         "{answer:?}"
     );
@@ -66,7 +66,7 @@ fn a_node_of_another_cluster_is_turned_away_and_the_log_says_why() {
     let broker = Serve::ephemeral().start();
     let ours = broker.told("cluster_id").expect("a cluster id").to_owned();
     let (_, answer) = call(&broker, &hello("not-this-one"));
-    assert_eq!(answer, HelloAnswer::Refused(HandshakeRefusal::ForeignCluster { ours: ours.clone() }));
+    assert_eq!(answer, HelloReply::Rejected(HandshakeRejection::ForeignCluster { cluster_id: ours.clone() }));
     let log = broker.stop_cleanly();
     assert!(log.contains("node 2 at 127.0.0.1:"), "{log}");
     let why = format!("is turned away: it belongs to cluster not-this-one, and this node to cluster {ours}");
@@ -79,7 +79,7 @@ fn a_release_without_a_common_format_is_turned_away_and_the_log_says_why() {
     let cluster = broker.told("cluster_id").expect("a cluster id").to_owned();
     let formats = FormatRange { min: 200, max: 201 };
     let (_, answer) = call(&broker, &Hello { formats, ..hello(&cluster) });
-    assert_eq!(answer, HelloAnswer::Refused(HandshakeRefusal::UnsupportedFormat { ours: FORMATS }));
+    assert_eq!(answer, HelloReply::Rejected(HandshakeRejection::UnsupportedFormat { formats: FORMATS }));
     let log = broker.stop_cleanly();
     let why = format!("is turned away: the refusing node speaks frame formats {FORMATS}");
     assert!(log.contains(&why), "{log}");
@@ -93,14 +93,14 @@ fn a_corrupt_frame_closes_its_connection_and_the_log_says_why() {
     let broker = Serve::ephemeral().start();
     let cluster = broker.told("cluster_id").expect("a cluster id").to_owned();
     let (mut stream, answer) = call(&broker, &hello(&cluster));
-    assert!(matches!(answer, HelloAnswer::Accepted { .. }), "{answer:?}");
+    assert!(matches!(answer, HelloReply::Accepted { .. }), "{answer:?}");
     stream.write_all(&NO_FRAME).expect("it listens");
     let mut rest = Vec::new();
     // A reset is an end, too.
     let _ = stream.read_to_end(&mut rest);
     // The next one is let in as ever.
     let (_stream, answer) = call(&broker, &hello(&cluster));
-    assert!(matches!(answer, HelloAnswer::Accepted { .. }), "{answer:?}");
+    assert!(matches!(answer, HelloReply::Accepted { .. }), "{answer:?}");
     drop(stream);
     broker.says("the control connection with node 2 is closed: a frame of -1 bytes was promised");
     broker.stop_cleanly();
@@ -115,13 +115,13 @@ fn asks(stream: &mut TcpStream, body: BrokerRequestBody) -> BrokerReplyBody {
         header: request.encode().into(),
         payload: Vec::new(),
     };
-    stream.write_all(&Format::V1.encode(&frame)).expect("it listens");
+    stream.write_all(&FrameFormat::V1.encode(&frame)).expect("it listens");
     loop {
         let mut length = [0; 4];
         stream.read_exact(&mut length).expect("a frame");
         let mut bytes = vec![0; usize::try_from(u32::from_be_bytes(length)).expect("a length")];
         stream.read_exact(&mut bytes).expect("a whole frame");
-        let frame = Format::V1.decode(bytes.into()).expect("a frame");
+        let frame = FrameFormat::V1.decode(bytes.into()).expect("a frame");
         if frame.kind == FrameKind::BrokerReply {
             return BrokerReply::decode(frame.version, &frame.header).expect("a reply").body;
         }
@@ -142,7 +142,7 @@ fn a_stale_broker_epoch_is_refused_and_the_log_says_why() {
         })
     };
     let stranger = asks(&mut stream, heartbeat(1));
-    assert_eq!(stranger, BrokerReplyBody::Refused(BrokerRefusal::NotRegistered));
+    assert_eq!(stranger, BrokerReplyBody::Rejected(BrokerRejection::NotRegistered));
     // Its own registration is of another epoch than the one it speaks with.
     let feature = |name: &str, min, max| FeatureRange { name: name.to_owned(), min, max };
     let features = vec![
@@ -158,12 +158,12 @@ fn a_stale_broker_epoch_is_refused_and_the_log_says_why() {
         endpoints: Vec::new(),
         rack: None,
         features,
-        clean_stop_of: None,
+        clean_shutdown_epoch: None,
     };
     let registered = asks(&mut stream, BrokerRequestBody::Register(registration));
     let BrokerReplyBody::Registered { broker_epoch } = registered else { panic!("{registered:?}") };
     let stale = asks(&mut stream, heartbeat(broker_epoch.0 - 1));
-    assert_eq!(stale, BrokerReplyBody::Refused(BrokerRefusal::StaleBrokerEpoch));
+    assert_eq!(stale, BrokerReplyBody::Rejected(BrokerRejection::StaleBrokerEpoch));
     drop(stream);
     let (_, log) = broker.stop();
     assert!(log.contains("a broker's request is refused; it has to register anew"), "{log}");

@@ -3,7 +3,7 @@
 use super::client::{Client, PRODUCE_VERSION, produce_request};
 use bytes::Bytes;
 use highwater_client::ClientError;
-use highwater_core::batch::{Builder, Codec};
+use highwater_core::batch::{BatchBuilder, Codec};
 use highwater_core::ids::{ProducerEpoch, ProducerId, Sequence};
 use highwater_core::time::Timestamp;
 use highwater_protocol::ErrorCode;
@@ -142,7 +142,7 @@ impl Producer {
     fn make_batch(&mut self) {
         let (first, count) = (self.next, 1 + self.next % 7);
         let sequence = Sequence(i32::try_from(first).expect("a test sends fewer than 2^31"));
-        let mut builder = Builder::new(Codec::None).idempotent(self.id.0, self.id.1, sequence);
+        let mut builder = BatchBuilder::new(Codec::None).idempotent(self.id.0, self.id.1, sequence);
         for n in first..first + count {
             builder.push(Timestamp(1_700_000_000_000), None, Some(n.to_string().as_bytes()), &[]);
         }

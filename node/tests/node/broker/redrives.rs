@@ -7,7 +7,7 @@ use super::sharing::configure;
 use highwater_client::{
     AcknowledgeType, Cluster, ClusterOptions, FailureReason, ShareConsumer, ShareOptions, TcpDial,
 };
-use highwater_core::batch::{Builder, Codec};
+use highwater_core::batch::{BatchBuilder, Codec};
 use highwater_core::time::Timestamp;
 use highwater_protocol::messages::*;
 use serde_json::Value;
@@ -252,7 +252,7 @@ async fn a_record_that_fitted_only_compressed_goes_back_compressed() {
     let client = Client::connect(broker.address()).await;
     client.create_topic("orders", 1, &[("max.message.bytes", "10000")]).await;
     billing(&client).await;
-    let mut batch = Builder::new(Codec::Gzip);
+    let mut batch = BatchBuilder::new(Codec::Gzip);
     for value in [&b"small"[..], &[b'z'; 50_000], b"small"] {
         batch.push(Timestamp(1_700_000_000_000), None, Some(value), &[]);
     }
@@ -274,7 +274,7 @@ async fn a_letter_without_a_key_waits_before_a_compacted_topic_and_holds_up_no_o
     let compacted = [("errors.deadletterqueue.group.enable", "true"), ("cleanup.policy", "compact")];
     client.create_topic(LETTERS, 1, &compacted).await;
     billing(&client).await;
-    let mut batch = Builder::new(Codec::None);
+    let mut batch = BatchBuilder::new(Codec::None);
     for key in [Some(&b"a"[..]), None, Some(b"b")] {
         batch.push(Timestamp(1_700_000_000_000), key, Some(b"one pizza"), &[]);
     }

@@ -5,7 +5,8 @@
 use super::markdown::{code, prose, table, title};
 use super::subjects::{Subjects, subject};
 use highwater_core::config::{
-    BROKER, CLIENT_METRICS, Class, Definition, GROUP, Kind, TOPIC, Update, Valid, topic_synonyms,
+    BROKER, CLIENT_METRICS, GROUP, SettingDefinition, SettingType, SupportLevel, TOPIC, UpdateMode,
+    ValidValues, topic_synonyms,
 };
 use std::fmt::Write;
 
@@ -83,7 +84,7 @@ pub(crate) fn page() -> String {
     let mut page = title("Configuration");
     page.push_str(INTRODUCTION);
     page.push_str("\n## Brokers\n");
-    let has_effect = |d: &&Definition| d.class == Class::Implemented;
+    let has_effect = |d: &&SettingDefinition| d.class == SupportLevel::Implemented;
     by_job(&mut page, BROKER.definitions().filter(has_effect), broker_table);
     write!(page, "\n## Topics\n{TOPICS}").expect(TAKES_ALL);
     by_job(&mut page, TOPIC.definitions().filter(has_effect), topic_table);
@@ -91,7 +92,7 @@ pub(crate) fn page() -> String {
         .expect(TAKES_ALL);
 
     write!(page, "\n## Settings without effect\n{WITHOUT}").expect(TAKES_ALL);
-    let has_none = |d: &&Definition| d.class != Class::Implemented;
+    let has_none = |d: &&SettingDefinition| d.class != SupportLevel::Implemented;
     by_job(&mut page, BROKER.definitions().filter(has_none), broker_table);
     write!(page, "\n### Settings of topics\n{}", topic_table(&sorted(TOPIC.definitions().filter(has_none))))
         .expect(TAKES_ALL);
@@ -104,9 +105,9 @@ pub(crate) fn page() -> String {
 
 const TAKES_ALL: &str = "text takes everything";
 
-type Definitions = Vec<&'static Definition>;
+type Definitions = Vec<&'static SettingDefinition>;
 
-fn sorted(definitions: impl Iterator<Item = &'static Definition>) -> Definitions {
+fn sorted(definitions: impl Iterator<Item = &'static SettingDefinition>) -> Definitions {
     let mut definitions: Definitions = definitions.collect();
     definitions.sort_by_key(|definition| definition.name);
     definitions
@@ -115,7 +116,7 @@ fn sorted(definitions: impl Iterator<Item = &'static Definition>) -> Definitions
 /// A heading and a table for each job that has settings here.
 fn by_job(
     page: &mut String,
-    definitions: impl Iterator<Item = &'static Definition>,
+    definitions: impl Iterator<Item = &'static SettingDefinition>,
     table: fn(&Definitions) -> String,
 ) {
     let definitions = sorted(definitions);
@@ -131,17 +132,17 @@ fn by_job(
 const OTHERS: &str = "Other settings";
 
 /// What a setting is for. One of a topic is for the same as the broker's setting that stands in for it.
-fn job(definition: &Definition) -> &'static str {
+fn job(definition: &SettingDefinition) -> &'static str {
     let name = topic_synonyms(definition.name).first().map_or(definition.name, |synonym| synonym.name);
     subject(JOBS, name).unwrap_or(OTHERS)
 }
 
 fn broker_table(definitions: &Definitions) -> String {
-    let row = |d: &&'static Definition| {
+    let row = |d: &&'static SettingDefinition| {
         let changes = match d.update {
-            Update::ReadOnly => "start",
-            Update::PerBroker => "running, each",
-            Update::ClusterWide => "running",
+            UpdateMode::ReadOnly => "start",
+            UpdateMode::PerBroker => "running, each",
+            UpdateMode::ClusterWide => "running",
         };
         [code(d.name), values(d), default(d), changes.to_owned(), description(d)]
     };
@@ -149,7 +150,7 @@ fn broker_table(definitions: &Definitions) -> String {
 }
 
 fn topic_table(definitions: &Definitions) -> String {
-    let row = |d: &&'static Definition| {
+    let row = |d: &&'static SettingDefinition| {
         let broker = topic_synonyms(d.name).first().map_or_else(String::new, |synonym| code(synonym.name));
         [code(d.name), values(d), default(d), broker, description(d)]
     };
@@ -157,46 +158,49 @@ fn topic_table(definitions: &Definitions) -> String {
 }
 
 fn plain_table(definitions: &Definitions) -> String {
-    let row = |d: &&'static Definition| [code(d.name), values(d), default(d), description(d)];
+    let row = |d: &&'static SettingDefinition| [code(d.name), values(d), default(d), description(d)];
     table(["Setting", "Type", "Default", "What it does"], definitions.iter().map(row))
 }
 
-fn description(definition: &Definition) -> String {
-    let refused = if definition.class == Class::Refused { " *Only the default is accepted.*" } else { "" };
+fn description(definition: &SettingDefinition) -> String {
+    let refused =
+        if definition.class == SupportLevel::Refused { " *Only the default is accepted.*" } else { "" };
     prose(definition.doc) + refused
 }
 
 /// The type, and which of its values are allowed.
-fn values(definition: &Definition) -> String {
+fn values(definition: &SettingDefinition) -> String {
     let kind = definition.kind.to_string().to_lowercase();
     let words = |words: &[&str]| words.iter().map(|word| code(word)).collect::<Vec<_>>().join(", ");
     match definition.valid {
-        Valid::Any => kind,
-        Valid::AtLeast(min) => format!("{kind} from {min}"),
-        Valid::Between(min, max) => format!("{kind} from {min} to {max}"),
-        Valid::Fraction(max) => format!("{kind} from 0 to {max}"),
-        Valid::OneOf(allowed) | Valid::OneOfIgnoringCase(allowed) if definition.kind == Kind::List => {
+        ValidValues::Any => kind,
+        ValidValues::AtLeast(min) => format!("{kind} from {min}"),
+        ValidValues::Between(min, max) => format!("{kind} from {min} to {max}"),
+        ValidValues::Fraction(max) => format!("{kind} from 0 to {max}"),
+        ValidValues::OneOf(allowed) | ValidValues::OneOfIgnoringCase(allowed)
+            if definition.kind == SettingType::List =>
+        {
             format!("{kind} of {}", words(allowed))
         }
         // Names of classes would leave no room for the description, which has them.
-        Valid::OneOf([first, ..]) if first.starts_with("org.") => kind,
-        Valid::OneOf(allowed) | Valid::OneOfIgnoringCase(allowed) => words(allowed),
-        Valid::NonEmpty => format!("{kind}, not empty"),
-        Valid::GzipLevel => format!("{kind} from 1 to 9, or -1"),
-        Valid::ThrottledReplicas => format!("{kind} of `PARTITION:BROKER`, or `*`"),
-        Valid::OffsetReset => "`earliest`, `latest`, `by_duration:DURATION`".to_owned(),
-        Valid::SegmentBytes => format!("{kind} from `highwater.segment.bytes.min`"),
-        Valid::ClientMatch => format!("{kind} of `PARAMETER=PATTERN`"),
+        ValidValues::OneOf([first, ..]) if first.starts_with("org.") => kind,
+        ValidValues::OneOf(allowed) | ValidValues::OneOfIgnoringCase(allowed) => words(allowed),
+        ValidValues::NonEmpty => format!("{kind}, not empty"),
+        ValidValues::GzipLevel => format!("{kind} from 1 to 9, or -1"),
+        ValidValues::ThrottledReplicas => format!("{kind} of `PARTITION:BROKER`, or `*`"),
+        ValidValues::OffsetReset => "`earliest`, `latest`, `by_duration:DURATION`".to_owned(),
+        ValidValues::SegmentBytes => format!("{kind} from `highwater.segment.bytes.min`"),
+        ValidValues::ClientMatch => format!("{kind} of `PARAMETER=PATTERN`"),
     }
 }
 
-fn default(definition: &Definition) -> String {
+fn default(definition: &SettingDefinition) -> String {
     let Some(text) = definition.default else { return "not set".to_owned() };
     match (definition.kind, text.parse::<i64>()) {
-        (Kind::Int, Ok(number)) if number == i64::from(i32::MAX) => "no limit".to_owned(),
-        (Kind::Long, Ok(i64::MAX)) => "no limit".to_owned(),
-        (Kind::Double, _) if text.parse() == Ok(f64::MAX) => "no limit".to_owned(),
-        (Kind::Int | Kind::Long, Ok(number)) => match readable(definition.name, number) {
+        (SettingType::Int, Ok(number)) if number == i64::from(i32::MAX) => "no limit".to_owned(),
+        (SettingType::Long, Ok(i64::MAX)) => "no limit".to_owned(),
+        (SettingType::Double, _) if text.parse() == Ok(f64::MAX) => "no limit".to_owned(),
+        (SettingType::Int | SettingType::Long, Ok(number)) => match readable(definition.name, number) {
             Some(readable) => format!("{} ({readable})", code(text)),
             None => code(text),
         },

@@ -48,7 +48,7 @@ fn is_literal(word: &str) -> bool {
 }
 
 fn is_setting(name: &str) -> bool {
-    let has = |schema: highwater_core::config::Schema| schema.definitions().any(|d| d.name == name);
+    let has = |schema: highwater_core::config::ConfigSchema| schema.definitions().any(|d| d.name == name);
     name.contains('.') && [BROKER, TOPIC, GROUP, CLIENT_METRICS].into_iter().any(has)
 }
 

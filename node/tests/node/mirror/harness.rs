@@ -8,7 +8,7 @@ use highwater_client::{
     Cluster, ErrorCode, LeaderEpoch, NewRecord, PartitionIndex, TcpDial, Timestamp, TransactionOptions,
     TransactionalProducer,
 };
-use highwater_core::batch::{BatchHeader, HEADER_BYTES, whole_batches};
+use highwater_core::batch::{BatchHeader, HEADER_BYTES, complete_batches};
 use serde_json::Value;
 use std::io::Write;
 use std::ops::Range;
@@ -194,7 +194,7 @@ impl Operator {
             let without_epoch = |(header, bytes): (BatchHeader, Bytes)| {
                 (BatchHeader { leader_epoch: LeaderEpoch::NONE, ..header }, bytes.slice(HEADER_BYTES..))
             };
-            whole_batches(data.records.unwrap_or_default()).map(without_epoch).collect()
+            complete_batches(data.records.unwrap_or_default()).map(without_epoch).collect()
         })
     }
 }

@@ -6,9 +6,9 @@
 mod report;
 pub(crate) mod wrapper;
 
-use crate::cargo::{Build, output_of};
-use crate::error::{At, Error, Result};
-use crate::sweep::{self, Job, Simulators, Size, files_below};
+use crate::cargo::{BuildOutput, capture_stdout};
+use crate::error::{Error, IoResultExt, Result};
+use crate::sweep::{self, SimulatorBinaries, SweepSize, TestJob, files_below};
 use clap::Args;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,31 +18,34 @@ use std::process::Command;
 const SOURCES: [&str; 3] = ["core/src", crate::TIER_SOURCES, "node/broker/src"];
 
 #[derive(Debug, Args)]
-pub(crate) struct Options {
+pub(crate) struct CoverageOptions {
     #[command(flatten)]
-    size: Size,
+    size: SweepSize,
 }
 
-pub(crate) fn run(root: &Path, options: &Options) -> Result<()> {
+pub(crate) fn run(root: &Path, options: &CoverageOptions) -> Result<()> {
     // Look for the tools first, because the build takes minutes.
     let llvm_profdata = llvm_tool("llvm-profdata")?;
     let llvm_cov = llvm_tool("llvm-cov")?;
 
-    let work = root.join("target/coverage");
-    if work.exists() {
-        fs::remove_dir_all(&work).at(&work)?;
+    let work_dir = root.join("target/coverage");
+    if work_dir.exists() {
+        fs::remove_dir_all(&work_dir).with_path(&work_dir)?;
     }
-    fs::create_dir_all(&work).at(&work)?;
+    fs::create_dir_all(&work_dir).with_path(&work_dir)?;
     let mut cargo = sweep::build_command(root);
-    cargo.env("RUSTC_WRAPPER", std::env::current_exe().at("this program")?).env(wrapper::VARIABLE, "1");
-    let simulators = Simulators::keep(&Build::run(&mut cargo)?.executables()?, root, &work)?;
+    cargo
+        .env("RUSTC_WRAPPER", std::env::current_exe().with_path("this program")?)
+        .env(wrapper::WRAPPER_ENV_VAR, "1");
+    let simulators =
+        SimulatorBinaries::copy_to_work_dir(&BuildOutput::run(&mut cargo)?.executables()?, root, &work_dir)?;
 
     let jobs: Vec<_> =
-        simulators.jobs(&options.size, root, &work)?.into_iter().flat_map(|(_, jobs)| jobs).collect();
-    let failed = run_sweep(&jobs, &work)?;
-    let profile = work.join("sweep.profdata");
-    let raw_profiles = files_below(&work, "profraw")?;
-    output_of(Command::new(llvm_profdata).arg("merge").args(raw_profiles).arg("-o").arg(&profile))?;
+        simulators.jobs(&options.size, root, &work_dir)?.into_iter().flat_map(|(_, jobs)| jobs).collect();
+    let failed = run_sweep(&jobs, &work_dir)?;
+    let profile = work_dir.join("sweep.profdata");
+    let raw_profiles = files_below(&work_dir, "profraw")?;
+    capture_stdout(Command::new(llvm_profdata).arg("merge").args(raw_profiles).arg("-o").arg(&profile))?;
 
     let export = |format: &str| {
         let mut command = Command::new(&llvm_cov);
@@ -51,7 +54,7 @@ pub(crate) fn run(root: &Path, options: &Options) -> Result<()> {
         for path in simulators.paths() {
             command.arg("--object").arg(path);
         }
-        output_of(command.arg("--sources").args(SOURCES.map(|folder| root.join(folder))))
+        capture_stdout(command.arg("--sources").args(SOURCES.map(|folder| root.join(folder))))
     };
     let files = report::read(root, &export("lcov")?, &export("text")?)?;
     print!("{}", report::list(root, &files)?);
@@ -64,15 +67,15 @@ pub(crate) fn run(root: &Path, options: &Options) -> Result<()> {
 }
 
 /// Runs the jobs of the seed sweep one at a time, and returns the names of the jobs that failed.
-fn run_sweep(jobs: &[Job], work: &Path) -> Result<Vec<String>> {
+fn run_sweep(jobs: &[TestJob], work_dir: &Path) -> Result<Vec<String>> {
     let mut failed = Vec::new();
-    for (done, job) in jobs.iter().enumerate() {
-        if done % 20 == 0 {
-            eprintln!("run {} of {}: {}", done + 1, jobs.len(), job.name);
+    for (index, job) in jobs.iter().enumerate() {
+        if index % 20 == 0 {
+            eprintln!("run {} of {}: {}", index + 1, jobs.len(), job.name);
         }
         // With `%m` in the file name, all processes of one executable merge their counters into one file.
-        let output = job.command().env("LLVM_PROFILE_FILE", work.join("%m.profraw")).output();
-        if !output.at(&job.program)?.status.success() {
+        let output = job.command().env("LLVM_PROFILE_FILE", work_dir.join("%m.profraw")).output();
+        if !output.with_path(&job.program)?.status.success() {
             failed.push(job.name.clone());
         }
     }
@@ -82,15 +85,17 @@ fn run_sweep(jobs: &[Job], work: &Path) -> Result<Vec<String>> {
 /// Finds an LLVM tool with the same major version as rustc's LLVM, because the profile format changes between
 /// versions.
 fn llvm_tool(tool: &'static str) -> Result<PathBuf> {
-    let about = output_of(Command::new("rustc").arg("-vV"))?;
-    let version = about.lines().find_map(|line| line.strip_prefix("LLVM version: ")?.split('.').next());
+    let version_output = capture_stdout(Command::new("rustc").arg("-vV"))?;
+    let version =
+        version_output.lines().find_map(|line| line.strip_prefix("LLVM version: ")?.split('.').next());
     let version = version.ok_or_else(|| Error::malformed("`rustc -vV`", "it names no version of LLVM"))?;
-    let libraries = output_of(Command::new("rustc").args(["--print", "target-libdir"]))?;
-    let of_rustup = Path::new(libraries.trim()).with_file_name("bin").join(tool);
-    let is_right = |program: &PathBuf| {
-        let about = output_of(Command::new(program).args(["show", "--version"]));
-        about.is_ok_and(|about| about.contains(&format!("version {version}.")))
+    let libraries = capture_stdout(Command::new("rustc").args(["--print", "target-libdir"]))?;
+    let rustup_tool = Path::new(libraries.trim()).with_file_name("bin").join(tool);
+    let has_matching_version = |program: &PathBuf| {
+        let version_output = capture_stdout(Command::new(program).args(["show", "--version"]));
+        version_output.is_ok_and(|version_output| version_output.contains(&format!("version {version}.")))
     };
-    let found = [of_rustup, format!("{tool}-{version}").into(), tool.into()].into_iter().find(is_right);
+    let found =
+        [rustup_tool, format!("{tool}-{version}").into(), tool.into()].into_iter().find(has_matching_version);
     found.ok_or_else(|| Error::LlvmMissing { tool, version: version.to_owned() })
 }

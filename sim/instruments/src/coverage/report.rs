@@ -1,14 +1,14 @@
 //! Turns the exports of `llvm-cov` into a list of unreached code and a coverage table by module.
 
-use crate::error::{At, Error, Result};
-use crate::{DECIDING_MODULES, TIER_SOURCES};
+use crate::error::{Error, IoResultExt, Result};
+use crate::{DECISION_MODULES, TIER_SOURCES};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::Path;
 
 /// The line and branch coverage of one source file after a seed sweep.
 #[derive(Debug, Default)]
-pub(super) struct File {
+pub(super) struct FileCoverage {
     /// For each line that contains code, keyed by line number, whether the line was executed.
     lines: BTreeMap<usize, bool>,
     /// The line and column of untaken branches on lines that were executed. Holds at most one branch per line.
@@ -16,10 +16,10 @@ pub(super) struct File {
 }
 
 /// The coverage of each source file, keyed by its path relative to the workspace root.
-pub(super) type Files = BTreeMap<String, File>;
+pub(super) type CoverageByFile = BTreeMap<String, FileCoverage>;
 
 #[derive(Deserialize)]
-struct Export {
+struct LlvmCovExport {
     data: Vec<ExportData>,
 }
 
@@ -37,10 +37,10 @@ struct ExportFile {
 
 /// Parses the exports of `llvm-cov`: line coverage comes from the lcov export, and untaken branches from the
 /// JSON export.
-pub(super) fn read(root: &Path, lcov: &str, json: &str) -> Result<Files> {
+pub(super) fn read(root: &Path, lcov: &str, json: &str) -> Result<CoverageByFile> {
     let relative =
         |path: &str| Path::new(path).strip_prefix(root).unwrap_or(Path::new(path)).display().to_string();
-    let mut files = Files::new();
+    let mut files = CoverageByFile::new();
     let mut path = String::new();
     for line in lcov.lines() {
         if let Some(name) = line.strip_prefix("SF:") {
@@ -50,12 +50,12 @@ pub(super) fn read(root: &Path, lcov: &str, json: &str) -> Result<Files> {
             files.entry(path.clone()).or_default().lines.insert(number, count != "0");
         }
     }
-    let export: Export =
+    let export: LlvmCovExport =
         serde_json::from_str(json).map_err(|cause| Error::malformed("llvm-cov's JSON", cause))?;
     for exported in export.data.into_iter().flat_map(|data| data.files) {
         let file = files.entry(relative(&exported.filename)).or_default();
-        for (line, column, count, has_count, begins_region, is_gap) in exported.segments {
-            let is_untaken = has_count && begins_region && !is_gap && count == 0;
+        for (line, column, count, has_count, starts_region, is_gap) in exported.segments {
+            let is_untaken = has_count && starts_region && !is_gap && count == 0;
             let is_line_listed = file.branches.last().is_some_and(|(listed, _)| *listed == line);
             if is_untaken && file.lines.get(&line) == Some(&true) && !is_line_listed {
                 file.branches.push((line, column));
@@ -65,9 +65,9 @@ pub(super) fn read(root: &Path, lcov: &str, json: &str) -> Result<Files> {
     Ok(files)
 }
 
-impl File {
+impl FileCoverage {
     /// Returns the first and last line number of each range of consecutive code lines that were never executed.
-    fn unreached(&self) -> Vec<(usize, usize)> {
+    fn unreached_ranges(&self) -> Vec<(usize, usize)> {
         let mut runs: Vec<(usize, usize)> = Vec::new();
         let mut is_in_run = false;
         for (&number, &is_reached) in &self.lines {
@@ -86,9 +86,9 @@ impl File {
         let source: Vec<&str> = source.lines().collect();
         let text = |line: usize| source.get(line - 1).copied().unwrap_or_default();
         let mut entries = Vec::new();
-        for (first, last) in self.unreached() {
-            let place = if first == last { first.to_string() } else { format!("{first}-{last}") };
-            entries.push((first, format!("{path}:{place}: never run: {}\n", text(first).trim())));
+        for (first, last) in self.unreached_ranges() {
+            let line_range = if first == last { first.to_string() } else { format!("{first}-{last}") };
+            entries.push((first, format!("{path}:{line_range}: never run: {}\n", text(first).trim())));
         }
         for &(line, column) in &self.branches {
             let branch = text(line).get(column - 1..).unwrap_or_default();
@@ -102,17 +102,17 @@ impl File {
 /// Returns the module of a source file: the prefix of `path` up to the directory or file stem directly below
 /// `src/`.
 fn module(path: &str) -> &str {
-    let name_begins = path.find("src/").map_or(0, |at| at + "src/".len());
-    let name_length = path[name_begins..].find(['/', '.']).unwrap_or(path.len() - name_begins);
-    &path[..name_begins + name_length]
+    let name_start = path.find("src/").map_or(0, |index| index + "src/".len());
+    let name_length = path[name_start..].find(['/', '.']).unwrap_or(path.len() - name_start);
+    &path[..name_start + name_length]
 }
 
 /// Formats all unreached lines and untaken branches, under a heading for each module.
-pub(super) fn list(root: &Path, files: &Files) -> Result<String> {
+pub(super) fn list(root: &Path, files: &CoverageByFile) -> Result<String> {
     let mut list = String::new();
     let mut heading = "";
     for (path, file) in files {
-        let entries = file.list(path, &std::fs::read_to_string(root.join(path)).at(path)?);
+        let entries = file.list(path, &std::fs::read_to_string(root.join(path)).with_path(path)?);
         if !entries.is_empty() && module(path) != heading {
             heading = module(path);
             list += &format!("\n## {heading}\n");
@@ -123,14 +123,14 @@ pub(super) fn list(root: &Path, files: &Files) -> Result<String> {
 }
 
 #[derive(Default)]
-struct Sum {
+struct CoverageTotals {
     lines: usize,
     reached: usize,
     branches_untaken: usize,
 }
 
-impl Sum {
-    fn add(&mut self, file: &File) {
+impl CoverageTotals {
+    fn add(&mut self, file: &FileCoverage) {
         self.lines += file.lines.len();
         self.reached += file.lines.values().filter(|is_reached| **is_reached).count();
         self.branches_untaken += file.branches.len();
@@ -144,21 +144,22 @@ impl Sum {
 }
 
 /// Formats the coverage table: one row per module, and a combined row for the modules that contain decision
-/// logic (`DECIDING_MODULES` and the tier crate).
-pub(super) fn table(files: &Files) -> String {
-    let mut modules: BTreeMap<&str, Sum> = BTreeMap::new();
-    let mut deciding = Sum::default();
+/// logic (`DECISION_MODULES` and the tier crate).
+pub(super) fn table(files: &CoverageByFile) -> String {
+    let mut modules: BTreeMap<&str, CoverageTotals> = BTreeMap::new();
+    let mut deciding = CoverageTotals::default();
     for (path, file) in files {
         modules.entry(module(path)).or_default().add(file);
-        let of_core = module(path).strip_prefix("core/src/");
-        if of_core.is_some_and(|name| DECIDING_MODULES.contains(&name)) || path.starts_with(TIER_SOURCES) {
+        let core_module = module(path).strip_prefix("core/src/");
+        if core_module.is_some_and(|name| DECISION_MODULES.contains(&name)) || path.starts_with(TIER_SOURCES)
+        {
             deciding.add(file);
         }
     }
     let mut table = format!("\n{:<36}{:>7}{:>9}{:>29}\n", "module", "lines", "reached", "branches not taken");
     table.extend(modules.iter().map(|(name, sum)| sum.row(name)));
     table
-        + &format!("\ncore/src/{{{}}} and {TIER_SOURCES}\n", DECIDING_MODULES.join(","))
+        + &format!("\ncore/src/{{{}}} and {TIER_SOURCES}\n", DECISION_MODULES.join(","))
         + &deciding.row("together")
 }
 
@@ -166,7 +167,7 @@ pub(super) fn table(files: &Files) -> String {
 mod tests {
     use super::*;
 
-    fn files() -> Files {
+    fn files() -> CoverageByFile {
         let lcov = "SF:/w/core/src/quorum/log.rs\nDA:1,7\nDA:2,0\nDA:4,0\nDA:5,7\nDA:6,0\nend_of_record\n\
                     SF:/w/core/src/retention.rs\nDA:1,0\nend_of_record\n";
         let json = r#"{"data": [{"files": [{"filename": "/w/core/src/quorum/log.rs", "segments": [
@@ -185,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn the_figure_counts_only_the_deciding_modules() {
+    fn combined_total_counts_only_the_deciding_modules() {
         let table = table(&files());
         let last: Vec<_> = table.lines().last().expect("it has rows").split_whitespace().collect();
         assert_eq!(last, ["together", "5", "2", "40.0", "%", "1"]);

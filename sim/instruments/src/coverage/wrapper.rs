@@ -8,10 +8,10 @@ use std::process::{Command, ExitCode};
 
 /// The environment variable that the coverage build sets, so that this program knows that cargo started it as
 /// the rustc wrapper.
-pub(super) const VARIABLE: &str = "HIGHWATER_COVERAGE_BUILD";
+pub(super) const WRAPPER_ENV_VAR: &str = "HIGHWATER_COVERAGE_BUILD";
 
 pub(crate) fn is_called_by_cargo() -> bool {
-    std::env::var_os(VARIABLE).is_some()
+    std::env::var_os(WRAPPER_ENV_VAR).is_some()
 }
 
 /// Runs the rustc command that cargo passed as arguments, adding coverage instrumentation for the measured

@@ -1,8 +1,8 @@
 //! Runs jobs with and without a mutant, and appends each result to a journal file, so that an interrupted
 //! command can resume.
 
-use crate::error::{At, Result};
-use crate::sweep::Job;
+use crate::error::{IoResultExt, Result};
+use crate::sweep::TestJob;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -22,7 +22,7 @@ const MEMORY_KIB_MAX: u64 = 4 << 20;
 
 /// The result of running a job (a simulator seed or a test) once.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Outcome {
+pub(super) struct JobResult {
     pub(super) has_passed: bool,
     pub(super) is_timed_out: bool,
     pub(super) time: Duration,
@@ -32,73 +32,81 @@ pub(super) struct Outcome {
 }
 
 /// Identifies a run in the journal: the job's name, and the number of the active mutant, if any.
-type Key = (String, Option<usize>);
+type JournalKey = (String, Option<usize>);
 
 /// A file-backed cache of job results for one source tree with one set of mutants.
 #[derive(Debug)]
-pub(super) struct Journal {
+pub(super) struct ResultJournal {
     path: PathBuf,
-    state: Mutex<(File, BTreeMap<Key, Outcome>)>,
+    state: Mutex<(File, BTreeMap<JournalKey, JobResult>)>,
 }
 
-impl Journal {
+impl ResultJournal {
     pub(super) fn open(path: &Path) -> Result<Self> {
-        let mut file = OpenOptions::new().create(true).append(true).open(path).at(path)?;
+        let mut file = OpenOptions::new().create(true).append(true).open(path).with_path(path)?;
         // An interruption may have left a partial last line. Its job runs again, and the next entry starts on a
         // new line.
-        let text = fs::read_to_string(path).at(path)?;
-        let known = text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
-        file.write_all(b"\n").at(path)?;
-        Ok(Self { path: path.to_owned(), state: Mutex::new((file, known)) })
+        let text = fs::read_to_string(path).with_path(path)?;
+        let results = text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
+        file.write_all(b"\n").with_path(path)?;
+        Ok(Self { path: path.to_owned(), state: Mutex::new((file, results)) })
     }
 
     /// Runs a job with no mutant active, and records which mutants would have changed its behaviour.
-    pub(super) fn record(&self, job: &Job) -> Result<Outcome> {
-        self.once((job.name.clone(), None), || {
+    pub(super) fn run_unmutated(&self, job: &TestJob) -> Result<JobResult> {
+        self.run_cached((job.name.clone(), None), || {
             let log = self.path.with_extension(format!("{:x}", super::sites::hash(job.name.bytes())));
-            fs::write(&log, "").at(&log)?;
-            let mut outcome = run(limited(job, UNMUTATED_TIME_MAX).env("HIGHWATER_MUTANT_LOG", &log))?;
-            for mutant in fs::read_to_string(&log).at(&log)?.lines().filter_map(|line| line.parse().ok()) {
+            fs::write(&log, "").with_path(&log)?;
+            let mut outcome =
+                run(command_with_limits(job, UNMUTATED_TIME_MAX).env("HIGHWATER_MUTANT_LOG", &log))?;
+            for mutant in
+                fs::read_to_string(&log).with_path(&log)?.lines().filter_map(|line| line.parse().ok())
+            {
                 *outcome.differences.entry(mutant).or_default() += 1;
             }
-            fs::remove_file(&log).at(&log)?;
+            fs::remove_file(&log).with_path(&log)?;
             Ok(outcome)
         })
     }
 
     /// Runs a job with `mutant` active. A failure other than a timeout counts only if a second run fails too,
     /// because tests with real processes can be flaky.
-    pub(super) fn try_mutant(&self, job: &Job, unmutated: &Outcome, mutant: usize) -> Result<Outcome> {
-        self.once((job.name.clone(), Some(mutant)), || {
-            let mut command = limited(job, unmutated.time * SLOWDOWN_MAX + TIME_MARGIN);
+    pub(super) fn run_with_mutant(
+        &self,
+        job: &TestJob,
+        unmutated: &JobResult,
+        mutant: usize,
+    ) -> Result<JobResult> {
+        self.run_cached((job.name.clone(), Some(mutant)), || {
+            let mut command = command_with_limits(job, unmutated.time * SLOWDOWN_MAX + TIME_MARGIN);
             command.env("HIGHWATER_MUTANT", mutant.to_string());
             let first = run(&mut command)?;
             if first.has_passed || first.is_timed_out { Ok(first) } else { run(&mut command) }
         })
     }
 
-    fn once(&self, key: Key, run: impl FnOnce() -> Result<Outcome>) -> Result<Outcome> {
+    fn run_cached(&self, key: JournalKey, run: impl FnOnce() -> Result<JobResult>) -> Result<JobResult> {
         let lock = || self.state.lock().expect("no thread panics while it writes the journal");
-        if let Some(known) = lock().1.get(&key) {
-            return Ok(known.clone());
+        if let Some(cached) = lock().1.get(&key) {
+            return Ok(cached.clone());
         }
         let outcome = run()?;
         let line = serde_json::to_string(&(&key, &outcome)).expect("JSON can hold an outcome") + "\n";
-        let (file, known) = &mut *lock();
-        file.write_all(line.as_bytes()).at(&self.path)?;
-        known.insert(key, outcome.clone());
+        let (file, cached) = &mut *lock();
+        file.write_all(line.as_bytes()).with_path(&self.path)?;
+        cached.insert(key, outcome.clone());
         Ok(outcome)
     }
 }
 
 /// Returns the command that runs `job` with a memory limit and under `timeout`. `timeout` also kills the job's
 /// child processes, even if this program is interrupted.
-fn limited(job: &Job, time_max: Duration) -> Command {
+fn command_with_limits(job: &TestJob, time_max: Duration) -> Command {
     let script =
         format!("ulimit -c 0; ulimit -d {MEMORY_KIB_MAX}; exec timeout -k 5 {} \"$@\"", time_max.as_secs());
     let mut command = Command::new("sh");
     command.args(["-c", &script, "sh"]).arg(&job.program).args(&job.arguments);
-    command.current_dir(&job.directory).envs(job.variables.iter().cloned());
+    command.current_dir(&job.directory).envs(job.env_vars.iter().cloned());
     // Property tests generate the same cases with and without a mutant, and spend no time on shrinking.
     command.env("PROPTEST_RNG_SEED", "1").env("PROPTEST_MAX_SHRINK_ITERS", "0");
     command.env("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "1");
@@ -106,14 +114,14 @@ fn limited(job: &Job, time_max: Duration) -> Command {
     command
 }
 
-fn run(command: &mut Command) -> Result<Outcome> {
+fn run(command: &mut Command) -> Result<JobResult> {
     const TIMED_OUT: i32 = 124;
-    let begun = Instant::now();
-    let status = command.status().at("sh")?;
-    Ok(Outcome {
+    let started_at = Instant::now();
+    let status = command.status().with_path("sh")?;
+    Ok(JobResult {
         has_passed: status.success(),
         is_timed_out: status.code() == Some(TIMED_OUT),
-        time: begun.elapsed(),
+        time: started_at.elapsed(),
         differences: BTreeMap::new(),
     })
 }

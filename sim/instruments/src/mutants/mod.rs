@@ -13,23 +13,23 @@ mod switch;
 mod tree;
 mod trial;
 
-use crate::cargo::{self, Build, Executable, output_of};
-use crate::error::{At, Error, Result};
-use crate::sweep::{self, Job, Simulators, Size};
-use crate::{DECIDING_MODULES, TIER_SOURCES};
+use crate::cargo::{self, BuildOutput, Executable, capture_stdout};
+use crate::error::{Error, IoResultExt, Result};
+use crate::sweep::{self, SimulatorBinaries, SweepSize, TestJob};
+use crate::{DECISION_MODULES, TIER_SOURCES};
 use clap::Args;
-use journal::Journal;
+use journal::ResultJournal;
 use sites::Mutant;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
-use tree::Tree;
-use trial::{Fate, Judge, Trial};
+use tree::SourceTree;
+use trial::{MutantDetector, MutantResult, MutationTrial};
 
 #[derive(Debug, Args)]
-pub(crate) struct Options {
+pub(crate) struct MutantsOptions {
     /// The seed that selects the sample
     #[arg(long, default_value_t = 0)]
     seed: u64,
@@ -61,65 +61,69 @@ pub(crate) struct Options {
     #[arg(long)]
     build_only: bool,
     #[command(flatten)]
-    size: Size,
+    size: SweepSize,
 }
 
 /// A copy of the source tree that contains a sample of mutants and has compiled successfully.
-struct Planted {
-    copy: PathBuf,
+struct MutatedBuild {
+    copy_dir: PathBuf,
     /// The mutants in the copy. A mutant's index in this list is the number of its switch.
     sample: Vec<Mutant>,
     /// A hash of the files in the mutated copy, which identifies the journal of results.
     fingerprint: u64,
     /// The simulators built from the mutated copy, or `None` with `--no-simulators`.
-    simulators: Option<Simulators>,
+    simulators: Option<SimulatorBinaries>,
 }
 
-impl Options {
+impl MutantsOptions {
     fn paths(&self) -> Vec<String> {
         if self.paths.is_empty() {
-            let of_core = DECIDING_MODULES.iter().map(|module| format!("core/src/{module}"));
-            of_core.chain([TIER_SOURCES.to_owned()]).collect()
+            let core_paths = DECISION_MODULES.iter().map(|module| format!("core/src/{module}"));
+            core_paths.chain([TIER_SOURCES.to_owned()]).collect()
         } else {
             self.paths.clone()
         }
     }
 
     /// Returns the cargo command that builds the ordinary tests in the mutated copy.
-    fn build_tests(&self, copy: &Path) -> Command {
-        let mut cargo = cargo::command(copy);
+    fn test_build_command(&self, copy_dir: &Path) -> Command {
+        let mut cargo = cargo::command(copy_dir);
         cargo.args(["test", "--no-run"]).args(self.packages.iter().flat_map(|package| ["-p", package]));
         cargo
     }
 }
 
-pub(crate) fn run(root: &Path, options: &Options) -> Result<()> {
-    let work = root.join("target/mutants");
-    fs::create_dir_all(&work).at(&work)?;
-    let planted = plant(root, &work, options)?;
+pub(crate) fn run(root: &Path, options: &MutantsOptions) -> Result<()> {
+    let work_dir = root.join("target/mutants");
+    fs::create_dir_all(&work_dir).with_path(&work_dir)?;
+    let mutated = build_mutated_copy(root, &work_dir, options)?;
     if options.build_only {
         return Ok(());
     }
-    let is_asked_for = |mutant: &Mutant| options.only.is_empty() || options.only.contains(&mutant.name);
-    let asked_for = planted.sample.iter().enumerate().filter(|(_, mutant)| is_asked_for(mutant));
-    let mut trial = Trial {
-        journal: Journal::open(&work.join(format!("journal-{:016x}.jsonl", planted.fingerprint)))?,
-        fates: asked_for.map(|(number, _)| (number, Fate::default())).collect(),
+    let is_selected = |mutant: &Mutant| options.only.is_empty() || options.only.contains(&mutant.name);
+    let selected = mutated.sample.iter().enumerate().filter(|(_, mutant)| is_selected(mutant));
+    let mut trial = MutationTrial {
+        journal: ResultJournal::open(&work_dir.join(format!("journal-{:016x}.jsonl", mutated.fingerprint)))?,
+        results: selected.map(|(number, _)| (number, MutantResult::default())).collect(),
         budget: Duration::from_secs(options.seconds),
         threads: options.jobs.into(),
     };
-    if let Some(simulators) = &planted.simulators {
-        for (name, jobs) in simulators.jobs(&options.size, &planted.copy, &work)? {
-            trial.stage(name, Judge::Simulators, &jobs)?;
+    if let Some(simulators) = &mutated.simulators {
+        for (name, jobs) in simulators.jobs(&options.size, &mutated.copy_dir, &work_dir)? {
+            trial.run_stage(name, MutantDetector::Simulators, &jobs)?;
         }
     }
-    let wants_tests = options.tests.as_ref().is_none_or(|names| names != &["none"]);
-    if wants_tests && !trial.alive().is_empty() {
-        for binary in test_binaries(&planted.copy, options)? {
-            trial.stage(&format!("tests of {}", binary.name), Judge::Tests, &tests_of(&binary)?)?;
+    let should_run_tests = options.tests.as_ref().is_none_or(|names| names != &["none"]);
+    if should_run_tests && !trial.alive().is_empty() {
+        for binary in test_binaries(&mutated.copy_dir, options)? {
+            trial.run_stage(
+                &format!("tests of {}", binary.name),
+                MutantDetector::Tests,
+                &test_jobs(&binary)?,
+            )?;
         }
     }
-    report(&planted.sample, &trial);
+    report(&mutated.sample, &trial);
     Ok(())
 }
 
@@ -127,58 +131,63 @@ pub(crate) fn run(root: &Path, options: &Options) -> Result<()> {
 /// `--no-simulators`). Replaces each mutant that does not compile with the next candidate.
 ///
 /// Such a mutant costs only a type check of its crate, because the compiler stops before code generation.
-fn plant(root: &Path, work: &Path, options: &Options) -> Result<Planted> {
-    let tree = Tree::read(root)?;
+fn build_mutated_copy(root: &Path, work_dir: &Path, options: &MutantsOptions) -> Result<MutatedBuild> {
+    let tree = SourceTree::read(root)?;
     let mut candidates = tree.mutants(&options.paths())?;
     eprintln!("there are {} mutants to choose from", candidates.len());
     candidates.sort_by_cached_key(|mutant| sites::hash(format!("{} {}", options.seed, mutant.name).bytes()));
     // Uncompilable mutants are saved, so that a resumed command produces the same copy at once and needs no
     // rebuild.
-    let list = work.join("do-not-compile.txt");
-    let listed = if list.exists() { fs::read_to_string(&list).at(&list)? } else { String::new() };
+    let list = work_dir.join("do-not-compile.txt");
+    let listed = if list.exists() { fs::read_to_string(&list).with_path(&list)? } else { String::new() };
     let mut dropped: BTreeSet<String> = listed.lines().map(str::to_owned).collect();
-    let copy = work.join("tree");
+    let copy_dir = work_dir.join("tree");
     // Holds the fingerprint of the copy from which the simulators in `work_dir` were built.
-    let stamp = work.join("built.txt");
+    let stamp = work_dir.join("built.txt");
     loop {
         candidates.retain(|mutant| !dropped.contains(&mutant.name));
         let sample = sample(&candidates, options)?;
-        let fingerprint = tree.write(&copy, &sample)?;
+        let fingerprint = tree.write(&copy_dir, &sample)?;
         let built = format!("{fingerprint:016x}");
         if !options.no_simulators && fs::read_to_string(&stamp).is_ok_and(|stamped| stamped == built) {
-            return Ok(Planted {
-                simulators: Some(Simulators::kept(&copy, work)),
-                copy,
+            return Ok(MutatedBuild {
+                simulators: Some(SimulatorBinaries::in_work_dir(&copy_dir, work_dir)),
+                copy_dir,
                 sample,
                 fingerprint,
             });
         }
         eprintln!("building the copy {built} with {} mutants", sample.len());
-        let mut command =
-            if options.no_simulators { options.build_tests(&copy) } else { sweep::build_command(&copy) };
-        let build = Build::run(&mut command)?;
-        let is_blamed = |mutant: &&Mutant| build.has_error_in(&mutant.file, &mutant.function_lines);
-        let blamed: Vec<_> = sample.iter().filter(is_blamed).collect();
-        if blamed.is_empty() && options.no_simulators {
+        let mut command = if options.no_simulators {
+            options.test_build_command(&copy_dir)
+        } else {
+            sweep::build_command(&copy_dir)
+        };
+        let build = BuildOutput::run(&mut command)?;
+        let has_compile_error = |mutant: &&Mutant| build.has_error_in(&mutant.file, &mutant.function_lines);
+        let uncompilable: Vec<_> = sample.iter().filter(has_compile_error).collect();
+        if uncompilable.is_empty() && options.no_simulators {
             build.executables()?;
-            return Ok(Planted { copy, sample, fingerprint, simulators: None });
+            return Ok(MutatedBuild { copy_dir, sample, fingerprint, simulators: None });
         }
-        if blamed.is_empty() {
-            fs::write(&stamp, "").at(&stamp)?;
-            let simulators = Some(Simulators::keep(&build.executables()?, &copy, work)?);
-            fs::write(&stamp, built).at(&stamp)?;
-            return Ok(Planted { copy, sample, fingerprint, simulators });
+        if uncompilable.is_empty() {
+            fs::write(&stamp, "").with_path(&stamp)?;
+            let simulators =
+                Some(SimulatorBinaries::copy_to_work_dir(&build.executables()?, &copy_dir, work_dir)?);
+            fs::write(&stamp, built).with_path(&stamp)?;
+            return Ok(MutatedBuild { copy_dir, sample, fingerprint, simulators });
         }
-        for mutant in blamed {
+        for mutant in uncompilable {
             eprintln!("does not compile: {}", describe(mutant));
             dropped.insert(mutant.name.clone());
         }
-        fs::write(&list, dropped.iter().map(|name| format!("{name}\n")).collect::<String>()).at(&list)?;
+        fs::write(&list, dropped.iter().map(|name| format!("{name}\n")).collect::<String>())
+            .with_path(&list)?;
     }
 }
 
 /// Returns the mutants to build: the first `--count` candidates, plus the candidates named by `--only`.
-fn sample(candidates: &[Mutant], options: &Options) -> Result<Vec<Mutant>> {
+fn sample(candidates: &[Mutant], options: &MutantsOptions) -> Result<Vec<Mutant>> {
     let mut sample: Vec<_> = candidates.iter().take(options.count.into()).cloned().collect();
     for name in &options.only {
         let named = candidates.iter().find(|mutant| mutant.name == *name);
@@ -193,64 +202,69 @@ fn sample(candidates: &[Mutant], options: &Options) -> Result<Vec<Mutant>> {
 
 /// Builds the test binaries and returns them in run order: the fast core tests first, and the tests that start
 /// real processes last.
-fn test_binaries(copy: &Path, options: &Options) -> Result<Vec<Executable>> {
-    let mut binaries = Build::run(&mut options.build_tests(copy))?.executables()?;
+fn test_binaries(copy_dir: &Path, options: &MutantsOptions) -> Result<Vec<Executable>> {
+    let mut binaries = BuildOutput::run(&mut options.test_build_command(copy_dir))?.executables()?;
     binaries.retain(|binary| binary.is_test);
-    if let Some(wanted) = &options.tests {
-        if let Some(unknown) = wanted.iter().find(|name| binaries.iter().all(|binary| binary.name != **name))
+    if let Some(requested) = &options.tests {
+        if let Some(unknown) =
+            requested.iter().find(|name| binaries.iter().all(|binary| binary.name != **name))
         {
             let known = binaries.into_iter().map(|binary| binary.name).collect();
             return Err(Error::UnknownTests { name: unknown.clone(), known });
         }
-        binaries.retain(|binary| wanted.contains(&binary.name));
+        binaries.retain(|binary| requested.contains(&binary.name));
     }
     binaries.sort_by_key(|binary| {
-        (!binary.package.ends_with("core"), binary.name == "node", binary.name.clone())
+        (!binary.package_dir.ends_with("core"), binary.name == "node", binary.name.clone())
     });
     Ok(binaries)
 }
 
 /// Returns one job for each test in a test binary, except the `tidy` tests.
-fn tests_of(binary: &Executable) -> Result<Vec<Job>> {
-    let list = output_of(Command::new(&binary.path).args(["--list", "--format", "terse"]))?;
+fn test_jobs(binary: &Executable) -> Result<Vec<TestJob>> {
+    let list = capture_stdout(Command::new(&binary.path).args(["--list", "--format", "terse"]))?;
     let names = list.lines().filter_map(|line| line.strip_suffix(": test"));
     // The `tidy` tests inspect the sources, and would reject the inserted switches.
     let names = names.filter(|name| !name.starts_with("tidy::"));
-    Ok(names.map(|name| Job::new(format!("{} {name}", binary.name), binary, &["--exact", name])).collect())
+    Ok(names
+        .map(|name| TestJob::new(format!("{} {name}", binary.name), binary, &["--exact", name]))
+        .collect())
 }
 
 fn describe(mutant: &Mutant) -> String {
     format!("{} {}:{}: {}", mutant.name, mutant.file, mutant.line, mutant.description)
 }
 
-fn report(sample: &[Mutant], trial: &Trial) {
-    let mut fates: Vec<_> = trial.fates.iter().map(|(number, fate)| (&sample[*number], fate)).collect();
-    fates.sort_by_key(|(mutant, _)| (&mutant.file, mutant.line));
+fn report(sample: &[Mutant], trial: &MutationTrial) {
+    let mut results: Vec<_> =
+        trial.results.iter().map(|(number, result)| (&sample[*number], result)).collect();
+    results.sort_by_key(|(mutant, _)| (&mutant.file, mutant.line));
     let groups = [
-        ("killed by the simulators", Some(Judge::Simulators)),
-        ("killed by ordinary tests only", Some(Judge::Tests)),
+        ("killed by the simulators", Some(MutantDetector::Simulators)),
+        ("killed by ordinary tests only", Some(MutantDetector::Tests)),
         ("survived", None),
     ];
     let mut counts = Vec::new();
-    for (heading, judge) in groups {
-        let is_member = |fate: &Fate| fate.killer.as_ref().map(|(judge, _)| *judge) == judge;
-        let members: Vec<_> = fates.iter().filter(|(_, fate)| is_member(fate)).collect();
+    for (heading, detector) in groups {
+        let is_member =
+            |result: &MutantResult| result.killed_by.as_ref().map(|(detector, _)| *detector) == detector;
+        let members: Vec<_> = results.iter().filter(|(_, result)| is_member(result)).collect();
         counts.push(format!("{} {heading}", members.len()));
         println!("## {heading}");
-        for (mutant, Fate { killer, seeds, tests }) in members {
+        for (mutant, MutantResult { killed_by, seeds, tests }) in members {
             println!("{}", describe(mutant));
-            if judge != Some(Judge::Simulators) {
+            if detector != Some(MutantDetector::Simulators) {
                 println!(
                     "    passed {} of the {} seeds in which it makes a difference",
-                    seeds.tried, seeds.differing
+                    seeds.tried, seeds.affected
                 );
             }
-            match killer {
+            match killed_by {
                 Some((_, job)) => println!("    killed by {job}"),
-                None => println!("    passed {} of {} such tests", tests.tried, tests.differing),
+                None => println!("    passed {} of {} such tests", tests.tried, tests.affected),
             }
         }
         println!();
     }
-    println!("{} mutants: {}", fates.len(), counts.join(", "));
+    println!("{} mutants: {}", results.len(), counts.join(", "));
 }

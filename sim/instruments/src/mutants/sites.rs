@@ -25,19 +25,19 @@ pub(super) struct Mutant {
     pub(super) function_lines: RangeInclusive<usize>,
     /// The byte range of the mutated expression or statement in the source file.
     bytes: Range<usize>,
-    change: Change,
+    mutation: Mutation,
 }
 
 #[derive(Clone, Debug)]
-enum Change {
+enum Mutation {
     /// An operand of `&&` or `||` always evaluates to `neutral`, so the other operands alone decide the
     /// condition.
-    PartLost { neutral: bool },
+    DropOperand { neutral: bool },
     /// A comparison gives the opposite result for equal values, as if `<` were `<=`. `switch` names the
     /// function in `switch.rs` that replaces the operator.
-    Boundary { operator: Range<usize>, switch: &'static str },
+    ShiftBoundary { operator: Range<usize>, switch: &'static str },
     /// A call or an assignment statement is not executed.
-    LeftOut,
+    SkipStatement,
 }
 
 /// Computes FNV-1a with a final mixing step. The standard library's hashers are unsuitable, because their
@@ -51,76 +51,76 @@ pub(super) fn hash(bytes: impl IntoIterator<Item = u8>) -> u64 {
 
 /// Parses a source file and returns all of its possible mutants.
 pub(super) fn find(file: &str, source: &str) -> syn::Result<Vec<Mutant>> {
-    let mut finder = Finder { file, source, function: None, found: Vec::new() };
+    let mut finder = MutantFinder { file, source, function: None, mutants: Vec::new() };
     finder.visit_file(&syn::parse_file(source)?);
-    Ok(finder.found)
+    Ok(finder.mutants)
 }
 
 /// Returns `source` with the given mutants inserted, each guarded by the switch with the given number.
-pub(super) fn plant(source: &str, mutants: &[(usize, &Mutant)]) -> String {
+pub(super) fn insert_mutants(source: &str, mutants: &[(usize, &Mutant)]) -> String {
     // Mutants can be nested. At the same position, inner mutants close first and outer mutants open first.
     let mut edits: Vec<(Range<usize>, isize, String)> = Vec::new();
     for (number, mutant) in mutants {
         let Range { start, end } = mutant.bytes;
-        let (before, after) = match &mutant.change {
-            Change::PartLost { neutral } => (format!("crate::switch::part({number}, {neutral}, "), ")"),
-            Change::Boundary { operator, switch } => {
+        let (before, after) = match &mutant.mutation {
+            Mutation::DropOperand { neutral } => (format!("crate::switch::part({number}, {neutral}, "), ")"),
+            Mutation::ShiftBoundary { operator, switch } => {
                 edits.push((operator.clone(), 0, "), &(".to_owned()));
                 (format!("crate::switch::{switch}({number}, &("), "))")
             }
-            Change::LeftOut => (format!("if crate::switch::is_kept({number}) {{ "), " }"),
+            Mutation::SkipStatement => (format!("if crate::switch::is_kept({number}) {{ "), " }"),
         };
         // When a comparison is also an operand of `&&` or `||`, the operand mutant encloses the comparison
         // mutant.
-        let is_part = matches!(mutant.change, Change::PartLost { .. });
-        let width = 2 * mutant.bytes.len().cast_signed() + isize::from(is_part);
+        let is_operand = matches!(mutant.mutation, Mutation::DropOperand { .. });
+        let width = 2 * mutant.bytes.len().cast_signed() + isize::from(is_operand);
         edits.push((start..start, isize::MAX - width, before));
         edits.push((end..end, isize::MIN + width, after.to_owned()));
     }
     edits.sort_by_key(|(bytes, order, _)| (bytes.start, *order));
-    let mut planted = String::new();
+    let mut mutated = String::new();
     let mut copied = 0;
     for (bytes, _, text) in edits {
-        planted += &source[copied..bytes.start];
-        planted += &text;
+        mutated += &source[copied..bytes.start];
+        mutated += &text;
         copied = bytes.end;
     }
-    planted + &source[copied..]
+    mutated + &source[copied..]
 }
 
-struct Finder<'a> {
+struct MutantFinder<'a> {
     file: &'a str,
     source: &'a str,
     /// The name and line range of the function that is being visited, or `None` outside functions.
     function: Option<(String, RangeInclusive<usize>)>,
-    found: Vec<Mutant>,
+    mutants: Vec<Mutant>,
 }
 
-impl Finder<'_> {
+impl MutantFinder<'_> {
     /// Returns the source text of `span`, collapsed to one line.
     fn text(&self, span: Span) -> String {
         self.source[span.byte_range()].split_whitespace().collect::<Vec<_>>().join(" ")
     }
 
-    fn add(&mut self, span: Span, change: Change, description: String) {
+    fn add(&mut self, span: Span, mutation: Mutation, description: String) {
         let Some((function, function_lines)) = self.function.clone() else { return };
-        let twins = self.found.iter().filter(|other| other.description == description).count();
-        let identity = format!("{} {function} {description} {twins}", self.file);
-        self.found.push(Mutant {
+        let duplicates = self.mutants.iter().filter(|other| other.description == description).count();
+        let identity = format!("{} {function} {description} {duplicates}", self.file);
+        self.mutants.push(Mutant {
             name: format!("{:010x}", hash(identity.bytes()) >> 24),
             file: self.file.to_owned(),
             line: span.start().line,
             description,
             function_lines,
             bytes: span.byte_range(),
-            change,
+            mutation,
         });
     }
 
     fn visit_function(&mut self, attributes: &[Attribute], signature: &Signature, body: &Block) {
         let name = signature.ident.to_string();
         // A `const fn` cannot call a switch function.
-        if is_for_tests(attributes) || is_check(&name) || signature.constness.is_some() {
+        if is_for_tests(attributes) || is_assertion(&name) || signature.constness.is_some() {
             return;
         }
         let lines = signature.span().start().line..=body.span().end().line;
@@ -129,15 +129,15 @@ impl Finder<'_> {
         self.function = outer;
     }
 
-    fn add_lost_parts(&mut self, condition: &ExprBinary, neutral: bool) {
-        for part in [&*condition.left, &*condition.right] {
+    fn add_operand_mutants(&mut self, condition: &ExprBinary, neutral: bool) {
+        for operand in [&*condition.left, &*condition.right] {
             // `a && b && c` has three operands, and `a && b` is not one of them. A `let` operand cannot be
             // dropped, because it binds names.
-            let is_chain = matches!(part, Expr::Binary(inner) if neutral_value(inner.op) == Some(neutral));
-            if !is_chain && !matches!(part, Expr::Let(_)) {
+            let is_chain = matches!(operand, Expr::Binary(inner) if neutral_value(inner.op) == Some(neutral));
+            if !is_chain && !matches!(operand, Expr::Let(_)) {
                 let operator = self.text(condition.op.span());
-                let description = format!("the condition loses `{operator} {}`", self.text(part.span()));
-                self.add(part.span(), Change::PartLost { neutral }, description);
+                let description = format!("the condition loses `{operator} {}`", self.text(operand.span()));
+                self.add(operand.span(), Mutation::DropOperand { neutral }, description);
             }
         }
     }
@@ -155,7 +155,7 @@ const fn neutral_value(operator: BinOp) -> Option<bool> {
 
 /// Whether the function name denotes an assertion or an audit. Such functions only check the code, so they are
 /// not mutated.
-fn is_check(function: &str) -> bool {
+fn is_assertion(function: &str) -> bool {
     function.starts_with("assert") || function.starts_with("audit")
 }
 
@@ -165,17 +165,17 @@ fn is_for_tests(attributes: &[Attribute]) -> bool {
 }
 
 /// Whether a statement that consists of this expression is a call or an assignment, which a mutant may skip.
-fn can_be_left_out(expression: &Expr) -> bool {
+fn can_be_skipped(expression: &Expr) -> bool {
     match expression {
-        Expr::MethodCall(call) => !is_check(&call.method.to_string()),
-        Expr::Try(attempt) => can_be_left_out(&attempt.expr),
+        Expr::MethodCall(call) => !is_assertion(&call.method.to_string()),
+        Expr::Try(attempt) => can_be_skipped(&attempt.expr),
         // As a statement, a binary expression is an assignment such as `+=`.
         Expr::Call(_) | Expr::Assign(_) | Expr::Binary(_) => true,
         _ => false,
     }
 }
 
-impl Visit<'_> for Finder<'_> {
+impl Visit<'_> for MutantFinder<'_> {
     fn visit_item_mod(&mut self, module: &syn::ItemMod) {
         if !is_for_tests(&module.attrs) {
             visit::visit_item_mod(self, module);
@@ -204,17 +204,17 @@ impl Visit<'_> for Finder<'_> {
 
     fn visit_stmt(&mut self, statement: &Stmt) {
         if let Stmt::Expr(expression, Some(_)) = statement
-            && can_be_left_out(expression)
+            && can_be_skipped(expression)
         {
             let description = format!("`{}` is left out", self.text(expression.span()));
-            self.add(statement.span(), Change::LeftOut, description);
+            self.add(statement.span(), Mutation::SkipStatement, description);
         }
         visit::visit_stmt(self, statement);
     }
 
     fn visit_expr_binary(&mut self, binary: &ExprBinary) {
         if let Some(neutral) = neutral_value(binary.op) {
-            self.add_lost_parts(binary, neutral);
+            self.add_operand_mutants(binary, neutral);
         }
         let boundary = match binary.op {
             BinOp::Lt(_) => Some(("less", "<=")),
@@ -223,10 +223,10 @@ impl Visit<'_> for Finder<'_> {
             BinOp::Ge(_) => Some(("at_least", ">")),
             _ => None,
         };
-        if let Some((switch, wrong)) = boundary {
-            let description = format!("`{}` compares with `{wrong}`", self.text(binary.span()));
-            let change = Change::Boundary { operator: binary.op.span().byte_range(), switch };
-            self.add(binary.span(), change, description);
+        if let Some((switch, mutated_operator)) = boundary {
+            let description = format!("`{}` compares with `{mutated_operator}`", self.text(binary.span()));
+            let mutation = Mutation::ShiftBoundary { operator: binary.op.span().byte_range(), switch };
+            self.add(binary.span(), mutation, description);
         }
         visit::visit_expr_binary(self, binary);
     }
@@ -241,11 +241,11 @@ mod tests {
     }
 
     #[test]
-    fn parts_boundaries_calls_and_assignments_are_found() {
+    fn finds_operands_boundaries_calls_and_assignments() {
         let source =
             "fn f() {\n if let Some(x) = y && a && x >= 3 {\n self.n += 1;\n check(x)?;\n return;\n }\n}";
         let found: Vec<_> =
-            mutants(source).iter().map(|one| format!("{} {}", one.line, one.description)).collect();
+            mutants(source).iter().map(|mutant| format!("{} {}", mutant.line, mutant.description)).collect();
         let expected = [
             "2 the condition loses `&& x >= 3`",
             "2 the condition loses `&& a`",
@@ -265,18 +265,18 @@ mod tests {
     }
 
     #[test]
-    fn mutants_inside_of_each_other_are_planted_together() {
+    fn nested_mutants_are_inserted_together() {
         let source = "// ä\nfn f() { x = a < b || c; }";
         let found = mutants(source);
         let numbered: Vec<_> = found.iter().enumerate().collect();
         assert_eq!(
-            plant(source, &numbered).replace("crate::switch::", ""),
+            insert_mutants(source, &numbered).replace("crate::switch::", ""),
             "// ä\nfn f() { if is_kept(0) { x = part(1, false, less(3, &(a ), &( b))) || part(2, false, c); } }"
         );
     }
 
     #[test]
-    fn a_name_survives_a_move_and_tells_twins_apart() {
+    fn name_is_stable_when_code_moves_and_differs_between_duplicates() {
         let names = |source| mutants(source).into_iter().map(|mutant| mutant.name).collect::<Vec<_>>();
         let before = names("fn f() { g(); g(); }");
         assert_ne!(before[0], before[1]);

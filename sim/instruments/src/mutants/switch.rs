@@ -13,13 +13,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// The maximum number of mutants in one build.
 pub(crate) const MUTANTS_MAX: usize = 4096;
 
-static ON: LazyLock<Option<usize>> = LazyLock::new(|| std::env::var("HIGHWATER_MUTANT").ok()?.parse().ok());
+static ACTIVE_MUTANT: LazyLock<Option<usize>> =
+    LazyLock::new(|| std::env::var("HIGHWATER_MUTANT").ok()?.parse().ok());
 static DIFFERENCES: [AtomicU64; MUTANTS_MAX] = [const { AtomicU64::new(0) }; MUTANTS_MAX];
 
 /// Records that `mutant` would change the code's behaviour at this call, and returns whether it is the active
 /// mutant.
 #[inline(never)]
-fn strikes(mutant: usize) -> bool {
+fn record_hit(mutant: usize) -> bool {
     let count = DIFFERENCES[mutant].fetch_add(1, Ordering::Relaxed) + 1;
     if count.is_power_of_two()
         && let Some(path) = std::env::var_os("HIGHWATER_MUTANT_LOG")
@@ -28,23 +29,23 @@ fn strikes(mutant: usize) -> bool {
         let log = OpenOptions::new().create(true).append(true).open(path);
         log.and_then(|mut log| log.write_all(format!("{mutant}\n").as_bytes())).expect("the log is writable");
     }
-    *ON == Some(mutant)
+    *ACTIVE_MUTANT == Some(mutant)
 }
 
 pub(crate) fn is_kept(mutant: usize) -> bool {
-    !strikes(mutant)
+    !record_hit(mutant)
 }
 
 pub(crate) fn part(mutant: usize, neutral: bool, value: bool) -> bool {
-    if value != neutral && strikes(mutant) { neutral } else { value }
+    if value != neutral && record_hit(mutant) { neutral } else { value }
 }
 
 pub(crate) fn less<T: PartialOrd + ?Sized>(mutant: usize, left: &T, right: &T) -> bool {
-    if left == right { strikes(mutant) } else { left < right }
+    if left == right { record_hit(mutant) } else { left < right }
 }
 
 pub(crate) fn at_most<T: PartialOrd + ?Sized>(mutant: usize, left: &T, right: &T) -> bool {
-    if left == right { !strikes(mutant) } else { left <= right }
+    if left == right { !record_hit(mutant) } else { left <= right }
 }
 
 pub(crate) fn greater<T: PartialOrd + ?Sized>(mutant: usize, left: &T, right: &T) -> bool {

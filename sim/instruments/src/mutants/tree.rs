@@ -1,8 +1,8 @@
 //! Writes the copy of the source tree that contains the mutants. The developer's own files are never modified.
 
 use super::sites::{self, Mutant};
-use crate::cargo::output_of;
-use crate::error::{At, Error, Result};
+use crate::cargo::capture_stdout;
+use crate::error::{Error, IoResultExt, Result};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,19 +13,19 @@ const TEST_FILES: [&str; 4] = ["tests", "tests.rs", "testing.rs", "audit.rs"];
 
 /// An in-memory snapshot of the workspace's files, taken when the command starts.
 #[derive(Debug)]
-pub(super) struct Tree {
+pub(super) struct SourceTree {
     root: PathBuf,
     files: BTreeMap<String, Vec<u8>>,
 }
 
-impl Tree {
+impl SourceTree {
     /// Reads all files that git tracks, and all untracked files that git does not ignore.
     pub(super) fn read(root: &Path) -> Result<Self> {
         let arguments = ["ls-files", "-z", "--cached", "--others", "--exclude-standard"];
-        let names = output_of(Command::new("git").current_dir(root).args(arguments))?;
+        let names = capture_stdout(Command::new("git").current_dir(root).args(arguments))?;
         let mut files = BTreeMap::new();
         for name in names.split('\0').filter(|name| root.join(name).is_file()) {
-            files.insert(name.to_owned(), fs::read(root.join(name)).at(name)?);
+            files.insert(name.to_owned(), fs::read(root.join(name)).with_path(name)?);
         }
         Ok(Self { root: root.to_owned(), files })
     }
@@ -54,12 +54,12 @@ impl Tree {
     /// Markdown files, which no program reads.
     ///
     /// Files whose contents are already correct are not rewritten, so cargo rebuilds only what has changed.
-    pub(super) fn write(&self, copy: &Path, mutants: &[Mutant]) -> Result<u64> {
+    pub(super) fn write(&self, copy_dir: &Path, mutants: &[Mutant]) -> Result<u64> {
         let mut files = self.files.clone();
         for name in mutants.iter().map(|mutant| &mutant.file) {
-            let of_file: Vec<_> =
+            let file_mutants: Vec<_> =
                 mutants.iter().enumerate().filter(|(_, mutant)| mutant.file == *name).collect();
-            files.insert(name.clone(), sites::plant(self.source(name)?, &of_file).into_bytes());
+            files.insert(name.clone(), sites::insert_mutants(self.source(name)?, &file_mutants).into_bytes());
         }
         let packages: BTreeSet<_> = mutants.iter().filter_map(|mutant| package_of(&mutant.file)).collect();
         for package in packages {
@@ -69,37 +69,37 @@ impl Tree {
             files.insert(format!("{package}/src/switch.rs"), include_bytes!("switch.rs").to_vec());
         }
 
-        remove_stale(copy, &files)?;
+        remove_stale(copy_dir, &files)?;
         for (name, bytes) in &files {
-            self.write_file(name, bytes, &copy.join(name))?;
+            self.write_file(name, bytes, &copy_dir.join(name))?;
         }
         let read_by_programs = files.iter().filter(|(name, _)| !name.ends_with(".md"));
         Ok(sites::hash(read_by_programs.flat_map(|(name, bytes)| name.bytes().chain(bytes.iter().copied()))))
     }
 
     fn write_file(&self, name: &str, bytes: &[u8], path: &Path) -> Result<()> {
-        if fs::read(path).is_ok_and(|present| present == bytes) {
+        if fs::read(path).is_ok_and(|existing| existing == bytes) {
             return Ok(());
         }
-        fs::create_dir_all(path.parent().expect("the file is inside the copy")).at(path)?;
-        fs::write(path, bytes).at(path)?;
+        fs::create_dir_all(path.parent().expect("the file is inside the copy")).with_path(path)?;
+        fs::write(path, bytes).with_path(path)?;
         // Copy the permissions, so that scripts stay executable. `switch.rs` has no original to copy them from.
         if let Ok(original) = fs::metadata(self.root.join(name)) {
-            fs::set_permissions(path, original.permissions()).at(path)?;
+            fs::set_permissions(path, original.permissions()).with_path(path)?;
         }
         Ok(())
     }
 }
 
 /// Removes the files that an earlier run copied and that no longer exist in the source tree.
-fn remove_stale(copy: &Path, files: &BTreeMap<String, Vec<u8>>) -> Result<()> {
-    fs::create_dir_all(copy).at(copy)?;
-    let list = copy.join(".copied");
-    let copied = if list.exists() { fs::read_to_string(&list).at(&list)? } else { String::new() };
-    for name in copied.lines().filter(|name| !files.contains_key(*name) && copy.join(name).exists()) {
-        fs::remove_file(copy.join(name)).at(name)?;
+fn remove_stale(copy_dir: &Path, files: &BTreeMap<String, Vec<u8>>) -> Result<()> {
+    fs::create_dir_all(copy_dir).with_path(copy_dir)?;
+    let list = copy_dir.join(".copied");
+    let copied = if list.exists() { fs::read_to_string(&list).with_path(&list)? } else { String::new() };
+    for name in copied.lines().filter(|name| !files.contains_key(*name) && copy_dir.join(name).exists()) {
+        fs::remove_file(copy_dir.join(name)).with_path(name)?;
     }
-    fs::write(&list, files.keys().map(|name| format!("{name}\n")).collect::<String>()).at(&list)
+    fs::write(&list, files.keys().map(|name| format!("{name}\n")).collect::<String>()).with_path(&list)
 }
 
 /// Returns the directory of the package that contains the source file `name`, or `None` if the file is not
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_names_the_sources_below_it_without_their_tests() {
+    fn path_selects_the_sources_below_it_except_tests() {
         assert!(is_source_in("core/schema/src/avro/parse.rs", "core/schema/"));
         assert!(is_source_in("core/schema/src/guid.rs", "core/schema/src/guid.rs"));
         assert!(!is_source_in("core/src/shared/mod.rs", "core/src/share"));

@@ -1,9 +1,9 @@
 //! Runs the surviving mutants against one stage of jobs at a time. A stage is the seeds of one simulator or the
 //! tests of one binary.
 
-use super::journal::{Journal, Outcome};
+use super::journal::{JobResult, ResultJournal};
 use crate::error::{Error, Result};
-use crate::sweep::Job;
+use crate::sweep::TestJob;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -13,69 +13,74 @@ const RUNS_MIN: usize = 2;
 
 /// The kind of jobs that a stage uses to detect mutants: simulator seeds or ordinary tests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Judge {
+pub(super) enum MutantDetector {
     Simulators,
     Tests,
 }
 
 /// The results of one mutant over all stages so far.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Fate {
+pub(super) struct MutantResult {
     /// The kind and name of the job that failed with the mutant active, or `None` while the mutant survives.
-    pub(super) killer: Option<(Judge, String)>,
-    pub(super) seeds: Runs,
-    pub(super) tests: Runs,
+    pub(super) killed_by: Option<(MutantDetector, String)>,
+    pub(super) seeds: RunCounts,
+    pub(super) tests: RunCounts,
 }
 
 /// The number of jobs whose behaviour a mutant would change (`affected`), and the number of those jobs that ran
 /// with the mutant active (`tried`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Runs {
-    pub(super) differing: usize,
+pub(super) struct RunCounts {
+    pub(super) affected: usize,
     pub(super) tried: usize,
 }
 
 /// The state of mutation testing across all stages.
 #[derive(Debug)]
-pub(super) struct Trial {
-    pub(super) journal: Journal,
+pub(super) struct MutationTrial {
+    pub(super) journal: ResultJournal,
     /// The results so far, keyed by mutant number.
-    pub(super) fates: BTreeMap<usize, Fate>,
+    pub(super) results: BTreeMap<usize, MutantResult>,
     /// The run time that one mutant may use in one stage.
     pub(super) budget: Duration,
     pub(super) threads: usize,
 }
 
-impl Trial {
+impl MutationTrial {
     pub(super) fn alive(&self) -> Vec<usize> {
-        self.fates.iter().filter(|(_, fate)| fate.killer.is_none()).map(|(mutant, _)| *mutant).collect()
+        self.results
+            .iter()
+            .filter(|(_, result)| result.killed_by.is_none())
+            .map(|(mutant, _)| *mutant)
+            .collect()
     }
 
     /// Runs every job with no mutant active, and then runs each surviving mutant in the jobs whose behaviour it
     /// would change.
-    pub(super) fn stage(&mut self, name: &str, judge: Judge, jobs: &[Job]) -> Result<()> {
+    pub(super) fn run_stage(&mut self, name: &str, detector: MutantDetector, jobs: &[TestJob]) -> Result<()> {
         let alive = self.alive();
         if alive.is_empty() || jobs.is_empty() {
             return Ok(());
         }
         eprintln!("{name}: {} runs without a mutant, then {} mutants", jobs.len(), alive.len());
-        let unmutated = in_parallel(self.threads, jobs, |job| self.journal.record(job))?;
-        let (sound, failing): (Vec<_>, Vec<_>) =
+        let unmutated = in_parallel(self.threads, jobs, |job| self.journal.run_unmutated(job))?;
+        let (passing, failing): (Vec<_>, Vec<_>) =
             jobs.iter().zip(&unmutated).partition(|(_, outcome)| outcome.has_passed);
-        if sound.is_empty() {
+        if passing.is_empty() {
             let output = "no run passes without a mutant; is `timeout` of coreutils installed?".to_owned();
             return Err(Error::Failed { program: name.to_owned(), output });
         }
         for (job, _) in failing {
             eprintln!("{} fails without a mutant, and is left out", job.name);
         }
-        let results = in_parallel(self.threads, &alive, |mutant| self.hunt(*mutant, &sound))?;
-        for (mutant, (runs, killer)) in alive.iter().zip(results) {
-            let fate = self.fates.get_mut(mutant).expect("it was alive");
-            let sum = if judge == Judge::Simulators { &mut fate.seeds } else { &mut fate.tests };
-            sum.differing += runs.differing;
-            sum.tried += runs.tried;
-            fate.killer = killer.map(|job| (judge, job));
+        let stage_results = in_parallel(self.threads, &alive, |mutant| self.try_to_kill(*mutant, &passing))?;
+        for (mutant, (runs, killed_by)) in alive.iter().zip(stage_results) {
+            let result = self.results.get_mut(mutant).expect("it was alive");
+            let counts =
+                if detector == MutantDetector::Simulators { &mut result.seeds } else { &mut result.tests };
+            counts.affected += runs.affected;
+            counts.tried += runs.tried;
+            result.killed_by = killed_by.map(|job| (detector, job));
         }
         Ok(())
     }
@@ -84,22 +89,26 @@ impl Trial {
     /// most often relative to their run time go first.
     ///
     /// Returns the run counts, and the name of the job that failed, if any.
-    fn hunt(&self, mutant: usize, jobs: &[(&Job, &Outcome)]) -> Result<(Runs, Option<String>)> {
-        let mut differing: Vec<_> =
+    fn try_to_kill(
+        &self,
+        mutant: usize,
+        jobs: &[(&TestJob, &JobResult)],
+    ) -> Result<(RunCounts, Option<String>)> {
+        let mut affected: Vec<_> =
             jobs.iter().filter(|(_, run)| run.differences.contains_key(&mutant)).collect();
-        differing.sort_by_key(|(_, run)| run.time / run.differences[&mutant].pow(2));
-        let mut runs = Runs { differing: differing.len(), tried: 0 };
+        affected.sort_by_key(|(_, run)| run.time / run.differences[&mutant].pow(2));
+        let mut runs = RunCounts { affected: affected.len(), tried: 0 };
         let mut spent = Duration::ZERO;
-        for (job, unmutated) in differing {
+        for (job, unmutated) in affected {
             if spent >= self.budget && runs.tried >= RUNS_MIN {
                 break;
             }
-            let outcome = self.journal.try_mutant(job, unmutated, mutant)?;
+            let outcome = self.journal.run_with_mutant(job, unmutated, mutant)?;
             runs.tried += 1;
             spent += outcome.time;
             if !outcome.has_passed {
-                let how = if outcome.is_timed_out { ", which ran out of time" } else { "" };
-                return Ok((runs, Some(format!("{}{how}", job.name))));
+                let suffix = if outcome.is_timed_out { ", which ran out of time" } else { "" };
+                return Ok((runs, Some(format!("{}{suffix}", job.name))));
             }
         }
         Ok((runs, None))
@@ -114,8 +123,8 @@ fn in_parallel<T: Sync, R: Send>(
 ) -> Result<Vec<R>> {
     let next = AtomicUsize::new(0);
     let worker = || {
-        let taken = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
-        taken.map_while(|index| Some((index, work(items.get(index)?)))).collect::<Vec<_>>()
+        let indices = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
+        indices.map_while(|index| Some((index, work(items.get(index)?)))).collect::<Vec<_>>()
     };
     let results: BTreeMap<_, _> = std::thread::scope(|scope| {
         let workers: Vec<_> = (0..threads).map(|_| scope.spawn(worker)).collect();
@@ -131,41 +140,46 @@ mod tests {
 
     /// Returns a shell job that reports hits for the mutants in `affected`, and fails when mutant `fails_with`
     /// is active. The job logs each of its runs to the file `runs`.
-    fn job(folder: &Path, name: &str, differing: &str, fails_with: usize) -> Job {
+    fn job(folder: &Path, name: &str, affected: &str, fails_with: usize) -> TestJob {
         let script = format!(
-            "echo {name}:$HIGHWATER_MUTANT >> runs; printf '%s\\n' {differing} >> ${{HIGHWATER_MUTANT_LOG:-/dev/null}}
+            "echo {name}:$HIGHWATER_MUTANT >> runs; printf '%s\\n' {affected} >> ${{HIGHWATER_MUTANT_LOG:-/dev/null}}
              test \"$HIGHWATER_MUTANT\" != {fails_with}"
         );
-        Job {
+        TestJob {
             name: name.to_owned(),
             program: "sh".into(),
             directory: folder.to_owned(),
             arguments: vec!["-c".to_owned(), script],
-            variables: Vec::new(),
+            env_vars: Vec::new(),
         }
     }
 
-    fn fates(folder: &Path) -> BTreeMap<usize, Fate> {
-        let mut trial = Trial {
-            journal: Journal::open(&folder.join("journal")).expect("the folder is writable"),
-            fates: (0..4).map(|mutant| (mutant, Fate::default())).collect(),
+    fn run_trial(folder: &Path) -> BTreeMap<usize, MutantResult> {
+        let mut trial = MutationTrial {
+            journal: ResultJournal::open(&folder.join("journal")).expect("the folder is writable"),
+            results: (0..4).map(|mutant| (mutant, MutantResult::default())).collect(),
             budget: Duration::MAX,
             threads: 1,
         };
-        trial.stage("seeds", Judge::Simulators, &[job(folder, "seed", "0 2", 0)]).expect("sh runs");
-        trial.stage("tests", Judge::Tests, &[job(folder, "test", "0 1", 1)]).expect("sh runs");
-        trial.fates
+        trial
+            .run_stage("seeds", MutantDetector::Simulators, &[job(folder, "seed", "0 2", 0)])
+            .expect("sh runs");
+        trial.run_stage("tests", MutantDetector::Tests, &[job(folder, "test", "0 1", 1)]).expect("sh runs");
+        trial.results
     }
 
     #[test]
-    fn a_mutant_runs_only_where_it_differs_and_a_second_command_repeats_nothing() {
+    fn mutant_runs_only_in_affected_jobs_and_a_rerun_uses_the_journal() {
         let folder = tempfile::tempdir().expect("a temporary folder");
         for _ in 0..2 {
-            let fates = fates(folder.path());
-            assert_eq!(fates[&0].killer, Some((Judge::Simulators, "seed".to_owned())));
-            assert_eq!(fates[&1].killer, Some((Judge::Tests, "test".to_owned())));
-            assert_eq!((&fates[&2].killer, fates[&2].seeds), (&None, Runs { differing: 1, tried: 1 }));
-            assert_eq!((&fates[&3].killer, fates[&3].seeds), (&None, Runs::default()));
+            let results = run_trial(folder.path());
+            assert_eq!(results[&0].killed_by, Some((MutantDetector::Simulators, "seed".to_owned())));
+            assert_eq!(results[&1].killed_by, Some((MutantDetector::Tests, "test".to_owned())));
+            assert_eq!(
+                (&results[&2].killed_by, results[&2].seeds),
+                (&None, RunCounts { affected: 1, tried: 1 })
+            );
+            assert_eq!((&results[&3].killed_by, results[&3].seeds), (&None, RunCounts::default()));
             let runs = std::fs::read_to_string(folder.path().join("runs")).expect("jobs have run");
             let expected = ["seed:", "seed:0", "seed:0", "seed:2", "test:", "test:1", "test:1"];
             assert_eq!(runs.lines().collect::<Vec<_>>(), expected);

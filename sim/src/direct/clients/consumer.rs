@@ -1,25 +1,25 @@
 //! A simulated consumer, which reads its assigned partitions from the start and checks everything it receives
 //! against the ground truth.
 
-use super::contact::{Contact, REQUEST_TIMEOUT};
-use super::fetch_session::{FetchSession, Wanted};
-use crate::direct::env::Env;
-use crate::direct::message::{Fetched, Request, Response, partition_of};
-use crate::direct::network::Place;
+use super::context::{ClientContext, REQUEST_TIMEOUT};
+use super::fetch_session::{FetchSession, RequestedPartitions};
+use crate::direct::env::SimEnv;
+use crate::direct::message::{FetchedPartition, SimRequest, SimResponse, partition_of};
+use crate::direct::network::EndpointId;
 use crate::direct::node::store::StoredBatch;
-use crate::direct::oracles::truth::Truth;
-use crate::direct::queue::{MILLI, Time};
-use highwater_core::cell::FetchReply;
+use crate::direct::oracles::ground_truth::GroundTruth;
+use crate::direct::queue::{MILLI, SimTime};
+use highwater_core::cell::ClientFetchReply;
 use highwater_core::error_code::ErrorCode;
 use highwater_core::fetch::{FetchPartition, TopicKey};
 use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex, TopicPartition};
 use highwater_core::sorted::SortedMap;
 
 /// The interval of the consumer's timer.
-const TICK: Time = 40 * MILLI;
+const TICK: SimTime = 40 * MILLI;
 
 /// How long a reader stops fetching a partition after an error or a voluntary pause.
-const PAUSE: Time = 30 * MILLI;
+const PAUSE: SimTime = 30 * MILLI;
 
 /// The probability, in permille, that the reader pauses a partition after a successful fetch.
 const PAUSING_PERMILLE: u32 = 20;
@@ -32,22 +32,26 @@ const PARTITION_BYTES_MAX: i32 = 8_000;
 
 /// A reader's position in one partition.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Position {
+pub(crate) struct FetchPosition {
     pub(crate) offset: Offset,
     pub(crate) last_epoch: Option<LeaderEpoch>,
     /// The leader epoch of the last record before the committed offset at which the reader resumed. The reader
     /// does not fetch from a leader with an older epoch, which cannot know that record (KIP-320).
-    pub(crate) least_epoch: Option<LeaderEpoch>,
-    retry_at: Time,
+    pub(crate) min_leader_epoch: Option<LeaderEpoch>,
+    retry_at: SimTime,
 }
 
-impl Position {
+impl FetchPosition {
     /// Builds the fetch request entry for this position, addressed to the leader of `epoch`. Returns `None` if
     /// `epoch` is older than `min_leader_epoch`.
-    fn wanted(&self, of: TopicPartition, epoch: Option<LeaderEpoch>) -> Option<FetchPartition> {
-        (epoch >= self.least_epoch).then_some(FetchPartition {
-            topic: TopicKey::Id(of.topic_id),
-            partition: of.partition,
+    fn to_fetch_partition(
+        &self,
+        partition: TopicPartition,
+        epoch: Option<LeaderEpoch>,
+    ) -> Option<FetchPartition> {
+        (epoch >= self.min_leader_epoch).then_some(FetchPartition {
+            topic: TopicKey::Id(partition.topic_id),
+            partition: partition.partition,
             fetch_offset: self.offset,
             current_leader_epoch: epoch,
             last_fetched_epoch: self.last_epoch,
@@ -60,12 +64,12 @@ impl Position {
 /// Fetches a set of partitions from their leaders, with at most one fetch in flight per broker. Both standalone
 /// consumers and group members use it.
 #[derive(Debug, Default)]
-pub(crate) struct Reader {
-    pub(crate) positions: SortedMap<TopicPartition, Position>,
-    sessions: SortedMap<Place, FetchSession>,
+pub(crate) struct PartitionReader {
+    pub(crate) positions: SortedMap<TopicPartition, FetchPosition>,
+    sessions: SortedMap<EndpointId, FetchSession>,
 }
 
-impl Reader {
+impl PartitionReader {
     /// Starts or continues reading `partition` at `offset`.
     pub(crate) fn assign(&mut self, partition: TopicPartition, offset: Offset) {
         self.resume(partition, offset, None);
@@ -74,7 +78,8 @@ impl Reader {
     /// Continues reading `partition` at a committed offset. `epoch` is the leader epoch of the preceding
     /// record, as stored with the commit.
     pub(crate) fn resume(&mut self, partition: TopicPartition, offset: Offset, epoch: Option<LeaderEpoch>) {
-        self.positions.insert(partition, Position { offset, least_epoch: epoch, ..Position::default() });
+        self.positions
+            .insert(partition, FetchPosition { offset, min_leader_epoch: epoch, ..FetchPosition::default() });
     }
 
     /// Unassigns all partitions.
@@ -83,143 +88,153 @@ impl Reader {
     }
 
     /// Sends a fetch to each leader that has no fetch in flight, for the partitions that are not paused.
-    pub(crate) fn poll(&mut self, env: &mut Env, contact: &mut Contact) {
-        let (now, mut led) = (env.now, SortedMap::<Place, Wanted>::new());
+    pub(crate) fn poll(&mut self, env: &mut SimEnv, context: &mut ClientContext) {
+        let (now, mut by_leader) = (env.now, SortedMap::<EndpointId, RequestedPartitions>::new());
         for (partition, position) in self.positions.iter().filter(|(_, position)| position.retry_at <= now) {
-            if let Some((leader, epoch)) = contact.leader(*partition)
-                && let Some(wanted) = position.wanted(*partition, Some(epoch))
+            if let Some((leader, epoch)) = context.leader(*partition)
+                && let Some(requested) = position.to_fetch_partition(*partition, Some(epoch))
             {
-                led.entry(leader).or_default().insert(*partition, wanted);
+                by_leader.entry(leader).or_default().insert(*partition, requested);
             } else {
-                contact.refresh(env);
+                context.refresh_metadata(env);
             }
         }
-        for (broker, wanted) in led {
-            self.sessions.entry(broker).or_default().fetch(env, contact, broker, wanted);
+        for (broker, requested) in by_leader {
+            self.sessions.entry(broker).or_default().fetch(env, context, broker, requested);
         }
     }
 
     /// Handles the response to the fetch request `id`, and sends the next fetches.
-    pub(crate) fn answered(
+    pub(crate) fn on_response(
         &mut self,
-        env: &mut Env,
-        contact: &mut Contact,
+        env: &mut SimEnv,
+        context: &mut ClientContext,
         id: u64,
-        result: Result<FetchReply<Vec<StoredBatch>>, ErrorCode>,
+        result: Result<ClientFetchReply<Vec<StoredBatch>>, ErrorCode>,
     ) {
         let session_id = result.as_ref().map_or(0, |reply| reply.session_id);
-        let Some(asked) = self.sessions.values_mut().find_map(|session| session.answered(id, session_id))
+        let Some(requested_partitions) =
+            self.sessions.values_mut().find_map(|session| session.on_response(id, session_id))
         else {
             return;
         };
         env.totals.fetches.sessions_lost += u64::from(result.is_err());
-        for (read, result) in result.into_iter().flat_map(|reply| reply.answers) {
-            let wanted = asked.get(&partition_of(&read));
-            if wanted != Some(&read) {
-                env.truth.complain(
+        for (read, result) in result.into_iter().flat_map(|reply| reply.results) {
+            let requested = requested_partitions.get(&partition_of(&read));
+            if requested != Some(&read) {
+                env.ground_truth.report_violation(
                     "O16",
-                    format_args!("a session reads {read:?} but its client requested {wanted:?}"),
+                    format_args!("a session reads {read:?} but its client requested {requested:?}"),
                 );
             }
-            self.take(env, contact, &read, result);
+            self.on_partition_result(env, context, &read, result);
         }
-        self.poll(env, contact);
+        self.poll(env, context);
     }
 
     /// Handles the fetch result of one partition. Ignores the result if the reader's position has changed since
     /// the request.
-    fn take(
+    fn on_partition_result(
         &mut self,
-        env: &mut Env,
-        contact: &mut Contact,
-        asked: &FetchPartition,
-        result: Result<Fetched, ErrorCode>,
+        env: &mut SimEnv,
+        context: &mut ClientContext,
+        requested: &FetchPartition,
+        result: Result<FetchedPartition, ErrorCode>,
     ) {
-        let partition = partition_of(asked);
+        let partition = partition_of(requested);
         let Some(position) = self.positions.get_mut(&partition) else { return };
-        if position.wanted(partition, asked.current_leader_epoch).as_ref() != Some(asked) {
+        if position.to_fetch_partition(partition, requested.current_leader_epoch).as_ref() != Some(requested)
+        {
             return;
         }
         match result {
             Ok(fetched) => {
                 if let Some(damaged) = fetched.records.iter().find(|stored| stored.is_damaged) {
                     let offset = damaged.header().base_offset;
-                    env.truth.complain(
+                    env.ground_truth.report_violation(
                         "O41",
                         format_args!("a consumer received damaged bytes at offset {offset}"),
                     );
                 }
-                env.totals.read += env.truth.read(partition, position, &fetched);
-                if contact.rng.happens(PAUSING_PERMILLE) {
+                env.totals.read += env.ground_truth.check_fetch(partition, position, &fetched);
+                if context.rng.happens(PAUSING_PERMILLE) {
                     position.retry_at = env.now + PAUSE;
                 }
             }
             Err(code) => {
                 position.retry_at = env.now + PAUSE;
                 if code == ErrorCode::OffsetOutOfRange {
-                    env.truth.out_of_range(partition, position);
+                    env.ground_truth.check_out_of_range(partition, position);
                 }
-                contact.refresh(env);
+                context.refresh_metadata(env);
             }
         }
     }
 
     /// Whether the reader has read all committed records of its partitions.
-    pub(crate) fn has_all(&self, truth: &Truth) -> bool {
+    pub(crate) fn has_read_all(&self, ground_truth: &GroundTruth) -> bool {
         self.positions.iter().all(|(partition, position)| {
-            truth.partition(*partition).is_none_or(|known| position.offset >= known.high_watermark())
+            ground_truth
+                .partition(*partition)
+                .is_none_or(|partition_truth| position.offset >= partition_truth.high_watermark())
         })
     }
 }
 
 /// A simulated consumer that belongs to no group and reads all partitions of its topics.
 #[derive(Debug)]
-pub(crate) struct Consumer {
-    contact: Contact,
+pub(crate) struct SimConsumer {
+    context: ClientContext,
     topics: Vec<String>,
-    reader: Reader,
+    reader: PartitionReader,
     /// The in-flight request for a partition's latest offset, if any: the request id, the partition and the
     /// send time.
-    latest: Option<(u64, TopicPartition, Time)>,
+    latest_offset_request: Option<(u64, TopicPartition, SimTime)>,
     /// Whether the consumer occasionally seeks backwards, to read records that exist only in the object store.
-    rewinds: bool,
+    should_rewind: bool,
 }
 
-impl Consumer {
-    pub(crate) fn new(contact: Contact, topics: Vec<String>, rewinds: bool) -> Self {
-        Self { contact, topics, reader: Reader::default(), latest: None, rewinds }
+impl SimConsumer {
+    pub(crate) fn new(context: ClientContext, topics: Vec<String>, should_rewind: bool) -> Self {
+        Self {
+            context,
+            topics,
+            reader: PartitionReader::default(),
+            latest_offset_request: None,
+            should_rewind,
+        }
     }
 
     /// Stops rewinding, so that the consumer only reads forwards from now on.
-    pub(crate) const fn settle_down(&mut self) {
-        self.rewinds = false;
+    pub(crate) const fn wind_down(&mut self) {
+        self.should_rewind = false;
     }
 
-    pub(crate) const fn contact(&mut self) -> &mut Contact {
-        &mut self.contact
+    pub(crate) const fn context(&mut self) -> &mut ClientContext {
+        &mut self.context
     }
 
-    pub(crate) const fn reader(&self) -> &Reader {
+    pub(crate) const fn reader(&self) -> &PartitionReader {
         &self.reader
     }
 
     /// Handles a broken connection to `node`. The requests in flight on it will time out.
-    pub(crate) fn reset(&mut self, node: Place) {
-        self.contact.reconnect(node);
+    pub(crate) fn on_disconnect(&mut self, node: EndpointId) {
+        self.context.reconnect(node);
     }
 
-    pub(crate) fn awake(&mut self, env: &mut Env) {
+    pub(crate) fn on_timer(&mut self, env: &mut SimEnv) {
         self.find_partitions(env);
-        if self.rewinds {
+        if self.should_rewind {
             self.rewind();
         }
-        self.reader.poll(env, &mut self.contact);
-        self.ask_latest(env);
-        self.contact.alarm(env, TICK);
+        self.reader.poll(env, &mut self.context);
+        self.request_latest_offset(env);
+        self.context.set_timer(env, TICK);
     }
 
-    fn find_partitions(&mut self, env: &mut Env) {
-        let Some(image) = self.contact.image().cloned() else { return self.contact.refresh(env) };
+    fn find_partitions(&mut self, env: &mut SimEnv) {
+        let Some(image) = self.context.image().cloned() else { return self.context.refresh_metadata(env) };
         for name in &self.topics {
             let Some(topic) = image.topic(name) else { continue };
             for index in 0..topic.partition_count() {
@@ -229,48 +244,52 @@ impl Consumer {
                 }
             }
         }
-        let is_there = |id| image.topic_by_id(id).is_some();
-        self.reader.positions.retain(|partition, _| is_there(partition.topic_id));
-        if self.contact.rng.happens(20) || self.reader.positions.is_empty() {
-            self.contact.refresh(env);
+        let topic_exists = |id| image.topic_by_id(id).is_some();
+        self.reader.positions.retain(|partition, _| topic_exists(partition.topic_id));
+        if self.context.rng.happens(20) || self.reader.positions.is_empty() {
+            self.context.refresh_metadata(env);
         }
     }
 
     fn rewind(&mut self) {
         for position in self.reader.positions.values_mut() {
-            if self.contact.rng.happens(REWINDING_PERMILLE) {
-                let offset = Offset(self.contact.rng.within(0, position.offset.0 as u64) as i64);
-                *position = Position { offset, ..Position::default() };
+            if self.context.rng.happens(REWINDING_PERMILLE) {
+                let offset = Offset(self.context.rng.within(0, position.offset.0 as u64) as i64);
+                *position = FetchPosition { offset, ..FetchPosition::default() };
             }
         }
     }
 
-    fn ask_latest(&mut self, env: &mut Env) {
-        if self.latest.is_some_and(|(_, _, since)| env.now < since + REQUEST_TIMEOUT) {
+    fn request_latest_offset(&mut self, env: &mut SimEnv) {
+        if self.latest_offset_request.is_some_and(|(_, _, sent_at)| env.now < sent_at + REQUEST_TIMEOUT) {
             return;
         }
-        self.latest = None;
+        self.latest_offset_request = None;
         let partitions: Vec<_> = self.reader.positions.keys().copied().collect();
-        if partitions.is_empty() || !self.contact.rng.happens(300) {
+        if partitions.is_empty() || !self.context.rng.happens(300) {
             return;
         }
-        let partition = *self.contact.rng.pick(&partitions);
-        let Some((leader, epoch)) = self.contact.leader(partition) else { return };
-        let body = Request::Latest { partition, leader_epoch: Some(epoch) };
-        let id = self.contact.ask(env, leader, body);
-        self.latest = Some((id, partition, env.now));
+        let partition = *self.context.rng.pick(&partitions);
+        let Some((leader, epoch)) = self.context.leader(partition) else { return };
+        let body = SimRequest::LatestOffset { partition, leader_epoch: Some(epoch) };
+        let id = self.context.send_request(env, leader, body);
+        self.latest_offset_request = Some((id, partition, env.now));
     }
 
-    pub(crate) fn answered(&mut self, env: &mut Env, id: u64, response: Response) {
+    pub(crate) fn on_response(&mut self, env: &mut SimEnv, id: u64, response: SimResponse) {
         match response {
-            Response::Metadata(image) => self.contact.learn(image),
-            Response::Fetch(result) => self.reader.answered(env, &mut self.contact, id, result),
-            Response::Latest(result) => {
-                let Some((_, partition, _)) = self.latest.take_if(|(asked, ..)| *asked == id) else { return };
+            SimResponse::Metadata(image) => self.context.update_metadata(image),
+            SimResponse::Fetch(result) => self.reader.on_response(env, &mut self.context, id, result),
+            SimResponse::LatestOffset(result) => {
+                let Some((_, partition, _)) =
+                    self.latest_offset_request.take_if(|(request_id, ..)| *request_id == id)
+                else {
+                    return;
+                };
                 match result {
-                    Ok((offset, epoch)) => env.truth.latest_told(partition, epoch, offset),
+                    Ok((offset, epoch)) => env.ground_truth.check_latest_offset(partition, epoch, offset),
                     Err(ErrorCode::OffsetNotAvailable) => {}
-                    Err(_) => self.contact.refresh(env),
+                    Err(_) => self.context.refresh_metadata(env),
                 }
             }
             _ => {}
@@ -278,87 +297,99 @@ impl Consumer {
     }
 }
 
-impl Truth {
+impl GroundTruth {
     /// Checks a fetch result against the committed records (O2, O5, O16), and advances `position`. Returns the
     /// number of records read.
-    fn read(&mut self, partition: TopicPartition, position: &mut Position, fetched: &Fetched) -> u64 {
-        let Some(known) = self.partition(partition) else { return 0 };
+    fn check_fetch(
+        &mut self,
+        partition: TopicPartition,
+        position: &mut FetchPosition,
+        fetched: &FetchedPartition,
+    ) -> u64 {
+        let Some(partition_truth) = self.partition(partition) else { return 0 };
         let mut records = 0;
-        let mut verdict = Ok(());
-        if fetched.bounds.high_watermark > known.high_watermark() {
-            verdict = Err((
+        let mut result = Ok(());
+        if fetched.bounds.high_watermark > partition_truth.high_watermark() {
+            result = Err((
                 "O5",
                 format!("a reader received the high watermark {}", fetched.bounds.high_watermark),
             ));
         }
         if let Some(end) = fetched.bounds.diverging.map(|diverging| diverging.end) {
-            if end < known.high_watermark().min(position.offset) {
-                verdict = Err(("O2", format!("a reader at {} is sent back to {end}", position.offset)));
+            if end < partition_truth.high_watermark().min(position.offset) {
+                result = Err(("O2", format!("a reader at {} is sent back to {end}", position.offset)));
             }
             position.offset = position.offset.min(end);
         }
         for batch in &fetched.records {
             let (base, next) = (batch.header().base_offset, batch.header().next_offset());
             if base > position.offset && position.offset >= fetched.bounds.log_start {
-                verdict = Err(("O16", format!("a reader at {} received offset {base}", position.offset)));
+                result = Err(("O16", format!("a reader at {} received offset {base}", position.offset)));
             }
-            match known.committed_at(base) {
-                Some(entry) if entry.chain == batch.chain => {}
-                Some(_) => verdict = Err(("O2", format!("a reader sees another batch at offset {base}"))),
-                None => verdict = Err(("O2", format!("a reader sees offset {base}, which is not committed"))),
+            match partition_truth.committed_at(base) {
+                Some(entry) if entry.prefix_hash == batch.prefix_hash => {}
+                Some(_) => result = Err(("O2", format!("a reader sees another batch at offset {base}"))),
+                None => result = Err(("O2", format!("a reader sees offset {base}, which is not committed"))),
             }
             records += u64::try_from(next.0 - position.offset.0.max(base.0)).unwrap_or(0);
             position.offset = next;
             position.last_epoch = Some(batch.header().leader_epoch);
         }
-        if let Err((oracle, what)) = verdict
-            && !known.is_excused
+        if let Err((oracle, message)) = result
+            && !partition_truth.may_lose_records
         {
-            let what =
-                format!("{}: {what}; the high watermark is {}", known.name, known.high_watermark());
-            self.complain(oracle, what);
+            let message = format!(
+                "{}: {message}; the high watermark is {}",
+                partition_truth.name,
+                partition_truth.high_watermark()
+            );
+            self.report_violation(oracle, message);
         }
         records
     }
 
     /// Checks that an `OffsetOutOfRange` error for `position` is justified (O19), and if so resets the position
     /// to the log start.
-    fn out_of_range(&mut self, partition: TopicPartition, position: &mut Position) {
-        let Some(known) = self.partition(partition) else { return };
-        if position.offset <= known.high_watermark()
-            && position.offset >= known.log_start
-            && !known.is_excused
+    fn check_out_of_range(&mut self, partition: TopicPartition, position: &mut FetchPosition) {
+        let Some(partition_truth) = self.partition(partition) else { return };
+        if position.offset <= partition_truth.high_watermark()
+            && position.offset >= partition_truth.log_start
+            && !partition_truth.may_lose_records
         {
-            let what = format!("{}: offset {} is reported as out of range", known.name, position.offset);
-            self.complain("O19", what);
+            let message =
+                format!("{}: offset {} is reported as out of range", partition_truth.name, position.offset);
+            self.report_violation("O19", message);
             return;
         }
-        position.offset = known.log_start.min(known.high_watermark());
+        position.offset = partition_truth.log_start.min(partition_truth.high_watermark());
         position.last_epoch = None;
     }
 
     /// Checks a latest offset that a leader returned to a client (O5). It must not exceed the high watermark,
     /// or be lower than an offset returned in an earlier leader epoch.
-    fn latest_told(&mut self, partition: TopicPartition, epoch: LeaderEpoch, offset: Offset) {
-        let Some(known) = self.partitions.get_mut(&partition) else { return };
-        if offset > known.high_watermark() && !known.is_excused {
-            let what = format!(
+    fn check_latest_offset(&mut self, partition: TopicPartition, epoch: LeaderEpoch, offset: Offset) {
+        let Some(partition_truth) = self.partitions.get_mut(&partition) else { return };
+        if offset > partition_truth.high_watermark() && !partition_truth.may_lose_records {
+            let message = format!(
                 "{}: {offset} is reported as the latest offset, beyond the high watermark",
-                known.name
+                partition_truth.name
             );
-            self.complain("O5", what);
+            self.report_violation("O5", message);
             return;
         }
-        let before = known.latest_told.range(..epoch).map(|(_, offset)| *offset).max();
-        if let Some(before) = before.filter(|before| offset < *before)
-            && !known.is_excused
+        let earlier_max =
+            partition_truth.reported_latest_offsets.range(..epoch).map(|(_, offset)| *offset).max();
+        if let Some(earlier_max) = earlier_max.filter(|earlier_max| offset < *earlier_max)
+            && !partition_truth.may_lose_records
         {
-            let what =
-                format!("{}: the latest offset is {offset} after {before} in an earlier epoch", known.name);
-            self.complain("O5", what);
+            let message = format!(
+                "{}: the latest offset is {offset} after {earlier_max} in an earlier epoch",
+                partition_truth.name
+            );
+            self.report_violation("O5", message);
             return;
         }
-        let told = known.latest_told.entry(epoch).or_insert(offset);
-        *told = (*told).max(offset);
+        let reported = partition_truth.reported_latest_offsets.entry(epoch).or_insert(offset);
+        *reported = (*reported).max(offset);
     }
 }

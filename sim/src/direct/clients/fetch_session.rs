@@ -1,11 +1,11 @@
 //! A simulated client's side of its fetch session with one broker (KIP-227), and the random limits of its
 //! fetches.
 
-use super::contact::{Contact, REQUEST_TIMEOUT};
-use crate::direct::env::Env;
-use crate::direct::message::{Appetite, FetchRequest, Request};
-use crate::direct::network::Place;
-use crate::direct::queue::Time;
+use super::context::{ClientContext, REQUEST_TIMEOUT};
+use crate::direct::env::SimEnv;
+use crate::direct::message::{FetchLimits, FetchRequest, SimRequest};
+use crate::direct::network::EndpointId;
+use crate::direct::queue::SimTime;
 use crate::shared::rng::Rng;
 use highwater_core::fetch::{FetchPartition, SessionRequest};
 use highwater_core::ids::TopicPartition;
@@ -16,9 +16,9 @@ use std::time::Duration;
 const CLOSING_PERMILLE: u32 = 20;
 
 /// The partitions that a client fetches from one broker, each with its fetch parameters.
-pub(crate) type Wanted = SortedMap<TopicPartition, FetchPartition>;
+pub(crate) type RequestedPartitions = SortedMap<TopicPartition, FetchPartition>;
 
-impl Appetite {
+impl FetchLimits {
     /// Returns random fetch limits. Most fetches accept any amount of data, some wait for several batches, and
     /// some have barely enough capacity for one batch.
     pub(crate) fn draw(rng: &mut Rng) -> Self {
@@ -32,10 +32,10 @@ impl Appetite {
 
 /// A fetch request that was sent and has no response yet.
 #[derive(Debug)]
-struct Asked {
+struct InFlightFetch {
     id: u64,
-    since: Time,
-    wanted: Wanted,
+    sent_at: SimTime,
+    requested: RequestedPartitions,
 }
 
 /// A simulated client's fetch session with one broker. `id` and `epoch` are 0 while no session is established.
@@ -44,46 +44,52 @@ pub(crate) struct FetchSession {
     id: i32,
     epoch: i32,
     /// The partitions that the broker has cached for the session at the current epoch.
-    known: Wanted,
-    asked: Option<Asked>,
+    cached: RequestedPartitions,
+    in_flight: Option<InFlightFetch>,
 }
 
 impl FetchSession {
     /// Sends a fetch that lists the differences between `requested` and the session's cached partitions. Does
     /// nothing while a fetch is in flight and has not timed out.
-    pub(crate) fn fetch(&mut self, env: &mut Env, contact: &mut Contact, broker: Place, wanted: Wanted) {
-        if let Some(asked) = &self.asked {
-            if env.now < asked.since + REQUEST_TIMEOUT {
+    pub(crate) fn fetch(
+        &mut self,
+        env: &mut SimEnv,
+        context: &mut ClientContext,
+        broker: EndpointId,
+        requested: RequestedPartitions,
+    ) {
+        if let Some(in_flight) = &self.in_flight {
+            if env.now < in_flight.sent_at + REQUEST_TIMEOUT {
                 return;
             }
             // Retry with the same epoch. A broker that did process the lost fetch must reject the retry.
-            contact.refresh(env);
+            context.refresh_metadata(env);
         }
         let mut session = SessionRequest { session_id: self.id, epoch: self.epoch, uses_topic_ids: true };
-        if contact.rng.happens(CLOSING_PERMILLE) {
+        if context.rng.happens(CLOSING_PERMILLE) {
             session.epoch = -1;
             *self = Self::default();
         }
-        let changed = wanted.iter().filter(|(id, now)| self.known.get(id) != Some(now));
-        let gone = self.known.iter().filter(|(id, _)| !wanted.contains_key(id));
+        let changed = requested.iter().filter(|(id, current)| self.cached.get(id) != Some(current));
+        let removed = self.cached.iter().filter(|(id, _)| !requested.contains_key(id));
         let request = FetchRequest {
             session,
-            partitions: changed.map(|(_, now)| now.clone()).collect(),
-            forgotten: gone.map(|(_, before)| (before.topic.clone(), before.partition)).collect(),
-            appetite: Appetite::draw(&mut contact.rng),
+            partitions: changed.map(|(_, current)| current.clone()).collect(),
+            forgotten: removed.map(|(_, previous)| (previous.topic.clone(), previous.partition)).collect(),
+            limits: FetchLimits::draw(&mut context.rng),
         };
-        let id = contact.ask(env, broker, Request::Fetch(Box::new(request)));
-        self.asked = Some(Asked { id, since: env.now, wanted });
+        let id = context.send_request(env, broker, SimRequest::Fetch(Box::new(request)));
+        self.in_flight = Some(InFlightFetch { id, sent_at: env.now, requested });
     }
 
     /// Handles the response to the fetch `id`, whose `session_id` is 0 if there is no session. Returns the
     /// partitions that the fetch requested, or `None` if this session is not waiting for that response.
-    pub(crate) fn answered(&mut self, id: u64, session_id: i32) -> Option<Wanted> {
-        let Asked { wanted, .. } = self.asked.take_if(|asked| asked.id == id)?;
+    pub(crate) fn on_response(&mut self, id: u64, session_id: i32) -> Option<RequestedPartitions> {
+        let InFlightFetch { requested, .. } = self.in_flight.take_if(|in_flight| in_flight.id == id)?;
         *self = match session_id {
             0 => Self::default(),
-            id => Self { id, epoch: self.epoch + 1, known: wanted.clone(), asked: None },
+            id => Self { id, epoch: self.epoch + 1, cached: requested.clone(), in_flight: None },
         };
-        Some(wanted)
+        Some(requested)
     }
 }

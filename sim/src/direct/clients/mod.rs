@@ -1,123 +1,123 @@
 //! The simulated clients of the direct driver. [`SimClient`] dispatches timers, responses and disconnects to
 //! each kind of client.
 
-pub(super) mod archivist;
 pub(super) mod consumer;
-pub(super) mod contact;
+pub(super) mod context;
 mod fetch_session;
+pub(super) mod group_workload;
 pub(super) mod member;
-pub(super) mod migrant;
 pub(super) mod operator;
 pub(super) mod producer;
-pub(super) mod registrant;
+pub(super) mod registry;
 pub(super) mod reshape;
-pub(super) mod sharer;
-pub(super) mod transactor;
+pub(super) mod share_member;
+pub(super) mod tiering_operator;
+pub(super) mod transactional;
 
-use crate::direct::env::Env;
-use crate::direct::message::Response;
-use crate::direct::network::Place;
-use archivist::Archivist;
-use consumer::Consumer;
-use contact::Contact;
-use member::Member;
-use operator::Operator;
-use producer::Producer;
-use registrant::Registrant;
-use sharer::Sharer;
-use transactor::Transactor;
+use crate::direct::env::SimEnv;
+use crate::direct::message::SimResponse;
+use crate::direct::network::EndpointId;
+use consumer::SimConsumer;
+use context::ClientContext;
+use member::ClassicGroupMember;
+use operator::ClusterOperator;
+use producer::SimProducer;
+use registry::RegistryWorkloadClient;
+use share_member::ShareGroupMember;
+use tiering_operator::TieringOperator;
+use transactional::TransactionClient;
 
 /// A simulated client of any kind.
 #[derive(Debug)]
-pub(crate) enum Client {
-    Producer(Producer),
-    Consumer(Consumer),
-    Member(Member),
-    Operator(Operator),
-    Sharer(Sharer),
-    Transactor(Transactor),
-    Migrant(migrant::Carrier),
-    Registrant(Registrant),
-    Archivist(Archivist),
+pub(crate) enum SimClient {
+    Producer(SimProducer),
+    Consumer(SimConsumer),
+    Member(ClassicGroupMember),
+    Operator(ClusterOperator),
+    ShareMember(ShareGroupMember),
+    Transactional(TransactionClient),
+    GroupWorkload(group_workload::GroupWorkloadClient),
+    Registry(RegistryWorkloadClient),
+    TieringOperator(TieringOperator),
     /// A client that was killed. It notified no broker, never restarts, and ignores all events.
-    Dead(Contact),
+    Dead(ClientContext),
 }
 
-impl Client {
-    pub(crate) const fn contact(&mut self) -> &mut Contact {
+impl SimClient {
+    pub(crate) const fn context(&mut self) -> &mut ClientContext {
         match self {
-            Self::Producer(client) => client.contact(),
-            Self::Consumer(client) => client.contact(),
-            Self::Member(client) => client.contact(),
-            Self::Operator(client) => client.contact(),
-            Self::Sharer(client) => client.contact(),
-            Self::Transactor(client) => client.contact(),
-            Self::Migrant(client) => &mut client.contact,
-            Self::Registrant(client) => &mut client.contact,
-            Self::Archivist(client) => &mut client.contact,
-            Self::Dead(contact) => contact,
+            Self::Producer(client) => client.context(),
+            Self::Consumer(client) => client.context(),
+            Self::Member(client) => client.context(),
+            Self::Operator(client) => client.context(),
+            Self::ShareMember(client) => client.context(),
+            Self::Transactional(client) => client.context(),
+            Self::GroupWorkload(client) => &mut client.context,
+            Self::Registry(client) => &mut client.context,
+            Self::TieringOperator(client) => &mut client.context,
+            Self::Dead(context) => context,
         }
     }
 
     /// Handles the client's timer: checks timeouts and sends the requests that are due.
-    pub(crate) fn awake(&mut self, env: &mut Env) {
+    pub(crate) fn on_timer(&mut self, env: &mut SimEnv) {
         match self {
-            Self::Producer(client) => client.awake(env),
-            Self::Consumer(client) => client.awake(env),
-            Self::Member(client) => client.awake(env),
-            Self::Operator(client) => client.awake(env),
-            Self::Sharer(client) => client.awake(env),
-            Self::Transactor(client) => client.awake(env),
-            Self::Migrant(client) => client.awake(env),
-            Self::Registrant(client) => client.awake(env),
-            Self::Archivist(client) => client.awake(env),
+            Self::Producer(client) => client.on_timer(env),
+            Self::Consumer(client) => client.on_timer(env),
+            Self::Member(client) => client.on_timer(env),
+            Self::Operator(client) => client.on_timer(env),
+            Self::ShareMember(client) => client.on_timer(env),
+            Self::Transactional(client) => client.on_timer(env),
+            Self::GroupWorkload(client) => client.on_timer(env),
+            Self::Registry(client) => client.on_timer(env),
+            Self::TieringOperator(client) => client.on_timer(env),
             Self::Dead(_) => {}
         }
     }
 
     /// Handles the response to the client's request `id`.
-    pub(crate) fn answered(&mut self, env: &mut Env, id: u64, response: Response) {
+    pub(crate) fn on_response(&mut self, env: &mut SimEnv, id: u64, response: SimResponse) {
         match self {
-            Self::Producer(client) => client.answered(env, id, response),
-            Self::Consumer(client) => client.answered(env, id, response),
-            Self::Member(client) => client.answered(env, id, response),
-            Self::Operator(client) => client.answered(env, id, response),
-            Self::Sharer(client) => client.answered(env, id, response),
-            Self::Transactor(client) => client.answered(env, id, response),
-            Self::Migrant(client) => client.answered(env, id, response),
-            Self::Registrant(client) => client.answered(env, id, response),
-            Self::Archivist(client) => client.answered(response),
+            Self::Producer(client) => client.on_response(env, id, response),
+            Self::Consumer(client) => client.on_response(env, id, response),
+            Self::Member(client) => client.on_response(env, id, response),
+            Self::Operator(client) => client.on_response(env, id, response),
+            Self::ShareMember(client) => client.on_response(env, id, response),
+            Self::Transactional(client) => client.on_response(env, id, response),
+            Self::GroupWorkload(client) => client.on_response(env, id, response),
+            Self::Registry(client) => client.on_response(env, id, response),
+            Self::TieringOperator(client) => client.on_response(response),
             Self::Dead(_) => {}
         }
     }
 
     /// Handles a broken connection to `node`, which loses all requests in flight on that connection.
-    pub(crate) fn reset(&mut self, env: &mut Env, node: Place) {
+    pub(crate) fn on_disconnect(&mut self, env: &mut SimEnv, node: EndpointId) {
         match self {
-            Self::Producer(client) => client.reset(env, node),
-            Self::Consumer(client) => client.reset(node),
-            Self::Member(client) => client.reset(node),
-            Self::Operator(client) => client.reset(node),
-            Self::Sharer(client) => client.reset(node),
-            Self::Transactor(client) => client.reset(env, node),
-            Self::Migrant(client) => client.contact.reconnect(node),
-            Self::Registrant(client) => client.reset(env, node),
-            Self::Archivist(client) => client.contact.reconnect(node),
+            Self::Producer(client) => client.on_disconnect(env, node),
+            Self::Consumer(client) => client.on_disconnect(node),
+            Self::Member(client) => client.on_disconnect(node),
+            Self::Operator(client) => client.on_disconnect(node),
+            Self::ShareMember(client) => client.on_disconnect(node),
+            Self::Transactional(client) => client.on_disconnect(env, node),
+            Self::GroupWorkload(client) => client.context.reconnect(node),
+            Self::Registry(client) => client.on_disconnect(env, node),
+            Self::TieringOperator(client) => client.context.reconnect(node),
             Self::Dead(_) => {}
         }
     }
 
     /// Notifies the client that the faults have ended, so that it starts no new work and finishes its pending
     /// work.
-    pub(crate) const fn settle_down(&mut self) {
+    pub(crate) const fn wind_down(&mut self) {
         match self {
             Self::Producer(client) => client.stop(),
             Self::Operator(client) => client.stop(),
-            Self::Archivist(client) => client.stop(),
-            Self::Consumer(client) => client.settle_down(),
-            Self::Member(client) => client.settle_down(),
-            Self::Sharer(client) => client.settle_down(),
-            Self::Migrant(_) | Self::Registrant(_) | Self::Transactor(_) | Self::Dead(_) => {}
+            Self::TieringOperator(client) => client.stop(),
+            Self::Consumer(client) => client.wind_down(),
+            Self::Member(client) => client.wind_down(),
+            Self::ShareMember(client) => client.wind_down(),
+            Self::GroupWorkload(_) | Self::Registry(_) | Self::Transactional(_) | Self::Dead(_) => {}
         }
     }
 }

@@ -1,37 +1,37 @@
 //! A simulated operator, which creates and deletes topics, adds partitions, changes settings and moves leaders
 //! while the workload runs.
 
-use super::contact::{Contact, REQUEST_TIMEOUT};
-use super::reshape::Reshaper;
-use crate::direct::env::Env;
-use crate::direct::message::{AdminRequest, Request, Response};
-use crate::direct::network::Place;
-use crate::direct::queue::{MILLI, Time};
-use crate::direct::run::TOPIC;
+use super::context::{ClientContext, REQUEST_TIMEOUT};
+use super::reshape::ReshapePlanner;
+use crate::direct::env::SimEnv;
+use crate::direct::message::{AdminRequest, SimRequest, SimResponse};
+use crate::direct::network::EndpointId;
+use crate::direct::queue::{MILLI, SimTime};
+use crate::direct::run::MAIN_TOPIC;
 use highwater_core::error_code::ErrorCode;
 use highwater_core::ids::{BrokerId, PartitionIndex};
 use highwater_protocol::messages as wire;
 
-const TICK: Time = 100 * MILLI;
+const TICK: SimTime = 100 * MILLI;
 
 /// The resource type of a topic in IncrementalAlterConfigs (KIP-339).
 const TOPIC_RESOURCE: i8 = 2;
 /// The SET operation of IncrementalAlterConfigs (KIP-339).
-const SET: i8 = 0;
+const SET_OPERATION: i8 = 0;
 
 /// A simulated admin client that creates the run's topics and then makes random changes to the cluster.
 #[derive(Debug)]
-pub(crate) struct Operator {
-    contact: Contact,
+pub(crate) struct ClusterOperator {
+    context: ClientContext,
     /// The remaining setup requests, in reverse order. They must succeed before the operator sends anything
     /// else.
     setup: Vec<AdminRequest>,
-    waiting: Option<(u64, Time)>,
+    in_flight: Option<(u64, SimTime)>,
     /// The most recent request, if it came from `reshaper`, which must be informed of the response.
     reshaping: Option<AdminRequest>,
-    reshaper: Reshaper,
+    reshaper: ReshapePlanner,
     /// The node that receives the next request, because the operator believes it to be the active controller.
-    controller: Place,
+    controller: EndpointId,
     /// The probability, in permille, that a timer tick creates, deletes, grows or reconfigures a scratch topic.
     churn_permille: u32,
     /// The probability, in permille, that a timer tick starts a leader move.
@@ -39,12 +39,12 @@ pub(crate) struct Operator {
     /// The remaining requests of a leader move, in reverse order. Each is sent as soon as the previous one
     /// succeeds.
     moves: Vec<AdminRequest>,
-    topics_made: u64,
+    topics_created: u64,
     is_stopping: bool,
 }
 
 /// Builds a request that creates one topic.
-pub(crate) fn create(
+pub(crate) fn create_topic(
     name: &str,
     partitions: i32,
     replication_factor: i16,
@@ -69,7 +69,7 @@ pub(crate) fn create(
 }
 
 /// Builds a request that deletes a topic.
-pub(crate) fn delete(topic: &str) -> AdminRequest {
+pub(crate) fn delete_topic(topic: &str) -> AdminRequest {
     AdminRequest::DeleteTopics(wire::DeleteTopicsRequest {
         topics: vec![wire::DeleteTopicState { name: Some(topic.to_owned()), ..Default::default() }],
         timeout_ms: 1000,
@@ -78,10 +78,10 @@ pub(crate) fn delete(topic: &str) -> AdminRequest {
 }
 
 /// Builds a request that sets the given settings of a topic.
-pub(crate) fn set_all(topic: &str, settings: &[(&str, &str)]) -> AdminRequest {
+pub(crate) fn set_topic_configs(topic: &str, settings: &[(&str, &str)]) -> AdminRequest {
     let config = |&(name, value): &(&str, &str)| wire::IncrementalAlterConfigsRequestAlterableConfig {
         name: name.to_owned(),
-        config_operation: SET,
+        config_operation: SET_OPERATION,
         value: Some(value.to_owned()),
     };
     let resource = wire::IncrementalAlterConfigsRequestResource {
@@ -131,33 +131,33 @@ fn elect(topic: &str, index: PartitionIndex, election_type: i8) -> AdminRequest 
     })
 }
 
-impl Operator {
+impl ClusterOperator {
     /// Creates an operator that first sends the `setup` requests in order.
     pub(crate) fn new(
-        contact: Contact,
+        context: ClientContext,
         mut setup: Vec<AdminRequest>,
         churn_permille: u32,
         leader_moves_permille: u32,
-        reshaper: Reshaper,
+        reshaper: ReshapePlanner,
     ) -> Self {
         setup.reverse();
         Self {
-            contact,
+            context,
             setup,
-            waiting: None,
+            in_flight: None,
             reshaping: None,
             reshaper,
             controller: 0,
             churn_permille,
             leader_moves_permille,
             moves: Vec::new(),
-            topics_made: 0,
+            topics_created: 0,
             is_stopping: false,
         }
     }
 
-    pub(crate) const fn contact(&mut self) -> &mut Contact {
-        &mut self.contact
+    pub(crate) const fn context(&mut self) -> &mut ClientContext {
+        &mut self.context
     }
 
     /// Stops starting new changes. The operator still completes the changes in progress.
@@ -166,52 +166,52 @@ impl Operator {
     }
 
     /// Whether the setup is complete, no request is in flight, and no voter change is half done.
-    pub(crate) fn is_settled(&self) -> bool {
-        self.waiting.is_none() && self.setup.is_empty() && self.reshaper.is_done()
+    pub(crate) fn is_finished(&self) -> bool {
+        self.in_flight.is_none() && self.setup.is_empty() && self.reshaper.is_done()
     }
 
     /// Handles a broken connection to `node`. The requests in flight on it will time out.
-    pub(crate) fn reset(&mut self, node: Place) {
-        self.contact.reconnect(node);
+    pub(crate) fn on_disconnect(&mut self, node: EndpointId) {
+        self.context.reconnect(node);
     }
 
-    pub(crate) fn awake(&mut self, env: &mut Env) {
-        if self.waiting.is_some_and(|(_, since)| env.now >= since + REQUEST_TIMEOUT) {
-            self.waiting = None;
+    pub(crate) fn on_timer(&mut self, env: &mut SimEnv) {
+        if self.in_flight.is_some_and(|(_, sent_at)| env.now >= sent_at + REQUEST_TIMEOUT) {
+            self.in_flight = None;
             self.moves.clear();
-            self.controller = self.contact.any_node();
+            self.controller = self.context.random_node();
         }
-        if self.waiting.is_none() {
-            self.begin(env);
+        if self.in_flight.is_none() {
+            self.send_next_request(env);
         }
-        self.contact.alarm(env, TICK);
+        self.context.set_timer(env, TICK);
     }
 
-    fn begin(&mut self, env: &mut Env) {
+    fn send_next_request(&mut self, env: &mut SimEnv) {
         self.reshaping = None;
         let request = match self.setup.last() {
             Some(first) => Some(first.clone()),
             None => {
                 if self.moves.is_empty() {
-                    self.plan_move(env);
+                    self.plan_leader_move(env);
                 }
                 if self.moves.is_empty() {
                     self.reshaping = self.plan_reshaping(env);
                 }
-                self.moves.pop().or_else(|| self.reshaping.clone()).or_else(|| self.invent())
+                self.moves.pop().or_else(|| self.reshaping.clone()).or_else(|| self.random_churn_request())
             }
         };
         if let Some(request) = request {
-            let id = self.contact.ask(env, self.controller, Request::Admin(Box::new(request)));
-            self.waiting = Some((id, env.now));
+            let id = self.context.send_request(env, self.controller, SimRequest::Admin(Box::new(request)));
+            self.in_flight = Some((id, env.now));
             if let Some(AdminRequest::RemoveVoter(voter)) = self.reshaping
-                && self.contact.rng.happens(300)
+                && self.context.rng.happens(300)
             {
                 // Simulate a second operator who does not wait for the first one's response.
-                self.contact.ask(
+                self.context.send_request(
                     env,
                     self.controller,
-                    Request::Admin(Box::new(AdminRequest::AddVoter(voter))),
+                    SimRequest::Admin(Box::new(AdminRequest::AddVoter(voter))),
                 );
             }
         }
@@ -219,82 +219,89 @@ impl Operator {
 
     /// Returns the next change of replicas, leaders, partitions or voters, if any. Once the operator is
     /// stopping, returns only the request that completes a half-done change.
-    fn plan_reshaping(&mut self, env: &mut Env) -> Option<AdminRequest> {
+    fn plan_reshaping(&mut self, env: &mut SimEnv) -> Option<AdminRequest> {
         if self.is_stopping {
             return self.reshaper.finish();
         }
-        if self.reshaper.is_idle() {
+        if self.reshaper.is_disabled() {
             return None;
         }
-        self.contact.refresh(env);
-        let image = self.contact.image().cloned()?;
-        self.reshaper.plan(&mut self.contact.rng, &image)
+        self.context.refresh_metadata(env);
+        let image = self.context.image().cloned()?;
+        self.reshaper.plan(&mut self.context.rng, &image)
     }
 
     /// Sometimes queues the requests that move a leader of the main topic to another replica and back. That
     /// causes two elections within a few round trips, without any node failure.
-    fn plan_move(&mut self, env: &mut Env) {
+    fn plan_leader_move(&mut self, env: &mut SimEnv) {
         let permille = self.leader_moves_permille;
-        if self.is_stopping || permille == 0 || !self.contact.rng.happens(permille) {
+        if self.is_stopping || permille == 0 || !self.context.rng.happens(permille) {
             return;
         }
-        self.contact.refresh(env);
-        let Some(image) = self.contact.image().cloned() else { return };
-        let Some(topic) = image.topic(TOPIC).filter(|topic| topic.partition_count() > 0) else { return };
-        let index = PartitionIndex(self.contact.rng.below(topic.partition_count() as u64) as i32);
+        self.context.refresh_metadata(env);
+        let Some(image) = self.context.image().cloned() else { return };
+        let Some(topic) = image.topic(MAIN_TOPIC).filter(|topic| topic.partition_count() > 0) else { return };
+        let index = PartitionIndex(self.context.rng.below(topic.partition_count() as u64) as i32);
         let Some(state) = topic.partitions.get(&index) else { return };
         let replicas = state.replicas.clone();
-        let mut turned = replicas.clone();
-        turned.rotate_left(self.contact.rng.below(replicas.len() as u64) as usize);
-        let back = [elect_preferred(TOPIC, index), reassign(TOPIC, index, Some(&replicas))];
-        let there = [elect_preferred(TOPIC, index), reassign(TOPIC, index, Some(&turned))];
-        self.moves = back.into_iter().chain(there).collect();
+        let mut rotated = replicas.clone();
+        rotated.rotate_left(self.context.rng.below(replicas.len() as u64) as usize);
+        let second_move = [elect_preferred(MAIN_TOPIC, index), reassign(MAIN_TOPIC, index, Some(&replicas))];
+        let first_move = [elect_preferred(MAIN_TOPIC, index), reassign(MAIN_TOPIC, index, Some(&rotated))];
+        self.moves = second_move.into_iter().chain(first_move).collect();
     }
 
-    fn invent(&mut self) -> Option<AdminRequest> {
-        if self.is_stopping || !self.contact.rng.happens(self.churn_permille) {
+    fn random_churn_request(&mut self) -> Option<AdminRequest> {
+        if self.is_stopping || !self.context.rng.happens(self.churn_permille) {
             return None;
         }
-        Some(match self.contact.rng.below(5) {
+        Some(match self.context.rng.below(5) {
             0 => {
-                self.topics_made += 1;
-                create(&format!("made-{}", self.topics_made), 2, -1, &[])
+                self.topics_created += 1;
+                create_topic(&format!("made-{}", self.topics_created), 2, -1, &[])
             }
-            1 => delete(&format!("made-{}", self.topics_made)),
+            1 => delete_topic(&format!("made-{}", self.topics_created)),
             2 => AdminRequest::CreatePartitions(wire::CreatePartitionsRequest {
                 topics: vec![wire::CreatePartitionsTopic {
-                    name: format!("made-{}", self.topics_made),
-                    count: 2 + self.contact.rng.below(4) as i32,
+                    name: format!("made-{}", self.topics_created),
+                    count: 2 + self.context.rng.below(4) as i32,
                     ..Default::default()
                 }],
                 timeout_ms: 1000,
                 ..Default::default()
             }),
             _ => {
-                let min_isr = *self.contact.rng.pick(&["1", "2"]);
-                set_all(&format!("made-{}", self.topics_made), &[("min.insync.replicas", min_isr)])
+                let min_isr = *self.context.rng.pick(&["1", "2"]);
+                set_topic_configs(
+                    &format!("made-{}", self.topics_created),
+                    &[("min.insync.replicas", min_isr)],
+                )
             }
         })
     }
 
-    pub(crate) fn answered(&mut self, env: &mut Env, id: u64, response: Response) {
+    pub(crate) fn on_response(&mut self, env: &mut SimEnv, id: u64, response: SimResponse) {
         match response {
-            Response::Metadata(image) => self.contact.learn(image),
-            Response::Admin(code) => {
-                if self.waiting.take_if(|(asked, _)| *asked == id).is_none() {
+            SimResponse::Metadata(image) => self.context.update_metadata(image),
+            SimResponse::Admin(code) => {
+                if self.in_flight.take_if(|(request_id, _)| *request_id == id).is_none() {
                     return;
                 }
                 if let Some(request) = self.reshaping.take() {
-                    self.reshaper.answered(&request, code);
+                    self.reshaper.on_response(&request, code);
                     env.totals.reshaped += u64::from(code == ErrorCode::None);
                     if env.trace.is_recording() {
-                        env.trace.tell(env.now, "operator", format_args!("{code:?} for {request:?}"));
+                        env.trace.record_key_event(
+                            env.now,
+                            "operator",
+                            format_args!("{code:?} for {request:?}"),
+                        );
                     }
                 }
                 match code {
                     ErrorCode::NotController | ErrorCode::RequestTimedOut => {
                         self.moves.clear();
-                        self.controller = self.contact.any_node();
+                        self.controller = self.context.random_node();
                     }
                     // `TopicAlreadyExists` counts as success, because the response to an earlier attempt may
                     // have been lost.
@@ -302,12 +309,12 @@ impl Operator {
                         env.totals.admin += 1;
                         self.setup.pop();
                         if !self.moves.is_empty() {
-                            self.begin(env);
+                            self.send_next_request(env);
                         }
                     }
                     _ if self.setup.is_empty() => {}
                     // Too few brokers have registered yet, so retry.
-                    _ => self.controller = self.contact.any_node(),
+                    _ => self.controller = self.context.random_node(),
                 }
             }
             _ => {}

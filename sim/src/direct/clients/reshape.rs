@@ -5,11 +5,11 @@
 use super::member::OFFSETS_TOPIC;
 use super::operator::{elect_preferred, elect_unclean, reassign};
 use crate::direct::message::AdminRequest;
-use crate::direct::node::directory_of;
-use crate::direct::node::here::{broker_of, node_of};
-use crate::direct::run::{EXPENDABLE, TOPIC};
+use crate::direct::node::initial_directory_id;
+use crate::direct::node::step_context::{broker_of, node_of};
+use crate::direct::run::{EXPENDABLE_TOPIC, MAIN_TOPIC};
 use crate::shared::rng::Rng;
-use crate::shared::scenario::Reshape;
+use crate::shared::scenario::ReconfigurationKind;
 use highwater_core::error_code::ErrorCode;
 use highwater_core::ids::{BrokerId, PartitionIndex};
 use highwater_core::metadata::MetadataImage;
@@ -17,7 +17,7 @@ use highwater_core::sorted::SortedSet;
 use highwater_protocol::messages as wire;
 
 /// The probability, in permille, that a timer tick of the operator produces a reshaping request.
-const PERMILLE: u32 = 250;
+const REQUEST_PERMILLE: u32 = 250;
 
 /// The probability, in permille, that a replica move is a request to cancel a running reassignment instead
 /// (KIP-455).
@@ -29,32 +29,32 @@ const PARTITIONS_MAX: i32 = 12;
 /// Chooses random changes to replicas, leaders, partition counts and voters, and tracks a half-done voter
 /// change.
 #[derive(Debug)]
-pub(crate) struct Reshaper {
-    kinds: Vec<Reshape>,
+pub(crate) struct ReshapePlanner {
+    kinds: Vec<ReconfigurationKind>,
     /// The probability, in permille, that a timer tick adds a partition to the main topic.
     partitions_permille: u32,
     nodes: usize,
     /// The node that may currently be removed from the quorum's voters. It must be added back before another
     /// voter is removed.
-    absent: Option<BrokerId>,
+    removed_voter: Option<BrokerId>,
     /// The nodes that were successfully added back as voters, so that their current disk holds the vote.
     replaced: SortedSet<BrokerId>,
 }
 
-impl Reshaper {
+impl ReshapePlanner {
     /// Creates a planner that makes the given kinds of changes to a cluster of `nodes` nodes.
-    pub(crate) const fn new(kinds: Vec<Reshape>, partitions_permille: u32, nodes: usize) -> Self {
-        Self { kinds, partitions_permille, nodes, absent: None, replaced: SortedSet::new() }
+    pub(crate) const fn new(kinds: Vec<ReconfigurationKind>, partitions_permille: u32, nodes: usize) -> Self {
+        Self { kinds, partitions_permille, nodes, removed_voter: None, replaced: SortedSet::new() }
     }
 
     /// Whether the planner is configured to make no changes at all.
-    pub(crate) const fn is_idle(&self) -> bool {
+    pub(crate) const fn is_disabled(&self) -> bool {
         self.kinds.is_empty() && self.partitions_permille == 0
     }
 
     /// Whether no removed voter is waiting to be added back.
     pub(crate) const fn is_done(&self) -> bool {
-        self.absent.is_none()
+        self.removed_voter.is_none()
     }
 
     /// Randomly chooses the next request, or returns `None` to do nothing in this timer tick.
@@ -62,36 +62,36 @@ impl Reshaper {
         if self.partitions_permille > 0 && rng.happens(self.partitions_permille) {
             return add_partition(image);
         }
-        if self.kinds.is_empty() || !rng.happens(PERMILLE) {
+        if self.kinds.is_empty() || !rng.happens(REQUEST_PERMILLE) {
             return None;
         }
         match *rng.pick(&self.kinds) {
-            Reshape::Replicas => self.move_replicas(rng, image),
-            Reshape::Leaders => {
+            ReconfigurationKind::Replicas => self.move_replicas(rng, image),
+            ReconfigurationKind::Leaders => {
                 let (topic, index) = pick_partition(rng, image)?;
                 Some(elect_preferred(topic, index))
             }
-            Reshape::Voters => Some(self.change_voters(rng)),
-            Reshape::Unclean => {
+            ReconfigurationKind::Voters => Some(self.change_voters(rng)),
+            ReconfigurationKind::Unclean => {
                 let index = PartitionIndex(0);
-                let state = image.topic(EXPENDABLE)?.partitions.get(&index)?;
-                state.leader.is_none().then(|| elect_unclean(EXPENDABLE, index))
+                let state = image.topic(EXPENDABLE_TOPIC)?.partitions.get(&index)?;
+                state.leader.is_none().then(|| elect_unclean(EXPENDABLE_TOPIC, index))
             }
-            Reshape::LostVoters => self.replace_lost_voter(image),
+            ReconfigurationKind::LostVoters => self.replace_lost_voter(image),
         }
     }
 
     /// Returns the request that adds the removed voter back, or `None` if no voter change is half done.
     pub(crate) fn finish(&self) -> Option<AdminRequest> {
-        self.absent.map(AdminRequest::AddVoter)
+        self.removed_voter.map(AdminRequest::AddVoter)
     }
 
     /// Handles the result of a planned request. A successful `AddVoter` completes the voter change.
-    pub(crate) fn answered(&mut self, request: &AdminRequest, code: ErrorCode) {
+    pub(crate) fn on_response(&mut self, request: &AdminRequest, code: ErrorCode) {
         if matches!(request, AdminRequest::AddVoter(_))
             && matches!(code, ErrorCode::None | ErrorCode::DuplicateVoter)
         {
-            let added = self.absent.take();
+            let added = self.removed_voter.take();
             self.replaced.extend(added.filter(|_| code == ErrorCode::None));
         }
     }
@@ -115,24 +115,24 @@ impl Reshaper {
     /// Returns the next request to replace the voter of a lost disk with the node's new disk: first a removal,
     /// then an addition (KIP-853).
     fn replace_lost_voter(&mut self, image: &MetadataImage) -> Option<AdminRequest> {
-        if let Some(absent) = self.absent {
-            return Some(AdminRequest::AddVoter(absent));
+        if let Some(removed_voter) = self.removed_voter {
+            return Some(AdminRequest::AddVoter(removed_voter));
         }
-        let has_lost = |id: BrokerId, directory| directory != directory_of(node_of(id)).0;
-        let mut lost = image.brokers().filter(|(id, broker)| has_lost(*id, broker.directory_id));
+        let has_lost_disk = |id: BrokerId, directory| directory != initial_directory_id(node_of(id)).0;
+        let mut lost = image.brokers().filter(|(id, broker)| has_lost_disk(*id, broker.directory_id));
         let (id, _) = lost.find(|(id, _)| !self.replaced.contains(id))?;
-        self.absent = Some(id);
+        self.removed_voter = Some(id);
         Some(AdminRequest::RemoveVoter(id))
     }
 
     /// Returns a request that removes a random voter, or adds the removed voter back (KIP-853). A removal may
     /// take effect even if its response never arrives.
     fn change_voters(&mut self, rng: &mut Rng) -> AdminRequest {
-        if let Some(absent) = self.absent {
-            return AdminRequest::AddVoter(absent);
+        if let Some(removed_voter) = self.removed_voter {
+            return AdminRequest::AddVoter(removed_voter);
         }
         let voter = broker_of(rng.below(self.nodes as u64) as usize);
-        self.absent = Some(voter);
+        self.removed_voter = Some(voter);
         AdminRequest::RemoveVoter(voter)
     }
 }
@@ -140,14 +140,14 @@ impl Reshaper {
 /// Picks a random partition of the main topic or, occasionally, of the offsets topic, whose partitions host
 /// group coordinators.
 fn pick_partition(rng: &mut Rng, image: &MetadataImage) -> Option<(&'static str, PartitionIndex)> {
-    let name = if rng.happens(250) { OFFSETS_TOPIC } else { TOPIC };
+    let name = if rng.happens(250) { OFFSETS_TOPIC } else { MAIN_TOPIC };
     let count = image.topic(name).map_or(0, |topic| topic.partition_count());
     (count > 0).then(|| (name, PartitionIndex(rng.below(count as u64) as i32)))
 }
 
 fn add_partition(image: &MetadataImage) -> Option<AdminRequest> {
-    let count = image.topic(TOPIC)?.partition_count() + 1;
-    let topic = wire::CreatePartitionsTopic { name: TOPIC.to_owned(), count, ..Default::default() };
+    let count = image.topic(MAIN_TOPIC)?.partition_count() + 1;
+    let topic = wire::CreatePartitionsTopic { name: MAIN_TOPIC.to_owned(), count, ..Default::default() };
     let request =
         wire::CreatePartitionsRequest { topics: vec![topic], timeout_ms: 1000, ..Default::default() };
     (count <= PARTITIONS_MAX).then_some(AdminRequest::CreatePartitions(request))

@@ -1,31 +1,31 @@
 //! Runs the mirror's copier on each simulated node, and simulates the link over which the copier sends requests
 //! to the source cluster.
 
-use super::MIRROR;
-use super::source::Source;
-use crate::direct::env::Env;
-use crate::direct::node::cell::Cells;
-use crate::direct::node::process::Process;
-use crate::direct::node::{Node, Standing};
-use crate::direct::queue::{MILLI, SECOND, Time};
+use super::MIRROR_NAME;
+use super::source::SourceCluster;
+use crate::direct::env::SimEnv;
+use crate::direct::node::cell::PartitionCells;
+use crate::direct::node::process::SimProcess;
+use crate::direct::node::{Node, NodeRunState};
+use crate::direct::queue::{MILLI, SECOND, SimTime};
 use crate::shared::rng::Rng;
 use highwater_core::batch::BatchHeader;
 use highwater_core::ids::{BrokerId, Offset, ProducerId, TopicPartition};
 use highwater_core::metadata::PlanContext;
-use highwater_core::replica::{Copied, CopyPosition, Input};
-use highwater_mirror::copy::{Copier, Logs, Request, wanted};
+use highwater_core::replica::{CopyPosition, CopyRequest, ReplicaInput};
+use highwater_mirror::copy::{MirrorCopier, SourceRequest, TargetLogs, desired_copies};
 use highwater_mirror::error::SourceError;
-use highwater_mirror::status::Reports;
+use highwater_mirror::status::PartitionReports;
 use highwater_protocol::messages::{FetchResponse, ListOffsetsResponse, MetadataResponse};
 use std::cell::RefCell;
 use std::time::Duration;
 
 /// The maximum time after which a request over a disconnected link fails.
-const REQUEST_TIME_MAX: Time = 2 * SECOND;
+const SOURCE_REQUEST_TIMEOUT: SimTime = 2 * SECOND;
 
-/// The source cluster's response to a copier's [`Request`], or the error that replaced it.
+/// The source cluster's response to a copier's [`SourceRequest`], or the error that replaced it.
 #[derive(Debug)]
-enum Answer {
+enum SourceResponse {
     Metadata(Result<MetadataResponse, SourceError>),
     Ends(BrokerId, Result<[ListOffsetsResponse; 2], SourceError>),
     Fetch(BrokerId, Result<FetchResponse, SourceError>),
@@ -34,49 +34,49 @@ enum Answer {
 /// The progress of a copier's request to the source: `Outbound`, then `Waiting` if it is a fetch that finds no
 /// records, and finally `Inbound`.
 #[derive(Debug)]
-enum Leg {
+enum RequestPhase {
     /// The request is travelling to the source.
-    Going(Request),
+    Outbound(SourceRequest),
     /// The fetch waits for records at the given source broker, until the given deadline.
-    Waiting(BrokerId, Time),
+    Waiting(BrokerId, SimTime),
     /// The response is travelling back to the copier.
-    Coming(Answer),
+    Inbound(SourceResponse),
 }
 
 /// The mirror copier of one process incarnation, with its in-flight requests.
 #[derive(Debug)]
-struct Running {
-    life: u32,
-    copier: Copier,
+struct ProcessCopier {
+    incarnation: u32,
+    copier: MirrorCopier,
     /// The offset of the metadata image from which the copier's partitions were last assigned.
-    assigned_at: Offset,
+    assignment_offset: Offset,
     /// The copier's in-flight requests, each with the time at which it advances to its next phase.
-    requests: Vec<(Time, Leg)>,
+    requests: Vec<(SimTime, RequestPhase)>,
 }
 
 /// The copiers of all nodes, and the state of their common link to the source cluster.
 #[derive(Debug)]
-pub(super) struct Copiers {
+pub(super) struct NodeCopiers {
     rng: Rng,
-    by_node: Vec<Option<Running>>,
+    by_node: Vec<Option<ProcessCopier>>,
     /// The time until which the link to the source is disconnected.
-    cut_until: Time,
+    disconnected_until: SimTime,
     /// The probability, in permille per step, that the link to the source is disconnected.
-    cuts_permille: u32,
+    disconnect_permille: u32,
 }
 
 /// Adapts the cells of one process to the interface through which the copier accesses the target's logs.
-struct ProcessLogs<'a>(RefCell<(&'a mut Cells, &'a mut Env)>);
+struct ProcessLogs<'a>(RefCell<(&'a mut PartitionCells, &'a mut SimEnv)>);
 
-impl Logs for ProcessLogs<'_> {
+impl TargetLogs for ProcessLogs<'_> {
     fn position(&self, id: TopicPartition) -> Option<CopyPosition> {
         self.0.borrow().0.get(&id)?.replica().copy_position()
     }
 
-    fn copy(&self, id: TopicPartition, copied: Copied) {
+    fn apply(&self, id: TopicPartition, copied: CopyRequest) {
         let (cells, env) = &mut *self.0.borrow_mut();
         if let Some(cell) = cells.get_mut(&id) {
-            cell.input(env, Input::Copy(copied));
+            cell.input(env, ReplicaInput::Copy(copied));
         }
     }
 
@@ -92,46 +92,51 @@ impl Logs for ProcessLogs<'_> {
         producers.filter_map(|(id, producer)| Some((id, producer.open_transaction?))).collect()
     }
 
-    fn has_room(&self, _: TopicPartition) -> bool {
+    fn has_free_space(&self, _: TopicPartition) -> bool {
         true
     }
 
-    fn pause_for(&self, _: usize) -> Duration {
+    fn write_delay(&self, _: usize) -> Duration {
         Duration::ZERO
     }
 }
 
-impl Copiers {
+impl NodeCopiers {
     pub(super) fn new(mut rng: Rng, nodes: usize) -> Self {
-        let cuts_permille = *rng.pick(&[0, 1, 3]);
-        Self { rng, by_node: (0..nodes).map(|_| None).collect(), cut_until: 0, cuts_permille }
+        let disconnect_permille = *rng.pick(&[0, 1, 3]);
+        Self { rng, by_node: (0..nodes).map(|_| None).collect(), disconnected_until: 0, disconnect_permille }
     }
 
-    pub(super) fn take_turn(
+    pub(super) fn step(
         &mut self,
-        env: &mut Env,
+        env: &mut SimEnv,
         nodes: &mut [Node],
-        source: &mut Source,
-        is_calm: bool,
+        source: &mut SourceCluster,
+        have_faults_ended: bool,
     ) {
-        if is_calm {
-            self.cut_until = 0;
-        } else if self.rng.happens(self.cuts_permille) {
-            self.cut_until = env.now + self.rng.within(100 * MILLI, 5 * SECOND);
-            env.trace.tell(
+        if have_faults_ended {
+            self.disconnected_until = 0;
+        } else if self.rng.happens(self.disconnect_permille) {
+            self.disconnected_until = env.now + self.rng.within(100 * MILLI, 5 * SECOND);
+            env.trace.record_key_event(
                 env.now,
                 "source",
-                format_args!("is unreachable until {} ms", self.cut_until / MILLI),
+                format_args!("is unreachable until {} ms", self.disconnected_until / MILLI),
             );
         }
-        for node in nodes.iter_mut().filter(|node| node.standing == Standing::Up) {
-            let (index, life) = (node.index, node.life);
+        for node in nodes.iter_mut().filter(|node| node.run_state == NodeRunState::Up) {
+            let (index, incarnation) = (node.index, node.incarnation);
             let slot = &mut self.by_node[index];
-            slot.take_if(|running| running.life != life);
-            let mut link = Link { source, rng: &mut self.rng, node: index, is_cut: env.now < self.cut_until };
+            slot.take_if(|process_copier| process_copier.incarnation != incarnation);
+            let mut link = SourceLink {
+                source,
+                rng: &mut self.rng,
+                node: index,
+                is_disconnected: env.now < self.disconnected_until,
+            };
             node.step(env, |process, env| {
-                if let Some(running) = follow_metadata(slot, process, env) {
-                    running.work(process, env, &mut link);
+                if let Some(process_copier) = update_assignment(slot, process, env) {
+                    process_copier.step(process, env, &mut link);
                 }
             });
         }
@@ -139,15 +144,17 @@ impl Copiers {
 
     /// Collects the copiers' reports, keeping the one with the newest leader epoch for each partition. Randomly
     /// skips some nodes, to simulate lost reports.
-    pub(super) fn reports(&mut self, env: &mut Env, nodes: &mut [Node]) -> Reports {
-        let mut reports = Reports::new();
-        for node in nodes.iter_mut().filter(|node| node.standing == Standing::Up) {
-            let running = self.by_node[node.index].as_mut().filter(|running| running.life == node.life);
-            let Some(running) = running.filter(|_| self.rng.happens(900)) else { continue };
+    pub(super) fn reports(&mut self, env: &mut SimEnv, nodes: &mut [Node]) -> PartitionReports {
+        let mut reports = PartitionReports::new();
+        for node in nodes.iter_mut().filter(|node| node.run_state == NodeRunState::Up) {
+            let process_copier = self.by_node[node.index]
+                .as_mut()
+                .filter(|process_copier| process_copier.incarnation == node.incarnation);
+            let Some(process_copier) = process_copier.filter(|_| self.rng.happens(900)) else { continue };
             node.step(env, |process, env| {
                 let now = env.clock();
                 let logs = ProcessLogs(RefCell::new((&mut process.partitions.cells, env)));
-                for report in running.copier.report(now, &logs) {
+                for report in process_copier.copier.report(now, &logs) {
                     if reports
                         .get(&report.partition)
                         .is_none_or(|other| other.leader_epoch < report.leader_epoch)
@@ -163,112 +170,126 @@ impl Copiers {
 
 /// Creates the process's copier if necessary, and assigns it the partitions from the process's current
 /// metadata. Returns `None` if that metadata has no mirror yet.
-fn follow_metadata<'a>(
-    slot: &'a mut Option<Running>,
-    process: &Process,
-    env: &Env,
-) -> Option<&'a mut Running> {
+fn update_assignment<'a>(
+    slot: &'a mut Option<ProcessCopier>,
+    process: &SimProcess,
+    env: &SimEnv,
+) -> Option<&'a mut ProcessCopier> {
     let image = process.meta.image();
-    let mirror = image.mirrors().get(MIRROR)?;
-    let running = slot.get_or_insert_with(|| Running {
-        life: env.here.life,
-        copier: Copier::new(mirror),
-        assigned_at: Offset::ZERO,
+    let mirror = image.mirrors().get(MIRROR_NAME)?;
+    let process_copier = slot.get_or_insert_with(|| ProcessCopier {
+        incarnation: env.current_node.incarnation,
+        copier: MirrorCopier::new(mirror),
+        assignment_offset: Offset::ZERO,
         requests: Vec::new(),
     });
-    if running.assigned_at != image.offset() {
-        running.assigned_at = image.offset();
-        let context = PlanContext { node: env.here.broker(), fixed: &process.meta.disk.config.settings };
-        running.copier.assign(mirror, wanted(image, context, MIRROR));
+    if process_copier.assignment_offset != image.offset() {
+        process_copier.assignment_offset = image.offset();
+        let context = PlanContext {
+            node: env.current_node.broker(),
+            static_config: &process.meta.disk.config.settings,
+        };
+        process_copier.copier.assign(mirror, desired_copies(image, context, MIRROR_NAME));
     }
-    Some(running)
+    Some(process_copier)
 }
 
-impl Running {
+impl ProcessCopier {
     /// Advances the in-flight requests that are due, passes arrived responses to the copier, and sends the
     /// copier's new requests.
-    fn work(&mut self, process: &mut Process, env: &mut Env, link: &mut Link<'_>) {
+    fn step(&mut self, process: &mut SimProcess, env: &mut SimEnv, link: &mut SourceLink<'_>) {
         let (time, now) = (env.now, env.clock());
         let logs = ProcessLogs(RefCell::new((&mut process.partitions.cells, env)));
-        for (due_at, leg) in std::mem::take(&mut self.requests) {
-            match leg {
-                leg if time < due_at => self.requests.push((due_at, leg)),
-                Leg::Going(request) => self.requests.push(link.arrive(time, request)),
-                Leg::Waiting(broker, until) => self.requests.push(link.wait(time, broker, until)),
-                Leg::Coming(Answer::Metadata(answer)) => self.copier.take_metadata(now, answer),
-                Leg::Coming(Answer::Ends(broker, answers)) => {
-                    self.copier.take_ends(now, &logs, broker, answers);
+        for (due_at, phase) in std::mem::take(&mut self.requests) {
+            match phase {
+                phase if time < due_at => self.requests.push((due_at, phase)),
+                RequestPhase::Outbound(request) => self.requests.push(link.handle_request(time, request)),
+                RequestPhase::Waiting(broker, until) => {
+                    self.requests.push(link.poll_fetch(time, broker, until))
                 }
-                Leg::Coming(Answer::Fetch(broker, answer)) => {
-                    self.copier.take_fetch(now, &logs, broker, answer);
+                RequestPhase::Inbound(SourceResponse::Metadata(response)) => {
+                    self.copier.handle_metadata(now, response)
+                }
+                RequestPhase::Inbound(SourceResponse::Ends(broker, responses)) => {
+                    self.copier.handle_list_offsets(now, &logs, broker, responses);
+                }
+                RequestPhase::Inbound(SourceResponse::Fetch(broker, response)) => {
+                    self.copier.handle_fetch(now, &logs, broker, response);
                 }
             }
         }
         let requests = self.copier.poll(now, &logs);
-        self.requests.extend(requests.into_iter().map(|request| (time + link.delay(), Leg::Going(request))));
+        self.requests.extend(
+            requests.into_iter().map(|request| (time + link.delay(), RequestPhase::Outbound(request))),
+        );
         self.copier.take_stops();
     }
 }
 
 /// The simulated network link from one node to the source cluster.
-struct Link<'a> {
-    source: &'a mut Source,
+struct SourceLink<'a> {
+    source: &'a mut SourceCluster,
     rng: &'a mut Rng,
     node: usize,
-    is_cut: bool,
+    is_disconnected: bool,
 }
 
-impl Link<'_> {
+impl SourceLink<'_> {
     /// Returns a random message delay. Most messages arrive by the next step, and a few take long enough for an
     /// election to happen.
-    fn delay(&mut self) -> Time {
+    fn delay(&mut self) -> SimTime {
         if self.rng.happens(20) { self.rng.below(600 * MILLI) } else { 0 }
     }
 
     /// Sends a response back over the link. Returns its arrival time, with the response or, if the link is
     /// disconnected, an error.
-    fn carry<T>(&mut self, now: Time, answer: T) -> (Time, Result<T, SourceError>) {
-        if self.is_cut {
+    fn transmit_response<T>(&mut self, now: SimTime, response: T) -> (SimTime, Result<T, SourceError>) {
+        if self.is_disconnected {
             return (
-                now + self.rng.below(REQUEST_TIME_MAX),
+                now + self.rng.below(SOURCE_REQUEST_TIMEOUT),
                 Err(SourceError::Unavailable("the source does not respond".to_owned())),
             );
         }
-        (now + self.delay(), Ok(answer))
+        (now + self.delay(), Ok(response))
     }
 
-    fn arrive(&mut self, now: Time, request: Request) -> (Time, Leg) {
+    fn handle_request(&mut self, now: SimTime, request: SourceRequest) -> (SimTime, RequestPhase) {
         match request {
-            Request::Metadata(_) => {
+            SourceRequest::Metadata(_) => {
                 let metadata = self.source.metadata();
-                let (at, answer) = self.carry(now, metadata);
-                (at, Leg::Coming(Answer::Metadata(answer)))
+                let (at, response) = self.transmit_response(now, metadata);
+                (at, RequestPhase::Inbound(SourceResponse::Metadata(response)))
             }
-            Request::Ends(broker, requests) => {
+            SourceRequest::ListOffsets(broker, requests) => {
                 let ends = (*requests).map(|request| self.source.list_offsets(now, broker, &request));
-                let (at, answers) = self.carry(now, ends);
-                (at, Leg::Coming(Answer::Ends(broker, answers)))
+                let (at, responses) = self.transmit_response(now, ends);
+                (at, RequestPhase::Inbound(SourceResponse::Ends(broker, responses)))
             }
-            Request::Fetch(broker, request, _) => {
-                match self.source.begin_fetch((self.node, broker), &request) {
-                    Ok(()) => self.wait(now, broker, now + request.max_wait_ms as Time * MILLI),
+            SourceRequest::Fetch(broker, request, _) => {
+                match self.source.start_fetch((self.node, broker), &request) {
+                    Ok(()) => self.poll_fetch(now, broker, now + request.max_wait_ms as SimTime * MILLI),
                     Err(error_code) => {
-                        self.answer_fetch(now, broker, FetchResponse { error_code, ..Default::default() })
+                        self.respond_to_fetch(now, broker, FetchResponse { error_code, ..Default::default() })
                     }
                 }
             }
         }
     }
 
-    fn wait(&mut self, now: Time, broker: BrokerId, until: Time) -> (Time, Leg) {
+    fn poll_fetch(&mut self, now: SimTime, broker: BrokerId, until: SimTime) -> (SimTime, RequestPhase) {
         match self.source.finish_fetch((self.node, broker), now < until) {
-            Some(response) => self.answer_fetch(now, broker, response),
-            None => (now, Leg::Waiting(broker, until)),
+            Some(response) => self.respond_to_fetch(now, broker, response),
+            None => (now, RequestPhase::Waiting(broker, until)),
         }
     }
 
-    fn answer_fetch(&mut self, now: Time, broker: BrokerId, response: FetchResponse) -> (Time, Leg) {
-        let (at, answer) = self.carry(now, response);
-        (at, Leg::Coming(Answer::Fetch(broker, answer)))
+    fn respond_to_fetch(
+        &mut self,
+        now: SimTime,
+        broker: BrokerId,
+        response: FetchResponse,
+    ) -> (SimTime, RequestPhase) {
+        let (at, result) = self.transmit_response(now, response);
+        (at, RequestPhase::Inbound(SourceResponse::Fetch(broker, result)))
     }
 }

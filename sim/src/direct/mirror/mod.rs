@@ -16,112 +16,125 @@ mod oracles;
 mod source;
 mod writers;
 
-use super::env::{Env, WALL_MS_BEGIN};
-use super::message::Event;
+use super::env::{START_WALL_MS, SimEnv};
+use super::message::SimEvent;
 use super::node::Node;
-use super::node::cell::Cell;
-use super::oracles::truth::Complaint;
-use super::queue::{MILLI, Time};
+use super::node::cell::SimPartitionCell;
+use super::oracles::ground_truth::OracleFailure;
+use super::queue::{MILLI, SimTime};
 use crate::shared::rng::Rng;
-use copiers::Copiers;
+use copiers::NodeCopiers;
 use highwater_core::ids::{Offset, Sequence};
-use operator::Operator;
-use oracles::Oracles;
-use source::Source;
-use writers::Writers;
+use operator::MirrorOperator;
+use oracles::MirrorOracles;
+use source::SourceCluster;
+use writers::TargetWriters;
 
 /// The name of the simulated mirror.
-const MIRROR: &str = "old";
+const MIRROR_NAME: &str = "old";
 /// The name of the only topic that the mirror copies.
-pub(crate) const COPIED: &str = "copied";
+pub(crate) const MIRRORED_TOPIC: &str = "copied";
 
 /// Mixed into the seed to give the mirror a separate random stream.
-const DRAWS: u64 = 0x4d49_5252_4f52_0000;
+const MIRROR_RNG_STREAM: u64 = 0x4d49_5252_4f52_0000;
 
 /// Whether the cell is a replica of the mirrored topic whose first batch predates the run, so that the
 /// producers of the copied records may have expired.
-pub(crate) fn has_old_records(cell: &Cell) -> bool {
+pub(crate) fn has_old_records(cell: &SimPartitionCell) -> bool {
     let first = cell.log().batches().next();
-    cell.id().topic_id == operator::ID && first.is_some_and(|it| it.header().max_timestamp.0 < WALL_MS_BEGIN)
+    cell.id().topic_id == operator::TARGET_TOPIC_ID
+        && first.is_some_and(|batch| batch.header().max_timestamp.0 < START_WALL_MS)
 }
 
 /// All components of a run's mirror: the source cluster, the copiers, the operator, the target's producers and
 /// the oracles.
 #[derive(Debug)]
-pub(crate) struct Mirroring {
+pub(crate) struct MirrorSimulation {
     rng: Rng,
-    source: Source,
-    copiers: Copiers,
-    operator: Operator,
-    writers: Writers,
-    oracles: Oracles,
-    faults_end: Time,
+    source: SourceCluster,
+    copiers: NodeCopiers,
+    operator: MirrorOperator,
+    writers: TargetWriters,
+    oracles: MirrorOracles,
+    faults_end: SimTime,
     /// The time from which the operator sends `promote` or `failover`. In most runs, faults are still being
     /// injected then.
-    move_at: Time,
-    fails_over: bool,
+    cutover_at: SimTime,
+    is_failover: bool,
 }
 
-impl Mirroring {
-    pub(crate) fn new(seed: u64, nodes: usize, faults_end: Time) -> Self {
-        let mut rng = Rng::new(seed ^ DRAWS);
+impl MirrorSimulation {
+    pub(crate) fn new(seed: u64, nodes: usize, faults_end: SimTime) -> Self {
+        let mut rng = Rng::new(seed ^ MIRROR_RNG_STREAM);
         Self {
-            source: Source::new(rng.fork(), seed.is_multiple_of(4)),
-            copiers: Copiers::new(rng.fork(), nodes),
-            operator: Operator::new(rng.fork()),
-            writers: Writers::default(),
-            oracles: Oracles::default(),
+            source: SourceCluster::new(rng.fork(), seed.is_multiple_of(4)),
+            copiers: NodeCopiers::new(rng.fork(), nodes),
+            operator: MirrorOperator::new(rng.fork()),
+            writers: TargetWriters::default(),
+            oracles: MirrorOracles::default(),
             faults_end,
-            move_at: faults_end * rng.within(40, 110) / 100,
-            fails_over: rng.happens(400),
+            cutover_at: faults_end * rng.within(40, 110) / 100,
+            is_failover: rng.happens(400),
             rng,
         }
     }
 
-    pub(crate) fn take_turn(&mut self, env: &mut Env, nodes: &mut [Node]) {
-        let is_moving = env.now >= self.move_at;
-        let is_calm = env.now >= self.faults_end;
+    pub(crate) fn step(&mut self, env: &mut SimEnv, nodes: &mut [Node]) {
+        let is_cutting_over = env.now >= self.cutover_at;
+        let have_faults_ended = env.now >= self.faults_end;
         // The source's producers stop before a promotion, but keep writing during a failover.
-        if !is_moving || (self.fails_over && !is_calm) {
-            self.source.work(env);
+        if !is_cutting_over || (self.is_failover && !have_faults_ended) {
+            self.source.step(env);
         } else {
             self.source.wind_down(env);
         }
-        self.copiers.take_turn(env, nodes, &mut self.source, is_calm);
-        let goal = match (is_moving, self.fails_over) {
-            (false, _) => operator::Goal::Copy,
-            (true, false) => operator::Goal::Promote,
-            (true, true) => operator::Goal::FailOver,
+        self.copiers.step(env, nodes, &mut self.source, have_faults_ended);
+        let goal = match (is_cutting_over, self.is_failover) {
+            (false, _) => operator::OperatorGoal::Copy,
+            (true, false) => operator::OperatorGoal::Promote,
+            (true, true) => operator::OperatorGoal::FailOver,
         };
-        if self.operator.wants_reports(env) {
+        if self.operator.needs_reports(env) {
             let reports = self.copiers.reports(env, nodes);
-            oracles::judge_stops(env, nodes, &self.source, &reports);
-            self.operator.look(env, &self.source, reports, goal);
+            oracles::check_stops(env, nodes, &self.source, &reports);
+            self.operator.observe(env, &self.source, reports, goal);
         }
         self.operator.act_if_due(env, nodes);
-        if is_moving {
-            self.writers.take_turn(env, nodes);
+        if is_cutting_over {
+            self.writers.step(env, nodes);
         }
-        self.oracles.look(env, nodes, &self.source);
-        env.queue.push(env.now + self.rng.within(MILLI, 20 * MILLI), Event::Mirror);
+        self.oracles.check_new_commits(env, nodes, &self.source);
+        env.queue.push(env.now + self.rng.within(MILLI, 20 * MILLI), SimEvent::Mirror);
     }
 
     /// Handles a leader's acknowledgement of a batch from one of the target's producers.
-    pub(crate) fn acknowledged(&mut self, env: &mut Env, writer: usize, sequence: Sequence, offset: Offset) {
-        self.writers.acknowledged(env, writer, sequence, offset);
+    pub(crate) fn on_acknowledged(
+        &mut self,
+        env: &mut SimEnv,
+        writer: usize,
+        sequence: Sequence,
+        offset: Offset,
+    ) {
+        self.writers.on_acknowledged(env, writer, sequence, offset);
     }
 
     /// Checks that the cutover has completed and the topic has accepted all batches of the target's producers
     /// (L13), and then audits all replicas.
-    pub(crate) fn is_done(&self, env: &Env, nodes: &[Node]) -> Result<(), Complaint> {
-        if !self.writers.are_done() {
-            let copy =
-                env.truth.image.topic(COPIED).and_then(|topic| env.truth.image.mirrors().topic(topic.id));
+    pub(crate) fn check_done(&self, env: &SimEnv, nodes: &[Node]) -> Result<(), OracleFailure> {
+        if !self.writers.is_done() {
+            let copy = env
+                .ground_truth
+                .image
+                .topic(MIRRORED_TOPIC)
+                .and_then(|topic| env.ground_truth.image.mirrors().topic(topic.id));
             return Err((
                 "L13",
-                format!("the target's producers are still waiting; {copy:?}; {:?}", self.operator.waits_for),
+                format!(
+                    "the target's producers are still waiting; {copy:?}; {:?}",
+                    self.operator.promotion_blockers
+                ),
             ));
         }
-        oracles::audit(env, nodes, &self.source, &self.writers.acked, self.fails_over)
+        oracles::audit(env, nodes, &self.source, &self.writers.acked, self.is_failover)
     }
 }

@@ -1,29 +1,29 @@
 //! Simulates the mirror's operator and the active controller's work for the mirror. Each plan is based on a
 //! slightly stale observation of the source and the leaders.
 
-use super::source::{CLUSTER, Source};
-use super::{COPIED, MIRROR};
-use crate::direct::env::Env;
-use crate::direct::node::meta::Then;
-use crate::direct::node::{Node, Standing};
-use crate::direct::queue::{MILLI, Time};
+use super::source::{SOURCE_CLUSTER_ID, SourceCluster};
+use super::{MIRROR_NAME, MIRRORED_TOPIC};
+use crate::direct::env::SimEnv;
+use crate::direct::node::meta::CommitWaiter;
+use crate::direct::node::{Node, NodeRunState};
+use crate::direct::queue::{MILLI, SimTime};
 use crate::shared::rng::Rng;
 use highwater_core::config::ConfigMap;
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::{MetadataImage, Mirror, MirrorPhase, PlanContext};
 use highwater_core::time::Timestamp;
-use highwater_mirror::catalog::Catalog;
-use highwater_mirror::message::{Scope, seal_client};
-use highwater_mirror::plan::{self, Planned, Truncation};
+use highwater_mirror::catalog::SourceCatalog;
+use highwater_mirror::message::{MirrorScope, encode_client_settings};
+use highwater_mirror::plan::{self, MirrorPlanResult, TruncationContext};
 use highwater_mirror::promotion::SourceEnds;
-use highwater_mirror::status::{CopyState, Reports};
+use highwater_mirror::status::{CopyState, PartitionReports};
 
 /// The id of the mirrored topic in the target cluster.
-pub(super) const ID: TopicId = TopicId([0xc0; 16]);
+pub(super) const TARGET_TOPIC_ID: TopicId = TopicId([0xc0; 16]);
 
 /// The state that the operator is trying to reach: ongoing copying, a promotion or a failover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Goal {
+pub(super) enum OperatorGoal {
     Copy,
     Promote,
     FailOver,
@@ -32,59 +32,67 @@ pub(super) enum Goal {
 /// A snapshot of the source's catalog and end offsets and of the leaders' reports, on which the controller
 /// bases its next plan.
 #[derive(Debug)]
-struct Look {
-    catalog: Catalog,
+struct MirrorObservation {
+    catalog: SourceCatalog,
     ends: SourceEnds,
-    reports: Reports,
-    goal: Goal,
+    reports: PartitionReports,
+    goal: OperatorGoal,
 }
 
 #[derive(Debug)]
-pub(super) struct Operator {
+pub(super) struct MirrorOperator {
     rng: Rng,
     /// The time of the next observation or, if an observation is pending, of the plan that uses it.
-    due_at: Time,
-    look: Option<Look>,
+    due_at: SimTime,
+    observation: Option<MirrorObservation>,
     /// The reasons why the last `promote` attempt could not complete, for violation messages.
-    pub(super) waits_for: Vec<String>,
+    pub(super) promotion_blockers: Vec<String>,
 }
 
-impl Operator {
+impl MirrorOperator {
     pub(super) const fn new(rng: Rng) -> Self {
-        Self { rng, due_at: 0, look: None, waits_for: Vec::new() }
+        Self { rng, due_at: 0, observation: None, promotion_blockers: Vec::new() }
     }
 
-    pub(super) const fn wants_reports(&self, env: &Env) -> bool {
-        self.look.is_none() && env.now >= self.due_at
+    pub(super) const fn needs_reports(&self, env: &SimEnv) -> bool {
+        self.observation.is_none() && env.now >= self.due_at
     }
 
-    pub(super) fn look(&mut self, env: &Env, source: &Source, reports: Reports, goal: Goal) {
-        self.look = Some(Look { catalog: source.catalog(), ends: source.ends(), reports, goal });
+    pub(super) fn observe(
+        &mut self,
+        env: &SimEnv,
+        source: &SourceCluster,
+        reports: PartitionReports,
+        goal: OperatorGoal,
+    ) {
+        self.observation =
+            Some(MirrorObservation { catalog: source.catalog(), ends: source.ends(), reports, goal });
         let age_max = *self.rng.pick(&[20 * MILLI, 20 * MILLI, 500 * MILLI]);
         self.due_at = env.now + self.rng.below(age_max);
     }
 
     /// If an observation is pending and its plan is due, plans and submits the next mirror command on a node
     /// that believes it is the active controller.
-    pub(super) fn act_if_due(&mut self, env: &mut Env, nodes: &mut [Node]) {
-        let Some(look) = self.look.take_if(|_| env.now >= self.due_at) else { return };
+    pub(super) fn act_if_due(&mut self, env: &mut SimEnv, nodes: &mut [Node]) {
+        let Some(observation) = self.observation.take_if(|_| env.now >= self.due_at) else { return };
         self.due_at = env.now + self.rng.within(10 * MILLI, 200 * MILLI);
         let is_active = |node: &&mut Node| {
-            node.standing == Standing::Up && node.meta().is_some_and(|meta| meta.quorum().is_active())
+            node.run_state == NodeRunState::Up && node.meta().is_some_and(|meta| meta.quorum().is_active())
         };
         let Some(node) = nodes.iter_mut().find(is_active) else { return };
         node.step(env, |process, env| {
             let now = env.clock().wall;
-            let planned =
-                process.meta.plan(|controller, context| self.plan(controller.latest(), context, &look, now));
+            let planned = process
+                .meta
+                .plan(|controller, context| self.plan(controller.latest(), context, &observation, now));
             // Ignore a rejected command, because the operator sends another command later.
             let Some((command, Ok((records, notes)))) = planned else { return };
             if !records.is_empty() {
-                env.tell(format_args!("plans `{command}` for the mirror: {notes:?}"));
+                env.record_key_event(format_args!("plans `{command}` for the mirror: {notes:?}"));
                 env.totals.admin += 1;
-                process.meta.submit(env, records, Then::Nobody);
+                process.meta.submit(env, records, CommitWaiter::NoReply);
             } else if command == "promote" {
-                self.waits_for = notes;
+                self.promotion_blockers = notes;
             }
         });
     }
@@ -94,23 +102,26 @@ impl Operator {
         &mut self,
         image: &MetadataImage,
         context: PlanContext<'_>,
-        look: &Look,
+        observation: &MirrorObservation,
         now: Timestamp,
-    ) -> (&'static str, Planned) {
-        let Some(mirror) = image.mirrors().get(MIRROR) else {
-            return ("create", plan::create(image, MIRROR, &definition()));
+    ) -> (&'static str, MirrorPlanResult) {
+        let Some(mirror) = image.mirrors().get(MIRROR_NAME) else {
+            return ("create", plan::create(image, MIRROR_NAME, &definition()));
         };
-        let copy = image.topic(COPIED).and_then(|topic| image.mirrors().topic(topic.id));
+        let copy = image.topic(MIRRORED_TOPIC).and_then(|topic| image.mirrors().topic(topic.id));
         let Some(copy) = copy.filter(|_| self.rng.happens(700)) else {
-            let (records, findings) = plan::follow(image, context, MIRROR, &look.catalog, (&[ID], now));
+            let (records, findings) =
+                plan::follow(image, context, MIRROR_NAME, &observation.catalog, (&[TARGET_TOPIC_ID], now));
             return ("follow", Ok((records, findings.iter().map(ToString::to_string).collect())));
         };
-        let all = Scope { mirror: MIRROR.to_owned(), topics: Vec::new() };
-        let resume = |cut| plan::resume(image, &all, &look.reports, cut);
-        let truncate = || ("resume --truncate", resume(Some(Truncation { catalog: &look.catalog, now })));
-        let has_stopped = look.reports.values().any(|report| matches!(report.state, CopyState::Stopped(_)));
-        match (look.goal, &copy.phase) {
-            (Goal::Copy, _) => match self.rng.below(30) {
+        let all = MirrorScope { mirror: MIRROR_NAME.to_owned(), topics: Vec::new() };
+        let resume = |truncation| plan::resume(image, &all, &observation.reports, truncation);
+        let truncate =
+            || ("resume --truncate", resume(Some(TruncationContext { catalog: &observation.catalog, now })));
+        let has_stopped =
+            observation.reports.values().any(|report| matches!(report.state, CopyState::Stopped(_)));
+        match (observation.goal, &copy.phase) {
+            (OperatorGoal::Copy, _) => match self.rng.below(30) {
                 0 => ("pause", plan::pause(image, &all)),
                 1..=8 => truncate(),
                 9..=12 => ("resume", resume(None)),
@@ -118,17 +129,18 @@ impl Operator {
             },
             (_, MirrorPhase::Promoted(_) | MirrorPhase::FailedOver(_)) => ("status", Ok(Default::default())),
             (_, MirrorPhase::Promoting | MirrorPhase::FailingOver) if self.rng.happens(50) => {
-                ("lapse", Ok((plan::lapse(image, &[ID]), Vec::new())))
+                ("lapse", Ok((plan::expire_cutover(image, &[TARGET_TOPIC_ID]), Vec::new())))
             }
-            (Goal::Promote, _) if mirror.is_paused || has_stopped => truncate(),
-            (Goal::Promote, MirrorPhase::Promoting) => {
-                ("promote", plan::promote(image, &[(ID, look.ends.clone())], &look.reports))
+            (OperatorGoal::Promote, _) if mirror.is_paused || has_stopped => truncate(),
+            (OperatorGoal::Promote, MirrorPhase::Promoting) => (
+                "promote",
+                plan::promote(image, &[(TARGET_TOPIC_ID, observation.ends.clone())], &observation.reports),
+            ),
+            (OperatorGoal::Promote, _) => ("begin to promote", plan::start_promotion(image, &all, false)),
+            (OperatorGoal::FailOver, MirrorPhase::FailingOver) => {
+                ("failover", plan::fail_over(image, &all, &observation.reports))
             }
-            (Goal::Promote, _) => ("begin to promote", plan::begin_promotion(image, &all, false)),
-            (Goal::FailOver, MirrorPhase::FailingOver) => {
-                ("failover", plan::fail_over(image, &all, &look.reports))
-            }
-            (Goal::FailOver, _) => ("begin to fail over", plan::begin_failover(image, &all)),
+            (OperatorGoal::FailOver, _) => ("begin to fail over", plan::start_failover(image, &all)),
         }
     }
 }
@@ -136,12 +148,12 @@ impl Operator {
 fn definition() -> Mirror {
     Mirror {
         bootstrap: "source:9092".to_owned(),
-        client: seal_client(&ConfigMap::new()),
-        cluster_id: CLUSTER.to_owned(),
+        client: encode_client_settings(&ConfigMap::new()),
+        cluster_id: SOURCE_CLUSTER_ID.to_owned(),
         topics: ".*".to_owned(),
         groups: ".*".to_owned(),
-        copies_rules: false,
-        keeps_longer: false,
+        should_copy_rules: false,
+        has_local_retention: false,
         bytes_per_second_max: None,
         interval_ms: 300,
         is_paused: false,

@@ -1,25 +1,25 @@
 //! A model of the mirror's source cluster, with two brokers and one topic. It responds as Kafka does, and
 //! remembers every batch that it ever held, for the oracles.
 
-use super::COPIED;
-use crate::direct::env::{Env, WALL_MS_BEGIN};
-use crate::direct::node::store::whole;
-use crate::direct::queue::{MILLI, Time};
+use super::MIRRORED_TOPIC;
+use crate::direct::env::{START_WALL_MS, SimEnv};
+use crate::direct::node::store::batch_bytes;
+use crate::direct::queue::{MILLI, SimTime};
 use crate::shared::rng::Rng;
 use highwater_core::batch::{
-    BatchHeader, Builder, Codec, Marker, StampedBatch, TransactionNumber, ValidBatch, stamp,
+    BatchBuilder, BatchHeader, Codec, StampedBatch, TransactionMarker, TransactionNumber, ValidBatch, stamp,
 };
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TopicId};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::time::Timestamp;
-use highwater_mirror::catalog::{Catalog, SourceTopic};
+use highwater_mirror::catalog::{SourceCatalog, SourceTopic};
 use highwater_mirror::promotion::{SourceEnd, SourceEnds};
 use highwater_protocol::{ErrorCode, Uuid, messages as wire};
 
-pub(super) const CLUSTER: &str = "source";
+pub(super) const SOURCE_CLUSTER_ID: &str = "source";
 
 /// The id of the source's topic until the topic is first recreated.
-pub(super) const FIRST_ID: TopicId = TopicId([1; 16]);
+pub(super) const INITIAL_TOPIC_ID: TopicId = TopicId([1; 16]);
 
 /// The lowest id of the source's transactional producers. Producers with lower ids are only idempotent.
 pub(super) const FIRST_TRANSACTIONAL: i64 = 2;
@@ -31,9 +31,9 @@ const EARLIEST: i64 = -2;
 
 /// Identifies a batch by its partition, base offset and checksum. All batches of the source have different
 /// timestamps, so no two have the same bytes.
-pub(super) type BatchName = (i32, Offset, u32);
+pub(super) type SourceBatchId = (i32, Offset, u32);
 
-pub(super) const fn name_of(partition: i32, batch: &BatchHeader) -> BatchName {
+pub(super) const fn batch_id(partition: i32, batch: &BatchHeader) -> SourceBatchId {
     (partition, batch.base_offset, batch.crc)
 }
 
@@ -46,13 +46,13 @@ pub(super) struct SourceLog {
     leader: BrokerId,
     epoch: LeaderEpoch,
     /// The time before which a newly elected leader rejects requests for the latest offset (KIP-207).
-    knows_end_at: Time,
+    end_available_at: SimTime,
 }
 
 /// A fetch session at the source: the epoch of its next fetch, and its partitions, each with the log start
 /// offset and high watermark that were last returned.
 #[derive(Debug, Default)]
-struct Session {
+struct SourceFetchSession {
     epoch: i32,
     partitions: SortedMap<i32, (wire::FetchPartition, Option<(i64, i64)>)>,
     topic_id: Uuid,
@@ -60,21 +60,21 @@ struct Session {
 
 /// The model of the source cluster.
 #[derive(Debug)]
-pub(super) struct Source {
+pub(super) struct SourceCluster {
     rng: Rng,
-    pub(super) id: TopicId,
+    pub(super) topic_id: TopicId,
     pub(super) logs: Vec<SourceLog>,
-    sessions: SortedMap<(usize, BrokerId), Session>,
-    keeps_sessions: bool,
+    sessions: SortedMap<(usize, BrokerId), SourceFetchSession>,
+    has_fetch_sessions: bool,
     /// The probability, in permille per step, of a fault at the source.
     faults_permille: u32,
     /// The timestamp of the next batch that the source appends.
-    time: i64,
+    next_timestamp: i64,
     /// Maps every batch that the source ever held to the checksum of the preceding batch, or to `None` for the
     /// first batch of a log.
-    pub(super) parents: SortedMap<BatchName, Option<u32>>,
+    pub(super) predecessors: SortedMap<SourceBatchId, Option<u32>>,
     /// The batches that the source lost in unclean elections, or when its topic was recreated.
-    pub(super) lost: SortedSet<BatchName>,
+    pub(super) lost: SortedSet<SourceBatchId>,
     /// For each partition, the highest log start offset that it has ever had.
     pub(super) deleted_before: [Offset; PARTITIONS_MAX],
 }
@@ -84,21 +84,22 @@ impl SourceLog {
         // The target's leader epochs start at 0 and reach one or two dozen, so the source's may overlap them or
         // be far higher.
         let epoch = LeaderEpoch(*rng.pick(&[0, 0, 1000]));
-        Self { start: Offset::ZERO, batches: Vec::new(), leader: BrokerId(1), epoch, knows_end_at: 0 }
+        Self { start: Offset::ZERO, batches: Vec::new(), leader: BrokerId(1), epoch, end_available_at: 0 }
     }
 
     pub(super) fn end(&self) -> Offset {
         self.batches.last().map_or(Offset::ZERO, |last| last.header.next_offset())
     }
 
-    fn last_of(&self, producer: ProducerId) -> Option<&BatchHeader> {
+    fn last_batch_of(&self, producer: ProducerId) -> Option<&BatchHeader> {
         self.batches.iter().rev().map(|batch| &batch.header).find(|batch| batch.producer_id == producer)
     }
 
     /// Returns the transactional producers that have an open transaction: their last batch is not a transaction
     /// marker.
     fn open_producers(&self) -> impl Iterator<Item = ProducerId> {
-        let is_open = |id: &ProducerId| self.last_of(*id).is_some_and(|last| !last.attributes.is_control());
+        let is_open =
+            |id: &ProducerId| self.last_batch_of(*id).is_some_and(|last| !last.attributes.is_control());
         (FIRST_TRANSACTIONAL..PRODUCERS as i64).map(ProducerId).filter(is_open)
     }
 
@@ -114,19 +115,20 @@ impl SourceLog {
         }
     }
 
-    fn read(&self, broker: BrokerId, asked: &wire::FetchPartition) -> wire::PartitionData {
-        let error_code = self.check_leader(broker, asked.current_leader_epoch);
+    fn read(&self, broker: BrokerId, requested: &wire::FetchPartition) -> wire::PartitionData {
+        let error_code = self.check_leader(broker, requested.current_leader_epoch);
         let mut data =
-            wire::PartitionData { partition_index: asked.partition, error_code, ..Default::default() };
+            wire::PartitionData { partition_index: requested.partition, error_code, ..Default::default() };
         if error_code.is_error() {
             return data;
         }
-        let offset = Offset(asked.fetch_offset);
-        let later =
-            self.batches.partition_point(|batch| batch.header.leader_epoch.0 <= asked.last_fetched_epoch);
-        let epoch_end = self.batches.get(later).map_or(self.end(), |batch| batch.header.base_offset);
+        let offset = Offset(requested.fetch_offset);
+        let next_epoch_index =
+            self.batches.partition_point(|batch| batch.header.leader_epoch.0 <= requested.last_fetched_epoch);
+        let epoch_end =
+            self.batches.get(next_epoch_index).map_or(self.end(), |batch| batch.header.base_offset);
         (data.high_watermark, data.log_start_offset) = (self.end().0, self.start.0);
-        if asked.last_fetched_epoch >= 0 && offset >= self.start && epoch_end < offset {
+        if requested.last_fetched_epoch >= 0 && offset >= self.start && epoch_end < offset {
             data.diverging_epoch.end_offset = epoch_end.0;
         } else if !(self.start..=self.end()).contains(&offset) {
             data.error_code = ErrorCode::OffsetOutOfRange;
@@ -134,9 +136,10 @@ impl SourceLog {
             // Responses are small, and may end in the middle of a batch. Only the first batch is always
             // complete.
             let first = self.batches.partition_point(|batch| batch.header.next_offset() <= offset);
-            let batches = Vec::from_iter(self.batches[first..].iter().take(12).map(whole));
-            let bytes_max =
-                (asked.partition_max_bytes as usize).min(700).max(batches.first().map_or(0, |it| it.len()));
+            let batches = Vec::from_iter(self.batches[first..].iter().take(12).map(batch_bytes));
+            let bytes_max = (requested.partition_max_bytes as usize)
+                .min(700)
+                .max(batches.first().map_or(0, |first_batch| first_batch.len()));
             let mut bytes = batches.concat();
             bytes.truncate(bytes_max);
             data.records = Some(bytes.into());
@@ -145,18 +148,18 @@ impl SourceLog {
     }
 }
 
-impl Source {
+impl SourceCluster {
     /// Creates a source with two empty partitions. With `has_old_records`, the timestamps are so old that the
     /// producers expire at the target as soon as their transactions end.
     pub(super) fn new(mut rng: Rng, has_old_records: bool) -> Self {
         Self {
-            id: FIRST_ID,
+            topic_id: INITIAL_TOPIC_ID,
             logs: vec![SourceLog::new(&mut rng), SourceLog::new(&mut rng)],
             sessions: SortedMap::new(),
-            keeps_sessions: rng.happens(800),
+            has_fetch_sessions: rng.happens(800),
             faults_permille: *rng.pick(&[0, 5, 15, 40]),
-            time: if has_old_records { 0 } else { WALL_MS_BEGIN },
-            parents: SortedMap::new(),
+            next_timestamp: if has_old_records { 0 } else { START_WALL_MS },
+            predecessors: SortedMap::new(),
             lost: SortedSet::new(),
             deleted_before: [Offset::ZERO; PARTITIONS_MAX],
             rng,
@@ -164,7 +167,7 @@ impl Source {
     }
 
     /// Executes one step of the source: may append a batch, and occasionally injects a fault.
-    pub(super) fn work(&mut self, env: &mut Env) {
+    pub(super) fn step(&mut self, env: &mut SimEnv) {
         let index = self.rng.below(self.logs.len() as u64) as usize;
         if self.rng.happens(400) {
             self.write(index);
@@ -172,7 +175,7 @@ impl Source {
         if !self.rng.happens(self.faults_permille) {
             return;
         }
-        let what = match self.rng.below(20) {
+        let event = match self.rng.below(20) {
             0..=5 => self.elect(env, index),
             6..=10 => {
                 self.lose_records(index);
@@ -188,28 +191,28 @@ impl Source {
                 "adds a partition".to_owned()
             }
             _ => {
-                self.id.0[0] += 1;
+                self.topic_id.0[0] += 1;
                 for (index, log) in (0..).zip(&mut self.logs) {
-                    self.lost.extend(log.batches.iter().map(|batch| name_of(index, &batch.header)));
+                    self.lost.extend(log.batches.iter().map(|batch| batch_id(index, &batch.header)));
                     *log = SourceLog::new(&mut self.rng);
                 }
                 "recreates the topic".to_owned()
             }
         };
-        env.trace.tell(env.now, "source", what);
+        env.trace.record_key_event(env.now, "source", event);
     }
 
     /// Executes one step of the source after its producers have stopped. Open transactions time out, and
     /// leaders still change.
-    pub(super) fn wind_down(&mut self, env: &mut Env) {
+    pub(super) fn wind_down(&mut self, env: &mut SimEnv) {
         let index = self.rng.below(self.logs.len() as u64) as usize;
         let open = self.logs[index].open_producers().next();
         if let Some(producer) = open.filter(|_| self.rng.happens(100)) {
-            self.end_transaction(index, producer, Marker::Abort);
+            self.end_transaction(index, producer, TransactionMarker::Abort);
         }
         if self.rng.happens(self.faults_permille / 10) {
-            let what = self.elect(env, index);
-            env.trace.tell(env.now, "source", what);
+            let event = self.elect(env, index);
+            env.trace.record_key_event(env.now, "source", event);
         }
     }
 
@@ -217,43 +220,46 @@ impl Source {
         let producer = ProducerId(self.rng.below(PRODUCERS) as i64);
         let log = &self.logs[index];
         if log.open_producers().any(|open| open == producer) && self.rng.happens(400) {
-            let marker = *self.rng.pick(&[Marker::Commit, Marker::Abort]);
+            let marker = *self.rng.pick(&[TransactionMarker::Commit, TransactionMarker::Abort]);
             return self.end_transaction(index, producer, marker);
         }
-        let is_its_records =
+        let is_own_data_batch =
             |batch: &&BatchHeader| batch.producer_id == producer && !batch.attributes.is_control();
-        let last = log.batches.iter().rev().map(|batch| &batch.header).find(is_its_records);
+        let last = log.batches.iter().rev().map(|batch| &batch.header).find(is_own_data_batch);
         let sequence = last.map_or(Sequence(0), |last| last.last_sequence().plus(1));
-        let mut builder = Builder::new(Codec::None).idempotent(producer, ProducerEpoch(0), sequence);
+        let mut builder = BatchBuilder::new(Codec::None).idempotent(producer, ProducerEpoch(0), sequence);
         if producer.0 >= FIRST_TRANSACTIONAL {
             builder = builder.transactional();
         }
         for _ in 0..self.rng.within(1, 3) {
-            builder.push(Timestamp(self.time), None, Some(b"theirs"), &[]);
+            builder.push(Timestamp(self.next_timestamp), None, Some(b"theirs"), &[]);
         }
         self.append(index, &builder.build());
     }
 
-    fn end_transaction(&mut self, index: usize, producer: ProducerId, marker: Marker) {
+    fn end_transaction(&mut self, index: usize, producer: ProducerId, marker: TransactionMarker) {
         let number =
             TransactionNumber { coordinator_epoch: LeaderEpoch(7), number: TransactionNumber::UNNUMBERED };
-        self.append(index, &marker.batch((producer, ProducerEpoch(0)), number, Timestamp(self.time)));
+        self.append(
+            index,
+            &marker.batch((producer, ProducerEpoch(0)), number, Timestamp(self.next_timestamp)),
+        );
     }
 
     fn append(&mut self, index: usize, batch: &ValidBatch) {
-        self.time += 1;
+        self.next_timestamp += 1;
         let log = &mut self.logs[index];
         let batch = stamp(batch, log.end(), log.epoch, None);
-        self.parents
-            .insert(name_of(index as i32, &batch.header), log.batches.last().map(|last| last.header.crc));
+        self.predecessors
+            .insert(batch_id(index as i32, &batch.header), log.batches.last().map(|last| last.header.crc));
         log.batches.push(batch);
     }
 
-    fn elect(&mut self, env: &Env, index: usize) -> String {
+    fn elect(&mut self, env: &SimEnv, index: usize) -> String {
         let log = &mut self.logs[index];
         log.leader = BrokerId(self.rng.within(1, 2) as i32);
         log.epoch = LeaderEpoch(log.epoch.0 + 1);
-        log.knows_end_at = env.now + self.rng.below(100 * MILLI);
+        log.end_available_at = env.now + self.rng.below(100 * MILLI);
         format!("partition {index} has epoch {} from {} on", log.epoch, log.end())
     }
 
@@ -261,7 +267,7 @@ impl Source {
         let log = &mut self.logs[index];
         for _ in 0..*self.rng.pick(&[1, 3, 30]) {
             let lost = log.batches.pop_if(|last| last.header.base_offset >= log.start);
-            self.lost.extend(lost.map(|batch| name_of(index as i32, &batch.header)));
+            self.lost.extend(lost.map(|batch| batch_id(index as i32, &batch.header)));
         }
     }
 
@@ -272,11 +278,19 @@ impl Source {
         format!("partition {index} starts at {}", log.start)
     }
 
-    pub(super) fn catalog(&self) -> Catalog {
+    pub(super) fn catalog(&self) -> SourceCatalog {
         let partitions = self.logs.len() as i32;
-        let topic =
-            SourceTopic { name: COPIED.to_owned(), id: self.id, partitions, ..SourceTopic::default() };
-        Catalog { cluster_id: CLUSTER.to_owned(), topics: vec![topic], ..Catalog::default() }
+        let topic = SourceTopic {
+            name: MIRRORED_TOPIC.to_owned(),
+            id: self.topic_id,
+            partitions,
+            ..SourceTopic::default()
+        };
+        SourceCatalog {
+            cluster_id: SOURCE_CLUSTER_ID.to_owned(),
+            topics: vec![topic],
+            ..SourceCatalog::default()
+        }
     }
 
     pub(super) fn ends(&self) -> SourceEnds {
@@ -286,7 +300,7 @@ impl Source {
             let stable = log.end().plus(-(log.open_producers().count() as i64));
             SourceEnd { leader_epoch: log.epoch, end: log.end(), stable }
         };
-        SourceEnds { id: self.id, partitions: self.logs.iter().map(end).collect() }
+        SourceEnds { id: self.topic_id, partitions: self.logs.iter().map(end).collect() }
     }
 
     /// Returns the source's metadata response. It occasionally has stale leader epochs, as from a broker that
@@ -300,13 +314,13 @@ impl Source {
             ..Default::default()
         };
         let topic = wire::MetadataResponseTopic {
-            name: Some(COPIED.to_owned()),
-            topic_id: Uuid(self.id.0),
+            name: Some(MIRRORED_TOPIC.to_owned()),
+            topic_id: Uuid(self.topic_id.0),
             partitions: (0..).zip(&self.logs).map(partition).collect(),
             ..Default::default()
         };
         wire::MetadataResponse {
-            cluster_id: Some(CLUSTER.to_owned()),
+            cluster_id: Some(SOURCE_CLUSTER_ID.to_owned()),
             topics: vec![topic],
             ..Default::default()
         }
@@ -314,40 +328,40 @@ impl Source {
 
     pub(super) fn list_offsets(
         &self,
-        now: Time,
+        now: SimTime,
         broker: BrokerId,
         request: &wire::ListOffsetsRequest,
     ) -> wire::ListOffsetsResponse {
-        let list = |asked: &wire::ListOffsetsPartition| {
-            let log = &self.logs[asked.partition_index as usize];
-            let error_code = match log.check_leader(broker, asked.current_leader_epoch) {
-                ErrorCode::None if asked.timestamp != EARLIEST && now < log.knows_end_at => {
+        let list = |requested: &wire::ListOffsetsPartition| {
+            let log = &self.logs[requested.partition_index as usize];
+            let error_code = match log.check_leader(broker, requested.current_leader_epoch) {
+                ErrorCode::None if requested.timestamp != EARLIEST && now < log.end_available_at => {
                     ErrorCode::OffsetNotAvailable
                 }
                 code => code,
             };
-            let offset = if asked.timestamp == EARLIEST { log.start } else { log.end() };
+            let offset = if requested.timestamp == EARLIEST { log.start } else { log.end() };
             wire::ListOffsetsPartitionResponse {
-                partition_index: asked.partition_index,
+                partition_index: requested.partition_index,
                 error_code,
                 offset: offset.0,
                 ..Default::default()
             }
         };
         let partitions = request.topics.iter().flat_map(|topic| &topic.partitions).map(list).collect();
-        let topics = vec![wire::ListOffsetsTopicResponse { name: COPIED.to_owned(), partitions }];
+        let topics = vec![wire::ListOffsetsTopicResponse { name: MIRRORED_TOPIC.to_owned(), partitions }];
         wire::ListOffsetsResponse { topics, ..Default::default() }
     }
 
     /// Applies a target node's fetch request to its fetch session (KIP-227). `key` holds the target node and
     /// the source broker.
-    pub(super) fn begin_fetch(
+    pub(super) fn start_fetch(
         &mut self,
         key: (usize, BrokerId),
         request: &wire::FetchRequest,
     ) -> Result<(), ErrorCode> {
         if request.session_epoch == 0 {
-            self.sessions.insert(key, Session::default());
+            self.sessions.insert(key, SourceFetchSession::default());
         }
         let session = self.sessions.get_mut(&key).ok_or(ErrorCode::FetchSessionIdNotFound)?;
         if request.session_epoch != session.epoch {
@@ -359,8 +373,8 @@ impl Source {
         }
         for topic in &request.topics {
             session.topic_id = topic.topic_id;
-            for asked in &topic.partitions {
-                session.partitions.entry(asked.partition).or_default().0 = asked.clone();
+            for requested in &topic.partitions {
+                session.partitions.entry(requested.partition).or_default().0 = requested.clone();
             }
         }
         Ok(())
@@ -371,7 +385,7 @@ impl Source {
     pub(super) fn finish_fetch(
         &mut self,
         key: (usize, BrokerId),
-        may_wait: bool,
+        can_wait: bool,
     ) -> Option<wire::FetchResponse> {
         let Some(session) = self.sessions.get_mut(&key) else {
             return Some(wire::FetchResponse {
@@ -379,28 +393,30 @@ impl Source {
                 ..Default::default()
             });
         };
-        let read = |asked: &wire::FetchPartition| {
-            if session.topic_id.0 == self.id.0 {
-                return self.logs[asked.partition as usize].read(key.1, asked);
+        let read = |requested: &wire::FetchPartition| {
+            if session.topic_id.0 == self.topic_id.0 {
+                return self.logs[requested.partition as usize].read(key.1, requested);
             }
             wire::PartitionData {
-                partition_index: asked.partition,
+                partition_index: requested.partition,
                 error_code: ErrorCode::UnknownTopicId,
                 ..Default::default()
             }
         };
-        let mut partitions = Vec::from_iter(session.partitions.values().map(|(asked, _)| read(asked)));
-        let is_urgent = |data: &wire::PartitionData| {
+        let mut partitions =
+            Vec::from_iter(session.partitions.values().map(|(requested, _)| read(requested)));
+        let ends_wait = |data: &wire::PartitionData| {
             let has_records = data.records.as_ref().is_some_and(|records| !records.is_empty());
             has_records || data.error_code.is_error() || data.diverging_epoch.end_offset >= 0
         };
-        if may_wait && !partitions.iter().any(is_urgent) {
+        if can_wait && !partitions.iter().any(ends_wait) {
             return None;
         }
         partitions.retain(|data| {
             let ends = Some((data.log_start_offset, data.high_watermark));
-            let told = &mut session.partitions.get_mut(&data.partition_index).expect("it was just read").1;
-            std::mem::replace(told, ends) != ends || is_urgent(data)
+            let reported =
+                &mut session.partitions.get_mut(&data.partition_index).expect("it was just read").1;
+            std::mem::replace(reported, ends) != ends || ends_wait(data)
         });
         let responses = vec![wire::FetchableTopicResponse {
             topic_id: session.topic_id,
@@ -408,7 +424,7 @@ impl Source {
             ..Default::default()
         }];
         Some(wire::FetchResponse {
-            session_id: i32::from(self.keeps_sessions),
+            session_id: i32::from(self.has_fetch_sessions),
             responses,
             ..Default::default()
         })

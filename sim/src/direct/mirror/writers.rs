@@ -1,75 +1,87 @@
 //! The idempotent producers that write to the mirrored topic in the target cluster. They reuse the producer ids
 //! of the source, and start trying to write before the topic is promoted.
 
-use super::COPIED;
-use super::source::{BatchName, FIRST_TRANSACTIONAL};
-use crate::direct::env::{Env, WALL_MS_BEGIN};
-use crate::direct::node::cell::Waiter;
-use crate::direct::node::here::node_of;
-use crate::direct::node::{Node, Standing};
-use crate::direct::queue::{MILLI, Time};
-use highwater_core::batch::{Builder, Codec, ValidBatch};
+use super::MIRRORED_TOPIC;
+use super::source::{FIRST_TRANSACTIONAL, SourceBatchId};
+use crate::direct::env::{START_WALL_MS, SimEnv};
+use crate::direct::node::cell::SimPartitionWaiter;
+use crate::direct::node::step_context::node_of;
+use crate::direct::node::{Node, NodeRunState};
+use crate::direct::queue::{MILLI, SimTime};
+use highwater_core::batch::{BatchBuilder, Codec, ValidBatch};
 use highwater_core::ids::{Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence, TopicPartition};
 use highwater_core::time::Timestamp;
 
 /// The number of batches that each producer writes to each partition.
-const BATCHES: i32 = 12;
-const PAUSE: Time = 100 * MILLI;
+const BATCHES_PER_WRITER: i32 = 12;
+const SEND_INTERVAL: SimTime = 100 * MILLI;
 
 /// The ids of the target's producers. They collide on purpose with an idempotent and a transactional producer
 /// of the source.
-const IDS: [ProducerId; 2] = [ProducerId(0), ProducerId(FIRST_TRANSACTIONAL)];
+const PRODUCER_IDS: [ProducerId; 2] = [ProducerId(0), ProducerId(FIRST_TRANSACTIONAL)];
 
 /// The progress of one of the target's producers on one partition.
 #[derive(Debug)]
-struct Writer {
+struct PartitionWriter {
     partition: i32,
     id: ProducerId,
     sequence: Sequence,
     /// The time at which the writer next sends a batch, either a new one or a retry.
-    sends_at: Time,
+    next_send_at: SimTime,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Writers {
-    writers: Vec<Writer>,
-    pub(super) acked: Vec<BatchName>,
+pub(super) struct TargetWriters {
+    writers: Vec<PartitionWriter>,
+    pub(super) acked: Vec<SourceBatchId>,
 }
 
-impl Writer {
+impl PartitionWriter {
     fn batch(&self) -> ValidBatch {
-        let mut builder = Builder::new(Codec::None).idempotent(self.id, ProducerEpoch(0), self.sequence);
-        builder.push(Timestamp(WALL_MS_BEGIN), None, Some(b"ours"), &[]);
+        let mut builder = BatchBuilder::new(Codec::None).idempotent(self.id, ProducerEpoch(0), self.sequence);
+        builder.push(Timestamp(START_WALL_MS), None, Some(b"ours"), &[]);
         builder.build()
     }
 }
 
-impl Writers {
-    pub(super) fn take_turn(&mut self, env: &mut Env, nodes: &mut [Node]) {
-        let image = env.truth.image.clone();
-        let Some(topic) = image.topic(COPIED) else { return };
-        for partition in (self.writers.len() / IDS.len()) as i32..topic.partition_count() {
-            self.writers.extend(IDS.map(|id| Writer { partition, id, sequence: Sequence(0), sends_at: 0 }));
+impl TargetWriters {
+    pub(super) fn step(&mut self, env: &mut SimEnv, nodes: &mut [Node]) {
+        let image = env.ground_truth.image.clone();
+        let Some(topic) = image.topic(MIRRORED_TOPIC) else { return };
+        for partition in (self.writers.len() / PRODUCER_IDS.len()) as i32..topic.partition_count() {
+            self.writers.extend(PRODUCER_IDS.map(|id| PartitionWriter {
+                partition,
+                id,
+                sequence: Sequence(0),
+                next_send_at: 0,
+            }));
         }
         for (number, writer) in self.writers.iter_mut().enumerate() {
-            if writer.sequence.0 == BATCHES || env.now < writer.sends_at {
+            if writer.sequence.0 == BATCHES_PER_WRITER || env.now < writer.next_send_at {
                 continue;
             }
-            writer.sends_at = env.now + PAUSE;
+            writer.next_send_at = env.now + SEND_INTERVAL;
             let id = TopicPartition { topic_id: topic.id, partition: PartitionIndex(writer.partition) };
             let leader =
                 image.partition(id).and_then(|state| state.leader).map(|leader| &mut nodes[node_of(leader)]);
-            let Some(node) = leader.filter(|node| node.standing == Standing::Up) else { continue };
+            let Some(node) = leader.filter(|node| node.run_state == NodeRunState::Up) else { continue };
             node.step(env, |process, env| {
                 if let Some(cell) = process.partitions.cells.get_mut(&id) {
-                    let waiter = Waiter::MirrorWriter { writer: number, sequence: writer.sequence };
+                    let waiter =
+                        SimPartitionWaiter::MirrorWriter { writer: number, sequence: writer.sequence };
                     cell.produce_for(env, waiter, writer.batch());
                 }
             });
         }
     }
 
-    pub(super) fn acknowledged(&mut self, env: &mut Env, writer: usize, sequence: Sequence, offset: Offset) {
+    pub(super) fn on_acknowledged(
+        &mut self,
+        env: &mut SimEnv,
+        writer: usize,
+        sequence: Sequence,
+        offset: Offset,
+    ) {
         let writer = &mut self.writers[writer];
         // Ignore duplicate acknowledgements, which resent batches cause.
         if writer.sequence == sequence {
@@ -79,7 +91,7 @@ impl Writers {
         }
     }
 
-    pub(super) fn are_done(&self) -> bool {
-        !self.writers.is_empty() && self.writers.iter().all(|writer| writer.sequence.0 == BATCHES)
+    pub(super) fn is_done(&self) -> bool {
+        !self.writers.is_empty() && self.writers.iter().all(|writer| writer.sequence.0 == BATCHES_PER_WRITER)
     }
 }

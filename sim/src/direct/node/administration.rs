@@ -1,23 +1,28 @@
 //! Handles admin requests on a simulated node. The active controller plans most of them; changes of voters go
 //! to the metadata quorum.
 
-use super::meta::{Meta, Then};
-use crate::direct::env::Env;
-use crate::direct::message::{AdminRequest, Caller, Response};
+use super::meta::{CommitWaiter, MetadataReplica};
+use crate::direct::env::SimEnv;
+use crate::direct::message::{AdminRequest, ClientRequestId, SimResponse};
 use highwater_core::error_code::ErrorCode;
 use highwater_core::ids::{BrokerId, DirectoryId, TopicId};
 use highwater_core::metadata::{Controller, PlanContext, Record};
-use highwater_core::quorum::{Input, ReplicaKey, Voter, VoterChangeError};
+use highwater_core::quorum::{QuorumInput, ReplicaKey, Voter, VoterChangeError};
 use std::time::Duration;
 
 /// The time that a new voter has to catch up. It is shorter than the simulated operator's request timeout.
-const VOTER_WAIT: Duration = Duration::from_millis(1500);
+const VOTER_CATCH_UP_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// Handles an admin request of the simulated operator. Responds with `NotController` unless this node is the
 /// active controller.
-pub(crate) fn serve(env: &mut Env, meta: &mut Meta, operator: Caller, request: &AdminRequest) {
+pub(crate) fn serve(
+    env: &mut SimEnv,
+    meta: &mut MetadataReplica,
+    operator: ClientRequestId,
+    request: &AdminRequest,
+) {
     if !meta.quorum().is_active() {
-        return env.respond(operator, Response::Admin(ErrorCode::NotController));
+        return env.respond(operator, SimResponse::Admin(ErrorCode::NotController));
     }
     match *request {
         AdminRequest::RemoveVoter(id) => remove_voter(env, meta, operator, id),
@@ -25,25 +30,30 @@ pub(crate) fn serve(env: &mut Env, meta: &mut Meta, operator: Caller, request: &
         _ => {
             let planned = meta.plan(|controller, context| plan(controller, context, env, request));
             let (records, code) = planned.expect("the controller is active");
-            meta.submit(env, records, Then::Client(operator, code));
+            meta.submit(env, records, CommitWaiter::Client(operator, code));
         }
     }
 }
 
-fn add_voter(env: &mut Env, meta: &mut Meta, operator: Caller, id: BrokerId) {
+fn add_voter(env: &mut SimEnv, meta: &mut MetadataReplica, operator: ClientRequestId, id: BrokerId) {
     let registered = meta.image().broker(id).map(|broker| DirectoryId(broker.directory_id));
     let voter = Voter { directory_id: registered.unwrap_or_default(), endpoints: Vec::new() };
-    meta.change_voters(env, operator, |token| Input::AddVoter { token, id, voter, wait: VOTER_WAIT });
+    meta.change_voters(env, operator, |token| QuorumInput::AddVoter {
+        token,
+        id,
+        voter,
+        catch_up_timeout: VOTER_CATCH_UP_TIMEOUT,
+    });
 }
 
-fn remove_voter(env: &mut Env, meta: &mut Meta, operator: Caller, id: BrokerId) {
-    let holder = meta.quorum().voters().get(id).map(|holder| holder.directory_id);
-    let voter = ReplicaKey { id, directory_id: holder.unwrap_or_default() };
-    meta.change_voters(env, operator, |token| Input::RemoveVoter { token, voter });
+fn remove_voter(env: &mut SimEnv, meta: &mut MetadataReplica, operator: ClientRequestId, id: BrokerId) {
+    let current = meta.quorum().voters().get(id).map(|current| current.directory_id);
+    let voter = ReplicaKey { id, directory_id: current.unwrap_or_default() };
+    meta.change_voters(env, operator, |token| QuorumInput::RemoveVoter { token, voter });
 }
 
 /// Converts the result of a change of voters to the error code that the operator receives.
-pub(crate) const fn voters_code(result: Result<(), VoterChangeError>) -> ErrorCode {
+pub(crate) const fn voter_change_error_code(result: Result<(), VoterChangeError>) -> ErrorCode {
     match result {
         Ok(()) => ErrorCode::None,
         Err(VoterChangeError::NotLeader) => ErrorCode::NotController,
@@ -58,12 +68,12 @@ pub(crate) const fn voters_code(result: Result<(), VoterChangeError>) -> ErrorCo
 fn plan(
     controller: &Controller,
     context: PlanContext<'_>,
-    env: &mut Env,
+    env: &mut SimEnv,
     request: &AdminRequest,
 ) -> (Vec<Record>, ErrorCode) {
     match request {
         AdminRequest::CreateTopics(request) => {
-            let ids: Vec<_> = request.topics.iter().map(|_| topic_id(env.fresh())).collect();
+            let ids: Vec<_> = request.topics.iter().map(|_| topic_id(env.next_id())).collect();
             let plan = controller.plan_create_topics(context, request, &ids);
             (plan.records, plan.response.topics.first().map_or(ErrorCode::None, |topic| topic.error_code))
         }

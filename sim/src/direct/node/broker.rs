@@ -2,21 +2,23 @@
 //! controller also handles the registrations and heartbeats of all brokers.
 
 use super::config::NodeConfig;
-use super::here::Alarm;
 use super::log_dir::LogDir;
-use super::meta::{Meta, Then};
-use crate::direct::env::Env;
-use crate::direct::message::{Due, Message};
-use crate::shared::check::lease::{self, Heartbeats};
+use super::meta::{CommitWaiter, MetadataReplica};
+use super::step_context::WakeupTimer;
+use crate::direct::env::SimEnv;
+use crate::direct::message::{NodeTimer, SimMessage};
+use crate::shared::check::lease::{self, HeartbeatHistory};
 use highwater_broker::registration::{rebalance_interval, session_limits};
-use highwater_broker::start::founding::lifecycle_config;
+use highwater_broker::start::bootstrap::lifecycle_config;
 use highwater_core::cell::quorum::NotController;
 use highwater_core::ids::{BrokerEpoch, BrokerId, DirectoryId};
 use highwater_core::machine::{Machine, Outbox};
 use highwater_core::metadata::peer::{BrokerRequest, RegisterBroker};
 use highwater_core::metadata::{FORMAT_FEATURE, FORMAT_NEWEST, FeatureRange, announce_settings};
-use highwater_core::registration::desk::{Asker, Duty, RegistrationResult, Seat};
-use highwater_core::registration::{self, BrokerLifecycle, Effect, Input};
+use highwater_core::registration::handler::{
+    BrokerSessionTracker, ControllerTask, RegistrationResult, RequestingBroker,
+};
+use highwater_core::registration::{self, BrokerLifecycle, LifecycleEffect, LifecycleInput};
 use highwater_core::time::Now;
 use highwater_core::transport::LinkEvent;
 use std::sync::Arc;
@@ -24,50 +26,55 @@ use std::sync::Arc;
 /// The registration state of one incarnation of a node: its broker lifecycle, and the broker sessions that it
 /// tracks while it is the active controller.
 #[derive(Debug)]
-pub(crate) struct Broker {
+pub(crate) struct SimBroker {
     incarnation: [u8; 16],
     lifecycle: BrokerLifecycle,
-    outbox: Outbox<Effect>,
-    alarm: Alarm,
-    seat: Seat,
-    heartbeats: Heartbeats,
+    outbox: Outbox<LifecycleEffect>,
+    alarm: WakeupTimer,
+    session_tracker: BrokerSessionTracker,
+    heartbeats: HeartbeatHistory,
     /// The controller that was last reported to the broker lifecycle.
     controller: Option<BrokerId>,
 }
 
-impl Broker {
+impl SimBroker {
     /// Creates the registration state for a process that has just started.
     pub(crate) fn new(
-        env: &mut Env,
+        env: &mut SimEnv,
         config: &NodeConfig,
         directory: DirectoryId,
         log_dir: &mut LogDir,
     ) -> Self {
-        let incarnation = registration::incarnation(log_dir.remembered, env.fresh().to_be_bytes());
+        let incarnation =
+            registration::incarnation(log_dir.persisted_broker_epoch, env.next_id().to_be_bytes());
         let mut features = vec![FeatureRange { name: FORMAT_FEATURE.to_owned(), min: 1, max: FORMAT_NEWEST }];
         features.extend(announce_settings(&config.settings, true));
-        let announced = RegisterBroker {
+        let registration_request = RegisterBroker {
             directory_id: directory.0,
             endpoints: Vec::new(),
             rack: None,
             features,
             // Remove the clean-shutdown marker before any log is opened.
-            clean_stop_of: log_dir.clean_stop_of.take(),
+            clean_shutdown_epoch: log_dir.clean_shutdown_epoch.take(),
         };
         Self {
             incarnation,
-            lifecycle: BrokerLifecycle::new(incarnation, announced, lifecycle_config(&config.broker)),
+            lifecycle: BrokerLifecycle::new(
+                incarnation,
+                registration_request,
+                lifecycle_config(&config.broker),
+            ),
             outbox: Outbox::new(),
-            alarm: Alarm::default(),
-            seat: Seat::default(),
-            heartbeats: Heartbeats::default(),
+            alarm: WakeupTimer::default(),
+            session_tracker: BrokerSessionTracker::default(),
+            heartbeats: HeartbeatHistory::default(),
             controller: None,
         }
     }
 
     /// Records the current controller. Returns `true` if it has changed, in which case the caller must report
     /// it to the broker lifecycle.
-    pub(crate) fn knows_another_controller(&mut self, controller: Option<BrokerId>) -> bool {
+    pub(crate) fn update_controller(&mut self, controller: Option<BrokerId>) -> bool {
         std::mem::replace(&mut self.controller, controller) != controller
     }
 
@@ -84,131 +91,154 @@ impl Broker {
     /// Whether the broker's lease is valid, so that no controller can have fenced the broker for missed
     /// heartbeats and elected other leaders.
     pub(crate) fn holds_lease(&self, now: Now) -> bool {
-        self.lifecycle.holds_lease(now.mono)
+        self.lifecycle.has_lease(now.mono)
     }
 
     /// Checks O48: the broker's lease ends before a controller may fence the broker, and a fenced broker holds
     /// no lease.
-    pub(crate) fn judge_lease(&self, env: &mut Env, id: BrokerId) {
-        env.truth.judge("O48", self.heartbeats.bound_the_lease(id, |at| self.lifecycle.holds_lease(at)));
+    pub(crate) fn check_lease(&self, env: &mut SimEnv, id: BrokerId) {
+        env.ground_truth
+            .check("O48", self.heartbeats.check_lease_bound(id, |at| self.lifecycle.has_lease(at)));
         if let Some(epoch) = self.epoch().filter(|_| self.holds_lease(env.clock())) {
-            env.truth.judge("O48", lease::holder_is_not_fenced(&env.truth.image, id, epoch));
+            env.ground_truth.check("O48", lease::check_holder_not_fenced(&env.ground_truth.image, id, epoch));
         }
     }
 
     /// Passes an input to the broker lifecycle. Returns the effects that the rest of the node must carry out.
-    pub(crate) fn input(&mut self, env: &mut Env, input: Input) -> Vec<Effect> {
-        if let Input::Reply(reply) = &input {
-            self.heartbeats.answered(reply);
+    pub(crate) fn input(&mut self, env: &mut SimEnv, input: LifecycleInput) -> Vec<LifecycleEffect> {
+        if let LifecycleInput::Reply(reply) = &input {
+            self.heartbeats.record_reply(reply);
         }
         self.lifecycle.handle(env.clock(), input, &mut self.outbox);
-        self.run(env)
+        self.drain_effects(env)
     }
 
     /// Handles the timer of the broker lifecycle and of the controller's broker sessions; the deadline may have
     /// moved since the timer was set. Returns the effects that the rest of the node must carry out.
-    pub(crate) fn due(&mut self, env: &mut Env, meta: &mut Meta) -> Vec<Effect> {
-        self.alarm = Alarm::default();
+    pub(crate) fn handle_timeout(
+        &mut self,
+        env: &mut SimEnv,
+        meta: &mut MetadataReplica,
+    ) -> Vec<LifecycleEffect> {
+        self.alarm = WakeupTimer::default();
         self.lifecycle.handle_timeout(env.clock(), &mut self.outbox);
-        self.control(env, meta);
-        self.run(env)
+        self.run_controller_tasks(env, meta);
+        self.drain_effects(env)
     }
 
     /// Sends the lifecycle's requests and re-arms the timers. Returns all other effects of the lifecycle.
-    fn run(&mut self, env: &mut Env) -> Vec<Effect> {
-        let mut asked = Vec::new();
+    fn drain_effects(&mut self, env: &mut SimEnv) -> Vec<LifecycleEffect> {
+        let mut effects = Vec::new();
         for effect in self.outbox.drain() {
             match effect {
-                Effect::Send { to, request } => {
-                    self.heartbeats.sent(env.clock().mono, &request);
-                    env.send_to(to, Message::BrokerRequest(request));
+                LifecycleEffect::Send { to, request } => {
+                    self.heartbeats.record_request(env.clock().mono, &request);
+                    env.send_to(to, SimMessage::BrokerRequest(request));
                 }
-                effect => asked.push(effect),
+                effect => effects.push(effect),
             }
         }
-        env.here.holds_lease = self.holds_lease(env.clock());
-        if env.truth.is_checking {
+        env.current_node.holds_lease = self.holds_lease(env.clock());
+        if env.ground_truth.is_checking {
             self.lifecycle.assert_invariants();
-            self.judge_lease(env, env.here.broker());
+            self.check_lease(env, env.current_node.broker());
         }
-        self.alarm.set(env, self.lifecycle.next_timeout(), Due::Broker);
-        if let Some(next) = self.seat.deadline_to_arm() {
-            env.wake(next, Due::Broker);
+        self.alarm.set(env, self.lifecycle.next_timeout(), NodeTimer::Broker);
+        if let Some(next) = self.session_tracker.deadline_to_arm() {
+            env.schedule_wakeup(next, NodeTimer::Broker);
         }
-        asked
+        effects
     }
 
     /// Starts or stops tracking broker sessions if this node has become, or has ceased to be, the active
     /// controller.
-    pub(crate) fn controller_changed(&mut self, env: &mut Env, meta: &mut Meta) {
+    pub(crate) fn controller_changed(&mut self, env: &mut SimEnv, meta: &mut MetadataReplica) {
         let is_active = meta.quorum().is_active();
-        if is_active == self.seat.is_taken() {
+        if is_active == self.session_tracker.is_active() {
             return;
         }
         if !is_active {
-            return self.seat.leave();
+            return self.session_tracker.deactivate();
         }
-        let known = (&**meta.image(), meta.quorum().silent_predecessor());
+        let metadata_view = (&**meta.image(), meta.quorum().silent_predecessor());
         let config = &meta.disk.config.broker;
-        self.seat.take(env.clock().mono, session_limits(config), known, rebalance_interval(config));
+        self.session_tracker.activate(
+            env.clock().mono,
+            session_limits(config),
+            metadata_view,
+            rebalance_interval(config),
+        );
         let features = [(FORMAT_FEATURE, FORMAT_NEWEST)];
         let plan = meta.plan(|controller, _| controller.plan_cluster("simulated-cluster-0000", &features));
         if let Some(plan) = plan.filter(|plan| !plan.records.is_empty()) {
-            meta.submit(env, plan.records, Then::Nobody);
+            meta.submit(env, plan.records, CommitWaiter::NoReply);
         }
     }
 
     /// Notifies the broker session tracker that the connection to `peer` is established (`is_up`), or that the
     /// peer's process has ended.
-    pub(crate) fn link(&mut self, now: Now, meta: &Meta, peer: BrokerId, is_up: bool) {
-        self.seat.sessions().note_registrations(meta.image());
-        let links = if is_up { &[LinkEvent::Up][..] } else { &[LinkEvent::Reset, LinkEvent::Refused] };
-        links.iter().for_each(|link| self.seat.link(now.mono, peer, *link));
+    pub(crate) fn handle_link_change(
+        &mut self,
+        now: Now,
+        meta: &MetadataReplica,
+        peer: BrokerId,
+        is_up: bool,
+    ) {
+        self.session_tracker.sessions().sync_registrations(meta.image());
+        let events = if is_up { &[LinkEvent::Up][..] } else { &[LinkEvent::Reset, LinkEvent::Refused] };
+        events.iter().for_each(|event| self.session_tracker.handle_link_event(now.mono, peer, *event));
     }
 
     /// Runs the active controller's timed tasks: fencing brokers whose sessions have expired, and restoring
     /// preferred leaders.
-    fn control(&mut self, env: &mut Env, meta: &mut Meta) {
+    fn run_controller_tasks(&mut self, env: &mut SimEnv, meta: &mut MetadataReplica) {
         let now = env.clock().mono;
-        self.seat.due(now);
+        self.session_tracker.handle_deadline(now);
         let interval = rebalance_interval(&meta.disk.config.broker);
-        while let Some(duty) = self.seat.duty(now, interval) {
-            let plan = meta.plan(|controller, context| match duty {
-                Duty::Fence(expired) => {
+        while let Some(task) = self.session_tracker.next_task(now, interval) {
+            let plan = meta.plan(|controller, context| match task {
+                ControllerTask::Fence(expired) => {
                     let silent: Vec<_> = expired.iter().map(|expired| expired.id).collect();
-                    env.tell(format_args!("fences {silent:?}"));
+                    env.record_key_event(format_args!("fences {silent:?}"));
                     controller.plan_fence_brokers(context, &silent).records
                 }
-                Duty::RebalanceLeaders => controller.plan_rebalance_leaders(context).records,
+                ControllerTask::RebalanceLeaders => controller.plan_rebalance_leaders(context).records,
             });
             if let Some(records) = plan.filter(|records| !records.is_empty()) {
-                meta.submit(env, records, Then::Nobody);
+                meta.submit(env, records, CommitWaiter::NoReply);
             }
         }
     }
 
     /// Handles a broker's request to the controller. The requester may be this node's own broker.
-    pub(crate) fn request(&mut self, env: &mut Env, meta: &mut Meta, from: BrokerId, request: BrokerRequest) {
-        let asker = Asker { from, request: Arc::new(request) };
-        let is_alive = asker.note(env.clock().mono, self.seat.sessions(), meta.image());
-        match meta.plan(|controller, context| asker.plan(controller, context, is_alive)) {
-            Some(plan) => meta.submit(env, plan.records, Then::Broker(asker, plan.response)),
-            None => self.answer(env, meta, &asker, Err(NotController)),
+    pub(crate) fn handle_request(
+        &mut self,
+        env: &mut SimEnv,
+        meta: &mut MetadataReplica,
+        from: BrokerId,
+        request: BrokerRequest,
+    ) {
+        let requester = RequestingBroker { from, request: Arc::new(request) };
+        let is_alive =
+            requester.record_heartbeat(env.clock().mono, self.session_tracker.sessions(), meta.image());
+        match meta.plan(|controller, context| requester.plan(controller, context, is_alive)) {
+            Some(plan) => meta.submit(env, plan.records, CommitWaiter::Broker(requester, plan.response)),
+            None => self.reply_to_broker(env, meta, &requester, Err(NotController)),
         }
     }
 
     /// Replies to a broker's request once the planned records are committed, or once this node turns out not to
     /// be the active controller.
-    pub(crate) fn answer(
+    pub(crate) fn reply_to_broker(
         &mut self,
-        env: &mut Env,
-        meta: &Meta,
-        asker: &Asker,
+        env: &mut SimEnv,
+        meta: &MetadataReplica,
+        requester: &RequestingBroker,
         outcome: Result<RegistrationResult, NotController>,
     ) {
         let now = env.clock().mono;
-        let committed = (&**meta.image(), meta.quorum().is_followed(now));
-        let reply = asker.reply(now, self.seat.sessions(), committed, outcome);
-        env.send_to(asker.from, Message::BrokerReply(reply));
+        let committed = (&**meta.image(), meta.quorum().has_leader_lease(now));
+        let reply = requester.reply(now, self.session_tracker.sessions(), committed, outcome);
+        env.send_to(requester.from, SimMessage::BrokerReply(reply));
     }
 }

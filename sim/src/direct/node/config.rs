@@ -4,10 +4,10 @@
 //! Like a real node, a run is configured only through settings. The broker's own functions convert them to the
 //! parameters of the state machines.
 
-use super::directory_of;
-use super::here::broker_of;
+use super::initial_directory_id;
+use super::step_context::broker_of;
 use crate::shared::ageing::PRODUCER_CHECK_MS;
-use crate::shared::migrants;
+use crate::shared::group_members;
 use crate::shared::rng::Rng;
 use crate::shared::scenario::Scenario;
 use crate::shared::small_scale::TRANSACTION_EPOCH_MAX;
@@ -15,21 +15,21 @@ use highwater_broker::partition::settings::{coordinator_config, replica_settings
 use highwater_broker::replication::session_config;
 use highwater_core::config::{BROKER, BrokerConfig, ConfigMap};
 use highwater_core::coordinator::CoordinatorConfig;
-use highwater_core::fetch::SessionsLimits;
+use highwater_core::fetch::FetchSessionLimits;
 use highwater_core::ids::{BrokerId, TopicId};
 use highwater_core::metadata::MetadataImage;
 use highwater_core::quorum::{Voter, VoterSet};
-use highwater_core::replica::{SessionConfig, Settings};
-use highwater_tier::upload::Rules;
+use highwater_core::replica::{ReplicaSessionConfig, ReplicaSettings};
+use highwater_tier::upload::UploaderSettings;
 use std::time::Duration;
 
 /// A salt that separates the random choice of settings from all other random choices of a seed.
-const DRAWS: u64 = 0x5345_5454_494e_4753;
+const SETTINGS_SEED_SALT: u64 = 0x5345_5454_494e_4753;
 
 const MIGRATION_POLICY: &str = "group.consumer.migration.policy";
 
 /// The broker settings that every run starts from.
-const USUAL: [(&str, &str); 12] = [
+const BASE_SETTINGS: [(&str, &str); 12] = [
     ("group.min.session.timeout.ms", "100"),
     ("group.initial.rebalance.delay.ms", "50"),
     ("group.share.min.record.lock.duration.ms", "1000"),
@@ -47,7 +47,7 @@ const USUAL: [(&str, &str); 12] = [
 ];
 
 /// Alternative values of broker settings. A scenario that varies its settings picks from them at random.
-const UNUSUAL: [(&str, &[&str]); 17] = [
+const SETTING_VARIATIONS: [(&str, &[&str]); 17] = [
     ("auto.leader.rebalance.enable", &["false"]),
     ("group.consumer.assignors", &["range,uniform"]),
     (MIGRATION_POLICY, &["upgrade", "downgrade", "disabled"]),
@@ -72,7 +72,7 @@ const UNUSUAL: [(&str, &[&str]); 17] = [
 
 /// The probability, in thousandths, with which a run that varies its settings applies each entry of
 /// `SETTING_VARIATIONS`.
-const UNUSUAL_PERMILLE: u32 = 250;
+const VARIATION_PERMILLE: u32 = 250;
 
 /// The static configuration that all nodes of a run share.
 #[derive(Debug)]
@@ -83,7 +83,7 @@ pub(crate) struct NodeConfig {
     /// The parsed form of `settings`. It stays valid because the direct driver's operator never changes broker
     /// settings.
     pub(crate) broker: BrokerConfig,
-    pub(crate) session: SessionConfig,
+    pub(crate) session: ReplicaSessionConfig,
     /// Whether a produce request with acks=all is acknowledged only after its records are flushed to disk.
     pub(crate) is_durable: bool,
 }
@@ -91,10 +91,10 @@ pub(crate) struct NodeConfig {
 impl NodeConfig {
     /// Builds the nodes' configuration for `scenario`, and chooses at random the settings that the scenario
     /// leaves open. `store_settings` configure tiered storage.
-    pub(crate) fn of(
+    pub(crate) fn generate(
         scenario: &Scenario,
         is_durable: bool,
-        of_store: &[(&str, &str)],
+        store_settings: &[(&str, &str)],
         rng: &mut Rng,
     ) -> Self {
         let mut settings = ConfigMap::new();
@@ -105,23 +105,23 @@ impl NodeConfig {
             assert!(definition.validate(&value).is_ok(), "{name}={value} is not valid");
             settings.insert(name.to_owned(), value);
         };
-        for (name, value) in USUAL.iter().chain(&migrants::CONFIG).chain(of_store) {
+        for (name, value) in BASE_SETTINGS.iter().chain(&group_members::CONFIG).chain(store_settings) {
             set(name, value);
         }
         set("min.insync.replicas", &scenario.min_isr);
         set("default.replication.factor", &scenario.replication_factor);
         set("highwater.acks.durable", &is_durable);
         set("highwater.transaction.epoch.max", &TRANSACTION_EPOCH_MAX);
-        if scenario.ages {
+        if scenario.has_ageing_faults {
             set("producer.id.expiration.check.interval.ms", &PRODUCER_CHECK_MS);
         }
         // Scenarios that do not vary their settings consume this random number too, because all later random
         // choices of their seeds depend on it.
-        let mut rng = Rng::new(rng.next_u64() ^ DRAWS);
-        if scenario.varies {
+        let mut rng = Rng::new(rng.next_u64() ^ SETTINGS_SEED_SALT);
+        if scenario.has_random_settings {
             set("transaction.remove.expired.transaction.cleanup.interval.ms", &900);
-            for (name, values) in UNUSUAL {
-                if rng.happens(UNUSUAL_PERMILLE) {
+            for (name, values) in SETTING_VARIATIONS {
+                if rng.happens(VARIATION_PERMILLE) {
                     let value = *rng.pick(values);
                     set(name, &value);
                 }
@@ -129,13 +129,14 @@ impl NodeConfig {
         }
         let broker = MetadataImage::default().broker_config(broker_of(0), &settings);
         let mut session = session_config(&broker);
-        if !scenario.varies {
+        if !scenario.has_random_settings {
             // No setting controls this delay. The scenarios' seeds were found with a shorter delay than a real
             // node uses.
             session.offsets_linger = Duration::from_millis(2);
         }
-        let voter =
-            |index| (broker_of(index), Voter { directory_id: directory_of(index), endpoints: Vec::new() });
+        let voter = |index| {
+            (broker_of(index), Voter { directory_id: initial_directory_id(index), endpoints: Vec::new() })
+        };
         Self { voters: VoterSet::new((0..scenario.nodes).map(voter)), settings, broker, session, is_durable }
     }
 
@@ -147,24 +148,38 @@ impl NodeConfig {
 
     /// Returns the limits of the consumers' fetch session cache. The idle time before eviction is shortened
     /// here, because no setting controls it.
-    pub(crate) fn fetch_sessions(&self) -> SessionsLimits {
+    pub(crate) fn fetch_session_limits(&self) -> FetchSessionLimits {
         let sessions_max = self.broker.fetch_sessions_max.unsigned_abs() as usize;
-        SessionsLimits { sessions_max, idle_max: Duration::from_secs(1) }
+        FetchSessionLimits { sessions_max, idle_max: Duration::from_secs(1) }
     }
 
     /// Returns the settings of a topic's replicas on `broker`.
-    pub(crate) fn of_topic(&self, broker: BrokerId, image: &MetadataImage, topic: TopicId) -> Settings {
+    pub(crate) fn replica_settings(
+        &self,
+        broker: BrokerId,
+        image: &MetadataImage,
+        topic: TopicId,
+    ) -> ReplicaSettings {
         replica_settings(&image.topic_config(broker, &self.settings, topic), &self.broker)
     }
 
     /// Returns the settings of a topic's tiered-storage uploaders on `broker`.
-    pub(crate) fn of_uploads(&self, broker: BrokerId, image: &MetadataImage, topic: TopicId) -> Rules {
+    pub(crate) fn uploader_settings(
+        &self,
+        broker: BrokerId,
+        image: &MetadataImage,
+        topic: TopicId,
+    ) -> UploaderSettings {
         let is_internal = image.topic_by_id(topic).is_some_and(|topic| topic.is_internal());
-        Rules::new(&image.topic_config(broker, &self.settings, topic), is_internal, &self.broker.tiering)
+        UploaderSettings::new(
+            &image.topic_config(broker, &self.settings, topic),
+            is_internal,
+            &self.broker.tiering,
+        )
     }
 
     /// Returns the configuration of the coordinators that `broker` hosts on an internal topic.
-    pub(crate) fn of_coordinators(
+    pub(crate) fn coordinator_config(
         &self,
         broker: BrokerId,
         image: &MetadataImage,

@@ -1,18 +1,21 @@
 //! Serves consumers' fetch requests on a simulated node, with the production fetch cells and the simulated
 //! logs.
 
-use super::cell::{Cells, Waiter};
+use super::cell::{PartitionCells, SimPartitionWaiter};
 use super::config::NodeConfig;
 use super::store::StoredBatch;
-use crate::direct::env::Env;
-use crate::direct::message::{Caller, Due, FetchRequest, Fetched, Response, partition_of};
+use crate::direct::env::SimEnv;
+use crate::direct::message::{
+    ClientRequestId, FetchRequest, FetchedPartition, NodeTimer, SimResponse, partition_of,
+};
 use highwater_core::cell::{
-    Awaited, FetchCell, FetchHome, FetchSessionCell, FetchStep, FetchWanted, Readable, SessionLock, ToWatch,
+    FetchCell, FetchHost, FetchParams, FetchScope, FetchSessionCell, FetchStepOutput, SessionLock,
+    WatchCondition, WatchRequest,
 };
 use highwater_core::error_code::ErrorCode;
-use highwater_core::fetch::{FetchPartition, ReadLimit, Sessions, Slot, WatchNumber};
+use highwater_core::fetch::{FetchPartition, FetchSessionCache, FetchSlot, ReadLimit, WatchNumber};
 use highwater_core::ids::{BrokerId, Offset, Token, TopicPartition};
-use highwater_core::replica::{FetchFrom, Isolation};
+use highwater_core::replica::{ConsumerFetchParams, Isolation};
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Instant;
 use std::cell::RefCell;
@@ -21,60 +24,61 @@ use std::time::Duration;
 
 /// Identifies a registered watch: the partition, the instance id of the partition's cell, and the watch's token
 /// in that cell.
-type Watch = (TopicPartition, u64, Token);
+type FetchWatchHandle = (TopicPartition, u64, Token);
 
 /// A shared handle to a consumer's fetch session. Re-entrant access panics here, where it would deadlock on a
 /// real node.
 #[derive(Clone, Debug)]
-pub(crate) struct Session(Rc<RefCell<FetchSessionCell<Self>>>);
+pub(crate) struct SharedFetchSession(Rc<RefCell<FetchSessionCell<Self>>>);
 
-impl SessionLock for Session {
-    type Watch = Watch;
+impl SessionLock for SharedFetchSession {
+    type Watch = FetchWatchHandle;
     type Fetch = u64;
 
     fn new(cell: FetchSessionCell<Self>) -> Self {
         Self(Rc::new(RefCell::new(cell)))
     }
 
-    fn with<T>(&self, step: impl FnOnce(&mut FetchSessionCell<Self>) -> T) -> T {
+    fn with_cell<T>(&self, step: impl FnOnce(&mut FetchSessionCell<Self>) -> T) -> T {
         step(&mut self.0.borrow_mut())
     }
 }
 
 /// The fetch session or fetch to notify when a partition watch fires.
 #[derive(Clone, Debug)]
-pub(crate) enum Watcher {
-    Session(Session),
+pub(crate) enum FetchWatcher {
+    Session(SharedFetchSession),
     /// A fetch that has no session, identified by its fetch id.
-    Fetch(u64),
+    Sessionless(u64),
 }
 
 /// A consumer's fetch request that has not been answered yet.
 #[derive(Debug)]
-struct Fetch {
-    caller: Caller,
-    watcher: Watcher,
-    cell: FetchCell<Session, Vec<StoredBatch>>,
+struct SimPendingFetch {
+    caller: ClientRequestId,
+    watcher: FetchWatcher,
+    cell: FetchCell<SharedFetchSession, Vec<StoredBatch>>,
 }
 
 /// Gives the production fetch code access to the node's partition cells and the simulation environment during
 /// one step.
-pub(crate) struct Logs<'a> {
-    pub(crate) env: &'a mut Env,
-    pub(crate) cells: &'a mut Cells,
+pub(crate) struct SimFetchHost<'a> {
+    pub(crate) env: &'a mut SimEnv,
+    pub(crate) cells: &'a mut PartitionCells,
 }
 
-impl Logs<'_> {
-    fn unwatch(&mut self, watches: impl IntoIterator<Item = Watch>) {
-        for (partition, number, token) in watches {
-            if let Some(cell) = self.cells.get_mut(&partition).filter(|cell| cell.number == number) {
-                cell.forget(self.env, token);
+impl SimFetchHost<'_> {
+    fn unwatch(&mut self, watches: impl IntoIterator<Item = FetchWatchHandle>) {
+        for (partition, instance_id, token) in watches {
+            if let Some(cell) = self.cells.get_mut(&partition).filter(|cell| cell.instance_id == instance_id)
+            {
+                cell.cancel_waiter(self.env, token);
             }
         }
     }
 }
 
-impl Readable for Logs<'_> {
+impl FetchHost for SimFetchHost<'_> {
     type Partition = TopicPartition;
     type Records = Vec<StoredBatch>;
 
@@ -82,44 +86,47 @@ impl Readable for Logs<'_> {
         self.env.clock().mono
     }
 
-    fn find(&self, wanted: &FetchPartition) -> Result<TopicPartition, ErrorCode> {
-        let partition = partition_of(wanted);
+    fn find(&self, requested: &FetchPartition) -> Result<TopicPartition, ErrorCode> {
+        let partition = partition_of(requested);
         self.cells.contains_key(&partition).then_some(partition).ok_or(ErrorCode::UnknownTopicOrPartition)
     }
 
     /// Always returns `None`: simulated nodes have no racks, so there is no preferred read replica.
-    fn preferred(&self, _: &TopicPartition, _: Offset) -> Option<BrokerId> {
+    fn preferred_replica(&self, _: &TopicPartition, _: Offset) -> Option<BrokerId> {
         None
     }
 
     fn read(
         &mut self,
         partition: &TopicPartition,
-        from: FetchFrom,
+        from: ConsumerFetchParams,
         limit: ReadLimit,
-    ) -> Result<Fetched, ErrorCode> {
-        self.cells.get_mut(partition).expect("the partition was found earlier in this step").fetch(self.env, from, limit)
+    ) -> Result<FetchedPartition, ErrorCode> {
+        self.cells
+            .get_mut(partition)
+            .expect("the partition was found earlier in this step")
+            .fetch(self.env, from, limit)
     }
 }
 
 /// The consumers' fetch sessions and pending fetch requests in one incarnation of a node.
 #[derive(Debug)]
-pub(crate) struct Fetches {
-    sessions: Sessions<Session>,
-    waiting: SortedMap<u64, Fetch>,
+pub(crate) struct ConsumerFetches {
+    sessions: FetchSessionCache<SharedFetchSession>,
+    pending: SortedMap<u64, SimPendingFetch>,
     /// The maximum size of a fetch response (`fetch.max.bytes`).
     bytes_max: usize,
     /// The maximum time that a fetch waits for the object store (`remote.fetch.max.wait.ms`).
     store_wait_max: Duration,
 }
 
-impl Fetches {
+impl ConsumerFetches {
     pub(crate) fn new(config: &NodeConfig, seed: u64) -> Self {
         let bytes_max = config.broker.fetch_bytes_max.unsigned_abs() as usize;
         let store_wait_max = config.broker.tiering.fetch_wait_max;
         Self {
-            sessions: Sessions::new(config.fetch_sessions(), seed),
-            waiting: SortedMap::new(),
+            sessions: FetchSessionCache::new(config.fetch_session_limits(), seed),
+            pending: SortedMap::new(),
             bytes_max,
             store_wait_max,
         }
@@ -127,51 +134,65 @@ impl Fetches {
 
     /// Handles a consumer's fetch request: responds at once, or keeps the fetch pending until it has enough
     /// data or times out.
-    pub(crate) fn request(&mut self, logs: &mut Logs<'_>, caller: Caller, request: FetchRequest) {
-        let FetchRequest { session, partitions, forgotten, appetite } = request;
+    pub(crate) fn handle_request(
+        &mut self,
+        logs: &mut SimFetchHost<'_>,
+        caller: ClientRequestId,
+        request: FetchRequest,
+    ) {
+        let FetchRequest { session, partitions, forgotten, limits } = request;
         let (now, mut released) = (logs.now(), Vec::new());
-        let home =
-            FetchHome::begin(|| &mut self.sessions, now, session, partitions, &forgotten, &mut released);
+        let scope =
+            FetchScope::start(|| &mut self.sessions, now, session, partitions, &forgotten, &mut released);
         logs.unwatch(released);
-        let home = match home {
-            Ok(home) => home,
-            Err(code) => return logs.env.respond(caller, Response::Fetch(Err(code))),
+        let scope = match scope {
+            Ok(scope) => scope,
+            Err(code) => return logs.env.respond(caller, SimResponse::Fetch(Err(code))),
         };
         let totals = &mut logs.env.totals.fetches;
-        totals.sessionless += u64::from(home.session().is_none());
-        totals.incremental += u64::from(matches!(home, FetchHome::Session { is_full: false, .. }));
+        totals.sessionless += u64::from(scope.session().is_none());
+        totals.incremental += u64::from(matches!(scope, FetchScope::Session { is_full: false, .. }));
         totals.forgotten += forgotten.len() as u64;
-        let wanted = FetchWanted {
+        let params = FetchParams {
             isolation: Isolation::ReadUncommitted,
             from_follower: false,
-            bytes_min: appetite.bytes_min,
-            request_bytes_max: appetite.bytes_max,
+            bytes_min: limits.bytes_min,
+            request_bytes_max: limits.bytes_max,
             broker_bytes_max: self.bytes_max,
-            deadline: now + appetite.wait_max,
+            deadline: now + limits.wait_max,
             store_deadline: now + self.store_wait_max,
         };
-        let number = logs.env.fresh();
-        let watcher = home.session().cloned().map_or(Watcher::Fetch(number), Watcher::Session);
-        self.waiting.insert(number, Fetch { caller, watcher, cell: FetchCell::new(home, wanted) });
-        if self.step(logs, number, |fetch, logs| fetch.cell.advance(logs, number)).is_none() {
-            logs.env.wake(wanted.deadline, Due::Fetch(number));
+        let fetch_id = logs.env.next_id();
+        let watcher =
+            scope.session().cloned().map_or(FetchWatcher::Sessionless(fetch_id), FetchWatcher::Session);
+        self.pending
+            .insert(fetch_id, SimPendingFetch { caller, watcher, cell: FetchCell::new(scope, params) });
+        if self.step(logs, fetch_id, |fetch, logs| fetch.cell.advance(logs, fetch_id)).is_none() {
+            logs.env.schedule_wakeup(params.deadline, NodeTimer::Fetch(fetch_id));
         }
     }
 
     /// Advances the pending fetch, if any, that waits for the partition watch that has fired.
-    pub(crate) fn woken(&mut self, logs: &mut Logs<'_>, watcher: &Watcher, place: (Slot, WatchNumber)) {
+    pub(crate) fn handle_watch_fired(
+        &mut self,
+        logs: &mut SimFetchHost<'_>,
+        watcher: &FetchWatcher,
+        watch_key: (FetchSlot, WatchNumber),
+    ) {
         let woken = match watcher {
-            Watcher::Session(session) => session.with(|cell| cell.fired(place)),
-            Watcher::Fetch(number) => self.waiting.get_mut(number).and_then(|fetch| fetch.cell.fired(place)),
+            FetchWatcher::Session(session) => session.with_cell(|cell| cell.handle_watch_fired(watch_key)),
+            FetchWatcher::Sessionless(fetch_id) => {
+                self.pending.get_mut(fetch_id).and_then(|fetch| fetch.cell.handle_watch_fired(watch_key))
+            }
         };
-        let Some(number) = woken else { return };
-        let bytes = self.step(logs, number, |fetch, logs| fetch.cell.advance(logs, number));
+        let Some(fetch_id) = woken else { return };
+        let bytes = self.step(logs, fetch_id, |fetch, logs| fetch.cell.advance(logs, fetch_id));
         logs.env.totals.fetches.filled += u64::from(matches!(bytes, Some(1..)));
     }
 
     /// Handles the expiry of a pending fetch's deadline.
-    pub(crate) fn due(&mut self, logs: &mut Logs<'_>, number: u64) {
-        let bytes = self.step(logs, number, |fetch, logs| fetch.cell.expire(logs.now()));
+    pub(crate) fn handle_timeout(&mut self, logs: &mut SimFetchHost<'_>, fetch_id: u64) {
+        let bytes = self.step(logs, fetch_id, |fetch, logs| fetch.cell.expire(logs.now()));
         logs.env.totals.fetches.expired += u64::from(bytes.is_some());
         logs.env.totals.fetches.short += u64::from(matches!(bytes, Some(1..)));
     }
@@ -180,31 +201,34 @@ impl Fetches {
     /// size of the response's records in bytes; otherwise `None`.
     fn step(
         &mut self,
-        logs: &mut Logs<'_>,
-        number: u64,
-        step: impl FnOnce(&mut Fetch, &mut Logs<'_>) -> FetchStep<TopicPartition, Vec<StoredBatch>, Watch>,
+        logs: &mut SimFetchHost<'_>,
+        fetch_id: u64,
+        step: impl FnOnce(
+            &mut SimPendingFetch,
+            &mut SimFetchHost<'_>,
+        ) -> FetchStepOutput<TopicPartition, Vec<StoredBatch>, FetchWatchHandle>,
     ) -> Option<usize> {
-        let fetch = self.waiting.get_mut(&number)?;
-        let FetchStep { unwatch, reply, watch, expire_at } = step(fetch, logs);
+        let fetch = self.pending.get_mut(&fetch_id)?;
+        let FetchStepOutput { unwatch, reply, watch, expire_at } = step(fetch, logs);
         if let Some(at) = expire_at {
-            logs.env.wake(at, Due::Fetch(number));
+            logs.env.schedule_wakeup(at, NodeTimer::Fetch(fetch_id));
         }
         logs.unwatch(unwatch);
-        for ToWatch { partition, awaited, place } in watch {
+        for WatchRequest { partition, condition, watch_key } in watch {
             let cell = logs.cells.get_mut(&partition).expect("the partition was found earlier in this step");
-            let waiter = Waiter::Fetch { watcher: fetch.watcher.clone(), place };
-            let token = match awaited {
-                Awaited::Records(beyond) => cell.watch(logs.env, waiter, beyond),
-                Awaited::Store(offset) => cell.watch_store(logs.env, waiter, offset),
+            let waiter = SimPartitionWaiter::Fetch { watcher: fetch.watcher.clone(), watch_key };
+            let token = match condition {
+                WatchCondition::Records(beyond) => cell.watch(logs.env, waiter, beyond),
+                WatchCondition::Store(offset) => cell.watch_store(logs.env, waiter, offset),
             };
-            let needless = fetch.cell.watched(place, (partition, cell.number, token));
-            logs.unwatch(needless);
+            let unneeded = fetch.cell.register_watch(watch_key, (partition, cell.instance_id, token));
+            logs.unwatch(unneeded);
         }
         let reply = reply?;
-        let answers = reply.iter().flat_map(|reply| &reply.answers);
-        let bytes = answers.flat_map(|(_, outcome)| outcome).map(|read| read.bytes).sum();
-        logs.env.respond(fetch.caller, Response::Fetch(reply));
-        self.waiting.remove(&number);
+        let results = reply.iter().flat_map(|reply| &reply.results);
+        let bytes = results.flat_map(|(_, outcome)| outcome).map(|read| read.bytes).sum();
+        logs.env.respond(fetch.caller, SimResponse::Fetch(reply));
+        self.pending.remove(&fetch_id);
         Some(bytes)
     }
 }

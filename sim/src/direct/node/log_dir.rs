@@ -1,13 +1,13 @@
 //! The contents of a simulated node's log directory that survive a restart, apart from the metadata log:
 //! partition logs, checkpoints and marker files.
 
-use super::cell::Cells;
+use super::cell::PartitionCells;
 use super::store::SimLog;
-use crate::direct::env::Env;
+use crate::direct::env::SimEnv;
 use highwater_core::batch::StampedBatch;
 use highwater_core::ids::{BrokerEpoch, Offset, TopicId, TopicPartition};
 use highwater_core::sorted::{SortedMap, SortedSet};
-use highwater_core::tier::Border;
+use highwater_core::tier::ProducerSnapshot;
 use std::sync::Arc;
 
 /// A simulated node's log directory, which outlives the node's processes.
@@ -22,12 +22,12 @@ pub(crate) struct LogDir {
     high_watermarks: SortedMap<TopicPartition, Offset>,
     /// Each partition's producer snapshot file, with the leader epochs and producer state of the records that
     /// have moved to the object store.
-    pub(crate) borders: SortedMap<TopicPartition, Arc<Border>>,
+    pub(crate) producer_snapshots: SortedMap<TopicPartition, Arc<ProducerSnapshot>>,
     /// The clean-shutdown marker: the broker epoch in which the last process shut down cleanly. `None` after an
     /// unclean shutdown.
-    pub(crate) clean_stop_of: Option<BrokerEpoch>,
+    pub(crate) clean_shutdown_epoch: Option<BrokerEpoch>,
     /// The broker epoch of the latest registration that a process has persisted in this directory.
-    pub(crate) remembered: Option<BrokerEpoch>,
+    pub(crate) persisted_broker_epoch: Option<BrokerEpoch>,
 }
 
 impl LogDir {
@@ -44,19 +44,19 @@ impl LogDir {
     }
 
     /// Stores a log that the process has closed because of damage, and marks the log as corrupt.
-    pub(crate) fn keep_damaged(&mut self, id: TopicPartition, log: SimLog<StampedBatch>) {
+    pub(crate) fn retain_damaged(&mut self, id: TopicPartition, log: SimLog<StampedBatch>) {
         self.logs.insert(id, log);
         self.corrupt.insert(id);
     }
 
     /// Whether any log that is not open contains a damaged batch.
-    pub(crate) fn has_hidden_damage(&self) -> bool {
-        self.logs.values().any(|log| log.damage_from(Offset::ZERO).is_some())
+    pub(crate) fn has_undetected_damage(&self) -> bool {
+        self.logs.values().any(|log| log.first_damage_from(Offset::ZERO).is_some())
     }
 
     /// Moves the logs of a terminated process back into the directory, and checkpoints their high watermarks
     /// with a random lag.
-    pub(crate) fn take_back(&mut self, env: &mut Env, cells: Cells) {
+    pub(crate) fn close_logs(&mut self, env: &mut SimEnv, cells: PartitionCells) {
         for (id, cell) in cells {
             let lag = env.disk_rng().below(20) as i64;
             let checkpoint = Offset((cell.replica().high_watermark().0 - lag).max(0));
@@ -66,7 +66,7 @@ impl LogDir {
     }
 
     /// Simulates a power loss: each log may lose unflushed batches. All logs must be closed.
-    pub(crate) fn lose_power(&mut self, env: &mut Env) {
+    pub(crate) fn lose_power(&mut self, env: &mut SimEnv) {
         for log in self.logs.values_mut() {
             log.lose_power(env.disk_rng());
         }
@@ -74,16 +74,16 @@ impl LogDir {
 
     /// Returns the partitions of `topic` that have a closed log or a checkpoint in this directory, possibly
     /// with duplicates.
-    pub(crate) fn of_topic(&self, topic: TopicId) -> impl Iterator<Item = TopicPartition> {
-        let known = self.logs.keys().chain(self.high_watermarks.keys()).copied();
-        known.filter(move |id| id.topic_id == topic)
+    pub(crate) fn partitions_of(&self, topic: TopicId) -> impl Iterator<Item = TopicPartition> {
+        let stored = self.logs.keys().chain(self.high_watermarks.keys()).copied();
+        stored.filter(move |id| id.topic_id == topic)
     }
 
     /// Deletes a partition's log, checkpoint, producer snapshot and corruption mark.
     pub(crate) fn remove(&mut self, id: TopicPartition) {
         self.logs.remove(&id);
         self.high_watermarks.remove(&id);
-        self.borders.remove(&id);
+        self.producer_snapshots.remove(&id);
         self.corrupt.remove(&id);
     }
 }

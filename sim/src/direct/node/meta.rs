@@ -1,21 +1,21 @@
 //! A simulated node's replica of the metadata log: the production quorum cell on a simulated log, and the
 //! requesters that wait for commits.
 
-use super::administration::voters_code;
-use super::here::Alarm;
-use super::meta_disk::{Disk, MetaDisk, read_snapshot, write_snapshot};
-use crate::direct::env::Env;
-use crate::direct::message::{Caller, Due, Message, Response};
-use crate::direct::oracles::witness::Witness;
-use crate::direct::queue::Time;
+use super::administration::voter_change_error_code;
+use super::meta_disk::{MetaDisk, MetadataLogIo, read_snapshot, write_snapshot};
+use super::step_context::WakeupTimer;
+use crate::direct::env::SimEnv;
+use crate::direct::message::{ClientRequestId, NodeTimer, SimMessage, SimResponse};
+use crate::direct::oracles::witness::QuorumObserver;
+use crate::direct::queue::SimTime;
 use highwater_broker::partition::settings::quorum_config;
-use highwater_core::cell::quorum::{After, NotController, QuorumCell};
+use highwater_core::cell::quorum::{NotController, QuorumCell, QuorumStepOutput};
 use highwater_core::error_code::ErrorCode;
 use highwater_core::ids::{Offset, Token};
 use highwater_core::machine::Machine;
-use highwater_core::metadata::{Committed, Controller, MetadataImage, PlanContext, Record};
-use highwater_core::quorum::{Input, Quorum, ReplicaKey, SnapshotId, VoteRecord};
-use highwater_core::registration::desk::{Asker, RegistrationResult};
+use highwater_core::metadata::{CommittedMetadata, Controller, MetadataImage, PlanContext, Record};
+use highwater_core::quorum::{Quorum, QuorumInput, ReplicaKey, SnapshotId, VoteRecord};
+use highwater_core::registration::handler::{RegistrationResult, RequestingBroker};
 use highwater_core::time::Now;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -26,52 +26,52 @@ const SNAPSHOT_INTERVAL: i64 = 60;
 /// The requester to reply to once the metadata records of a plan are committed, together with the planned
 /// reply.
 #[derive(Debug)]
-pub(crate) enum Then {
-    Client(Caller, ErrorCode),
-    Broker(Asker, RegistrationResult),
-    Nobody,
+pub(crate) enum CommitWaiter {
+    Client(ClientRequestId, ErrorCode),
+    Broker(RequestingBroker, RegistrationResult),
+    NoReply,
 }
 
 /// A requester that is due a reply from the controller. The result is the end offset of the metadata on which
 /// the reply is based, or `NotController` if the plan may not have been committed.
-pub(crate) type Answer = (Then, Result<Offset, NotController>);
+pub(crate) type ControllerReply = (CommitWaiter, Result<Offset, NotController>);
 
 /// The replica of the metadata log in one incarnation of a node, with its quorum member and controller.
 #[derive(Debug)]
-pub(crate) struct Meta {
+pub(crate) struct MetadataReplica {
     pub(crate) disk: MetaDisk,
-    cell: QuorumCell<Then, Caller>,
-    witness: Witness,
-    alarm: Alarm,
+    cell: QuorumCell<CommitWaiter, ClientRequestId>,
+    observer: QuorumObserver,
+    alarm: WakeupTimer,
     is_flushing: bool,
     /// The time at which the most recently requested write of a vote completes.
-    vote_stored_at: Time,
+    vote_stored_at: SimTime,
     /// Newly committed metadata that the node has yet to apply, each entry with the replies to send after
     /// applying it.
-    pub(crate) committed: VecDeque<(Committed, Vec<Answer>)>,
+    pub(crate) committed: VecDeque<(CommittedMetadata, Vec<ControllerReply>)>,
     /// Controller replies that can be sent at once, without waiting for the node to apply metadata.
-    pub(crate) answered: VecDeque<Answer>,
+    pub(crate) ready_replies: VecDeque<ControllerReply>,
 }
 
-impl Meta {
+impl MetadataReplica {
     /// Recovers the metadata replica from `disk` for a new incarnation of the node.
-    pub(crate) fn open(env: &mut Env, disk: MetaDisk) -> Self {
-        let me = ReplicaKey { id: env.here.broker(), directory_id: disk.directory_id };
-        let (recovered, image) = disk.recovered();
-        let seed = env.fresh();
+    pub(crate) fn open(env: &mut SimEnv, disk: MetaDisk) -> Self {
+        let me = ReplicaKey { id: env.current_node.broker(), directory_id: disk.directory_id };
+        let (recovered, image) = disk.recover();
+        let seed = env.next_id();
         let quorum = Quorum::new(me, quorum_config(&disk.config.settings), seed, recovered, env.clock());
         let mut meta = Self {
             disk,
-            witness: Witness::new(image.clone()),
+            observer: QuorumObserver::new(image.clone()),
             cell: QuorumCell::new(quorum, image),
-            alarm: Alarm::default(),
+            alarm: WakeupTimer::default(),
             is_flushing: false,
             vote_stored_at: 0,
             committed: VecDeque::new(),
-            answered: VecDeque::new(),
+            ready_replies: VecDeque::new(),
         };
-        meta.pass_on(Vec::new(), Vec::new());
-        meta.alarm.set(env, meta.cell.quorum().next_timeout(), Due::Quorum);
+        meta.enqueue_committed(Vec::new(), Vec::new());
+        meta.alarm.set(env, meta.cell.quorum().next_timeout(), NodeTimer::Quorum);
         meta
     }
 
@@ -89,49 +89,54 @@ impl Meta {
     }
 
     /// Whether the node has applied all committed metadata and sent all controller replies that are ready.
-    pub(crate) fn is_settled(&self) -> bool {
-        self.committed.is_empty() && self.answered.is_empty()
+    pub(crate) fn is_idle(&self) -> bool {
+        self.committed.is_empty() && self.ready_replies.is_empty()
     }
 
     /// Runs `plan` on the controller. Returns `None` if this node is not the active controller.
     pub(crate) fn plan<T>(&self, plan: impl FnOnce(&Controller, PlanContext<'_>) -> T) -> Option<T> {
-        let context = PlanContext { node: self.quorum().me().id, fixed: &self.disk.config.settings };
+        let context =
+            PlanContext { node: self.quorum().local_key().id, static_config: &self.disk.config.settings };
         self.quorum().is_active().then(|| plan(self.cell.controller(), context))
     }
 
     /// Runs `step` on the quorum cell with the simulated disk, handles the step's output and re-arms the timer.
     fn step(
         &mut self,
-        env: &mut Env,
-        step: impl FnOnce(&mut QuorumCell<Then, Caller>, Now, &mut Disk<'_>) -> After<Then, Caller>,
+        env: &mut SimEnv,
+        step: impl FnOnce(
+            &mut QuorumCell<CommitWaiter, ClientRequestId>,
+            Now,
+            &mut MetadataLogIo<'_>,
+        ) -> QuorumStepOutput<CommitWaiter, ClientRequestId>,
     ) {
         let now = env.clock();
-        let after = step(&mut self.cell, now, &mut Disk { disk: &mut self.disk, env });
-        self.follow(env, after);
-        self.alarm.set(env, self.cell.quorum().next_timeout(), Due::Quorum);
+        let output = step(&mut self.cell, now, &mut MetadataLogIo { disk: &mut self.disk, env });
+        self.handle_step_output(env, output);
+        self.alarm.set(env, self.cell.quorum().next_timeout(), NodeTimer::Quorum);
     }
 
     /// Passes one input to the quorum cell.
-    pub(crate) fn input(&mut self, env: &mut Env, input: Input) {
+    pub(crate) fn input(&mut self, env: &mut SimEnv, input: QuorumInput) {
         self.step(env, |cell, now, disk| cell.step(now, disk, input));
     }
 
     /// Handles the quorum's timer. The deadline may have moved since the timer was set.
-    pub(crate) fn due(&mut self, env: &mut Env) {
-        self.alarm = Alarm::default();
-        self.step(env, |cell, now, disk| cell.due(now, disk));
+    pub(crate) fn handle_timeout(&mut self, env: &mut SimEnv) {
+        self.alarm = WakeupTimer::default();
+        self.step(env, |cell, now, disk| cell.handle_timeout(now, disk));
     }
 
     /// Handles the completion of a flush of the metadata log. Ignores the flush if the log was truncated since
     /// it started, and flushes again if records remain unflushed.
-    pub(crate) fn flushed(&mut self, env: &mut Env, through: Offset, cuts: u32) {
+    pub(crate) fn handle_flushed(&mut self, env: &mut SimEnv, through: Offset, truncations: u32) {
         self.is_flushing = false;
-        if !env.disk_operation() {
+        if !env.try_disk_operation() {
             return;
         }
-        if cuts == self.disk.cuts {
+        if truncations == self.disk.truncations {
             self.disk.log.mark_flushed(through);
-            self.input(env, Input::Flushed { through });
+            self.input(env, QuorumInput::Flushed { through });
         }
         if self.disk.log.flushed() < self.disk.log.end() {
             self.flush(env);
@@ -139,93 +144,103 @@ impl Meta {
     }
 
     /// Completes the write of a vote to disk, and notifies the quorum.
-    pub(crate) fn vote_stored(&mut self, env: &mut Env, vote: VoteRecord) {
-        if env.disk_operation() {
+    pub(crate) fn handle_vote_stored(&mut self, env: &mut SimEnv, vote: VoteRecord) {
+        if env.try_disk_operation() {
             self.disk.vote = Some(vote);
-            self.input(env, Input::VoteStored(vote));
+            self.input(env, QuorumInput::VoteStored(vote));
         }
     }
 
     /// Appends the records of a plan to the metadata log. `waiter` gets its reply once they are committed, or
     /// at once if there are no records.
-    pub(crate) fn submit(&mut self, env: &mut Env, records: Vec<Record>, then: Then) {
-        self.step(env, |cell, now, disk| cell.submit(now, disk, records, then));
+    pub(crate) fn submit(&mut self, env: &mut SimEnv, records: Vec<Record>, waiter: CommitWaiter) {
+        self.step(env, |cell, now, disk| cell.submit(now, disk, records, waiter));
     }
 
     /// Submits an operator's change of voters. The operator gets a response once the change is committed or has
     /// failed.
-    pub(crate) fn change_voters(&mut self, env: &mut Env, by: Caller, change: impl FnOnce(Token) -> Input) {
-        let token = self.cell.wait_for_voters(by);
+    pub(crate) fn change_voters(
+        &mut self,
+        env: &mut SimEnv,
+        operator: ClientRequestId,
+        change: impl FnOnce(Token) -> QuorumInput,
+    ) {
+        let token = self.cell.add_voter_change_waiter(operator);
         self.input(env, change(token));
     }
 
     /// Carries out the output of a quorum step: sends messages and responses, starts disk writes, queues
     /// committed metadata and handles snapshots.
-    fn follow(&mut self, env: &mut Env, after: After<Then, Caller>) {
-        self.witness.look(env, &self.cell, &self.disk, &after);
-        let from = self.quorum().me();
-        for (to, message, payload) in after.messages {
-            env.send_to(to, Message::Quorum { from, message, payload: payload.concat().into() });
+    fn handle_step_output(
+        &mut self,
+        env: &mut SimEnv,
+        output: QuorumStepOutput<CommitWaiter, ClientRequestId>,
+    ) {
+        self.observer.observe_step(env, &self.cell, &self.disk, &output);
+        let from = self.quorum().local_key();
+        for (to, message, payload) in output.messages {
+            env.send_to(to, SimMessage::Quorum { from, message, payload: payload.concat().into() });
         }
-        for (operator, result) in after.voter_answers {
-            env.respond(operator, Response::Admin(voters_code(result)));
+        for (operator, result) in output.voter_change_replies {
+            env.respond(operator, SimResponse::Admin(voter_change_error_code(result)));
         }
-        if after.wants_flush {
+        if output.should_flush {
             self.flush(env);
         }
-        if let Some(vote) = after.vote {
+        if let Some(vote) = output.vote_to_store {
             // One state machine's storage effects complete in the order in which it requested them.
             self.vote_stored_at = (env.now + env.flush_delay()).max(self.vote_stored_at + 1);
-            env.plan(self.vote_stored_at, Due::VoteStored(vote));
+            env.schedule(self.vote_stored_at, NodeTimer::VoteStored(vote));
         }
-        self.answered.extend(after.answered);
-        if !after.committed.is_empty() || !after.ready.is_empty() {
-            self.pass_on(after.committed, after.ready);
+        self.ready_replies.extend(output.immediate_replies);
+        if !output.committed.is_empty() || !output.replies_after_apply.is_empty() {
+            self.enqueue_committed(output.committed, output.replies_after_apply);
         }
-        if let Some(id) = after.install {
-            self.install(env, id);
-        } else if after.through.is_some() {
-            self.snapshot(env);
+        if let Some(id) = output.snapshot_to_install {
+            self.install_snapshot(env, id);
+        } else if output.committed_through.is_some() {
+            self.take_snapshot_if_due(env);
         }
     }
 
     /// Queues committed metadata for the node to apply. The `ready` replies are sent after the last entry is
     /// applied.
-    fn pass_on(&mut self, mut committed: Vec<Committed>, ready: Vec<Answer>) {
-        let nothing = || Committed { image: self.image().clone(), records: Vec::new() };
-        let last = committed.pop().unwrap_or_else(nothing);
+    fn enqueue_committed(&mut self, mut committed: Vec<CommittedMetadata>, ready: Vec<ControllerReply>) {
+        let empty = || CommittedMetadata { image: self.image().clone(), records: Vec::new() };
+        let last = committed.pop().unwrap_or_else(empty);
         self.committed.extend(committed.into_iter().map(|committed| (committed, Vec::new())));
         self.committed.push_back((last, ready));
     }
 
     /// Decodes and installs a metadata snapshot whose download is complete.
-    fn install(&mut self, env: &mut Env, id: SnapshotId) {
+    fn install_snapshot(&mut self, env: &mut SimEnv, id: SnapshotId) {
         let bytes = std::mem::take(&mut self.disk.download).freeze();
         let loaded = read_snapshot(&bytes, id).map(|(image, voters)| {
             self.disk.snapshots.insert(id, bytes);
-            self.witness.restored(&image);
+            self.observer.reset_to_snapshot(&image);
             (image, Some(voters))
         });
-        self.step(env, |cell, now, disk| cell.installed(now, disk, id, loaded));
+        self.step(env, |cell, now, disk| cell.handle_snapshot_loaded(now, disk, id, loaded));
     }
 
-    fn flush(&mut self, env: &mut Env) {
+    fn flush(&mut self, env: &mut SimEnv) {
         if !std::mem::replace(&mut self.is_flushing, true) {
-            let due = Due::QuorumFlushed { through: self.disk.log.end(), cuts: self.disk.cuts };
+            let due =
+                NodeTimer::QuorumFlushed { through: self.disk.log.end(), truncations: self.disk.truncations };
             let at = env.now + env.flush_delay();
-            env.plan(at, due);
+            env.schedule(at, due);
         }
     }
 
-    fn snapshot(&mut self, env: &mut Env) {
+    fn take_snapshot_if_due(&mut self, env: &mut SimEnv) {
         let end = self.image().offset();
-        if end.0 < self.disk.start.end.0 + SNAPSHOT_INTERVAL || !self.cell.has_news() {
+        if end.0 < self.disk.start.end.0 + SNAPSHOT_INTERVAL || !self.cell.can_take_snapshot() {
             return;
         }
-        let taking = self.cell.taking();
-        if env.disk_operation() {
-            self.disk.snapshots.insert(taking.id, write_snapshot(&taking));
-            self.input(env, Input::SnapshotTaken(taking.id));
+        let snapshot = self.cell.prepare_snapshot();
+        if env.try_disk_operation() {
+            self.disk.snapshots.insert(snapshot.id, write_snapshot(&snapshot));
+            self.input(env, QuorumInput::SnapshotTaken(snapshot.id));
         }
     }
 }

@@ -2,15 +2,17 @@
 //! through which the quorum cell accesses them.
 
 use super::config::NodeConfig;
-use super::store::{SimLog, Stored, within};
-use crate::direct::env::Env;
-use crate::direct::oracles::truth::METADATA;
+use super::store::{LogEntry, SimLog, take_within_limit};
+use crate::direct::env::SimEnv;
+use crate::direct::oracles::ground_truth::METADATA;
 use bytes::{Bytes, BytesMut};
-use highwater_core::cell::quorum::{MetadataLog, Taking, Unreadable};
+use highwater_core::cell::quorum::{MetadataDecodeError, MetadataLog, SnapshotToWrite};
 use highwater_core::fetch::ReadLimit;
 use highwater_core::ids::{DirectoryId, Offset};
 use highwater_core::metadata::{MetadataImage, Record};
-use highwater_core::quorum::{LogBatch, Recovered, Scan, SnapshotId, VoteRecord, VoterSet};
+use highwater_core::quorum::{
+    LogBatch, QuorumLogScan, RecoveredQuorumState, SnapshotId, VoteRecord, VoterSet,
+};
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Now;
 use std::sync::Arc;
@@ -32,7 +34,7 @@ pub(crate) struct MetaDisk {
     pub(crate) download: BytesMut,
     /// The number of truncations and resets of the log. It invalidates a flush that started before a
     /// truncation, whose recorded end offset may be too high.
-    pub(crate) cuts: u32,
+    pub(crate) truncations: u32,
 }
 
 impl MetaDisk {
@@ -46,7 +48,7 @@ impl MetaDisk {
             snapshots: SortedMap::new(),
             config,
             download: BytesMut::new(),
-            cuts: 0,
+            truncations: 0,
         }
     }
 
@@ -61,21 +63,22 @@ impl MetaDisk {
 
     /// Simulates a power loss: the log may lose its unflushed tail. Votes and snapshots survive, because they
     /// were synced.
-    pub(crate) fn lose_power(&mut self, env: &mut Env) {
+    pub(crate) fn lose_power(&mut self, env: &mut SimEnv) {
         self.log.lose_power(env.disk_rng());
     }
 
     /// Recovers the quorum state, and the metadata image at the start of the log, for a process that is
     /// starting.
-    pub(crate) fn recovered(&self) -> (Recovered, MetadataImage) {
+    pub(crate) fn recover(&self) -> (RecoveredQuorumState, MetadataImage) {
         let restored = self.snapshots.get(&self.start);
-        let restored =
-            restored.map(|bytes| read_snapshot(bytes, self.start).expect("a locally stored snapshot decodes"));
+        let restored = restored
+            .map(|bytes| read_snapshot(bytes, self.start).expect("a locally stored snapshot decodes"));
         let (image, recorded) = restored.map_or_else(Default::default, |(image, set)| (image, Some(set)));
-        let mut scan = Scan::new(recorded, self.config.voters.clone());
-        for Stored { batch, .. } in self.log.batches() {
+        let mut scan = QuorumLogScan::new(recorded, self.config.voters.clone());
+        for LogEntry { batch, .. } in self.log.batches() {
             if scan.observe(&batch.header).expect("the log's epochs never decrease") {
-                scan.control(&batch.header, &batch.bytes).expect("an appended control batch is valid");
+                scan.observe_control_batch(&batch.header, &batch.bytes)
+                    .expect("an appended control batch is valid");
             }
         }
         let snapshots = (self.start, self.snapshots.keys().next_back().copied());
@@ -88,32 +91,32 @@ pub(crate) fn read_snapshot(bytes: &[u8], id: SnapshotId) -> Option<(MetadataIma
     Some((MetadataImage::restore(&records, id.end), voters))
 }
 
-pub(crate) fn write_snapshot(taking: &Taking) -> Bytes {
-    let content = (taking.image.snapshot(), &taking.voters);
+pub(crate) fn write_snapshot(snapshot: &SnapshotToWrite) -> Bytes {
+    let content = (snapshot.image.snapshot(), &snapshot.voters);
     postcard::to_allocvec(&content).expect("records and voters always serialize").into()
 }
 
 /// Gives the quorum cell access to the simulated metadata disk during one step.
-pub(crate) struct Disk<'a> {
+pub(crate) struct MetadataLogIo<'a> {
     pub(crate) disk: &'a mut MetaDisk,
-    pub(crate) env: &'a mut Env,
+    pub(crate) env: &'a mut SimEnv,
 }
 
-impl Disk<'_> {
+impl MetadataLogIo<'_> {
     /// Accounts for one disk operation. Returns `false` if the process has crashed before the operation, in
     /// which case nothing may be stored.
-    fn operates(&mut self) -> bool {
-        self.env.disk_operation()
+    fn try_operation(&mut self) -> bool {
+        self.env.try_disk_operation()
     }
 
-    fn begins_at(&mut self, id: SnapshotId) {
+    fn set_start_snapshot(&mut self, id: SnapshotId) {
         self.disk.start = id;
-        self.disk.snapshots.retain(|known, _| *known >= id);
+        self.disk.snapshots.retain(|snapshot_id, _| *snapshot_id >= id);
     }
 }
 
-impl MetadataLog for Disk<'_> {
-    type Error = Unreadable;
+impl MetadataLog for MetadataLogIo<'_> {
+    type Error = MetadataDecodeError;
 
     fn is_busy(&self) -> bool {
         self.env.has_died()
@@ -123,56 +126,65 @@ impl MetadataLog for Disk<'_> {
         self.disk.log.end()
     }
 
-    fn append(&mut self, _now: Now, batch: &LogBatch) -> Result<(), Unreadable> {
-        if self.operates() {
-            let chain = self.disk.log.append(batch.clone());
-            self.env.truth.placed(METADATA, &batch.header, chain);
+    fn append(&mut self, _now: Now, batch: &LogBatch) -> Result<(), MetadataDecodeError> {
+        if self.try_operation() {
+            let prefix_hash = self.disk.log.append(batch.clone());
+            self.env.ground_truth.record_append(METADATA, &batch.header, prefix_hash);
         }
         Ok(())
     }
 
-    fn truncate(&mut self, _now: Now, to: Offset) -> Result<(), Unreadable> {
-        if self.operates() {
-            self.disk.cuts += 1;
+    fn truncate(&mut self, _now: Now, to: Offset) -> Result<(), MetadataDecodeError> {
+        if self.try_operation() {
+            self.disk.truncations += 1;
             self.disk.log.truncate(to);
         }
         Ok(())
     }
 
-    fn begin_at(&mut self, _now: Now, snapshot: SnapshotId) -> Result<(), Unreadable> {
-        if self.operates() {
-            self.disk.cuts += 1;
-            let chain = self.env.truth.partition(METADATA).and_then(|known| known.chain_at(snapshot.end));
-            self.disk.log.reset(snapshot.end, chain);
-            self.begins_at(snapshot);
+    fn reset_to_snapshot(&mut self, _now: Now, snapshot: SnapshotId) -> Result<(), MetadataDecodeError> {
+        if self.try_operation() {
+            self.disk.truncations += 1;
+            let prefix_hash = self
+                .env
+                .ground_truth
+                .partition(METADATA)
+                .and_then(|truth| truth.prefix_hash_at(snapshot.end));
+            self.disk.log.reset(snapshot.end, prefix_hash);
+            self.set_start_snapshot(snapshot);
         }
         Ok(())
     }
 
-    fn advance_start(&mut self, _now: Now, snapshot: SnapshotId) -> Result<(), Unreadable> {
-        if self.operates() {
+    fn advance_start(&mut self, _now: Now, snapshot: SnapshotId) -> Result<(), MetadataDecodeError> {
+        if self.try_operation() {
             self.disk.log.advance_start(snapshot.end);
-            self.begins_at(snapshot);
+            self.set_start_snapshot(snapshot);
         }
         Ok(())
     }
 
-    fn write_piece(&mut self, _id: SnapshotId, position: u64, bytes: &Bytes) -> Result<(), Unreadable> {
-        if self.operates() {
+    fn write_snapshot_chunk(
+        &mut self,
+        _id: SnapshotId,
+        position: u64,
+        bytes: &Bytes,
+    ) -> Result<(), MetadataDecodeError> {
+        if self.try_operation() {
             self.disk.download.truncate(position as usize);
             self.disk.download.extend_from_slice(bytes);
         }
         Ok(())
     }
 
-    fn read_piece(&self, id: SnapshotId, position: u64) -> Option<(u64, Bytes)> {
+    fn read_snapshot_chunk(&self, id: SnapshotId, position: u64) -> Option<(u64, Bytes)> {
         let bytes = self.disk.snapshots.get(&id)?;
         let from = (position as usize).min(bytes.len());
         Some((bytes.len() as u64, bytes.slice(from..(from + FETCH_BYTES_MAX).min(bytes.len()))))
     }
 
-    fn read(&self, from: Offset, until: Offset) -> Result<Vec<LogBatch>, Unreadable> {
+    fn read(&self, from: Offset, until: Offset) -> Result<Vec<LogBatch>, MetadataDecodeError> {
         let limit = ReadLimit { bytes_max: FETCH_BYTES_MAX, at_least_one_batch: true };
-        Ok(within(limit, self.disk.log.read(from, until, usize::MAX)).0)
+        Ok(take_within_limit(limit, self.disk.log.read(from, until, usize::MAX)).0)
     }
 }

@@ -11,7 +11,6 @@ pub(super) mod config;
 pub(super) mod fetching;
 pub(super) mod following;
 pub(super) mod groups;
-pub(super) mod here;
 pub(super) mod log_dir;
 pub(super) mod meta;
 pub(super) mod meta_disk;
@@ -20,28 +19,29 @@ pub(super) mod replication;
 pub(super) mod schemas;
 pub(super) mod segments;
 pub(super) mod sharing;
+pub(super) mod step_context;
 pub(super) mod storage;
 pub(super) mod store;
 pub(super) mod tiering;
 pub(crate) mod transacting;
 
-use crate::direct::budget::Losses;
-use crate::direct::env::Env;
-use crate::direct::message::{CellDue, Due, Message};
-use crate::direct::network::Place;
+use crate::direct::env::SimEnv;
+use crate::direct::fault_budget::DataLossTimes;
+use crate::direct::message::{CellTimer, NodeTimer, SimMessage};
+use crate::direct::network::EndpointId;
 use crate::direct::queue::MILLI;
-use cell::Cell;
+use cell::SimPartitionCell;
 use config::NodeConfig;
-use here::{Here, broker_of};
 use highwater_core::batch::StampedBatch;
 use highwater_core::ids::{DirectoryId, Offset, TopicPartition};
 use highwater_core::metadata::MetadataImage;
-use highwater_core::registration::Input;
+use highwater_core::registration::LifecycleInput;
 use log_dir::LogDir;
-use meta::Meta;
+use meta::MetadataReplica;
 use meta_disk::MetaDisk;
-use process::Process;
+use process::SimProcess;
 use std::sync::Arc;
+use step_context::{CurrentNode, broker_of};
 use store::SimLog;
 
 /// Whether a node's process is running, paused or down.
@@ -49,7 +49,7 @@ use store::SimLog;
 /// A node is created `Down`, and `Node::start` moves it to `Up`. Injected faults move it between `Up` and
 /// `Paused`. `Node::terminate` moves it from any state to `Down`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum NodeRunState {
     Up,
     /// The process is suspended, as by a signal or a long garbage collection. Its events wait until it resumes.
     Paused,
@@ -61,26 +61,26 @@ pub(crate) enum Standing {
 pub(crate) struct Node {
     pub(crate) index: usize,
     /// The number of times that a process has started on this node.
-    pub(crate) life: u32,
-    pub(crate) standing: Standing,
-    process: Option<Box<Process>>,
+    pub(crate) incarnation: u32,
+    pub(crate) run_state: NodeRunState,
+    process: Option<Box<SimProcess>>,
     /// The node's disk while no process is running. A running process owns the disk, and this field is then
     /// `None`.
     disk: Option<(MetaDisk, LogDir)>,
     config: Arc<NodeConfig>,
     /// Whether the node also loses power when its process crashes at the disk operation that fault injection
     /// has chosen.
-    pub(crate) dies_without_power: bool,
-    pub(crate) losses: Losses,
+    pub(crate) loses_power_on_crash: bool,
+    pub(crate) losses: DataLossTimes,
 }
 
 /// Returns the id of the log directory that the node with this index has at the start of a run.
-pub(crate) const fn directory_of(index: usize) -> DirectoryId {
+pub(crate) const fn initial_directory_id(index: usize) -> DirectoryId {
     DirectoryId([index as u8 + 1; 16])
 }
 
 /// Returns the directory id of the empty disk that replaces the node's initial disk after a disk loss.
-const fn next_directory_of(index: usize) -> DirectoryId {
+const fn replacement_directory_id(index: usize) -> DirectoryId {
     DirectoryId([index as u8 + 0x81; 16])
 }
 
@@ -88,13 +88,13 @@ impl Node {
     pub(crate) fn new(index: usize, config: Arc<NodeConfig>) -> Self {
         Self {
             index,
-            life: 0,
-            standing: Standing::Down,
+            incarnation: 0,
+            run_state: NodeRunState::Down,
             process: None,
-            disk: Some((MetaDisk::new(directory_of(index), config.clone()), LogDir::default())),
+            disk: Some((MetaDisk::new(initial_directory_id(index), config.clone()), LogDir::default())),
             config,
-            dies_without_power: false,
-            losses: Losses::default(),
+            loses_power_on_crash: false,
+            losses: DataLossTimes::default(),
         }
     }
 
@@ -104,16 +104,16 @@ impl Node {
     }
 
     /// Returns the partition cells of the running process, or no cells if the node is down.
-    pub(crate) fn cells(&self) -> impl Iterator<Item = &Cell> {
+    pub(crate) fn cells(&self) -> impl Iterator<Item = &SimPartitionCell> {
         self.process.iter().flat_map(|process| process.partitions.cells.values())
     }
 
-    pub(crate) fn cell(&self, id: TopicPartition) -> Option<&Cell> {
+    pub(crate) fn cell(&self, id: TopicPartition) -> Option<&SimPartitionCell> {
         self.process.as_deref()?.partitions.cells.get(&id)
     }
 
     /// Returns the running process's replica of the metadata log, or `None` if the node is down.
-    pub(crate) fn meta(&self) -> Option<&Meta> {
+    pub(crate) fn meta(&self) -> Option<&MetadataReplica> {
         self.process.as_deref().map(|process| &process.meta)
     }
 
@@ -132,25 +132,26 @@ impl Node {
 
     /// Returns this node's log of a partition, whether or not a process has the log open.
     pub(crate) fn log(&self, id: TopicPartition) -> Option<&SimLog<StampedBatch>> {
-        self.cell(id).map(Cell::log).or_else(|| self.disk().1.log(id))
+        self.cell(id).map(SimPartitionCell::log).or_else(|| self.disk().1.log(id))
     }
 
     /// Whether `image` contains the registration of the broker's current incarnation.
     pub(crate) fn is_registered(&self, image: &MetadataImage) -> bool {
         let epoch = self.process.as_deref().and_then(|process| process.broker.epoch());
-        epoch.is_some() && image.broker(broker_of(self.index)).map(|known| known.epoch) == epoch
+        epoch.is_some() && image.broker(broker_of(self.index)).map(|registration| registration.epoch) == epoch
     }
 
     /// Checks the running broker against the newest metadata: its lease must be valid (O48), and if the broker
     /// is active, its disk must hold its broker epoch (O44).
-    pub(crate) fn judge_registration(&self, env: &mut Env) {
+    pub(crate) fn check_registration(&self, env: &mut SimEnv) {
         let Some(process) = self.process.as_deref() else { return };
         let id = broker_of(self.index);
-        process.broker.judge_lease(env, id);
-        let image = &env.truth.image;
-        let is_let_in = self.is_registered(image) && image.broker(id).is_some_and(|known| known.is_active());
-        if is_let_in && process.log_dir.remembered != process.broker.epoch() {
-            env.truth.complain(
+        process.broker.check_lease(env, id);
+        let image = &env.ground_truth.image;
+        let is_active = self.is_registered(image)
+            && image.broker(id).is_some_and(|registration| registration.is_active());
+        if is_active && process.log_dir.persisted_broker_epoch != process.broker.epoch() {
+            env.ground_truth.report_violation(
                 "O44",
                 format_args!("broker {id} is active, but has not persisted its registration"),
             );
@@ -158,27 +159,28 @@ impl Node {
     }
 
     /// Whether a replica on this node cannot serve requests because its log has failed or is corrupt.
-    pub(crate) fn lacks_a_log(&self) -> bool {
+    pub(crate) fn has_offline_replica(&self) -> bool {
         !self.disk().1.corrupt.is_empty() || self.has_failed_log()
     }
 
     /// Whether a log on this node contains a damaged batch that has not been repaired yet.
     pub(crate) fn has_damage(&self) -> bool {
-        let is_damaged = |cell: &Cell| cell.log().damage_from(Offset::ZERO).is_some();
-        self.cells().any(is_damaged) || self.disk().1.has_hidden_damage()
+        let is_damaged = |cell: &SimPartitionCell| cell.log().first_damage_from(Offset::ZERO).is_some();
+        self.cells().any(is_damaged) || self.disk().1.has_undetected_damage()
     }
 
     /// Damages a committed batch of a partition's log while the process is running; `selector` chooses the
     /// batch. The first read of the batch detects the damage, or else a later background scrub does.
-    pub(crate) fn damage_log(&mut self, env: &mut Env, id: TopicPartition, pick: usize) {
+    pub(crate) fn damage_log(&mut self, env: &mut SimEnv, id: TopicPartition, selector: usize) {
         let Some(process) = self.process.as_deref_mut() else { return };
         let Some(cell) = process.partitions.cells.get_mut(&id) else { return };
         let committed = cell.replica().high_watermark();
-        if cell.storage.log.damage(pick, committed) {
+        if cell.storage.log.damage(selector, committed) {
             (self.losses.corrupted_at, self.losses.lost_power_at) = (Some(env.now), Some(env.now));
-            env.here = Here { node: self.index, life: self.life, holds_lease: false };
-            let at = env.now + env.disk_rng().within(100 * MILLI, 3000 * MILLI);
-            env.plan(at, Due::Cell(id, CellDue::Scrubbed));
+            env.current_node =
+                CurrentNode { node: self.index, incarnation: self.incarnation, holds_lease: false };
+            let scrub_at = env.now + env.disk_rng().within(100 * MILLI, 3000 * MILLI);
+            env.schedule(scrub_at, NodeTimer::Cell(id, CellTimer::Scrubbed));
         }
     }
 
@@ -189,57 +191,59 @@ impl Node {
 
     /// Returns the offset before which the share group has finished all records of `partition`, or `None` if
     /// this node does not serve that share partition.
-    pub(crate) fn finished_by_group(&self, partition: TopicPartition) -> Option<Offset> {
-        self.process.as_deref()?.shares.finished(partition)
+    pub(crate) fn share_start_offset(&self, partition: TopicPartition) -> Option<Offset> {
+        self.process.as_deref()?.shares.start_offset(partition)
     }
 
     /// Starts a new incarnation of the process, which recovers from the node's disk.
-    pub(crate) fn start(&mut self, env: &mut Env) {
-        assert_eq!(self.standing, Standing::Down, "only a node that is down can start");
-        self.life += 1;
-        self.standing = Standing::Up;
-        let mood = &mut env.disks[self.index];
-        (mood.fuse, mood.flush_fails, mood.log_fails) = (None, false, false);
-        env.here = Here { node: self.index, life: self.life, holds_lease: false };
+    pub(crate) fn start(&mut self, env: &mut SimEnv) {
+        assert_eq!(self.run_state, NodeRunState::Down, "only a node that is down can start");
+        self.incarnation += 1;
+        self.run_state = NodeRunState::Up;
+        let disk_faults = &mut env.disks[self.index];
+        (disk_faults.operations_until_crash, disk_faults.fail_next_flush, disk_faults.fail_next_log_write) =
+            (None, false, false);
+        env.current_node =
+            CurrentNode { node: self.index, incarnation: self.incarnation, holds_lease: false };
         let (meta, log_dir) = self.disk.take().expect("a node that is down owns its disk");
-        self.process = Some(Box::new(Process::start(env, meta, log_dir)));
+        self.process = Some(Box::new(SimProcess::start(env, meta, log_dir)));
         self.step(env, |_, _| {});
     }
 
     /// Runs `step` on the process, then runs all follow-up work of that step. Does nothing if the node is down.
-    pub(crate) fn step(&mut self, env: &mut Env, step: impl FnOnce(&mut Process, &mut Env)) {
+    pub(crate) fn step(&mut self, env: &mut SimEnv, step: impl FnOnce(&mut SimProcess, &mut SimEnv)) {
         let Some(process) = self.process.as_deref_mut() else { return };
         let holds_lease = process.broker.holds_lease(env.clock());
-        env.here = Here { node: self.index, life: self.life, holds_lease };
+        env.current_node = CurrentNode { node: self.index, incarnation: self.incarnation, holds_lease };
         step(process, env);
-        process.settle(env);
+        process.run_until_idle(env);
     }
 
     /// Delivers a network message to the process.
-    pub(crate) fn receive(&mut self, env: &mut Env, from: Place, message: Message) {
+    pub(crate) fn receive(&mut self, env: &mut SimEnv, from: EndpointId, message: SimMessage) {
         self.step(env, |process, env| process.receive(env, from, message));
     }
 
     /// Delivers an expired timer or a completed background operation to the process.
-    pub(crate) fn due(&mut self, env: &mut Env, due: Due) {
-        self.step(env, |process, env| process.due(env, due));
+    pub(crate) fn handle_timer(&mut self, env: &mut SimEnv, due: NodeTimer) {
+        self.step(env, |process, env| process.handle_timer(env, due));
     }
 
     /// Starts a controlled shutdown of the process.
-    pub(crate) fn shut_down(&mut self, env: &mut Env) {
-        self.step(env, |process, env| process.broker_input(env, Input::Shutdown));
+    pub(crate) fn shut_down(&mut self, env: &mut SimEnv) {
+        self.step(env, |process, env| process.broker_input(env, LifecycleInput::Shutdown));
     }
 
     /// Terminates the process immediately. With `loses_power`, the logs may also lose their unflushed batches.
-    pub(crate) fn end(&mut self, env: &mut Env, loses_power: bool) {
-        self.standing = Standing::Down;
+    pub(crate) fn terminate(&mut self, env: &mut SimEnv, loses_power: bool) {
+        self.run_state = NodeRunState::Down;
         let Some(process) = self.process.take() else { return };
-        let Process { meta, mut log_dir, partitions, .. } = *process;
+        let SimProcess { meta, mut log_dir, partitions, .. } = *process;
         let mut meta_disk = meta.disk;
-        if log_dir.clean_stop_of.is_none() {
-            self.losses.ended_at = Some(env.now);
+        if log_dir.clean_shutdown_epoch.is_none() {
+            self.losses.crashed_at = Some(env.now);
         }
-        log_dir.take_back(env, partitions.cells);
+        log_dir.close_logs(env, partitions.cells);
         if loses_power {
             self.losses.lost_power_at = Some(env.now);
             meta_disk.lose_power(env);
@@ -250,24 +254,24 @@ impl Node {
 
     /// Marks a partition's log as corrupt on disk. The node must be down; the next process detects the
     /// corruption when it opens the log.
-    pub(crate) fn corrupt_log(&mut self, env: &Env, id: TopicPartition) {
+    pub(crate) fn corrupt_log(&mut self, env: &SimEnv, id: TopicPartition) {
         let (_, log_dir) = self.disk.as_mut().expect("the node must be down");
         log_dir.corrupt.insert(id);
         (self.losses.corrupted_at, self.losses.lost_power_at) = (Some(env.now), Some(env.now));
     }
 
     /// Whether the node still has the disk with which it started the run. A run loses at most one disk.
-    pub(crate) fn has_first_disk(&self) -> bool {
-        self.meta_disk().directory_id() == directory_of(self.index)
+    pub(crate) fn has_initial_disk(&self) -> bool {
+        self.meta_disk().directory_id() == initial_directory_id(self.index)
     }
 
     /// Replaces the node's disk with an empty one. The node must be down. The new disk learns the initial
     /// voters from the node's configuration.
-    pub(crate) fn lose_disk(&mut self, env: &Env) {
-        assert_eq!(self.standing, Standing::Down, "the node must be down");
-        let formatted = MetaDisk::new(next_directory_of(self.index), self.config.clone());
+    pub(crate) fn lose_disk(&mut self, env: &SimEnv) {
+        assert_eq!(self.run_state, NodeRunState::Down, "the node must be down");
+        let formatted = MetaDisk::new(replacement_directory_id(self.index), self.config.clone());
         self.disk = Some((formatted, LogDir::default()));
         let now = Some(env.now);
-        self.losses = Losses { ended_at: now, corrupted_at: now, lost_power_at: now };
+        self.losses = DataLossTimes { crashed_at: now, corrupted_at: now, lost_power_at: now };
     }
 }

@@ -2,363 +2,417 @@
 //! follow-up work that they produce for each other.
 
 use super::administration;
-use super::broker::Broker;
-use super::fetching::{Fetches, Logs};
-use super::groups::Groups;
-use super::here::broker_of;
+use super::broker::SimBroker;
+use super::fetching::{ConsumerFetches, SimFetchHost};
+use super::groups::GroupRequestContext;
 use super::log_dir::LogDir;
-use super::meta::{Answer, Meta, Then};
+use super::meta::{CommitWaiter, ControllerReply, MetadataReplica};
 use super::meta_disk::MetaDisk;
-use super::replication::Partitions;
-use super::schemas::SchemaWork;
-use super::sharing::{Around, Shares, ask_keeper};
-use super::tiering::Tiering;
-use crate::direct::clients::contact::Connections;
-use crate::direct::env::{Env, Hook, Local};
-use crate::direct::message::{Caller, Due, Message, Request, Response};
-use crate::direct::network::Place;
-use crate::direct::queue::{MILLI, Time};
-use highwater_core::coordinator::transaction::Route;
+use super::replication::NodePartitions;
+use super::schemas::PendingSchemaRequest;
+use super::sharing::{NodeShareState, ShareStepContext, call_share_coordinator};
+use super::step_context::broker_of;
+use super::tiering::NodeTiering;
+use crate::direct::clients::context::ClientConnections;
+use crate::direct::env::{LocalTask, OracleHook, SimEnv};
+use crate::direct::message::{ClientRequestId, NodeTimer, SimMessage, SimRequest, SimResponse};
+use crate::direct::network::EndpointId;
+use crate::direct::queue::{MILLI, SimTime};
+use highwater_core::coordinator::transaction::RoutedTxnMessage;
 use highwater_core::error_code::ErrorCode;
 use highwater_core::ids::{BrokerId, Offset};
-use highwater_core::metadata::Committed;
+use highwater_core::metadata::CommittedMetadata;
 use highwater_core::quorum;
-use highwater_core::registration::{Effect, Input, Standing, isr};
+use highwater_core::registration::{LifecycleEffect, LifecycleInput, RegistrationState, isr};
 use highwater_core::replica::FetcherInput;
 use highwater_core::sorted::SortedMap;
 
 /// The maximum number of follow-up actions in one step of a node. A step that needs more is reported as a
 /// livelock (L12).
-const TURNS_MAX: usize = 20_000;
+const FOLLOW_UPS_MAX: usize = 20_000;
 
 /// The maximum time that the write of a new broker epoch to disk waits for other background jobs.
-const REMEMBERING_MAX: Time = 50 * MILLI;
+const EPOCH_WRITE_DELAY_MAX: SimTime = 50 * MILLI;
 
 /// A running broker process: all in-memory state of a simulated node. The process also owns the node's disk
 /// until it terminates.
 #[derive(Debug)]
-pub(crate) struct Process {
-    pub(crate) meta: Meta,
-    pub(crate) broker: Broker,
-    pub(crate) partitions: Partitions,
-    fetches: Fetches,
-    pub(crate) shares: Shares,
-    pub(super) groups: Groups,
+pub(crate) struct SimProcess {
+    pub(crate) meta: MetadataReplica,
+    pub(crate) broker: SimBroker,
+    pub(crate) partitions: NodePartitions,
+    fetches: ConsumerFetches,
+    pub(crate) shares: NodeShareState,
+    pub(super) groups: GroupRequestContext,
     /// Schema registry changes whose tasks are still running in simulated time, keyed by the number in their
     /// timer event.
-    pub(super) schema_proposals: SortedMap<u64, SchemaWork>,
+    pub(super) schema_proposals: SortedMap<u64, PendingSchemaRequest>,
     pub(crate) log_dir: LogDir,
     /// Whether the metadata contains this incarnation's registration. Replicas take roles only after that,
     /// because decisions about the previous incarnation assumed a log that this one may have lost.
-    is_known: bool,
+    is_in_metadata: bool,
     /// The end offset of the metadata that this process has applied.
     pub(super) applied: Offset,
-    connections: Connections,
+    connections: ClientConnections,
     /// The process's tiered-storage state, or `None` if the run has no object store.
-    pub(super) tiering: Option<Tiering>,
+    pub(super) tiering: Option<NodeTiering>,
 }
 
-impl Process {
+impl SimProcess {
     /// Starts a process that recovers its state from the node's disk.
-    pub(crate) fn start(env: &mut Env, disk: MetaDisk, mut log_dir: LogDir) -> Self {
+    pub(crate) fn start(env: &mut SimEnv, disk: MetaDisk, mut log_dir: LogDir) -> Self {
         let directory = disk.directory_id();
         let config = disk.config.clone();
         Self {
-            meta: Meta::open(env, disk),
-            broker: Broker::new(env, &config, directory, &mut log_dir),
-            partitions: Partitions::new(&config),
-            fetches: Fetches::new(&config, env.fresh()),
-            shares: Shares::new(&config, env.fresh()),
-            groups: Groups::default(),
+            meta: MetadataReplica::open(env, disk),
+            broker: SimBroker::new(env, &config, directory, &mut log_dir),
+            partitions: NodePartitions::new(&config),
+            fetches: ConsumerFetches::new(&config, env.next_id()),
+            shares: NodeShareState::new(&config, env.next_id()),
+            groups: GroupRequestContext::default(),
             schema_proposals: SortedMap::new(),
             log_dir,
-            is_known: false,
+            is_in_metadata: false,
             applied: Offset::ZERO,
-            connections: Connections::default(),
-            tiering: Tiering::start(env, &config),
+            connections: ClientConnections::default(),
+            tiering: NodeTiering::start(env, &config),
         }
     }
 
     /// Dispatches a network message to the component that handles it.
-    pub(crate) fn receive(&mut self, env: &mut Env, from: Place, message: Message) {
+    pub(crate) fn receive(&mut self, env: &mut SimEnv, from: EndpointId, message: SimMessage) {
         let broker = broker_of(from as usize);
         match message {
-            Message::Request { id, order, body } => {
-                if self.connections.takes(from, order) {
-                    self.request(env, (from, id), body);
+            SimMessage::SimRequest { id, sequence, body } => {
+                if self.connections.accept(from, sequence) {
+                    self.handle_request(env, (from, id), body);
                 }
             }
-            Message::Response { .. } => unreachable!("nodes send no requests to clients"),
-            Message::Quorum { from, message, payload } => {
-                self.meta.input(env, quorum::Input::Received { from, message, payload });
+            SimMessage::SimResponse { .. } => unreachable!("nodes send no requests to clients"),
+            SimMessage::Quorum { from, message, payload } => {
+                self.meta.input(env, quorum::QuorumInput::Received { from, message, payload });
             }
-            Message::BrokerRequest(request) => self.broker.request(env, &mut self.meta, broker, request),
-            Message::BrokerReply(reply) => self.broker_input(env, Input::Reply(reply)),
-            Message::ReplicaFetch(fetch) => self.partitions.fetched(env, broker, &fetch),
-            Message::ReplicaFetchReply { reply, parts } => {
-                self.partitions.heard(env, broker, FetcherInput::Reply(reply), &parts);
+            SimMessage::BrokerRequest(request) => {
+                self.broker.handle_request(env, &mut self.meta, broker, request)
             }
-            Message::ShareState { correlation, at, request } => {
-                let then = move |env: &mut Env, reply| {
-                    env.send_to(broker, Message::ShareStateReply { correlation, reply });
+            SimMessage::BrokerReply(reply) => self.broker_input(env, LifecycleInput::Reply(reply)),
+            SimMessage::ReplicaFetch(fetch) => self.partitions.handle_follower_fetch(env, broker, &fetch),
+            SimMessage::ReplicaFetchReply { reply, parts } => {
+                self.partitions.fetcher_input(env, broker, FetcherInput::Reply(reply), &parts);
+            }
+            SimMessage::ShareState { correlation, partition: state_partition, request } => {
+                let on_reply = move |env: &mut SimEnv, reply| {
+                    env.send_to(broker, SimMessage::ShareStateReply { correlation, reply });
                 };
-                let cell = self.partitions.cells.get_mut(&at);
-                ask_keeper(env, cell, self.meta.image(), request, then);
+                let cell = self.partitions.cells.get_mut(&state_partition);
+                call_share_coordinator(env, cell, self.meta.image(), request, on_reply);
             }
-            Message::ShareStateReply { correlation, reply } => {
-                self.share(env, |shares, around| shares.answered(around, correlation, Ok(reply)));
+            SimMessage::ShareStateReply { correlation, reply } => {
+                self.step_share_group(env, |shares, context| {
+                    shares.handle_coordinator_reply(context, correlation, Ok(reply))
+                });
             }
-            Message::Transaction(route) => self.transaction_message(env, *route),
-            Message::Link { is_up } => self.link(env, broker, is_up),
+            SimMessage::Transaction(route) => self.transaction_message(env, *route),
+            SimMessage::Link { is_up } => self.handle_link_change(env, broker, is_up),
         }
     }
 
     /// Notifies the quorum, the broker session tracker and the replica fetcher that the connection to `peer` is
     /// established (`is_up`), or that the peer's process has ended.
-    fn link(&mut self, env: &mut Env, peer: BrokerId, is_up: bool) {
-        let (of_quorum, of_fetcher) = match is_up {
-            true => (quorum::Input::LinkUp(peer), FetcherInput::LinkUp),
-            false => (quorum::Input::LinkDown(peer), FetcherInput::LinkReset),
+    fn handle_link_change(&mut self, env: &mut SimEnv, peer: BrokerId, is_up: bool) {
+        let (quorum_input, fetcher_input) = match is_up {
+            true => (quorum::QuorumInput::LinkUp(peer), FetcherInput::LinkUp),
+            false => (quorum::QuorumInput::LinkDown(peer), FetcherInput::LinkReset),
         };
-        self.meta.input(env, of_quorum);
-        self.broker.link(env.clock(), &self.meta, peer, is_up);
-        self.partitions.heard(env, peer, of_fetcher, &[]);
+        self.meta.input(env, quorum_input);
+        self.broker.handle_link_change(env.clock(), &self.meta, peer, is_up);
+        self.partitions.fetcher_input(env, peer, fetcher_input, &[]);
     }
 
     /// Dispatches a client's request to its handler.
-    fn request(&mut self, env: &mut Env, caller: Caller, body: Request) {
+    fn handle_request(&mut self, env: &mut SimEnv, caller: ClientRequestId, body: SimRequest) {
         let cells = &mut self.partitions.cells;
         let unknown = ErrorCode::UnknownTopicOrPartition;
         match body {
-            Request::Metadata => env.respond(caller, Response::Metadata(self.meta.image().clone())),
-            Request::Produce { partition, batch, acks } => match cells.get_mut(&partition) {
+            SimRequest::Metadata => env.respond(caller, SimResponse::Metadata(self.meta.image().clone())),
+            SimRequest::Produce { partition, batch, acks } => match cells.get_mut(&partition) {
                 Some(cell) => cell.produce(env, caller, batch, acks),
-                None => env.respond(caller, Response::Produce(Err(unknown.into()))),
+                None => env.respond(caller, SimResponse::Produce(Err(unknown.into()))),
             },
-            Request::Fetch(request) => self.fetches.request(&mut Logs { env, cells }, caller, *request),
-            Request::Latest { partition, leader_epoch } => {
-                let latest = cells.get(&partition).map(|cell| cell.latest(leader_epoch));
-                env.respond(caller, Response::Latest(latest.unwrap_or(Err(unknown))));
+            SimRequest::Fetch(request) => {
+                self.fetches.handle_request(&mut SimFetchHost { env, cells }, caller, *request)
             }
-            Request::DeleteRecords { partition, permille } => match cells.get_mut(&partition) {
+            SimRequest::LatestOffset { partition, leader_epoch } => {
+                let latest = cells.get(&partition).map(|cell| cell.latest_offset(leader_epoch));
+                env.respond(caller, SimResponse::LatestOffset(latest.unwrap_or(Err(unknown))));
+            }
+            SimRequest::DeleteRecords { partition, permille } => match cells.get_mut(&partition) {
                 Some(cell) => cell.delete_records(env, caller, permille),
-                None => env.respond(caller, Response::RecordsDeleted),
+                None => env.respond(caller, SimResponse::RecordsDeleted),
             },
-            Request::Group { coordinator, request } => self.group_request(env, caller, coordinator, *request),
-            Request::Share(request) => {
-                self.share(env, |shares, around| shares.request(around, caller, *request));
+            SimRequest::Group { coordinator, request } => {
+                self.group_request(env, caller, coordinator, *request)
             }
-            Request::Transactional(ask) => {
-                super::transacting::serve(env, cells, self.meta.image(), caller, *ask);
+            SimRequest::Share(request) => {
+                self.step_share_group(env, |shares, context| {
+                    shares.handle_request(context, caller, *request)
+                });
             }
-            Request::Schemas(call) => self.schema_request(env, caller, *call),
-            Request::Admin(request) => administration::serve(env, &mut self.meta, caller, &request),
+            SimRequest::Transactional(txn_request) => {
+                super::transacting::serve(env, cells, self.meta.image(), caller, *txn_request);
+            }
+            SimRequest::Schemas(call) => self.schema_request(env, caller, *call),
+            SimRequest::Admin(request) => administration::serve(env, &mut self.meta, caller, &request),
         }
     }
 
-    fn transaction_message(&mut self, env: &mut Env, Route { to, message }: Route) {
-        if let Some(cell) = self.partitions.cells.get_mut(&to) {
-            cell.step(env, |core, now| core.transaction_message(now, message));
+    fn transaction_message(
+        &mut self,
+        env: &mut SimEnv,
+        RoutedTxnMessage { destination, message }: RoutedTxnMessage,
+    ) {
+        if let Some(cell) = self.partitions.cells.get_mut(&destination) {
+            cell.step(env, |core, now| core.handle_transaction_message(now, message));
         }
     }
 
     /// Dispatches an expired timer or a completed background operation to the component that scheduled it.
-    pub(crate) fn due(&mut self, env: &mut Env, due: Due) {
+    pub(crate) fn handle_timer(&mut self, env: &mut SimEnv, due: NodeTimer) {
         match due {
-            Due::Cell(partition, due) => {
+            NodeTimer::Cell(partition, due) => {
                 if let Some(cell) = self.partitions.cells.get_mut(&partition) {
-                    cell.due(env, due);
+                    cell.handle_timer(env, due);
                 }
             }
-            Due::Quorum => self.meta.due(env),
-            Due::QuorumFlushed { through, cuts } => self.meta.flushed(env, through, cuts),
-            Due::VoteStored(vote) => self.meta.vote_stored(env, vote),
-            Due::Broker => {
-                let asked = self.broker.due(env, &mut self.meta);
-                self.obey(env, asked);
+            NodeTimer::Quorum => self.meta.handle_timeout(env),
+            NodeTimer::QuorumFlushed { through, truncations } => {
+                self.meta.handle_flushed(env, through, truncations)
             }
-            Due::Remembered(epoch) => {
-                if self.log_dir.remembered <= Some(epoch) {
-                    self.log_dir.remembered = Some(epoch);
-                    self.broker_input(env, Input::Remembered(epoch));
+            NodeTimer::VoteStored(vote) => self.meta.handle_vote_stored(env, vote),
+            NodeTimer::Broker => {
+                let effects = self.broker.handle_timeout(env, &mut self.meta);
+                self.handle_lifecycle_effects(env, effects);
+            }
+            NodeTimer::RegistrationPersisted(epoch) => {
+                if self.log_dir.persisted_broker_epoch <= Some(epoch) {
+                    self.log_dir.persisted_broker_epoch = Some(epoch);
+                    self.broker_input(env, LifecycleInput::EpochPersisted(epoch));
                 }
             }
-            Due::SchemaProposal(number) => self.propose_schema_change(env, number),
-            Due::Tier(due) => self.tier_due(env, due),
-            Due::Fetcher(leader) => self.partitions.fetcher_due(env, leader),
-            Due::Session(follower) => self.partitions.session_due(env, follower),
-            Due::Fetch(fetch) => {
-                self.fetches.due(&mut Logs { env, cells: &mut self.partitions.cells }, fetch);
+            NodeTimer::SchemaProposal(number) => self.propose_schema_change(env, number),
+            NodeTimer::Tier(due) => self.handle_tiering_timer(env, due),
+            NodeTimer::Fetcher(leader) => self.partitions.handle_fetcher_timeout(env, leader),
+            NodeTimer::Session(follower) => self.partitions.handle_session_timeout(env, follower),
+            NodeTimer::Fetch(fetch) => {
+                self.fetches
+                    .handle_timeout(&mut SimFetchHost { env, cells: &mut self.partitions.cells }, fetch);
             }
-            Due::Share(partition) => self.share(env, |shares, around| shares.due(around, partition)),
-            Due::ShareFetch(fetch) => self.share(env, |shares, around| shares.fetch_due(around, fetch)),
-            Due::ShareAnswer(correlation) => {
-                let late = Err(ErrorCode::RequestTimedOut);
-                self.share(env, |shares, around| shares.answered(around, correlation, late));
+            NodeTimer::Share(partition) => {
+                self.step_share_group(env, |shares, context| shares.handle_timeout(context, partition))
+            }
+            NodeTimer::ShareFetch(fetch) => {
+                self.step_share_group(env, |shares, context| shares.handle_fetch_timeout(context, fetch))
+            }
+            NodeTimer::ShareStateTimeout(correlation) => {
+                let timed_out = Err(ErrorCode::RequestTimedOut);
+                self.step_share_group(env, |shares, context| {
+                    shares.handle_coordinator_reply(context, correlation, timed_out)
+                });
             }
         }
     }
 
     /// Runs `step` on the node's share group state, with access to the partition cells and the metadata.
-    fn share(&mut self, env: &mut Env, step: impl FnOnce(&mut Shares, &mut Around<'_>)) {
+    fn step_share_group(
+        &mut self,
+        env: &mut SimEnv,
+        step: impl FnOnce(&mut NodeShareState, &mut ShareStepContext<'_>),
+    ) {
         let (cells, image) = (&mut self.partitions.cells, self.meta.image());
-        step(&mut self.shares, &mut Around { env, cells, image });
+        step(&mut self.shares, &mut ShareStepContext { env, cells, image });
     }
 
     /// Passes an input to the broker lifecycle, and carries out the resulting effects.
-    pub(crate) fn broker_input(&mut self, env: &mut Env, input: Input) {
-        let asked = self.broker.input(env, input);
-        self.obey(env, asked);
+    pub(crate) fn broker_input(&mut self, env: &mut SimEnv, input: LifecycleInput) {
+        let effects = self.broker.input(env, input);
+        self.handle_lifecycle_effects(env, effects);
     }
 
-    fn obey(&mut self, env: &mut Env, asked: Vec<Effect>) {
-        for effect in asked {
+    fn handle_lifecycle_effects(&mut self, env: &mut SimEnv, effects: Vec<LifecycleEffect>) {
+        for effect in effects {
             match effect {
-                Effect::Registered(epoch) => {
-                    let at = env.now + env.load_delay().min(REMEMBERING_MAX);
-                    env.plan(at, Due::Remembered(epoch));
-                    self.partitions.registered(env, epoch);
+                LifecycleEffect::Registered(epoch) => {
+                    let at = env.now + env.load_delay().min(EPOCH_WRITE_DELAY_MAX);
+                    env.schedule(at, NodeTimer::RegistrationPersisted(epoch));
+                    self.partitions.handle_registered(env, epoch);
                 }
-                Effect::Standing(standing) => {
-                    env.tell(format_args!("{standing:?}"));
+                LifecycleEffect::StateChanged(state) => {
+                    env.record_key_event(format_args!("{state:?}"));
                     // Fetch again from the leaders that rejected this broker while it was fenced.
-                    if let Some(epoch) = self.broker.epoch().filter(|_| standing == Standing::Active) {
-                        self.partitions.registered(env, epoch);
+                    if let Some(epoch) = self.broker.epoch().filter(|_| state == RegistrationState::Active) {
+                        self.partitions.handle_registered(env, epoch);
                     }
                 }
-                Effect::IsrAnswered { item, result } => {
-                    let (partition, answer) = (item.partition, isr::answered(item, result));
-                    env.tell(format_args!("receives the ISR reply for {}: {answer:?}", env.truth.name_of(partition)));
+                LifecycleEffect::IsrReply { proposal, result } => {
+                    let (partition, input) = (proposal.partition, isr::to_replica_input(proposal, result));
+                    env.record_key_event(format_args!(
+                        "receives the ISR reply for {}: {input:?}",
+                        env.ground_truth.name_of(partition)
+                    ));
                     if let Some(cell) = self.partitions.cells.get_mut(&partition) {
-                        cell.input(env, answer);
+                        cell.input(env, input);
                     }
                 }
-                Effect::MayStop => {
+                LifecycleEffect::MayStop => {
                     // A failed log cannot be closed cleanly.
                     let is_clean = !self.partitions.cells.values().any(|cell| cell.core().has_failed());
-                    self.log_dir.clean_stop_of = self.broker.epoch().filter(|_| is_clean);
-                    env.hooks.push(Hook::Stopped { node: env.here.node });
+                    self.log_dir.clean_shutdown_epoch = self.broker.epoch().filter(|_| is_clean);
+                    env.hooks.push(OracleHook::Stopped { node: env.current_node.node });
                 }
-                Effect::Send { .. } | Effect::ProducerIds(_) => {}
+                LifecycleEffect::Send { .. } | LifecycleEffect::ProducerIds(_) => {}
             }
         }
     }
 
     /// Runs the follow-up work of the current step until none remains. Reports a livelock (L12) after
     /// `FOLLOW_UPS_MAX` actions.
-    pub(crate) fn settle(&mut self, env: &mut Env) {
-        for _ in 0..TURNS_MAX {
-            if let Some(local) = env.local.pop_front() {
-                self.take(env, local);
-            } else if let Some(answer) = self.meta.answered.pop_front() {
-                self.answer(env, answer);
+    pub(crate) fn run_until_idle(&mut self, env: &mut SimEnv) {
+        for _ in 0..FOLLOW_UPS_MAX {
+            if let Some(local) = env.local_tasks.pop_front() {
+                self.handle_follow_up(env, local);
+            } else if let Some(reply) = self.meta.ready_replies.pop_front() {
+                self.send_controller_reply(env, reply);
             } else if let Some((committed, ready)) = self.meta.committed.pop_front() {
                 self.apply(env, &committed);
                 // Reply only after applying, so that a client that learns of a new topic finds its leaders
                 // serving.
-                ready.into_iter().for_each(|answer| self.answer(env, answer));
-            } else if !self.sees_controller(env)
-                && env.local.is_empty()
-                && self.meta.is_settled()
-                && !self.partitions.hand_in(env)
+                ready.into_iter().for_each(|reply| self.send_controller_reply(env, reply));
+            } else if !self.sync_controller(env)
+                && env.local_tasks.is_empty()
+                && self.meta.is_idle()
+                && !self.partitions.apply_follow_changes(env)
                 && !self.run_cold_reads(env)
             {
                 return;
             }
         }
-        let (node, next) = (env.here.broker(), env.local.front());
-        let what =
-            format!("a step of node {node} does not end; after {TURNS_MAX} follow-up actions the next is {next:?}");
-        env.truth.complain("L12", what);
-        env.local.clear();
+        let (node, next) = (env.current_node.broker(), env.local_tasks.front());
+        let description = format!(
+            "a step of node {node} does not end; after {FOLLOW_UPS_MAX} follow-up actions the next is {next:?}"
+        );
+        env.ground_truth.report_violation("L12", description);
+        env.local_tasks.clear();
     }
 
     /// Starts or stops this node's tracking of broker sessions to match its role in the quorum, and reports the
     /// current controller to the broker lifecycle. Returns whether the controller has changed.
-    fn sees_controller(&mut self, env: &mut Env) -> bool {
+    fn sync_controller(&mut self, env: &mut SimEnv) -> bool {
         let controller = self.meta.quorum().leader().map(|leader| leader.id);
         self.broker.controller_changed(env, &mut self.meta);
-        let is_news = self.broker.knows_another_controller(controller);
-        if is_news {
-            self.broker_input(env, Input::Controller(controller));
+        let has_changed = self.broker.update_controller(controller);
+        if has_changed {
+            self.broker_input(env, LifecycleInput::ControllerChanged(controller));
         }
-        is_news
+        has_changed
     }
 
     /// Applies committed metadata to the node's replicas, group coordinators and broker lifecycle.
-    fn apply(&mut self, env: &mut Env, Committed { image, records }: &Committed) {
-        env.truth.applied(env.here.broker(), image);
+    fn apply(&mut self, env: &mut SimEnv, CommittedMetadata { image, records }: &CommittedMetadata) {
+        env.ground_truth.record_applied_image(env.current_node.broker(), image);
         let (before, next) = (std::mem::replace(&mut self.applied, image.offset()), image.offset());
         if next < before {
-            env.truth.complain("O37", format_args!("the metadata at offset {next} is applied after the metadata at offset {before}"));
+            env.ground_truth.report_violation(
+                "O37",
+                format_args!(
+                    "the metadata at offset {next} is applied after the metadata at offset {before}"
+                ),
+            );
         }
-        let was_known = self.is_known;
-        self.is_known |= image.knows_process(env.here.broker(), self.broker.incarnation());
-        if was_known {
-            self.follow(env, image, records);
-            self.mend(env, image);
-        } else if self.is_known {
-            self.follow_all(env, image);
+        let was_in_metadata = self.is_in_metadata;
+        self.is_in_metadata |= image.has_incarnation(env.current_node.broker(), self.broker.incarnation());
+        if was_in_metadata {
+            self.apply_metadata_changes(env, image, records);
+            self.repair_corrupt_replicas(env, image);
+        } else if self.is_in_metadata {
+            self.open_all_replicas(env, image);
         }
         self.forget_deleted_topics(env, image);
-        self.broker_input(env, Input::TakesHealth(image.takes_replica_health()));
-        self.broker_input(env, Input::Applied(image.offset()));
+        self.broker_input(env, LifecycleInput::HealthReportsEnabled(image.supports_replica_health()));
+        self.broker_input(env, LifecycleInput::Applied(image.offset()));
     }
 
     /// Sends the planned reply to a requester that waited for the controller, or `NotController` if the plan
     /// may not have been committed.
-    fn answer(&mut self, env: &mut Env, (then, result): Answer) {
-        if !matches!(then, Then::Nobody) {
-            env.truth.controller_answers(env.here.broker(), result.unwrap_or_default());
+    fn send_controller_reply(&mut self, env: &mut SimEnv, (waiter, result): ControllerReply) {
+        if !matches!(waiter, CommitWaiter::NoReply) {
+            env.ground_truth.check_controller_reply(env.current_node.broker(), result.unwrap_or_default());
         }
-        match then {
-            Then::Client(caller, code) => {
+        match waiter {
+            CommitWaiter::Client(caller, code) => {
                 let code = result.map_or(ErrorCode::NotController, |_| code);
-                env.respond(caller, Response::Admin(code));
+                env.respond(caller, SimResponse::Admin(code));
             }
-            Then::Broker(asker, outcome) => {
-                self.broker.answer(env, &self.meta, &asker, result.map(|_| outcome));
+            CommitWaiter::Broker(requester, outcome) => {
+                self.broker.reply_to_broker(env, &self.meta, &requester, result.map(|_| outcome));
             }
-            Then::Nobody => {}
+            CommitWaiter::NoReply => {}
         }
     }
 
     /// Carries out one follow-up action that a cell's step has queued for the node.
-    fn take(&mut self, env: &mut Env, local: Local) {
+    fn handle_follow_up(&mut self, env: &mut SimEnv, local: LocalTask) {
         match local {
-            Local::Propose { partition, proposal } => {
-                let (name, at) = (env.truth.name_of(partition), proposal.partition_epoch);
+            LocalTask::ProposeIsr { partition, proposal } => {
+                let (name, partition_epoch) = (env.ground_truth.name_of(partition), proposal.partition_epoch);
                 let ids: Vec<_> = proposal.isr.iter().map(|member| member.broker.0).collect();
-                env.tell(format_args!("proposes {ids:?} for {name} at {at}"));
+                env.record_key_event(format_args!("proposes {ids:?} for {name} at {partition_epoch}"));
                 let registered = |id| self.meta.image().broker(id).map(|registration| registration.epoch);
-                let item = isr::item(partition, &proposal, registered);
-                self.broker_input(env, Input::Alter(item));
+                let item = isr::to_request_item(partition, &proposal, registered);
+                self.broker_input(env, LifecycleInput::ProposeIsr(item));
             }
-            Local::LogFailed { partition } => {
-                self.give_up_damaged(env, partition);
-                self.broker_input(env, Input::Health { partition, is_failed: true });
+            LocalTask::LogFailed { partition } => {
+                self.close_damaged_replica(env, partition);
+                self.broker_input(env, LifecycleInput::Health { partition, is_failed: true });
             }
-            Local::Woken { broker, place } => self.partitions.woken(env, broker, place),
-            Local::FetchNews { watcher, place } => {
-                self.fetches.woken(&mut Logs { env, cells: &mut self.partitions.cells }, &watcher, place);
+            LocalTask::FollowerUpdate { broker, watch: watch_key } => {
+                self.partitions.handle_watch_fired(env, broker, watch_key)
             }
-            Local::ShareNews { partition, watch } => {
-                self.share(env, |shares, around| shares.woken(around, partition, watch));
+            LocalTask::FetchUpdate { watcher, watch: watch_key } => {
+                self.fetches.handle_watch_fired(
+                    &mut SimFetchHost { env, cells: &mut self.partitions.cells },
+                    &watcher,
+                    watch_key,
+                );
             }
-            Local::ShareStoreNews { partition } => {
-                self.share(env, |shares, around| shares.store_answered(around, partition));
+            LocalTask::ShareUpdate { partition, watch } => {
+                self.step_share_group(env, |shares, context| {
+                    shares.handle_watch_fired(context, partition, watch)
+                });
             }
-            Local::ShareAnswered { correlation, answer } => {
-                self.share(env, |shares, around| shares.answered(around, correlation, answer));
+            LocalTask::ShareStoreReadDone { partition } => {
+                self.step_share_group(env, |shares, context| {
+                    shares.handle_store_response(context, partition)
+                });
             }
-            Local::Transaction(message) => match message.route(self.meta.image()) {
-                Some((leader, route)) if leader == env.here.broker() => self.transaction_message(env, route),
-                Some((leader, route)) => env.send_to(leader, Message::Transaction(Box::new(route))),
+            LocalTask::ShareStateReplied { correlation, reply } => {
+                self.step_share_group(env, |shares, context| {
+                    shares.handle_coordinator_reply(context, correlation, reply)
+                });
+            }
+            LocalTask::Transaction(message) => match message.route(self.meta.image()) {
+                Some((leader, route)) if leader == env.current_node.broker() => {
+                    self.transaction_message(env, route)
+                }
+                Some((leader, route)) => env.send_to(leader, SimMessage::Transaction(Box::new(route))),
                 None => {}
             },
-            Local::Matched { caller, at, request } => self.group_request(env, caller, at, *request),
-            Local::Schemas(work) => self.schema_work(env, *work),
-            Local::Moved { partition, change } => self.partitions.follows(partition, change),
+            LocalTask::PatternMatched { caller, coordinator: partition_epoch, request } => {
+                self.group_request(env, caller, partition_epoch, *request)
+            }
+            LocalTask::Schemas(work) => self.advance_schema_request(env, *work),
+            LocalTask::FollowChanged { partition, change } => {
+                self.partitions.queue_follow_change(partition, change)
+            }
         }
     }
 }

@@ -5,20 +5,25 @@
 //! driver.
 
 use super::cell::coordinate;
-use super::meta::Then;
-use super::process::Process;
-use crate::direct::env::{Env, Local};
-use crate::direct::message::{Caller, Due, Response};
-use crate::direct::queue::{MILLI, Time};
-use crate::direct::run::TOPIC;
-use crate::shared::schemas::Answer;
-use highwater_core::coordinator::Question;
-use highwater_core::coordinator::internal_topics::{SCHEMAS, SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID, TopicSettings};
-use highwater_core::coordinator::schemas::{Read, SchemaCoordinator, SchemaRefusal, Write};
+use super::meta::CommitWaiter;
+use super::process::SimProcess;
+use crate::direct::env::{LocalTask, SimEnv};
+use crate::direct::message::{ClientRequestId, NodeTimer, SimResponse};
+use crate::direct::queue::{MILLI, SimTime};
+use crate::direct::run::MAIN_TOPIC;
+use crate::shared::schemas::RegistryResponse;
+use highwater_core::coordinator::CoordinatorRequest;
+use highwater_core::coordinator::internal_topics::{
+    InternalTopicSettings, SCHEMAS, SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID,
+};
+use highwater_core::coordinator::schemas::{Read, SchemaCoordinator, SchemaRejection, Write};
 use highwater_core::ids::{PartitionIndex, TopicPartition};
 use highwater_core::security::{Operation, Resource};
 use highwater_protocol::messages::SchemaRegistryRequest;
-use highwater_registry::{self as registry, Code, Outcome, Problem, Proposal, Rights, Task};
+use highwater_registry::{
+    self as registry, ChangeProposal, RegistryApiError, RegistryErrorCode, RegistryTask, RegistryTaskOutcome,
+    SubjectPermissions,
+};
 use std::sync::Arc;
 
 pub(crate) const PARTITION: TopicPartition =
@@ -26,56 +31,68 @@ pub(crate) const PARTITION: TopicPartition =
 
 /// The maximum simulated duration of a registry task. Other changes can overtake the task's proposal during
 /// that time.
-const TASK_MAX: Time = 30 * MILLI;
+const TASK_DURATION_MAX: SimTime = 30 * MILLI;
 
 /// A request to the schema registry's REST API that a node is processing.
 #[derive(Debug)]
-pub(crate) struct SchemaWork {
-    caller: Caller,
-    request: Arc<registry::Request>,
+pub(crate) struct PendingSchemaRequest {
+    caller: ClientRequestId,
+    request: Arc<registry::RegistryRequest>,
     /// The change that the request proposes. `None` until the request's task has run on the registry's current
     /// state.
-    proposal: Option<Proposal>,
+    proposal: Option<ChangeProposal>,
 }
 
 /// Subject permissions that allow every operation.
-struct AllRights;
+struct AllowAll;
 
-impl Rights for AllRights {
+impl SubjectPermissions for AllowAll {
     fn allows(&self, _: Operation, _: Resource<'_>) -> bool {
         true
     }
 
-    fn denied(&self, _: Operation, _: Resource<'_>) {}
+    fn report_denial(&self, _: Operation, _: Resource<'_>) {}
 }
 
-fn respond(env: &mut Env, caller: Caller, registry::Response { status, body, .. }: registry::Response) {
-    env.respond(caller, Response::Schemas(Answer { status, body }));
+fn respond(
+    env: &mut SimEnv,
+    caller: ClientRequestId,
+    registry::RegistryResponse { status, body, .. }: registry::RegistryResponse,
+) {
+    env.respond(caller, SimResponse::Schemas(RegistryResponse { status, body }));
 }
 
-fn no_leader() -> registry::Response {
-    Problem::new(Code::NoLeader, "This node does not lead the registry.").into()
+fn no_leader() -> registry::RegistryResponse {
+    RegistryApiError::new(RegistryErrorCode::NoLeader, "This node does not lead the registry.").into()
 }
 
-impl Process {
-    pub(super) fn schema_request(&mut self, env: &mut Env, caller: Caller, call: SchemaRegistryRequest) {
+impl SimProcess {
+    pub(super) fn schema_request(
+        &mut self,
+        env: &mut SimEnv,
+        caller: ClientRequestId,
+        call: SchemaRegistryRequest,
+    ) {
         self.create_schemas_topic(env);
-        match registry::Request::parse(&call.method, &call.target, call.body) {
+        match registry::RegistryRequest::parse(&call.method, &call.target, call.body) {
             Ok(request) => {
-                self.schema_work(env, SchemaWork { caller, request: Arc::new(request), proposal: None });
+                self.advance_schema_request(
+                    env,
+                    PendingSchemaRequest { caller, request: Arc::new(request), proposal: None },
+                );
             }
-            Err(problem) => respond(env, caller, problem.into()),
+            Err(error) => respond(env, caller, error.into()),
         }
     }
 
     /// Creates the schemas topic if it is missing and this node is the active controller. Does nothing until
     /// the workload's topic exists, which shows that enough brokers have registered for all replicas.
-    fn create_schemas_topic(&mut self, env: &mut Env) {
+    fn create_schemas_topic(&mut self, env: &mut SimEnv) {
         let image = self.meta.image();
-        if image.topic(SCHEMAS_TOPIC).is_some() || image.topic(TOPIC).is_none() {
+        if image.topic(SCHEMAS_TOPIC).is_some() || image.topic(MAIN_TOPIC).is_none() {
             return;
         }
-        let TopicSettings { partitions, replication_factor, configs } =
+        let InternalTopicSettings { partitions, replication_factor, configs } =
             SCHEMAS.settings(&self.meta.disk.config.broker);
         let configs = Vec::from_iter(configs.iter().map(|(name, value)| (*name, value.as_str())));
         let plan = self.meta.plan(|controller, context| {
@@ -89,33 +106,37 @@ impl Process {
             )
         });
         if let Some(plan) = plan.filter(|plan| !plan.records.is_empty()) {
-            self.meta.submit(env, plan.records, Then::Nobody);
+            self.meta.submit(env, plan.records, CommitWaiter::NoReply);
         }
     }
 
     /// Runs the registry task of a request. If the task has already produced a proposal, delays that proposal
     /// to simulate the task's duration.
-    pub(super) fn schema_work(&mut self, env: &mut Env, work: SchemaWork) {
-        if work.proposal.is_some() {
-            let (number, at) = (env.fresh(), env.now + env.load_delay().min(TASK_MAX));
-            self.schema_proposals.insert(number, work);
-            return env.plan(at, Due::SchemaProposal(number));
+    pub(super) fn advance_schema_request(&mut self, env: &mut SimEnv, pending: PendingSchemaRequest) {
+        if pending.proposal.is_some() {
+            let (number, at) = (env.next_id(), env.now + env.load_delay().min(TASK_DURATION_MAX));
+            self.schema_proposals.insert(number, pending);
+            return env.schedule(at, NodeTimer::SchemaProposal(number));
         }
-        let read = Read(env.here.holds_lease).into_request();
+        let read = Read(env.current_node.holds_lease).into_request();
         let cell = self.partitions.cells.get_mut(&PARTITION);
         coordinate::<SchemaCoordinator>(env, cell, read, move |env, reply| {
-            let snapshot = match Read::answer(reply) {
-                Ok(snapshot) if snapshot.is_current || work.request.is_by_id() => snapshot,
-                _ => return respond(env, work.caller, no_leader()),
+            let snapshot = match Read::from_reply(reply) {
+                Ok(snapshot) if snapshot.is_current || pending.request.is_lookup_by_id() => snapshot,
+                _ => return respond(env, pending.caller, no_leader()),
             };
-            match Task::new(work.request.clone(), snapshot.catalog, Arc::new(AllRights)).run() {
-                Outcome::Response(response) if snapshot.is_current || response.lasting_for.is_some() => {
-                    respond(env, work.caller, response);
+            match RegistryTask::new(pending.request.clone(), snapshot.catalog, Arc::new(AllowAll)).run() {
+                RegistryTaskOutcome::Response(response)
+                    if snapshot.is_current || response.cacheable_for_topic.is_some() =>
+                {
+                    respond(env, pending.caller, response);
                 }
-                Outcome::Response(_) => respond(env, work.caller, no_leader()),
-                Outcome::Proposal(proposal) => {
-                    env.local
-                        .push_back(Local::Schemas(Box::new(SchemaWork { proposal: Some(proposal), ..work })));
+                RegistryTaskOutcome::Response(_) => respond(env, pending.caller, no_leader()),
+                RegistryTaskOutcome::Proposal(proposal) => {
+                    env.local_tasks.push_back(LocalTask::Schemas(Box::new(PendingSchemaRequest {
+                        proposal: Some(proposal),
+                        ..pending
+                    })));
                 }
             }
         });
@@ -123,14 +144,14 @@ impl Process {
 
     /// Submits a delayed proposal to the schema coordinator. If the proposal is stale, the request's task runs
     /// again.
-    pub(super) fn propose_schema_change(&mut self, env: &mut Env, number: u64) {
-        let mut work = self.schema_proposals.remove(&number).expect("a proposal's timer fires only once");
-        let proposal = work.proposal.take().expect("only requests with a proposal are delayed");
+    pub(super) fn propose_schema_change(&mut self, env: &mut SimEnv, number: u64) {
+        let mut pending = self.schema_proposals.remove(&number).expect("a proposal's timer fires only once");
+        let proposal = pending.proposal.take().expect("only requests with a proposal are delayed");
         let write = Write(proposal.change().clone()).into_request();
         let cell = self.partitions.cells.get_mut(&PARTITION);
-        coordinate::<SchemaCoordinator>(env, cell, write, move |env, reply| match Write::answer(reply) {
-            Err(SchemaRefusal::Stale) => env.local.push_back(Local::Schemas(Box::new(work))),
-            answer => respond(env, work.caller, proposal.respond(answer)),
+        coordinate::<SchemaCoordinator>(env, cell, write, move |env, reply| match Write::from_reply(reply) {
+            Err(SchemaRejection::Stale) => env.local_tasks.push_back(LocalTask::Schemas(Box::new(pending))),
+            result => respond(env, pending.caller, proposal.respond(result)),
         });
     }
 }

@@ -8,19 +8,19 @@ use highwater_core::time::Timestamp;
 /// The summaries of a simulated log's segments, oldest first. There is always at least one, and the last is the
 /// active segment.
 #[derive(Clone, Debug)]
-pub(crate) struct Segments {
+pub(crate) struct SegmentSummaries {
     /// The size limit of a segment (`segment.bytes`).
     pub(crate) bytes_max: u64,
     all: Vec<SegmentSummary>,
 }
 
-const fn empty(at: Offset) -> SegmentSummary {
-    SegmentSummary { base_offset: at, next_offset: at, size_bytes: 0, max_timestamp: Timestamp::NONE }
+const fn empty(base_offset: Offset) -> SegmentSummary {
+    SegmentSummary { base_offset, next_offset: base_offset, size_bytes: 0, max_timestamp: Timestamp::NONE }
 }
 
-impl Segments {
-    pub(crate) fn new(at: Offset, bytes_max: u64) -> Self {
-        Self { bytes_max, all: vec![empty(at)] }
+impl SegmentSummaries {
+    pub(crate) fn new(base_offset: Offset, bytes_max: u64) -> Self {
+        Self { bytes_max, all: vec![empty(base_offset)] }
     }
 
     pub(crate) fn all(&self) -> &[SegmentSummary] {
@@ -44,11 +44,11 @@ impl Segments {
 
     /// Updates the segments after the log was truncated to `end`. `remaining` yields the headers of the batches
     /// that are still in the log.
-    pub(crate) fn truncate<'a>(&mut self, end: Offset, left: impl Iterator<Item = &'a BatchHeader>) {
+    pub(crate) fn truncate<'a>(&mut self, end: Offset, remaining: impl Iterator<Item = &'a BatchHeader>) {
         self.all.retain(|segment| segment.base_offset <= end);
-        let base = self.all.pop().map_or(end, |cut| cut.base_offset);
+        let base = self.all.pop().map_or(end, |last| last.base_offset);
         self.all.push(SegmentSummary { next_offset: end, ..empty(base) });
-        left.filter(|header| header.base_offset >= base).for_each(|header| self.append(header));
+        remaining.filter(|header| header.base_offset >= base).for_each(|header| self.append(header));
     }
 
     /// Drops the segments that end at or before `start`. If none remains, starts a new empty segment.

@@ -3,30 +3,34 @@
 //!
 //! The group has no dead-letter topic; the full-node driver covers dead letters.
 
-use super::cell::{Cell, Cells, Waiter, coordinate};
+use super::cell::{PartitionCells, SimPartitionCell, SimPartitionWaiter, coordinate};
 use super::config::NodeConfig;
-use super::here::broker_of;
+use super::step_context::broker_of;
 use super::store::StoredBatch;
-use crate::direct::env::{Env, Local};
-use crate::direct::message::{Caller, Due, Giver, Message, Response, ShareRequest};
-use crate::direct::queue::{MILLI, Time};
-use crate::direct::run::TOPIC;
-use highwater_core::cell::{
-    self, Claimed, Origin, ShareFetchCell, ShareLeader, ShareTask, ShareView, ShareWanted, share_begins_at,
+use crate::direct::env::{LocalTask, SimEnv};
+use crate::direct::message::{
+    ClientRequestId, NodeTimer, SharePartitionOwner, ShareRequest, SimMessage, SimResponse,
 };
-use highwater_core::config::{ShareBegin, ShareGroupConfig};
+use crate::direct::queue::{MILLI, SimTime};
+use crate::direct::run::MAIN_TOPIC;
+use highwater_core::cell::{
+    self, RecordSource, ShareCellStatus, ShareClaimOutcome, ShareFetchCell, ShareFetchHost, ShareFetchParams,
+    ShareTask, share_start_offset,
+};
+use highwater_core::config::{ShareGroupConfig, ShareOffsetReset};
 use highwater_core::coordinator::partition_for;
 use highwater_core::coordinator::share_state::{
-    Kept, ShareKey, ShareStateCoordinator, ShareStateReply, ShareStateRequest,
+    PersistedShareState, ShareKey, ShareStateCoordinator, ShareStateReply, ShareStateRequest,
 };
 use highwater_core::error_code::ErrorCode;
 use highwater_core::fetch::ReadLimit;
 use highwater_core::ids::{LeaderEpoch, Offset, TopicPartition};
 use highwater_core::metadata::MetadataImage;
-use highwater_core::random::first_number;
-use highwater_core::replica::{FetchFrom, Isolation};
+use highwater_core::random::initial_request_id;
+use highwater_core::replica::{ConsumerFetchParams, Isolation};
 use highwater_core::share::{
-    AcknowledgementError, AcquireLimits, Acquired, Holder, Input, Revision, SharePartition, ShareSessions,
+    AcknowledgementError, AcquireLimits, AcquiredRange, HolderId, SharePartition, SharePartitionInput,
+    ShareSessions, StateRevision,
 };
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::{Instant, Now};
@@ -49,373 +53,427 @@ const LATEST: i64 = -1;
 pub(crate) const LOCK_DURATION: Duration = Duration::from_secs(1);
 
 /// The maximum number of times that share fetches are advanced in one step. Exceeding it indicates a livelock.
-const LOOKS_MAX: usize = 1_000;
+const ADVANCES_MAX: usize = 1_000;
 
 /// How long a node waits for the share coordinator's reply before the request times out.
-const ANSWER_TIME_MAX: Time = 2_000 * MILLI;
+const COORDINATOR_TIMEOUT: SimTime = 2_000 * MILLI;
 
 /// Submits a request to the share coordinator in the local partition `cell`, and calls `on_reply` with the
 /// reply.
-pub(crate) fn ask_keeper(
-    env: &mut Env,
-    cell: Option<&mut Cell>,
+pub(crate) fn call_share_coordinator(
+    env: &mut SimEnv,
+    cell: Option<&mut SimPartitionCell>,
     image: &Arc<MetadataImage>,
     request: ShareStateRequest,
-    then: impl FnOnce(&mut Env, ShareStateReply) + Send + 'static,
+    on_reply: impl FnOnce(&mut SimEnv, ShareStateReply) + Send + 'static,
 ) {
-    match request.known(image) {
-        Ok(request) => coordinate::<ShareStateCoordinator>(env, cell, request, then),
-        Err(refused) => then(env, refused),
+    match request.resolve(image) {
+        Ok(request) => coordinate::<ShareStateCoordinator>(env, cell, request, on_reply),
+        Err(rejection) => on_reply(env, rejection),
     }
 }
 
 /// The ground truth about the offset at which the run's share group starts in each partition.
 #[derive(Debug)]
-pub(crate) struct Begins {
+pub(crate) struct ShareStartOffsets {
     /// The share group's offset reset policy.
-    pub(crate) with: ShareBegin,
+    pub(crate) offset_reset: ShareOffsetReset,
     /// The number of partitions that the topic had when the share group first loaded its state for one of them.
     /// `None` before that.
-    partitions: Option<usize>,
+    initial_partition_count: Option<usize>,
     /// The start offset that the reset policy gave in each partition, with the epoch of the leader that chose
     /// it. The choice of the newest leader wins.
-    at: SortedMap<TopicPartition, (Option<LeaderEpoch>, Offset)>,
+    offsets: SortedMap<TopicPartition, (Option<LeaderEpoch>, Offset)>,
 }
 
-impl Default for Begins {
+impl Default for ShareStartOffsets {
     fn default() -> Self {
-        Self { with: ShareBegin::Earliest, partitions: None, at: SortedMap::new() }
+        Self {
+            offset_reset: ShareOffsetReset::Earliest,
+            initial_partition_count: None,
+            offsets: SortedMap::new(),
+        }
     }
 }
 
-impl Begins {
+impl ShareStartOffsets {
     /// Returns the first offset that the share group must consume in a partition. That is 0 if the partition
     /// was added after the group started, or if no start offset is recorded.
-    pub(crate) fn first_of(&self, id: TopicPartition) -> Offset {
-        let is_later = self.partitions.is_some_and(|count| id.partition.0 as usize >= count);
-        self.at.get(&id).map(|(_, at)| *at).filter(|_| !is_later).unwrap_or_default()
+    pub(crate) fn first_offset_of(&self, id: TopicPartition) -> Offset {
+        let was_added_later =
+            self.initial_partition_count.is_some_and(|count| id.partition.0 as usize >= count);
+        self.offsets.get(&id).map(|(_, offset)| *offset).filter(|_| !was_added_later).unwrap_or_default()
     }
 }
 
 /// The parts of a node that share group code can access during one step.
-pub(crate) struct Around<'a> {
-    pub(crate) env: &'a mut Env,
-    pub(crate) cells: &'a mut Cells,
+pub(crate) struct ShareStepContext<'a> {
+    pub(crate) env: &'a mut SimEnv,
+    pub(crate) cells: &'a mut PartitionCells,
     pub(crate) image: &'a Arc<MetadataImage>,
 }
 
-impl Around<'_> {
-    fn leads(&self, partition: TopicPartition) -> Option<LeaderEpoch> {
+impl ShareStepContext<'_> {
+    fn local_leader_epoch(&self, partition: TopicPartition) -> Option<LeaderEpoch> {
         let state = self.image.partition(partition)?;
-        (state.leader == Some(self.env.here.broker())).then_some(state.leader_epoch)
+        (state.leader == Some(self.env.current_node.broker())).then_some(state.leader_epoch)
     }
 }
 
 /// Identifies who waits for the result of an acknowledgement: the id of the share fetch that carried it, and
 /// the partition.
-type Asker = (u64, TopicPartition);
+type AckRequester = (u64, TopicPartition);
 
 /// A partition's share cell, with an id that distinguishes it from earlier share cells of that partition.
 #[derive(Debug)]
-struct Beside {
-    number: u64,
-    cell: cell::ShareCell<Asker, u64>,
+struct ShareCellInstance {
+    instance_id: u64,
+    cell: cell::ShareCell<AckRequester, u64>,
 }
 
 /// A share fetch request that has not been answered yet.
 #[derive(Debug)]
-struct Fetch {
-    wanted: Rc<ShareWanted>,
-    cell: ShareFetchCell<Caller>,
+struct SimPendingShareFetch {
+    params: Rc<ShareFetchParams>,
+    cell: ShareFetchCell<ClientRequestId>,
 }
 
 /// A request to the share coordinator whose reply has not arrived yet.
 #[derive(Debug)]
-struct Asked {
+struct InFlightStateRequest {
     partition: TopicPartition,
-    number: u64,
+    instance_id: u64,
     /// The revision of the state that the request writes, or `None` if the request claims ownership of the
     /// share partition.
-    revision: Option<Revision>,
+    revision: Option<StateRevision>,
 }
 
 /// The share sessions, share cells and pending share requests of one incarnation of a node.
 #[derive(Debug, Default)]
-pub(crate) struct Shares {
+pub(crate) struct NodeShareState {
     sessions: ShareSessions,
-    cells: SortedMap<TopicPartition, Beside>,
-    fetches: SortedMap<u64, Fetch>,
-    asked: SortedMap<u64, Asked>,
+    cells: SortedMap<TopicPartition, ShareCellInstance>,
+    fetches: SortedMap<u64, SimPendingShareFetch>,
+    in_flight: SortedMap<u64, InFlightStateRequest>,
     /// The ids of the pending share fetches that may be able to make progress.
     ready: VecDeque<u64>,
     /// The last id that was assigned to a fetch, a share cell or a coordinator request.
-    last: u64,
+    last_id: u64,
     /// The share group's settings, derived from the broker's settings.
     config: ShareGroupConfig,
 }
 
 /// The result of reading one partition for a share fetch, before the fetch acquires any records.
-struct Look {
+struct SharePartitionView {
     partition: TopicPartition,
-    giver: Giver,
-    at: Option<Offset>,
+    owner: SharePartitionOwner,
+    next_offset: Option<Offset>,
     end: Offset,
     batches: Vec<(Offset, Offset)>,
     bytes: usize,
     /// Whether the read is still waiting for the object store.
-    is_later: bool,
+    is_awaiting_store: bool,
 }
 
-impl Shares {
+impl NodeShareState {
     /// Creates the share state of a process that has just started. Ids start at a number derived from `seed`,
     /// so that a reply to the previous incarnation matches no request of this one.
     pub(crate) fn new(node: &NodeConfig, seed: u64) -> Self {
         let config = MetadataImage::default().share_group_config(broker_of(0), &node.settings, GROUP);
-        Self { last: first_number(seed), config, ..Self::default() }
+        Self { last_id: initial_request_id(seed), config, ..Self::default() }
     }
 
     /// Returns the offset before which the share group has finished all records of `partition`, or `None` if
     /// this node does not serve that share partition.
-    pub(crate) fn finished(&self, partition: TopicPartition) -> Option<Offset> {
+    pub(crate) fn start_offset(&self, partition: TopicPartition) -> Option<Offset> {
         Some(self.cells.get(&partition)?.cell.machine()?.runs().start())
     }
 
     /// Handles a member's share fetch, which acknowledges earlier records and acquires new ones.
-    pub(crate) fn request(&mut self, around: &mut Around<'_>, caller: Caller, request: ShareRequest) {
+    pub(crate) fn handle_request(
+        &mut self,
+        context: &mut ShareStepContext<'_>,
+        caller: ClientRequestId,
+        request: ShareRequest,
+    ) {
         let client = caller.0;
         let key = (GROUP.to_owned(), format!("member-{client}"));
-        let ShareRequest { epoch, partitions, acknowledgements, records_max, appetite } = request;
-        let turn = self.sessions.fetch((key, u64::from(client)), epoch, &partitions, &[], usize::MAX);
-        let turn = match turn {
-            Ok(turn) => turn,
-            Err(code) => return around.env.respond(caller, Response::Share(Err(code))),
+        let ShareRequest { epoch, partitions, acknowledgements, records_max, limits } = request;
+        let session_fetch =
+            self.sessions.fetch((key, u64::from(client)), epoch, &partitions, &[], usize::MAX);
+        let session_fetch = match session_fetch {
+            Ok(session_fetch) => session_fetch,
+            Err(code) => return context.env.respond(caller, SimResponse::Share(Err(code))),
         };
-        self.last += 1;
-        let fetch = self.last;
-        let deadline = around.env.clock().mono + appetite.wait_max;
-        let wanted = ShareWanted {
-            holder: turn.holder,
-            partitions: turn.partitions,
+        self.last_id += 1;
+        let fetch = self.last_id;
+        let deadline = context.env.clock().mono + limits.wait_max;
+        let params = ShareFetchParams {
+            holder: session_fetch.holder,
+            partitions: session_fetch.partitions,
             limits: AcquireLimits { records_max, is_strict: records_max.is_multiple_of(2) },
-            bytes_min: appetite.bytes_min as usize,
-            bytes_max: appetite.bytes_max as usize,
+            bytes_min: limits.bytes_min as usize,
+            bytes_max: limits.bytes_max as usize,
             deadline,
         };
         let mut cell = ShareFetchCell::default();
         acknowledgements.iter().for_each(|_| cell.expect_acknowledgement());
         cell.start(caller);
-        self.fetches.insert(fetch, Fetch { wanted: Rc::new(wanted), cell });
-        for (partition, said) in acknowledgements {
-            let refused = match self.cells.get_mut(&partition) {
-                Some(Beside { cell, .. }) => {
-                    let taken = cell.acknowledge(around.env.clock(), turn.holder, said, (fetch, partition));
-                    taken.err().map(|(_, why)| why)
+        self.fetches.insert(fetch, SimPendingShareFetch { params: Rc::new(params), cell });
+        for (partition, acknowledgement) in acknowledgements {
+            let rejection = match self.cells.get_mut(&partition) {
+                Some(ShareCellInstance { cell, .. }) => {
+                    let result = cell.acknowledge(
+                        context.env.clock(),
+                        session_fetch.holder,
+                        acknowledgement,
+                        (fetch, partition),
+                    );
+                    result.err().map(|(_, error)| error)
                 }
-                None => Some(AcknowledgementError::NotHeld),
+                None => Some(AcknowledgementError::NotAcquired),
             };
-            if let Some(why) = refused {
-                self.acknowledged((fetch, partition), Err(why));
+            if let Some(error) = rejection {
+                self.complete_acknowledgement((fetch, partition), Err(error));
             }
-            self.do_tasks(around, partition);
+            self.run_tasks(context, partition);
         }
-        around.env.wake(deadline, Due::ShareFetch(fetch));
+        context.env.schedule_wakeup(deadline, NodeTimer::ShareFetch(fetch));
         self.ready.push_back(fetch);
-        self.run(around);
+        self.advance_ready_fetches(context);
     }
 
-    fn acknowledged(&mut self, (fetch, partition): Asker, result: Result<(), AcknowledgementError>) {
-        if let Some(waits) = self.fetches.get_mut(&fetch)
-            && waits.cell.acknowledged(partition, result.map_err(AcknowledgementError::code))
+    fn complete_acknowledgement(
+        &mut self,
+        (fetch, partition): AckRequester,
+        result: Result<(), AcknowledgementError>,
+    ) {
+        if let Some(pending) = self.fetches.get_mut(&fetch)
+            && pending.cell.complete_acknowledgement(partition, result.map_err(AcknowledgementError::code))
         {
             self.ready.push_back(fetch);
         }
     }
 
     /// Handles the expiry of a share fetch's deadline.
-    pub(crate) fn fetch_due(&mut self, around: &mut Around<'_>, fetch: u64) {
+    pub(crate) fn handle_fetch_timeout(&mut self, context: &mut ShareStepContext<'_>, fetch: u64) {
         self.ready.push_back(fetch);
-        self.run(around);
+        self.advance_ready_fetches(context);
     }
 
     /// Handles the timer of a partition's share cell. The deadline may have moved since the timer was set.
-    pub(crate) fn due(&mut self, around: &mut Around<'_>, partition: TopicPartition) {
-        let now = around.env.clock();
-        if let Some(Beside { cell, .. }) = self.cells.get_mut(&partition)
-            && cell.due(now, now.mono)
+    pub(crate) fn handle_timeout(&mut self, context: &mut ShareStepContext<'_>, partition: TopicPartition) {
+        let now = context.env.clock();
+        if let Some(ShareCellInstance { cell, .. }) = self.cells.get_mut(&partition)
+            && cell.handle_timeout(now, now.mono)
         {
-            self.claim(around, partition);
+            self.request_ownership(context, partition);
         }
-        if let Some(machine) = self.cells.get(&partition).and_then(|beside| beside.cell.machine()) {
-            around.env.truth.judge("O33", figures_add_up(machine, now));
+        if let Some(machine) = self.cells.get(&partition).and_then(|instance| instance.cell.machine()) {
+            context.env.ground_truth.check("O33", check_share_stats(machine, now));
         }
-        self.do_tasks(around, partition);
-        self.run(around);
+        self.run_tasks(context, partition);
+        self.advance_ready_fetches(context);
     }
 
     /// Advances the share fetches that wait on `partition`, after its watch has fired.
-    pub(crate) fn woken(&mut self, around: &mut Around<'_>, partition: TopicPartition, watch: u64) {
-        if let Some(Beside { cell, .. }) = self.cells.get_mut(&partition) {
-            cell.watch_fired(watch);
-            self.ready.extend(std::iter::from_fn(|| cell.take_waiting()));
-            self.run(around);
+    pub(crate) fn handle_watch_fired(
+        &mut self,
+        context: &mut ShareStepContext<'_>,
+        partition: TopicPartition,
+        watch: u64,
+    ) {
+        if let Some(ShareCellInstance { cell, .. }) = self.cells.get_mut(&partition) {
+            cell.handle_watch_fired(watch);
+            self.ready.extend(std::iter::from_fn(|| cell.pop_waiting_fetch()));
+            self.advance_ready_fetches(context);
         }
     }
 
     /// Advances the share fetches that wait on `partition`, after a read from the object store has completed.
-    pub(crate) fn store_answered(&mut self, around: &mut Around<'_>, partition: TopicPartition) {
-        if let Some(Beside { cell, .. }) = self.cells.get_mut(&partition) {
-            cell.store_watch_fired();
-            self.ready.extend(std::iter::from_fn(|| cell.take_waiting()));
-            self.run(around);
+    pub(crate) fn handle_store_response(
+        &mut self,
+        context: &mut ShareStepContext<'_>,
+        partition: TopicPartition,
+    ) {
+        if let Some(ShareCellInstance { cell, .. }) = self.cells.get_mut(&partition) {
+            cell.handle_store_watch_fired();
+            self.ready.extend(std::iter::from_fn(|| cell.pop_waiting_fetch()));
+            self.advance_ready_fetches(context);
         }
     }
 
     /// Advances the share fetches in the `ready` queue until the queue is empty.
-    fn run(&mut self, around: &mut Around<'_>) {
-        for looked in 0.. {
+    fn advance_ready_fetches(&mut self, context: &mut ShareStepContext<'_>) {
+        for advances in 0.. {
             let Some(fetch) = self.ready.pop_front() else { return };
-            assert!(looked < LOOKS_MAX, "livelock: share fetches keep waking each other");
-            self.advance(around, fetch);
+            assert!(advances < ADVANCES_MAX, "livelock: share fetches keep waking each other");
+            self.advance(context, fetch);
         }
     }
 
-    fn advance(&mut self, around: &mut Around<'_>, number: u64) {
-        let Some(wanted) = self.fetches.get(&number).map(|fetch| fetch.wanted.clone()) else { return };
-        if let Some((caller, answers)) = wanted.advance(&mut Reading { shares: self, around, number }) {
-            self.fetches.remove(&number);
-            around.env.respond(caller, Response::Share(Ok(answers)));
+    fn advance(&mut self, context: &mut ShareStepContext<'_>, fetch_id: u64) {
+        let Some(params) = self.fetches.get(&fetch_id).map(|fetch| fetch.params.clone()) else { return };
+        if let Some((caller, results)) =
+            params.advance(&mut SimShareFetchHost { shares: self, context, fetch_id })
+        {
+            self.fetches.remove(&fetch_id);
+            context.env.respond(caller, SimResponse::Share(Ok(results)));
         }
     }
 
     /// Reads the batches that a share fetch could acquire from `partition`. The first read in a leader epoch
     /// opens a share cell, which requests ownership of the group's state.
-    fn look(
+    fn read_partition(
         &mut self,
-        around: &mut Around<'_>,
+        context: &mut ShareStepContext<'_>,
         partition: TopicPartition,
         limit: ReadLimit,
-    ) -> Result<Look, ErrorCode> {
-        let leader_epoch = around.leads(partition).ok_or(ErrorCode::NotLeaderOrFollower)?;
-        let known = self.cells.get(&partition);
-        if known.is_none_or(|known| known.cell.is_spent(leader_epoch)) {
-            self.begin(around, partition, leader_epoch);
+    ) -> Result<SharePartitionView, ErrorCode> {
+        let leader_epoch = context.local_leader_epoch(partition).ok_or(ErrorCode::NotLeaderOrFollower)?;
+        let existing = self.cells.get(&partition);
+        if existing.is_none_or(|existing| existing.cell.should_replace(leader_epoch)) {
+            self.open_share_cell(context, partition, leader_epoch);
         }
-        let beside = self.cells.get_mut(&partition).expect("the share cell exists or was just opened");
-        let number = u64::from(around.env.here.life) << 32 | beside.number;
-        let giver = Giver { leader_epoch, number };
-        let nothing = Look {
+        let instance = self.cells.get_mut(&partition).expect("the share cell exists or was just opened");
+        let number = u64::from(context.env.current_node.incarnation) << 32 | instance.instance_id;
+        let owner = SharePartitionOwner { leader_epoch, instance: number };
+        let empty = SharePartitionView {
             partition,
-            giver,
-            at: None,
+            owner,
+            next_offset: None,
             end: Offset::ZERO,
             batches: Vec::new(),
             bytes: 0,
-            is_later: false,
+            is_awaiting_store: false,
         };
-        let at = match beside.cell.view(around.env.clock()) {
-            ShareView::Serving(Some(at), _) => at,
-            ShareView::Serving(None, _) | ShareView::Claiming => return Ok(nothing),
-            ShareView::Over(code) => return Err(code),
+        let next_offset = match instance.cell.status(context.env.clock()) {
+            ShareCellStatus::Serving(Some(next_offset), _) => next_offset,
+            ShareCellStatus::Serving(None, _) | ShareCellStatus::Claiming => return Ok(empty),
+            ShareCellStatus::Closed(code) => return Err(code),
         };
-        let from = FetchFrom {
-            offset: at,
+        let from = ConsumerFetchParams {
+            offset: next_offset,
             current_leader_epoch: Some(leader_epoch),
             last_fetched_epoch: None,
             isolation: Isolation::ReadUncommitted,
-            from_follower: false,
+            allow_follower: false,
         };
-        let read = around.cells.get_mut(&partition).map(|led| led.fetch(around.env, from, limit));
+        let read = context
+            .cells
+            .get_mut(&partition)
+            .map(|partition_cell| partition_cell.fetch(context.env, from, limit));
         match read.unwrap_or(Err(ErrorCode::NotLeaderOrFollower)) {
             Ok(fetched) => {
-                let ends = |stored: &StoredBatch| {
+                let offset_range = |stored: &StoredBatch| {
                     let header = stored.header();
                     (header.base_offset, header.next_offset().plus(-1))
                 };
-                let batches = fetched.records.iter().map(ends).collect();
-                around.env.totals.tier.shared_cold_reads += u64::from(fetched.origin == Origin::Store);
-                Ok(Look {
-                    at: Some(at),
-                    end: fetched.bounds.news_beyond(from.isolation),
+                let batches = fetched.records.iter().map(offset_range).collect();
+                context.env.totals.tier.shared_cold_reads += u64::from(fetched.source == RecordSource::Store);
+                Ok(SharePartitionView {
+                    next_offset: Some(next_offset),
+                    end: fetched.bounds.watch_offset(from.isolation),
                     batches,
-                    bytes: fetched.bytes_there,
-                    is_later: fetched.origin == Origin::Later,
-                    ..nothing
+                    bytes: fetched.bytes_available,
+                    is_awaiting_store: fetched.source == RecordSource::StorePending,
+                    ..empty
                 })
             }
             // An object in the store is damaged or missing. The group waits until an operator restores it.
             Err(ErrorCode::CorruptMessage)
-                if around.cells[&partition].replica().cold_pointer(at).is_some() =>
+                if context.cells[&partition].replica().cold_pointer(next_offset).is_some() =>
             {
-                Ok(Look { at: Some(at), end: around.cells[&partition].replica().high_watermark(), ..nothing })
+                Ok(SharePartitionView {
+                    next_offset: Some(next_offset),
+                    end: context.cells[&partition].replica().high_watermark(),
+                    ..empty
+                })
             }
-            Err(ErrorCode::OffsetOutOfRange) if at < around.cells[&partition].replica().log_start() => {
-                let log_start = around.cells[&partition].replica().log_start();
-                beside.cell.input(around.env.clock(), Input::LogStart(log_start));
-                self.do_tasks(around, partition);
-                self.look(around, partition, limit)
+            Err(ErrorCode::OffsetOutOfRange)
+                if next_offset < context.cells[&partition].replica().log_start() =>
+            {
+                let log_start = context.cells[&partition].replica().log_start();
+                instance.cell.handle_input(context.env.clock(), SharePartitionInput::LogStart(log_start));
+                self.run_tasks(context, partition);
+                self.read_partition(context, partition, limit)
             }
             // A new leader does not know the high watermark yet.
             Err(ErrorCode::OffsetOutOfRange | ErrorCode::OffsetNotAvailable) => {
-                Ok(Look { at: Some(at), ..nothing })
+                Ok(SharePartitionView { next_offset: Some(next_offset), ..empty })
             }
             Err(code) => {
-                self.end(around, partition, code);
+                self.close_share_cell(context, partition, code);
                 Err(code)
             }
         }
     }
 
-    fn begin(&mut self, around: &mut Around<'_>, partition: TopicPartition, leader_epoch: LeaderEpoch) {
-        self.end(around, partition, ErrorCode::NotLeaderOrFollower);
-        self.last += 1;
+    fn open_share_cell(
+        &mut self,
+        context: &mut ShareStepContext<'_>,
+        partition: TopicPartition,
+        leader_epoch: LeaderEpoch,
+    ) {
+        self.close_share_cell(context, partition, ErrorCode::NotLeaderOrFollower);
+        self.last_id += 1;
         let config = ShareGroupConfig {
-            begins_at: around.env.truth.begins.with,
+            offset_reset: context.env.ground_truth.share_starts.offset_reset,
             // No delivery limit: responses can be lost, and then no member sees the records in them.
             deliveries_max: u16::MAX,
             ..self.config.clone()
         };
         let key = ShareKey { group_id: GROUP.to_owned(), partition };
         let cell = cell::ShareCell::new(key, leader_epoch, Arc::new(config));
-        self.cells.insert(partition, Beside { number: self.last, cell });
-        self.claim(around, partition);
+        self.cells.insert(partition, ShareCellInstance { instance_id: self.last_id, cell });
+        self.request_ownership(context, partition);
     }
 
-    fn end(&mut self, around: &mut Around<'_>, partition: TopicPartition, code: ErrorCode) {
-        let Some(Beside { cell, .. }) = self.cells.get_mut(&partition) else { return };
-        cell.end(code);
-        if let Some(token) = cell.unwatch()
-            && let Some(led) = around.cells.get_mut(&partition)
+    fn close_share_cell(
+        &mut self,
+        context: &mut ShareStepContext<'_>,
+        partition: TopicPartition,
+        code: ErrorCode,
+    ) {
+        let Some(ShareCellInstance { cell, .. }) = self.cells.get_mut(&partition) else { return };
+        cell.close(code);
+        if let Some(token) = cell.take_watch()
+            && let Some(partition_cell) = context.cells.get_mut(&partition)
         {
-            led.forget(around.env, token);
+            partition_cell.cancel_waiter(context.env, token);
         }
-        self.do_tasks(around, partition);
+        self.run_tasks(context, partition);
     }
 
-    fn claim(&mut self, around: &mut Around<'_>, partition: TopicPartition) {
-        if let Some(Beside { cell, .. }) = self.cells.get(&partition) {
-            let request = cell.claim();
-            self.ask(around, partition, None, request);
+    fn request_ownership(&mut self, context: &mut ShareStepContext<'_>, partition: TopicPartition) {
+        if let Some(ShareCellInstance { cell, .. }) = self.cells.get(&partition) {
+            let request = cell.claim_request();
+            self.send_state_request(context, partition, None, request);
         }
     }
 
     /// Re-arms the timer of a partition's share cell, and runs the cell's pending tasks.
-    fn do_tasks(&mut self, around: &mut Around<'_>, partition: TopicPartition) {
-        let Some(Beside { cell, .. }) = self.cells.get_mut(&partition) else { return };
+    fn run_tasks(&mut self, context: &mut ShareStepContext<'_>, partition: TopicPartition) {
+        let Some(ShareCellInstance { cell, .. }) = self.cells.get_mut(&partition) else { return };
         if let Some(next) = cell.deadline_to_arm() {
-            around.env.wake(next, Due::Share(partition));
+            context.env.schedule_wakeup(next, NodeTimer::Share(partition));
         }
-        if !cell.begin_turn() {
+        if !cell.try_start_draining() {
             return;
         }
-        while let Some(task) = self.cells.get_mut(&partition).and_then(|beside| beside.cell.next_task()) {
+        while let Some(task) = self.cells.get_mut(&partition).and_then(|instance| instance.cell.next_task()) {
             match task {
-                ShareTask::Acknowledged(asker, result) => self.acknowledged(asker, result),
-                ShareTask::Store(revision, request) => self.ask(around, partition, Some(revision), request),
-                ShareTask::Wake => {
-                    let Some(Beside { cell, .. }) = self.cells.get_mut(&partition) else { break };
-                    self.ready.extend(std::iter::from_fn(|| cell.take_waiting()));
+                ShareTask::Acknowledged(requester, result) => {
+                    self.complete_acknowledgement(requester, result)
                 }
-                ShareTask::Bury(_) => unreachable!("the group has no dead-letter topic"),
+                ShareTask::Store(revision, request) => {
+                    self.send_state_request(context, partition, Some(revision), request)
+                }
+                ShareTask::Wake => {
+                    let Some(ShareCellInstance { cell, .. }) = self.cells.get_mut(&partition) else { break };
+                    self.ready.extend(std::iter::from_fn(|| cell.pop_waiting_fetch()));
+                }
+                ShareTask::WriteDeadLetters(_) => unreachable!("the group has no dead-letter topic"),
                 ShareTask::Paused => {}
             }
         }
@@ -423,180 +481,215 @@ impl Shares {
 
     /// Sends a request to the group's share coordinator. [`NodeShareState::handle_coordinator_reply`] receives
     /// the reply or the timeout.
-    fn ask(
+    fn send_state_request(
         &mut self,
-        around: &mut Around<'_>,
+        context: &mut ShareStepContext<'_>,
         partition: TopicPartition,
-        revision: Option<Revision>,
+        revision: Option<StateRevision>,
         request: ShareStateRequest,
     ) {
-        let Some(Beside { number, .. }) = self.cells.get(&partition) else { return };
-        let asked = Asked { partition, number: *number, revision };
-        self.last += 1;
-        let correlation = self.last;
-        self.asked.insert(correlation, asked);
-        around.env.plan(around.env.now + ANSWER_TIME_MAX, Due::ShareAnswer(correlation));
-        let keeper = around.image.topic(SHARE_STATE_TOPIC).and_then(|topic| {
+        let Some(ShareCellInstance { instance_id, .. }) = self.cells.get(&partition) else { return };
+        let in_flight = InFlightStateRequest { partition, instance_id: *instance_id, revision };
+        self.last_id += 1;
+        let correlation = self.last_id;
+        self.in_flight.insert(correlation, in_flight);
+        context
+            .env
+            .schedule(context.env.now + COORDINATOR_TIMEOUT, NodeTimer::ShareStateTimeout(correlation));
+        let coordinator = context.image.topic(SHARE_STATE_TOPIC).and_then(|topic| {
             let index = partition_for(GROUP, topic.partition_count());
             let leader = topic.partitions.get(&index)?.leader?;
             Some((TopicPartition { topic_id: topic.id, partition: index }, leader))
         });
-        let Some((at, leader)) = keeper else {
-            let unknown = Err(ErrorCode::CoordinatorNotAvailable);
-            return around.env.local.push_back(Local::ShareAnswered { correlation, answer: unknown });
+        let Some((state_partition, leader)) = coordinator else {
+            let unavailable = Err(ErrorCode::CoordinatorNotAvailable);
+            return context
+                .env
+                .local_tasks
+                .push_back(LocalTask::ShareStateReplied { correlation, reply: unavailable });
         };
-        if leader == around.env.here.broker() {
-            let then = move |env: &mut Env, reply| {
-                env.local.push_back(Local::ShareAnswered { correlation, answer: Ok(reply) });
+        if leader == context.env.current_node.broker() {
+            let on_reply = move |env: &mut SimEnv, reply| {
+                env.local_tasks.push_back(LocalTask::ShareStateReplied { correlation, reply: Ok(reply) });
             };
-            let cell = around.cells.get_mut(&at);
-            return ask_keeper(around.env, cell, around.image, request, then);
+            let cell = context.cells.get_mut(&state_partition);
+            return call_share_coordinator(context.env, cell, context.image, request, on_reply);
         }
-        let message = Message::ShareState { correlation, at, request };
-        around.env.send_to(leader, message);
+        let message = SimMessage::ShareState { correlation, partition: state_partition, request };
+        context.env.send_to(leader, message);
     }
 
     /// Handles the share coordinator's reply to a request. `reply` is an error if the coordinator was
     /// unavailable or the request timed out.
-    pub(crate) fn answered(
+    pub(crate) fn handle_coordinator_reply(
         &mut self,
-        around: &mut Around<'_>,
+        context: &mut ShareStepContext<'_>,
         correlation: u64,
-        answer: Result<ShareStateReply, ErrorCode>,
+        reply: Result<ShareStateReply, ErrorCode>,
     ) {
-        let Some(Asked { partition, number, revision }) = self.asked.remove(&correlation) else { return };
-        let now = around.env.clock();
-        let known = self.cells.get_mut(&partition).filter(|beside| beside.number == number);
-        let Some(Beside { cell, .. }) = known else { return };
-        let over = match revision {
-            Some(revision) => cell.stored(now, revision, answer).err(),
-            None => match Claimed::of(answer) {
-                Claimed::Kept(kept) => {
-                    let partitions = around.env.truth.partitions_of(TOPIC).count();
-                    around.env.truth.begins.partitions.get_or_insert(partitions);
-                    match begin(around, cell, &kept, partition) {
-                        Ok((begins_at, log_start)) => cell.serve(now, &kept, begins_at, log_start),
-                        Err(_) => cell.claim_again(now),
+        let Some(InFlightStateRequest { partition, instance_id, revision }) =
+            self.in_flight.remove(&correlation)
+        else {
+            return;
+        };
+        let now = context.env.clock();
+        let existing = self.cells.get_mut(&partition).filter(|instance| instance.instance_id == instance_id);
+        let Some(ShareCellInstance { cell, .. }) = existing else { return };
+        let fatal_error = match revision {
+            Some(revision) => cell.handle_write_result(now, revision, reply).err(),
+            None => match ShareClaimOutcome::from_reply(reply) {
+                ShareClaimOutcome::Granted(persisted) => {
+                    let partitions = context.env.ground_truth.partitions_of(MAIN_TOPIC).count();
+                    context.env.ground_truth.share_starts.initial_partition_count.get_or_insert(partitions);
+                    match resolve_start_offsets(context, cell, &persisted, partition) {
+                        Ok((start_offset, log_start)) => {
+                            cell.start_serving(now, &persisted, start_offset, log_start)
+                        }
+                        Err(_) => cell.schedule_claim_retry(now),
                     }
                     None
                 }
-                Claimed::Deposed => {
+                ShareClaimOutcome::Deposed => {
                     cell.depose();
                     None
                 }
-                Claimed::Again => {
-                    cell.claim_again(now);
+                ShareClaimOutcome::Retry => {
+                    cell.schedule_claim_retry(now);
                     None
                 }
             },
         };
-        if let Some(code) = over {
-            self.end(around, partition, code);
+        if let Some(code) = fatal_error {
+            self.close_share_cell(context, partition, code);
         }
-        self.do_tasks(around, partition);
-        self.run(around);
+        self.run_tasks(context, partition);
+        self.advance_ready_fetches(context);
     }
 }
 
 /// The host through which one share fetch reads partitions and acquires records.
-struct Reading<'a, 'b> {
-    shares: &'a mut Shares,
-    around: &'a mut Around<'b>,
-    number: u64,
+struct SimShareFetchHost<'a, 'b> {
+    shares: &'a mut NodeShareState,
+    context: &'a mut ShareStepContext<'b>,
+    fetch_id: u64,
 }
 
-impl ShareLeader for Reading<'_, '_> {
-    type Asker = Caller;
-    type Look = Look;
-    type Records = Option<Giver>;
+impl ShareFetchHost for SimShareFetchHost<'_, '_> {
+    type Requester = ClientRequestId;
+    type PartitionView = SharePartitionView;
+    type Records = Option<SharePartitionOwner>;
 
-    fn with_fetch<T>(&mut self, step: impl FnOnce(&mut ShareFetchCell<Caller>) -> T) -> T {
-        step(&mut self.shares.fetches.get_mut(&self.number).expect("a share fetch stays pending until its response is sent").cell)
+    fn with_fetch<T>(&mut self, step: impl FnOnce(&mut ShareFetchCell<ClientRequestId>) -> T) -> T {
+        step(
+            &mut self
+                .shares
+                .fetches
+                .get_mut(&self.fetch_id)
+                .expect("a share fetch stays pending until its response is sent")
+                .cell,
+        )
     }
 
     fn now(&self) -> Instant {
-        self.around.env.clock().mono
+        self.context.env.clock().mono
     }
 
-    fn look(&mut self, at: TopicPartition, _: usize, limit: ReadLimit) -> Result<(Look, usize), ErrorCode> {
-        let look = self.shares.look(self.around, at, limit)?;
-        let bytes = look.bytes;
-        Ok((look, bytes))
+    fn peek(
+        &mut self,
+        partition: TopicPartition,
+        _: usize,
+        limit: ReadLimit,
+    ) -> Result<(SharePartitionView, usize), ErrorCode> {
+        let view = self.shares.read_partition(self.context, partition, limit)?;
+        let bytes = view.bytes;
+        Ok((view, bytes))
     }
 
-    fn acquire(&mut self, look: &Look, by: Holder, limits: AcquireLimits) -> (Vec<Acquired>, Option<Giver>) {
-        let beside = self.shares.cells.get_mut(&look.partition).filter(|_| !look.batches.is_empty());
-        let Some(Beside { cell, .. }) = beside else { return (Vec::new(), None) };
-        let acquired = cell.acquire(self.around.env.clock(), by, look.batches.clone(), limits);
-        self.shares.do_tasks(self.around, look.partition);
-        (acquired, Some(look.giver))
+    fn acquire(
+        &mut self,
+        view: &SharePartitionView,
+        holder: HolderId,
+        limits: AcquireLimits,
+    ) -> (Vec<AcquiredRange>, Option<SharePartitionOwner>) {
+        let instance = self.shares.cells.get_mut(&view.partition).filter(|_| !view.batches.is_empty());
+        let Some(ShareCellInstance { cell, .. }) = instance else { return (Vec::new(), None) };
+        let acquired = cell.acquire(self.context.env.clock(), holder, view.batches.clone(), limits);
+        self.shares.run_tasks(self.context, view.partition);
+        (acquired, Some(view.owner))
     }
 
-    fn wait(&mut self, look: &Look) -> bool {
-        let Self { shares, around, number } = self;
-        let Some(Beside { cell, .. }) = shares.cells.get_mut(&look.partition) else { return false };
-        let is_other = |fetch: &u64| fetch != number && shares.fetches.contains_key(fetch);
-        if !cell.wait(around.env.clock(), *number, (look.at, look.end), is_other) {
+    fn wait(&mut self, view: &SharePartitionView) -> bool {
+        let Self { shares, context, fetch_id } = self;
+        let Some(ShareCellInstance { cell, .. }) = shares.cells.get_mut(&view.partition) else {
+            return false;
+        };
+        let is_other = |fetch: &u64| fetch != fetch_id && shares.fetches.contains_key(fetch);
+        if !cell.add_waiting_fetch(context.env.clock(), *fetch_id, (view.next_offset, view.end), is_other) {
             return false;
         }
-        if let Some((watch, beyond, _)) = cell.watch(around.env.clock())
-            && let Some(led) = around.cells.get_mut(&look.partition)
+        if let Some((watch, beyond, _)) = cell.prepare_watch(context.env.clock())
+            && let Some(partition_cell) = context.cells.get_mut(&view.partition)
         {
-            let token = led.watch(around.env, Waiter::Group { watch }, beyond);
-            if !cell.watched(watch, token) {
-                led.forget(around.env, token);
+            let token = partition_cell.watch(context.env, SimPartitionWaiter::ShareGroup { watch }, beyond);
+            if !cell.register_watch(watch, token) {
+                partition_cell.cancel_waiter(context.env, token);
             }
         }
-        if let Some((at, led)) = look.at.zip(around.cells.get_mut(&look.partition))
-            && look.is_later
-            && cell.watch_store()
+        if let Some((offset, partition_cell)) = view.next_offset.zip(context.cells.get_mut(&view.partition))
+            && view.is_awaiting_store
+            && cell.arm_store_watch()
         {
-            led.watch_store(around.env, Waiter::GroupAtStore, at);
+            partition_cell.watch_store(context.env, SimPartitionWaiter::ShareColdRead, offset);
         }
         true
     }
 
-    fn give_back(&mut self, at: TopicPartition, by: Holder, acquired: Vec<Acquired>) {
-        if let Some(Beside { cell, .. }) = self.shares.cells.get_mut(&at) {
-            cell.input(self.around.env.clock(), Input::Return { by, acquired });
-            self.shares.do_tasks(self.around, at);
+    fn release_unsent(&mut self, partition: TopicPartition, holder: HolderId, acquired: Vec<AcquiredRange>) {
+        if let Some(ShareCellInstance { cell, .. }) = self.shares.cells.get_mut(&partition) {
+            cell.handle_input(self.context.env.clock(), SharePartitionInput::Return { holder, acquired });
+            self.shares.run_tasks(self.context, partition);
         }
     }
 }
 
 /// Checks O33: the stats that operators see cover every record that is acquired or waiting for a retry, with
 /// its delivery count and its time.
-fn figures_add_up(machine: &SharePartition, now: Now) -> Result<(), String> {
-    let figures = machine.figures(now);
-    let delivered: usize = figures.deliveries.values().sum();
-    let is_sound = figures.held == machine.held()
-        && figures.held + figures.pausing <= delivered
-        && figures.held_longest.is_some() == (figures.held > 0)
-        && figures.next_retry.is_some() == (figures.pausing > 0);
-    if is_sound {
+fn check_share_stats(machine: &SharePartition, now: Now) -> Result<(), String> {
+    let stats = machine.stats(now);
+    let delivered: usize = stats.deliveries.values().sum();
+    let is_consistent = stats.acquired == machine.acquired_count()
+        && stats.acquired + stats.backing_off <= delivered
+        && stats.oldest_lock_age.is_some() == (stats.acquired > 0)
+        && stats.next_retry.is_some() == (stats.backing_off > 0);
+    if is_consistent {
         return Ok(());
     }
-    Err(format!("members hold {} records, but the stats report {figures:?}", machine.held()))
+    Err(format!("members hold {} records, but the stats report {stats:?}", machine.acquired_count()))
 }
 
 /// Returns the share group's start offset and the partition's log start offset. The start offset comes from the
 /// reset policy; it is 0, and irrelevant, if `persisted` already has one.
-fn begin(
-    around: &mut Around<'_>,
-    cell: &cell::ShareCell<Asker, u64>,
-    kept: &Kept,
+fn resolve_start_offsets(
+    context: &mut ShareStepContext<'_>,
+    cell: &cell::ShareCell<AckRequester, u64>,
+    persisted: &PersistedShareState,
     partition: TopicPartition,
 ) -> Result<(Offset, Offset), ErrorCode> {
-    let led = around.cells.get(&partition).ok_or(ErrorCode::NotLeaderOrFollower)?;
-    let log_start = led.replica().log_start();
-    if kept.at.is_some() {
+    let partition_cell = context.cells.get(&partition).ok_or(ErrorCode::NotLeaderOrFollower)?;
+    let log_start = partition_cell.replica().log_start();
+    if persisted.revision_and_start.is_some() {
         return Ok((Offset::ZERO, log_start));
     }
-    let list =
-        |timestamp| if timestamp == LATEST { led.latest(None).map(|(end, _)| end) } else { Ok(log_start) };
-    let begins_at = share_begins_at(cell.config(), around.env.clock().wall, list)?;
-    let chosen = (around.leads(partition), begins_at);
-    let known = around.env.truth.begins.at.entry(partition).or_insert(chosen);
-    *known = chosen.max(*known);
-    Ok((begins_at, log_start))
+    let list_offset = |timestamp| {
+        if timestamp == LATEST {
+            partition_cell.latest_offset(None).map(|(end, _)| end)
+        } else {
+            Ok(log_start)
+        }
+    };
+    let start_offset = share_start_offset(cell.config(), context.env.clock().wall, list_offset)?;
+    let chosen = (context.local_leader_epoch(partition), start_offset);
+    let existing = context.env.ground_truth.share_starts.offsets.entry(partition).or_insert(chosen);
+    *existing = chosen.max(*existing);
+    Ok((start_offset, log_start))
 }

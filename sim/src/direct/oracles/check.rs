@@ -1,57 +1,61 @@
 //! Oracles for a single partition replica. They check the replica's state against its log, the metadata and the
 //! ground truth.
 
+use super::ground_truth::GroundTruth;
 use super::promises;
-use super::truth::Truth;
-use crate::direct::env::{Env, Hook};
+use crate::direct::env::{OracleHook, SimEnv};
 use crate::direct::mirror::has_old_records;
-use crate::direct::node::cell::Cell;
+use crate::direct::node::cell::SimPartitionCell;
 use crate::shared::check::producers::{ProducerModel, is_promoted_in};
 use highwater_core::coordinator::group::GroupCoordinator;
 use highwater_core::ids::{BrokerId, Offset, TopicPartition};
 use highwater_core::metadata::{BrokerState, MetadataImage, PartitionState};
-use highwater_core::replica::{Epochs, FetchOutcome, Role};
+use highwater_core::replica::{FetchOutcome, LeaderEpochIndex, ReplicaRole};
 
 /// Checks a partition cell after each of its steps. A replica may fail only if its disk has failed or its log
 /// is damaged (O45), and a follower may report only records that its disk holds (O44). Also reports the
 /// progress of a leader's high watermark to the ground truth.
-pub(crate) fn after_step(env: &mut Env, cell: &mut Cell) {
-    if !env.truth.is_checking {
+pub(crate) fn after_step(env: &mut SimEnv, cell: &mut SimPartitionCell) {
+    if !env.ground_truth.is_checking {
         return;
     }
     cell.core().assert_invariants();
     let end = cell.log().end();
     if std::mem::replace(&mut cell.audited_end, end) != end {
-        env.truth.judge("O24", cell.core().coordinators().audit());
+        env.ground_truth.check("O24", cell.core().coordinators().audit());
     }
-    let is_damaged = cell.core().is_damaged() && cell.log().damage_from(Offset::ZERO).is_some();
+    let is_damaged = cell.core().is_damaged() && cell.log().first_damage_from(Offset::ZERO).is_some();
     if cell.core().has_failed() && !cell.storage.has_failed() && !is_damaged {
-        let name = env.truth.name_of(cell.id());
-        env.truth.complain("O45", format_args!("the log of {name} has failed without a disk failure"));
+        let name = env.ground_truth.name_of(cell.id());
+        env.ground_truth
+            .report_violation("O45", format_args!("the log of {name} has failed without a disk failure"));
     }
     if !env.has_died() {
-        env.truth.judge("O44", promises::of_follower(cell.replica(), cell.log()));
+        env.ground_truth.check("O44", promises::check_follower(cell.replica(), cell.log()));
     }
     let high_watermark = cell.replica().high_watermark();
     let has_moved = std::mem::replace(&mut cell.seen_high_watermark, high_watermark) != high_watermark;
-    let is_its_commit =
-        |hook: &Hook| matches!(hook, Hook::Committed { partition, .. } if *partition == cell.id());
-    if has_moved && matches!(cell.replica().role(), Role::Leader(_)) {
-        env.hooks.push(Hook::Committed { node: env.here.node, partition: cell.id() });
-    } else if cell.core().has_failed() && (has_moved || env.hooks.iter().any(is_its_commit)) {
+    let is_own_commit = |hook: &OracleHook| matches!(hook, OracleHook::Committed { partition, .. } if *partition == cell.id());
+    if has_moved && matches!(cell.replica().role(), ReplicaRole::Leader(_)) {
+        env.hooks.push(OracleHook::Committed { node: env.current_node.node, partition: cell.id() });
+    } else if cell.core().has_failed() && (has_moved || env.hooks.iter().any(is_own_commit)) {
         // A leader can commit and then fail in the same step: it commits together with the replica that takes
         // over, or its commit wakes a fetch that finds the damage, or the next append fails. It no longer leads
         // when the hooks are processed, so record the commit here.
-        env.truth.committed(cell.id(), env.here.broker(), cell.log(), high_watermark);
+        env.ground_truth.record_commit(cell.id(), env.current_node.broker(), cell.log(), high_watermark);
     }
 }
 
 /// Returns each partition whose state in `image` is not yet recorded in the ground truth, with that new state.
-pub(crate) fn changed_states(truth: &Truth, image: &MetadataImage) -> Vec<(TopicPartition, PartitionState)> {
+pub(crate) fn changed_states(
+    truth: &GroundTruth,
+    image: &MetadataImage,
+) -> Vec<(TopicPartition, PartitionState)> {
     let mut changed = Vec::new();
-    for (id, known) in &truth.partitions {
+    for (id, partition_truth) in &truth.partitions {
         let Some(state) = image.partition(*id) else { continue };
-        if known.state.as_ref().is_none_or(|before| before.partition_epoch != state.partition_epoch) {
+        if partition_truth.state.as_ref().is_none_or(|before| before.partition_epoch != state.partition_epoch)
+        {
             changed.push((*id, state.clone()));
         }
     }
@@ -61,39 +65,40 @@ pub(crate) fn changed_states(truth: &Truth, image: &MetadataImage) -> Vec<(Topic
 /// Checks a partition's state in the metadata. O9: the ISR and the ELR are disjoint subsets of the replicas,
 /// and the ISR contains the leader, no replica with a failed log, and no fenced broker unless that is its only
 /// member. O38: a fenced broker does not lead.
-pub(crate) fn state_makes_sense(
+pub(crate) fn partition_state_is_valid(
     image: &MetadataImage,
     id: TopicPartition,
     state: &PartitionState,
 ) -> Result<(), String> {
-    let wrong = |what: &str| Err(format!("{id:?}: {what}: {state:?}"));
+    let violation = |description: &str| Err(format!("{id:?}: {description}: {state:?}"));
     if state.isr.iter().chain(&state.elr).any(|broker| !state.replicas.contains(broker)) {
-        return wrong("ISR and ELR are not among the replicas");
+        return violation("ISR and ELR are not among the replicas");
     }
     if state.isr.iter().any(|broker| state.elr.contains(broker)) {
-        return wrong("ISR and ELR overlap");
+        return violation("ISR and ELR overlap");
     }
-    let is_fenced = |broker| image.broker(broker).is_none_or(|known| known.state == BrokerState::Fenced);
+    let is_fenced =
+        |broker| image.broker(broker).is_none_or(|registration| registration.state == BrokerState::Fenced);
     if state.leader.is_some_and(is_fenced) {
-        return wrong("a fenced broker leads");
+        return violation("a fenced broker leads");
     }
     let has_others = state.isr.len() > 1;
     if has_others && state.isr.iter().copied().any(is_fenced) {
-        return wrong("a fenced broker is in the ISR");
+        return violation("a fenced broker is in the ISR");
     }
     if let Some(failed) = state.isr.iter().find(|broker| image.is_failed(id, **broker)) {
-        return wrong(&format!("the log of broker {failed} has failed, but the broker is in the ISR"));
+        return violation(&format!("the log of broker {failed} has failed, but the broker is in the ISR"));
     }
     if state.leader.is_some_and(|leader| !state.isr.contains(&leader)) {
-        return wrong("the leader is not in the ISR");
+        return violation("the leader is not in the ISR");
     }
     Ok(())
 }
 
 /// Checks O10: a leader in the current epoch includes in its maximal ISR every member of the controller's ISR,
 /// because the controller may elect any of them.
-pub(crate) fn leader_counts_everyone(cell: &Cell, state: &PartitionState) -> Result<(), String> {
-    let Role::Leader(leader) = cell.replica().role() else { return Ok(()) };
+pub(crate) fn leader_counts_full_isr(cell: &SimPartitionCell, state: &PartitionState) -> Result<(), String> {
+    let ReplicaRole::Leader(leader) = cell.replica().role() else { return Ok(()) };
     if leader.leader_epoch != state.leader_epoch {
         return Ok(());
     }
@@ -108,11 +113,15 @@ pub(crate) fn leader_counts_everyone(cell: &Cell, state: &PartitionState) -> Res
 
 /// Checks O7: a leader does not reply `OutOfRange` to a follower whose fetch offset is in the leader's log,
 /// including a pending append. A delayed copy of such a reply would truncate committed records.
-pub(crate) fn cut_is_needed(leader: &Cell, offset: Offset, outcome: &FetchOutcome) -> Result<(), String> {
-    let held = leader.replica().log_start()..=leader.storage.next_end();
-    if matches!(outcome, FetchOutcome::OutOfRange { .. }) && held.contains(&offset) {
+pub(crate) fn truncation_is_justified(
+    leader: &SimPartitionCell,
+    offset: Offset,
+    outcome: &FetchOutcome,
+) -> Result<(), String> {
+    let log_range = leader.replica().log_start()..=leader.storage.end_after_pending_append();
+    if matches!(outcome, FetchOutcome::OutOfRange { .. }) && log_range.contains(&offset) {
         return Err(format!(
-            "a follower at {offset} receives {outcome:?} from a leader that will hold {held:?}"
+            "a follower at {offset} receives {outcome:?} from a leader that will hold {log_range:?}"
         ));
     }
     Ok(())
@@ -120,20 +129,21 @@ pub(crate) fn cut_is_needed(leader: &Cell, offset: Offset, outcome: &FetchOutcom
 
 /// Checks O3 when a broker rejects a batch as out of sequence: the broker must not be fenced or shutting down,
 /// because its successor may have the batches that it lacks.
-pub(crate) fn may_judge_sequences(image: &MetadataImage, broker: BrokerId) -> Result<(), String> {
-    match image.broker(broker).filter(|known| !known.is_active()) {
-        Some(known) => {
-            Err(format!("broker {broker} is {:?}, but rejects a batch as out of sequence", known.state))
-        }
+pub(crate) fn may_reject_sequences(image: &MetadataImage, broker: BrokerId) -> Result<(), String> {
+    match image.broker(broker).filter(|registration| !registration.is_active()) {
+        Some(registration) => Err(format!(
+            "broker {broker} is {:?}, but rejects a batch as out of sequence",
+            registration.state
+        )),
         None => Ok(()),
     }
 }
 
 /// Checks O11: the replica's leader epoch index matches a scan of its local log. The index may also end with an
 /// epoch that has no records yet. O74 covers the epochs of records that are only in the object store.
-pub(crate) fn epochs_match_scan(cell: &Cell) -> Result<(), String> {
+pub(crate) fn epochs_match_scan(cell: &SimPartitionCell) -> Result<(), String> {
     let (start, end) = (cell.log().start().max(cell.replica().local_start()), cell.log().end());
-    let on_disk = |epochs: &Epochs| {
+    let on_disk = |epochs: &LeaderEpochIndex| {
         let mut epochs = epochs.clone();
         epochs.truncate_start(start);
         epochs.truncate_end(end);
@@ -148,9 +158,9 @@ pub(crate) fn epochs_match_scan(cell: &Cell) -> Result<(), String> {
 
 /// Checks O15: the replica's producer state matches a scan of its log. `image` is the newest committed
 /// metadata.
-pub(crate) fn producers_match_scan(cell: &Cell, image: &MetadataImage) -> Result<(), String> {
-    let is_whole = cell.log().start().0 == 0 && cell.replica().log_end() == cell.log().end();
-    if !is_whole || cell.replica().producers_snapshot().is_none() {
+pub(crate) fn producers_match_scan(cell: &SimPartitionCell, image: &MetadataImage) -> Result<(), String> {
+    let is_complete = cell.log().start().0 == 0 && cell.replica().log_end() == cell.log().end();
+    if !is_complete || cell.replica().producers_snapshot().is_none() {
         return Ok(()); // The state may include deleted batches, or an append is in flight.
     }
     let scanned = cell.log().scanned_producers();
@@ -158,24 +168,28 @@ pub(crate) fn producers_match_scan(cell: &Cell, image: &MetadataImage) -> Result
     let is_promoted = is_promoted_in(image, cell.id());
     if !has_old_records(cell) {
         let mut model = ProducerModel::default();
-        cell.log().batches().for_each(|stored| model.read(stored.header(), stored.batch.content));
+        cell.log().batches().for_each(|stored| model.observe(stored.header(), stored.batch.content));
         model.compare(producers, Offset::ZERO, is_promoted)?;
     }
     // The model does not cover transactions. For those, the state must at least match what a restart would
     // rebuild. A promoted leader forgets the producers of a mirror's source before its log shows the promotion.
-    let is_just_promoted = is_promoted && producers.are_own() && !scanned.are_own() && producers.is_empty();
+    let is_just_promoted =
+        is_promoted && producers.is_promoted() && !scanned.is_promoted() && producers.is_empty();
     let may_forget = is_just_promoted || has_old_records(cell);
     let has_same_transactions = producers.first_unstable_offset() == scanned.first_unstable_offset()
         && producers.aborted() == scanned.aborted();
     if *producers == scanned || (may_forget && has_same_transactions) {
         return Ok(());
     }
-    Err(format!("the producers are {:?}, but a scan of the log gives {scanned:?}", cell.replica().producers()))
+    Err(format!(
+        "the producers are {:?}, but a scan of the log gives {scanned:?}",
+        cell.replica().producers()
+    ))
 }
 
 /// Checks O24: the state of the cell's coordinators matches a replay of their log, provided that both are at
 /// the same end offset.
-pub(crate) fn coordinators_match_log(cell: &Cell) -> Result<(), String> {
+pub(crate) fn coordinators_match_log(cell: &SimPartitionCell) -> Result<(), String> {
     let coordinators = cell.core().coordinators();
     coordinators.audit()?;
     if coordinators.is_empty() { Ok(()) } else { coordinators.compare_with_log(&cell.log().records()) }
@@ -183,22 +197,28 @@ pub(crate) fn coordinators_match_log(cell: &Cell) -> Result<(), String> {
 
 /// Checks O24 after a failover: the group coordinator's state matches a replay of all committed records.
 /// Applies only once the coordinator's log ends at the true high watermark.
-pub(crate) fn coordinator_has_all(cell: &Cell, truth: &Truth) -> Result<(), String> {
+pub(crate) fn coordinator_matches_committed(
+    cell: &SimPartitionCell,
+    truth: &GroundTruth,
+) -> Result<(), String> {
     let Some(shard) = cell.core().coordinators().get::<GroupCoordinator>() else { return Ok(()) };
-    let Some(held) = shard.durable().filter(|_| shard.is_settled()) else { return Ok(()) };
-    let Some(known) = truth.partition(cell.id()).filter(|known| known.high_watermark() == cell.log().end())
+    let Some(coordinator_state) = shard.durable().filter(|_| shard.is_settled()) else { return Ok(()) };
+    let Some(partition_truth) = truth
+        .partition(cell.id())
+        .filter(|partition_truth| partition_truth.high_watermark() == cell.log().end())
     else {
         return Ok(());
     };
     // A leader that was deposed before it started to lead may have different records up to the same offset. O1
     // checks the logs of actual leaders.
-    if known.holds_all(cell.log(), cell.log().end()).is_err() {
+    if partition_truth.check_log_prefix(cell.log(), cell.log().end()).is_err() {
         return Ok(());
     }
-    match known.durable() {
-        Some(committed) if held != committed => {
-            Err(format!("{}: the coordinator holds {held:?}, but the committed state is {committed:?}", known.name))
-        }
+    match partition_truth.durable() {
+        Some(committed) if coordinator_state != committed => Err(format!(
+            "{}: the coordinator holds {coordinator_state:?}, but the committed state is {committed:?}",
+            partition_truth.name
+        )),
         _ => Ok(()),
     }
 }

@@ -17,43 +17,43 @@ pub(crate) struct CommitId {
 
 /// A model of a group's committed offset for one partition, as a register that all clients share (O20).
 #[derive(Debug, Default)]
-struct Register {
+struct OffsetRegister {
     /// The id and the offset of the latest acknowledged commit.
     acked: Option<(CommitId, i64)>,
     /// The offsets of the commits after the acknowledged one whose outcome is unknown. Any of them may have
     /// taken effect.
-    unknown: SortedMap<CommitId, i64>,
+    unresolved: SortedMap<CommitId, i64>,
 }
 
 /// The partition owners in a consumer group's recent generations, and the model of its committed offsets.
 #[derive(Debug, Default)]
-struct Group {
+struct GroupHistory {
     newest_generation: i32,
     owners: SortedMap<i32, SortedMap<i32, String>>,
-    registers: SortedMap<i32, Register>,
+    registers: SortedMap<i32, OffsetRegister>,
 }
 
 /// An offset fetch that is in flight, with the offsets that its response may contain.
 #[derive(Debug)]
-struct Asked {
+struct PendingOffsetFetch {
     group: String,
     /// For each partition: its index, the offset that was acknowledged when the fetch was sent, and the offsets
     /// of other commits that may have taken effect before or since.
-    legal: Vec<(i32, Option<i64>, SortedSet<i64>)>,
+    allowed: Vec<(i32, Option<i64>, SortedSet<i64>)>,
 }
 
 /// Tracks the assignments and offset commits of all consumer groups in a run, to check O20 and O22.
 #[derive(Debug, Default)]
-pub(crate) struct Groups {
-    groups: SortedMap<String, Group>,
-    asked: SortedMap<u64, Asked>,
+pub(crate) struct ConsumerGroupOracle {
+    groups: SortedMap<String, GroupHistory>,
+    pending_fetches: SortedMap<u64, PendingOffsetFetch>,
     commits: u64,
 }
 
-impl Groups {
-    fn group(&mut self, group: &str) -> &mut Group {
+impl ConsumerGroupOracle {
+    fn group(&mut self, group: &str) -> &mut GroupHistory {
         if !self.groups.contains_key(group) {
-            self.groups.insert(group.to_owned(), Group::default());
+            self.groups.insert(group.to_owned(), GroupHistory::default());
         }
         self.groups.get_mut(group).expect("the group exists or was just inserted")
     }
@@ -61,23 +61,23 @@ impl Groups {
     /// Returns the newest generation in which a member of `group` received an assignment, or -1 if the group is
     /// unknown.
     pub(crate) fn newest_generation(&self, group: &str) -> i32 {
-        self.groups.get(group).map_or(-1, |known| known.newest_generation)
+        self.groups.get(group).map_or(-1, |history| history.newest_generation)
     }
 
     /// Records a member's assignment. Fails if another member owns one of the partitions in the same generation
     /// (O22).
-    pub(crate) fn owns(
+    pub(crate) fn record_assignment(
         &mut self,
         group: &str,
         generation: i32,
         member: &str,
         partitions: &[i32],
     ) -> Result<(), String> {
-        let known = self.group(group);
+        let history = self.group(group);
         // A generation is logged once its members sync. A generation that was only announced may be announced
         // again by another coordinator.
-        known.newest_generation = known.newest_generation.max(generation);
-        let owners = known.owners.entry(generation).or_default();
+        history.newest_generation = history.newest_generation.max(generation);
+        let owners = history.owners.entry(generation).or_default();
         for partition in partitions {
             let owner = owners.entry(*partition).or_insert_with(|| member.to_owned());
             if owner != member {
@@ -86,8 +86,8 @@ impl Groups {
                 ));
             }
         }
-        while known.owners.len() > 4 {
-            known.owners.pop_first();
+        while history.owners.len() > 4 {
+            history.owners.pop_first();
         }
         Ok(())
     }
@@ -99,23 +99,23 @@ impl Groups {
     }
 
     /// Records that an offset commit was sent. From now on an offset fetch may return its offsets.
-    pub(crate) fn sent(&mut self, group: &str, id: CommitId, offsets: &[(i32, i64)]) {
+    pub(crate) fn record_commit_sent(&mut self, group: &str, id: CommitId, offsets: &[(i32, i64)]) {
         for (partition, offset) in offsets {
             let register = self.group(group).registers.entry(*partition).or_default();
-            if register.acked.is_some_and(|(known, _)| id < known) {
+            if register.acked.is_some_and(|(acked_id, _)| id < acked_id) {
                 continue; // The commit belongs to a generation that has certainly ended.
             }
-            register.unknown.insert(id, *offset);
-            for asked in self.asked.values_mut().filter(|asked| asked.group == group) {
-                let of_partition = asked.legal.iter_mut().filter(|(index, ..)| index == partition);
-                of_partition.for_each(|(_, _, unknown)| _ = unknown.insert(*offset));
+            register.unresolved.insert(id, *offset);
+            for fetch in self.pending_fetches.values_mut().filter(|fetch| fetch.group == group) {
+                let entries = fetch.allowed.iter_mut().filter(|(index, ..)| index == partition);
+                entries.for_each(|(_, _, unresolved)| _ = unresolved.insert(*offset));
             }
         }
     }
 
     /// Records that an offset commit was acknowledged. Fails with O22 if `is_stale`, which means that a later
     /// generation was known before the commit was sent.
-    pub(crate) fn acked(
+    pub(crate) fn record_commit_acked(
         &mut self,
         group: &str,
         id: CommitId,
@@ -124,46 +124,56 @@ impl Groups {
     ) -> Result<(), (&'static str, String)> {
         if is_stale {
             let newest = self.newest_generation(group);
-            let what =
-                format!("{group}: a commit of generation {} is accepted in generation {newest}", id.generation);
-            return Err(("O22", what));
+            let description = format!(
+                "{group}: a commit of generation {} is accepted in generation {newest}",
+                id.generation
+            );
+            return Err(("O22", description));
         }
         for (partition, offset) in offsets {
             let register = self.group(group).registers.entry(*partition).or_default();
-            if register.acked.is_none_or(|(known, _)| known < id) {
+            if register.acked.is_none_or(|(acked_id, _)| acked_id < id) {
                 register.acked = Some((id, *offset));
-                register.unknown.retain(|other, _| *other > id);
+                register.unresolved.retain(|other, _| *other > id);
             }
         }
         Ok(())
     }
 
     /// Records that a member has sent an offset fetch, and captures the offsets that the response may contain.
-    pub(crate) fn asked(&mut self, request: u64, group: &str, partitions: &[i32]) {
-        let known = self.group(group);
-        let legal = partitions.iter().map(|partition| {
-            let register = known.registers.entry(*partition).or_default();
+    pub(crate) fn record_fetch_sent(&mut self, request: u64, group: &str, partitions: &[i32]) {
+        let history = self.group(group);
+        let allowed = partitions.iter().map(|partition| {
+            let register = history.registers.entry(*partition).or_default();
             let acked = register.acked.map(|(_, offset)| offset);
-            (*partition, acked, register.unknown.values().copied().collect())
+            (*partition, acked, register.unresolved.values().copied().collect())
         });
-        let legal = legal.collect();
-        self.asked.insert(request, Asked { group: group.to_owned(), legal });
-        while self.asked.len() > 64 {
-            self.asked.pop_first();
+        let allowed = allowed.collect();
+        self.pending_fetches.insert(request, PendingOffsetFetch { group: group.to_owned(), allowed });
+        while self.pending_fetches.len() > 64 {
+            self.pending_fetches.pop_first();
         }
     }
 
     /// Checks the response to an offset fetch (O20). Each offset must come from the last commit acknowledged
     /// before the fetch, a later commit, or a commit with an unknown outcome. "No offset" is invalid after an
     /// acknowledged commit.
-    pub(crate) fn read(&mut self, request: u64, group: &str, read: &[(i32, i64)]) -> Result<(), String> {
-        let Some(Asked { legal, .. }) = self.asked.remove(&request) else { return Ok(()) };
+    pub(crate) fn check_fetched_offsets(
+        &mut self,
+        request: u64,
+        group: &str,
+        read: &[(i32, i64)],
+    ) -> Result<(), String> {
+        let Some(PendingOffsetFetch { allowed, .. }) = self.pending_fetches.remove(&request) else {
+            return Ok(());
+        };
         for (partition, offset) in read {
-            let Some((_, acked, unknown)) = legal.iter().find(|(asked, ..)| asked == partition) else {
+            let Some((_, acked, unresolved)) = allowed.iter().find(|(requested, ..)| requested == partition)
+            else {
                 continue;
             };
-            let told = (*offset >= 0).then_some(*offset);
-            if told != *acked && !unknown.contains(offset) {
+            let fetched = (*offset >= 0).then_some(*offset);
+            if fetched != *acked && !unresolved.contains(offset) {
                 return Err(format!(
                     "{group}: committed offset {offset} of partition {partition} is read after {acked:?} was acknowledged"
                 ));
@@ -179,38 +189,38 @@ mod tests {
 
     const GROUP: &str = "group";
 
-    fn sent(groups: &mut Groups, generation: i32, offset: i64) -> CommitId {
+    fn send_commit(groups: &mut ConsumerGroupOracle, generation: i32, offset: i64) -> CommitId {
         let id = groups.next_commit(generation);
-        groups.sent(GROUP, id, &[(0, offset)]);
+        groups.record_commit_sent(GROUP, id, &[(0, offset)]);
         id
     }
 
-    fn acked(groups: &mut Groups, id: CommitId, offset: i64) {
-        groups.acked(GROUP, id, &[(0, offset)], false).expect("the commit is not stale");
+    fn ack_commit(groups: &mut ConsumerGroupOracle, id: CommitId, offset: i64) {
+        groups.record_commit_acked(GROUP, id, &[(0, offset)], false).expect("the commit is not stale");
     }
 
-    fn may_read(groups: &mut Groups, offset: i64) -> bool {
-        groups.asked(0, GROUP, &[0]);
-        groups.read(0, GROUP, &[(0, offset)]).is_ok()
+    fn may_read(groups: &mut ConsumerGroupOracle, offset: i64) -> bool {
+        groups.record_fetch_sent(0, GROUP, &[0]);
+        groups.check_fetched_offsets(0, GROUP, &[(0, offset)]).is_ok()
     }
 
     #[test]
-    fn an_answer_that_comes_late_says_nothing_of_the_next_generation() {
-        let mut groups = Groups::default();
-        let first = sent(&mut groups, 3, 125);
-        sent(&mut groups, 5, 174);
-        acked(&mut groups, first, 125);
+    fn late_ack_does_not_rule_out_commit_of_later_generation() {
+        let mut groups = ConsumerGroupOracle::default();
+        let first = send_commit(&mut groups, 3, 125);
+        send_commit(&mut groups, 5, 174);
+        ack_commit(&mut groups, first, 125);
         assert!(may_read(&mut groups, 125) && may_read(&mut groups, 174));
         assert!(!may_read(&mut groups, -1), "an offset must exist after an acknowledged commit");
     }
 
     #[test]
-    fn what_came_before_an_acknowledged_commit_does_not_come_back() {
-        let mut groups = Groups::default();
-        sent(&mut groups, 3, 10);
-        let second = sent(&mut groups, 3, 20);
-        acked(&mut groups, second, 20);
-        sent(&mut groups, 2, 30);
+    fn acked_commit_supersedes_earlier_commits() {
+        let mut groups = ConsumerGroupOracle::default();
+        send_commit(&mut groups, 3, 10);
+        let second = send_commit(&mut groups, 3, 20);
+        ack_commit(&mut groups, second, 20);
+        send_commit(&mut groups, 2, 30);
         assert!(may_read(&mut groups, 20));
         assert!(!may_read(&mut groups, 10), "a member's commits keep their order");
         assert!(!may_read(&mut groups, 30), "no coordinator accepts a commit of a past generation");

@@ -2,46 +2,53 @@
 //! consumer group resumes at its committed offset, and a share group from the state that its coordinator has
 //! persisted.
 
-use crate::direct::node::cell::Cell;
-use crate::direct::run::TOPIC;
-use crate::direct::world::World;
-use crate::shared::check::sharing::left_to_members;
+use crate::direct::node::cell::SimPartitionCell;
+use crate::direct::run::MAIN_TOPIC;
+use crate::direct::world::SimWorld;
+use crate::shared::check::sharing::count_acquirable_records;
 use highwater_core::coordinator::group::GroupCoordinator;
 use highwater_core::coordinator::share_state::{ShareStateCoordinator, progress};
 use highwater_core::error_code::ErrorCode;
 use highwater_core::fetch::ReadLimit;
 use highwater_core::ids::{Offset, PartitionIndex, TopicPartition};
-use highwater_core::replica::{FetchFrom, Isolation};
-use highwater_core::share::Undone;
+use highwater_core::replica::{ConsumerFetchParams, Isolation};
+use highwater_core::share::BacklogOffsets;
 
 /// The number of imaginary records added after a partition's end when a share group's lag is checked. Without
 /// them, little backlog would remain at the end of a run.
-const MORE: i64 = 100;
+const EXTRA_RECORDS: i64 = 100;
 
 /// Checks the lag of every consumer group and share group whose coordinator is loaded (O47).
-pub(crate) fn is_what_is_left(world: &World) -> Result<(), String> {
+pub(crate) fn check_all_groups(world: &SimWorld) -> Result<(), String> {
     for cell in world.nodes.iter().flat_map(|node| node.cells()) {
         let coordinators = cell.core().coordinators();
         let groups = coordinators.get::<GroupCoordinator>().and_then(|shard| shard.durable());
         for (group, topics) in groups.into_iter().flat_map(|groups| &groups.offsets) {
-            for (index, committed) in topics.get(TOPIC).into_iter().flatten() {
-                judge(world, group, partition(world, *index), |leader| {
-                    let undone = Undone::from(Offset(committed.offset));
-                    let (start, end) = readable(leader);
+            for (index, committed) in topics.get(MAIN_TOPIC).into_iter().flatten() {
+                check_lag(world, group, partition(world, *index), |leader| {
+                    let backlog = BacklogOffsets::starting_at(Offset(committed.offset));
+                    let (start, end) = readable_range(leader);
                     // A new leader may start with a high watermark that lies inside a batch.
-                    leader.log().chain_at(end)?;
-                    Some((undone.offsets(start, end), left_to_consumer(leader, Offset(committed.offset))?))
+                    leader.log().prefix_hash_at(end)?;
+                    Some((
+                        backlog.count_within(start, end),
+                        count_remaining_records(leader, Offset(committed.offset))?,
+                    ))
                 })?;
             }
         }
         let states = coordinators.get::<ShareStateCoordinator>().and_then(|shard| shard.durable());
-        for (key, kept) in progress(states.into_iter().flatten(), &world.env.truth.image) {
-            let Some(state) = kept.state() else { continue };
-            judge(world, &key.group_id, Some(key.partition), |leader| {
-                let (start, end) = readable(leader);
-                leader.log().chain_at(end)?;
+        for (key, persisted) in progress(states.into_iter().flatten(), &world.env.ground_truth.image) {
+            let Some(state) = persisted.state() else { continue };
+            check_lag(world, &key.group_id, Some(key.partition), |leader| {
+                let (start, end) = readable_range(leader);
+                leader.log().prefix_hash_at(end)?;
                 let local_start = leader.replica().local_start();
-                let cold = world.env.truth.ledger(key.partition)?.within(start, local_start);
+                let cold = world
+                    .env
+                    .ground_truth
+                    .committed_history(key.partition)?
+                    .batches_in_range(start, local_start);
                 let cold = cold
                     .iter()
                     .map(|batch| &batch.header)
@@ -49,9 +56,9 @@ pub(crate) fn is_what_is_left(world: &World) -> Result<(), String> {
                 let stored = leader.log().read(local_start, end, usize::MAX);
                 let headers = cold.chain(stored.iter().map(|stored| stored.header()));
                 let batches = headers.map(|header| (header.base_offset, header.next_offset().plus(-1)));
-                let more = (end, end.plus(MORE - 1));
-                let told = state.undone().offsets(start, end.plus(MORE));
-                Some((told, left_to_members(&state, start, batches.chain([more]).collect())))
+                let extra = (end, end.plus(EXTRA_RECORDS - 1));
+                let reported = state.backlog().count_within(start, end.plus(EXTRA_RECORDS));
+                Some((reported, count_acquirable_records(&state, start, batches.chain([extra]).collect())))
             })?;
         }
     }
@@ -60,40 +67,42 @@ pub(crate) fn is_what_is_left(world: &World) -> Result<(), String> {
 
 /// Checks a group's lag in one partition. Given the leader's cell, `lag` returns the reported lag and the
 /// number of records that a reader would receive, or `None` if they cannot be compared yet, as on a new leader.
-fn judge(
-    world: &World,
+fn check_lag(
+    world: &SimWorld,
     group: &str,
     partition: Option<TopicPartition>,
-    lag: impl Fn(&Cell) -> Option<(i64, i64)>,
+    lag: impl Fn(&SimPartitionCell) -> Option<(i64, i64)>,
 ) -> Result<(), String> {
     let Some(leader) = partition.and_then(|id| leader(world, id)) else { return Ok(()) };
     match lag(leader) {
-        Some((told, got)) if told != got => {
-            let name = world.env.truth.name_of(leader.id());
-            Err(format!("{name}: the lag of {group} is {told}, but a reader would receive {got} records"))
+        Some((reported, actual)) if reported != actual => {
+            let name = world.env.ground_truth.name_of(leader.id());
+            Err(format!(
+                "{name}: the lag of {group} is {reported}, but a reader would receive {actual} records"
+            ))
         }
         _ => Ok(()),
     }
 }
 
-fn partition(world: &World, index: PartitionIndex) -> Option<TopicPartition> {
-    let mut partitions = world.env.truth.partitions_of(TOPIC).map(|(id, _)| *id);
+fn partition(world: &SimWorld, index: PartitionIndex) -> Option<TopicPartition> {
+    let mut partitions = world.env.ground_truth.partitions_of(MAIN_TOPIC).map(|(id, _)| *id);
     partitions.find(|id| id.partition == index)
 }
 
-fn leader(world: &World, id: TopicPartition) -> Option<&Cell> {
-    let epoch = world.env.truth.partition(id)?.state.as_ref()?.leader_epoch;
+fn leader(world: &SimWorld, id: TopicPartition) -> Option<&SimPartitionCell> {
+    let epoch = world.env.ground_truth.partition(id)?.state.as_ref()?.leader_epoch;
     let mut cells = world.nodes.iter().filter_map(|node| node.cell(id));
     cells.find(|cell| cell.replica().leader_epoch() == Some(epoch))
 }
 
-fn readable(leader: &Cell) -> (Offset, Offset) {
+fn readable_range(leader: &SimPartitionCell) -> (Offset, Offset) {
     (leader.replica().log_start(), leader.replica().high_watermark())
 }
 
 /// Counts the records that a consumer would read from `offset` to the high watermark. Returns `None` if a read
 /// fails.
-fn left_to_consumer(leader: &Cell, mut offset: Offset) -> Option<i64> {
+fn count_remaining_records(leader: &SimPartitionCell, mut offset: Offset) -> Option<i64> {
     let mut records = 0;
     loop {
         if leader.replica().cold_pointer(offset).is_some() {
@@ -101,12 +110,12 @@ fn left_to_consumer(leader: &Cell, mut offset: Offset) -> Option<i64> {
             records += leader.replica().local_start().0 - offset.0;
             offset = leader.replica().local_start();
         }
-        let from = FetchFrom {
+        let from = ConsumerFetchParams {
             offset,
             current_leader_epoch: None,
             last_fetched_epoch: None,
             isolation: Isolation::ReadUncommitted,
-            from_follower: false,
+            allow_follower: false,
         };
         match leader.read(from, ReadLimit { bytes_max: usize::MAX, at_least_one_batch: true }) {
             Ok(fetched) if !fetched.records.is_empty() => {

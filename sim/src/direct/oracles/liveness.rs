@@ -1,115 +1,115 @@
 //! The liveness oracles. After the faults have ended, every operation must complete and every acknowledged
 //! record must be read.
 
-use crate::direct::clients::{Client, member, migrant};
-use crate::direct::node::cell::Waiter;
-use crate::direct::node::here::broker_of;
-use crate::direct::node::{Node, Standing};
-use crate::direct::queue::{MILLI, SECOND, Time};
-use crate::direct::run::TOPIC;
-use crate::direct::world::World;
+use crate::direct::clients::{SimClient, group_workload, member};
+use crate::direct::node::cell::SimPartitionWaiter;
+use crate::direct::node::step_context::broker_of;
+use crate::direct::node::{Node, NodeRunState};
+use crate::direct::queue::{MILLI, SECOND, SimTime};
+use crate::direct::run::MAIN_TOPIC;
+use crate::direct::world::SimWorld;
 use crate::shared::check::liveness as check;
 use highwater_core::coordinator::group::GroupCoordinator;
 use highwater_core::ids::{Offset, TopicPartition};
-use highwater_core::replica::Role;
+use highwater_core::replica::ReplicaRole;
 use highwater_core::sorted::{SortedMap, SortedSet};
 
 /// The time that the cluster has to recover after the faults end: ten times the longest timeout.
-const CALM_MAX: Time = 60 * SECOND;
+const RECOVERY_TIMEOUT: SimTime = 60 * SECOND;
 
 /// How long a dead client may remain in its group after the faults end: an election, a session timeout and a
 /// rebalance, plus a margin.
-const DEAD_MEMBER_MAX: Time = 20 * SECOND;
+const DEAD_MEMBER_TIMEOUT: SimTime = 20 * SECOND;
 
 /// The interval between two checks of whether the cluster has recovered.
-const LOOK: Time = 250 * MILLI;
+const CHECK_INTERVAL: SimTime = 250 * MILLI;
 
 /// Runs the simulation from time `from`, when the faults have ended, until all liveness properties hold.
 /// Reports a violation if they do not hold in time.
-pub(crate) fn run(world: &mut World, from: Time) {
+pub(crate) fn run(world: &mut SimWorld, from: SimTime) {
     let mut at = from;
-    let mut hindrances = Hindrances::default();
+    let mut failures = FailureCounts::default();
     loop {
-        at += LOOK;
+        at += CHECK_INTERVAL;
         if !world.run(at) {
-            if world.env.truth.violation().is_none() {
-                world.env.truth.complain("L11", "the event queue is empty");
+            if world.env.ground_truth.violation().is_none() {
+                world.env.ground_truth.report_violation("L11", "the event queue is empty");
             }
             return;
         }
-        world.look_at_deletions();
-        let lags = super::lag::is_what_is_left(world);
-        world.env.truth.judge("O47", lags);
-        let Err((oracle, what)) = is_well(world) else { break };
-        let (oracle, what) = if oracle == "O23" && at >= from + DEAD_MEMBER_MAX {
-            (oracle, what)
+        world.check_store_deletions();
+        let lags = super::lag::check_all_groups(world);
+        world.env.ground_truth.check("O47", lags);
+        let Err((oracle, description)) = check_recovered(world) else { break };
+        let (oracle, description) = if oracle == "O23" && at >= from + DEAD_MEMBER_TIMEOUT {
+            (oracle, description)
         } else {
-            hindrances.add((oracle, what));
-            if at < from + CALM_MAX {
+            failures.add((oracle, description));
+            if at < from + RECOVERY_TIMEOUT {
                 continue;
             }
-            hindrances.most_frequent()
+            failures.most_frequent()
         };
-        let what = format!("{} s after all faults had ended: {what}", (at - from) / SECOND);
-        world.env.truth.complain(oracle, what);
+        let description = format!("{} s after all faults had ended: {description}", (at - from) / SECOND);
+        world.env.ground_truth.report_violation(oracle, description);
         return;
     }
-    at_rest(world);
+    check_quiescent_state(world);
 }
 
 /// The code of an oracle whose check has failed, and a description of the failure.
-type Complaint = (&'static str, String);
+type OracleFailure = (&'static str, String);
 
 /// For each oracle, the number of liveness checks that it has failed, and its latest failure description.
 ///
 /// The most frequent failure is reported rather than the last. Members keep committing offsets, so the last
 /// check may fail on an append in flight, which would hide the persistent cause.
 #[derive(Default)]
-struct Hindrances(SortedMap<&'static str, (u32, String)>);
+struct FailureCounts(SortedMap<&'static str, (u32, String)>);
 
-impl Hindrances {
-    fn add(&mut self, (oracle, what): Complaint) {
-        let (looks, last) = self.0.entry(oracle).or_default();
-        *looks += 1;
-        *last = what;
+impl FailureCounts {
+    fn add(&mut self, (oracle, description): OracleFailure) {
+        let (count, last) = self.0.entry(oracle).or_default();
+        *count += 1;
+        *last = description;
     }
 
-    fn most_frequent(&self) -> Complaint {
-        let most = self.0.iter().max_by_key(|(_, (looks, _))| *looks);
-        let (oracle, (_, what)) = most.expect("at least one check has failed");
-        (oracle, what.clone())
+    fn most_frequent(&self) -> OracleFailure {
+        let most = self.0.iter().max_by_key(|(_, (count, _))| *count);
+        let (oracle, (_, description)) = most.expect("at least one check has failed");
+        (oracle, description.clone())
     }
 }
 
 /// Checks all liveness properties, and returns the first that does not hold yet.
-fn is_well(world: &World) -> Result<(), Complaint> {
-    if let Some(node) = world.nodes.iter().find(|node| node.standing != Standing::Up) {
+fn check_recovered(world: &SimWorld) -> Result<(), OracleFailure> {
+    if let Some(node) = world.nodes.iter().find(|node| node.run_state != NodeRunState::Up) {
         return Err(("L1", format!("node {} is not running", node.index + 1)));
     }
-    partitions_are_led(world)?;
-    replicas_are_those_of_the_metadata(world)?;
+    partitions_are_healthy(world)?;
+    replicas_match_metadata(world)?;
     clients_are_settled(world)?;
     members_are_alive(world)?;
     groups_are_stable(world)?;
-    if let Some(topics) = migrant::topics_of(&world.env.truth.image) {
-        world.env.truth.migrants.is_settled(&topics)?;
+    if let Some(topics) = group_workload::topics_of(&world.env.ground_truth.image) {
+        world.env.ground_truth.memberships.check_converged(&topics)?;
     }
-    world.env.truth.schemas.is_settled()?;
+    world.env.ground_truth.schemas.check_finished()?;
     if let Some(mirror) = &world.mirror {
-        mirror.is_done(&world.env, &world.nodes)?;
+        mirror.check_done(&world.env, &world.nodes)?;
     }
     transactions_have_ended(world)?;
     share_group_has_finished(world)?;
-    world.store_is_tidy()
+    world.check_store_settled()
 }
 
 /// Checks O31: no transaction remains open, and every payment of the transactional workload has its receipt.
-fn transactions_have_ended(world: &World) -> Result<(), Complaint> {
-    let truth = &world.env.truth;
-    if world.clients.iter().any(|client| matches!(client, Client::Transactor(_)))
-        && !truth.transactions.is_closed
+fn transactions_have_ended(world: &SimWorld) -> Result<(), OracleFailure> {
+    let truth = &world.env.ground_truth;
+    if world.clients.iter().any(|client| matches!(client, SimClient::Transactional(_)))
+        && !truth.transactions.is_audit_complete
     {
-        return Err(("O31", truth.transactions.awaited.clone()));
+        return Err(("O31", truth.transactions.pending_condition.clone()));
     }
     for node in &world.nodes {
         let mut replicas = node.cells().map(|cell| cell.replica());
@@ -117,27 +117,30 @@ fn transactions_have_ended(world: &World) -> Result<(), Complaint> {
             let (name, at) = (truth.name_of(open.partition()), open.last_stable_offset());
             let owner = open.producers().iter().find(|(_, producer)| producer.open_transaction == Some(at));
             let owner = owner.map(|(id, producer)| (id, producer.epoch));
-            let (node, standing) = (node.index + 1, standing(world, open.partition()));
-            let what =
-                format!("{name} has an open transaction at {at} on node {node}, of {owner:?}; {standing}");
-            return Err(("O31", what));
+            let (node, replica_states) = (node.index + 1, describe_replicas(world, open.partition()));
+            let description = format!(
+                "{name} has an open transaction at {at} on node {node}, of {owner:?}; {replica_states}"
+            );
+            return Err(("O31", description));
         }
     }
     Ok(())
 }
 
 /// Checks O35: the share group has finished every committed record.
-fn share_group_has_finished(world: &World) -> Result<(), Complaint> {
-    if !world.clients.iter().any(|client| matches!(client, Client::Sharer(_))) {
+fn share_group_has_finished(world: &SimWorld) -> Result<(), OracleFailure> {
+    if !world.clients.iter().any(|client| matches!(client, SimClient::ShareMember(_))) {
         return Ok(());
     }
-    for (id, known) in world.env.truth.partitions_of(TOPIC) {
-        let finished = world.nodes.iter().filter_map(|node| node.finished_by_group(*id)).max();
-        if finished != Some(known.high_watermark()) {
-            let committed = known.high_watermark();
-            let what =
-                format!("{}: the share group has finished up to {finished:?} of {committed}", known.name);
-            return Err(("O35", what));
+    for (id, partition_truth) in world.env.ground_truth.partitions_of(MAIN_TOPIC) {
+        let finished = world.nodes.iter().filter_map(|node| node.share_start_offset(*id)).max();
+        if finished != Some(partition_truth.high_watermark()) {
+            let committed = partition_truth.high_watermark();
+            let description = format!(
+                "{}: the share group has finished up to {finished:?} of {committed}",
+                partition_truth.name
+            );
+            return Err(("O35", description));
         }
     }
     Ok(())
@@ -145,39 +148,47 @@ fn share_group_has_finished(world: &World) -> Result<(), Complaint> {
 
 /// Checks that every partition has an active leader and all its replicas in sync (L2), has no uncommitted
 /// records (L3) and no unfinished reassignment (L5), and that its replicas are equal (L6).
-fn partitions_are_led(world: &World) -> Result<(), Complaint> {
-    for (id, known) in &world.env.truth.partitions {
-        let Some(state) = &known.state else { continue };
-        if state.is_reassigned() {
-            return Err(("L5", format!("{} is still being reassigned: {state:?}", known.name)));
+fn partitions_are_healthy(world: &SimWorld) -> Result<(), OracleFailure> {
+    for (id, partition_truth) in &world.env.ground_truth.partitions {
+        let Some(state) = &partition_truth.state else { continue };
+        if state.is_reassigning() {
+            return Err(("L5", format!("{} is still being reassigned: {state:?}", partition_truth.name)));
         }
         let leaders = world.nodes.iter().filter(|node| {
             node.cell(*id).is_some_and(|cell| cell.replica().leader_epoch() == Some(state.leader_epoch))
         });
         if leaders.count() != 1 {
-            return Err(("L2", format!("{} has no single leader in epoch {}", known.name, state.leader_epoch)));
+            return Err((
+                "L2",
+                format!("{} has no single leader in epoch {}", partition_truth.name, state.leader_epoch),
+            ));
         }
         if state.isr.len() != state.replicas.len() {
-            let what = format!(
+            let description = format!(
                 "{}: of {:?} only {:?} are in sync; {}",
-                known.name,
+                partition_truth.name,
                 state.replicas,
                 state.isr,
-                standing(world, *id)
+                describe_replicas(world, *id)
             );
-            return Err(("L2", what));
+            return Err(("L2", description));
         }
-        let is_open = world.nodes.iter().filter_map(|node| node.cell(*id)).any(|cell| {
+        let has_uncommitted = world.nodes.iter().filter_map(|node| node.cell(*id)).any(|cell| {
             let replica = cell.replica();
             replica.leader_epoch() == Some(state.leader_epoch) && replica.high_watermark() < replica.log_end()
         });
-        if is_open {
-            let what = format!("{}: not all records are committed; {}", known.name, standing(world, *id));
-            return Err(("L3", what));
+        if has_uncommitted {
+            let description = format!(
+                "{}: not all records are committed; {}",
+                partition_truth.name,
+                describe_replicas(world, *id)
+            );
+            return Err(("L3", description));
         }
         replicas_are_equal(world, *id)?;
         for replica in world.nodes.iter().filter_map(|node| node.cell(*id)).map(|cell| cell.replica()) {
-            check::leader_has_heard_of_all(&known.name, replica).map_err(|what| ("L2", what))?;
+            check::check_all_followers_fetched(&partition_truth.name, replica)
+                .map_err(|description| ("L2", description))?;
         }
     }
     Ok(())
@@ -185,8 +196,8 @@ fn partitions_are_led(world: &World) -> Result<(), Complaint> {
 
 /// Checks that every node has the newest metadata (L7), and hosts exactly the replicas that the metadata
 /// assigns to it, with the right settings (L2).
-fn replicas_are_those_of_the_metadata(world: &World) -> Result<(), Complaint> {
-    let image = &world.env.truth.image;
+fn replicas_match_metadata(world: &SimWorld) -> Result<(), OracleFailure> {
+    let image = &world.env.ground_truth.image;
     for node in &world.nodes {
         let broker = broker_of(node.index);
         if node.meta().is_none_or(|meta| meta.image().offset() != image.offset()) {
@@ -194,72 +205,82 @@ fn replicas_are_those_of_the_metadata(world: &World) -> Result<(), Complaint> {
         }
         let mut replicas = 0;
         for topic in image.topics() {
-            let settings = node.meta_disk().config.of_topic(broker, image, topic.id);
+            let settings = node.meta_disk().config.replica_settings(broker, image, topic.id);
             for (index, _) in topic.partitions.iter().filter(|(_, state)| state.replicas.contains(&broker)) {
                 let cell = node.cell(TopicPartition { topic_id: topic.id, partition: *index });
-                let found = cell.map(|cell| cell.replica().settings());
-                if found != Some(&settings) {
+                let actual = cell.map(|cell| cell.replica().settings());
+                if actual != Some(&settings) {
                     let name = &topic.name;
                     return Err((
                         "L2",
-                        format!("node {broker} has {name}-{index} with {found:?}, not {settings:?}"),
+                        format!("node {broker} has {name}-{index} with {actual:?}, not {settings:?}"),
                     ));
                 }
                 replicas += 1;
             }
         }
         if node.cells().count() != replicas {
-            return Err(("L2", format!("node {broker} hosts a replica that the metadata does not assign to it")));
+            return Err((
+                "L2",
+                format!("node {broker} hosts a replica that the metadata does not assign to it"),
+            ));
         }
     }
     Ok(())
 }
 
 /// Describes the log end, high watermark and role of each replica of a partition, for a violation message.
-fn standing(world: &World, id: TopicPartition) -> String {
-    let of_node = |node: &Node| {
+fn describe_replicas(world: &SimWorld, id: TopicPartition) -> String {
+    let describe = |node: &Node| {
         let cell = node.cell(id)?;
         let (end, position) = (cell.log().end(), cell.replica().fetch_position());
-        let at = position.map(|(leader, position)| format!("fetches {} from {leader}", position.offset));
-        let ends = match cell.replica().role() {
-            Role::Leader(leader) => {
-                let known: Vec<_> = leader.follower_ends().collect();
-                format!("leads, counts {:?}, has follower log ends {known:?}", leader.maximal_isr())
+        let fetch_state =
+            position.map(|(leader, position)| format!("fetches {} from {leader}", position.offset));
+        let role = match cell.replica().role() {
+            ReplicaRole::Leader(leader) => {
+                let follower_ends: Vec<_> = leader.follower_ends().collect();
+                format!("leads, counts {:?}, has follower log ends {follower_ends:?}", leader.maximal_isr())
             }
-            _ => at.unwrap_or_else(|| "fetches nothing".to_owned()),
+            _ => fetch_state.unwrap_or_else(|| "fetches nothing".to_owned()),
         };
         let committed = cell.replica().high_watermark();
-        Some(format!("node {} ends at {end}, has {committed} committed, {ends}", node.index + 1))
+        Some(format!("node {} ends at {end}, has {committed} committed, {role}", node.index + 1))
     };
-    world.nodes.iter().filter_map(of_node).collect::<Vec<_>>().join("; ")
+    world.nodes.iter().filter_map(describe).collect::<Vec<_>>().join("; ")
 }
 
-fn replicas_are_equal(world: &World, id: TopicPartition) -> Result<(), Complaint> {
-    let Some(known) = world.env.truth.partition(id) else { return Ok(()) };
-    if known.is_excused {
+fn replicas_are_equal(world: &SimWorld, id: TopicPartition) -> Result<(), OracleFailure> {
+    let Some(partition_truth) = world.env.ground_truth.partition(id) else { return Ok(()) };
+    if partition_truth.may_lose_records {
         // Records may have been lost, but all replicas must agree.
         let logs = world.nodes.iter().filter_map(|node| node.cell(id).map(|cell| cell.log()));
         let ends: SortedSet<_> = logs
-            .map(|log| (log.end(), log.chain_at(log.end()).filter(|_| !known.has_unknown_history)))
+            .map(|log| {
+                (log.end(), log.prefix_hash_at(log.end()).filter(|_| !partition_truth.has_unknown_history))
+            })
             .collect();
         return match ends.len() {
             0 | 1 => Ok(()),
-            _ => Err(("L6", format!("{}: the replicas' end offsets or hashes differ: {ends:?}", known.name))),
+            _ => Err((
+                "L6",
+                format!("{}: the replicas' end offsets or hashes differ: {ends:?}", partition_truth.name),
+            )),
         };
     }
     for node in &world.nodes {
         let Some(cell) = node.cell(id) else { continue };
-        if cell.log().chain_at(known.high_watermark()) != Some(known.chain())
-            && cell.log().end() != known.high_watermark()
+        if cell.log().prefix_hash_at(partition_truth.high_watermark())
+            != Some(partition_truth.committed_hash())
+            && cell.log().end() != partition_truth.high_watermark()
         {
-            let what = format!(
+            let description = format!(
                 "{}: node {} has {} where {} is committed",
-                known.name,
+                partition_truth.name,
                 node.index + 1,
                 cell.log().end(),
-                known.high_watermark()
+                partition_truth.high_watermark()
             );
-            return Err(("L6", what));
+            return Err(("L6", description));
         }
     }
     Ok(())
@@ -267,26 +288,29 @@ fn replicas_are_equal(world: &World, id: TopicPartition) -> Result<(), Complaint
 
 /// Checks that every client request has been answered (L8), and that the consumers have read all committed
 /// records (L9).
-fn clients_are_settled(world: &World) -> Result<(), Complaint> {
-    let is_deleter = |waiter: &Waiter| matches!(waiter, Waiter::Deleter { .. });
+fn clients_are_settled(world: &SimWorld) -> Result<(), OracleFailure> {
+    let is_deleter = |waiter: &SimPartitionWaiter| matches!(waiter, SimPartitionWaiter::DeleteRecords { .. });
     if let Some(cell) =
-        world.nodes.iter().flat_map(Node::cells).find(|cell| cell.core().waiting(is_deleter).1 > 0)
+        world.nodes.iter().flat_map(Node::cells).find(|cell| cell.core().waiter_counts(is_deleter).1 > 0)
     {
         return Err((
             "L8",
-            format!("a deletion of records of {} has received no response", world.env.truth.name_of(cell.id())),
+            format!(
+                "a deletion of records of {} has received no response",
+                world.env.ground_truth.name_of(cell.id())
+            ),
         ));
     }
     for (number, client) in world.clients.iter().enumerate() {
         match client {
-            Client::Producer(producer) if !producer.is_settled() => {
-                let what = producer.waits_for(&world.env.truth);
-                return Err(("L8", format!("client {number}, a producer, still waits: {what}")));
+            SimClient::Producer(producer) if !producer.is_finished() => {
+                let description = producer.describe_pending(&world.env.ground_truth);
+                return Err(("L8", format!("client {number}, a producer, still waits: {description}")));
             }
-            Client::Operator(operator) if !operator.is_settled() => {
+            SimClient::Operator(operator) if !operator.is_finished() => {
                 return Err(("L8", format!("client {number}, the operator, still waits for an answer")));
             }
-            Client::Consumer(consumer) if !consumer.reader().has_all(&world.env.truth) => {
+            SimClient::Consumer(consumer) if !consumer.reader().has_read_all(&world.env.ground_truth) => {
                 return Err((
                     "L9",
                     format!("client {number}, a consumer, has not read all committed records"),
@@ -299,12 +323,11 @@ fn clients_are_settled(world: &World) -> Result<(), Complaint> {
 }
 
 /// Checks O23: no consumer group still has a dead client as a member.
-fn members_are_alive(world: &World) -> Result<(), Complaint> {
+fn members_are_alive(world: &SimWorld) -> Result<(), OracleFailure> {
     let is_dead = |client_id: &str| {
-        world
-            .clients
-            .iter()
-            .any(|client| matches!(client, Client::Dead(dead) if member::client_id(dead.place) == client_id))
+        world.clients.iter().any(
+            |client| matches!(client, SimClient::Dead(dead) if member::client_id(dead.endpoint) == client_id),
+        )
     };
     let cells = world.nodes.iter().flat_map(Node::cells);
     let logged = cells.filter_map(|cell| cell.core().coordinators().get::<GroupCoordinator>()?.durable());
@@ -321,21 +344,24 @@ fn members_are_alive(world: &World) -> Result<(), Complaint> {
 }
 
 /// Checks L4: every consumer group is stable, and each partition is assigned to exactly one member (O23).
-fn groups_are_stable(world: &World) -> Result<(), Complaint> {
+fn groups_are_stable(world: &SimWorld) -> Result<(), OracleFailure> {
     let mut groups: SortedMap<&str, (i32, Vec<i32>)> = SortedMap::new();
     for client in &world.clients {
-        let Client::Member(member) = client else { continue };
+        let SimClient::Member(member) = client else { continue };
         let (group, generation, assigned) = member.assignment();
-        if !member.is_working() {
+        if !member.is_stable() {
             return Err(("L4", format!("a member of {group} has no assignment")));
         }
-        let (known, partitions) = groups.entry(group).or_insert((generation, Vec::new()));
-        if *known != generation {
-            return Err(("L4", format!("members of {group} are in generations {known} and {generation}")));
+        let (first_generation, partitions) = groups.entry(group).or_insert((generation, Vec::new()));
+        if *first_generation != generation {
+            return Err((
+                "L4",
+                format!("members of {group} are in generations {first_generation} and {generation}"),
+            ));
         }
         partitions.extend(assigned);
     }
-    let count = world.env.truth.image.topic(TOPIC).map_or(0, |topic| topic.partition_count());
+    let count = world.env.ground_truth.image.topic(MAIN_TOPIC).map_or(0, |topic| topic.partition_count());
     for (group, (_, mut partitions)) in groups {
         partitions.sort_unstable();
         if !partitions.iter().copied().eq(0..count) || count == 0 {
@@ -347,48 +373,52 @@ fn groups_are_stable(world: &World) -> Result<(), Complaint> {
 
 /// Runs the final checks after the cluster has recovered: derived state matches the logs (O11, O15, O24), no
 /// waiters have leaked (O43), and the share group has skipped no record (O35).
-fn at_rest(world: &mut World) {
-    world.look_at_backups();
+fn check_quiescent_state(world: &mut SimWorld) {
+    world.check_backups();
     let mut verdicts = Vec::new();
     for node in &world.nodes {
         if let Some(meta) = node.meta() {
             meta.controller().assert_invariants();
         }
         for cell in node.cells() {
-            super::tiers::judge_leader(&mut world.env.truth, cell);
+            super::tiers::check_leader(&mut world.env.ground_truth, cell);
             verdicts.push(("O11", super::check::epochs_match_scan(cell)));
-            verdicts.push(("O15", super::check::producers_match_scan(cell, &world.env.truth.image)));
+            verdicts.push(("O15", super::check::producers_match_scan(cell, &world.env.ground_truth.image)));
             verdicts.push(("O24", super::check::coordinators_match_log(cell)));
             // Each client may have a pending fetch and one or two requests in flight.
             let waiting_max = 4 * world.clients.len();
-            let (answers, news) = cell.core().waiting(|waiter| !matches!(waiter, Waiter::Producer { .. }));
-            let waiting = answers + news;
+            let (reply_waiters, watches) =
+                cell.core().waiter_counts(|waiter| !matches!(waiter, SimPartitionWaiter::Producer { .. }));
+            let waiting = reply_waiters + watches;
             if waiting > waiting_max {
                 verdicts.push(("O43", Err(format!("{waiting} waiters remain on node {}", node.index + 1))));
             }
         }
     }
-    if world.clients.iter().any(|client| matches!(client, Client::Sharer(_))) {
+    if world.clients.iter().any(|client| matches!(client, SimClient::ShareMember(_))) {
         verdicts.push(("O35", nothing_was_skipped(world)));
     }
     for (oracle, verdict) in verdicts {
-        world.env.truth.judge(oracle, verdict);
+        world.env.ground_truth.check(oracle, verdict);
     }
 }
 
 /// Checks O35: a member of the share group has accepted or rejected each committed record.
-fn nothing_was_skipped(world: &World) -> Result<(), String> {
-    let truth = &world.env.truth;
+fn nothing_was_skipped(world: &SimWorld) -> Result<(), String> {
+    let truth = &world.env.ground_truth;
     let rejected = truth.shares.rejected();
-    for (id, known) in truth.partitions_of(TOPIC) {
+    for (id, partition_truth) in truth.partitions_of(MAIN_TOPIC) {
         // Records before the start offset count too if they were delivered before that offset was persisted.
-        let begins = truth.begins.first_of(*id);
-        let is_theirs = |offset: &Offset| *offset >= begins || truth.shares.was_delivered((*id, *offset));
-        let committed = (known.log_start.0..known.high_watermark().0).map(Offset).filter(is_theirs);
-        if let Some(offset) = truth.shares.unfinished(*id, committed, &rejected) {
+        let start_offset = truth.share_starts.first_offset_of(*id);
+        let must_be_finished =
+            |offset: &Offset| *offset >= start_offset || truth.shares.was_delivered((*id, *offset));
+        let committed = (partition_truth.log_start.0..partition_truth.high_watermark().0)
+            .map(Offset)
+            .filter(must_be_finished);
+        if let Some(offset) = truth.shares.first_unfinished(*id, committed, &rejected) {
             return Err(format!(
                 "{}: the share group is done, but no member accepted or rejected offset {offset}",
-                known.name
+                partition_truth.name
             ));
         }
     }

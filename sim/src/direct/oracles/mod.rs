@@ -2,6 +2,7 @@
 //! it.
 
 pub(super) mod check;
+pub(super) mod ground_truth;
 pub(super) mod groups;
 pub(super) mod lag;
 pub(super) mod liveness;
@@ -9,5 +10,4 @@ pub(super) mod locks;
 pub(super) mod probes;
 pub(super) mod promises;
 pub(super) mod tiers;
-pub(super) mod truth;
 pub(super) mod witness;

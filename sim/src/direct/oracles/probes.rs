@@ -2,28 +2,28 @@
 //! timestamps. Each result is compared with the history of committed batches.
 
 use super::tiers;
-use crate::direct::env::Env;
-use crate::direct::message::Fetched;
-use crate::direct::node::cell::{Cell, Cells};
-use crate::direct::queue::{SECOND, Time};
-use crate::shared::tier::Ledger;
-use highwater_core::batch::{Content, Marker};
-use highwater_core::cell::Origin;
+use crate::direct::env::SimEnv;
+use crate::direct::message::FetchedPartition;
+use crate::direct::node::cell::{PartitionCells, SimPartitionCell};
+use crate::direct::queue::{SECOND, SimTime};
+use crate::shared::tier::ChunkHistory;
+use highwater_core::batch::{BatchContent, TransactionMarker};
+use highwater_core::cell::RecordSource;
 use highwater_core::error_code::ErrorCode;
 use highwater_core::fetch::ReadLimit;
 use highwater_core::ids::{Offset, TopicPartition};
-use highwater_core::replica::{Aborted, FetchFrom, Isolation};
+use highwater_core::replica::{AbortedTxn, ConsumerFetchParams, Isolation};
 use highwater_core::sorted::SortedSet;
 use highwater_core::time::Timestamp;
-use highwater_tier::cold::{ColdLog, TimeSearch, Unread};
+use highwater_tier::cold::{ColdLog, ColdReadError, TimeSearch};
 
 /// How long a probe waits for the object store before it is dropped.
-const PATIENCE: Time = 2 * SECOND;
+const PROBE_TIMEOUT: SimTime = 2 * SECOND;
 
 /// The read or timestamp search that a probe runs on a leader.
 #[derive(Clone, Copy, Debug)]
-enum Question {
-    Read(FetchFrom, ReadLimit),
+enum ProbeQuery {
+    Read(ConsumerFetchParams, ReadLimit),
     /// A search for the first record at or after the timestamp. With `None`, a search for the record with the
     /// largest timestamp.
     Search(Option<Timestamp>, TimeSearch),
@@ -31,36 +31,36 @@ enum Question {
 
 /// A query against one partition, which is retried until it completes or its deadline passes.
 #[derive(Debug)]
-struct Probe {
+struct ColdReadProbe {
     partition: TopicPartition,
-    question: Question,
-    until: Time,
+    query: ProbeQuery,
+    deadline: SimTime,
 }
 
 /// The probes of one node that are waiting for the object store.
 #[derive(Debug, Default)]
-pub(crate) struct Probes(Vec<Probe>);
+pub(crate) struct PendingProbes(Vec<ColdReadProbe>);
 
-impl Probes {
+impl PendingProbes {
     /// Drops expired probes, and sometimes starts a new probe on a random local leader that has records only in
     /// the object store.
-    pub(crate) fn begin(&mut self, env: &mut Env, cells: &mut Cells) {
-        self.0.retain(|probe| env.now < probe.until);
-        let has_cold_part = |cell: &&mut Cell| {
+    pub(crate) fn maybe_start(&mut self, env: &mut SimEnv, cells: &mut PartitionCells) {
+        self.0.retain(|probe| env.now < probe.deadline);
+        let has_cold_part = |cell: &&mut SimPartitionCell| {
             let replica = cell.replica();
             replica.leader_epoch().is_some() && replica.log_start() < replica.local_start()
         };
         let mut leaders: Vec<_> = cells.values_mut().filter(has_cold_part).collect();
-        let wall = env.right_clock().wall;
+        let wall = env.true_clock().wall;
         let rng = &mut env.bucket().rng;
         if leaders.is_empty() || !rng.happens(400) {
             return;
         }
         let cell = leaders.swap_remove(rng.below(leaders.len() as u64) as usize);
         let replica = cell.replica();
-        let question = match rng.below(8) {
-            0 => Question::Search(None, TimeSearch::default()),
-            1 | 2 => Question::Search(Some(wall.minus_ms(rng.below(10_000) as i64)), TimeSearch::default()),
+        let query = match rng.below(8) {
+            0 => ProbeQuery::Search(None, TimeSearch::default()),
+            1 | 2 => ProbeQuery::Search(Some(wall.minus_ms(rng.below(10_000) as i64)), TimeSearch::default()),
             kind => {
                 // Half of the reads are near the start of the local log.
                 let (start, local_start) = (replica.log_start().0 as u64, replica.local_start().0 as u64);
@@ -68,73 +68,80 @@ impl Probes {
                 let offset = Offset(rng.within(first, local_start + 4) as i64).min(replica.high_watermark());
                 let isolation = if kind == 3 { Isolation::ReadUncommitted } else { Isolation::ReadCommitted };
                 let limit = ReadLimit { bytes_max: *rng.pick(&[1, 400, 10_000]), at_least_one_batch: true };
-                Question::Read(FetchFrom { offset, isolation, ..FetchFrom::default() }, limit)
+                ProbeQuery::Read(
+                    ConsumerFetchParams { offset, isolation, ..ConsumerFetchParams::default() },
+                    limit,
+                )
             }
         };
-        tiers::judge_leader(&mut env.truth, cell);
-        let mut probe = Probe { partition: cell.id(), question, until: env.now + PATIENCE };
-        if probe.ask(env, cell) {
+        tiers::check_leader(&mut env.ground_truth, cell);
+        let mut probe = ColdReadProbe { partition: cell.id(), query, deadline: env.now + PROBE_TIMEOUT };
+        if probe.poll(env, cell) {
             self.0.push(probe);
         }
     }
 
     /// Retries the pending probes of a partition after the object store has responded to one of its reads.
-    pub(crate) fn go_on(&mut self, env: &mut Env, cell: &mut Cell) {
-        self.0.retain_mut(|probe| probe.partition != cell.id() || probe.ask(env, cell));
+    pub(crate) fn resume(&mut self, env: &mut SimEnv, cell: &mut SimPartitionCell) {
+        self.0.retain_mut(|probe| probe.partition != cell.id() || probe.poll(env, cell));
     }
 }
 
-impl Probe {
+impl ColdReadProbe {
     /// Runs the probe's query and checks the result (O70). Returns `true` if the probe must wait for the object
     /// store.
-    fn ask(&mut self, env: &mut Env, cell: &mut Cell) -> bool {
+    fn poll(&mut self, env: &mut SimEnv, cell: &mut SimPartitionCell) -> bool {
         if cell.replica().leader_epoch().is_none() {
             return false;
         }
-        let verdict = match &mut self.question {
-            Question::Read(from, limit) => match cell.fetch_with_aborted(env, *from, *limit) {
-                Ok((read, _)) if read.origin == Origin::Later => return true,
-                Ok((read, aborted)) => {
-                    env.truth.ledger(cell.id()).map(|ledger| judge_read(ledger, *from, &read, aborted))
-                }
+        let verdict = match &mut self.query {
+            ProbeQuery::Read(from, limit) => match cell.fetch_with_aborted(env, *from, *limit) {
+                Ok((read, _)) if read.source == RecordSource::StorePending => return true,
+                Ok((read, aborted)) => env
+                    .ground_truth
+                    .committed_history(cell.id())
+                    .map(|history| check_read(history, *from, &read, aborted)),
                 Err(ErrorCode::OffsetOutOfRange) if from.offset >= cell.replica().log_start() => env
-                    .truth
-                    .ledger(cell.id())
+                    .ground_truth
+                    .committed_history(cell.id())
                     .map(|_| Err(format!("offset {} is out of range", from.offset))),
                 Err(_) => None,
             },
-            Question::Search(time, search) => {
-                let Some((log, tier)) = ColdLog::of(cell.replica()).zip(cell.tier.as_ref()) else {
+            ProbeQuery::Search(time, search) => {
+                let Some((log, tier)) = ColdLog::from_replica(cell.replica()).zip(cell.tier.as_ref()) else {
                     return false;
                 };
                 let now = env.clock().mono;
                 let find = |goal| tier.cold.borrow_mut().find(now, &log, goal);
-                let of_disk = cell.log().batches().map(|stored| stored.header().max_timestamp).max();
-                let of_disk = of_disk.unwrap_or(Timestamp::NONE);
+                let local_max_timestamp =
+                    cell.log().batches().map(|stored| stored.header().max_timestamp).max();
+                let local_max_timestamp = local_max_timestamp.unwrap_or(Timestamp::NONE);
                 let found = match *time {
-                    Some(time) => search.first_at(&log, time, find),
-                    None => search.largest(&log, of_disk, find),
+                    Some(time) => search.first_at_or_after(&log, time, find),
+                    None => search.max_timestamp_record(&log, local_max_timestamp, find),
                 };
                 let found = match found {
                     Ok(found) => found.map(|record| record.offset),
-                    Err(unread) => return matches!(unread, Unread::Later(_)),
+                    Err(error) => return matches!(error, ColdReadError::Pending(_)),
                 };
                 env.totals.tier.cold_searches += u64::from(found.is_some());
-                env.truth.ledger(cell.id()).map(|ledger| {
-                    let cold =
-                        ledger.within(log.start, log.end).iter().map(|batch| batch.header.max_timestamp);
-                    judge_search(
-                        ledger,
+                env.ground_truth.committed_history(cell.id()).map(|history| {
+                    let cold = history
+                        .batches_in_range(log.start, log.end)
+                        .iter()
+                        .map(|batch| batch.header.max_timestamp);
+                    check_search(
+                        history,
                         &log,
-                        time.unwrap_or_else(|| cold.fold(of_disk, Timestamp::max)),
+                        time.unwrap_or_else(|| cold.fold(local_max_timestamp, Timestamp::max)),
                         found,
                     )
                 })
             }
         };
-        if let Some(Err(what)) = verdict {
-            let (name, node) = (env.truth.name_of(cell.id()), env.here.broker());
-            env.truth.complain("O70", format_args!("{name} on node {node}: {what}"));
+        if let Some(Err(description)) = verdict {
+            let (name, node) = (env.ground_truth.name_of(cell.id()), env.current_node.broker());
+            env.ground_truth.report_violation("O70", format_args!("{name} on node {node}: {description}"));
         }
         false
     }
@@ -142,43 +149,52 @@ impl Probe {
 
 /// Checks that a read returns the committed batches from its offset on, and that a `read_committed` consumer
 /// would skip exactly the aborted batches.
-fn judge_read(
-    ledger: Ledger<'_>,
-    from: FetchFrom,
-    read: &Fetched,
-    mut aborted: Vec<Aborted>,
+fn check_read(
+    history: ChunkHistory<'_>,
+    from: ConsumerFetchParams,
+    read: &FetchedPartition,
+    mut aborted: Vec<AbortedTxn>,
 ) -> Result<(), String> {
     let offset = from.offset;
     // The direct driver's checkpoints lag by any number of offsets, so after a restart the high watermark can
     // lie inside a batch.
-    let ends_in_batch =
-        ledger.behind(offset).first().is_some_and(|first| first.header.next_offset() > read.bounds.end);
+    let ends_in_batch = history
+        .batches_from(offset)
+        .first()
+        .is_some_and(|first| first.header.next_offset() > read.bounds.end);
     let has_batch = offset < read.bounds.end && !ends_in_batch;
-    if read.records.is_empty() && has_batch && read.origin != Origin::StoreFails {
-        return Err(format!("a read at offset {offset} returns nothing, although the log is readable up to {}", read.bounds.end));
+    if read.records.is_empty() && has_batch && read.source != RecordSource::StoreFailed {
+        return Err(format!(
+            "a read at offset {offset} returns nothing, although the log is readable up to {}",
+            read.bounds.end
+        ));
     }
-    let mut committed = ledger.within(offset, read.bounds.end).iter();
+    let mut committed = history.batches_in_range(offset, read.bounds.end).iter();
     // KIP-98: a listed aborted transaction extends from its first offset to its producer's abort marker.
     let mut aborting = SortedSet::new();
     for batch in read.records.iter().map(|stored| &stored.batch) {
         let header = &batch.header;
-        let known = committed.next().map(|known| known.header);
-        if known != Some(*header) {
-            return Err(format!("a read at offset {offset} returns {header:?} instead of {known:?}"));
+        let expected = committed.next().map(|expected| expected.header);
+        if expected != Some(*header) {
+            return Err(format!("a read at offset {offset} returns {header:?} instead of {expected:?}"));
         }
-        let begun = aborted.extract_if(.., |aborted| aborted.first_offset <= header.last_offset());
-        aborting.extend(begun.map(|aborted| aborted.producer_id));
-        if matches!(batch.content, Content::Marker(Marker::Abort, _)) {
+        let started = aborted.extract_if(.., |aborted| aborted.first_offset <= header.last_offset());
+        aborting.extend(started.map(|aborted| aborted.producer_id));
+        if matches!(batch.content, BatchContent::Marker(TransactionMarker::Abort, _)) {
             aborting.remove(&header.producer_id);
         }
-        let is_transactional = batch.content == Content::Records && header.attributes.is_transactional();
+        let is_transactional = batch.content == BatchContent::Records && header.attributes.is_transactional();
         if is_transactional && from.isolation == Isolation::ReadCommitted {
-            let told = if aborting.contains(&header.producer_id) { Marker::Abort } else { Marker::Commit };
-            let outcome = ledger.outcome_of(header);
-            if outcome != Some(told) {
+            let reported = if aborting.contains(&header.producer_id) {
+                TransactionMarker::Abort
+            } else {
+                TransactionMarker::Commit
+            };
+            let outcome = history.outcome_of(header);
+            if outcome != Some(reported) {
                 let at = header.base_offset;
                 return Err(format!(
-                    "a reader from {offset} on sees {told:?} for offset {at}, but the log has {outcome:?}"
+                    "a reader from {offset} on sees {reported:?} for offset {at}, but the log has {outcome:?}"
                 ));
             }
         }
@@ -188,14 +204,14 @@ fn judge_read(
 
 /// Checks that a timestamp search in the object store finds the first record at or after `time`. The search may
 /// find nothing if that record lies beyond the store's end, in the local log.
-fn judge_search(
-    ledger: Ledger<'_>,
+fn check_search(
+    history: ChunkHistory<'_>,
     log: &ColdLog,
     time: Timestamp,
     found: Option<Offset>,
 ) -> Result<(), String> {
     // All records of a simulated batch have one timestamp.
-    let first = ledger.behind(log.start).iter().find(|batch| batch.header.max_timestamp >= time);
+    let first = history.batches_from(log.start).iter().find(|batch| batch.header.max_timestamp >= time);
     let first = first.map(|batch| batch.header.base_offset.max(log.start));
     let is_left_to_disk = found.is_none() && first.is_none_or(|first| first >= log.end);
     if found == first || is_left_to_disk {

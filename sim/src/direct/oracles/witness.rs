@@ -1,118 +1,137 @@
 //! Observes each step of a replica of the metadata log, and checks O24, O39 and O44.
 
-use super::promises::{self, Held};
-use crate::direct::env::{Env, Hook};
+use super::promises::{self, PersistedQuorumState};
+use crate::direct::env::{OracleHook, SimEnv};
 use crate::direct::node::meta_disk::MetaDisk;
-use crate::direct::node::store::Stored;
+use crate::direct::node::store::LogEntry;
 use highwater_core::batch;
-use highwater_core::cell::quorum::{After, QuorumCell};
+use highwater_core::cell::quorum::{QuorumCell, QuorumStepOutput};
 use highwater_core::ids::{BrokerId, Offset};
 use highwater_core::metadata::{MetadataImage, Record};
-use highwater_core::quorum::{ControlRecord, Event, LogBatch, Message, ReplicaKey, control_records};
+use highwater_core::quorum::{
+    ControlRecord, LogBatch, QuorumEvent, QuorumMessage, ReplicaKey, control_records,
+};
 
 /// Checks the steps of a metadata replica during one incarnation of its node.
 #[derive(Debug)]
-pub(crate) struct Witness {
+pub(crate) struct QuorumObserver {
     /// The observer's own replay of the committed metadata log, for comparison with the controller's image.
     replayed: MetadataImage,
     was_active: bool,
 }
 
-impl Witness {
+impl QuorumObserver {
     /// Creates the observer before the replica's first step. `image` is the metadata at the start of the log.
     pub(crate) const fn new(image: MetadataImage) -> Self {
         Self { replayed: image, was_active: false }
     }
 
     /// Restarts the observer's replay from the `image` of a snapshot that the replica is about to install.
-    pub(crate) fn restored(&mut self, image: &MetadataImage) {
+    pub(crate) fn reset_to_snapshot(&mut self, image: &MetadataImage) {
         self.replayed = image.clone();
     }
 
     /// Checks the output of a completed quorum step. Must be called before the node acts on that output.
-    pub(crate) fn look<T, V>(
+    pub(crate) fn observe_step<T, V>(
         &mut self,
-        env: &mut Env,
+        env: &mut SimEnv,
         cell: &QuorumCell<T, V>,
         disk: &MetaDisk,
-        after: &After<T, V>,
+        output: &QuorumStepOutput<T, V>,
     ) {
-        for event in &after.events {
-            env.tell(format_args!("quorum: {event:?}"));
-            if let Event::Elected { epoch, .. } = event {
-                env.truth.elected(*epoch, env.here.broker());
+        for event in &output.events {
+            env.record_key_event(format_args!("quorum: {event:?}"));
+            if let QuorumEvent::Elected { epoch, .. } = event {
+                env.ground_truth.record_controller_election(*epoch, env.current_node.broker());
             }
         }
         let quorum = cell.quorum();
-        if let Some(why) = &after.halt {
+        if let Some(reason) = &output.halt_reason {
             let (start, end, committed) = (quorum.log_start(), quorum.log_end(), quorum.high_watermark());
             let log = format!("its log is from {start:?} to {end}, and committed up to {committed}");
-            env.truth.complain("O39", format_args!("node {} halts: {why}; {log}", env.here.broker()));
+            env.ground_truth.report_violation(
+                "O39",
+                format_args!("node {} halts: {reason}; {log}", env.current_node.broker()),
+            );
         }
-        for (to, message, _) in &after.messages {
-            sends(env, cell, disk, *to, message);
+        for (to, message, _) in &output.messages {
+            check_sent_message(env, cell, disk, *to, message);
         }
         // A commit on a crashed node depends on writes that never reached the disk.
-        if let Some(through) = after.through.filter(|_| !env.has_died()) {
-            self.committed(env, cell, disk, through);
+        if let Some(through) = output.committed_through.filter(|_| !env.has_died()) {
+            self.check_commit(env, cell, disk, through);
         }
         if std::mem::replace(&mut self.was_active, quorum.is_active()) != quorum.is_active() {
-            env.hooks.push(Hook::ControllerChanged { node: env.here.node });
+            env.hooks.push(OracleHook::ControllerChanged { node: env.current_node.node });
         }
-        if env.truth.is_checking && cell.is_leading() {
-            let committed = env.truth.metadata_high_watermark().max(quorum.high_watermark());
-            env.truth.judge("O39", voters_change_alone(quorum.me(), disk, committed));
+        if env.ground_truth.is_checking && cell.is_leading() {
+            let committed = env.ground_truth.metadata_high_watermark().max(quorum.high_watermark());
+            env.ground_truth.check("O39", check_single_voter_change(quorum.local_key(), disk, committed));
         }
     }
 
     /// Checks a commit up to `through`: the replica agrees with the other replicas on the committed records
     /// (O39), and the controller's image equals a replay of the log (O24).
-    fn committed<T, V>(&mut self, env: &mut Env, cell: &QuorumCell<T, V>, disk: &MetaDisk, through: Offset) {
-        let is_first = through > env.truth.metadata_high_watermark() && cell.is_leading();
-        env.hooks.push(Hook::MetadataCommitted { node: env.here.node, through, is_first });
-        if !env.truth.is_checking {
+    fn check_commit<T, V>(
+        &mut self,
+        env: &mut SimEnv,
+        cell: &QuorumCell<T, V>,
+        disk: &MetaDisk,
+        through: Offset,
+    ) {
+        let is_first = through > env.ground_truth.metadata_high_watermark() && cell.is_leading();
+        env.hooks.push(OracleHook::MetadataCommitted { node: env.current_node.node, through, is_first });
+        if !env.ground_truth.is_checking {
             return;
         }
-        env.truth.metadata_committed(env.here.broker(), &disk.log, through);
+        env.ground_truth.record_metadata_commit(env.current_node.broker(), &disk.log, through);
         for stored in disk.log.read(self.replayed.offset(), through, usize::MAX) {
             if stored.header().attributes.is_control() {
-                self.replayed.pass(stored.header().next_offset().0 - self.replayed.offset().0);
+                self.replayed.skip_records(stored.header().next_offset().0 - self.replayed.offset().0);
             } else {
                 records_of(&stored.batch).iter().for_each(|record| self.replayed.replay(record));
             }
         }
         let image = cell.controller().image();
         if self.replayed.offset() == image.offset() && self.replayed != **image {
-            env.truth.complain("O24", "the controller's committed image differs from a replay of its log");
+            env.ground_truth
+                .report_violation("O24", "the controller's committed image differs from a replay of its log");
         }
     }
 }
 
 /// Checks an outgoing quorum message: the node votes only once in an epoch (O39), and its disk holds everything
 /// that the message promises (O44).
-fn sends<T, V>(env: &mut Env, cell: &QuorumCell<T, V>, disk: &MetaDisk, to: BrokerId, message: &Message) {
-    let me = cell.quorum().me();
-    if let Message::VoteReply(reply) = message
+fn check_sent_message<T, V>(
+    env: &mut SimEnv,
+    cell: &QuorumCell<T, V>,
+    disk: &MetaDisk,
+    to: BrokerId,
+    message: &QuorumMessage,
+) {
+    let me = cell.quorum().local_key();
+    if let QuorumMessage::VoteReply(reply) = message
         && reply.is_granted
         && !reply.is_pre_vote
     {
-        env.truth.voted(me, reply.asked_epoch, to);
+        env.ground_truth.record_vote(me, reply.request_epoch, to);
     }
-    if env.truth.is_checking && !env.has_died() {
-        let held = Held { vote: disk.vote, log: &disk.log };
-        env.truth.judge("O44", promises::in_message(held, me.id, to, message));
+    if env.ground_truth.is_checking && !env.has_died() {
+        let persisted = PersistedQuorumState { vote: disk.vote, log: &disk.log };
+        env.ground_truth.check("O44", promises::check_quorum_message(persisted, me.id, to, message));
     }
 }
 
 /// Checks O39: a quorum leader has at most one uncommitted change of voters (CQ-05). `committed` should include
 /// the true high watermark, because a restarted leader learns it only later.
-fn voters_change_alone(me: ReplicaKey, disk: &MetaDisk, committed: Offset) -> Result<(), String> {
-    let has_voters = |stored: &&Stored<LogBatch>| {
+fn check_single_voter_change(me: ReplicaKey, disk: &MetaDisk, committed: Offset) -> Result<(), String> {
+    let has_voters = |stored: &&LogEntry<LogBatch>| {
         let records = control_records(&stored.batch.bytes).expect("a leader's control batch decodes");
         records.iter().any(|(_, record)| matches!(record, ControlRecord::Voters(_)))
     };
-    let open = disk.log.batches().rev().take_while(|stored| stored.header().base_offset >= committed);
-    let changes = open.filter(|stored| stored.header().attributes.is_control()).filter(has_voters).count();
+    let uncommitted = disk.log.batches().rev().take_while(|stored| stored.header().base_offset >= committed);
+    let changes =
+        uncommitted.filter(|stored| stored.header().attributes.is_control()).filter(has_voters).count();
     if changes <= 1 {
         return Ok(());
     }

@@ -1,42 +1,42 @@
 //! Oracles for the group coordinator: log replay, committed offsets and partition assignments (O20 to O25).
 
-use crate::whole::history::{FreshCommit, GroupPosition, History, Register};
+use crate::whole::history::{FreshCommit, GroupPosition, OffsetRegister, RunHistory};
 use highwater_broker::partition::Partition;
 use highwater_broker::storage::log::Log;
-use highwater_core::coordinator::Logged;
-use highwater_core::coordinator::hosted::records_of;
+use highwater_core::coordinator::CoordinatorLogEntry;
+use highwater_core::coordinator::hosted::decode_log_entries;
 use highwater_core::sorted::SortedMap;
 use highwater_protocol::messages::DescribedGroup;
 
 /// O24: checks that the durable state of the partition's coordinators equals a replay of their log. Passes
 /// while a coordinator is still loading.
-pub fn state_is_the_logs_replay(partition: &Partition) -> Result<(), String> {
+pub fn check_state_matches_replay(partition: &Partition) -> Result<(), String> {
     let compared = partition.inspect_coordinators(|coordinators, log| {
         coordinators.audit()?;
-        if coordinators.is_empty() { Ok(()) } else { coordinators.compare_with_log(&records(log)?) }
+        if coordinators.is_empty() { Ok(()) } else { coordinators.compare_with_log(&read_records(log)?) }
     });
     // Another check reports a broken cell.
     compared.unwrap_or(Ok(()))
 }
 
-fn records(log: &Log) -> Result<Vec<Logged>, String> {
-    let mut found = Vec::new();
+fn read_records(log: &Log) -> Result<Vec<CoordinatorLogEntry>, String> {
+    let mut entries = Vec::new();
     for located in log.batches_from(log.log_start()) {
-        let from = located.map_err(|e| e.to_string())?.header.base_offset;
-        let bytes = log.read_batch(from).map_err(|e| e.to_string())?;
+        let base_offset = located.map_err(|e| e.to_string())?.header.base_offset;
+        let bytes = log.read_batch(base_offset).map_err(|e| e.to_string())?;
         let bytes = bytes.ok_or("a listed batch is missing")?;
-        found.extend(records_of(&bytes.into(), from).map_err(|e| e.to_string())?.0);
+        entries.extend(decode_log_entries(&bytes.into(), base_offset).map_err(|e| e.to_string())?.0);
     }
-    Ok(found)
+    Ok(entries)
 }
 
 /// O20: checks that the fetched committed offset `read` is the last acknowledged commit, or a commit with an
 /// unknown outcome. After an acknowledged commit, the fetch must return an offset. `at_request` and `now` are
 /// the commit history when the fetch was sent and when it completed.
-pub fn committed_offset_is_known(
+pub fn check_committed_offset(
     name: &str,
-    at_request: &Register,
-    now: &Register,
+    at_request: &OffsetRegister,
+    now: &OffsetRegister,
     read: i64,
 ) -> Result<(), String> {
     let read_option = (read >= 0).then_some(read);
@@ -52,8 +52,8 @@ pub fn committed_offset_is_known(
 
 /// O22: records `member` as the owner of `partitions`, and checks that no partition has two owners in one
 /// generation of the group.
-pub fn one_owner_per_partition(
-    history: &mut History,
+pub fn check_one_owner_per_partition(
+    history: &mut RunHistory,
     group: &str,
     generation: i32,
     member: &str,
@@ -72,7 +72,7 @@ pub fn one_owner_per_partition(
 /// O21: checks that the fetched committed position `read` is not beyond the records delivered to the group's
 /// members, and not below a commit that was acknowledged before the fetch was sent. A negative `read` means no
 /// position, which is valid only before the first acknowledged commit.
-pub fn committed_was_delivered(
+pub fn check_committed_was_delivered(
     name: &str,
     at_request: &GroupPosition,
     now: &GroupPosition,
@@ -92,12 +92,12 @@ pub fn committed_was_delivered(
 
 /// O22: checks that an acknowledged commit was not from a stale generation. `newest_at_send` is the group's
 /// newest known generation when the commit was sent.
-pub fn commit_is_of_newest_generation(
+pub fn check_commit_generation(
     group: &str,
     generation: i32,
-    newest_then: Option<i32>,
+    newest_at_send: Option<i32>,
 ) -> Result<(), String> {
-    match newest_then.filter(|newest| *newest > generation) {
+    match newest_at_send.filter(|newest| *newest > generation) {
         Some(newest) => Err(format!(
             "{group}: a commit of generation {generation} was acknowledged, but generation {newest} had already started"
         )),
@@ -107,12 +107,15 @@ pub fn commit_is_of_newest_generation(
 
 /// O23: checks that a stable group assigns each partition exactly once. The simulated members encode an
 /// assignment as one byte per partition.
-pub fn stable_group_has_all(group: &DescribedGroup, partitions: i32) -> Result<(), String> {
+pub fn check_stable_group_assignment(group: &DescribedGroup, partitions: i32) -> Result<(), String> {
     let mut assigned: Vec<i32> =
         group.members.iter().flat_map(|m| m.member_assignment.iter().map(|p| i32::from(*p))).collect();
     assigned.sort_unstable();
     if assigned != (0..partitions).collect::<Vec<_>>() {
-        return Err(format!("{}: the stable group assigns {assigned:?} of {partitions} partitions", group.group_id));
+        return Err(format!(
+            "{}: the stable group assigns {assigned:?} of {partitions} partitions",
+            group.group_id
+        ));
     }
     Ok(())
 }
@@ -120,18 +123,15 @@ pub fn stable_group_has_all(group: &DescribedGroup, partitions: i32) -> Result<(
 /// O25: checks that the broker that acknowledged a group's commit led the coordinator's partition, in the
 /// leader epoch that was current when the request was sent or in a later epoch. `leaders` maps each observed
 /// epoch to its leader; any broker may have led an unobserved epoch.
-pub fn commit_is_of_current_coordinator(
-    commit: FreshCommit,
-    leaders: &SortedMap<i32, i32>,
-) -> Result<(), String> {
-    let FreshCommit { partition, broker, epoch_then } = commit;
-    let newest = leaders.last_key_value().map_or(epoch_then, |(epoch, _)| *epoch);
-    let mut epochs = epoch_then..=newest;
+pub fn check_commit_coordinator(commit: FreshCommit, leaders: &SortedMap<i32, i32>) -> Result<(), String> {
+    let FreshCommit { partition, broker, epoch_at_send } = commit;
+    let newest = leaders.last_key_value().map_or(epoch_at_send, |(epoch, _)| *epoch);
+    let mut epochs = epoch_at_send..=newest;
     if epochs.any(|epoch| leaders.get(&epoch).is_none_or(|leader| *leader == broker)) {
         return Ok(());
     }
     Err(format!(
-        "broker {broker} acknowledged a commit for coordinator {partition} after epoch {epoch_then} had started; \
+        "broker {broker} acknowledged a commit for coordinator {partition} after epoch {epoch_at_send} had started; \
          leaders are {leaders:?}"
     ))
 }
@@ -142,26 +142,26 @@ mod tests {
     use highwater_protocol::messages::DescribedGroupMember;
 
     #[test]
-    fn a_position_that_falls_back_or_that_nobody_reached_is_noticed() {
+    fn regressed_or_undelivered_position_is_detected() {
         let position = |acked, delivered| GroupPosition { acked, delivered };
-        let judge = |then, now, read| committed_was_delivered("g", &then, &now, read);
-        assert!(judge(position(None, 0), position(None, 0), -1).is_ok());
-        assert!(judge(position(Some(5), 5), position(Some(8), 9), 5).is_ok());
-        assert!(judge(position(Some(5), 5), position(Some(8), 9), 9).is_ok());
-        assert!(judge(position(Some(5), 5), position(Some(5), 5), 4).is_err(), "the position regressed");
-        assert!(judge(position(Some(5), 5), position(Some(5), 5), -1).is_err(), "the position disappeared");
-        assert!(judge(position(Some(5), 5), position(Some(5), 5), 6).is_err(), "never delivered");
+        let check = |at_request, now, read| check_committed_was_delivered("g", &at_request, &now, read);
+        assert!(check(position(None, 0), position(None, 0), -1).is_ok());
+        assert!(check(position(Some(5), 5), position(Some(8), 9), 5).is_ok());
+        assert!(check(position(Some(5), 5), position(Some(8), 9), 9).is_ok());
+        assert!(check(position(Some(5), 5), position(Some(5), 5), 4).is_err(), "the position regressed");
+        assert!(check(position(Some(5), 5), position(Some(5), 5), -1).is_err(), "the position disappeared");
+        assert!(check(position(Some(5), 5), position(Some(5), 5), 6).is_err(), "never delivered");
     }
 
     #[test]
-    fn a_commit_of_a_generation_that_is_over_is_noticed() {
-        assert!(commit_is_of_newest_generation("g", 3, None).is_ok());
-        assert!(commit_is_of_newest_generation("g", 3, Some(3)).is_ok());
-        assert!(commit_is_of_newest_generation("g", 3, Some(4)).is_err());
+    fn commit_from_stale_generation_is_detected() {
+        assert!(check_commit_generation("g", 3, None).is_ok());
+        assert!(check_commit_generation("g", 3, Some(3)).is_ok());
+        assert!(check_commit_generation("g", 3, Some(4)).is_err());
     }
 
     #[test]
-    fn a_partition_without_an_owner_or_with_two_is_noticed() {
+    fn unassigned_or_doubly_assigned_partition_is_detected() {
         let group = |assignments: &[&'static [u8]]| DescribedGroup {
             members: assignments
                 .iter()
@@ -172,21 +172,24 @@ mod tests {
                 .collect(),
             ..Default::default()
         };
-        assert!(stable_group_has_all(&group(&[&[1], &[0]]), 2).is_ok());
-        assert!(stable_group_has_all(&group(&[&[1], &[]]), 2).is_err(), "a partition has no owner");
-        assert!(stable_group_has_all(&group(&[&[1, 0], &[0]]), 2).is_err(), "a partition has two owners");
+        assert!(check_stable_group_assignment(&group(&[&[1], &[0]]), 2).is_ok());
+        assert!(check_stable_group_assignment(&group(&[&[1], &[]]), 2).is_err(), "a partition has no owner");
+        assert!(
+            check_stable_group_assignment(&group(&[&[1, 0], &[0]]), 2).is_err(),
+            "a partition has two owners"
+        );
     }
 
     #[test]
-    fn an_answer_of_a_deposed_coordinator_is_noticed() {
+    fn response_from_deposed_coordinator_is_detected() {
         let leaders = SortedMap::from([(3, 1), (4, 2), (6, 3)]);
-        let judge = |broker, epoch_then| {
-            commit_is_of_current_coordinator(FreshCommit { partition: 0, broker, epoch_then }, &leaders)
+        let check = |broker, epoch_at_send| {
+            check_commit_coordinator(FreshCommit { partition: 0, broker, epoch_at_send }, &leaders)
         };
-        assert!(judge(1, 3).is_ok());
-        assert!(judge(3, 4).is_ok(), "elected while the request was in flight");
-        assert!(judge(1, 4).is_ok(), "the leader of epoch 5 was not observed");
-        assert!(judge(2, 6).is_err());
-        assert!(judge(1, 6).is_err());
+        assert!(check(1, 3).is_ok());
+        assert!(check(3, 4).is_ok(), "elected while the request was in flight");
+        assert!(check(1, 4).is_ok(), "the leader of epoch 5 was not observed");
+        assert!(check(2, 6).is_err());
+        assert!(check(1, 6).is_err());
     }
 }

@@ -37,13 +37,12 @@ impl PartialEq for DumpedBatch {
 
 impl DumpedBatch {
     pub(crate) fn read(log: &Log, header: BatchHeader) -> Result<Self, Box<dyn Error>> {
-        let bytes =
-            Bytes::from(log.read_batch(header.base_offset)?.ok_or("a listed batch is missing")?);
-        Self::of(header, bytes)
+        let bytes = Bytes::from(log.read_batch(header.base_offset)?.ok_or("a listed batch is missing")?);
+        Self::decode(header, bytes)
     }
 
-    pub(crate) fn of(header: BatchHeader, bytes: Bytes) -> Result<Self, Box<dyn Error>> {
-        if !batch::crc_holds(&bytes) {
+    pub(crate) fn decode(header: BatchHeader, bytes: Bytes) -> Result<Self, Box<dyn Error>> {
+        if !batch::is_crc_valid(&bytes) {
             return Err(format!("O41: the batch at offset {} has a bad checksum", header.base_offset).into());
         }
         let mut records = Vec::new();
@@ -86,21 +85,22 @@ impl LogDump {
 
     /// Returns the batches whose base offset is in `offsets`.
     pub fn batches_within(&self, offsets: Range<i64>) -> &[Arc<DumpedBatch>] {
-        let place = |offset: i64| self.batches.partition_point(|batch| batch.header.base_offset.0 < offset);
-        &self.batches[place(offsets.start)..place(offsets.end.max(offsets.start))]
+        let index_of =
+            |offset: i64| self.batches.partition_point(|batch| batch.header.base_offset.0 < offset);
+        &self.batches[index_of(offsets.start)..index_of(offsets.end.max(offsets.start))]
     }
 }
 
 /// A batch's byte position in its segment file, and the batch.
-type PlacedBatch = (u64, Arc<DumpedBatch>);
+type PositionedBatch = (u64, Arc<DumpedBatch>);
 
 /// Dumps one log of one process repeatedly, and caches the decoded batches between dumps.
 #[derive(Debug, Default)]
 pub struct LogReader {
     /// The batches of the last dump.
-    known: Vec<PlacedBatch>,
+    cached: Vec<PositionedBatch>,
     /// The number of cached batches that [`LogReader::take_unchecked`] has already returned.
-    judged: usize,
+    checked_count: usize,
     /// The producer sequences and values in the batches that the oracles have already checked.
     order: ProducerOrder,
 }
@@ -119,33 +119,38 @@ impl LogReader {
 
     /// Returns the batches appended since the previous call, and the `ProducerOrder` of the earlier batches. If
     /// the log changed in any other way, returns all batches. `dump` must be this reader's latest dump.
-    pub fn unjudged<'a>(&mut self, dump: &'a LogDump) -> (&'a [Arc<DumpedBatch>], &mut ProducerOrder) {
-        assert_eq!(dump.batches.len(), self.known.len(), "the dump must be this reader's latest");
-        let judged = std::mem::replace(&mut self.judged, dump.batches.len());
-        (&dump.batches[judged..], &mut self.order)
+    pub fn take_unchecked<'a>(&mut self, dump: &'a LogDump) -> (&'a [Arc<DumpedBatch>], &mut ProducerOrder) {
+        assert_eq!(dump.batches.len(), self.cached.len(), "the dump must be this reader's latest");
+        let checked_count = std::mem::replace(&mut self.checked_count, dump.batches.len());
+        (&dump.batches[checked_count..], &mut self.order)
     }
 
     fn read(&mut self, log: &Log, disk: &SimDisk) -> Result<LogDump, Box<dyn Error>> {
-        let end = log.settled_end();
-        let found = self.batches(log, disk, end)?;
-        let unchanged = self.known.iter().zip(&found).take_while(|(old, new)| Arc::ptr_eq(&old.1, &new.1));
-        if unchanged.count() < self.judged {
-            self.judged = 0;
+        let end = log.confirmed_end();
+        let batches = self.batches(log, disk, end)?;
+        let unchanged = self.cached.iter().zip(&batches).take_while(|(old, new)| Arc::ptr_eq(&old.1, &new.1));
+        if unchanged.count() < self.checked_count {
+            self.checked_count = 0;
             self.order = ProducerOrder::default();
         }
-        self.known = found;
+        self.cached = batches;
         Ok(LogDump {
             start: log.log_start().0,
             end: end.0,
             flushed: log.flushed_through().0,
             is_tail_unknown: log.poisoned().is_some() || log.pending().is_some(),
-            batches: self.known.iter().map(|(_, batch)| batch.clone()).collect(),
+            batches: self.cached.iter().map(|(_, batch)| batch.clone()).collect(),
         })
     }
 
-    fn batches(&self, log: &Log, disk: &SimDisk, end: Offset) -> Result<Vec<PlacedBatch>, Box<dyn Error>> {
-        let mut found: Vec<PlacedBatch> = Vec::with_capacity(self.known.len());
-        let mut known = self.known.iter().peekable();
+    fn batches(
+        &self,
+        log: &Log,
+        disk: &SimDisk,
+        end: Offset,
+    ) -> Result<Vec<PositionedBatch>, Box<dyn Error>> {
+        let mut batches: Vec<PositionedBatch> = Vec::with_capacity(self.cached.len());
+        let mut candidates = self.cached.iter().peekable();
         let mut bases = log.segments().map(|segment| segment.base).peekable();
         let mut file = Vec::new();
         for located in log.batches_from(log.log_start()) {
@@ -154,22 +159,23 @@ impl LogReader {
             if offset >= end {
                 break;
             }
-            if found.last().is_some_and(|(_, last)| last.header.last_offset() >= offset) {
+            if batches.last().is_some_and(|(_, last)| last.header.last_offset() >= offset) {
                 return Err(format!("O41: the batch at offset {offset} is out of order").into());
             }
             if let Some(base) = std::iter::from_fn(|| bases.next_if(|base| *base <= offset)).last() {
                 disk.peek(&segment_path(log, base), &mut file);
             }
-            while known.next_if(|(_, batch)| batch.header.base_offset < offset).is_some() {}
+            while candidates.next_if(|(_, batch)| batch.header.base_offset < offset).is_some() {}
             let on_disk = file.get(located.position as usize..located.end() as usize);
-            let same =
-                known.next_if(|(at, batch)| *at == located.position && on_disk == Some(&batch.bytes[..]));
-            found.push(match same {
+            let same = candidates.next_if(|(position, batch)| {
+                *position == located.position && on_disk == Some(&batch.bytes[..])
+            });
+            batches.push(match same {
                 Some(same) => same.clone(),
                 None => (located.position, Arc::new(DumpedBatch::read(log, located.header)?)),
             });
         }
-        Ok(found)
+        Ok(batches)
     }
 }
 

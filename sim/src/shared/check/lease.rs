@@ -9,15 +9,21 @@ use highwater_core::time::Instant;
 
 /// Checks that broker `id`, which holds a lease under `epoch`, is neither fenced nor re-registered in `image`,
 /// the newest committed metadata.
-pub fn holder_is_not_fenced(image: &MetadataImage, id: BrokerId, epoch: BrokerEpoch) -> Result<(), String> {
+pub fn check_holder_not_fenced(
+    image: &MetadataImage,
+    id: BrokerId,
+    epoch: BrokerEpoch,
+) -> Result<(), String> {
     match image.broker(id) {
-        Some(known) if known.epoch == epoch && known.state == BrokerState::Fenced => Err(format!(
-            "broker {id} holds a lease, but is fenced in the metadata at offset {}",
-            image.offset()
-        )),
-        Some(known) if known.epoch > epoch => Err(format!(
+        Some(registration) if registration.epoch == epoch && registration.state == BrokerState::Fenced => {
+            Err(format!(
+                "broker {id} holds a lease, but is fenced in the metadata at offset {}",
+                image.offset()
+            ))
+        }
+        Some(registration) if registration.epoch > epoch => Err(format!(
             "broker {id} holds a lease under epoch {epoch}, but is registered under {}",
-            known.epoch
+            registration.epoch
         )),
         _ => Ok(()),
     }
@@ -25,34 +31,39 @@ pub fn holder_is_not_fenced(image: &MetadataImage, id: BrokerId, epoch: BrokerEp
 
 /// The broker heartbeats of one process and their replies, as observed on the network.
 #[derive(Debug, Default)]
-pub struct Heartbeats {
+pub struct HeartbeatHistory {
     sent: SortedMap<([u8; 16], u64), Instant>,
     /// The send time of the newest heartbeat whose reply reported the broker as not fenced.
-    granted: Option<Instant>,
+    last_granted_sent_at: Option<Instant>,
 }
 
-impl Heartbeats {
+impl HeartbeatHistory {
     /// Records the send time of `request` if it is a heartbeat.
-    pub fn sent(&mut self, now: Instant, request: &BrokerRequest) {
+    pub fn record_request(&mut self, now: Instant, request: &BrokerRequest) {
         if matches!(request.body, BrokerRequestBody::Heartbeat(_)) {
             self.sent.insert((request.incarnation, request.correlation), now);
         }
     }
 
     /// Records `reply` if it is a heartbeat reply that reports the broker as not fenced.
-    pub fn answered(&mut self, reply: &BrokerReply) {
-        if matches!(reply.body, BrokerReplyBody::Heartbeat(stands) if !stands.is_fenced) {
-            self.granted = self.granted.max(self.sent.remove(&(reply.incarnation, reply.correlation)));
+    pub fn record_reply(&mut self, reply: &BrokerReply) {
+        if matches!(reply.body, BrokerReplyBody::Heartbeat(status) if !status.is_fenced) {
+            self.last_granted_sent_at =
+                self.last_granted_sent_at.max(self.sent.remove(&(reply.incarnation, reply.correlation)));
         }
     }
 
     /// Checks that the broker's lease expires before a controller may consider the broker dead. `is_valid_at`
     /// returns whether the lease is valid at an instant.
-    pub fn bound_the_lease(&self, id: BrokerId, holds_at: impl Fn(Instant) -> bool) -> Result<(), String> {
-        let silence = SessionLimits::default().refused_silence_max;
-        if holds_at(self.granted.map_or(Instant::ZERO, |sent| sent + silence)) {
+    pub fn check_lease_bound(
+        &self,
+        id: BrokerId,
+        is_valid_at: impl Fn(Instant) -> bool,
+    ) -> Result<(), String> {
+        let timeout = SessionLimits::default().refused_session_timeout;
+        if is_valid_at(self.last_granted_sent_at.map_or(Instant::ZERO, |sent| sent + timeout)) {
             return Err(format!(
-                "the lease of broker {id} outlasts its last answered heartbeat by more than {silence:?}"
+                "the lease of broker {id} outlasts its last answered heartbeat by more than {timeout:?}"
             ));
         }
         Ok(())

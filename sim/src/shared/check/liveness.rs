@@ -2,22 +2,27 @@
 
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::MetadataImage;
-use highwater_core::replica::{Replica, Role};
+use highwater_core::replica::{Replica, ReplicaRole};
 
 /// The maximum number of controller elections that the quorum may need to stabilise after the faults end.
 const ELECTIONS_MAX: i32 = 3;
 
 /// L1: checks that exactly one node is the active controller and that all nodes agree on its id. `active`
 /// counts the active controllers; `known_controllers` has each node's view.
-pub fn one_active_controller(active: usize, known: &[Option<BrokerId>]) -> Result<(), String> {
-    if active == 1 && known.windows(2).all(|pair| pair[0] == pair[1]) {
+pub fn check_one_active_controller(
+    active: usize,
+    known_controllers: &[Option<BrokerId>],
+) -> Result<(), String> {
+    if active == 1 && known_controllers.windows(2).all(|pair| pair[0] == pair[1]) {
         return Ok(());
     }
-    Err(format!("{active} nodes are the active controller, and the nodes report these controllers: {known:?}"))
+    Err(format!(
+        "{active} nodes are the active controller, and the nodes report these controllers: {known_controllers:?}"
+    ))
 }
 
 /// L1: checks that the recovered quorum stops holding elections: its epoch may rise by at most `ELECTIONS_MAX`.
-pub fn few_elections(epoch_before: i32, epoch: i32) -> Result<(), String> {
+pub fn check_election_count(epoch_before: i32, epoch: i32) -> Result<(), String> {
     if epoch > epoch_before + ELECTIONS_MAX {
         return Err(format!("a healed quorum went from epoch {epoch_before} to {epoch}"));
     }
@@ -27,19 +32,19 @@ pub fn few_elections(epoch_before: i32, epoch: i32) -> Result<(), String> {
 /// L2: checks that every follower has contacted the leader in the current leader epoch. A silent follower still
 /// counts as in sync for a while. It then leaves the ISR, and never rejoins if the partition receives no
 /// writes.
-pub fn leader_has_heard_of_all(name: &str, replica: &Replica) -> Result<(), String> {
-    let Role::Leader(leader) = replica.role() else { return Ok(()) };
-    match leader.unheard().next() {
-        Some(silent) => {
+pub fn check_all_followers_fetched(name: &str, replica: &Replica) -> Result<(), String> {
+    let ReplicaRole::Leader(leader) = replica.role() else { return Ok(()) };
+    match leader.followers_without_fetch().next() {
+        Some(follower) => {
             let epoch = leader.leader_epoch;
-            Err(format!("{name}: its leader of epoch {epoch} has had no contact with follower {silent}"))
+            Err(format!("{name}: its leader of epoch {epoch} has had no contact with follower {follower}"))
         }
         None => Ok(()),
     }
 }
 
 /// L5: checks that every partition reassignment has completed or was cancelled.
-pub fn nothing_is_moving(image: &MetadataImage) -> Result<(), String> {
+pub fn check_no_reassignments(image: &MetadataImage) -> Result<(), String> {
     for topic in image.topics() {
         for (partition, state) in topic.partitions.iter() {
             if !state.adding.is_empty() || !state.removing.is_empty() {
@@ -52,9 +57,16 @@ pub fn nothing_is_moving(image: &MetadataImage) -> Result<(), String> {
 
 /// O43: checks that, after all clients have disconnected, no request is still waiting and at most
 /// `watching_max` watches remain (those of followers and cached fetch sessions).
-pub fn nobody_waits(what: &str, waiting: usize, watching: usize, watching_max: usize) -> Result<(), String> {
+pub fn check_no_waiters(
+    subject: &str,
+    waiting: usize,
+    watching: usize,
+    watching_max: usize,
+) -> Result<(), String> {
     if waiting > 0 || watching > watching_max {
-        return Err(format!("{what}: {waiting} waiters and {watching} watches remain; {watching_max} watches are allowed"));
+        return Err(format!(
+            "{subject}: {waiting} waiters and {watching} watches remain; {watching_max} watches are allowed"
+        ));
     }
     Ok(())
 }
@@ -64,20 +76,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_controllers_none_and_one_that_is_not_known_are_noticed() {
+    fn duplicate_missing_or_unknown_controller_is_detected() {
         let one = Some(BrokerId(1));
-        assert!(one_active_controller(1, &[one, one, one]).is_ok());
-        assert!(one_active_controller(1, &[one, one, None]).is_err());
-        assert!(one_active_controller(0, &[one, one, one]).is_err());
-        assert!(one_active_controller(2, &[one, one, one]).is_err());
-        assert!(few_elections(4, 7).is_ok());
-        assert!(few_elections(4, 8).is_err());
+        assert!(check_one_active_controller(1, &[one, one, one]).is_ok());
+        assert!(check_one_active_controller(1, &[one, one, None]).is_err());
+        assert!(check_one_active_controller(0, &[one, one, one]).is_err());
+        assert!(check_one_active_controller(2, &[one, one, one]).is_err());
+        assert!(check_election_count(4, 7).is_ok());
+        assert!(check_election_count(4, 8).is_err());
     }
 
     #[test]
-    fn whoever_still_waits_is_noticed() {
-        assert!(nobody_waits("orders 0", 0, 2, 2).is_ok());
-        assert!(nobody_waits("orders 0", 1, 0, 2).is_err());
-        assert!(nobody_waits("orders 0", 0, 3, 2).is_err());
+    fn leaked_waiters_and_watches_are_detected() {
+        assert!(check_no_waiters("orders 0", 0, 2, 2).is_ok());
+        assert!(check_no_waiters("orders 0", 1, 0, 2).is_err());
+        assert!(check_no_waiters("orders 0", 0, 3, 2).is_err());
     }
 }

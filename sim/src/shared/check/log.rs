@@ -5,15 +5,15 @@ use super::dump::LogDump;
 use super::producers::{ProducerModel, is_promoted_in};
 use highwater_broker::partition::Partition;
 use highwater_broker::storage::log::{FileRegion, Log, LogError, ReadPlan};
-use highwater_core::batch::{BatchHeader, Content, HEADER_BYTES};
+use highwater_core::batch::{BatchContent, BatchHeader, HEADER_BYTES};
 use highwater_core::ids::{Offset, ProducerId, Sequence};
 use highwater_core::metadata::MetadataImage;
-use highwater_core::replica::{FetchFrom, Isolation, Producers, Replica};
+use highwater_core::replica::{ConsumerFetchParams, Isolation, Producers, Replica};
 use highwater_protocol::ErrorCode;
 
 /// The data that a log may lose in a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cut {
+pub enum CrashLoss {
     /// No data may be lost: only the process died, and the page cache survived.
     Nothing,
     /// Any unflushed data may be lost, as in a power loss.
@@ -22,17 +22,17 @@ pub enum Cut {
 
 /// O40: checks that the log after a crash is a prefix of the log before the crash, and has lost no more than
 /// `loss` allows. `flushed` is the offset up to which the log was durable at the crash.
-pub fn log_is_a_prefix(
+pub fn check_log_is_prefix(
     topic: &str,
     before: &LogDump,
     after: &LogDump,
-    cut: Cut,
+    loss: CrashLoss,
     flushed: i64,
 ) -> Result<(), String> {
-    let must_reach = if cut == Cut::Nothing { before.end } else { flushed };
+    let must_reach = if loss == CrashLoss::Nothing { before.end } else { flushed };
     if after.end < must_reach {
         return Err(format!(
-            "{topic}: the log ended at {} with {flushed} flushed, but ends at {} after a crash that may lose {cut:?}",
+            "{topic}: the log ended at {} with {flushed} flushed, but ends at {} after a crash that may lose {loss:?}",
             before.end, after.end
         ));
     }
@@ -60,22 +60,23 @@ const PROBES: usize = 12;
 /// O16: checks that a fetch from any offset returns the batch that a log scan finds at that offset, regardless
 /// of what the log caches from earlier reads. Runs on a leader that has committed all offsets below
 /// `committed`. `read` returns the base offset of the first fetched batch, or `None` if the fetch is rejected.
-pub fn reads_match_scan(
+pub fn check_reads_match_scan(
     topic: &str,
     dump: &LogDump,
     committed: i64,
     read: impl Fn(Offset) -> Result<Option<Offset>, String>,
 ) -> Result<(), String> {
     let headers = dump.batches.iter().map(|batch| &batch.header);
-    let known: Vec<&BatchHeader> = headers.filter(|header| header.last_offset().0 < committed).collect();
+    let committed_headers: Vec<&BatchHeader> =
+        headers.filter(|header| header.last_offset().0 < committed).collect();
     // Probe from the end to the start, unlike any real consumer.
-    for header in known.iter().rev().step_by(known.len() / PROBES + 1) {
+    for header in committed_headers.iter().rev().step_by(committed_headers.len() / PROBES + 1) {
         let (first, last) = (header.base_offset, header.last_offset());
         let offset = Offset(first.0.midpoint(last.0).max(dump.start));
         match read(offset).map_err(|error| format!("{topic}: {error}"))? {
-            Some(found) if found != first => {
+            Some(actual) if actual != first => {
                 return Err(format!(
-                    "{topic}: a fetch of offset {offset} returns {found}, but the offset is in the batch at {first}"
+                    "{topic}: a fetch of offset {offset} returns {actual}, but the offset is in the batch at {first}"
                 ));
             }
             _ => {}
@@ -87,19 +88,19 @@ pub fn reads_match_scan(
 /// Fetches from `offset` as a consumer would, and returns the base offset of the first batch. Returns `None` if
 /// the local log cannot serve the fetch, for example because another node leads the partition.
 pub fn read_as_client(partition: &Partition, offset: Offset) -> Result<Option<Offset>, String> {
-    let from = FetchFrom {
+    let from = ConsumerFetchParams {
         offset,
         current_leader_epoch: None,
         last_fetched_epoch: None,
         isolation: Isolation::ReadUncommitted,
-        from_follower: false,
+        allow_follower: false,
     };
     match partition.fetch(from, 1, true) {
         // The offset is served from the object store, although the disk still has a segment that is being
         // deleted.
         Ok(fetched) if fetched.cold.is_some() => Ok(None),
         Ok(fetched) => {
-            first_batch(&fetched.plan)?.map(Some).ok_or(format!("nothing is read at offset {offset}"))
+            first_base_offset(&fetched.plan)?.map(Some).ok_or(format!("nothing is read at offset {offset}"))
         }
         // Retention may advance the log start offset before it deletes the files.
         Err(ErrorCode::OffsetOutOfRange) => match partition.watermarks() {
@@ -110,20 +111,18 @@ pub fn read_as_client(partition: &Partition, offset: Offset) -> Result<Option<Of
     }
 }
 
-fn first_batch(plan: &ReadPlan) -> Result<Option<Offset>, String> {
+fn first_base_offset(plan: &ReadPlan) -> Result<Option<Offset>, String> {
     let Some(region) = plan.regions.first() else { return Ok(None) };
     let mut bytes = [0; HEADER_BYTES];
     let header = FileRegion { len: HEADER_BYTES, ..region.clone() };
-    header
-        .read_into(&mut bytes)
-        .map_err(|error| format!("cannot read a fetched batch: {error}"))?;
+    header.read_into(&mut bytes).map_err(|error| format!("cannot read a fetched batch: {error}"))?;
     BatchHeader::parse(&bytes).map(|header| Some(header.base_offset)).map_err(|error| error.to_string())
 }
 
 /// O15: checks that the replica's producer state equals the result of a full log scan. The state may
 /// additionally contain batches below the log start offset, but nothing else. `image` is the node's metadata
 /// image.
-pub fn producers_match_scan(
+pub fn check_producers_match_scan(
     topic: &str,
     replica: &Replica,
     log: &Log,
@@ -136,39 +135,40 @@ pub fn producers_match_scan(
         return Ok(()); // a failed log serves no requests, and lacks the replica's last append
     }
     let mut model = ProducerModel::default();
-    scan(log, |header, content| model.read(header, content)).map_err(|error| format!("{topic}: {error}"))?;
+    scan(log, |header, content| model.observe(header, content))
+        .map_err(|error| format!("{topic}: {error}"))?;
     let is_promoted = is_promoted_in(image, replica.partition());
     model
         .compare(replica.producers(), log.log_start(), is_promoted)
-        .map_err(|what| format!("{topic}: {what}"))
+        .map_err(|reason| format!("{topic}: {reason}"))
 }
 
 /// O74: checks that a replica with tiered records has the producer state that a scan of the full log, local and
 /// remote, yields. `image` is the node's metadata image.
-pub fn producers_match_whole_log(
+pub fn check_producers_match_full_log(
     topic: &str,
     replica: &Replica,
-    whole: &LogDump,
+    full_log: &LogDump,
     image: &MetadataImage,
 ) -> Result<(), String> {
-    if whole.is_tail_unknown {
+    if full_log.is_tail_unknown {
         return Ok(());
     }
     let mut model = ProducerModel::default();
-    for batch in &whole.batches {
-        model.read(&batch.header, Content::of(&batch.header, &batch.bytes));
+    for batch in &full_log.batches {
+        model.observe(&batch.header, BatchContent::from_batch(&batch.header, &batch.bytes));
     }
     let is_promoted = is_promoted_in(image, replica.partition());
     model
-        .compare(replica.producers(), Offset(whole.start), is_promoted)
-        .map_err(|what| format!("{topic}: {what}"))
+        .compare(replica.producers(), Offset(full_log.start), is_promoted)
+        .map_err(|reason| format!("{topic}: {reason}"))
 }
 
 /// O15 for a compacted log: checks that a full scan recovers every batch that a producer may still retry.
 ///
 /// `last_sent` returns a producer's last sequence number. A replica that lacks that batch may have truncated
 /// it, and then tracks older batches that compaction was allowed to remove.
-pub fn last_batches_are_in_scan(
+pub fn check_retryable_batches_in_scan(
     topic: &str,
     replica: &Replica,
     log: &Log,
@@ -191,8 +191,8 @@ pub fn last_batches_are_in_scan(
             if batch.last_sequence.plus(1) != next || batch.last_offset < log.log_start() {
                 break;
             }
-            let there = scanned.get(id).into_iter().flat_map(|it| &it.batches);
-            if !there.map(|it| it.base_offset).any(|offset| offset == batch.base_offset) {
+            let scanned_batches = scanned.get(id).into_iter().flat_map(|it| &it.batches);
+            if !scanned_batches.map(|it| it.base_offset).any(|offset| offset == batch.base_offset) {
                 return Err(format!(
                     "{topic}: producer {id} may retry {batch:?}, but a scan does not recover it"
                 ));
@@ -203,10 +203,10 @@ pub fn last_batches_are_in_scan(
     Ok(())
 }
 
-fn scan(log: &Log, mut take: impl FnMut(&BatchHeader, Content)) -> Result<(), LogError> {
+fn scan(log: &Log, mut visit: impl FnMut(&BatchHeader, BatchContent)) -> Result<(), LogError> {
     for located in log.batches_from(log.log_start()) {
         let header = located?.header;
-        take(&header, log.content_of(&header)?);
+        visit(&header, log.content_of(&header)?);
     }
     Ok(())
 }
@@ -215,13 +215,13 @@ fn scan(log: &Log, mut take: impl FnMut(&BatchHeader, Content)) -> Result<(), Lo
 mod tests {
     use super::*;
     use crate::shared::check::dump::DumpedBatch;
-    use highwater_core::batch::{Builder, Codec};
+    use highwater_core::batch::{BatchBuilder, Codec};
     use highwater_core::time::Timestamp;
 
     #[test]
-    fn a_client_that_is_sent_to_another_place_is_noticed() {
+    fn read_of_wrong_batch_is_detected() {
         let batch = |base: i64| {
-            let mut builder = Builder::new(Codec::None);
+            let mut builder = BatchBuilder::new(Codec::None);
             (0..3).for_each(|_| builder.push(Timestamp(1), None, Some(b"v"), &[]));
             let header = BatchHeader::parse(builder.build().bytes()).expect("a batch");
             let header = BatchHeader { base_offset: Offset(base), ..header };
@@ -233,11 +233,11 @@ mod tests {
             })
         };
         let dump = LogDump { end: 9, batches: vec![batch(0), batch(3), batch(6)], ..LogDump::default() };
-        let judge = |read: fn(i64) -> i64| {
-            reads_match_scan("orders", &dump, 9, |offset| Ok(Some(Offset(read(offset.0)))))
+        let check = |read: fn(i64) -> i64| {
+            check_reads_match_scan("orders", &dump, 9, |offset| Ok(Some(Offset(read(offset.0)))))
         };
-        assert_eq!(judge(|offset| offset / 3 * 3), Ok(()));
-        assert!(judge(|offset| offset.min(3) / 3 * 3).is_err(), "the last batch is not found");
-        assert!(judge(|_| 6).is_err(), "a fetch skips beyond the requested offset");
+        assert_eq!(check(|offset| offset / 3 * 3), Ok(()));
+        assert!(check(|offset| offset.min(3) / 3 * 3).is_err(), "the last batch is not found");
+        assert!(check(|_| 6).is_err(), "a fetch skips beyond the requested offset");
     }
 }

@@ -1,13 +1,13 @@
 //! Oracles for the nodes' metadata images.
 
-use crate::whole::history::History;
+use crate::whole::history::RunHistory;
 use highwater_core::ids::{BrokerId, Offset, TopicId};
 use highwater_core::metadata::{BrokerState, ConfigResource, MetadataImage};
 use highwater_core::sorted::{SortedMap, SortedSet};
 
 /// O37: checks that two nodes that have applied the metadata log up to the same offset have equal images. Each
 /// argument is a node id and that node's image.
-pub fn images_are_equal(one: (i32, &MetadataImage), other: (i32, &MetadataImage)) -> Result<(), String> {
+pub fn check_images_equal(one: (i32, &MetadataImage), other: (i32, &MetadataImage)) -> Result<(), String> {
     if one.1.offset() == other.1.offset() && one.1 != other.1 {
         return Err(format!(
             "at offset {} nodes {} and {} hold different metadata",
@@ -21,10 +21,7 @@ pub fn images_are_equal(one: (i32, &MetadataImage), other: (i32, &MetadataImage)
 
 /// O37: checks that a snapshot of `image` restores to an equal image, and that a snapshot of `before` plus the
 /// delta to `image` does too.
-pub fn snapshot_and_difference_are_whole(
-    before: &MetadataImage,
-    image: &MetadataImage,
-) -> Result<(), String> {
+pub fn check_snapshot_and_delta(before: &MetadataImage, image: &MetadataImage) -> Result<(), String> {
     image.assert_invariants();
     let offset = image.offset();
     if MetadataImage::restore(&image.snapshot(), offset) != *image {
@@ -43,22 +40,22 @@ pub fn snapshot_and_difference_are_whole(
 /// O38: checks that a broker's epoch never decreases along the metadata log, and that no fenced broker leads a
 /// partition. `known` records, for each broker, the highest offset observed and the broker's epoch at that
 /// offset. Lagging nodes may have older epochs.
-pub fn brokers_are_sound(
+pub fn check_brokers(
     node: i32,
     image: &MetadataImage,
     known: &mut SortedMap<BrokerId, (Offset, i64)>,
 ) -> Result<(), String> {
     for (id, registration) in image.brokers() {
         let epoch = registration.epoch.0;
-        let (at, newest) = *known.entry(id).or_insert((image.offset(), epoch));
-        let is_sound = if image.offset() >= at { epoch >= newest } else { epoch <= newest };
-        if !is_sound {
+        let (seen_offset, newest) = *known.entry(id).or_insert((image.offset(), epoch));
+        let is_monotonic = if image.offset() >= seen_offset { epoch >= newest } else { epoch <= newest };
+        if !is_monotonic {
             let offset = image.offset();
             return Err(format!(
-                "broker {id} has epoch {newest} at offset {at} and, on node {node}, {epoch} at {offset}"
+                "broker {id} has epoch {newest} at offset {seen_offset} and, on node {node}, {epoch} at {offset}"
             ));
         }
-        if image.offset() >= at {
+        if image.offset() >= seen_offset {
             known.insert(id, (image.offset(), epoch));
         }
     }
@@ -76,8 +73,8 @@ pub fn brokers_are_sound(
 
 /// O46: checks that every topic deletion and config change acknowledged to an operator is in effect. Call only
 /// after all nodes' metadata have converged.
-pub fn acknowledged_changes_hold(history: &History, image: &MetadataImage) -> Result<(), String> {
-    if let Some(id) = history.deleted.iter().find(|id| image.topic_by_id(TopicId(id.0)).is_some()) {
+pub fn check_acknowledged_changes(history: &RunHistory, image: &MetadataImage) -> Result<(), String> {
+    if let Some(id) = history.deleted_topics.iter().find(|id| image.topic_by_id(TopicId(id.0)).is_some()) {
         return Err(format!("the deletion of topic {id:?} was acknowledged, but the topic exists"));
     }
     for ((topic, name), setting) in &history.settings {
@@ -95,9 +92,9 @@ pub fn acknowledged_changes_hold(history: &History, image: &MetadataImage) -> Re
 struct KnownTopic {
     name: String,
     /// The lowest metadata offset at which the topic was observed to exist.
-    since: Offset,
+    first_seen_at: Offset,
     /// The lowest metadata offset at which the topic was observed to be deleted, if any.
-    gone_at: Option<Offset>,
+    deleted_at: Option<Offset>,
 }
 
 /// Every topic that was observed in any metadata image of the run.
@@ -106,7 +103,7 @@ pub struct KnownTopics {
     by_id: SortedMap<TopicId, KnownTopic>,
     /// The offsets of the images already checked. One check per offset suffices, because images at the same
     /// offset are equal (O37).
-    judged: SortedSet<Offset>,
+    checked_offsets: SortedSet<Offset>,
     /// The topics that an operator restores. They are exempt from the check, because they reappear with their
     /// old id.
     pub restored: SortedSet<TopicId>,
@@ -114,29 +111,29 @@ pub struct KnownTopics {
 
 /// O12: checks that a topic id always belongs to one topic name and never reappears after the topic's deletion.
 /// A topic recreated under the same name must have a new id.
-pub fn topic_ids_are_used_once(image: &MetadataImage, known: &mut KnownTopics) -> Result<(), String> {
-    let at = image.offset();
-    if !known.judged.insert(at) {
+pub fn check_topic_ids_not_reused(image: &MetadataImage, known: &mut KnownTopics) -> Result<(), String> {
+    let offset = image.offset();
+    if !known.checked_offsets.insert(offset) {
         return Ok(());
     }
     for topic in image.topics().filter(|topic| !known.restored.contains(&topic.id)) {
-        let first = || KnownTopic { name: topic.name.to_string(), since: at, gone_at: None };
+        let first = || KnownTopic { name: topic.name.to_string(), first_seen_at: offset, deleted_at: None };
         let seen = known.by_id.entry(topic.id).or_insert_with(first);
-        seen.since = seen.since.min(at);
+        seen.first_seen_at = seen.first_seen_at.min(offset);
         let name = &topic.name;
         if seen.name != **name {
             return Err(format!("the id of topic {} now belongs to {name}", seen.name));
         }
-        if seen.gone_at.is_some_and(|gone_at| gone_at <= at) {
+        if seen.deleted_at.is_some_and(|deleted_at| deleted_at <= offset) {
             return Err(format!(
-                "topic {name} was deleted at offset {:?} but exists at {at}",
-                seen.gone_at
+                "topic {name} was deleted at offset {:?} but exists at {offset}",
+                seen.deleted_at
             ));
         }
     }
     for (id, seen) in &mut known.by_id {
-        if at > seen.since && image.topic_by_id(*id).is_none() {
-            seen.gone_at = Some(seen.gone_at.map_or(at, |gone_at| gone_at.min(at)));
+        if offset > seen.first_seen_at && image.topic_by_id(*id).is_none() {
+            seen.deleted_at = Some(seen.deleted_at.map_or(offset, |deleted_at| deleted_at.min(offset)));
         }
     }
     Ok(())
@@ -149,27 +146,27 @@ mod tests {
     use highwater_protocol::Uuid;
 
     #[test]
-    fn a_topic_id_that_comes_back_is_noticed() {
+    fn reused_topic_id_is_detected() {
         let id = TopicId([7; 16]);
         let topic = |name: &str| Record::Topic { name: name.to_owned(), id };
         let without = MetadataImage::default();
         let with = without.replayed([&topic("a")]);
-        let other = with.replayed([&Record::RemoveTopic { id }]);
-        let back = other.replayed([&topic("a")]);
-        let renamed = other.replayed([&topic("b")]);
-        let judge_all = |images: &[&MetadataImage]| {
+        let deleted = with.replayed([&Record::RemoveTopic { id }]);
+        let recreated = deleted.replayed([&topic("a")]);
+        let renamed = deleted.replayed([&topic("b")]);
+        let check_all = |images: &[&MetadataImage]| {
             let mut known = KnownTopics::default();
-            images.iter().try_for_each(|image| topic_ids_are_used_once(image, &mut known))
+            images.iter().try_for_each(|image| check_topic_ids_not_reused(image, &mut known))
         };
-        assert_eq!(judge_all(&[&without, &with, &other]), Ok(()));
-        assert_eq!(judge_all(&[&other, &without, &with]), Ok(()), "lagging nodes may be observed later");
-        assert!(judge_all(&[&with, &other, &back]).is_err());
-        assert!(judge_all(&[&with, &back]).is_ok(), "the deletion was not observed");
-        assert!(judge_all(&[&with, &renamed]).is_err());
+        assert_eq!(check_all(&[&without, &with, &deleted]), Ok(()));
+        assert_eq!(check_all(&[&deleted, &without, &with]), Ok(()), "lagging nodes may be observed later");
+        assert!(check_all(&[&with, &deleted, &recreated]).is_err());
+        assert!(check_all(&[&with, &recreated]).is_ok(), "the deletion was not observed");
+        assert!(check_all(&[&with, &renamed]).is_err());
     }
 
     #[test]
-    fn an_acknowledged_change_that_does_not_hold_is_noticed() {
+    fn lost_acknowledged_change_is_detected() {
         let (id, uuid) = (TopicId([7; 16]), Uuid([7; 16]));
         let value = Some("1024".to_owned());
         let config = Record::Config {
@@ -179,12 +176,12 @@ mod tests {
         };
         let before = MetadataImage::default().replayed([&Record::Topic { name: "a".to_owned(), id }]);
         let after = before.replayed([&config]);
-        let mut history = History::default();
+        let mut history = RunHistory::default();
         let setting = history.settings.entry((uuid, "segment.bytes".to_owned())).or_default();
         setting.acked = value;
-        assert_eq!(acknowledged_changes_hold(&history, &after), Ok(()));
-        assert!(acknowledged_changes_hold(&history, &before).is_err());
-        history.deleted.insert(uuid);
-        assert!(acknowledged_changes_hold(&history, &after).is_err());
+        assert_eq!(check_acknowledged_changes(&history, &after), Ok(()));
+        assert!(check_acknowledged_changes(&history, &before).is_err());
+        history.deleted_topics.insert(uuid);
+        assert!(check_acknowledged_changes(&history, &after).is_err());
     }
 }

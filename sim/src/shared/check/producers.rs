@@ -3,10 +3,10 @@
 //! The model shares no code with `Producers::observe`, so a bug there cannot affect both sides of a comparison
 //! in the same way.
 
-use highwater_core::batch::{BatchHeader, Content};
+use highwater_core::batch::{BatchContent, BatchHeader};
 use highwater_core::ids::{Offset, ProducerEpoch, ProducerId, Sequence, TopicPartition};
 use highwater_core::metadata::MetadataImage;
-use highwater_core::replica::{FAILOVER_COORDINATOR, Producer, Producers, is_promoted};
+use highwater_core::replica::{FAILOVER_COORDINATOR, ProducerStateEntry, Producers, is_promoted};
 use highwater_core::sorted::SortedMap;
 
 /// The maximum number of batches that a producer has in flight and may therefore retry.
@@ -15,7 +15,7 @@ const IN_FLIGHT_MAX: usize = 5;
 /// The metadata of a written batch: the first and last sequence, which identify a retry, and the offsets and
 /// timestamp for the retry's response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Written {
+struct BatchMetadata {
     sequences: [Sequence; 2],
     offsets: [Offset; 2],
     timestamp_ms: i64,
@@ -23,17 +23,17 @@ struct Written {
 
 /// A producer's newest epoch, and all data batches that the producer wrote in that epoch.
 #[derive(Debug)]
-struct Session {
+struct ProducerEpochState {
     epoch: ProducerEpoch,
-    written: Vec<Written>,
+    batches: Vec<BatchMetadata>,
 }
 
 /// The expected producer state of a partition, built from the batches passed to `observe`.
 #[derive(Debug, Default)]
 pub(crate) struct ProducerModel {
-    sessions: SortedMap<ProducerId, Session>,
+    producers: SortedMap<ProducerId, ProducerEpochState>,
     /// Whether the model has observed a batch written after a mirror's promotion, other than a failover marker.
-    shows_promotion: bool,
+    has_seen_promotion: bool,
 }
 
 /// Whether `image` shows that the partition was a mirror's target and has been promoted.
@@ -43,24 +43,24 @@ pub(crate) fn is_promoted_in(image: &MetadataImage, partition: TopicPartition) -
 
 impl ProducerModel {
     /// Applies the log's next batch to the model.
-    pub(crate) fn read(&mut self, header: &BatchHeader, content: Content) {
+    pub(crate) fn observe(&mut self, header: &BatchHeader, content: BatchContent) {
         // Failover markers end the source cluster's transactions. Compaction may have emptied such a marker.
-        let is_of_failover =
-            matches!(content, Content::Marker(_, FAILOVER_COORDINATOR) | Content::OtherControl);
-        if is_promoted(header.leader_epoch) && !self.shows_promotion && !is_of_failover {
-            self.shows_promotion = true;
-            self.sessions.clear();
+        let is_failover_marker =
+            matches!(content, BatchContent::Marker(_, FAILOVER_COORDINATOR) | BatchContent::OtherControl);
+        if is_promoted(header.leader_epoch) && !self.has_seen_promotion && !is_failover_marker {
+            self.has_seen_promotion = true;
+            self.producers.clear();
         }
         if !header.has_producer_id() {
             return;
         }
-        let begun = || Session { epoch: header.producer_epoch, written: Vec::new() };
-        let session = self.sessions.entry(header.producer_id).or_insert_with(begun);
-        if session.epoch != header.producer_epoch {
-            *session = begun();
+        let new_state = || ProducerEpochState { epoch: header.producer_epoch, batches: Vec::new() };
+        let producer = self.producers.entry(header.producer_id).or_insert_with(new_state);
+        if producer.epoch != header.producer_epoch {
+            *producer = new_state();
         }
-        if content == Content::Records {
-            session.written.push(Written {
+        if content == BatchContent::Records {
+            producer.batches.push(BatchMetadata {
                 sequences: [header.base_sequence, header.last_sequence()],
                 offsets: [header.base_offset, header.last_offset()],
                 timestamp_ms: header.max_timestamp.0,
@@ -74,41 +74,40 @@ impl ProducerModel {
     /// `is_promoted` comes from the metadata: a promoted leader discards the source's producers before its log
     /// shows the promotion.
     pub(crate) fn compare(&self, live: &Producers, start: Offset, is_promoted: bool) -> Result<(), String> {
-        if live.are_own() && !is_promoted {
-            return Err(
-                "the replica discarded the mirror source's producers without a promotion".to_owned()
-            );
+        if live.is_promoted() && !is_promoted {
+            return Err("the replica discarded the mirror source's producers without a promotion".to_owned());
         }
-        let nobody = SortedMap::new();
-        let is_just_promoted = live.are_own() && !self.shows_promotion;
-        let sessions = if is_just_promoted { &nobody } else { &self.sessions };
-        for (id, session) in sessions {
-            let known =
-                live.get(*id).ok_or_else(|| format!("producer {id} wrote to the log but the replica does not track it"))?;
-            let newest = &session.written[session.written.len().saturating_sub(IN_FLIGHT_MAX)..];
-            let wanted = Vec::from_iter(newest.iter().copied().filter(|batch| batch.offsets[0] >= start));
-            if known.epoch != session.epoch || remembered(known, start) != wanted {
-                let epoch = session.epoch;
+        let empty = SortedMap::new();
+        let is_just_promoted = live.is_promoted() && !self.has_seen_promotion;
+        let producers = if is_just_promoted { &empty } else { &self.producers };
+        for (id, producer) in producers {
+            let actual = live
+                .get(*id)
+                .ok_or_else(|| format!("producer {id} wrote to the log but the replica does not track it"))?;
+            let newest = &producer.batches[producer.batches.len().saturating_sub(IN_FLIGHT_MAX)..];
+            let expected = Vec::from_iter(newest.iter().copied().filter(|batch| batch.offsets[0] >= start));
+            if actual.epoch != producer.epoch || tracked_batches(actual, start) != expected {
+                let epoch = producer.epoch;
                 return Err(format!(
-                    "producer {id} is {known:?}, but the log yields epoch {epoch} with {wanted:?}"
+                    "producer {id} is {actual:?}, but the log yields epoch {epoch} with {expected:?}"
                 ));
             }
         }
-        for (id, known) in live.iter() {
-            if !sessions.contains_key(&id) && !remembered(known, start).is_empty() {
-                return Err(format!("producer {id} wrote nothing to the log but is tracked as {known:?}"));
+        for (id, actual) in live.iter() {
+            if !producers.contains_key(&id) && !tracked_batches(actual, start).is_empty() {
+                return Err(format!("producer {id} wrote nothing to the log but is tracked as {actual:?}"));
             }
         }
         Ok(())
     }
 }
 
-fn remembered(producer: &Producer, start: Offset) -> Vec<Written> {
-    let kept = producer.batches.iter().filter(|batch| batch.base_offset >= start);
-    let written = kept.map(|batch| Written {
+fn tracked_batches(producer: &ProducerStateEntry, start: Offset) -> Vec<BatchMetadata> {
+    let retained = producer.batches.iter().filter(|batch| batch.base_offset >= start);
+    let batches = retained.map(|batch| BatchMetadata {
         sequences: [batch.base_sequence, batch.last_sequence],
         offsets: [batch.base_offset, batch.last_offset],
         timestamp_ms: batch.timestamp.0,
     });
-    written.collect()
+    batches.collect()
 }

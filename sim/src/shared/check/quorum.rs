@@ -4,12 +4,12 @@
 use highwater_broker::node::Node;
 use highwater_broker::storage::log::Log;
 use highwater_core::ids::{BrokerId, DirectoryId, Offset};
-use highwater_core::quorum::{ControlRecord, Quorum, ReplicaKey, Role, VoterSet, control_records};
+use highwater_core::quorum::{ControlRecord, Quorum, QuorumRole, ReplicaKey, VoterSet, control_records};
 use highwater_core::sorted::SortedMap;
 
 /// A snapshot of one replica of the metadata log, for the oracles.
 #[derive(Clone, Debug)]
-pub struct QuorumView {
+pub struct QuorumReplicaSnapshot {
     /// The replica's node id and directory id.
     pub key: ReplicaKey,
     /// The replica's current quorum epoch.
@@ -25,30 +25,30 @@ pub struct QuorumView {
     pub end: i64,
     /// The offset up to which the log may be on the device: the flushed offset, or the log start if that is
     /// higher.
-    pub durable: i64,
+    pub durable_end: i64,
     /// The voter set in effect at the high watermark, followed by the voter set after each later change.
     pub voters: Vec<VoterSet>,
 }
 
-impl QuorumView {
+impl QuorumReplicaSnapshot {
     /// Captures the state of a node's metadata replica. Returns `None` if the replica's cell is broken.
-    pub fn of(node: &Node) -> Option<Self> {
-        node.controller().inspect(Self::see)
+    pub fn capture(node: &Node) -> Option<Self> {
+        node.controller().inspect(Self::from_quorum)
     }
 
-    fn see(quorum: &Quorum, log: &Log) -> Self {
+    fn from_quorum(quorum: &Quorum, log: &Log) -> Self {
         let (vote, high_watermark) = (quorum.stored_vote(), quorum.high_watermark());
         let ends = high_watermark.0..=quorum.log_end().max(high_watermark).0;
         let mut voters = Vec::from_iter(ends.map(|end| quorum.voters_at(Offset(end))));
         voters.dedup();
         Self {
-            key: quorum.me(),
+            key: quorum.local_key(),
             epoch: quorum.epoch().0,
             vote: (vote.epoch.0, vote.voted_for),
-            is_leader: matches!(quorum.role(), Role::Leader(_)),
+            is_leader: matches!(quorum.role(), QuorumRole::Leader(_)),
             high_watermark: high_watermark.0,
             end: quorum.log_end().0,
-            durable: log.flushed_through().max(quorum.log_start().end).0,
+            durable_end: log.flushed_through().max(quorum.log_start().end).0,
             voters: voters.into_iter().cloned().collect(),
         }
     }
@@ -56,7 +56,7 @@ impl QuorumView {
 
 /// The leaders, votes, epochs and high watermarks observed in the metadata quorum so far.
 #[derive(Debug, Default)]
-pub struct QuorumLedger {
+pub struct QuorumHistory {
     leaders: SortedMap<i32, ReplicaKey>,
     /// The candidate that each replica voted for, by voting replica and epoch.
     votes: SortedMap<(ReplicaKey, i32), BrokerId>,
@@ -67,15 +67,15 @@ pub struct QuorumLedger {
     committed: SortedMap<i32, i64>,
 }
 
-impl QuorumLedger {
+impl QuorumHistory {
     /// Adds a replica's snapshot to the history, and checks (O39, O8) that:
     ///
     /// - each epoch has one leader, whose log contains everything committed earlier;
     /// - each replica votes for at most one candidate per epoch;
     /// - no replica's persisted epoch decreases.
-    pub fn learn(&mut self, view: &QuorumView) -> Result<(), String> {
-        let QuorumView { key, epoch, .. } = *view;
-        if view.is_leader {
+    pub fn observe(&mut self, snapshot: &QuorumReplicaSnapshot) -> Result<(), String> {
+        let QuorumReplicaSnapshot { key, epoch, .. } = *snapshot;
+        if snapshot.is_leader {
             let leader = *self.leaders.entry(epoch).or_insert(key);
             if leader != key {
                 return Err(format!("{leader} and {key} lead the quorum in epoch {epoch}"));
@@ -83,14 +83,14 @@ impl QuorumLedger {
             // A deposed leader may not know it yet and lags its successors, so ignore commits from later
             // epochs.
             let committed = self.committed_by(epoch);
-            let end = view.end;
+            let end = snapshot.end;
             if end < committed {
                 return Err(format!("{key} leads and ends at {end}, but {committed} was committed"));
             }
         }
         let committed = self.committed.entry(epoch).or_default();
-        *committed = view.high_watermark.max(*committed);
-        if let (epoch, Some(voted)) = view.vote
+        *committed = snapshot.high_watermark.max(*committed);
+        if let (epoch, Some(voted)) = snapshot.vote
             && voted.id >= BrokerId(0)
         {
             let first = *self.votes.entry((key, epoch)).or_insert(voted.id);
@@ -98,34 +98,39 @@ impl QuorumLedger {
                 return Err(format!("{key} voted for {first} and for {} in epoch {epoch}", voted.id));
             }
         }
-        let newest = self.epochs.entry(key).or_insert(view.vote.0);
-        if view.vote.0 < *newest {
-            return Err(format!("{key} was in epoch {newest} and is in epoch {}", view.vote.0));
+        let newest = self.epochs.entry(key).or_insert(snapshot.vote.0);
+        if snapshot.vote.0 < *newest {
+            return Err(format!("{key} was in epoch {newest} and is in epoch {}", snapshot.vote.0));
         }
-        *newest = view.vote.0;
+        *newest = snapshot.vote.0;
         Ok(())
     }
 
     /// Returns the highest high watermark observed in `epoch` or earlier. The leader of `epoch` must have all
     /// records below it.
     fn committed_by(&self, epoch: i32) -> i64 {
-        self.committed.range(..=epoch).map(|(_, known)| *known).max().unwrap_or(0)
+        self.committed.range(..=epoch).map(|(_, high_watermark)| *high_watermark).max().unwrap_or(0)
     }
 
     /// O39: checks that a leader has at most one uncommitted voter change. `changes` are the offsets of the
     /// voter changes at or after the leader's own high watermark. A restarted and newly elected leader knows no
     /// high watermark until its epoch's first record commits, so the high watermarks observed on any replica up
     /// to `epoch` count as well.
-    pub fn one_change_of_voters(&self, leader: BrokerId, epoch: i32, changes: &[i64]) -> Result<(), String> {
+    pub fn check_single_voter_change(
+        &self,
+        leader: BrokerId,
+        epoch: i32,
+        changes: &[i64],
+    ) -> Result<(), String> {
         let committed = self.committed_by(epoch);
-        let open: Vec<_> = changes.iter().filter(|at| **at >= committed).collect();
-        if open.len() <= 1 {
+        let uncommitted: Vec<_> = changes.iter().filter(|offset| **offset >= committed).collect();
+        if uncommitted.len() <= 1 {
             return Ok(());
         }
         Err(format!(
-            "node {leader} leads in epoch {epoch} with {} uncommitted voter changes, at {open:?}; everything before \
+            "node {leader} leads in epoch {epoch} with {} uncommitted voter changes, at {uncommitted:?}; everything before \
              {committed} was committed",
-            open.len()
+            uncommitted.len()
         ))
     }
 
@@ -141,41 +146,47 @@ impl QuorumLedger {
 /// been lost, is assumed to have stored the records. Any voter set from the high watermark on may supply the
 /// majority: a leader uses its newest voter set even before that set commits, and a restarted replica knows
 /// only an earlier high watermark.
-pub fn majority_holds(view: &QuorumView, views: &[QuorumView]) -> Result<(), String> {
-    let holds = |id: BrokerId, disk: DirectoryId| match views.iter().find(|other| other.key.id == id) {
-        Some(other) => {
-            let is_lost = disk != other.key.directory_id && disk != DirectoryId::UNKNOWN;
-            is_lost || other.end.min(other.durable) >= view.high_watermark
-        }
-        None => true,
-    };
-    let is_held = |voters: &VoterSet| {
-        let holders = voters.iter().filter(|(id, voter)| holds(*id, voter.directory_id));
+pub fn check_majority_has_committed(
+    snapshot: &QuorumReplicaSnapshot,
+    snapshots: &[QuorumReplicaSnapshot],
+) -> Result<(), String> {
+    let has_committed =
+        |id: BrokerId, disk: DirectoryId| match snapshots.iter().find(|other| other.key.id == id) {
+            Some(other) => {
+                let is_lost = disk != other.key.directory_id && disk != DirectoryId::UNKNOWN;
+                is_lost || other.end.min(other.durable_end) >= snapshot.high_watermark
+            }
+            None => true,
+        };
+    let has_majority = |voters: &VoterSet| {
+        let holders = voters.iter().filter(|(id, voter)| has_committed(*id, voter.directory_id));
         holders.count() >= voters.majority()
     };
-    if view.voters.iter().any(|voters| voters.is_empty() || is_held(voters)) {
+    if snapshot.voters.iter().any(|voters| voters.is_empty() || has_majority(voters)) {
         return Ok(());
     }
-    let ends: Vec<_> =
-        views.iter().map(|other| format!("{} {}, flushed {}", other.key, other.end, other.durable)).collect();
-    let newest = view.voters.last().into_iter().flat_map(VoterSet::iter);
+    let ends: Vec<_> = snapshots
+        .iter()
+        .map(|other| format!("{} {}, flushed {}", other.key, other.end, other.durable_end))
+        .collect();
+    let newest = snapshot.voters.last().into_iter().flat_map(VoterSet::iter);
     let voters: Vec<_> = newest.map(|(id, voter)| (id, voter.directory_id)).collect();
     Err(format!(
         "{} considers everything up to {} committed; logs end at {ends:?}, voters are {voters:?}",
-        view.key, view.high_watermark
+        snapshot.key, snapshot.high_watermark
     ))
 }
 
 /// Returns the node's quorum epoch and the offsets of the voter changes at or after its high watermark. Returns
 /// `None` if the node is not the leader.
-pub fn open_changes(node: &Node) -> Option<Result<(i32, Vec<i64>), String>> {
+pub fn uncommitted_voter_changes(node: &Node) -> Option<Result<(i32, Vec<i64>), String>> {
     node.controller().inspect(|quorum, log| {
-        let is_leader = matches!(quorum.role(), Role::Leader(_));
-        is_leader.then(|| Ok((quorum.epoch().0, changes_of_voters(log, quorum.high_watermark())?)))
+        let is_leader = matches!(quorum.role(), QuorumRole::Leader(_));
+        is_leader.then(|| Ok((quorum.epoch().0, voter_change_offsets(log, quorum.high_watermark())?)))
     })?
 }
 
-fn changes_of_voters(log: &Log, from: Offset) -> Result<Vec<i64>, String> {
+fn voter_change_offsets(log: &Log, from: Offset) -> Result<Vec<i64>, String> {
     let mut changes = Vec::new();
     for located in log.batches_from(from) {
         let header = located.map_err(|error| error.to_string())?.header;
@@ -186,8 +197,8 @@ fn changes_of_voters(log: &Log, from: Offset) -> Result<Vec<i64>, String> {
             continue;
         };
         let records = control_records(&bytes.into()).map_err(|error| error.to_string())?;
-        let of_voters = records.iter().filter(|(_, record)| matches!(record, ControlRecord::Voters(_)));
-        changes.extend(of_voters.map(|(offset, _)| offset.0));
+        let voter_records = records.iter().filter(|(_, record)| matches!(record, ControlRecord::Voters(_)));
+        changes.extend(voter_records.map(|(offset, _)| offset.0));
     }
     Ok(changes)
 }
@@ -201,75 +212,93 @@ mod tests {
         ReplicaKey { id: BrokerId(id), directory_id: DirectoryId([id as u8; 16]) }
     }
 
-    fn view(id: i32, high_watermark: i64, end: i64) -> QuorumView {
+    fn snapshot(id: i32, high_watermark: i64, end: i64) -> QuorumReplicaSnapshot {
         let voter = |id| (BrokerId(id), Voter { directory_id: key(id).directory_id, endpoints: Vec::new() });
         let voters = VoterSet::new((1..=3).map(voter));
-        QuorumView {
+        QuorumReplicaSnapshot {
             key: key(id),
             epoch: 4,
             vote: (4, None),
             is_leader: false,
             high_watermark,
             end,
-            durable: end,
+            durable_end: end,
             voters: vec![voters],
         }
     }
 
     #[test]
-    fn a_commit_that_no_majority_holds_is_noticed() {
-        let leader = view(1, 10, 9);
-        assert!(majority_holds(&leader, &[leader.clone(), view(2, 0, 10), view(3, 0, 10)]).is_ok());
-        assert!(majority_holds(&leader, &[leader.clone(), view(2, 0, 10)]).is_ok(), "the third voter may have the records");
-        assert!(majority_holds(&leader, &[leader.clone(), view(2, 0, 10), view(3, 0, 9)]).is_err());
-        let other_disk = QuorumView { key: ReplicaKey { id: BrokerId(3), ..key(9) }, ..view(3, 0, 10) };
+    fn commit_without_majority_is_detected() {
+        let leader = snapshot(1, 10, 9);
         assert!(
-            majority_holds(&leader, &[leader.clone(), view(2, 0, 10), other_disk]).is_ok(),
+            check_majority_has_committed(&leader, &[leader.clone(), snapshot(2, 0, 10), snapshot(3, 0, 10)])
+                .is_ok()
+        );
+        assert!(
+            check_majority_has_committed(&leader, &[leader.clone(), snapshot(2, 0, 10)]).is_ok(),
+            "the third voter may have the records"
+        );
+        assert!(
+            check_majority_has_committed(&leader, &[leader.clone(), snapshot(2, 0, 10), snapshot(3, 0, 9)])
+                .is_err()
+        );
+        let other_disk =
+            QuorumReplicaSnapshot { key: ReplicaKey { id: BrokerId(3), ..key(9) }, ..snapshot(3, 0, 10) };
+        assert!(
+            check_majority_has_committed(&leader, &[leader.clone(), snapshot(2, 0, 10), other_disk]).is_ok(),
             "the lost disk may have had the records"
         );
     }
 
     #[test]
-    fn two_leaders_two_votes_and_an_older_epoch_are_noticed() {
-        let leads = |id| QuorumView { is_leader: true, ..view(id, 0, 0) };
-        let voted = |id, epoch, to: i32| QuorumView { vote: (epoch, Some(key(to))), ..view(id, 0, 0) };
-        let mut ledger = QuorumLedger::default();
-        assert!(ledger.learn(&leads(1)).is_ok());
-        assert!(ledger.learn(&leads(2)).is_err());
-        assert!(ledger.learn(&voted(3, 5, 1)).is_ok());
-        assert!(ledger.learn(&voted(3, 5, 2)).is_err());
-        assert!(ledger.learn(&voted(3, 3, 1)).is_err());
-        assert_eq!(ledger.newest_epoch(), 4);
+    fn two_leaders_double_vote_and_epoch_regression_are_detected() {
+        let leader = |id| QuorumReplicaSnapshot { is_leader: true, ..snapshot(id, 0, 0) };
+        let voted =
+            |id, epoch, to: i32| QuorumReplicaSnapshot { vote: (epoch, Some(key(to))), ..snapshot(id, 0, 0) };
+        let mut history = QuorumHistory::default();
+        assert!(history.observe(&leader(1)).is_ok());
+        assert!(history.observe(&leader(2)).is_err());
+        assert!(history.observe(&voted(3, 5, 1)).is_ok());
+        assert!(history.observe(&voted(3, 5, 2)).is_err());
+        assert!(history.observe(&voted(3, 3, 1)).is_err());
+        assert_eq!(history.newest_epoch(), 4);
     }
 
     #[test]
-    fn a_leader_that_lacks_what_was_committed_is_noticed() {
-        let leads = |id, epoch, end| QuorumView { is_leader: true, epoch, ..view(id, 0, end) };
-        let mut ledger = QuorumLedger::default();
-        assert!(ledger.learn(&leads(1, 4, 10)).is_ok());
+    fn leader_missing_committed_records_is_detected() {
+        let leader =
+            |id, epoch, end| QuorumReplicaSnapshot { is_leader: true, epoch, ..snapshot(id, 0, end) };
+        let mut history = QuorumHistory::default();
+        assert!(history.observe(&leader(1, 4, 10)).is_ok());
         // The leader of epoch 5 was not observed.
-        assert!(ledger.learn(&QuorumView { epoch: 5, ..view(2, 12, 12) }).is_ok());
-        assert!(ledger.learn(&leads(1, 4, 10)).is_ok(), "a deposed leader may lag");
-        assert!(ledger.learn(&leads(3, 5, 12)).is_ok());
-        assert!(ledger.learn(&leads(1, 4, 10)).is_ok(), "a deposed leader may lag");
-        assert!(ledger.learn(&leads(2, 6, 11)).is_err());
+        assert!(history.observe(&QuorumReplicaSnapshot { epoch: 5, ..snapshot(2, 12, 12) }).is_ok());
+        assert!(history.observe(&leader(1, 4, 10)).is_ok(), "a deposed leader may lag");
+        assert!(history.observe(&leader(3, 5, 12)).is_ok());
+        assert!(history.observe(&leader(1, 4, 10)).is_ok(), "a deposed leader may lag");
+        assert!(history.observe(&leader(2, 6, 11)).is_err());
     }
 
     #[test]
-    fn two_open_changes_of_voters_are_noticed_and_old_ones_are_not() {
-        let mut ledger = QuorumLedger::default();
+    fn only_two_uncommitted_voter_changes_are_a_violation() {
+        let mut history = QuorumHistory::default();
         assert!(
-            ledger.one_change_of_voters(BrokerId(3), 6, &[7, 9]).is_err(),
+            history.check_single_voter_change(BrokerId(3), 6, &[7, 9]).is_err(),
             "neither change is known to be committed"
         );
-        assert!(ledger.learn(&QuorumView { epoch: 5, ..view(1, 8, 12) }).is_ok());
-        assert!(ledger.learn(&QuorumView { epoch: 7, ..view(1, 14, 14) }).is_ok());
+        assert!(history.observe(&QuorumReplicaSnapshot { epoch: 5, ..snapshot(1, 8, 12) }).is_ok());
+        assert!(history.observe(&QuorumReplicaSnapshot { epoch: 7, ..snapshot(1, 14, 14) }).is_ok());
         // A restarted, newly elected leader reports the changes from the start of its log.
-        assert!(ledger.one_change_of_voters(BrokerId(3), 6, &[2, 4, 7]).is_ok(), "all were committed before");
-        assert!(ledger.one_change_of_voters(BrokerId(3), 6, &[2, 7, 8]).is_ok(), "the last change may be uncommitted");
-        assert!(ledger.one_change_of_voters(BrokerId(3), 6, &[2, 8, 11]).is_err());
         assert!(
-            ledger.one_change_of_voters(BrokerId(3), 4, &[2, 7]).is_err(),
+            history.check_single_voter_change(BrokerId(3), 6, &[2, 4, 7]).is_ok(),
+            "all were committed before"
+        );
+        assert!(
+            history.check_single_voter_change(BrokerId(3), 6, &[2, 7, 8]).is_ok(),
+            "the last change may be uncommitted"
+        );
+        assert!(history.check_single_voter_change(BrokerId(3), 6, &[2, 8, 11]).is_err());
+        assert!(
+            history.check_single_voter_change(BrokerId(3), 4, &[2, 7]).is_err(),
             "deposed: later epochs committed others"
         );
     }

@@ -8,31 +8,31 @@ use highwater_core::sorted::{SortedMap, SortedSet};
 use std::sync::Arc;
 
 /// Returns a record value without its padding, which starts at the first dot.
-fn text(value: &Bytes) -> String {
+fn value_label(value: &Bytes) -> String {
     String::from_utf8_lossy(value.split(|b| *b == b'.').next().unwrap_or_default()).into_owned()
 }
 
 /// O1: checks that each record acknowledged with acks=all stays at its offset with the same bytes, until
 /// retention or a request may delete it.
-pub fn acked_records_stay(history: &PartitionHistory, log: &LogDump) -> Result<(), String> {
-    let kept_from = log.start;
-    if kept_from > history.removable_before && !history.is_retained && kept_from > 0 {
+pub fn check_acked_records_retained(history: &PartitionHistory, log: &LogDump) -> Result<(), String> {
+    let log_start = log.start;
+    if log_start > history.removable_before && !history.has_retention && log_start > 0 {
         return Err(format!(
-            "{}: the log starts at {kept_from}, but no client requested deletion beyond {}",
+            "{}: the log starts at {log_start}, but no client requested deletion beyond {}",
             history.topic, history.removable_before
         ));
     }
     match first_difference(&history.acked, log) {
-        Some((offset, value, Some(there))) => Err(format!(
+        Some((offset, value, Some(actual))) => Err(format!(
             "{}: offset {offset} was acknowledged as {} but contains {}",
             history.topic,
-            text(value),
-            text(there)
+            value_label(value),
+            value_label(actual)
         )),
         Some((offset, value, None)) => Err(format!(
             "{}: acknowledged record {} is not at offset {offset}; the log is {} to {}",
             history.topic,
-            text(value),
+            value_label(value),
             log.start,
             log.end
         )),
@@ -46,12 +46,12 @@ fn first_difference<'a>(
     expected: &'a SortedMap<i64, Bytes>,
     log: &'a LogDump,
 ) -> Option<(i64, &'a Bytes, Option<&'a Bytes>)> {
-    let mut found = log.records().peekable();
+    let mut records = log.records().peekable();
     for (offset, value) in expected.range(log.start..) {
-        while found.next_if(|(at, _)| at < offset).is_some() {}
-        let there = found.next_if(|(at, _)| at == offset).map(|(_, there)| there);
-        if there != Some(value) {
-            return Some((*offset, value, there));
+        while records.next_if(|(record_offset, _)| record_offset < offset).is_some() {}
+        let actual = records.next_if(|(record_offset, _)| record_offset == offset).map(|(_, actual)| actual);
+        if actual != Some(value) {
+            return Some((*offset, value, actual));
         }
     }
     None
@@ -59,21 +59,22 @@ fn first_difference<'a>(
 
 /// O13: checks that records stay deleted after an acknowledged DeleteRecords request: the log starts at or
 /// after the requested offset, or at its end if the log is shorter.
-pub fn deleted_records_stay_away(history: &PartitionHistory, log: &LogDump) -> Result<(), String> {
+pub fn check_deleted_records_stay_deleted(history: &PartitionHistory, log: &LogDump) -> Result<(), String> {
     let floor = history.removed_before.min(log.end);
-    never_decreases(&history.topic, "log start", floor, log.start)
+    check_never_decreases(&history.topic, "log start", floor, log.start)
 }
 
 /// O2: checks that the `value` that a consumer read at `offset` matches all earlier reads and the acknowledged
 /// record at that offset.
-pub fn readers_agree(history: &PartitionHistory, offset: i64, value: &Bytes) -> Result<(), String> {
-    for (who, known) in [("a reader saw", &history.seen), ("a producer got an ack for", &history.acked)] {
-        if let Some(known) = known.get(&offset).filter(|known| *known != value) {
+pub fn check_readers_agree(history: &PartitionHistory, offset: i64, value: &Bytes) -> Result<(), String> {
+    for (source, expected) in [("a reader saw", &history.seen), ("a producer got an ack for", &history.acked)]
+    {
+        if let Some(expected) = expected.get(&offset).filter(|expected| *expected != value) {
             return Err(format!(
-                "{}: at offset {offset} {who} {}, a reader now sees {}",
+                "{}: at offset {offset} {source} {}, a reader now sees {}",
                 history.topic,
-                text(known),
-                text(value)
+                value_label(expected),
+                value_label(value)
             ));
         }
     }
@@ -81,13 +82,13 @@ pub fn readers_agree(history: &PartitionHistory, offset: i64, value: &Bytes) -> 
 }
 
 /// O2 for a quiescent log: checks that the log contains every record that a consumer read.
-pub fn seen_records_stay(history: &PartitionHistory, log: &LogDump) -> Result<(), String> {
-    let Some((offset, value, there)) = first_difference(&history.seen, log) else { return Ok(()) };
-    let there = there.map_or_else(|| "nothing".to_owned(), text);
+pub fn check_seen_records_retained(history: &PartitionHistory, log: &LogDump) -> Result<(), String> {
+    let Some((offset, value, actual)) = first_difference(&history.seen, log) else { return Ok(()) };
+    let actual = actual.map_or_else(|| "nothing".to_owned(), value_label);
     Err(format!(
-        "{}: a reader saw {} at offset {offset}, where the log now has {there}",
+        "{}: a reader saw {} at offset {offset}, where the log now has {actual}",
         history.topic,
-        text(value)
+        value_label(value)
     ))
 }
 
@@ -98,13 +99,13 @@ pub struct ProducerOrder {
     sequences: SortedSet<(ProducerId, ProducerEpoch, i32)>,
     values: SortedSet<Bytes>,
     /// The number of each producer's last record, by the producer's name.
-    numbers: SortedMap<String, u64>,
+    last_numbers: SortedMap<String, u64>,
 }
 
 impl ProducerOrder {
     /// O3 for the log's next batches: checks that each sequence occurs once per producer and epoch, and that
     /// each value of an idempotent producer occurs once.
-    pub fn no_duplicates(&mut self, topic: &str, batches: &[Arc<DumpedBatch>]) -> Result<(), String> {
+    pub fn check_no_duplicates(&mut self, topic: &str, batches: &[Arc<DumpedBatch>]) -> Result<(), String> {
         for batch in batches.iter().filter(|batch| batch.header.has_producer_id()) {
             let header = &batch.header;
             for delta in 0..=header.last_offset_delta {
@@ -118,7 +119,7 @@ impl ProducerOrder {
             }
             for (offset, value) in &batch.records {
                 if !self.values.insert(value.clone()) {
-                    return Err(format!("{topic}: {} occurs again at offset {offset}", text(value)));
+                    return Err(format!("{topic}: {} occurs again at offset {offset}", value_label(value)));
                 }
             }
         }
@@ -127,15 +128,15 @@ impl ProducerOrder {
 
     /// O4 for the log's next batches: checks that an idempotent producer's records appear in the order sent.
     /// Values have the form `producer-number.padding`.
-    pub fn sends_are_in_order(&mut self, topic: &str, batches: &[Arc<DumpedBatch>]) -> Result<(), String> {
+    pub fn check_send_order(&mut self, topic: &str, batches: &[Arc<DumpedBatch>]) -> Result<(), String> {
         for batch in batches.iter().filter(|batch| batch.header.has_producer_id()) {
             for (offset, value) in &batch.records {
-                let name = text(value);
+                let name = value_label(value);
                 let Some((producer, number)) = name.split_once('-') else { continue };
                 let number: u64 = number.parse().map_err(|_| format!("{topic}: no client sent {name}"))?;
-                let before = self.numbers.insert(producer.to_owned(), number);
-                if let Some(before) = before.filter(|before| *before >= number) {
-                    return Err(format!("{topic}: {name} at offset {offset} follows number {before}"));
+                let previous = self.last_numbers.insert(producer.to_owned(), number);
+                if let Some(previous) = previous.filter(|previous| *previous >= number) {
+                    return Err(format!("{topic}: {name} at offset {offset} follows number {previous}"));
                 }
             }
         }
@@ -144,11 +145,14 @@ impl ProducerOrder {
 }
 
 /// O17: checks that `batches` contain only values that a client sent.
-pub fn only_sent_records(history: &PartitionHistory, batches: &[Arc<DumpedBatch>]) -> Result<(), String> {
+pub fn check_only_sent_records(
+    history: &PartitionHistory,
+    batches: &[Arc<DumpedBatch>],
+) -> Result<(), String> {
     let mut records = batches.iter().flat_map(|batch| &batch.records);
     match records.find(|(_, value)| !history.sent.contains(value)) {
         Some((offset, value)) => {
-            Err(format!("{}: no client sent {} at offset {offset}", history.topic, text(value)))
+            Err(format!("{}: no client sent {} at offset {offset}", history.topic, value_label(value)))
         }
         None => Ok(()),
     }
@@ -156,16 +160,16 @@ pub fn only_sent_records(history: &PartitionHistory, batches: &[Arc<DumpedBatch>
 
 /// O5, O13: checks that a log bound `reported` to a client is not below `floor`, the value reported before the
 /// client sent its request.
-pub fn never_decreases(topic: &str, what: &str, floor: i64, told: i64) -> Result<(), String> {
-    if told < floor {
-        return Err(format!("{topic}: the {what} is {told} after {floor} had been reported"));
+pub fn check_never_decreases(topic: &str, bound_name: &str, floor: i64, reported: i64) -> Result<(), String> {
+    if reported < floor {
+        return Err(format!("{topic}: the {bound_name} is {reported} after {floor} had been reported"));
     }
     Ok(())
 }
 
 /// O16: checks that a consumer that fetches from `position` receives consecutive offsets. The topics checked
 /// here are neither compacted nor transactional, so their offsets have no gaps.
-pub fn none_is_skipped(
+pub fn check_no_offset_skipped(
     topic: &str,
     position: i64,
     offsets: impl IntoIterator<Item = i64>,
@@ -183,11 +187,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_that_is_skipped_is_noticed() {
-        assert!(none_is_skipped("t", 3, [3, 4, 5]).is_ok());
-        assert!(none_is_skipped("t", 3, []).is_ok());
-        assert!(none_is_skipped("t", 3, [4, 5]).is_err());
-        assert!(none_is_skipped("t", 3, [3, 5]).is_err());
-        assert!(none_is_skipped("t", 3, [3, 3]).is_err());
+    fn skipped_record_is_detected() {
+        assert!(check_no_offset_skipped("t", 3, [3, 4, 5]).is_ok());
+        assert!(check_no_offset_skipped("t", 3, []).is_ok());
+        assert!(check_no_offset_skipped("t", 3, [4, 5]).is_err());
+        assert!(check_no_offset_skipped("t", 3, [3, 5]).is_err());
+        assert!(check_no_offset_skipped("t", 3, [3, 3]).is_err());
     }
 }

@@ -5,16 +5,16 @@ use crate::whole::history::PartitionKey;
 use highwater_broker::partition::Partition;
 use highwater_core::ids::{BrokerId, PartitionEpoch, TopicPartition};
 use highwater_core::metadata::{BrokerState, MetadataImage, PartitionState};
-use highwater_core::replica::{Replica, Role};
+use highwater_core::replica::{Replica, ReplicaRole};
 use highwater_core::sorted::SortedMap;
 
 /// A snapshot of a partition replica's offsets and role, without its records.
 #[derive(Clone, Debug)]
-pub struct ReplicaView {
+pub struct ReplicaSnapshot {
     /// The id of the node that hosts the replica.
     pub node: i32,
     /// The replica's leader epoch, or `None` if the replica is not the leader.
-    pub leads_in: Option<i32>,
+    pub leader_epoch: Option<i32>,
     /// The offset below which the replica knows the log to be committed.
     pub high_watermark: i64,
     /// The start offset of the replica's local log.
@@ -33,42 +33,42 @@ pub struct ReplicaView {
     pub partition_epoch: PartitionEpoch,
     /// The offset up to which a follower reports to its leader that it has the records. `None` if the replica
     /// follows no leader.
-    pub vouches_for: Option<i64>,
+    pub reported_end: Option<i64>,
 }
 
-impl ReplicaView {
+impl ReplicaSnapshot {
     /// Captures the state of a node's replica. Returns `None` if the replica's cell is broken.
-    pub fn of(node: i32, partition: &Partition) -> Option<Self> {
-        let view = partition.inspect(|replica, log| Self {
+    pub fn capture(node: i32, partition: &Partition) -> Option<Self> {
+        let snapshot = partition.inspect(|replica, log| Self {
             node,
-            leads_in: replica.leader_epoch().map(|epoch| epoch.0),
+            leader_epoch: replica.leader_epoch().map(|epoch| epoch.0),
             high_watermark: replica.high_watermark().0,
             start: log.log_start().0,
             // If the log starts inside a batch whose append is still pending, the settled end is below the
             // start. Treat the log as empty.
-            end: log.settled_end().max(replica.local_start()).0,
+            end: log.confirmed_end().max(replica.local_start()).0,
             flushed: log.flushed_through().0,
-            vouches_for: replica.fetch_position().map(|(_, position)| position.safe_end.0),
-            is_online: !matches!(replica.role(), Role::Offline(_)),
+            reported_end: replica.fetch_position().map(|(_, position)| position.safe_end.0),
+            is_online: !matches!(replica.role(), ReplicaRole::Offline(_)),
             maximal_isr: match replica.role() {
-                Role::Leader(leader) => leader.maximal_isr().to_vec(),
-                Role::Follower(_) | Role::Offline(_) => Vec::new(),
+                ReplicaRole::Leader(leader) => leader.maximal_isr().to_vec(),
+                ReplicaRole::Follower(_) | ReplicaRole::Offline(_) => Vec::new(),
             },
             partition_epoch: match replica.role() {
-                Role::Leader(leader) => leader.partition_epoch(),
-                Role::Follower(_) | Role::Offline(_) => PartitionEpoch(-1),
+                ReplicaRole::Leader(leader) => leader.partition_epoch(),
+                ReplicaRole::Follower(_) | ReplicaRole::Offline(_) => PartitionEpoch(-1),
             },
         });
-        view.ok()
+        snapshot.ok()
     }
 
     /// Builds a snapshot for a replica of the metadata log. Only the high watermark and the log's bounds are
     /// meaningful.
-    pub fn of_log(node: i32, high_watermark: i64, log: &LogDump) -> Self {
+    pub fn from_metadata_log(node: i32, high_watermark: i64, log: &LogDump) -> Self {
         let LogDump { start, end, flushed, .. } = *log;
         Self {
             node,
-            leads_in: None,
+            leader_epoch: None,
             high_watermark,
             start,
             end,
@@ -76,15 +76,15 @@ impl ReplicaView {
             is_online: true,
             maximal_isr: Vec::new(),
             partition_epoch: PartitionEpoch(-1),
-            vouches_for: None,
+            reported_end: None,
         }
     }
 }
 
 /// O5, O13: checks that an online replica has log start <= high watermark <= log end.
-pub fn bounds_are_in_order(topic: &str, view: &ReplicaView) -> Result<(), String> {
-    let ReplicaView { node, start, high_watermark, end, .. } = view;
-    if view.is_online && (start > high_watermark || high_watermark > end) {
+pub fn check_bounds_ordered(topic: &str, snapshot: &ReplicaSnapshot) -> Result<(), String> {
+    let ReplicaSnapshot { node, start, high_watermark, end, .. } = snapshot;
+    if snapshot.is_online && (start > high_watermark || high_watermark > end) {
         return Err(format!(
             "{topic}: on node {node} the log starts at {start}, is committed to {high_watermark} and ends at {end}"
         ));
@@ -94,16 +94,16 @@ pub fn bounds_are_in_order(topic: &str, view: &ReplicaView) -> Result<(), String
 
 /// O8: checks that no leader epoch ever has two leaders. `leaders` records the leading node by partition and
 /// epoch.
-pub fn one_leader_per_epoch(
+pub fn check_one_leader_per_epoch(
     topic: &str,
     key: PartitionKey,
-    view: &ReplicaView,
-    known: &mut SortedMap<(PartitionKey, i32), i32>,
+    snapshot: &ReplicaSnapshot,
+    leaders: &mut SortedMap<(PartitionKey, i32), i32>,
 ) -> Result<(), String> {
-    let Some(epoch) = view.leads_in else { return Ok(()) };
-    let leader = *known.entry((key, epoch)).or_insert(view.node);
-    if leader != view.node {
-        let node = view.node;
+    let Some(epoch) = snapshot.leader_epoch else { return Ok(()) };
+    let leader = *leaders.entry((key, epoch)).or_insert(snapshot.node);
+    if leader != snapshot.node {
+        let node = snapshot.node;
         return Err(format!("{topic}: nodes {leader} and {node} lead in epoch {epoch}"));
     }
     Ok(())
@@ -111,34 +111,35 @@ pub fn one_leader_per_epoch(
 
 /// O9: checks that the ISR and ELR are disjoint subsets of the replicas, that the ELR is empty if the ISR has
 /// at least `min_isr` members, and that the leader is in the ISR.
-pub fn isr_is_sound(topic: &str, state: &PartitionState, min_isr: usize) -> Result<(), String> {
+pub fn check_isr_invariants(topic: &str, state: &PartitionState, min_isr: usize) -> Result<(), String> {
     let PartitionState { replicas, isr, elr, leader, .. } = state;
     let is_replica = |member| replicas.contains(member);
-    let wrong = |what: &str| Err(format!("{topic}: {what}: {state:?}"));
+    let violation = |reason: &str| Err(format!("{topic}: {reason}: {state:?}"));
     if !isr.iter().all(is_replica) || !elr.iter().all(is_replica) {
-        return wrong("the ISR or ELR contains a non-replica");
+        return violation("the ISR or ELR contains a non-replica");
     }
     if isr.iter().any(|member| elr.contains(member)) {
-        return wrong("ISR and ELR overlap");
+        return violation("ISR and ELR overlap");
     }
     if isr.len() >= min_isr && !elr.is_empty() {
-        return wrong("the ISR is large enough and the ELR is not empty");
+        return violation("the ISR is large enough and the ELR is not empty");
     }
     match leader {
-        Some(leader) if !isr.contains(leader) => wrong("the leader is not in sync"),
+        Some(leader) if !isr.contains(leader) => violation("the leader is not in sync"),
         _ => Ok(()),
     }
 }
 
 /// O9: checks that no ISR member has a failed log or is fenced.
-pub fn isr_can_serve(
+pub fn check_isr_can_serve(
     topic: &str,
     image: &MetadataImage,
     id: TopicPartition,
     state: &PartitionState,
 ) -> Result<(), String> {
-    let is_fenced =
-        |broker: BrokerId| image.broker(broker).is_none_or(|known| known.state == BrokerState::Fenced);
+    let is_fenced = |broker: BrokerId| {
+        image.broker(broker).is_none_or(|registration| registration.state == BrokerState::Fenced)
+    };
     // The only node of a cluster stays in its ISRs while it re-registers.
     let is_alone = state.isr.len() == 1;
     match state.isr.iter().find(|broker| image.is_failed(id, **broker) || (is_fenced(**broker) && !is_alone))
@@ -150,12 +151,17 @@ pub fn isr_can_serve(
 
 /// O44: checks that a follower has all the records that it reports to its leader. If `is_durable`, the records
 /// must also be flushed.
-pub fn follower_holds_what_it_tells(topic: &str, view: &ReplicaView, is_durable: bool) -> Result<(), String> {
-    let held = if is_durable { view.flushed.max(view.start) } else { view.end };
-    match view.vouches_for {
-        Some(told) if told > held => {
-            Err(format!("{topic}: node {} reports end offset {told}, but has only {held}", view.node))
-        }
+pub fn check_follower_has_reported_records(
+    topic: &str,
+    snapshot: &ReplicaSnapshot,
+    is_durable: bool,
+) -> Result<(), String> {
+    let stored_end = if is_durable { snapshot.flushed.max(snapshot.start) } else { snapshot.end };
+    match snapshot.reported_end {
+        Some(reported) if reported > stored_end => Err(format!(
+            "{topic}: node {} reports end offset {reported}, but has only {stored_end}",
+            snapshot.node
+        )),
         _ => Ok(()),
     }
 }
@@ -166,30 +172,35 @@ pub fn follower_holds_what_it_tells(topic: &str, view: &ReplicaView, is_durable:
 /// Skips a leader whose ISR is too small to commit. Also skips a leader whose partition epoch is newer than
 /// `state`, which happens if a controller replied to the leader and failed before any other node applied the
 /// change.
-pub fn leader_waits_for_all(
+pub fn check_leader_waits_for_isr_and_elr(
     topic: &str,
-    view: &ReplicaView,
+    snapshot: &ReplicaSnapshot,
     state: &PartitionState,
     min_isr: usize,
 ) -> Result<(), String> {
-    let is_leader = state.leader == Some(BrokerId(view.node)) && view.leads_in == Some(state.leader_epoch.0);
-    if !is_leader || view.partition_epoch > state.partition_epoch || state.isr.len() < min_isr {
+    let is_leader =
+        state.leader == Some(BrokerId(snapshot.node)) && snapshot.leader_epoch == Some(state.leader_epoch.0);
+    if !is_leader || snapshot.partition_epoch > state.partition_epoch || state.isr.len() < min_isr {
         return Ok(());
     }
     let complete = state.isr.iter().chain(&state.elr);
-    if let Some(forgotten) = complete.into_iter().find(|member| !view.maximal_isr.contains(member)) {
-        let (node, known) = (view.node, &view.maximal_isr);
-        return Err(format!("{topic}: {node} leads with {known:?} and omits {forgotten}: {state:?}"));
+    if let Some(missing) = complete.into_iter().find(|member| !snapshot.maximal_isr.contains(member)) {
+        let (node, maximal_isr) = (snapshot.node, &snapshot.maximal_isr);
+        return Err(format!("{topic}: {node} leads with {maximal_isr:?} and omits {missing}: {state:?}"));
     }
     Ok(())
 }
 
 /// O7: checks that a member of the ISR or ELR has all committed records.
-pub fn member_is_complete(topic: &str, view: &ReplicaView, committed: i64) -> Result<(), String> {
-    if view.end < committed {
+pub fn check_member_has_committed(
+    topic: &str,
+    snapshot: &ReplicaSnapshot,
+    committed: i64,
+) -> Result<(), String> {
+    if snapshot.end < committed {
         return Err(format!(
             "{topic}: node {} is in sync or eligible and ends at {}, but everything up to {committed} is committed",
-            view.node, view.end
+            snapshot.node, snapshot.end
         ));
     }
     Ok(())
@@ -197,21 +208,23 @@ pub fn member_is_complete(topic: &str, view: &ReplicaView, committed: i64) -> Re
 
 /// O6: checks the log matching property. If two logs contain a batch with the same offset and leader epoch,
 /// they are identical up to and including that batch. They are also identical below both high watermarks.
-pub fn logs_match(
+pub fn check_logs_match(
     topic: &str,
-    one: (&ReplicaView, &LogDump),
-    other: (&ReplicaView, &LogDump),
+    one: (&ReplicaSnapshot, &LogDump),
+    other: (&ReplicaSnapshot, &LogDump),
 ) -> Result<(), String> {
     let from = one.1.start.max(other.1.start);
     let committed = one.0.high_watermark.min(other.0.high_watermark);
     let pairs = || one.1.batches_within(from..i64::MAX).iter().zip(other.1.batches_within(from..i64::MAX));
-    let same_name = |a: &DumpedBatch, b: &DumpedBatch| {
+    let same_offset_and_epoch = |a: &DumpedBatch, b: &DumpedBatch| {
         a.header.base_offset == b.header.base_offset && a.header.leader_epoch == b.header.leader_epoch
     };
-    let proven = pairs().rposition(|(a, b)| same_name(a, b)).map_or(0, |last| last + 1);
-    for (at, (a, b)) in pairs().enumerate() {
-        let must_match =
-            at < proven || a.header.base_offset.0 < committed || b.header.base_offset.0 < committed;
+    let common_prefix_len =
+        pairs().rposition(|(a, b)| same_offset_and_epoch(a, b)).map_or(0, |last| last + 1);
+    for (index, (a, b)) in pairs().enumerate() {
+        let must_match = index < common_prefix_len
+            || a.header.base_offset.0 < committed
+            || b.header.base_offset.0 < committed;
         if must_match && a != b {
             return Err(format!(
                 "{topic}: nodes {} and {} differ: {:?} and {:?}; committed to {committed}",
@@ -224,23 +237,29 @@ pub fn logs_match(
 
 /// O11: checks that the replica's leader epoch index is sorted and agrees with the epoch of every batch in the
 /// log. On a stalled disk the log may still start before the replica's start offset.
-pub fn epochs_match_scan(topic: &str, node: i32, replica: &Replica, dump: &LogDump) -> Result<(), String> {
+pub fn check_epochs_match_scan(
+    topic: &str,
+    node: i32,
+    replica: &Replica,
+    dump: &LogDump,
+) -> Result<(), String> {
     let epochs = replica.epochs();
     let entries = epochs.entries();
-    let rises =
+    let is_ascending =
         entries.windows(2).all(|pair| pair[0].epoch < pair[1].epoch && pair[0].start <= pair[1].start);
-    if !rises {
+    if !is_ascending {
         return Err(format!("{topic}: node {node}'s epoch index is out of order: {entries:?}"));
     }
     // The leader epochs of tiered records are known only from the producer snapshot.
-    let known_from = if replica.border_end().is_some() { replica.log_start() } else { replica.local_start() };
+    let known_from =
+        if replica.producer_snapshot_end().is_some() { replica.log_start() } else { replica.local_start() };
     let start = known_from.max(highwater_core::ids::Offset(dump.start));
     for batch in dump.batches.iter().filter(|batch| batch.header.next_offset() > start) {
         let offset = batch.header.base_offset.max(start);
-        let known = epochs.epoch_of(offset);
-        if known != Some(batch.header.leader_epoch) {
+        let indexed_epoch = epochs.epoch_of(offset);
+        if indexed_epoch != Some(batch.header.leader_epoch) {
             return Err(format!(
-                "{topic}: node {node} indexes the batch at offset {offset} under epoch {known:?}, but the batch has epoch {}",
+                "{topic}: node {node} indexes the batch at offset {offset} under epoch {indexed_epoch:?}, but the batch has epoch {}",
                 batch.header.leader_epoch
             ));
         }
@@ -252,11 +271,11 @@ pub fn epochs_match_scan(topic: &str, node: i32, replica: &Replica, dump: &LogDu
 mod tests {
     use super::*;
 
-    fn view(node: i32, end: i64, high_watermark: i64) -> ReplicaView {
-        let (leads_in, is_online) = (None, true);
-        ReplicaView {
+    fn snapshot(node: i32, end: i64, high_watermark: i64) -> ReplicaSnapshot {
+        let (leader_epoch, is_online) = (None, true);
+        ReplicaSnapshot {
             node,
-            leads_in,
+            leader_epoch,
             high_watermark,
             start: 0,
             end,
@@ -264,12 +283,12 @@ mod tests {
             is_online,
             maximal_isr: Vec::new(),
             partition_epoch: PartitionEpoch(0),
-            vouches_for: None,
+            reported_end: None,
         }
     }
 
     #[test]
-    fn a_leader_that_forgets_a_member_is_noticed() {
+    fn leader_that_omits_isr_member_is_detected() {
         let ids = |ids: &[i32]| ids.iter().copied().map(BrokerId).collect::<Vec<_>>();
         let state = |isr: &[i32]| PartitionState {
             replicas: ids(&[1, 2, 3]),
@@ -282,30 +301,40 @@ mod tests {
             removing: Vec::new(),
             last_leader: None,
         };
-        let leads = |isr: &[i32]| ReplicaView { leads_in: Some(3), maximal_isr: ids(isr), ..view(1, 0, 0) };
-        assert!(leader_waits_for_all("t", &leads(&[1, 2, 3]), &state(&[1, 2]), 2).is_ok());
-        assert!(leader_waits_for_all("t", &leads(&[1, 2]), &state(&[1, 2, 3]), 2).is_err());
-        assert!(leader_waits_for_all("t", &leads(&[1]), &state(&[1, 2]), 3).is_ok(), "it commits nothing");
-        let deposed = ReplicaView { leads_in: Some(2), ..leads(&[1]) };
-        assert!(leader_waits_for_all("t", &deposed, &state(&[1, 2]), 2).is_ok());
-        let newer = ReplicaView { partition_epoch: PartitionEpoch(1), ..leads(&[1]) };
-        assert!(leader_waits_for_all("t", &newer, &state(&[1, 2]), 2).is_ok(), "the leader has newer state from an answer of the controller");
+        let leader = |isr: &[i32]| ReplicaSnapshot {
+            leader_epoch: Some(3),
+            maximal_isr: ids(isr),
+            ..snapshot(1, 0, 0)
+        };
+        assert!(check_leader_waits_for_isr_and_elr("t", &leader(&[1, 2, 3]), &state(&[1, 2]), 2).is_ok());
+        assert!(check_leader_waits_for_isr_and_elr("t", &leader(&[1, 2]), &state(&[1, 2, 3]), 2).is_err());
+        assert!(
+            check_leader_waits_for_isr_and_elr("t", &leader(&[1]), &state(&[1, 2]), 3).is_ok(),
+            "it commits nothing"
+        );
+        let deposed = ReplicaSnapshot { leader_epoch: Some(2), ..leader(&[1]) };
+        assert!(check_leader_waits_for_isr_and_elr("t", &deposed, &state(&[1, 2]), 2).is_ok());
+        let newer = ReplicaSnapshot { partition_epoch: PartitionEpoch(1), ..leader(&[1]) };
+        assert!(
+            check_leader_waits_for_isr_and_elr("t", &newer, &state(&[1, 2]), 2).is_ok(),
+            "the leader has newer state from an answer of the controller"
+        );
     }
 
     #[test]
-    fn two_leaders_of_one_epoch_are_noticed() {
+    fn two_leaders_in_one_epoch_are_detected() {
         let key = (highwater_protocol::Uuid([1; 16]), 0);
-        let mut known = SortedMap::new();
-        let leads = |node| ReplicaView { leads_in: Some(3), ..view(node, 0, 0) };
-        assert!(one_leader_per_epoch("t", key, &leads(1), &mut known).is_ok());
-        assert!(one_leader_per_epoch("t", key, &leads(1), &mut known).is_ok());
-        assert!(one_leader_per_epoch("t", key, &leads(2), &mut known).is_err());
+        let mut leaders = SortedMap::new();
+        let leader = |node| ReplicaSnapshot { leader_epoch: Some(3), ..snapshot(node, 0, 0) };
+        assert!(check_one_leader_per_epoch("t", key, &leader(1), &mut leaders).is_ok());
+        assert!(check_one_leader_per_epoch("t", key, &leader(1), &mut leaders).is_ok());
+        assert!(check_one_leader_per_epoch("t", key, &leader(2), &mut leaders).is_err());
     }
 
     #[test]
-    fn a_member_that_lacks_what_is_committed_is_noticed() {
-        assert!(member_is_complete("t", &view(1, 10, 0), 10).is_ok());
-        assert!(member_is_complete("t", &view(1, 9, 0), 10).is_err());
-        assert!(bounds_are_in_order("t", &view(1, 9, 10)).is_err());
+    fn member_missing_committed_records_is_detected() {
+        assert!(check_member_has_committed("t", &snapshot(1, 10, 0), 10).is_ok());
+        assert!(check_member_has_committed("t", &snapshot(1, 9, 0), 10).is_err());
+        assert!(check_bounds_ordered("t", &snapshot(1, 9, 10)).is_err());
     }
 }

@@ -17,12 +17,12 @@ pub struct DiskFaults {
     pub capacity_bytes: Option<u64>,
     /// Whether renaming fails for the directories that exist at injection time, as it does for a container
     /// image's directories on overlayfs.
-    pub dirs_keep_names: bool,
+    pub has_unrenamable_dirs: bool,
 }
 
 /// The free space that a disk reports when it is set to be low: far below the default of
 /// `highwater.disk.free.bytes.min`, and far above all the spare space that a node reserves.
-pub(super) const LOW_ROOM_BYTES: u64 = 100 << 20;
+pub(super) const LOW_FREE_BYTES: u64 = 100 << 20;
 
 impl DiskFaults {
     /// Whether these faults can cause a log on the disk to fail.

@@ -12,11 +12,11 @@
 //! ```
 //! The disk has its own random generator, so its behaviour depends only on its seed and the calls made to it.
 
+mod directory;
 mod faults;
 mod file;
-mod names;
 mod state;
 mod volatile;
 
 pub use faults::DiskFaults;
-pub use state::{Damage, Operation, SimDisk};
+pub use state::{BitCorruption, DiskOperation, SimDisk};

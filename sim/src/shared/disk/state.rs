@@ -1,8 +1,8 @@
 //! `SimDisk`, the disk of one simulated machine: its files, directories, fault injection and crash behaviour.
 
-use super::faults::{DiskFaults, LOW_ROOM_BYTES};
+use super::directory::{DirChange, DirTarget, SimDir};
+use super::faults::{DiskFaults, LOW_FREE_BYTES};
 use super::file::Inode;
-use super::names::{Dir, NameChange, Node};
 use super::volatile::VolatileFile;
 use highwater_broker::storage::disk::{
     Completion, DirEntry, DirLock, Disk, DiskFile, EntryKind, OpId, OpenMode, Space, Submitted,
@@ -16,9 +16,9 @@ use std::sync::Arc;
 
 /// The simulated disk's own random number generator.
 #[derive(Clone, Debug)]
-pub(super) struct Rng(SplitMix64);
+pub(super) struct DiskRng(SplitMix64);
 
-impl Rng {
+impl DiskRng {
     pub(super) fn below(&mut self, n: u64) -> u64 {
         self.0.next_u64() % n
     }
@@ -32,7 +32,7 @@ impl Rng {
 
 /// A kind of disk operation that changes the disk's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Operation {
+pub enum DiskOperation {
     /// Writes to, preallocates or truncates a file.
     Write,
     /// Syncs a file or directory.
@@ -43,16 +43,16 @@ pub enum Operation {
     Remove,
 }
 
-impl Operation {
+impl DiskOperation {
     /// All kinds of disk operation.
     pub const ALL: [Self; 4] = [Self::Write, Self::Sync, Self::Name, Self::Remove];
 }
 
 /// The files and directories of a simulated machine, both on the device and in the page cache.
 #[derive(Clone, Debug)]
-struct Contents {
+struct DiskContents {
     inodes: SortedMap<u64, Inode>,
-    dirs: SortedMap<u64, Dir>,
+    dirs: SortedMap<u64, SimDir>,
     next_inode: u64,
     volatile: SortedMap<PathBuf, Vec<u8>>,
 }
@@ -60,28 +60,28 @@ struct Contents {
 const ROOT: u64 = 0;
 
 /// The directory of the metadata log. Appends to its files always complete synchronously.
-const PROMPT_DIR: &str = "__cluster_metadata-0";
+const METADATA_LOG_DIR: &str = "__cluster_metadata-0";
 
 /// The state of a simulated disk, which the `SimDisk` handles of all incarnations share.
 #[derive(Debug)]
-struct State {
-    rng: Rng,
+struct SimDiskState {
+    rng: DiskRng,
     faults: DiskFaults,
     /// Whether the disk reports little free space. Writes still succeed.
     is_low: bool,
     /// Whether faults that can make a log fail were active at any time in this incarnation.
-    is_excuse: bool,
+    may_have_failed_logs: bool,
     /// Directories with an inode number up to this one cannot be renamed.
-    image_dir_last: u64,
-    contents: Contents,
+    last_unrenamable_dir: u64,
+    contents: DiskContents,
     /// The disk's contents at the freeze point, which the next incarnation starts from. `None` until the disk
     /// freezes.
-    frozen: Option<Box<Contents>>,
+    frozen: Option<Box<DiskContents>>,
     freeze_at: Option<u64>,
     /// A scheduled freeze: the kind of operation that triggers it, and how many operations of that kind to skip
     /// first.
-    freeze_with: Option<(Operation, u64)>,
-    ops: u64,
+    freeze_after_kind: Option<(DiskOperation, u64)>,
+    op_count: u64,
     incarnation: u64,
     boot: u64,
     pending: Vec<(OpId, io::Result<()>)>,
@@ -92,31 +92,31 @@ struct State {
 /// Identifies a byte of a file that was corrupted on the device, so that `SimDisk::has_corruption` can check
 /// whether it is still corrupt.
 #[derive(Clone, Debug)]
-pub struct Damage {
+pub struct BitCorruption {
     path: PathBuf,
     inode: u64,
-    at: usize,
+    position: usize,
     byte: u8,
 }
 
 /// A handle to the disk of one simulated machine, valid for one incarnation of its node.
 #[derive(Clone, Debug)]
 pub struct SimDisk {
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<SimDiskState>>,
     incarnation: u64,
 }
 
 impl SimDisk {
     /// Creates an empty disk whose random behaviour is determined by `seed`.
     pub fn new(seed: u64) -> Self {
-        let dirs = SortedMap::from([(ROOT, Dir::default())]);
-        let state = State {
-            rng: Rng(SplitMix64::new(seed)),
+        let dirs = SortedMap::from([(ROOT, SimDir::default())]);
+        let state = SimDiskState {
+            rng: DiskRng(SplitMix64::new(seed)),
             faults: DiskFaults::default(),
             is_low: false,
-            is_excuse: false,
-            image_dir_last: ROOT,
-            contents: Contents {
+            may_have_failed_logs: false,
+            last_unrenamable_dir: ROOT,
+            contents: DiskContents {
                 inodes: SortedMap::new(),
                 dirs,
                 next_inode: ROOT + 1,
@@ -124,8 +124,8 @@ impl SimDisk {
             },
             frozen: None,
             freeze_at: None,
-            freeze_with: None,
-            ops: 0,
+            freeze_after_kind: None,
+            op_count: 0,
             incarnation: 0,
             boot: 0,
             pending: Vec::new(),
@@ -138,8 +138,9 @@ impl SimDisk {
     /// Replaces the disk's fault settings.
     pub fn inject(&self, faults: DiskFaults) {
         let mut state = self.state();
-        state.is_excuse |= faults.may_fail_logs();
-        state.image_dir_last = if faults.dirs_keep_names { state.contents.next_inode } else { ROOT };
+        state.may_have_failed_logs |= faults.may_fail_logs();
+        state.last_unrenamable_dir =
+            if faults.has_unrenamable_dirs { state.contents.next_inode } else { ROOT };
         state.faults = faults;
     }
 
@@ -150,34 +151,34 @@ impl SimDisk {
     }
 
     /// Returns the number of state-changing operations performed so far.
-    pub fn ops(&self) -> u64 {
-        self.state().ops
+    pub fn op_count(&self) -> u64 {
+        self.state().op_count
     }
 
     /// Returns the number of bytes that files occupy on the disk.
     pub fn used_bytes(&self) -> u64 {
-        self.state().contents.used() as u64
+        self.state().contents.used_bytes() as u64
     }
 
     /// Freezes the disk after `op_count` more operations. This incarnation still sees the effects of later
     /// operations, but the next incarnation starts from the contents at the freeze. Tests use this to place a
     /// crash between any two operations.
-    pub fn freeze_after(&self, ops: u64) {
+    pub fn freeze_after(&self, op_count: u64) {
         let mut state = self.state();
-        state.freeze_at = Some(state.ops + ops);
+        state.freeze_at = Some(state.op_count + op_count);
         state.freeze_if_due();
     }
 
     /// Like [`SimDisk::freeze_after`], but freezes right after an operation of the given kind, once
     /// `skip_count` operations of that kind have passed.
-    pub fn freeze_with(&self, operation: Operation, more: u64) {
-        self.state().freeze_with = Some((operation, more));
+    pub fn freeze_after_kind(&self, operation: DiskOperation, skip_count: u64) {
+        self.state().freeze_after_kind = Some((operation, skip_count));
     }
 
     /// Cancels any freeze that is scheduled but has not happened yet.
-    pub fn freeze_never(&self) {
+    pub fn cancel_freeze(&self) {
         let mut state = self.state();
-        (state.freeze_at, state.freeze_with) = (None, None);
+        (state.freeze_at, state.freeze_after_kind) = (None, None);
     }
 
     /// Whether the disk has reached the freeze point, after which changes no longer reach the next incarnation.
@@ -193,8 +194,8 @@ impl SimDisk {
 
     /// Whether faults that can make a log fail were active at any time in this incarnation. If so, the oracles
     /// tolerate failed logs.
-    pub fn excuses_failed_logs(&self) -> bool {
-        self.state().is_excuse
+    pub fn may_have_failed_logs(&self) -> bool {
+        self.state().may_have_failed_logs
     }
 
     /// Simulates a process crash, which the page cache survives. Returns the handle for the next incarnation;
@@ -210,40 +211,45 @@ impl SimDisk {
     pub fn power_cut(&self) -> Self {
         self.next_incarnation(|state| {
             state.boot += 1;
-            let State { contents, rng, .. } = state;
+            let SimDiskState { contents, rng, .. } = state;
             contents.inodes.values_mut().for_each(|inode| inode.lose_power(rng));
             contents.dirs.values_mut().for_each(|dir| dir.lose_power(rng));
         })
     }
 
-    fn next_incarnation(&self, lose: impl FnOnce(&mut State)) -> Self {
+    fn next_incarnation(&self, apply_loss: impl FnOnce(&mut SimDiskState)) -> Self {
         let mut state = self.state();
         if let Some(frozen) = state.frozen.take() {
             state.contents = *frozen;
         }
-        (state.freeze_at, state.freeze_with) = (None, None);
+        (state.freeze_at, state.freeze_after_kind) = (None, None);
         state.pending.clear();
         state.locks.clear();
-        lose(&mut state);
-        state.contents.inodes.values_mut().for_each(Inode::evict);
+        apply_loss(&mut state);
+        state.contents.inodes.values_mut().for_each(Inode::evict_corrupted);
         state.incarnation += 1;
-        state.is_excuse = state.faults.may_fail_logs();
+        state.may_have_failed_logs = state.faults.may_fail_logs();
         Self { state: self.state.clone(), incarnation: state.incarnation }
     }
 
     /// Flips one bit of a file on the device. The page cache keeps the intact byte until the process ends.
-    pub fn rot(&self, path: &Path, at: u64, bit: u32) -> io::Result<Damage> {
+    pub fn corrupt_on_device(&self, path: &Path, position: u64, bit: u32) -> io::Result<BitCorruption> {
         let mut state = self.state();
-        let (inode, at) = (state.contents.file(path)?, at as usize);
-        let byte = state.contents.inode_mut(inode).rot(at, bit).ok_or(io::ErrorKind::UnexpectedEof)?;
-        Ok(Damage { path: path.to_owned(), inode, at, byte })
+        let (inode, position) = (state.contents.file(path)?, position as usize);
+        let byte = state
+            .contents
+            .inode_mut(inode)
+            .corrupt_on_device(position, bit)
+            .ok_or(io::ErrorKind::UnexpectedEof)?;
+        Ok(BitCorruption { path: path.to_owned(), inode, position, byte })
     }
 
     /// Whether the corrupted file still exists at its path and still has the corrupted byte on the device.
-    pub fn has_damage(&self, damage: &Damage) -> bool {
+    pub fn has_corruption(&self, corruption: &BitCorruption) -> bool {
         let contents = &self.state().contents;
-        contents.file(&damage.path).is_ok_and(|inode| {
-            inode == damage.inode && contents.inodes[&inode].on_device(damage.at) == Some(damage.byte)
+        contents.file(&corruption.path).is_ok_and(|inode| {
+            inode == corruption.inode
+                && contents.inodes[&inode].device_byte(corruption.position) == Some(corruption.byte)
         })
     }
 
@@ -256,10 +262,10 @@ impl SimDisk {
     }
 
     /// Flips one bit of a file, both on the device and in the page cache.
-    pub fn flip_bit(&self, path: &Path, at: u64, bit: u32) -> io::Result<()> {
+    pub fn flip_bit(&self, path: &Path, position: u64, bit: u32) -> io::Result<()> {
         let mut state = self.state();
         let inode = state.contents.file(path)?;
-        state.contents.inode_mut(inode).flip(at as usize, bit);
+        state.contents.inode_mut(inode).flip_bit(position as usize, bit);
         Ok(())
     }
 
@@ -273,26 +279,26 @@ impl SimDisk {
         work(state.contents.volatile.entry(path.to_owned()).or_default())
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, SimDiskState> {
         self.state.lock()
     }
 
     /// Runs a closure that modifies the disk's state, counts the operation, and freezes the disk if a freeze is
     /// due. For a handle of an ended incarnation, does nothing and returns `T::default()`.
-    fn change<T: Default>(
+    fn mutate<T: Default>(
         &self,
-        operation: Operation,
-        change: impl FnOnce(&mut State) -> io::Result<T>,
+        operation: DiskOperation,
+        change: impl FnOnce(&mut SimDiskState) -> io::Result<T>,
     ) -> io::Result<T> {
         let mut state = self.state();
         if state.incarnation != self.incarnation {
             return Ok(T::default());
         }
         let result = change(&mut state);
-        state.ops += 1;
-        match &mut state.freeze_with {
-            Some((with, 0)) if *with == operation => state.freeze_at = Some(0),
-            Some((with, more)) if *with == operation => *more -= 1,
+        state.op_count += 1;
+        match &mut state.freeze_after_kind {
+            Some((kind, 0)) if *kind == operation => state.freeze_at = Some(0),
+            Some((kind, skip_count)) if *kind == operation => *skip_count -= 1,
             _ => {}
         }
         state.freeze_if_due();
@@ -301,22 +307,22 @@ impl SimDisk {
 
     fn file(&self, path: &Path, inode: u64) -> Arc<dyn DiskFile> {
         // The controller cannot handle appends that complete asynchronously.
-        let is_prompt = path.components().any(|part| part.as_os_str() == PROMPT_DIR);
-        Arc::new(SimFile { disk: self.clone(), inode, is_prompt })
+        let has_synchronous_appends = path.components().any(|part| part.as_os_str() == METADATA_LOG_DIR);
+        Arc::new(SimFile { disk: self.clone(), inode, has_synchronous_appends })
     }
 }
 
-impl State {
+impl SimDiskState {
     fn freeze_if_due(&mut self) {
-        if self.frozen.is_none() && self.freeze_at.is_some_and(|at| self.ops >= at) {
+        if self.frozen.is_none() && self.freeze_at.is_some_and(|threshold| self.op_count >= threshold) {
             self.frozen = Some(Box::new(self.contents.clone()));
         }
     }
 
     /// Returns the remaining capacity in bytes, or `usize::MAX` if the capacity is unlimited.
-    fn room(&self) -> usize {
+    fn free_bytes(&self) -> usize {
         let Some(capacity) = self.faults.capacity_bytes else { return usize::MAX };
-        usize::try_from(capacity).unwrap_or(usize::MAX).saturating_sub(self.contents.used())
+        usize::try_from(capacity).unwrap_or(usize::MAX).saturating_sub(self.contents.used_bytes())
     }
 
     fn submit(&mut self, result: io::Result<()>) -> Submitted<()> {
@@ -343,31 +349,32 @@ impl State {
         Ok(())
     }
 
-    fn append(&mut self, inode: u64, at: usize, bytes: &[u8]) -> io::Result<()> {
-        let room = self.room();
-        let more = (at + bytes.len()).saturating_sub(self.contents.inode_mut(inode).allocated());
-        if more > room {
-            let fits = bytes.len() - (more - room).min(bytes.len());
-            self.contents.inode_mut(inode).write(at, &bytes[..fits]);
+    fn append(&mut self, inode: u64, position: usize, bytes: &[u8]) -> io::Result<()> {
+        let free_bytes = self.free_bytes();
+        let needed = (position + bytes.len()).saturating_sub(self.contents.inode_mut(inode).allocated());
+        if needed > free_bytes {
+            let fits = bytes.len() - (needed - free_bytes).min(bytes.len());
+            self.contents.inode_mut(inode).write(position, &bytes[..fits]);
             return Err(io::ErrorKind::StorageFull.into());
         }
         if self.rng.happens(self.faults.append_error_permille) {
             let part = self.rng.below(bytes.len() as u64 + 1) as usize;
-            self.contents.inode_mut(inode).write(at, &bytes[..part]);
+            self.contents.inode_mut(inode).write(position, &bytes[..part]);
             return Err(io::Error::other("injected write error"));
         }
-        self.contents.inode_mut(inode).write(at, bytes);
+        self.contents.inode_mut(inode).write(position, bytes);
         Ok(())
     }
 }
 
-impl Contents {
+impl DiskContents {
     /// Returns the bytes allocated to files that have a directory entry. Unlinked files do not count, even if
     /// they are still open.
-    fn used(&self) -> usize {
-        let names = self.dirs.values().flat_map(|dir| dir.seen.values());
-        let files: SortedSet<u64> =
-            names.filter_map(|node| if let Node::File(inode) = node { Some(*inode) } else { None }).collect();
+    fn used_bytes(&self) -> usize {
+        let names = self.dirs.values().flat_map(|dir| dir.visible.values());
+        let files: SortedSet<u64> = names
+            .filter_map(|node| if let DirTarget::File(inode) = node { Some(*inode) } else { None })
+            .collect();
         files.iter().map(|inode| self.inodes[inode].allocated()).sum()
     }
 
@@ -375,32 +382,32 @@ impl Contents {
         self.inodes.get_mut(&inode).expect("inodes are never removed while they have a name or a handle")
     }
 
-    fn dir_mut(&mut self, dir: u64) -> &mut Dir {
+    fn dir_mut(&mut self, dir: u64) -> &mut SimDir {
         self.dirs.get_mut(&dir).expect("a directory node has its directory")
     }
 
-    fn lookup(&self, path: &Path) -> io::Result<Node> {
-        let mut node = Node::Dir(ROOT);
+    fn lookup(&self, path: &Path) -> io::Result<DirTarget> {
+        let mut node = DirTarget::Dir(ROOT);
         for component in path.components() {
             let Component::Normal(name) = component else { continue };
-            let Node::Dir(dir) = node else { return Err(io::ErrorKind::NotADirectory.into()) };
+            let DirTarget::Dir(dir) = node else { return Err(io::ErrorKind::NotADirectory.into()) };
             let name = name.to_str().ok_or(io::ErrorKind::InvalidInput)?;
-            node = *self.dirs[&dir].seen.get(name).ok_or(io::ErrorKind::NotFound)?;
+            node = *self.dirs[&dir].visible.get(name).ok_or(io::ErrorKind::NotFound)?;
         }
         Ok(node)
     }
 
     fn dir(&self, path: &Path) -> io::Result<u64> {
         match self.lookup(path)? {
-            Node::Dir(dir) => Ok(dir),
-            Node::File(_) => Err(io::ErrorKind::NotADirectory.into()),
+            DirTarget::Dir(dir) => Ok(dir),
+            DirTarget::File(_) => Err(io::ErrorKind::NotADirectory.into()),
         }
     }
 
     fn file(&self, path: &Path) -> io::Result<u64> {
         match self.lookup(path)? {
-            Node::File(inode) => Ok(inode),
-            Node::Dir(_) => Err(io::ErrorKind::IsADirectory.into()),
+            DirTarget::File(inode) => Ok(inode),
+            DirTarget::Dir(_) => Err(io::ErrorKind::IsADirectory.into()),
         }
     }
 
@@ -410,16 +417,16 @@ impl Contents {
         Ok((dir, name.to_owned()))
     }
 
-    fn fresh(&mut self) -> u64 {
+    fn allocate_inode(&mut self) -> u64 {
         self.next_inode += 1;
         self.next_inode
     }
 
     fn create(&mut self, path: &Path) -> io::Result<u64> {
         let (dir, name) = self.parent(path)?;
-        let inode = self.fresh();
+        let inode = self.allocate_inode();
         self.inodes.insert(inode, Inode::default());
-        self.dir_mut(dir).change(NameChange::Add(name, Node::File(inode)));
+        self.dir_mut(dir).apply_change(DirChange::Add(name, DirTarget::File(inode)));
         Ok(inode)
     }
 }
@@ -429,7 +436,7 @@ struct SimFile {
     disk: SimDisk,
     inode: u64,
     /// Whether appends always complete at once, instead of sometimes returning `Submitted::Pending`.
-    is_prompt: bool,
+    has_synchronous_appends: bool,
 }
 
 #[derive(Debug)]
@@ -457,14 +464,14 @@ impl Disk for SimDisk {
             (OpenMode::Read | OpenMode::Write, existing) => existing?,
             (OpenMode::CreateNew, Ok(_)) => return Err(io::ErrorKind::AlreadyExists.into()),
             (OpenMode::CreateEmpty, Ok(inode)) => {
-                self.change(Operation::Name, |state| {
-                    state.contents.inode_mut(inode).cut(0);
+                self.mutate(DiskOperation::Name, |state| {
+                    state.contents.inode_mut(inode).truncate(0);
                     Ok(())
                 })?;
                 inode
             }
             (_, Err(e)) if e.kind() == io::ErrorKind::NotFound => {
-                self.change(Operation::Name, |state| state.contents.create(path))?
+                self.mutate(DiskOperation::Name, |state| state.contents.create(path))?
             }
             (_, Err(e)) => return Err(e),
         };
@@ -476,71 +483,71 @@ impl Disk for SimDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.change(Operation::Name, |state| {
+        self.mutate(DiskOperation::Name, |state| {
             let node = state.contents.lookup(from)?;
-            if matches!(node, Node::Dir(dir) if dir <= state.image_dir_last) {
+            if matches!(node, DirTarget::Dir(dir) if dir <= state.last_unrenamable_dir) {
                 return Err(io::ErrorKind::CrossesDevices.into());
             }
-            if let Ok(Node::Dir(other)) = state.contents.lookup(to)
-                && !state.contents.dirs[&other].seen.is_empty()
+            if let Ok(DirTarget::Dir(other)) = state.contents.lookup(to)
+                && !state.contents.dirs[&other].visible.is_empty()
             {
                 return Err(io::ErrorKind::DirectoryNotEmpty.into());
             }
             let (from_dir, from) = state.contents.parent(from)?;
             let (to_dir, to) = state.contents.parent(to)?;
             if from_dir == to_dir {
-                state.contents.dir_mut(from_dir).change(NameChange::Rename(from, to, node));
+                state.contents.dir_mut(from_dir).apply_change(DirChange::Rename(from, to, node));
             } else {
-                state.contents.dir_mut(to_dir).change(NameChange::Add(to, node));
-                state.contents.dir_mut(from_dir).change(NameChange::Remove(from));
+                state.contents.dir_mut(to_dir).apply_change(DirChange::Add(to, node));
+                state.contents.dir_mut(from_dir).apply_change(DirChange::Remove(from));
             }
             Ok(())
         })
     }
 
     fn exchange(&self, one: &Path, other: &Path) -> io::Result<()> {
-        self.change(Operation::Name, |state| {
+        self.mutate(DiskOperation::Name, |state| {
             let nodes = (state.contents.lookup(one)?, state.contents.lookup(other)?);
             let ((dir, one), (other_dir, other)) =
                 (state.contents.parent(one)?, state.contents.parent(other)?);
             if dir != other_dir {
                 return Err(io::ErrorKind::Unsupported.into());
             }
-            state.contents.dir_mut(dir).change(NameChange::Exchange((one, nodes.0), (other, nodes.1)));
+            state.contents.dir_mut(dir).apply_change(DirChange::Exchange((one, nodes.0), (other, nodes.1)));
             Ok(())
         })
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        self.change(Operation::Remove, |state| {
+        self.mutate(DiskOperation::Remove, |state| {
             state.contents.file(path)?;
             let (dir, name) = state.contents.parent(path)?;
-            state.contents.dir_mut(dir).change(NameChange::Remove(name));
+            state.contents.dir_mut(dir).apply_change(DirChange::Remove(name));
             Ok(())
         })
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        self.change(Operation::Name, |state| {
+        self.mutate(DiskOperation::Name, |state| {
             if state.contents.lookup(path).is_ok() {
                 return Err(io::ErrorKind::AlreadyExists.into());
             }
             let (dir, name) = state.contents.parent(path)?;
-            let new = state.contents.fresh();
-            state.contents.dirs.insert(new, Dir::default());
-            state.contents.dir_mut(dir).change(NameChange::Add(name, Node::Dir(new)));
+            let new = state.contents.allocate_inode();
+            state.contents.dirs.insert(new, SimDir::default());
+            state.contents.dir_mut(dir).apply_change(DirChange::Add(name, DirTarget::Dir(new)));
             Ok(())
         })
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
-        self.change(Operation::Remove, |state| {
+        self.mutate(DiskOperation::Remove, |state| {
             let dir = state.contents.dir(path)?;
-            if !state.contents.dirs[&dir].seen.is_empty() {
+            if !state.contents.dirs[&dir].visible.is_empty() {
                 return Err(io::ErrorKind::DirectoryNotEmpty.into());
             }
             let (parent, name) = state.contents.parent(path)?;
-            state.contents.dir_mut(parent).change(NameChange::Remove(name));
+            state.contents.dir_mut(parent).apply_change(DirChange::Remove(name));
             Ok(())
         })
     }
@@ -548,19 +555,19 @@ impl Disk for SimDisk {
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>> {
         let state = self.state();
         let dir = state.contents.dir(dir)?;
-        let entries = state.contents.dirs[&dir].seen.iter().map(|(name, node)| match node {
-            Node::File(inode) => {
+        let entries = state.contents.dirs[&dir].visible.iter().map(|(name, node)| match node {
+            DirTarget::File(inode) => {
                 let inode = &state.contents.inodes[inode];
                 let (len, allocated) = (inode.len() as u64, inode.allocated() as u64);
                 DirEntry { name: name.clone(), kind: EntryKind::File, len, allocated }
             }
-            Node::Dir(_) => DirEntry { name: name.clone(), kind: EntryKind::Dir, len: 0, allocated: 0 },
+            DirTarget::Dir(_) => DirEntry { name: name.clone(), kind: EntryKind::Dir, len: 0, allocated: 0 },
         });
         Ok(entries.collect())
     }
 
     fn sync_dir(&self, dir: &Path) -> Submitted<()> {
-        Submitted::Done(self.change(Operation::Sync, |state| {
+        Submitted::Done(self.mutate(DiskOperation::Sync, |state| {
             let dir = state.contents.dir(dir)?;
             if state.rng.happens(state.faults.sync_error_permille) {
                 return Err(io::Error::other("injected sync error"));
@@ -573,8 +580,8 @@ impl Disk for SimDisk {
     fn space(&self, _path: &Path) -> io::Result<Space> {
         let state = self.state();
         let total = state.faults.capacity_bytes.unwrap_or(u64::MAX);
-        let reported_max = if state.is_low { LOW_ROOM_BYTES } else { u64::MAX };
-        Ok(Space { total, available: reported_max.min(state.room() as u64) })
+        let reported_max = if state.is_low { LOW_FREE_BYTES } else { u64::MAX };
+        Ok(Space { total, available: reported_max.min(state.free_bytes() as u64) })
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DirLock>> {
@@ -613,9 +620,13 @@ impl DiskFile for SimFile {
     fn append(&self, position: u64, parts: &[IoSlice<'_>]) -> Submitted<()> {
         let bytes: Vec<u8> = parts.iter().flat_map(|part| part.iter().copied()).collect();
         let mut submitted = None;
-        let result = self.disk.change(Operation::Write, |state| {
+        let result = self.disk.mutate(DiskOperation::Write, |state| {
             let result = state.append(self.inode, position as usize, &bytes);
-            submitted = Some(if self.is_prompt { Submitted::Done(result) } else { state.submit(result) });
+            submitted = Some(if self.has_synchronous_appends {
+                Submitted::Done(result)
+            } else {
+                state.submit(result)
+            });
             Ok(())
         });
         submitted.unwrap_or(Submitted::Done(result))
@@ -629,8 +640,8 @@ impl DiskFile for SimFile {
         let n = state.contents.inodes[&self.inode].read(buf, position as usize);
         let permille = state.faults.read_flip_permille;
         if n > 0 && state.rng.happens(permille) {
-            let at = state.rng.below(n as u64) as usize;
-            buf[at] ^= 1 << state.rng.below(8);
+            let index = state.rng.below(n as u64) as usize;
+            buf[index] ^= 1 << state.rng.below(8);
         }
         Ok(n)
     }
@@ -651,7 +662,7 @@ impl DiskFile for SimFile {
 
     fn sync(&self) -> Submitted<()> {
         let mut submitted = None;
-        let result = self.disk.change(Operation::Sync, |state| {
+        let result = self.disk.mutate(DiskOperation::Sync, |state| {
             let result = state.sync(self.inode);
             submitted = Some(state.submit(result));
             Ok(())
@@ -660,28 +671,28 @@ impl DiskFile for SimFile {
     }
 
     fn write_now(&self, position: u64, bytes: &[u8]) -> io::Result<()> {
-        self.disk.change(Operation::Write, |state| state.append(self.inode, position as usize, bytes))
+        self.disk.mutate(DiskOperation::Write, |state| state.append(self.inode, position as usize, bytes))
     }
 
     fn sync_now(&self) -> io::Result<()> {
-        self.disk.change(Operation::Sync, |state| state.sync(self.inode))
+        self.disk.mutate(DiskOperation::Sync, |state| state.sync(self.inode))
     }
 
     fn preallocate(&self, from: u64, len: u64) -> io::Result<()> {
-        self.disk.change(Operation::Write, |state| {
-            let until = (from + len) as usize;
+        self.disk.mutate(DiskOperation::Write, |state| {
+            let end = (from + len) as usize;
             let allocated = state.contents.inode_mut(self.inode).allocated();
-            if until.saturating_sub(allocated) > state.room() {
+            if end.saturating_sub(allocated) > state.free_bytes() {
                 return Err(io::ErrorKind::StorageFull.into());
             }
-            state.contents.inode_mut(self.inode).reserve(until);
+            state.contents.inode_mut(self.inode).reserve(end);
             Ok(())
         })
     }
 
     fn truncate(&self, len: u64) -> io::Result<()> {
-        self.disk.change(Operation::Write, |state| {
-            state.contents.inode_mut(self.inode).cut(len as usize);
+        self.disk.mutate(DiskOperation::Write, |state| {
+            state.contents.inode_mut(self.inode).truncate(len as usize);
             Ok(())
         })
     }

@@ -17,11 +17,11 @@ pub(super) struct VolatileFile {
 impl DiskFile for VolatileFile {
     fn append(&self, position: u64, parts: &[IoSlice<'_>]) -> Submitted<()> {
         self.disk.with_volatile(&self.path, |bytes| {
-            let mut at = position as usize;
+            let mut cursor = position as usize;
             for part in parts {
-                bytes.resize(bytes.len().max(at + part.len()), 0);
-                bytes[at..at + part.len()].copy_from_slice(part);
-                at += part.len();
+                bytes.resize(bytes.len().max(cursor + part.len()), 0);
+                bytes[cursor..cursor + part.len()].copy_from_slice(part);
+                cursor += part.len();
             }
         });
         Submitted::Done(Ok(()))

@@ -6,16 +6,16 @@
 
 mod actor;
 mod call;
-mod ledger;
+mod history;
 mod model;
 mod subject;
 
-pub(crate) use actor::Actor;
-pub(crate) use call::{Answer, Call};
-pub(crate) use ledger::Ledger;
+pub(crate) use actor::RegistryActor;
+pub(crate) use call::{RegistryCall, RegistryResponse};
+pub(crate) use history::SchemaHistory;
 
 /// XORed into the run's seed to give the registry clients their own random stream.
-pub(crate) const DRAWS: u64 = 0x5343_4845_4d41_5300;
+pub(crate) const RNG_SALT: u64 = 0x5343_4845_4d41_5300;
 
 /// A violation: the oracle's code, and a description of what the oracle observed.
-pub(crate) type Complaint = (&'static str, String);
+pub(crate) type OracleFailure = (&'static str, String);

@@ -1,7 +1,7 @@
 //! A model of the small set of Avro schemas that simulated clients register, and of their compatibility. The
 //! model is independent of the broker's compatibility code.
 
-use super::call::Subject;
+use super::call::WorkloadSubject;
 use crate::shared::rng::Rng;
 use serde_json::{Value, json};
 
@@ -9,24 +9,24 @@ const FIELD_NAMES: [&str; 3] = ["a", "b", "c"];
 
 /// The Avro type of a record field in a model schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Type {
+enum ModelFieldType {
     Int,
     Long,
     String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Field {
-    kind: Type,
+pub(super) struct ModelField {
+    field_type: ModelFieldType,
     has_default: bool,
 }
 
 /// A model of an Avro record schema, including its references.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Schema {
+pub(super) enum ModelSchema {
     /// A record with up to three fields. If `part` is set, the record also has an optional field whose type is
     /// a reference to that subject and version.
-    Order { fields: [Option<Field>; 3], part: Option<(Subject, i32)> },
+    Order { fields: [Option<ModelField>; 3], part: Option<(WorkloadSubject, i32)> },
     /// A record that `Order` schemas reference. `Part` schemas differ only in a default value, so all of them
     /// are mutually compatible.
     Part(u64),
@@ -35,14 +35,14 @@ pub(super) enum Schema {
 /// A compatibility level: its name, the directions that it checks, and whether it checks all earlier versions
 /// or only the latest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Level {
+pub(super) struct ModelCompatibilityLevel {
     pub(super) name: &'static str,
     is_backward: bool,
     is_forward: bool,
     pub(super) is_transitive: bool,
 }
 
-impl Level {
+impl ModelCompatibilityLevel {
     pub(super) const DEFAULT: Self = Self::new("BACKWARD", true, false, false);
     pub(super) const ALL: [Self; 7] = [
         Self::new("NONE", false, false, false),
@@ -60,39 +60,44 @@ impl Level {
 
     /// Whether `new` is compatible with `earlier` in the directions that this level checks. The caller decides
     /// which earlier versions to check.
-    pub(super) fn allows(self, new: Schema, earlier: Schema) -> bool {
-        (!self.is_backward || new.reads(earlier)) && (!self.is_forward || earlier.reads(new))
+    pub(super) fn allows(self, new: ModelSchema, earlier: ModelSchema) -> bool {
+        (!self.is_backward || new.can_read(earlier)) && (!self.is_forward || earlier.can_read(new))
     }
 }
 
-impl Field {
-    fn draw(rng: &mut Rng) -> Option<Self> {
-        let kind = *rng.pick(&[Type::Int, Type::Int, Type::Long, Type::String]);
+impl ModelField {
+    fn random(rng: &mut Rng) -> Option<Self> {
+        let field_type = *rng.pick(&[
+            ModelFieldType::Int,
+            ModelFieldType::Int,
+            ModelFieldType::Long,
+            ModelFieldType::String,
+        ]);
         let has_default = rng.happens(750);
-        rng.happens(450).then_some(Self { kind, has_default })
+        rng.happens(450).then_some(Self { field_type, has_default })
     }
 
     fn text(self, name: &str) -> String {
-        let (kind, default) = match self.kind {
-            Type::Int => ("int", "0"),
-            Type::Long => ("long", "0"),
-            Type::String => ("string", r#""""#),
+        let (field_type, default) = match self.field_type {
+            ModelFieldType::Int => ("int", "0"),
+            ModelFieldType::Long => ("long", "0"),
+            ModelFieldType::String => ("string", r#""""#),
         };
         if self.has_default {
-            format!(r#"{{"name":"{name}","type":"{kind}","default":{default}}}"#)
+            format!(r#"{{"name":"{name}","type":"{field_type}","default":{default}}}"#)
         } else {
-            format!(r#"{{"name":"{name}","type":"{kind}"}}"#)
+            format!(r#"{{"name":"{name}","type":"{field_type}"}}"#)
         }
     }
 }
 
-impl Schema {
-    pub(super) fn draw_order(rng: &mut Rng, part: Option<(Subject, i32)>) -> Self {
-        Self::Order { fields: FIELD_NAMES.map(|_| Field::draw(rng)), part }
+impl ModelSchema {
+    pub(super) fn random_order(rng: &mut Rng, part: Option<(WorkloadSubject, i32)>) -> Self {
+        Self::Order { fields: FIELD_NAMES.map(|_| ModelField::random(rng)), part }
     }
 
     /// Returns the subject and version that this schema references, if any.
-    pub(super) const fn part(self) -> Option<(Subject, i32)> {
+    pub(super) const fn part(self) -> Option<(WorkloadSubject, i32)> {
         match self {
             Self::Order { part, .. } => part,
             Self::Part(_) => None,
@@ -101,7 +106,7 @@ impl Schema {
 
     /// Whether this schema can read data written with `writer`. Implements the subset of Avro's schema
     /// resolution that the model needs.
-    fn reads(self, writer: Self) -> bool {
+    fn can_read(self, writer: Self) -> bool {
         let (Self::Order { fields: read, .. }, Self::Order { fields: written, .. }) = (self, writer) else {
             return matches!((self, writer), (Self::Part(_), Self::Part(_)));
         };
@@ -109,7 +114,8 @@ impl Schema {
             (None, _) => true,
             (Some(read), None) => read.has_default,
             (Some(read), Some(written)) => {
-                read.kind == written.kind || (written.kind, read.kind) == (Type::Int, Type::Long)
+                read.field_type == written.field_type
+                    || (written.field_type, read.field_type) == (ModelFieldType::Int, ModelFieldType::Long)
             }
         })
     }
@@ -146,15 +152,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_level_asks_in_its_own_direction() {
-        let order = |field| Schema::Order { fields: [field, None, None], part: None };
-        let required = |kind| order(Some(Field { kind, has_default: false }));
-        let verdicts = |new, earlier| [0, 1, 3, 5].map(|level| Level::ALL[level].allows(new, earlier));
-        assert_eq!(verdicts(required(Type::Long), required(Type::Int)), [true, true, false, false]);
-        assert_eq!(verdicts(required(Type::Int), order(None)), [true, false, true, false]);
-        assert_eq!(verdicts(required(Type::String), required(Type::Int)), [true, false, false, false]);
+    fn each_level_checks_its_own_direction() {
+        let order = |field| ModelSchema::Order { fields: [field, None, None], part: None };
+        let required = |field_type| order(Some(ModelField { field_type, has_default: false }));
+        let results =
+            |new, earlier| [0, 1, 3, 5].map(|level| ModelCompatibilityLevel::ALL[level].allows(new, earlier));
         assert_eq!(
-            verdicts(order(Some(Field { kind: Type::Int, has_default: true })), order(None)),
+            results(required(ModelFieldType::Long), required(ModelFieldType::Int)),
+            [true, true, false, false]
+        );
+        assert_eq!(results(required(ModelFieldType::Int), order(None)), [true, false, true, false]);
+        assert_eq!(
+            results(required(ModelFieldType::String), required(ModelFieldType::Int)),
+            [true, false, false, false]
+        );
+        assert_eq!(
+            results(
+                order(Some(ModelField { field_type: ModelFieldType::Int, has_default: true })),
+                order(None)
+            ),
             [true; 4]
         );
     }

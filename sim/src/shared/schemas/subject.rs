@@ -5,144 +5,155 @@
 //! take effect at any later time. A node may forward a registration to its leader twice, so a registration may
 //! also take effect after its response.
 
-use super::Complaint;
-use super::model::{Level, Schema};
+use super::OracleFailure;
+use super::model::{ModelCompatibilityLevel, ModelSchema};
 
 /// The start and end time of a request, on the logical clock of `SchemaHistory`.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Span {
-    pub(super) began: u64,
+pub(super) struct RequestSpan {
+    pub(super) started_at: u64,
     /// The time at which the request was acknowledged, or `None` if it has not been.
-    pub(super) ended: Option<u64>,
+    pub(super) ended_at: Option<u64>,
 }
 
-impl Span {
-    fn has_ended_before(self, moment: u64) -> bool {
-        self.ended.is_some_and(|ended| ended < moment)
+impl RequestSpan {
+    fn has_ended_before(self, time: u64) -> bool {
+        self.ended_at.is_some_and(|ended_at| ended_at < time)
     }
 }
 
 /// Evidence that a subject version existed, and was not deleted, at some point between the start and end of a
 /// request.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Sighting {
+pub(super) struct VersionObservation {
     pub(super) version: i32,
     pub(super) id: i32,
-    pub(super) schema: Schema,
-    pub(super) began: u64,
-    pub(super) ended: u64,
+    pub(super) schema: ModelSchema,
+    pub(super) started_at: u64,
+    pub(super) ended_at: u64,
 }
 
 /// A deletion request that was not rejected, and so has taken effect or may still do so.
 #[derive(Clone, Debug)]
-pub(super) struct Deletion {
+pub(super) struct DeletionAttempt {
     /// The version to delete, or `None` for the entire subject.
     pub(super) version: Option<i32>,
     pub(super) is_permanent: bool,
-    pub(super) span: Span,
+    pub(super) span: RequestSpan,
     /// The versions that the response reported as deleted.
     pub(super) deleted: Vec<i32>,
 }
 
-impl Deletion {
+impl DeletionAttempt {
     fn covers(&self, version: i32) -> bool {
-        self.version.is_none_or(|own| own == version)
+        self.version.is_none_or(|target| target == version)
     }
 }
 
 /// The registrations, deletions, compatibility level changes and observed versions of one subject.
 #[derive(Debug, Default)]
 pub(super) struct SubjectHistory {
-    pub(super) sightings: Vec<Sighting>,
-    pub(super) deletions: Vec<Deletion>,
+    pub(super) observations: Vec<VersionObservation>,
+    pub(super) deletions: Vec<DeletionAttempt>,
     /// The compatibility level changes that were not rejected, each with the span of its request.
-    pub(super) levels: Vec<(Level, Span)>,
+    pub(super) levels: Vec<(ModelCompatibilityLevel, RequestSpan)>,
     /// Each schema sent for registration in this subject, with the time at which it was first sent.
-    pub(super) attempts: Vec<(Schema, u64)>,
+    pub(super) attempts: Vec<(ModelSchema, u64)>,
     pub(super) is_importing: bool,
 }
 
 impl SubjectHistory {
-    fn deletions_since(&self, moment: u64) -> impl Iterator<Item = &Deletion> {
-        self.deletions.iter().filter(move |deletion| !deletion.span.has_ended_before(moment))
+    fn deletions_since(&self, time: u64) -> impl Iterator<Item = &DeletionAttempt> {
+        self.deletions.iter().filter(move |deletion| !deletion.span.has_ended_before(time))
     }
 
     /// Whether a permanent deletion may have taken effect since `time`.
-    pub(super) fn may_be_purged_since(&self, moment: u64) -> bool {
-        self.deletions_since(moment).any(|deletion| deletion.is_permanent)
+    pub(super) fn may_be_purged_since(&self, time: u64) -> bool {
+        self.deletions_since(time).any(|deletion| deletion.is_permanent)
     }
 
     /// Whether the subject's last version may have been permanently deleted since `time`, which resets its
     /// version numbers and compatibility level.
-    fn may_have_ended_since(&self, moment: u64) -> bool {
-        self.may_be_purged_since(moment) && self.deletions.iter().any(|deletion| deletion.covers(1))
+    fn may_have_reset_since(&self, time: u64) -> bool {
+        self.may_be_purged_since(time) && self.deletions.iter().any(|deletion| deletion.covers(1))
     }
 
     /// Returns the versions that a request must find if it started at `started_at` and ends now.
-    pub(super) fn certain(&self, began: u64) -> impl Iterator<Item = &Sighting> {
-        self.sightings.iter().filter(move |seen| {
-            seen.ended < began
-                && !self.deletions_since(seen.began).any(|deletion| deletion.covers(seen.version))
+    pub(super) fn certainly_present(&self, started_at: u64) -> impl Iterator<Item = &VersionObservation> {
+        self.observations.iter().filter(move |observed| {
+            observed.ended_at < started_at
+                && !self
+                    .deletions_since(observed.started_at)
+                    .any(|deletion| deletion.covers(observed.version))
         })
     }
 
     /// Whether `version` must be absent for a request that started at `started_at` and ends now.
-    pub(super) fn is_certainly_deleted(&self, version: i32, began: u64) -> bool {
-        self.deletions.iter().any(|Deletion { deleted, span, .. }| {
+    pub(super) fn is_certainly_deleted(&self, version: i32, started_at: u64) -> bool {
+        self.deletions.iter().any(|DeletionAttempt { deleted, span, .. }| {
             deleted.contains(&version)
-                && span.has_ended_before(began)
-                && !self.may_have_ended_since(span.began)
+                && span.has_ended_before(started_at)
+                && !self.may_have_reset_since(span.started_at)
         })
     }
 
     /// Returns the compatibility levels that may have been in effect at some time between `from` and `to`.
-    pub(super) fn levels_between(&self, from: u64, to: u64) -> Vec<Level> {
-        let settled = || self.levels.iter().map(|(_, span)| *span).filter(|span| span.has_ended_before(from));
-        let is_replaced = |span: Span| settled().any(|later| span.has_ended_before(later.began));
-        let possible = self.levels.iter().filter(|(_, span)| span.began < to && !is_replaced(*span));
+    pub(super) fn levels_between(&self, from: u64, to: u64) -> Vec<ModelCompatibilityLevel> {
+        let acknowledged =
+            || self.levels.iter().map(|(_, span)| *span).filter(|span| span.has_ended_before(from));
+        let is_replaced =
+            |span: RequestSpan| acknowledged().any(|later| span.has_ended_before(later.started_at));
+        let possible = self.levels.iter().filter(|(_, span)| span.started_at < to && !is_replaced(*span));
         let mut levels = Vec::from_iter(possible.map(|(level, _)| *level));
-        if settled().next().is_none() || self.may_have_ended_since(0) {
-            levels.push(Level::DEFAULT);
+        if acknowledged().next().is_none() || self.may_have_reset_since(0) {
+            levels.push(ModelCompatibilityLevel::DEFAULT);
         }
         levels
     }
 
     /// Checks a new observation against the subject's history (O66 to O69), and records it unless it is
     /// redundant.
-    pub(super) fn see(&mut self, new: Sighting) -> Result<(), Complaint> {
-        let same_version = || self.sightings.iter().filter(|seen| seen.version == new.version);
-        let is_rival =
-            |seen: &&Sighting| seen.id != new.id && !self.may_have_ended_since(seen.began.min(new.began));
-        if let Some(rival) = same_version().find(is_rival) {
+    pub(super) fn observe(&mut self, new: VersionObservation) -> Result<(), OracleFailure> {
+        let same_version = || self.observations.iter().filter(|observed| observed.version == new.version);
+        let is_conflicting = |observed: &&VersionObservation| {
+            observed.id != new.id && !self.may_have_reset_since(observed.started_at.min(new.started_at))
+        };
+        if let Some(conflict) = same_version().find(is_conflicting) {
             return Err((
                 "O67",
-                format!("version {} had id {}, and now has id {}", new.version, rival.id, new.id),
+                format!("version {} had id {}, and now has id {}", new.version, conflict.id, new.id),
             ));
         }
-        if self.is_certainly_deleted(new.version, new.began) {
+        if self.is_certainly_deleted(new.version, new.started_at) {
             return Err((
                 "O68",
                 format!("version {} exists after its deletion was acknowledged", new.version),
             ));
         }
-        if same_version().next().is_none() && !self.is_importing && !self.may_have_ended_since(0) {
-            self.sightings.iter().try_for_each(|seen| match seen.version < new.version {
-                true => self.check_fit(&new, seen),
-                false => self.check_fit(seen, &new),
+        if same_version().next().is_none() && !self.is_importing && !self.may_have_reset_since(0) {
+            self.observations.iter().try_for_each(|observed| match observed.version < new.version {
+                true => self.check_compatibility(&new, observed),
+                false => self.check_compatibility(observed, &new),
             })?;
         }
-        let adds_nothing = self.certain(new.began).any(|seen| seen.version == new.version);
-        if !adds_nothing {
-            self.sightings.push(new);
+        let is_redundant =
+            self.certainly_present(new.started_at).any(|observed| observed.version == new.version);
+        if !is_redundant {
+            self.observations.push(new);
         }
         Ok(())
     }
 
     /// O69: checks that some level that may have been in effect when `later` was registered either allows it
     /// after `earlier`, or does not check against `earlier`.
-    fn check_fit(&self, later: &Sighting, earlier: &Sighting) -> Result<(), Complaint> {
-        let may_have_hidden =
-            |deletion: &Deletion| deletion.covers(earlier.version) && deletion.span.began < later.ended;
+    fn check_compatibility(
+        &self,
+        later: &VersionObservation,
+        earlier: &VersionObservation,
+    ) -> Result<(), OracleFailure> {
+        let may_have_hidden = |deletion: &DeletionAttempt| {
+            deletion.covers(earlier.version) && deletion.span.started_at < later.ended_at
+        };
         if self.deletions.iter().any(may_have_hidden) {
             return Ok(());
         }
@@ -153,12 +164,12 @@ impl SubjectHistory {
                 format!("version {} has a schema that no client sent to this subject", later.version),
             ));
         };
-        let levels = self.levels_between(*first_sent, later.ended);
+        let levels = self.levels_between(*first_sent, later.ended_at);
         let is_previous = earlier.version + 1 == later.version;
-        let refuses = |level: &Level| {
+        let rejects = |level: &ModelCompatibilityLevel| {
             (level.is_transitive || is_previous) && !level.allows(later.schema, earlier.schema)
         };
-        if levels.iter().all(refuses) {
+        if levels.iter().all(rejects) {
             let names = Vec::from_iter(levels.iter().map(|level| level.name));
             return Err(("O69", format!("at level {names:?}, {later:?} is incompatible with {earlier:?}")));
         }

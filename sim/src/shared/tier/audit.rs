@@ -1,27 +1,27 @@
 //! Checks the bucket against the manifest pointers in the metadata: no referenced object is missing (O72), and
 //! no garbage remains (O73).
 
-use super::pieces::{Ledger, StoredList, StoredPiece};
-use super::store::Objects;
+use super::chunks::{ChunkHistory, StoredChunk, StoredManifest};
+use super::store::BucketObjects;
 use highwater_core::ids::TopicPartition;
 use highwater_core::metadata::MetadataImage;
 use highwater_core::sorted::{SortedMap, SortedSet};
-use highwater_core::tier::Pointer;
-use highwater_tier::names::{ObjectName, TOPICS};
+use highwater_core::tier::ManifestPointer;
+use highwater_tier::names::{ObjectName, TOPICS_PREFIX};
 
 /// A failed check: the oracle's code, such as `O72`, and a description of the violation.
-pub type Complaint = (&'static str, String);
+pub type OracleFailure = (&'static str, String);
 
 /// The oracle that verifies the objects referenced by committed manifest pointers (O70, O72). It remembers each
 /// partition's last checked pointer and objects, so it reads each chunk only once.
 #[derive(Debug, Default)]
-pub struct Audit {
-    partitions: SortedMap<TopicPartition, (Pointer, SortedSet<ObjectName>)>,
+pub struct BucketAudit {
+    partitions: SortedMap<TopicPartition, (ManifestPointer, SortedSet<ObjectName>)>,
 }
 
-impl Audit {
+impl BucketAudit {
     /// Returns the partition's most recently checked manifest pointer.
-    pub fn seen(&self, partition: TopicPartition) -> Option<&Pointer> {
+    pub fn last_checked_pointer(&self, partition: TopicPartition) -> Option<&ManifestPointer> {
         self.partitions.get(&partition).map(|(pointer, _)| pointer)
     }
 
@@ -30,30 +30,32 @@ impl Audit {
     ///
     /// O72: every referenced object exists and matches the committed log. O70: each chunk records the outcomes
     /// of its transactions.
-    pub fn pointer(
+    pub fn check_pointer(
         &mut self,
-        objects: &Objects,
+        objects: &BucketObjects,
         partition: TopicPartition,
-        pointer: &Pointer,
-        ledger: Option<Ledger<'_>>,
-    ) -> Result<Option<StoredList>, Complaint> {
-        let (before, named) = self.partitions.entry(partition).or_insert((Pointer::NONE, SortedSet::new()));
-        if pointer == before {
+        pointer: &ManifestPointer,
+        history: Option<ChunkHistory<'_>>,
+    ) -> Result<Option<StoredManifest>, OracleFailure> {
+        let (previous, referenced) =
+            self.partitions.entry(partition).or_insert((ManifestPointer::NONE, SortedSet::new()));
+        if pointer == previous {
             return Ok(None);
         }
-        let broken = |what: String| ("O72", format!("version {} of the pointer: {what}", pointer.version));
-        follows(before, pointer).map_err(broken)?;
-        let list = StoredList::read(objects, partition, pointer).map_err(broken)?;
-        for entry in list.pieces.iter().filter(|entry| !named.contains(&entry.name(partition))) {
-            let piece = StoredPiece::read(objects, partition, entry).map_err(broken)?;
-            if let Some(ledger) = ledger {
-                piece.equals(ledger).map_err(broken)?;
-                piece.tells_outcomes(ledger).map_err(|what| ("O70", what))?;
+        let to_failure =
+            |reason: String| ("O72", format!("version {} of the pointer: {reason}", pointer.version));
+        check_pointer_order(previous, pointer).map_err(to_failure)?;
+        let manifest = StoredManifest::read(objects, partition, pointer).map_err(to_failure)?;
+        for entry in manifest.chunks.iter().filter(|entry| !referenced.contains(&entry.name(partition))) {
+            let chunk = StoredChunk::read(objects, partition, entry).map_err(to_failure)?;
+            if let Some(history) = history {
+                chunk.check_matches_committed(history).map_err(to_failure)?;
+                chunk.check_transaction_outcomes(history).map_err(|reason| ("O70", reason))?;
             }
         }
-        *before = *pointer;
-        *named = list.names.iter().copied().collect();
-        Ok(Some(list))
+        *previous = *pointer;
+        *referenced = manifest.names.iter().copied().collect();
+        Ok(Some(manifest))
     }
 
     /// Forgets the partitions of deleted topics.
@@ -63,9 +65,9 @@ impl Audit {
 
     /// O72: checks that no manifest pointer references the deleted object `name`. The caller must check the
     /// newest committed pointers first.
-    pub fn deleted(&self, name: &str) -> Result<(), Complaint> {
+    pub fn check_deletion(&self, name: &str) -> Result<(), OracleFailure> {
         let Some(object) = ObjectName::parse(name) else { return Ok(()) };
-        match self.partitions.get(&object.partition).filter(|(_, named)| named.contains(&object)) {
+        match self.partitions.get(&object.partition).filter(|(_, referenced)| referenced.contains(&object)) {
             Some((pointer, _)) => Err((
                 "O72",
                 format!("{name} is deleted, but version {} of its pointer references it", pointer.version),
@@ -77,11 +79,11 @@ impl Audit {
 
 /// Checks that the pointer's version increases, and that the start and end offsets of a tiered log do not
 /// decrease from one version to the next.
-fn follows(before: &Pointer, pointer: &Pointer) -> Result<(), String> {
-    let stays_tiered = before.is_tiered() && pointer.is_tiered() && pointer.version == before.version + 1;
-    let goes_back = pointer.start < before.start || pointer.end < before.end;
-    if pointer.version <= before.version || (stays_tiered && goes_back) {
-        return Err(format!("{pointer:?} follows {before:?}"));
+fn check_pointer_order(previous: &ManifestPointer, pointer: &ManifestPointer) -> Result<(), String> {
+    let stays_tiered = previous.is_tiered() && pointer.is_tiered() && pointer.version == previous.version + 1;
+    let moves_backward = pointer.start < previous.start || pointer.end < previous.end;
+    if pointer.version <= previous.version || (stays_tiered && moves_backward) {
+        return Err(format!("{pointer:?} follows {previous:?}"));
     }
     Ok(())
 }
@@ -90,14 +92,14 @@ fn follows(before: &Pointer, pointer: &Pointer) -> Result<(), String> {
 ///
 /// An object may remain if a current pointer references it or the current leader can still propose it. One
 /// metadata backup may also remain.
-pub fn leftovers<'a>(
-    objects: &Objects,
+pub fn check_no_garbage<'a>(
+    objects: &BucketObjects,
     image: &MetadataImage,
     old_names: impl IntoIterator<Item = &'a str>,
 ) -> Result<(), String> {
-    let mut named = SortedSet::new();
+    let mut referenced = SortedSet::new();
     for (partition, pointer) in image.pointers() {
-        named.extend(StoredList::read(objects, partition, pointer)?.names);
+        referenced.extend(StoredManifest::read(objects, partition, pointer)?.names);
     }
     let can_be_proposed = |ObjectName { partition, id, .. }: ObjectName| {
         let version = image.pointer(partition).map_or(0, |pointer| pointer.version);
@@ -109,8 +111,8 @@ pub fn leftovers<'a>(
         if name.starts_with("metadata/") {
             backups.push(name);
         }
-        let is_needed = |object| named.contains(&object) || can_be_proposed(object);
-        if name.starts_with(TOPICS) && !ObjectName::parse(name).is_some_and(is_needed) {
+        let is_needed = |object| referenced.contains(&object) || can_be_proposed(object);
+        if name.starts_with(TOPICS_PREFIX) && !ObjectName::parse(name).is_some_and(is_needed) {
             return Err(format!("{name} is unreferenced but still in the store"));
         }
     }

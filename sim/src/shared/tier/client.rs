@@ -1,9 +1,9 @@
 //! The client through which a node accesses the simulated object store.
 
-use super::store::{Answer, Request, SimStore};
+use super::store::{SimStore, StoreRequest, StoreResponse};
 use bytes::Bytes;
 use highwater_core::sync::Mutex;
-use highwater_tier::store::{Listed, Pending, Store};
+use highwater_tier::store::{ListedObject, Store, StoreFuture};
 use std::fmt::Debug;
 use std::ops::Range;
 use std::pin::Pin;
@@ -20,7 +20,7 @@ pub trait StoreClock: Debug + Send + Sync {
     fn now(&self) -> Duration;
 
     /// Returns a future that completes at `deadline`.
-    fn sleep_until(&self, at: Duration) -> Pin<Box<dyn Future<Output = ()> + Send>>;
+    fn sleep_until(&self, deadline: Duration) -> Pin<Box<dyn Future<Output = ()> + Send>>;
 }
 
 /// One node's client for the simulated object store. As with a real store, a request is sent when its future is
@@ -35,37 +35,37 @@ pub struct StoreClient {
 }
 
 impl StoreClient {
-    fn ask<T: 'static>(&self, request: Request, result: fn(Answer) -> T) -> Pending<T> {
+    fn send<T: 'static>(&self, request: StoreRequest, extract: fn(StoreResponse) -> T) -> StoreFuture<T> {
         let Self { store, node, clock } = self.clone();
         Box::pin(async move {
-            let ticket = store.lock().begin(clock.now(), node, request);
-            clock.sleep_until(ticket.answered_at).await;
-            store.lock().finish(clock.now(), &ticket).map(result)
+            let in_flight = store.lock().start_request(clock.now(), node, request);
+            clock.sleep_until(in_flight.response_at).await;
+            store.lock().finish_request(clock.now(), &in_flight).map(extract)
         })
     }
 }
 
 impl Store for StoreClient {
-    fn put(&self, name: &str, parts: Vec<Bytes>) -> Pending<()> {
-        self.ask(Request::Put { name: name.to_owned(), body: parts.concat().into() }, drop)
+    fn put(&self, name: &str, parts: Vec<Bytes>) -> StoreFuture<()> {
+        self.send(StoreRequest::Put { name: name.to_owned(), body: parts.concat().into() }, drop)
     }
 
-    fn put_new(&self, name: &str, body: Bytes) -> Pending<()> {
-        self.ask(Request::PutNew { name: name.to_owned(), body }, drop)
+    fn put_new(&self, name: &str, body: Bytes) -> StoreFuture<()> {
+        self.send(StoreRequest::PutNew { name: name.to_owned(), body }, drop)
     }
 
-    fn get(&self, name: &str, range: Option<Range<u64>>) -> Pending<Bytes> {
+    fn get(&self, name: &str, range: Option<Range<u64>>) -> StoreFuture<Bytes> {
         assert!(range.as_ref().is_none_or(|range| !range.is_empty()), "real stores reject an empty range");
-        self.ask(Request::Get { name: name.to_owned(), range }, |answer| answer.body)
+        self.send(StoreRequest::Get { name: name.to_owned(), range }, |response| response.body)
     }
 
-    fn delete(&self, name: &str) -> Pending<()> {
-        self.ask(Request::Delete { name: name.to_owned() }, drop)
+    fn delete(&self, name: &str) -> StoreFuture<()> {
+        self.send(StoreRequest::Delete { name: name.to_owned() }, drop)
     }
 
-    fn list(&self, prefix: &str, after: Option<&str>) -> Pending<Vec<Listed>> {
+    fn list(&self, prefix: &str, after: Option<&str>) -> StoreFuture<Vec<ListedObject>> {
         assert!(prefix.ends_with('/'), "a prefix ends with a slash: {prefix}");
-        let request = Request::List { prefix: prefix.to_owned(), after: after.map(str::to_owned) };
-        self.ask(request, |answer| answer.listed)
+        let request = StoreRequest::List { prefix: prefix.to_owned(), after: after.map(str::to_owned) };
+        self.send(request, |response| response.listed)
     }
 }

@@ -17,7 +17,8 @@ pub struct StoreFaults {
     /// The probability that a request fails without taking effect.
     pub failed_permille: u32,
     /// The probability that a PUT or DELETE takes effect but reports a failure.
-    pub lost_answer_permille: u32,
+    #[serde(rename = "lost_answer_permille")]
+    pub lost_response_permille: u32,
     /// The probability that a PUT or DELETE reports a failure and takes effect later. A late PUT can land after
     /// a DELETE of the same name.
     pub late_permille: u32,
@@ -31,12 +32,12 @@ pub struct StoreFaults {
 
 impl StoreFaults {
     /// Picks random fault rates for one run. About half of the fault kinds are disabled.
-    pub fn draw(rng: &mut Rng) -> Self {
+    pub fn random(rng: &mut Rng) -> Self {
         Self {
             slow_permille: *rng.pick(&[0, 0, 20, 200]),
             slow_max_ms: *rng.pick(&[50, 400, 1500]),
             failed_permille: *rng.pick(&[0, 0, 10, 80]),
-            lost_answer_permille: *rng.pick(&[0, 0, 10, 80]),
+            lost_response_permille: *rng.pick(&[0, 0, 10, 80]),
             late_permille: *rng.pick(&[0, 0, 10, 50]),
             late_max_ms: *rng.pick(&[300, 2000, 6000]),
             damaged_permille: *rng.pick(&[0, 0, 10, 50]),
@@ -48,27 +49,32 @@ impl StoreFaults {
 /// An outage during which the object store fails most or all of a node's requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Outage {
+pub enum StoreOutage {
     /// Every request fails immediately.
-    Away,
+    #[serde(rename = "away")]
+    Unreachable,
     /// Every request fails after a long timeout.
-    Hangs,
+    #[serde(rename = "hangs")]
+    Hanging,
     /// Most requests fail immediately with a throttling error.
-    Throttles,
+    #[serde(rename = "throttles")]
+    Throttling,
     /// The store rejects the node's credentials as expired.
     KeysExpired,
 }
 
-impl Outage {
+impl StoreOutage {
     /// All kinds of outage.
-    pub const ALL: [Self; 4] = [Self::Away, Self::Hangs, Self::Throttles, Self::KeysExpired];
+    pub const ALL: [Self; 4] = [Self::Unreachable, Self::Hanging, Self::Throttling, Self::KeysExpired];
 
     pub(super) fn error(self) -> StoreError {
         match self {
-            Self::Away => StoreError::new(StoreErrorKind::Unavailable, "the store refuses the connection"),
-            Self::Hangs => StoreError::new(StoreErrorKind::Unavailable, "the store does not answer"),
-            Self::Throttles => StoreError::new(StoreErrorKind::Unavailable, "the store says: slow down"),
-            Self::KeysExpired => StoreError::new(StoreErrorKind::Refused, "the keys have expired"),
+            Self::Unreachable => {
+                StoreError::new(StoreErrorKind::Unavailable, "the store refuses the connection")
+            }
+            Self::Hanging => StoreError::new(StoreErrorKind::Unavailable, "the store does not answer"),
+            Self::Throttling => StoreError::new(StoreErrorKind::Unavailable, "the store says: slow down"),
+            Self::KeysExpired => StoreError::new(StoreErrorKind::Rejected, "the keys have expired"),
         }
     }
 }

@@ -9,15 +9,15 @@
 //! delay and the outcome of each request at random.
 
 mod audit;
+mod chunks;
 mod client;
 mod faults;
-mod pieces;
 mod restored;
 mod store;
 
-pub use audit::{Audit, Complaint, leftovers};
+pub use audit::{BucketAudit, OracleFailure, check_no_garbage};
+pub use chunks::{ChunkHistory, CommittedBatch, StoredChunk, StoredManifest};
 pub use client::{SharedStore, StoreClient, StoreClock};
-pub use faults::{Outage, StoreFaults};
-pub use pieces::{CommittedBatch, Ledger, StoredList, StoredPiece};
-pub use restored::restore_is_sound;
-pub use store::{Objects, SimStore, StoreTotals};
+pub use faults::{StoreFaults, StoreOutage};
+pub use restored::check_restore;
+pub use store::{BucketObjects, SimStore, StoreTotals};

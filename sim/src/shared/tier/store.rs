@@ -1,28 +1,28 @@
 //! A model of an object store. Each request takes effect at one simulated time, and its response arrives at
 //! another.
 
-use super::faults::{Outage, StoreFaults};
+use super::faults::{StoreFaults, StoreOutage};
 use crate::shared::rng::Rng;
 use bytes::Bytes;
 use highwater_core::sorted::{SortedMap, SortedSet};
-use highwater_tier::memory::{MemoryStore, part_of};
-use highwater_tier::store::{LISTED_MAX, Listed, StoreError, StoreErrorKind};
+use highwater_tier::memory::{MemoryStore, slice_range};
+use highwater_tier::store::{LIST_PAGE_SIZE, ListedObject, StoreError, StoreErrorKind};
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// How long a request hangs before it fails. A real store's client also times out.
-const HANG: Duration = Duration::from_secs(4);
+const HANG_DURATION: Duration = Duration::from_secs(4);
 
 /// The share of requests that a throttling store rejects, in thousandths.
 const THROTTLED_PERMILLE: u32 = 800;
 
 /// The bodies of a bucket's objects, keyed by object name.
-pub type Objects = SortedMap<String, Bytes>;
+pub type BucketObjects = SortedMap<String, Bytes>;
 
 #[derive(Clone, Debug)]
-pub(super) enum Request {
+pub(super) enum StoreRequest {
     Put { name: String, body: Bytes },
     PutNew { name: String, body: Bytes },
     Get { name: String, range: Option<Range<u64>> },
@@ -30,7 +30,7 @@ pub(super) enum Request {
     List { prefix: String, after: Option<String> },
 }
 
-impl Request {
+impl StoreRequest {
     const fn is_write(&self) -> bool {
         matches!(self, Self::Put { .. } | Self::PutNew { .. } | Self::Delete { .. })
     }
@@ -39,32 +39,32 @@ impl Request {
 /// The result of a successful store request. A GET fills `body` and a LIST fills `listed`; unused fields are
 /// empty.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Answer {
+pub(super) struct StoreResponse {
     pub(super) body: Bytes,
-    pub(super) listed: Vec<Listed>,
+    pub(super) listed: Vec<ListedObject>,
 }
 
-type AnswerSlot = Arc<OnceLock<Result<Answer, StoreError>>>;
+type ResponseSlot = Arc<OnceLock<Result<StoreResponse, StoreError>>>;
 
 /// A handle to a store request in flight. The request takes effect even if the handle is dropped.
 #[derive(Debug)]
-pub(super) struct Ticket {
-    pub(super) answered_at: Duration,
-    answer: AnswerSlot,
+pub(super) struct InFlightStoreRequest {
+    pub(super) response_at: Duration,
+    response: ResponseSlot,
 }
 
 /// A store request that is scheduled to take effect at a later simulated time.
 #[derive(Debug)]
-struct Planned {
-    request: Request,
+struct ScheduledStoreRequest {
+    request: StoreRequest,
     /// Whether the request was sent before fault injection ended.
-    is_of_faulty_time: bool,
-    answer: AnswerSlot,
+    is_from_fault_phase: bool,
+    response: ResponseSlot,
 }
 
 /// A recent write or deletion of an object, recorded so that a stale listing can show the earlier state.
 #[derive(Debug)]
-struct Change {
+struct ObjectChange {
     at: Duration,
     name: String,
     bytes_before: Option<u64>,
@@ -90,16 +90,16 @@ pub struct SimStore {
     rng: Rng,
     faults: StoreFaults,
     /// The active outages, keyed by node. The key `None` applies to all nodes.
-    outages: SortedMap<Option<usize>, Outage>,
-    is_calm: bool,
-    objects: Objects,
+    outages: SortedMap<Option<usize>, StoreOutage>,
+    have_faults_ended: bool,
+    objects: BucketObjects,
     /// The objects that appear deleted to nodes until a simulated operator restores them.
-    missing: SortedSet<String>,
+    hidden: SortedSet<String>,
     /// The names of the objects whose PUT was sent before fault injection ended.
-    of_faulty_time: SortedSet<String>,
-    planned: SortedMap<(Duration, u64), Planned>,
-    requests: u64,
-    changes: VecDeque<Change>,
+    fault_phase_objects: SortedSet<String>,
+    scheduled: SortedMap<(Duration, u64), ScheduledStoreRequest>,
+    request_count: u64,
+    recent_changes: VecDeque<ObjectChange>,
     deleted: Vec<String>,
     totals: StoreTotals,
 }
@@ -111,13 +111,13 @@ impl SimStore {
             rng,
             faults,
             outages: SortedMap::new(),
-            is_calm: false,
-            objects: Objects::new(),
-            missing: SortedSet::new(),
-            of_faulty_time: SortedSet::new(),
-            planned: SortedMap::new(),
-            requests: 0,
-            changes: VecDeque::new(),
+            have_faults_ended: false,
+            objects: BucketObjects::new(),
+            hidden: SortedSet::new(),
+            fault_phase_objects: SortedSet::new(),
+            scheduled: SortedMap::new(),
+            request_count: 0,
+            recent_changes: VecDeque::new(),
             deleted: Vec::new(),
             totals: StoreTotals::default(),
         }
@@ -126,13 +126,13 @@ impl SimStore {
     /// Fills the bucket with the objects of a lost cluster. Like all objects written before fault injection
     /// ends, they must eventually be garbage collected unless they are needed.
     #[must_use]
-    pub fn with_objects(self, objects: Objects) -> Self {
-        Self { of_faulty_time: objects.keys().cloned().collect(), objects, ..self }
+    pub fn with_objects(self, objects: BucketObjects) -> Self {
+        Self { fault_phase_objects: objects.keys().cloned().collect(), objects, ..self }
     }
 
     /// Starts an outage, or ends it if `outage` is `None`. It applies to `node`, or to all nodes if `node` is
     /// `None`.
-    pub fn set_outage(&mut self, node: Option<usize>, outage: Option<Outage>) {
+    pub fn set_outage(&mut self, node: Option<usize>, outage: Option<StoreOutage>) {
         match outage {
             Some(outage) => self.outages.insert(node, outage),
             None => self.outages.remove(&node),
@@ -141,17 +141,17 @@ impl SimStore {
 
     /// Simulates the accidental deletion of one object under `prefix`, selected by `pick`, and returns its
     /// name. Nodes cannot see the object until [`SimStore::restore_hidden_objects`], but oracles can.
-    pub fn take_away(&mut self, prefix: &str, pick: usize) -> Option<String> {
+    pub fn hide_object(&mut self, prefix: &str, pick: usize) -> Option<String> {
         let names: Vec<_> = self.objects.keys().filter(|name| name.starts_with(prefix)).collect();
         let name = names[pick.checked_rem(names.len())?].clone();
-        self.missing.insert(name.clone());
+        self.hidden.insert(name.clone());
         Some(name)
     }
 
     /// Makes all hidden objects visible again, as an operator would by recovering them from the bucket's
     /// version history.
-    pub fn put_back(&mut self) {
-        self.missing.clear();
+    pub fn restore_hidden_objects(&mut self) {
+        self.hidden.clear();
     }
 
     /// Deletes an object permanently, as an actor outside the cluster would.
@@ -160,28 +160,29 @@ impl SimStore {
     }
 
     /// Ends all faults and outages. Requests that are already delayed still take effect.
-    pub fn calm(&mut self) {
-        self.is_calm = true;
+    pub fn end_faults(&mut self) {
+        self.have_faults_ended = true;
         self.faults = StoreFaults::default();
         self.outages.clear();
-        self.put_back();
+        self.restore_hidden_objects();
     }
 
     /// Returns the bucket's true contents, unaffected by faults.
-    pub const fn objects(&self) -> &Objects {
+    pub const fn objects(&self) -> &BucketObjects {
         &self.objects
     }
 
     /// Returns a copy of the bucket as an in-memory store without faults.
     pub fn copy(&self) -> MemoryStore {
-        MemoryStore::with(self.objects.iter().map(|(name, body)| (name.clone(), body.clone())))
+        MemoryStore::with_objects(self.objects.iter().map(|(name, body)| (name.clone(), body.clone())))
     }
 
     /// Returns the names of the objects whose PUT was sent before fault injection ended. Returns `None` until
     /// it has ended and all requests sent before then have taken effect.
-    pub fn of_faulty_time(&self) -> Option<impl Iterator<Item = &str>> {
-        let is_complete = self.is_calm && !self.planned.values().any(|planned| planned.is_of_faulty_time);
-        is_complete.then(|| self.of_faulty_time.iter().map(String::as_str))
+    pub fn fault_phase_objects(&self) -> Option<impl Iterator<Item = &str>> {
+        let is_complete =
+            self.have_faults_ended && !self.scheduled.values().any(|scheduled| scheduled.is_from_fault_phase);
+        is_complete.then(|| self.fault_phase_objects.iter().map(String::as_str))
     }
 
     /// Returns the names of the objects that DELETE requests have removed since the last call.
@@ -196,121 +197,149 @@ impl SimStore {
 
     /// Applies all scheduled requests that are due at or before `now`.
     pub fn advance(&mut self, now: Duration) {
-        while self.planned.keys().next().is_some_and(|(at, _)| *at <= now) {
-            let ((at, _), planned) = self.planned.pop_first().expect("the loop condition saw a first entry");
-            let answer = self.serve(at, planned.request, planned.is_of_faulty_time);
+        while self.scheduled.keys().next().is_some_and(|(at, _)| *at <= now) {
+            let ((at, _), scheduled) =
+                self.scheduled.pop_first().expect("the loop condition saw a first entry");
+            let response = self.serve(at, scheduled.request, scheduled.is_from_fault_phase);
             // If the response is lost, the slot already holds an error.
-            let _ = planned.answer.set(answer);
+            let _ = scheduled.response.set(response);
         }
     }
 
     /// Accepts a request from `node`, picks its delays and fault, and schedules its effect.
-    pub(super) fn begin(&mut self, now: Duration, node: usize, request: Request) -> Ticket {
+    pub(super) fn start_request(
+        &mut self,
+        now: Duration,
+        node: usize,
+        request: StoreRequest,
+    ) -> InFlightStoreRequest {
         self.advance(now);
-        let way_there = self.draw_delay();
-        let mut ticket = Ticket { answered_at: now + way_there + self.draw_delay(), answer: Arc::default() };
-        let mut effect_at = Some(now + way_there);
+        let request_delay = self.random_delay();
+        let mut in_flight = InFlightStoreRequest {
+            response_at: now + request_delay + self.random_delay(),
+            response: Arc::default(),
+        };
+        let mut effect_at = Some(now + request_delay);
         let mut error = None;
-        let broken = || StoreError::new(StoreErrorKind::Unavailable, "the connection to the store broke");
-        if let Some(outage) = self.draw_outage(node) {
-            if outage == Outage::Hangs {
-                ticket.answered_at += HANG;
+        let connection_error =
+            || StoreError::new(StoreErrorKind::Unavailable, "the connection to the store broke");
+        if let Some(outage) = self.outage_for_request(node) {
+            if outage == StoreOutage::Hanging {
+                in_flight.response_at += HANG_DURATION;
             }
             effect_at = None;
             error = Some(outage.error());
         } else if self.rng.happens(self.faults.failed_permille) {
             effect_at = None;
-            error = Some(broken());
-        } else if request.is_write() && self.rng.happens(self.faults.lost_answer_permille) {
-            error = Some(broken());
+            error = Some(connection_error());
+        } else if request.is_write() && self.rng.happens(self.faults.lost_response_permille) {
+            error = Some(connection_error());
         } else if request.is_write() && self.rng.happens(self.faults.late_permille) {
-            effect_at = Some(ticket.answered_at + self.draw_ms(self.faults.late_max_ms));
-            error = Some(broken());
+            effect_at = Some(in_flight.response_at + self.random_duration(self.faults.late_max_ms));
+            error = Some(connection_error());
         }
         if let Some(error) = error {
             self.totals.faults += 1;
-            ticket.answer.set(Err(error)).expect("the response slot is empty");
+            in_flight.response.set(Err(error)).expect("the response slot is empty");
         }
         if let Some(at) = effect_at {
-            self.requests += 1;
-            let planned =
-                Planned { request, is_of_faulty_time: !self.is_calm, answer: ticket.answer.clone() };
-            self.planned.insert((at, self.requests), planned);
+            self.request_count += 1;
+            let scheduled = ScheduledStoreRequest {
+                request,
+                is_from_fault_phase: !self.have_faults_ended,
+                response: in_flight.response.clone(),
+            };
+            self.scheduled.insert((at, self.request_count), scheduled);
         }
-        ticket
+        in_flight
     }
 
     /// Returns the result of a request. The client calls this once the request's response time is reached.
-    pub(super) fn finish(&mut self, now: Duration, ticket: &Ticket) -> Result<Answer, StoreError> {
-        self.advance(now.max(ticket.answered_at));
-        ticket.answer.get().expect("a request fails, or takes effect before its response arrives").clone()
+    pub(super) fn finish_request(
+        &mut self,
+        now: Duration,
+        in_flight: &InFlightStoreRequest,
+    ) -> Result<StoreResponse, StoreError> {
+        self.advance(now.max(in_flight.response_at));
+        in_flight
+            .response
+            .get()
+            .expect("a request fails, or takes effect before its response arrives")
+            .clone()
     }
 
-    fn draw_ms(&mut self, max: u64) -> Duration {
+    fn random_duration(&mut self, max: u64) -> Duration {
         Duration::from_millis(self.rng.within(0, max))
     }
 
     /// Picks a random one-way network delay.
-    fn draw_delay(&mut self) -> Duration {
+    fn random_delay(&mut self) -> Duration {
         let usual = Duration::from_micros(self.rng.within(200, 4_000));
         if self.rng.happens(self.faults.slow_permille / 2) {
-            return usual + self.draw_ms(self.faults.slow_max_ms);
+            return usual + self.random_duration(self.faults.slow_max_ms);
         }
         usual
     }
 
-    fn draw_outage(&mut self, node: usize) -> Option<Outage> {
+    fn outage_for_request(&mut self, node: usize) -> Option<StoreOutage> {
         let outage = *self.outages.get(&Some(node)).or_else(|| self.outages.get(&None))?;
-        let gets_through = outage == Outage::Throttles && !self.rng.happens(THROTTLED_PERMILLE);
-        (!gets_through).then_some(outage)
+        let is_admitted = outage == StoreOutage::Throttling && !self.rng.happens(THROTTLED_PERMILLE);
+        (!is_admitted).then_some(outage)
     }
 
     fn serve(
         &mut self,
         now: Duration,
-        request: Request,
-        is_of_faulty_time: bool,
-    ) -> Result<Answer, StoreError> {
+        request: StoreRequest,
+        is_from_fault_phase: bool,
+    ) -> Result<StoreResponse, StoreError> {
         match request {
-            Request::PutNew { name, .. } if self.objects.contains_key(&name) => {
+            StoreRequest::PutNew { name, .. } if self.objects.contains_key(&name) => {
                 return Err(StoreError::new(StoreErrorKind::Exists, format!("{name} exists")));
             }
-            Request::Put { name, body } | Request::PutNew { name, body } => {
+            StoreRequest::Put { name, body } | StoreRequest::PutNew { name, body } => {
                 self.totals.puts += 1;
-                if is_of_faulty_time {
-                    self.of_faulty_time.insert(name.clone());
+                if is_from_fault_phase {
+                    self.fault_phase_objects.insert(name.clone());
                 }
                 let before = self.objects.insert(name.clone(), body);
-                self.note_change(now, name, before);
+                self.record_change(now, name, before);
             }
-            Request::Delete { name } => {
+            StoreRequest::Delete { name } => {
                 if let Some(before) = self.objects.remove(&name) {
                     self.totals.deletes += 1;
-                    self.of_faulty_time.remove(&name);
+                    self.fault_phase_objects.remove(&name);
                     self.deleted.push(name.clone());
-                    self.note_change(now, name, Some(before));
+                    self.record_change(now, name, Some(before));
                 }
             }
-            Request::Get { name, range } => {
-                let body = self.objects.get(&name).filter(|_| !self.missing.contains(&name));
-                let body = part_of(body.ok_or_else(|| StoreError::not_found(&name))?, range);
+            StoreRequest::Get { name, range } => {
+                let body = self.objects.get(&name).filter(|_| !self.hidden.contains(&name));
+                let body = slice_range(body.ok_or_else(|| StoreError::not_found(&name))?, range);
                 self.totals.gets += 1;
-                return Ok(Answer { body: self.draw_damage(body), listed: Vec::new() });
+                return Ok(StoreResponse { body: self.maybe_corrupt(body), listed: Vec::new() });
             }
-            Request::List { prefix, after } => {
-                return Ok(Answer { body: Bytes::new(), listed: self.list(now, &prefix, after.as_deref()) });
+            StoreRequest::List { prefix, after } => {
+                return Ok(StoreResponse {
+                    body: Bytes::new(),
+                    listed: self.list(now, &prefix, after.as_deref()),
+                });
             }
         }
-        Ok(Answer::default())
+        Ok(StoreResponse::default())
     }
 
-    fn note_change(&mut self, now: Duration, name: String, before: Option<Bytes>) {
-        let kept = Duration::from_millis(self.faults.late_max_ms);
-        while self.changes.pop_front_if(|change| change.at + kept < now).is_some() {}
-        self.changes.push_back(Change { at: now, name, bytes_before: before.map(|body| body.len() as u64) });
+    fn record_change(&mut self, now: Duration, name: String, before: Option<Bytes>) {
+        let retention = Duration::from_millis(self.faults.late_max_ms);
+        while self.recent_changes.pop_front_if(|change| change.at + retention < now).is_some() {}
+        self.recent_changes.push_back(ObjectChange {
+            at: now,
+            name,
+            bytes_before: before.map(|body| body.len() as u64),
+        });
     }
 
-    fn draw_damage(&mut self, body: Bytes) -> Bytes {
+    fn maybe_corrupt(&mut self, body: Bytes) -> Bytes {
         if body.is_empty() || !self.rng.happens(self.faults.damaged_permille) {
             return body;
         }
@@ -324,16 +353,17 @@ impl SimStore {
         damaged.into()
     }
 
-    fn list(&mut self, now: Duration, prefix: &str, after: Option<&str>) -> Vec<Listed> {
-        let is_asked = |name: &str| name.starts_with(prefix) && Some(name) > after;
-        let there = self.objects.iter().filter(|(name, _)| is_asked(name) && !self.missing.contains(*name));
+    fn list(&mut self, now: Duration, prefix: &str, after: Option<&str>) -> Vec<ListedObject> {
+        let matches_request = |name: &str| name.starts_with(prefix) && Some(name) > after;
+        let visible =
+            self.objects.iter().filter(|(name, _)| matches_request(name) && !self.hidden.contains(*name));
         let mut sizes: SortedMap<String, u64> =
-            there.map(|(name, body)| (name.clone(), body.len() as u64)).collect();
+            visible.map(|(name, body)| (name.clone(), body.len() as u64)).collect();
         if self.rng.happens(self.faults.stale_permille) {
             self.totals.faults += 1;
-            let as_of = now.saturating_sub(self.draw_ms(self.faults.late_max_ms));
-            let unseen = self.changes.iter().rev().take_while(|change| change.at > as_of);
-            for change in unseen.filter(|change| is_asked(&change.name)) {
+            let as_of = now.saturating_sub(self.random_duration(self.faults.late_max_ms));
+            let unseen = self.recent_changes.iter().rev().take_while(|change| change.at > as_of);
+            for change in unseen.filter(|change| matches_request(&change.name)) {
                 match change.bytes_before {
                     Some(bytes) => sizes.insert(change.name.clone(), bytes),
                     None => sizes.remove(&change.name),
@@ -341,8 +371,8 @@ impl SimStore {
             }
         }
         // A run has few objects, so use small pages at times to exercise pagination.
-        let page = *self.rng.pick(&[40, LISTED_MAX, LISTED_MAX]);
-        sizes.into_iter().take(page).map(|(name, bytes)| Listed { name, bytes }).collect()
+        let page = *self.rng.pick(&[40, LIST_PAGE_SIZE, LIST_PAGE_SIZE]);
+        sizes.into_iter().take(page).map(|(name, bytes)| ListedObject { name, bytes }).collect()
     }
 }
 
@@ -352,51 +382,51 @@ mod tests {
 
     const LONG: Duration = Duration::from_secs(100);
 
-    fn put(name: &str) -> Request {
-        Request::Put { name: name.to_owned(), body: Bytes::from_static(b"body") }
+    fn put(name: &str) -> StoreRequest {
+        StoreRequest::Put { name: name.to_owned(), body: Bytes::from_static(b"body") }
     }
 
-    fn ask(
+    fn send(
         store: &mut SimStore,
         now: &mut Duration,
         node: usize,
-        request: Request,
-    ) -> Result<Answer, StoreError> {
-        let ticket = store.begin(*now, node, request);
-        *now = ticket.answered_at;
-        store.finish(*now, &ticket)
+        request: StoreRequest,
+    ) -> Result<StoreResponse, StoreError> {
+        let in_flight = store.start_request(*now, node, request);
+        *now = in_flight.response_at;
+        store.finish_request(*now, &in_flight)
     }
 
     #[test]
     fn a_late_put_lands_after_its_failure_was_reported() {
         let faults = StoreFaults { late_permille: 1000, late_max_ms: 60_000, ..StoreFaults::default() };
         let (mut store, mut now) = (SimStore::new(Rng::new(1), faults), Duration::ZERO);
-        assert!(ask(&mut store, &mut now, 0, put("a/1")).is_err());
-        store.calm();
-        assert!(store.objects().is_empty() && store.of_faulty_time().is_none());
+        assert!(send(&mut store, &mut now, 0, put("a/1")).is_err());
+        store.end_faults();
+        assert!(store.objects().is_empty() && store.fault_phase_objects().is_none());
         store.advance(LONG);
-        assert_eq!(store.of_faulty_time().map(Vec::from_iter), Some(vec!["a/1"]));
+        assert_eq!(store.fault_phase_objects().map(Vec::from_iter), Some(vec!["a/1"]));
     }
 
     #[test]
     fn a_stale_listing_misses_new_objects_and_shows_deleted_ones() {
         let faults = StoreFaults { stale_permille: 1000, late_max_ms: 60_000, ..StoreFaults::default() };
         let (mut store, mut now) = (SimStore::new(Rng::new(1), faults), Duration::ZERO);
-        ask(&mut store, &mut now, 0, put("a/old")).unwrap();
+        send(&mut store, &mut now, 0, put("a/old")).unwrap();
         now += LONG;
-        ask(&mut store, &mut now, 0, put("a/new")).unwrap();
-        ask(&mut store, &mut now, 0, Request::Delete { name: "a/old".to_owned() }).unwrap();
-        let listing = Request::List { prefix: "a/".to_owned(), after: None };
-        let listed = ask(&mut store, &mut now, 0, listing).unwrap().listed;
-        assert_eq!(listed, [Listed { name: "a/old".to_owned(), bytes: 4 }]);
+        send(&mut store, &mut now, 0, put("a/new")).unwrap();
+        send(&mut store, &mut now, 0, StoreRequest::Delete { name: "a/old".to_owned() }).unwrap();
+        let listing = StoreRequest::List { prefix: "a/".to_owned(), after: None };
+        let listed = send(&mut store, &mut now, 0, listing).unwrap().listed;
+        assert_eq!(listed, [ListedObject { name: "a/old".to_owned(), bytes: 4 }]);
     }
 
     #[test]
-    fn an_outage_of_one_node_leaves_the_others_alone() {
+    fn an_outage_of_one_node_does_not_affect_other_nodes() {
         let (mut store, mut now) = (SimStore::new(Rng::new(1), StoreFaults::default()), Duration::ZERO);
-        store.set_outage(Some(1), Some(Outage::KeysExpired));
-        assert_eq!(ask(&mut store, &mut now, 1, put("a/1")).unwrap_err().kind, StoreErrorKind::Refused);
-        ask(&mut store, &mut now, 0, put("a/0")).unwrap();
+        store.set_outage(Some(1), Some(StoreOutage::KeysExpired));
+        assert_eq!(send(&mut store, &mut now, 1, put("a/1")).unwrap_err().kind, StoreErrorKind::Rejected);
+        send(&mut store, &mut now, 0, put("a/0")).unwrap();
         assert_eq!(Vec::from_iter(store.objects().keys()), ["a/0"]);
     }
 }

@@ -1,70 +1,84 @@
 //! The auditor client. It reads the payments and receipts topics continuously, and once more from the start
 //! after the payers have finished (O30, O31).
 
-use super::writer::NOBODY;
-use super::{Ask, Ledger, NamedPartition, PAYMENTS, RECEIPTS, Step, Told, What};
+use super::writer::NO_PRODUCER;
+use super::{
+    NamedPartition, PAYMENTS, RECEIPTS, TransactionAction, TransactionHistory, TransactionOperation,
+    TransactionRequest, TransactionResponse,
+};
 use highwater_core::ids::Offset;
 use highwater_protocol::ErrorCode;
 
-const LANES: [NamedPartition; 4] = [(PAYMENTS, 0), (PAYMENTS, 1), (RECEIPTS, 0), (RECEIPTS, 1)];
-const PAYERS: usize = 2;
+const AUDITED_PARTITIONS: [NamedPartition; 4] = [(PAYMENTS, 0), (PAYMENTS, 1), (RECEIPTS, 0), (RECEIPTS, 1)];
+const PAYER_COUNT: usize = 2;
 
 #[derive(Debug, Default)]
-pub(crate) struct Auditor {
+pub(crate) struct TransactionAuditor {
     positions: [Offset; 4],
     /// For each audited partition, whether the last fetch reached the end and found no open transaction.
-    are_read: [bool; 4],
-    turn: usize,
-    is_last_reading: bool,
-    is_tired: bool,
+    is_caught_up: [bool; 4],
+    current_index: usize,
+    is_final_pass: bool,
+    should_sleep: bool,
 }
 
-impl Auditor {
-    pub(super) fn next(&mut self, ledger: &mut Ledger) -> Option<Step> {
-        if ledger.payers_ended == PAYERS + ledger.dawdlers && !self.is_last_reading {
-            *self = Self { is_last_reading: true, ..Self::default() };
+impl TransactionAuditor {
+    pub(super) fn next_action(&mut self, history: &mut TransactionHistory) -> Option<TransactionAction> {
+        if history.finished_payers == PAYER_COUNT + history.slow_payers && !self.is_final_pass {
+            *self = Self { is_final_pass: true, ..Self::default() };
         }
-        if ledger.is_calm {
-            match self.awaits(ledger) {
-                Some(awaited) => ledger.awaited = awaited,
+        if history.have_faults_ended {
+            match self.pending_condition(history) {
+                Some(condition) => history.pending_condition = condition,
                 None => {
-                    ledger.is_closed = true;
+                    history.is_audit_complete = true;
                     return None;
                 }
             }
         }
-        if std::mem::take(&mut self.is_tired) {
-            return Some(Step::Rest(if self.is_last_reading { 20 } else { 80 }));
+        if std::mem::take(&mut self.should_sleep) {
+            return Some(TransactionAction::Sleep(if self.is_final_pass { 20 } else { 80 }));
         }
-        self.turn = (self.turn + 1) % LANES.len();
-        Some(Step::Ask(Ask {
+        self.current_index = (self.current_index + 1) % AUDITED_PARTITIONS.len();
+        Some(TransactionAction::Send(TransactionRequest {
             id: "auditor",
-            producer: NOBODY,
-            is_old: false,
-            what: What::Read(LANES[self.turn], self.positions[self.turn]),
+            producer: NO_PRODUCER,
+            is_legacy: false,
+            operation: TransactionOperation::Fetch(
+                AUDITED_PARTITIONS[self.current_index],
+                self.positions[self.current_index],
+            ),
         }))
     }
 
     /// Describes the condition that the auditor is still waiting for, or returns `None` if the audit is
     /// complete.
-    fn awaits(&self, ledger: &Ledger) -> Option<String> {
-        if !self.is_last_reading {
+    fn pending_condition(&self, history: &TransactionHistory) -> Option<String> {
+        if !self.is_final_pass {
             return Some("a payer's transaction does not end".to_owned());
         }
-        match self.are_read.iter().position(|is_read| !is_read) {
-            Some(at) => Some(format!(
+        match self.is_caught_up.iter().position(|is_caught_up| !is_caught_up) {
+            Some(index) => Some(format!(
                 "readers of committed records do not advance past {} in {:?}",
-                self.positions[at], LANES[at]
+                self.positions[index], AUDITED_PARTITIONS[index]
             )),
-            None => ledger.uncopied().map(|payment| format!("payment {payment} has no receipt")),
+            None => {
+                history.payment_without_receipt().map(|payment| format!("payment {payment} has no receipt"))
+            }
         }
     }
 
-    pub(super) fn told(&mut self, ledger: &mut Ledger, answer: Result<Told, ErrorCode>) {
-        self.is_tired = true;
-        let Ok(Told::Read(read)) = answer else { return };
-        let (lane, position) = (LANES[self.turn], &mut self.positions[self.turn]);
-        *position = ledger.fetched(lane, *position, &read).1;
-        self.are_read[self.turn] = *position >= read.high_watermark && !ledger.has_more(lane, *position);
+    pub(super) fn handle_response(
+        &mut self,
+        history: &mut TransactionHistory,
+        response: Result<TransactionResponse, ErrorCode>,
+    ) {
+        self.should_sleep = true;
+        let Ok(TransactionResponse::Fetched(fetch)) = response else { return };
+        let (partition, position) =
+            (AUDITED_PARTITIONS[self.current_index], &mut self.positions[self.current_index]);
+        *position = history.record_fetch(partition, *position, &fetch).1;
+        self.is_caught_up[self.current_index] =
+            *position >= fetch.high_watermark && !history.has_acknowledged_from(partition, *position);
     }
 }

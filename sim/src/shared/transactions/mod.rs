@@ -6,23 +6,23 @@
 //! ```
 
 mod auditor;
-mod ledger;
+mod history;
 mod model;
 mod writer;
 
-pub(crate) use ledger::Ledger;
+pub(crate) use history::TransactionHistory;
 
 use crate::shared::rng::Rng;
-use auditor::Auditor;
+use auditor::TransactionAuditor;
 use bytes::Bytes;
-use highwater_core::batch::{Marker, ValidBatch};
-use highwater_core::coordinator::Producer;
+use highwater_core::batch::{TransactionMarker, ValidBatch};
+use highwater_core::coordinator::ProducerIdAndEpoch;
 use highwater_core::ids::{Offset, ProducerId};
 use highwater_core::sorted::SortedSet;
 use highwater_core::time::Timestamp;
 use highwater_protocol::ErrorCode;
 use std::fmt;
-use writer::{Role, Writer};
+use writer::{TransactionalWriter, WriterRole};
 
 pub(crate) const PAYMENTS: &str = "payments";
 /// The topic to which the copiers write one receipt per payment. The full-node driver configures it as
@@ -31,94 +31,96 @@ pub(crate) const RECEIPTS: &str = "receipts";
 /// The number of partitions in each of the payments and receipts topics.
 pub(crate) const PARTITIONS: i32 = 2;
 /// The consumer group in which the copiers commit their offsets.
-pub(crate) const COPIERS: &str = "group-copiers";
+pub(crate) const COPIER_GROUP: &str = "group-copiers";
 pub(crate) const TIMEOUT_MS: i32 = 2500;
 /// The number of clients in the basic workload: two payers, two copiers and the auditor.
-pub(crate) const ACTORS: usize = 5;
+pub(crate) const ACTOR_COUNT: usize = 5;
 
 /// A topic name and a partition index.
 pub(crate) type NamedPartition = (&'static str, i32);
 
 /// A request from a client of the transactional workload, which the driver sends to the cluster.
 #[derive(Clone, Debug)]
-pub(crate) struct Ask {
+pub(crate) struct TransactionRequest {
     /// The transactional id.
     pub(crate) id: &'static str,
     /// The producer id and epoch. Both are -1 until the client's InitProducerId request succeeds.
-    pub(crate) producer: Producer,
+    pub(crate) producer: ProducerIdAndEpoch,
     /// Whether the client uses the transaction protocol from before KIP-890.
-    pub(crate) is_old: bool,
-    pub(crate) what: What,
+    pub(crate) is_legacy: bool,
+    pub(crate) operation: TransactionOperation,
 }
 
 /// The Kafka operation that a `TransactionRequest` performs, with its arguments.
 #[derive(Clone, Debug)]
-pub(crate) enum What {
-    Init,
-    Add(SortedSet<NamedPartition>),
-    AddGroup,
-    Write(NamedPartition, Entry, ValidBatch),
+pub(crate) enum TransactionOperation {
+    InitProducerId,
+    AddPartitions(SortedSet<NamedPartition>),
+    AddOffsets,
+    Produce(NamedPartition, PaymentRecord, ValidBatch),
     /// Commits an offset of the payments topic within the transaction. With `is_unknown_member`, it uses a
     /// member id that is not in the group.
-    Hold {
+    CommitOffset {
         partition: i32,
         offset: Offset,
-        is_stranger: bool,
+        is_unknown_member: bool,
     },
-    End(Marker),
+    EndTransaction(TransactionMarker),
     /// Fetches the copier group's stable committed offset for the given partition of the payments topic.
-    Offset(i32),
+    FetchOffset(i32),
     /// Fetches records from the given offset with `read_committed` isolation.
-    Read(NamedPartition, Offset),
+    Fetch(NamedPartition, Offset),
 }
 
-impl fmt::Display for Ask {
+impl fmt::Display for TransactionRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} as {}/{}: ", self.id, self.producer.id, self.producer.epoch)?;
-        match &self.what {
-            What::Write(lane, entry, _) => write!(f, "Write({lane:?}, {entry:?})"),
-            what => write!(f, "{what:?}"),
+        match &self.operation {
+            TransactionOperation::Produce(partition, record, _) => {
+                write!(f, "Write({partition:?}, {record:?})")
+            }
+            operation => write!(f, "{operation:?}"),
         }
     }
 }
 
 /// The value of a payment or receipt record. Every value in a run is unique.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Entry {
+pub(crate) struct PaymentRecord {
     transaction: u32,
     /// The payment's number. A receipt carries the number of the payment that it copies.
     payment: u32,
 }
 
-impl Entry {
-    fn bytes(self) -> [u8; 8] {
+impl PaymentRecord {
+    fn to_bytes(self) -> [u8; 8] {
         (u64::from(self.transaction) << 32 | u64::from(self.payment)).to_be_bytes()
     }
 
-    fn of(bytes: &[u8]) -> Option<Self> {
-        let both = u64::from_be_bytes(bytes.try_into().ok()?);
-        Some(Self { transaction: (both >> 32) as u32, payment: both as u32 })
+    fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let packed = u64::from_be_bytes(bytes.try_into().ok()?);
+        Some(Self { transaction: (packed >> 32) as u32, payment: packed as u32 })
     }
 }
 
 /// A successful response to a `TransactionRequest`.
 #[derive(Debug)]
-pub(crate) enum Told {
+pub(crate) enum TransactionResponse {
     Done,
-    Producer(Producer),
+    Producer(ProducerIdAndEpoch),
     Offset(Offset),
-    Read(Read),
+    Fetched(CommittedFetch),
 }
 
-impl Told {
-    pub(crate) fn unless(self, code: ErrorCode) -> Result<Self, ErrorCode> {
+impl TransactionResponse {
+    pub(crate) fn unless_error(self, code: ErrorCode) -> Result<Self, ErrorCode> {
         if code.is_error() { Err(code) } else { Ok(self) }
     }
 }
 
 /// The response to a `read_committed` fetch of one partition.
 #[derive(Debug)]
-pub(crate) struct Read {
+pub(crate) struct CommittedFetch {
     pub(crate) batches: Bytes,
     pub(crate) aborted: SortedSet<(Offset, ProducerId)>,
     pub(crate) last_stable_offset: Offset,
@@ -126,60 +128,72 @@ pub(crate) struct Read {
 }
 
 /// The error code that drivers report for a request that received no response.
-pub(crate) const UNANSWERED: ErrorCode = ErrorCode::RequestTimedOut;
+pub(crate) const NO_RESPONSE: ErrorCode = ErrorCode::RequestTimedOut;
 
 /// The next action of a transactional workload client, which the driver performs.
 #[derive(Clone, Debug)]
-pub(crate) enum Step {
-    Ask(Ask),
+pub(crate) enum TransactionAction {
+    Send(TransactionRequest),
     /// Sends a request whose response the client does not need to wait for.
-    Abandon(Ask),
+    SendWithoutWaiting(TransactionRequest),
     /// Sleeps for the given number of milliseconds.
-    Rest(u64),
+    Sleep(u64),
 }
 
 /// A client of the transactional workload: a transactional producer or the auditor.
 #[derive(Debug)]
-pub(crate) enum Actor {
-    Writer(Box<Writer>),
-    Auditor(Auditor),
+pub(crate) enum TransactionActor {
+    Writer(Box<TransactionalWriter>),
+    Auditor(TransactionAuditor),
 }
 
-impl Actor {
-    pub(crate) fn all(rng: &mut Rng) -> [Self; ACTORS] {
-        let is_old = rng.happens(500);
-        let mut writer = |id, role, is_old| Self::Writer(Box::new(Writer::new(id, role, is_old, rng.fork())));
+impl TransactionActor {
+    pub(crate) fn all(rng: &mut Rng) -> [Self; ACTOR_COUNT] {
+        let is_legacy = rng.happens(500);
+        let mut writer = |id, role, is_legacy| {
+            Self::Writer(Box::new(TransactionalWriter::new(id, role, is_legacy, rng.fork())))
+        };
         [
-            writer("payer-old", Role::Payer, true),
-            writer("payer-new", Role::Payer, false),
-            writer("copier", Role::Copier, is_old),
-            writer("copier", Role::Rival, !is_old),
-            Self::Auditor(Auditor::default()),
+            writer("payer-old", WriterRole::Payer, true),
+            writer("payer-new", WriterRole::Payer, false),
+            writer("copier", WriterRole::Copier, is_legacy),
+            writer("copier", WriterRole::RivalCopier, !is_legacy),
+            Self::Auditor(TransactionAuditor::default()),
         ]
     }
 
     /// Creates three extra payers whose transactions stay open for a while and often abort. Three transactions
     /// then overlap in one partition, and the last stable offset falls inside aborted transactions.
-    pub(crate) fn dawdlers(rng: &mut Rng, ledger: &mut Ledger) -> Vec<Self> {
+    pub(crate) fn slow_payers(rng: &mut Rng, history: &mut TransactionHistory) -> Vec<Self> {
         let ids = ["dawdler-1", "dawdler-2", "dawdler-3"];
-        ledger.dawdlers = ids.len();
-        let dawdler = |id| Writer::new(id, Role::Payer, rng.happens(500), rng.fork()).dawdling();
-        ids.into_iter().map(dawdler).map(|writer| Self::Writer(Box::new(writer))).collect()
+        history.slow_payers = ids.len();
+        let slow_payer =
+            |id| TransactionalWriter::new(id, WriterRole::Payer, rng.happens(500), rng.fork()).into_slow();
+        ids.into_iter().map(slow_payer).map(|writer| Self::Writer(Box::new(writer))).collect()
     }
 
     /// Returns the client's next action, or `None` once the client has finished. After a request, the driver
     /// must call [`TransactionActor::handle_response`] before it calls this again.
-    pub(crate) fn next(&mut self, ledger: &mut Ledger, now: Timestamp) -> Option<Step> {
+    pub(crate) fn next_action(
+        &mut self,
+        history: &mut TransactionHistory,
+        now: Timestamp,
+    ) -> Option<TransactionAction> {
         match self {
-            Self::Writer(writer) => writer.next(ledger, now),
-            Self::Auditor(auditor) => auditor.next(ledger),
+            Self::Writer(writer) => writer.next_action(history, now),
+            Self::Auditor(auditor) => auditor.next_action(history),
         }
     }
 
-    pub(crate) fn told(&mut self, ledger: &mut Ledger, ask: Ask, answer: Result<Told, ErrorCode>) {
+    pub(crate) fn handle_response(
+        &mut self,
+        history: &mut TransactionHistory,
+        request: TransactionRequest,
+        response: Result<TransactionResponse, ErrorCode>,
+    ) {
         match self {
-            Self::Writer(writer) => writer.told(ledger, ask, answer),
-            Self::Auditor(auditor) => auditor.told(ledger, answer),
+            Self::Writer(writer) => writer.handle_response(history, request, response),
+            Self::Auditor(auditor) => auditor.handle_response(history, response),
         }
     }
 }

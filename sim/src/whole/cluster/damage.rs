@@ -4,12 +4,12 @@
 //! corruption, either when a reader reaches it or through background scrubbing. Until the damaged file is out
 //! of use, the oracles do not treat that log as the replica's state, and no other node may lose data.
 
-use super::{Cluster, truth};
+use super::{SimCluster, ground_truth};
 use crate::shared::check::dump::segment_path;
-use crate::shared::disk::Damage;
+use crate::shared::disk::BitCorruption;
 use crate::shared::rng::Rng;
 use crate::whole::history::PartitionKey;
-use crate::whole::machine::COMPACTED;
+use crate::whole::machine::COMPACTED_TOPICS;
 use highwater_broker::storage::log::Log;
 use highwater_core::metadata::MetadataImage;
 use highwater_core::replica::Replica;
@@ -22,76 +22,81 @@ use std::sync::Arc;
 pub(super) struct DamagedLog {
     pub(super) node: i32,
     key: PartitionKey,
-    place: Damage,
+    damage: BitCorruption,
     path: PathBuf,
     byte: u64,
 }
 
 /// A sealed segment whose records are all committed and flushed, which makes it a candidate for corruption.
-struct Finished {
+struct SealedSegment {
     key: PartitionKey,
     path: PathBuf,
     bytes: u64,
 }
 
-impl Cluster {
+impl SimCluster {
     /// Corrupts a sealed segment of a running node, provided that an intact copy of all records remains.
     /// Returns whether it did.
-    pub(super) fn damage_log(&mut self, at: usize, rng: &mut Rng) -> bool {
-        let machine = &self.machines[at];
+    pub(super) fn damage_log(&mut self, index: usize, rng: &mut Rng) -> bool {
+        let machine = &self.machines[index];
         let id = machine.id();
-        let has_others = |image: Arc<MetadataImage>| truth::has_others(&self.machines, &image, id);
-        let is_within = self.min_isr() > 1 && self.budget.may_fail_disk(id) && self.budget.may_die(id);
-        if !is_within || machine.disk().is_failing() || !self.newest_image().is_some_and(has_others) {
+        let has_other_replicas =
+            |image: Arc<MetadataImage>| ground_truth::has_other_in_sync_replicas(&self.machines, &image, id);
+        let is_within_budget =
+            self.min_isr() > 1 && self.budget.can_fail_disk(id) && self.budget.can_crash(id);
+        if !is_within_budget
+            || machine.disk().is_failing()
+            || !self.newest_image().is_some_and(has_other_replicas)
+        {
             return false;
         }
-        let segments = self.finished_segments(at);
+        let segments = self.sealed_segments(index);
         if segments.is_empty() {
             return false;
         }
-        let Finished { key, path, bytes } = rng.pick(&segments);
+        let SealedSegment { key, path, bytes } = rng.pick(&segments);
         let (byte, bit) = (rng.below(*bytes), rng.below(8) as u32);
-        self.rot(at, *key, path, (byte, bit)).is_some()
+        self.flip_bit(index, *key, path, (byte, bit)).is_some()
     }
 
     /// Flips one bit of a segment file on a machine's disk, and charges the damage to the fault budget.
-    pub(super) fn rot(
+    pub(super) fn flip_bit(
         &mut self,
-        at: usize,
+        index: usize,
         key: PartitionKey,
         path: &Path,
         (byte, bit): (u64, u32),
     ) -> Option<()> {
-        let id = self.machines[at].id();
-        let place = self.machines[at].disk().rot(path, byte, bit).ok()?;
-        self.world.note(format_args!("node {id}: byte {byte} of {} is damaged", path.display()));
-        self.damaged.push(DamagedLog { node: id, key, place, path: path.to_owned(), byte });
-        self.budget.failed_disk(id);
+        let id = self.machines[index].id();
+        let damage = self.machines[index].disk().corrupt_on_device(path, byte, bit).ok()?;
+        self.world.record_key_event(format_args!("node {id}: byte {byte} of {} is damaged", path.display()));
+        self.damaged.push(DamagedLog { node: id, key, damage, path: path.to_owned(), byte });
+        self.budget.record_disk_failure(id);
         Some(())
     }
 
     /// Returns a node's segments that can be corrupted. Skips logs that were corrupted before, because a node
     /// retains the first damaged log for the operator and does not set a second one aside.
-    fn finished_segments(&self, at: usize) -> Vec<Finished> {
-        let machine = &self.machines[at];
+    fn sealed_segments(&self, index: usize) -> Vec<SealedSegment> {
+        let machine = &self.machines[index];
         let Some(node) = machine.node() else { return Vec::new() };
-        let mut found = Vec::new();
+        let mut candidates = Vec::new();
         for partition in node.partition_table().all() {
             let key = (Uuid(partition.id().topic_id.0), partition.id().partition.0);
             let was_damaged = self.damaged.iter().any(|log| (log.node, log.key) == (machine.id(), key));
-            if was_damaged || COMPACTED.contains(&&**partition.topic()) {
+            if was_damaged || COMPACTED_TOPICS.contains(&&**partition.topic()) {
                 continue;
             }
-            let finished = partition.inspect(|replica: &Replica, log: &Log| {
+            let sealed = partition.inspect(|replica: &Replica, log: &Log| {
                 let safe = log.flushed_through().min(replica.high_watermark());
                 let segments = log.segments().filter(|s| !s.is_active && s.bytes > 0 && s.end <= safe);
                 segments
-                    .map(|s| Finished { key, path: segment_path(log, s.base), bytes: s.bytes })
+                    .map(|s| SealedSegment { key, path: segment_path(log, s.base), bytes: s.bytes })
                     .collect::<Vec<_>>()
             });
-            found.extend(finished.unwrap_or_default());
+            candidates.extend(sealed.unwrap_or_default());
         }
-        found
+        candidates
     }
 
     /// Returns the corrupted logs whose damaged file is still in use.
@@ -99,34 +104,34 @@ impl Cluster {
         self.damaged.iter().filter(|log| {
             self.machines
                 .iter()
-                .any(|machine| machine.id() == log.node && machine.disk().has_damage(&log.place))
+                .any(|machine| machine.id() == log.node && machine.disk().has_corruption(&log.damage))
         })
     }
 
     /// Updates the history's set of corrupted logs, which the oracles skip.
-    pub(super) fn look_at_damage(&self) {
+    pub(super) fn update_damaged_logs(&self) {
         if !self.damaged.is_empty() {
             let damaged = self.damaged_logs().map(|log| (log.node, log.key)).collect();
-            self.world.history().damaged = damaged;
+            self.world.history().damaged_logs = damaged;
         }
     }
 
     /// Describes a corruption that its node has not yet detected or repaired, or returns `None` if there is
     /// none.
-    pub(super) fn unnoticed_damage(&self) -> Option<String> {
-        let unnoticed = self.damaged_logs().find(|log| self.is_before_start(log) != Some(true))?;
-        Some(format!("a damaged log is still in use: {unnoticed:?}"))
+    pub(super) fn unrepaired_damage(&self) -> Option<String> {
+        let unrepaired = self.damaged_logs().find(|log| self.is_before_log_start(log) != Some(true))?;
+        Some(format!("a damaged log is still in use: {unrepaired:?}"))
     }
 
     /// Whether the corruption lies before the log start offset, in deleted records. The segment then remains
     /// for its later records and needs no repair.
-    fn is_before_start(&self, damaged: &DamagedLog) -> Option<bool> {
+    fn is_before_log_start(&self, damaged: &DamagedLog) -> Option<bool> {
         let node = self.machines.iter().find(|machine| machine.id() == damaged.node)?.node()?;
         let is_before = |_: &Replica, log: &Log| {
             let first = log.batches_from(log.log_start()).next()?.ok()?;
             let segment = log.segments().rfind(|segment| segment.base <= first.header.base_offset)?;
             Some(segment_path(log, segment.base) == damaged.path && damaged.byte < first.position)
         };
-        node.partition_table().get(truth::id_of(damaged.key))?.inspect(is_before).ok()?
+        node.partition_table().get(ground_truth::topic_partition_of(damaged.key))?.inspect(is_before).ok()?
     }
 }

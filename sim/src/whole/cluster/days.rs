@@ -3,77 +3,98 @@
 //! O50: committed offsets remain for `offsets.retention.minutes` after their group becomes empty, whichever
 //! node coordinates the group, and are then deleted.
 
-use super::Cluster;
+use super::SimCluster;
 use crate::shared::rng::Rng;
-use crate::whole::client::{Client, TopicInfo};
-use crate::whole::machine::End;
-use crate::whole::workload::{ageing, deadlines, mortal};
+use crate::whole::client::{SimClient, TopicInfo};
+use crate::whole::machine::CrashKind;
+use crate::whole::workload::{deadlines, failing_clients, offset_retention};
 use madsim::runtime::NodeHandle;
 use std::time::Duration;
 
-impl Cluster {
+impl SimCluster {
     /// Checks offset expiry (O50) with a retention of one week. A group commits on day 0 and is empty from day
     /// 5 on. All nodes restart on day 8.
-    pub(super) async fn let_days_pass(
+    pub(super) async fn check_expiry_over_days(
         &mut self,
         clients: &NodeHandle,
         mut rng: Rng,
         topic: &TopicInfo,
     ) -> Option<()> {
         let world = self.world.clone();
-        world.history().partitions.values_mut().for_each(|known| known.is_retained = true);
-        let mut restless = || Client::new(&world, rng.fork(), "restless");
-        if self.watch(clients.spawn(ageing::commit_and_rebalance(restless(), topic.clone()))).await?.is_some()
+        world
+            .history()
+            .partitions
+            .values_mut()
+            .for_each(|partition_history| partition_history.has_retention = true);
+        let mut rebalancing_client = || SimClient::new(&world, rng.fork(), "restless");
+        if self
+            .await_task(
+                clients.spawn(offset_retention::commit_and_rebalance(rebalancing_client(), topic.clone())),
+            )
+            .await?
+            .is_some()
         {
-            world.forward.advance(Duration::from_secs(15 * 60));
-            self.pass(100).await;
-            self.watch(clients.spawn(ageing::check_restless(restless(), topic.clone()))).await?;
+            world.fast_forward.advance(Duration::from_secs(15 * 60));
+            self.run_for(100).await;
+            self.await_task(clients.spawn(offset_retention::check_offset_survives_rebalance(
+                rebalancing_client(),
+                topic.clone(),
+            )))
+            .await?;
         }
-        self.watch(clients.spawn(ageing::commit(world.clone(), rng.fork(), topic.clone()))).await??;
-        let mut client = || Client::new(&world, rng.fork(), "ageing");
-        self.skip(5 * 24).await;
-        self.watch(clients.spawn(deadlines::audit_producers(client(), topic.clone()))).await?;
-        self.watch(clients.spawn(mortal::await_removal(client(), ageing::GROUP))).await?;
-        self.expect_offset(clients, (client(), topic), ageing::OFFSET, 0).await?;
-        self.skip(3 * 24).await;
-        for at in 0..self.len() {
-            self.end_if_running(at, End::Kill);
-            self.start(at).await;
+        self.await_task(clients.spawn(offset_retention::commit(world.clone(), rng.fork(), topic.clone())))
+            .await??;
+        let mut client = || SimClient::new(&world, rng.fork(), "ageing");
+        self.skip_hours(5 * 24).await;
+        self.await_task(clients.spawn(deadlines::audit_producers(client(), topic.clone()))).await?;
+        self.await_task(clients.spawn(failing_clients::await_removal(client(), offset_retention::GROUP)))
+            .await?;
+        self.expect_offset(clients, (client(), topic), offset_retention::OFFSET, 0).await?;
+        self.skip_hours(3 * 24).await;
+        for index in 0..self.len() {
+            self.crash_if_running(index, CrashKind::Kill);
+            self.start(index).await;
         }
-        self.expect_offset(clients, (client(), topic), ageing::OFFSET, 3).await?;
-        self.skip(3 * 24).await;
-        self.expect_offset(clients, (client(), topic), ageing::OFFSET, 6).await?;
-        self.skip(2 * 24).await;
+        self.expect_offset(clients, (client(), topic), offset_retention::OFFSET, 3).await?;
+        self.skip_hours(3 * 24).await;
+        self.expect_offset(clients, (client(), topic), offset_retention::OFFSET, 6).await?;
+        self.skip_hours(2 * 24).await;
         // A newly elected coordinator waits before its first scan for expired offsets.
         for _ in 0..10 {
-            if self.watch(clients.spawn(ageing::committed(client(), topic.clone()))).await? == Some(-1) {
+            if self
+                .await_task(clients.spawn(offset_retention::fetch_committed_offset(client(), topic.clone())))
+                .await?
+                == Some(-1)
+            {
                 break;
             }
-            self.skip(1).await;
+            self.skip_hours(1).await;
         }
         self.expect_offset(clients, (client(), topic), -1, 8).await
     }
 
-    async fn skip(&mut self, hours: u64) {
-        self.world.note(format_args!("{hours} hours pass"));
-        self.world.forward.advance(Duration::from_secs(hours * 3600));
-        self.pass(100).await;
+    async fn skip_hours(&mut self, hours: u64) {
+        self.world.record_key_event(format_args!("{hours} hours pass"));
+        self.world.fast_forward.advance(Duration::from_secs(hours * 3600));
+        self.run_for(100).await;
     }
 
     async fn expect_offset(
         &mut self,
         clients: &NodeHandle,
-        (client, topic): (Client, &TopicInfo),
+        (client, topic): (SimClient, &TopicInfo),
         expected: i64,
         days: u64,
     ) -> Option<()> {
-        let found = self.watch(clients.spawn(ageing::committed(client, topic.clone()))).await?;
-        if found != Some(expected) {
-            let what = format_args!(
-                "{} has been empty for {days} days of 7, but its offset is {found:?}, not {expected}",
-                ageing::GROUP
+        let actual = self
+            .await_task(clients.spawn(offset_retention::fetch_committed_offset(client, topic.clone())))
+            .await?;
+        if actual != Some(expected) {
+            let description = format_args!(
+                "{} has been empty for {days} days of 7, but its offset is {actual:?}, not {expected}",
+                offset_retention::GROUP
             );
-            self.world.history().complain("O50", what);
+            self.world.history().report_violation("O50", description);
             return None;
         }
         Some(())

@@ -1,19 +1,19 @@
 //! Fault injection for a cluster run. Injects either a scenario's scripted faults, or a random subset of the
 //! fault kinds in random order, several at a time and with fault-free periods between them.
 
-use super::Cluster;
-use super::store_faults::StoreOutages;
-use crate::direct::{Fault, PlannedFault, Profile};
-use crate::shared::ageing::{Ageing, Episode};
-use crate::shared::disk::{DiskFaults, Operation};
+use super::SimCluster;
+use super::store_faults::StoreFaultInjector;
+use crate::direct::{Fault, FaultProfile, PlannedFault};
+use crate::shared::ageing::{AgeingEpisode, AgeingFault};
+use crate::shared::disk::{DiskFaults, DiskOperation};
 use crate::shared::rng::Rng;
-use crate::whole::machine::End;
+use crate::whole::machine::CrashKind;
 use std::collections::VecDeque;
 use std::net::IpAddr;
 
 /// A kind of fault that a cluster run injects at random. `HIGHWATER_CLUSTER_WITHOUT` accepts the variant names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
+pub enum ClusterFaultKind {
     /// A node's process is killed.
     Kill,
     /// A node's machine loses power, which may discard unsynced data.
@@ -42,306 +42,328 @@ pub enum Kind {
     EmptyDisk,
 }
 
-pub(super) const KINDS: [Kind; 13] = [
-    Kind::Kill,
-    Kind::PowerCut,
-    Kind::Freeze,
-    Kind::StandStill,
-    Kind::RollingRestart,
-    Kind::OneWayCut,
-    Kind::Isolation,
-    Kind::PartialCut,
-    Kind::SlowLink,
-    Kind::DiskErrors,
-    Kind::SlowDisk,
-    Kind::KillAll,
-    Kind::EmptyDisk,
+pub(super) const FAULT_KINDS: [ClusterFaultKind; 13] = [
+    ClusterFaultKind::Kill,
+    ClusterFaultKind::PowerCut,
+    ClusterFaultKind::Freeze,
+    ClusterFaultKind::StandStill,
+    ClusterFaultKind::RollingRestart,
+    ClusterFaultKind::OneWayCut,
+    ClusterFaultKind::Isolation,
+    ClusterFaultKind::PartialCut,
+    ClusterFaultKind::SlowLink,
+    ClusterFaultKind::DiskErrors,
+    ClusterFaultKind::SlowDisk,
+    ClusterFaultKind::KillAll,
+    ClusterFaultKind::EmptyDisk,
 ];
 
 /// Returns the fault kinds that a run picks from. The mixed profile disables about half of all kinds at random;
 /// the other profiles use a fixed list.
-fn kinds(profile: Profile, rng: &mut Rng) -> Vec<Kind> {
+fn kinds_for_profile(profile: FaultProfile, rng: &mut Rng) -> Vec<ClusterFaultKind> {
     match profile {
-        Profile::Mixed => KINDS.into_iter().filter(|_| rng.happens(500)).collect(),
-        Profile::FastElections => {
-            vec![Kind::Kill, Kind::RollingRestart, Kind::Isolation, Kind::PartialCut, Kind::StandStill]
+        FaultProfile::Mixed => FAULT_KINDS.into_iter().filter(|_| rng.happens(500)).collect(),
+        FaultProfile::FastElections => {
+            vec![
+                ClusterFaultKind::Kill,
+                ClusterFaultKind::RollingRestart,
+                ClusterFaultKind::Isolation,
+                ClusterFaultKind::PartialCut,
+                ClusterFaultKind::StandStill,
+            ]
         }
-        Profile::LostAnswers => vec![Kind::OneWayCut, Kind::SlowLink],
-        Profile::PowerLoss => {
-            vec![Kind::PowerCut, Kind::Freeze, Kind::SlowDisk, Kind::DiskErrors, Kind::KillAll]
+        FaultProfile::LostAnswers => vec![ClusterFaultKind::OneWayCut, ClusterFaultKind::SlowLink],
+        FaultProfile::PowerLoss => {
+            vec![
+                ClusterFaultKind::PowerCut,
+                ClusterFaultKind::Freeze,
+                ClusterFaultKind::SlowDisk,
+                ClusterFaultKind::DiskErrors,
+                ClusterFaultKind::KillAll,
+            ]
         }
-        Profile::Zombie => vec![Kind::StandStill, Kind::Isolation],
-        Profile::OneWay => vec![Kind::OneWayCut],
-        Profile::None | Profile::FailingLogs => Vec::new(),
+        FaultProfile::Zombie => vec![ClusterFaultKind::StandStill, ClusterFaultKind::Isolation],
+        FaultProfile::OneWay => vec![ClusterFaultKind::OneWayCut],
+        FaultProfile::None | FaultProfile::FailingLogs => Vec::new(),
     }
 }
 
 /// A scheduled action that ends an injected fault. Each `usize` is a machine index.
 #[derive(Clone, Debug)]
-enum Undo {
+enum FaultRecovery {
     Start(usize),
-    GoOn(usize),
-    Mend(Vec<(IpAddr, IpAddr)>),
-    GoodDisk(usize),
+    Resume(usize),
+    UnblockLinks(Vec<(IpAddr, IpAddr)>),
+    ClearDiskFaults(usize),
     /// Crashes a machine whose disk is frozen, failed or corrupted, so that it can restart.
-    Thaw(usize, End),
+    Crash(usize, CrashKind),
 }
 
 /// Injects the faults of a cluster run and schedules their recovery.
 #[derive(Debug)]
 pub(crate) struct FaultInjector {
     rng: Rng,
-    kinds: Vec<Kind>,
+    kinds: Vec<ClusterFaultKind>,
     /// A scenario's scripted faults, in time order. A run with scripted faults picks no random fault kinds.
     planned: VecDeque<PlannedFault>,
     /// Whether a scripted power loss first waits briefly until the node has committed but unflushed metadata.
-    lies_in_wait: bool,
+    should_time_power_loss: bool,
     now_ms: u64,
     /// The recovery actions of the ongoing faults, each with its due time in milliseconds.
-    ongoing: Vec<(u64, Undo)>,
+    ongoing: Vec<(u64, FaultRecovery)>,
     /// The generator for log corruption and the time of the next corruption, in milliseconds. `None` disables
     /// corruption.
-    damage: Option<(Rng, u64)>,
+    log_corruption: Option<(Rng, u64)>,
     /// The clock jumps and long node outages that have not started yet.
-    ageing: Vec<Episode>,
+    ageing: Vec<AgeingEpisode>,
     /// The clock skew episodes that are currently active.
-    wrong_clocks: Vec<Episode>,
+    skewed_clocks: Vec<AgeingEpisode>,
     /// The earliest time at which the next operator-requested restart may happen, in milliseconds.
     next_restart_ms: u64,
-    store: Option<StoreOutages>,
+    store: Option<StoreFaultInjector>,
 }
 
 impl FaultInjector {
     /// Creates an injector that picks random faults according to `profile`.
-    pub(crate) fn new(mut rng: Rng, profile: Profile) -> Self {
-        let kinds = kinds(profile, &mut rng);
-        Self { kinds, ..Self::planned(rng, &[], false) }
+    pub(crate) fn new(mut rng: Rng, profile: FaultProfile) -> Self {
+        let kinds = kinds_for_profile(profile, &mut rng);
+        Self { kinds, ..Self::scripted(rng, &[], false) }
     }
 
     /// Also injects the given clock jumps and long node outages.
-    pub(crate) fn age(&mut self, episodes: Vec<Episode>) {
+    pub(crate) fn enable_ageing(&mut self, episodes: Vec<AgeingEpisode>) {
         self.ageing = episodes;
     }
 
     /// Also injects silent log corruption.
-    pub(crate) fn damage_logs(&mut self, mut rng: Rng) {
+    pub(crate) fn enable_log_corruption(&mut self, mut rng: Rng) {
         let first_at = rng.within(500, 4000);
-        self.damage = Some((rng, first_at));
+        self.log_corruption = Some((rng, first_at));
     }
 
     /// Also injects the given object store outages.
-    pub(super) fn fail_store(&mut self, trouble: StoreOutages) {
-        self.store = Some(trouble);
+    pub(super) fn enable_store_outages(&mut self, outages: StoreFaultInjector) {
+        self.store = Some(outages);
     }
 
     /// Removes the fault kinds that match `is_excluded` from the random selection.
-    pub(crate) fn leave_out(&mut self, is_out: impl Fn(Kind) -> bool) {
-        self.kinds.retain(|kind| !is_out(*kind));
+    pub(crate) fn exclude_kinds(&mut self, is_excluded: impl Fn(ClusterFaultKind) -> bool) {
+        self.kinds.retain(|kind| !is_excluded(*kind));
     }
 
     /// Creates an injector for exactly the faults that a scenario lists. With `should_time_power_loss`, each
     /// power loss first waits briefly until the node has committed but unflushed metadata.
-    pub(crate) fn planned(rng: Rng, faults: &[PlannedFault], lies_in_wait: bool) -> Self {
+    pub(crate) fn scripted(rng: Rng, faults: &[PlannedFault], should_time_power_loss: bool) -> Self {
         let mut planned = faults.to_vec();
         planned.sort_by_key(|planned| planned.at_ms);
         Self {
             rng,
             kinds: Vec::new(),
             planned: planned.into(),
-            lies_in_wait,
+            should_time_power_loss,
             now_ms: 0,
             ongoing: Vec::new(),
-            damage: None,
+            log_corruption: None,
             ageing: Vec::new(),
-            wrong_clocks: Vec::new(),
+            skewed_clocks: Vec::new(),
             next_restart_ms: 0,
             store: None,
         }
     }
 
     /// Injects faults for `duration_ms` simulated milliseconds, or until the run stops.
-    pub(crate) async fn make(&mut self, cluster: &mut Cluster, ms: u64) {
+    pub(crate) async fn run(&mut self, cluster: &mut SimCluster, duration_ms: u64) {
         let mut next_at = self.rng.within(200, 1500);
-        while self.now_ms < ms && !cluster.world.is_stopping() {
-            cluster.pass(10).await;
+        while self.now_ms < duration_ms && !cluster.world.is_stopping() {
+            cluster.run_for(10).await;
             self.now_ms += 10;
-            self.end_what_is_due(cluster).await;
+            self.recover_due_faults(cluster).await;
             while self.planned.front().is_some_and(|planned| planned.at_ms <= self.now_ms) {
                 if let Some(PlannedFault { fault, .. }) = self.planned.pop_front() {
-                    self.carry_out(cluster, &fault).await;
+                    self.inject_scripted(cluster, &fault).await;
                 }
             }
-            self.damage_if_due(cluster);
-            self.age_if_due(cluster);
+            self.corrupt_log_if_due(cluster);
+            self.apply_ageing_if_due(cluster);
             if let Some(store) = &mut self.store {
                 store.step(cluster, self.now_ms);
             }
-            self.restart_if_wanted(cluster).await;
+            self.restart_if_requested(cluster).await;
             if self.now_ms >= next_at && !self.kinds.is_empty() {
                 if self.ongoing.len() < 3 {
                     let kind = *self.rng.pick(&self.kinds);
-                    self.begin(cluster, kind).await;
+                    self.inject_random(cluster, kind).await;
                 }
                 if self.rng.happens(300) {
-                    cluster.compare();
+                    cluster.compare_logs();
                 }
                 next_at = self.now_ms + self.rng.within(50, 2500);
             }
         }
-        cluster.compare();
-        self.end_the_doomed(cluster);
+        cluster.compare_logs();
+        self.crash_pending_nodes(cluster);
     }
 
     /// Performs the scheduled crashes of nodes with a frozen or failed disk, although fault injection has
     /// ended. A disk error can surface after the disk has recovered, and leaves its log offline until the next
     /// start.
-    fn end_the_doomed(&mut self, cluster: &mut Cluster) {
-        for (_, undo) in std::mem::take(&mut self.ongoing) {
-            if let Undo::Thaw(at, how) = undo {
-                self.thaw(cluster, at, how);
+    fn crash_pending_nodes(&mut self, cluster: &mut SimCluster) {
+        for (_, recovery) in std::mem::take(&mut self.ongoing) {
+            if let FaultRecovery::Crash(index, crash_kind) = recovery {
+                self.crash_node_with_failed_disk(cluster, index, crash_kind);
             }
         }
     }
 
     /// Crashes a machine whose disk is frozen or has failed. A scripted crash happens as specified. A random
     /// crash is limited by the fault budget, which other faults may have used meanwhile.
-    fn thaw(&self, cluster: &mut Cluster, at: usize, how: End) {
-        let how = if self.is_drawn() { cluster.bound(at, how) } else { how };
-        cluster.end_if_running(at, how);
+    fn crash_node_with_failed_disk(&self, cluster: &mut SimCluster, index: usize, crash_kind: CrashKind) {
+        let crash_kind =
+            if self.is_random() { cluster.limit_crash_kind(index, crash_kind) } else { crash_kind };
+        cluster.crash_if_running(index, crash_kind);
     }
 
     /// Whether the faults are random. Otherwise a scenario specifies when each node starts.
-    const fn is_drawn(&self) -> bool {
-        !self.kinds.is_empty() || self.damage.is_some()
+    const fn is_random(&self) -> bool {
+        !self.kinds.is_empty() || self.log_corruption.is_some()
     }
 
     /// If a corruption is due, corrupts a log of a random node and schedules that node's crash, so that its
     /// next incarnation sees the damage.
-    fn damage_if_due(&mut self, cluster: &mut Cluster) {
-        let Some((rng, due)) = self.damage.as_mut().filter(|(_, due)| *due <= self.now_ms) else { return };
+    fn corrupt_log_if_due(&mut self, cluster: &mut SimCluster) {
+        let Some((rng, due)) = self.log_corruption.as_mut().filter(|(_, due)| *due <= self.now_ms) else {
+            return;
+        };
         *due = self.now_ms + rng.within(300, 3000);
-        let awake = cluster.awake();
-        if !awake.is_empty() {
-            let at = *rng.pick(&awake);
-            if cluster.damage_log(at, rng) {
+        let active = cluster.active_machines();
+        if !active.is_empty() {
+            let index = *rng.pick(&active);
+            if cluster.damage_log(index, rng) {
                 let ends_at = self.now_ms + rng.within(0, 1500);
-                self.ongoing.push((ends_at, Undo::Thaw(at, End::Kill)));
+                self.ongoing.push((ends_at, FaultRecovery::Crash(index, CrashKind::Kill)));
             }
         }
     }
 
     /// Restarts the node that the simulated topic operator requested, if all nodes are running. Pauses between
     /// restarts leave time for the other faults.
-    async fn restart_if_wanted(&mut self, cluster: &mut Cluster) {
-        let Some(node) = cluster.world.history().restart_wanted.take() else { return };
-        let at = node as usize - 1;
-        let is_quiet = cluster.awake().len() == cluster.len() && !cluster.machines[at].disk().is_frozen();
-        if self.now_ms < self.next_restart_ms || !is_quiet || !cluster.may_die(at) {
+    async fn restart_if_requested(&mut self, cluster: &mut SimCluster) {
+        let Some(node) = cluster.world.history().requested_restart.take() else { return };
+        let index = node as usize - 1;
+        let is_healthy =
+            cluster.active_machines().len() == cluster.len() && !cluster.machines[index].disk().is_frozen();
+        if self.now_ms < self.next_restart_ms || !is_healthy || !cluster.can_crash(index) {
             return;
         }
         self.next_restart_ms = self.now_ms + 2500;
         if self.rng.happens(500) {
-            cluster.stop(at).await;
+            cluster.stop(index).await;
         } else {
-            cluster.end(at, End::Kill);
+            cluster.crash(index, CrashKind::Kill);
         }
-        self.later(0, 100, Undo::Start(at));
+        self.schedule_recovery(0, 100, FaultRecovery::Start(index));
     }
 
     /// Starts and ends the clock skews and long node outages that are due.
-    fn age_if_due(&mut self, cluster: &mut Cluster) {
+    fn apply_ageing_if_due(&mut self, cluster: &mut SimCluster) {
         let now = self.now_ms;
-        for ended in self.wrong_clocks.extract_if(.., |episode| episode.until_ms <= now) {
-            cluster.world.note(format_args!("the end of {ended:?}"));
+        for ended in self.skewed_clocks.extract_if(.., |episode| episode.until_ms <= now) {
+            cluster.world.record_key_event(format_args!("the end of {ended:?}"));
             cluster.machine(ended.node - 1).set_clock(0);
         }
         for episode in self.ageing.extract_if(.., |episode| episode.from_ms <= now) {
-            let at = episode.node - 1;
-            if !cluster.awake().contains(&at) {
+            let index = episode.node - 1;
+            if !cluster.active_machines().contains(&index) {
                 continue;
             }
-            cluster.world.note(format_args!("{episode:?}"));
+            cluster.world.record_key_event(format_args!("{episode:?}"));
             match episode.kind {
-                Ageing::WrongClock { ahead_ms } => {
-                    cluster.machine(at).set_clock(ahead_ms);
-                    self.wrong_clocks.push(episode);
+                AgeingFault::ClockSkew { ahead_ms } => {
+                    cluster.machine(index).set_clock(ahead_ms);
+                    self.skewed_clocks.push(episode);
                 }
-                Ageing::Absence if cluster.may_die(at) => {
-                    cluster.end(at, End::Kill);
-                    self.ongoing.push((episode.until_ms, Undo::Start(at)));
+                AgeingFault::LongOutage if cluster.can_crash(index) => {
+                    cluster.crash(index, CrashKind::Kill);
+                    self.ongoing.push((episode.until_ms, FaultRecovery::Start(index)));
                 }
-                Ageing::Absence => {}
+                AgeingFault::LongOutage => {}
             }
         }
     }
 
-    async fn end_what_is_due(&mut self, cluster: &mut Cluster) {
+    async fn recover_due_faults(&mut self, cluster: &mut SimCluster) {
         let now = self.now_ms;
-        let due: Vec<Undo> =
-            self.ongoing.extract_if(.., |(at, _)| *at <= now).map(|(_, undo)| undo).collect();
-        for undo in due {
-            match undo {
-                Undo::Start(at) => {
-                    self.start(cluster, at).await;
+        let due: Vec<FaultRecovery> =
+            self.ongoing.extract_if(.., |(at, _)| *at <= now).map(|(_, recovery)| recovery).collect();
+        for recovery in due {
+            match recovery {
+                FaultRecovery::Start(at) => {
+                    self.try_start(cluster, at).await;
                 }
-                Undo::GoOn(at) => cluster.machine(at).go_on(),
-                Undo::Mend(cuts) => cuts.into_iter().for_each(|(from, to)| cluster.world.net.mend(from, to)),
-                Undo::GoodDisk(at) => cluster.machine(at).inject(DiskFaults::default()),
-                Undo::Thaw(at, how) => {
-                    self.thaw(cluster, at, how);
-                    if self.is_drawn() {
-                        self.start_later(at);
+                FaultRecovery::Resume(at) => cluster.machine(at).resume(),
+                FaultRecovery::UnblockLinks(links) => {
+                    links.into_iter().for_each(|(from, to)| cluster.world.net.unblock_link(from, to))
+                }
+                FaultRecovery::ClearDiskFaults(at) => {
+                    cluster.machine(at).inject_disk_faults(DiskFaults::default())
+                }
+                FaultRecovery::Crash(at, crash_kind) => {
+                    self.crash_node_with_failed_disk(cluster, at, crash_kind);
+                    if self.is_random() {
+                        self.schedule_start(at);
                     }
                 }
             }
         }
-        if !self.is_drawn() {
+        if !self.is_random() {
             return;
         }
         // Restart any node that halted on its own, as a supervisor would.
         for at in 0..cluster.len() {
-            let is_expected =
-                self.ongoing.iter().any(|(_, undo)| matches!(undo, Undo::Start(of) if *of == at));
+            let is_expected = self
+                .ongoing
+                .iter()
+                .any(|(_, recovery)| matches!(recovery, FaultRecovery::Start(scheduled) if *scheduled == at));
             if cluster.machines[at].node().is_none() && !is_expected {
-                self.start_later(at);
+                self.schedule_start(at);
             }
         }
     }
 
     /// Injects one scripted fault of a scenario.
-    async fn carry_out(&mut self, cluster: &mut Cluster, fault: &Fault) {
-        cluster.world.note(format_args!("{fault:?}"));
-        let place = |node: usize| node - 1;
+    async fn inject_scripted(&mut self, cluster: &mut SimCluster, fault: &Fault) {
+        cluster.world.record_key_event(format_args!("{fault:?}"));
+        let index_of = |node: usize| node - 1;
         match *fault {
-            Fault::Kill { node } => cluster.end_if_running(place(node), End::Kill),
+            Fault::Kill { node } => cluster.crash_if_running(index_of(node), CrashKind::Kill),
             Fault::PowerCut { node } => {
-                if self.lies_in_wait {
-                    cluster.await_unflushed_metadata(place(node), 300).await;
+                if self.should_time_power_loss {
+                    cluster.await_unflushed_metadata(index_of(node), 300).await;
                 }
-                cluster.end_if_running(place(node), End::PowerCut);
+                cluster.crash_if_running(index_of(node), CrashKind::PowerLoss);
             }
             Fault::DieAfter { node, operations, loses_power } => {
-                cluster.machines[place(node)].disk().freeze_after(u64::from(operations));
-                let how = if loses_power { End::PowerCut } else { End::Kill };
-                self.later(20, 100, Undo::Thaw(place(node), how));
+                cluster.machines[index_of(node)].disk().freeze_after(u64::from(operations));
+                let crash_kind = if loses_power { CrashKind::PowerLoss } else { CrashKind::Kill };
+                self.schedule_recovery(20, 100, FaultRecovery::Crash(index_of(node), crash_kind));
             }
             Fault::FlushError { node } => {
                 cluster
-                    .machine(place(node))
-                    .inject(DiskFaults { sync_error_permille: 1000, ..DiskFaults::default() });
-                self.later(50, 200, Undo::Thaw(place(node), End::Kill));
-                self.later(0, 40, Undo::GoodDisk(place(node)));
+                    .machine(index_of(node))
+                    .inject_disk_faults(DiskFaults { sync_error_permille: 1000, ..DiskFaults::default() });
+                self.schedule_recovery(50, 200, FaultRecovery::Crash(index_of(node), CrashKind::Kill));
+                self.schedule_recovery(0, 40, FaultRecovery::ClearDiskFaults(index_of(node)));
             }
-            Fault::Start { node } => cluster.start(place(node)).await,
-            Fault::Stop { node } => cluster.stop(place(node)).await,
+            Fault::Start { node } => cluster.start(index_of(node)).await,
+            Fault::Stop { node } => cluster.stop(index_of(node)).await,
             Fault::EmptyDisk { node } => {
-                cluster.end_if_running(place(node), End::Kill);
-                cluster.machine(place(node)).wipe();
-                cluster.lost_disk(place(node));
+                cluster.crash_if_running(index_of(node), CrashKind::Kill);
+                cluster.machine(index_of(node)).wipe();
+                cluster.record_disk_loss(index_of(node));
             }
-            Fault::SetClock { node, ahead_ms } => cluster.machine(place(node)).set_clock(ahead_ms),
-            Fault::Pause { node } => cluster.machine(place(node)).stand_still(),
-            Fault::Resume { node } => cluster.machine(place(node)).go_on(),
+            Fault::SetClock { node, ahead_ms } => cluster.machine(index_of(node)).set_clock(ahead_ms),
+            Fault::Pause { node } => cluster.machine(index_of(node)).suspend(),
+            Fault::Resume { node } => cluster.machine(index_of(node)).resume(),
             Fault::LogError { .. }
             | Fault::CorruptLog { .. }
             | Fault::DamageLog { .. }
@@ -353,170 +375,185 @@ impl FaultInjector {
             }
             // In this driver all clients share one machine, so faults of individual clients do not apply.
             Fault::PauseClient { .. } | Fault::ResumeClient { .. } | Fault::KillClient { .. } => {}
-            Fault::Cut { from, to, is_cut } => cluster.set_cut(place(from), place(to), is_cut),
-            Fault::Isolate { node, is_cut } => {
-                for other in (0..cluster.len()).filter(|other| *other != place(node)) {
-                    cluster.set_cut(place(node), other, is_cut);
-                    cluster.set_cut(other, place(node), is_cut);
+            Fault::Cut { from, to, is_cut: is_blocked } => {
+                cluster.set_link_blocked(index_of(from), index_of(to), is_blocked)
+            }
+            Fault::Isolate { node, is_cut: is_blocked } => {
+                for other in (0..cluster.len()).filter(|other| *other != index_of(node)) {
+                    cluster.set_link_blocked(index_of(node), other, is_blocked);
+                    cluster.set_link_blocked(other, index_of(node), is_blocked);
                 }
             }
             Fault::SlowLinks { node, factor } => {
-                let others = (0..cluster.len()).filter(|other| *other != place(node));
-                let cuts =
-                    others.map(|other| (cluster.ip(place(node)), cluster.ip(other))).collect::<Vec<_>>();
-                cuts.iter().for_each(|(from, to)| cluster.world.net.cut(*from, *to));
-                self.later(u64::from(factor), u64::from(factor) * 10, Undo::Mend(cuts));
+                let others = (0..cluster.len()).filter(|other| *other != index_of(node));
+                let links =
+                    others.map(|other| (cluster.ip(index_of(node)), cluster.ip(other))).collect::<Vec<_>>();
+                links.iter().for_each(|(from, to)| cluster.world.net.block_link(*from, *to));
+                self.schedule_recovery(
+                    u64::from(factor),
+                    u64::from(factor) * 10,
+                    FaultRecovery::UnblockLinks(links),
+                );
             }
             Fault::SlowDisk { node, permille, max_ms } => {
                 cluster
-                    .machine(place(node))
-                    .inject(DiskFaults { slow_permille: permille, ..DiskFaults::default() });
-                self.later(max_ms, max_ms * 10, Undo::GoodDisk(place(node)));
+                    .machine(index_of(node))
+                    .inject_disk_faults(DiskFaults { slow_permille: permille, ..DiskFaults::default() });
+                self.schedule_recovery(max_ms, max_ms * 10, FaultRecovery::ClearDiskFaults(index_of(node)));
             }
         }
     }
 
-    fn later(&mut self, ms_from: u64, ms_to: u64, undo: Undo) {
-        let at = self.now_ms + self.rng.within(ms_from, ms_to);
-        self.ongoing.push((at, undo));
+    fn schedule_recovery(&mut self, min_ms: u64, max_ms: u64, recovery: FaultRecovery) {
+        let due_ms = self.now_ms + self.rng.within(min_ms, max_ms);
+        self.ongoing.push((due_ms, recovery));
     }
 
     /// Starts a node and returns `true`, unless its disk is failing. A real broker does not start with an
     /// unwritable log directory either, so the start is then retried shortly afterwards.
-    async fn start(&mut self, cluster: &mut Cluster, at: usize) -> bool {
-        let is_sound = !cluster.machines[at].disk().is_failing();
-        if is_sound {
-            cluster.start(at).await;
+    async fn try_start(&mut self, cluster: &mut SimCluster, index: usize) -> bool {
+        let is_disk_healthy = !cluster.machines[index].disk().is_failing();
+        if is_disk_healthy {
+            cluster.start(index).await;
         } else {
-            self.ongoing.push((self.now_ms + 50, Undo::Start(at)));
+            self.ongoing.push((self.now_ms + 50, FaultRecovery::Start(index)));
         }
-        is_sound
+        is_disk_healthy
     }
 
-    fn start_later(&mut self, at: usize) {
-        self.later(0, 4000, Undo::Start(at));
+    fn schedule_start(&mut self, index: usize) {
+        self.schedule_recovery(0, 4000, FaultRecovery::Start(index));
     }
 
-    async fn begin(&mut self, cluster: &mut Cluster, kind: Kind) {
-        let awake = cluster.awake();
-        if awake.is_empty() {
+    async fn inject_random(&mut self, cluster: &mut SimCluster, kind: ClusterFaultKind) {
+        let active = cluster.active_machines();
+        if active.is_empty() {
             return;
         }
-        let at = *self.rng.pick(&awake);
+        let index = *self.rng.pick(&active);
         match kind {
-            Kind::Kill => self.end(cluster, at, End::Kill),
-            Kind::PowerCut => self.end(cluster, at, End::PowerCut),
-            Kind::Freeze if cluster.may_die(at) => {
+            ClusterFaultKind::Kill => self.crash_and_schedule_start(cluster, index, CrashKind::Kill),
+            ClusterFaultKind::PowerCut => self.crash_and_schedule_start(cluster, index, CrashKind::PowerLoss),
+            ClusterFaultKind::Freeze if cluster.can_crash(index) => {
                 let range = *self.rng.pick(&[3, 30, 200]);
                 let operations = self.rng.below(range);
-                let disk = cluster.machines[at].disk();
+                let disk = cluster.machines[index].disk();
                 if operations.is_multiple_of(2) {
                     disk.freeze_after(operations);
                 } else {
                     // Operations on file names are rare, but their order matters, so target a specific kind of
                     // operation.
-                    let kinds = Operation::ALL;
-                    disk.freeze_with(kinds[operations as usize / 2 % kinds.len()], operations % 3);
+                    let kinds = DiskOperation::ALL;
+                    disk.freeze_after_kind(kinds[operations as usize / 2 % kinds.len()], operations % 3);
                 }
-                self.later(20, 300, Undo::Thaw(at, End::PowerCut));
+                self.schedule_recovery(20, 300, FaultRecovery::Crash(index, CrashKind::PowerLoss));
             }
-            Kind::Freeze => {}
-            Kind::StandStill => {
-                cluster.machine(at).stand_still();
-                self.later(100, 5000, Undo::GoOn(at));
+            ClusterFaultKind::Freeze => {}
+            ClusterFaultKind::StandStill => {
+                cluster.machine(index).suspend();
+                self.schedule_recovery(100, 5000, FaultRecovery::Resume(index));
             }
-            Kind::RollingRestart => self.roll(cluster).await,
-            Kind::OneWayCut | Kind::PartialCut | Kind::Isolation | Kind::SlowLink => {
-                self.cut(cluster, at, kind);
+            ClusterFaultKind::RollingRestart => self.rolling_restart(cluster).await,
+            ClusterFaultKind::OneWayCut
+            | ClusterFaultKind::PartialCut
+            | ClusterFaultKind::Isolation
+            | ClusterFaultKind::SlowLink => {
+                self.block_links(cluster, index, kind);
             }
-            Kind::DiskErrors => {
-                let faults = self.disk_errors();
-                let id = cluster.machines[at].id();
-                if !cluster.budget.may_fail_disk(id) {
+            ClusterFaultKind::DiskErrors => {
+                let faults = self.random_disk_errors();
+                let id = cluster.machines[index].id();
+                if !cluster.budget.can_fail_disk(id) {
                     return;
                 }
-                cluster.budget.failed_disk(id);
-                cluster.machine(at).inject(faults);
-                self.later(50, 500, Undo::GoodDisk(at));
+                cluster.budget.record_disk_failure(id);
+                cluster.machine(index).inject_disk_faults(faults);
+                self.schedule_recovery(50, 500, FaultRecovery::ClearDiskFaults(index));
                 // A failed log stays offline until its node restarts.
-                self.later(500, 1500, Undo::Thaw(at, End::Kill));
+                self.schedule_recovery(500, 1500, FaultRecovery::Crash(index, CrashKind::Kill));
             }
-            Kind::SlowDisk => {
+            ClusterFaultKind::SlowDisk => {
                 let slow_permille = *self.rng.pick(&[50, 500, 1000]);
                 let is_stalled = self.rng.happens(300);
-                cluster.machine(at).inject(DiskFaults { slow_permille, is_stalled, ..DiskFaults::default() });
-                self.later(50, 1500, Undo::GoodDisk(at));
+                cluster.machine(index).inject_disk_faults(DiskFaults {
+                    slow_permille,
+                    is_stalled,
+                    ..DiskFaults::default()
+                });
+                self.schedule_recovery(50, 1500, FaultRecovery::ClearDiskFaults(index));
             }
-            Kind::KillAll if awake.iter().any(|at| !cluster.may_die(*at)) => {}
-            Kind::KillAll => {
-                let how = cluster.budget.bound_all();
-                for at in cluster.awake() {
-                    cluster.end(at, how);
-                    self.start_later(at);
+            ClusterFaultKind::KillAll if active.iter().any(|index| !cluster.can_crash(*index)) => {}
+            ClusterFaultKind::KillAll => {
+                let crash_kind = cluster.budget.crash_kind_for_all();
+                for index in cluster.active_machines() {
+                    cluster.crash(index, crash_kind);
+                    self.schedule_start(index);
                 }
             }
-            Kind::EmptyDisk => {
-                let is_dying = self.ongoing.iter().any(|(_, undo)| matches!(undo, Undo::Thaw(..)));
-                if is_dying || !cluster.may_lose_disk(at) {
+            ClusterFaultKind::EmptyDisk => {
+                let is_crash_pending =
+                    self.ongoing.iter().any(|(_, recovery)| matches!(recovery, FaultRecovery::Crash(..)));
+                if is_crash_pending || !cluster.can_lose_disk(index) {
                     return;
                 }
-                cluster.end(at, End::Kill);
-                cluster.machine(at).wipe();
-                cluster.lost_disk(at);
-                self.start_later(at);
+                cluster.crash(index, CrashKind::Kill);
+                cluster.machine(index).wipe();
+                cluster.record_disk_loss(index);
+                self.schedule_start(index);
             }
         }
     }
 
-    fn end(&mut self, cluster: &mut Cluster, at: usize, how: End) {
-        if !cluster.may_die(at) {
+    fn crash_and_schedule_start(&mut self, cluster: &mut SimCluster, index: usize, crash_kind: CrashKind) {
+        if !cluster.can_crash(index) {
             return;
         }
-        let how = cluster.bound(at, how);
-        cluster.end(at, how);
-        self.start_later(at);
+        let crash_kind = cluster.limit_crash_kind(index, crash_kind);
+        cluster.crash(index, crash_kind);
+        self.schedule_start(index);
     }
 
     /// Shuts down and restarts the nodes one after another. Stops early if a node cannot restart immediately.
-    async fn roll(&mut self, cluster: &mut Cluster) {
-        for at in cluster.awake() {
-            if cluster.machines[at].node().is_none() || cluster.world.is_stopping() {
+    async fn rolling_restart(&mut self, cluster: &mut SimCluster) {
+        for index in cluster.active_machines() {
+            if cluster.machines[index].node().is_none() || cluster.world.is_stopping() {
                 continue;
             }
-            cluster.stop(at).await;
-            cluster.pass(self.rng.within(10, 300)).await;
-            if !self.start(cluster, at).await {
+            cluster.stop(index).await;
+            cluster.run_for(self.rng.within(10, 300)).await;
+            if !self.try_start(cluster, index).await {
                 return; // an operator would not stop the next node before this one is back
             }
-            cluster.pass(self.rng.within(10, 1500)).await;
+            cluster.run_for(self.rng.within(10, 1500)).await;
         }
     }
 
-    fn cut(&mut self, cluster: &Cluster, at: usize, kind: Kind) {
-        let others: Vec<usize> = (0..cluster.len()).filter(|other| *other != at).collect();
+    fn block_links(&mut self, cluster: &SimCluster, index: usize, kind: ClusterFaultKind) {
+        let others: Vec<usize> = (0..cluster.len()).filter(|other| *other != index).collect();
         if others.is_empty() {
             return;
         }
-        let (here, other) = (cluster.ip(at), cluster.ip(*self.rng.pick(&others)));
-        let cuts: Vec<_> = match kind {
-            Kind::OneWayCut if self.rng.happens(500) => {
-                others.iter().map(|to| (here, cluster.ip(*to))).collect()
+        let (local_ip, other) = (cluster.ip(index), cluster.ip(*self.rng.pick(&others)));
+        let links: Vec<_> = match kind {
+            ClusterFaultKind::OneWayCut if self.rng.happens(500) => {
+                others.iter().map(|to| (local_ip, cluster.ip(*to))).collect()
             }
-            Kind::OneWayCut => vec![(here, other)],
-            Kind::Isolation => {
-                others.iter().flat_map(|to| [(here, cluster.ip(*to)), (cluster.ip(*to), here)]).collect()
-            }
-            _ => vec![(here, other), (other, here)],
+            ClusterFaultKind::OneWayCut => vec![(local_ip, other)],
+            ClusterFaultKind::Isolation => others
+                .iter()
+                .flat_map(|to| [(local_ip, cluster.ip(*to)), (cluster.ip(*to), local_ip)])
+                .collect(),
+            _ => vec![(local_ip, other), (other, local_ip)],
         };
-        cluster.world.note(format_args!("{kind:?}: {cuts:?}"));
-        for (from, to) in &cuts {
-            cluster.world.net.cut(*from, *to);
+        cluster.world.record_key_event(format_args!("{kind:?}: {links:?}"));
+        for (from, to) in &links {
+            cluster.world.net.block_link(*from, *to);
         }
-        let (from, to) = if kind == Kind::SlowLink { (20, 200) } else { (100, 6000) };
-        self.later(from, to, Undo::Mend(cuts));
+        let (from, to) = if kind == ClusterFaultKind::SlowLink { (20, 200) } else { (100, 6000) };
+        self.schedule_recovery(from, to, FaultRecovery::UnblockLinks(links));
     }
 
-    fn disk_errors(&mut self) -> DiskFaults {
+    fn random_disk_errors(&mut self) -> DiskFaults {
         match self.rng.below(2) {
             0 => DiskFaults { append_error_permille: *self.rng.pick(&[20, 200]), ..DiskFaults::default() },
             _ => DiskFaults { sync_error_permille: *self.rng.pick(&[50, 500]), ..DiskFaults::default() },

@@ -1,22 +1,24 @@
 //! Checks the state of the nodes at the end of a run against the final metadata, in which operators may have
 //! added partitions and changed settings.
 
-use super::Cluster;
+use super::SimCluster;
 use crate::whole::client::TopicInfo;
-use crate::whole::machine::Machine;
+use crate::whole::machine::SimMachine;
 use highwater_broker::node::Node;
 use highwater_broker::partition::Partition;
 use highwater_core::ids::{TopicId, TopicPartition};
 use highwater_core::metadata::MetadataImage;
 use highwater_protocol::Uuid;
 
-impl Cluster {
+impl SimCluster {
     /// Looks a workload topic up in the newest metadata. Reports O46 if it is missing, because no client
     /// deletes these topics.
-    pub(super) fn topic_now(&self, name: &str) -> Option<TopicInfo> {
+    pub(super) fn current_topic(&self, name: &str) -> Option<TopicInfo> {
         let image = self.newest_image()?;
         let Some(topic) = image.topic(name) else {
-            self.world.history().complain("O46", format_args!("{name} is missing although no client deleted it"));
+            self.world
+                .history()
+                .report_violation("O46", format_args!("{name} is missing although no client deleted it"));
             return None;
         };
         Some(TopicInfo { name: name.to_owned(), id: Uuid(topic.id.0), partitions: topic.partition_count() })
@@ -24,14 +26,15 @@ impl Cluster {
 
     /// O46: checks that each node hosts exactly the replicas that its metadata assign to it, with the right
     /// roles and settings.
-    pub(super) fn replicas_follow_metadata(&self) -> Result<(), String> {
-        self.machines.iter().filter_map(Machine::node).try_for_each(|node| {
-            follows_metadata(node, &node.image()).map_err(|why| format!("node {}: {why}", node.id()))
+    pub(super) fn check_replicas_match_metadata(&self) -> Result<(), String> {
+        self.machines.iter().filter_map(SimMachine::node).try_for_each(|node| {
+            check_node_matches_metadata(node, &node.image())
+                .map_err(|reason| format!("node {}: {reason}", node.id()))
         })
     }
 }
 
-fn follows_metadata(node: &Node, image: &MetadataImage) -> Result<(), String> {
+fn check_node_matches_metadata(node: &Node, image: &MetadataImage) -> Result<(), String> {
     let mut assigned = 0;
     for topic in image.topics() {
         for (index, state) in topic.partitions.iter().filter(|(_, state)| state.replicas.contains(&node.id()))
@@ -40,31 +43,34 @@ fn follows_metadata(node: &Node, image: &MetadataImage) -> Result<(), String> {
             let name = format!("{} {index}", topic.name);
             let id = TopicPartition { topic_id: topic.id, partition: *index };
             let partition = node.partition_table().get(id).ok_or_else(|| format!("{name} is not open"))?;
-            let leads_in = partition
-                .inspect(|replica, _| replica.leader_epoch())
-                .map_err(|broken| broken.to_string())?;
-            if leads_in != (state.leader == Some(node.id())).then_some(state.leader_epoch) {
-                return Err(format!("{name} leads in {leads_in:?}, but the metadata contain {state:?}"));
+            let leader_epoch =
+                partition.inspect(|replica, _| replica.leader_epoch()).map_err(|error| error.to_string())?;
+            if leader_epoch != (state.leader == Some(node.id())).then_some(state.leader_epoch) {
+                return Err(format!("{name} leads in {leader_epoch:?}, but the metadata contain {state:?}"));
             }
-            follows_settings(node, image, topic.id, &partition).map_err(|why| format!("{name} {why}"))?;
+            check_settings_match_metadata(node, image, topic.id, &partition)
+                .map_err(|reason| format!("{name} {reason}"))?;
         }
     }
-    let held = node.partition_table().all().len();
-    if held != assigned {
-        return Err(format!("it hosts {held} replicas, but the metadata assign it {assigned}"));
+    let open = node.partition_table().all().len();
+    if open != assigned {
+        return Err(format!("it hosts {open} replicas, but the metadata assign it {assigned}"));
     }
     Ok(())
 }
 
-fn follows_settings(
+fn check_settings_match_metadata(
     node: &Node,
     image: &MetadataImage,
     topic: TopicId,
     partition: &Partition,
 ) -> Result<(), String> {
-    let config = image.topic_config(node.id(), node.fixed(), topic);
+    let config = image.topic_config(node.id(), node.static_config(), topic);
     if *partition.config() != config {
-        return Err(format!("has the settings {:?}, but the metadata specify {config:?}", partition.config()));
+        return Err(format!(
+            "has the settings {:?}, but the metadata specify {config:?}",
+            partition.config()
+        ));
     }
     let expected = (
         (
@@ -74,16 +80,16 @@ fn follows_settings(
         ),
         (i64::from(config.segment_bytes), i64::from(config.index_interval_bytes), config.retention_ms),
     );
-    let found = partition.inspect(|replica, log| {
+    let actual = partition.inspect(|replica, log| {
         let (settings, log) = (replica.settings(), log.config());
         (
             (settings.min_isr as i64, settings.acks_durable, settings.flush_messages),
             (i64::from(log.segment_bytes), i64::from(log.index_interval_bytes), log.retention_ms),
         )
     });
-    match found {
-        Ok(found) if found != expected => {
-            Err(format!("uses {found:?}, but its settings specify {expected:?}"))
+    match actual {
+        Ok(actual) if actual != expected => {
+            Err(format!("uses {actual:?}, but its settings specify {expected:?}"))
         }
         _ => Ok(()),
     }

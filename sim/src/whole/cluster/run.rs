@@ -1,25 +1,25 @@
 //! Runs one cluster simulation. The seed determines the cluster's size, its settings, the faults and the
 //! workload.
 
-use super::faults::{FaultInjector, KINDS, Kind};
-use super::store_faults::StoreOutages;
-use super::{Cluster, Disaster, liveness};
-use crate::direct::{PlannedFault, Profile};
+use super::faults::{ClusterFaultKind, FAULT_KINDS, FaultInjector};
+use super::store_faults::StoreFaultInjector;
+use super::{DisasterKind, SimCluster, liveness};
+use crate::direct::{FaultProfile, PlannedFault};
 use crate::shared::ageing;
-use crate::shared::migrants;
+use crate::shared::group_members;
 use crate::shared::rng::Rng;
-use crate::shared::scenario::{Reshape, Scenario, Workload};
+use crate::shared::scenario::{ReconfigurationKind, Scenario, Workload};
 use crate::shared::schemas;
 use crate::shared::small_scale::SMALL_STEPS;
-use crate::whole::client::{CLIENTS_HOST, Client, TopicInfo, World};
-use crate::whole::machine::End;
+use crate::whole::client::{CLIENTS_HOST, SimClient, SimWorld, TopicInfo};
+use crate::whole::machine::CrashKind;
 use crate::whole::network::NetFaults;
-use crate::whole::run::{self, RunResult, Shared};
+use crate::whole::run::{self, RunResult, WorldSlot};
 use crate::whole::store::RunStore;
-use crate::whole::workload::farewell::Leaver;
-use crate::whole::workload::sharing::{SHARERS, Sharer};
-use crate::whole::workload::tools::{self, Tool};
-use crate::whole::workload::{self, commons, deadlines, guarded, mortal, told};
+use crate::whole::workload::last_member::LeavingMember;
+use crate::whole::workload::share_group::{SHARE_GROUP, ShareGroupMember};
+use crate::whole::workload::tools::{self, AdminTool};
+use crate::whole::workload::{self, acl_clients, deadlines, failing_clients, mixed_topic, scripted};
 use highwater_core::config::ConfigMap;
 use highwater_core::guard::Guard;
 use highwater_core::security::ListenerSettings;
@@ -28,10 +28,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a client may take to finish after the stop signal.
-const CLIENTS_END_MAX: Duration = Duration::from_secs(60);
+const CLIENT_STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The probability, in thousandths, that a run ends by skipping several days to check expiry.
-const DAYS_PERMILLE: u32 = 200;
+const EXPIRY_CHECK_PERMILLE: u32 = 200;
 
 /// The probability, in thousandths, that a run ends with a disaster if its plan allows one and it does not
 /// check expiry.
@@ -45,21 +45,21 @@ const STORE_PERMILLE: u32 = 500;
 
 /// `RESHAPE_SALT` and the following salts are XORed into the seed to give each optional feature its own
 /// generator. Adding a feature therefore does not change the other random choices of existing seeds.
-const SHAPE: u64 = 0x5348_4150_4500_0000;
-const ROAMING: u64 = 0x524f_414d_0000_0000;
-const SHARING: u64 = 0x5348_4152_4500_0000;
-const KEEPING: u64 = 0x4b45_4550_0000_0000;
-const ACLS: u64 = 0x4143_4c53_0000_0000;
-const DAMAGE: u64 = 0x4441_4d41_4745_0000;
-const TOOLS: u64 = 0x544f_4f4c_5300_0000;
-const MIXING: u64 = 0x4d49_5849_4e47_0000;
-const STRAGGLERS: u64 = 0x5354_5241_4700_0000;
-const AUDITS: u64 = 0x4155_4449_5453_0000;
-const STORE: u64 = 0x5354_4f52_4500_0000;
-const STORE_AUDITS: u64 = 0x4255_434b_4554_0000;
-const LOW_DISKS: u64 = 0x4c4f_5744_4953_4b00;
-const STEPS: u64 = 0x5354_4550_5300_0000;
-const EDGE_CASES: u64 = 0x4544_4745_0000_0000;
+const RESHAPE_SALT: u64 = 0x5348_4150_4500_0000;
+const ADDRESS_CHANGE_SALT: u64 = 0x524f_414d_0000_0000;
+const SHARE_GROUP_SALT: u64 = 0x5348_4152_4500_0000;
+const COMPACTION_SALT: u64 = 0x4b45_4550_0000_0000;
+const ACL_SALT: u64 = 0x4143_4c53_0000_0000;
+const CORRUPTION_SALT: u64 = 0x4441_4d41_4745_0000;
+const TOOLS_SALT: u64 = 0x544f_4f4c_5300_0000;
+const MIXED_TOPIC_SALT: u64 = 0x4d49_5849_4e47_0000;
+const STRAGGLER_SALT: u64 = 0x5354_5241_4700_0000;
+const AUDIT_SALT: u64 = 0x4155_4449_5453_0000;
+const STORE_SALT: u64 = 0x5354_4f52_4500_0000;
+const STORE_AUDIT_SALT: u64 = 0x4255_434b_4554_0000;
+const LOW_DISK_SALT: u64 = 0x4c4f_5744_4953_4b00;
+const SMALL_STEPS_SALT: u64 = 0x5354_4550_5300_0000;
+const EDGE_CASE_SALT: u64 = 0x4544_4745_0000_0000;
 
 /// Short share group timeouts, so that unacknowledged records are redelivered soon and dead members are removed
 /// soon.
@@ -83,49 +83,49 @@ pub struct ClusterPlan {
     /// The seed for all random choices in the run.
     pub seed: u64,
     /// The guards (safety checks in the broker) that are disabled for this run.
-    pub off: Vec<Guard>,
+    pub disabled_guards: Vec<Guard>,
     /// Whether acks=all waits for a disk sync. `None` lets the seed decide.
     pub durable: Option<bool>,
     /// The number of nodes. `None` lets the seed decide.
     pub nodes: Option<usize>,
     /// The duration of fault injection, in simulated milliseconds. `None` lets the seed decide.
-    pub trouble_ms: Option<u64>,
+    pub fault_duration_ms: Option<u64>,
     /// The profile that selects the kinds of random faults.
-    pub profile: Profile,
+    pub profile: FaultProfile,
     /// The scripted faults. With `None`, faults are picked at random according to `profile`.
     pub faults: Option<Vec<PlannedFault>>,
     /// Whether a scripted power loss first waits briefly until the node has committed but unflushed metadata.
-    pub lies_in_wait: bool,
+    pub should_time_power_loss: bool,
     /// The changes that an operator makes to replicas, leaders and voters during the run. `None` lets the seed
     /// decide.
-    pub reshape: Option<Vec<Reshape>>,
+    pub reshape: Option<Vec<ReconfigurationKind>>,
     /// A scripted workload and the partition count of its topic. `None` selects the default workload.
     pub clients: Option<(i32, Workload)>,
     /// Whether nodes sometimes restart at a different address, and a client creates topics that stay idle.
     /// Disabled for seeds recorded before this feature existed.
-    pub roams: bool,
+    pub has_address_changes: bool,
     /// Whether a share group consumes the first topic. Disabled for seeds recorded before this feature existed.
-    pub shares: bool,
+    pub has_share_group: bool,
     /// Whether clients write to a compacted topic. Disabled for seeds recorded before this feature existed.
-    pub keeps: bool,
+    pub has_compacted_topic: bool,
     /// Whether logs may be silently corrupted. Disabled for seeds recorded before this feature existed.
-    pub damages: bool,
+    pub has_log_damage: bool,
     /// Whether clients use transactions.
-    pub transacts: bool,
+    pub has_transactions: bool,
     /// Whether the run has SASL users and ACLs.
     pub has_acls: bool,
     /// Whether a consumer group switches between the classic protocol and the KIP-848 protocol.
-    pub migrates: bool,
+    pub has_group_members: bool,
     /// Whether the run may include schema registry clients. If so, most seeds include them.
     pub has_schemas: bool,
     /// Whether wall clocks jump, nodes stay offline for long periods, and keys of the compacted topic are
     /// deleted permanently.
-    pub ages: bool,
+    pub has_ageing_faults: bool,
     /// Whether a client sends the requests of administrative tools, and the nodes are assigned to racks.
     pub has_tools: bool,
     /// Whether several features use one topic at once, while an operator alters the topics of all features and
     /// restarts their leaders.
-    pub mixes: bool,
+    pub has_mixed_topic: bool,
     /// Whether producers and consumers crash or stall, and deadlines are audited at the end of the run.
     pub has_stragglers: bool,
     /// Whether the run may have an object store. If so, about half of the seeds have one.
@@ -139,52 +139,61 @@ pub struct ClusterPlan {
     /// they are using.
     pub has_edge_cases: bool,
     /// The disasters (faults beyond the fault budget) with which the run may end.
-    pub disasters: Vec<Disaster>,
+    pub disasters: Vec<DisasterKind>,
     /// The parts of the run that are disabled, to find out whether a failure depends on them.
-    pub without: Vec<RunPart>,
+    pub excluded_parts: Vec<RunPart>,
     /// An upper limit on the duration of fault injection, in simulated milliseconds.
-    pub trouble_ms_max: Option<u64>,
+    pub fault_duration_ms_max: Option<u64>,
     /// Whether the oracles that inspect nodes are disabled, so that their cost can be measured.
-    pub is_blind: bool,
+    pub are_oracles_disabled: bool,
     /// Whether to print each trace event as it happens.
     pub is_printing: bool,
 }
 
 impl ClusterPlan {
     /// Returns the default plan for `seed`, with all guards enabled.
-    pub fn of(seed: u64) -> Self {
+    pub fn for_seed(seed: u64) -> Self {
         Self { seed, ..Self::default() }
     }
 
     /// Returns the plan that runs `scenario`, with all guards enabled.
-    pub fn of_scenario(scenario: &Scenario) -> Self {
-        if scenario.drawn {
-            let Scenario { roams, shares, keeps, damages, transacts, has_acls, migrates, .. } = *scenario;
-            return Self {
-                roams,
-                shares,
-                keeps,
-                damages,
-                transacts,
+    pub fn from_scenario(scenario: &Scenario) -> Self {
+        if scenario.is_generated {
+            let Scenario {
+                has_address_changes,
+                has_share_group,
+                has_compacted_topic,
+                has_log_damage,
+                has_transactions,
                 has_acls,
-                migrates,
-                ages: scenario.ages,
+                has_group_members,
+                ..
+            } = *scenario;
+            return Self {
+                has_address_changes,
+                has_share_group,
+                has_compacted_topic,
+                has_log_damage,
+                has_transactions,
+                has_acls,
+                has_group_members,
+                has_ageing_faults: scenario.has_ageing_faults,
                 ..Self::with_extras_of(scenario)
             };
         }
         Self {
             durable: scenario.durable,
             nodes: Some(scenario.nodes),
-            trouble_ms: Some(scenario.seconds * 1000),
+            fault_duration_ms: Some(scenario.seconds * 1000),
             profile: scenario.profile,
             faults: scenario.faults.clone(),
-            reshape: Some(scenario.reshape.clone()),
-            roams: scenario.roams,
-            transacts: scenario.transacts,
+            reshape: Some(scenario.reconfigurations.clone()),
+            has_address_changes: scenario.has_address_changes,
+            has_transactions: scenario.has_transactions,
             has_acls: scenario.has_acls,
-            migrates: scenario.migrates,
-            ages: scenario.ages,
-            clients: scenario.workload.clone().map(|told| (scenario.partitions, told)),
+            has_group_members: scenario.has_group_members,
+            has_ageing_faults: scenario.has_ageing_faults,
+            clients: scenario.workload.clone().map(|scripted| (scenario.partitions, scripted)),
             ..Self::with_extras_of(scenario)
         }
     }
@@ -192,19 +201,19 @@ impl ClusterPlan {
     /// Returns a plan with the optional features that a scenario enables regardless of whether it is random or
     /// scripted.
     fn with_extras_of(scenario: &Scenario) -> Self {
-        let Scenario { has_schemas, has_tools, mixes, has_stragglers, has_store, .. } = *scenario;
-        let disasters = if scenario.has_disasters { Disaster::ALL.into() } else { Vec::new() };
+        let Scenario { has_schemas, has_tools, has_mixed_topic, has_stragglers, has_store, .. } = *scenario;
+        let disasters = if scenario.has_disasters { DisasterKind::ALL.into() } else { Vec::new() };
         Self {
             has_schemas,
             has_tools,
-            mixes,
+            has_mixed_topic,
             has_stragglers,
             has_store,
             has_low_disks: scenario.has_low_disks,
             has_small_steps: scenario.has_small_steps,
             has_edge_cases: scenario.has_edge_cases,
             disasters,
-            ..Self::of(scenario.seed)
+            ..Self::for_seed(scenario.seed)
         }
     }
 }
@@ -250,7 +259,7 @@ pub enum RunPart {
     /// Repeated changes, names used for several resources, and permissions revoked while in use.
     EdgeCases,
     /// All random faults of the given kind.
-    Fault(Kind),
+    Fault(ClusterFaultKind),
 }
 
 impl RunPart {
@@ -276,7 +285,7 @@ impl RunPart {
             Self::SmallSteps,
             Self::EdgeCases,
         ];
-        parts.into_iter().chain(KINDS.map(Self::Fault))
+        parts.into_iter().chain(FAULT_KINDS.map(Self::Fault))
     }
 
     /// Returns the part's name as `HIGHWATER_CLUSTER_WITHOUT` accepts it.
@@ -289,26 +298,28 @@ impl RunPart {
 }
 
 impl ClusterPlan {
-    fn has(&self, part: RunPart) -> bool {
-        !self.without.contains(&part)
+    fn is_enabled(&self, part: RunPart) -> bool {
+        !self.excluded_parts.contains(&part)
     }
 
     /// Whether this plan's seed and options give the run an object store.
-    pub fn draws_store(&self) -> bool {
-        self.has_store && self.has(RunPart::Store) && Rng::new(!self.seed ^ STORE).happens(STORE_PERMILLE)
+    pub fn uses_store(&self) -> bool {
+        self.has_store
+            && self.is_enabled(RunPart::Store)
+            && Rng::new(!self.seed ^ STORE_SALT).happens(STORE_PERMILLE)
     }
 
     /// Returns the environment variable assignments with which the cluster test reproduces this run.
-    fn variables(&self) -> String {
-        let mut variables = run::variables("HIGHWATER_CLUSTER_SEED", self.seed, &self.off);
-        if self.is_blind {
+    fn repro_env_vars(&self) -> String {
+        let mut variables = run::repro_env_vars("HIGHWATER_CLUSTER_SEED", self.seed, &self.disabled_guards);
+        if self.are_oracles_disabled {
             variables += " HIGHWATER_CLUSTER_BLIND=1";
         }
-        if !self.without.is_empty() {
-            let names: Vec<String> = self.without.iter().map(|part| part.name()).collect();
+        if !self.excluded_parts.is_empty() {
+            let names: Vec<String> = self.excluded_parts.iter().map(|part| part.name()).collect();
             variables += &format!(" HIGHWATER_CLUSTER_WITHOUT={}", names.join(","));
         }
-        if let Some(ms) = self.trouble_ms_max {
+        if let Some(ms) = self.fault_duration_ms_max {
             variables += &format!(" HIGHWATER_CLUSTER_MS_MAX={ms}");
         }
         // Pass on the variables that configured this plan.
@@ -323,310 +334,340 @@ impl ClusterPlan {
 
 /// Runs a cluster simulation on a dedicated thread.
 pub fn run(plan: &ClusterPlan) -> RunResult {
-    let whole = plan.clone();
-    let again = format!("{} cargo sim --test cluster", plan.variables());
-    RunResult { again, ..run::on_a_thread(plan.seed, &plan.off, move |shared| whole_run(whole, shared)) }
+    let owned_plan = plan.clone();
+    let repro_command = format!("{} cargo sim --test cluster", plan.repro_env_vars());
+    RunResult {
+        repro_command,
+        ..run::run_on_new_thread(plan.seed, &plan.disabled_guards, move |world_slot| {
+            simulate_cluster(owned_plan, world_slot)
+        })
+    }
 }
 
-async fn whole_run(mut plan: ClusterPlan, shared: Shared) {
-    plan.shares &= plan.has(RunPart::Shares);
-    plan.keeps &= plan.has(RunPart::Keeping);
-    plan.roams &= plan.has(RunPart::Roaming);
-    plan.damages &= plan.has(RunPart::Damage);
-    plan.ages &= plan.has(RunPart::Ageing);
-    plan.has_tools &= plan.has(RunPart::Tools);
-    plan.has_stragglers &= plan.has(RunPart::Stragglers);
-    if !plan.has(RunPart::Disasters) {
+async fn simulate_cluster(mut plan: ClusterPlan, world_slot: WorldSlot) {
+    plan.has_share_group &= plan.is_enabled(RunPart::Shares);
+    plan.has_compacted_topic &= plan.is_enabled(RunPart::Keeping);
+    plan.has_address_changes &= plan.is_enabled(RunPart::Roaming);
+    plan.has_log_damage &= plan.is_enabled(RunPart::Damage);
+    plan.has_ageing_faults &= plan.is_enabled(RunPart::Ageing);
+    plan.has_tools &= plan.is_enabled(RunPart::Tools);
+    plan.has_stragglers &= plan.is_enabled(RunPart::Stragglers);
+    if !plan.is_enabled(RunPart::Disasters) {
         plan.disasters.clear();
     }
-    if !plan.has(RunPart::Reshape) {
+    if !plan.is_enabled(RunPart::Reshape) {
         plan.reshape = Some(Vec::new());
     }
     let mut rng = Rng::new(plan.seed);
-    let is_durable_drawn = rng.happens(300);
-    let is_durable = plan.durable.unwrap_or(is_durable_drawn);
-    let nodes_drawn = *rng.pick(&[1, 3, 3, 3, 3, 3, 4, 5]);
-    let nodes = plan.nodes.unwrap_or(nodes_drawn);
+    let random_durability = rng.happens(300);
+    let is_durable = plan.durable.unwrap_or(random_durability);
+    let random_nodes = *rng.pick(&[1, 3, 3, 3, 3, 3, 4, 5]);
+    let nodes = plan.nodes.unwrap_or(random_nodes);
     let reset_permille = *rng.pick(&[0, 0, 2, 10]);
     let net = NetFaults::new(rng.fork(), reset_permille);
-    let world = World::new(nodes, net, is_durable, plan.is_printing);
-    *shared.lock() = Some(world.clone());
-    let mut config = config(&mut rng, nodes, is_durable);
+    let world = SimWorld::new(nodes, net, is_durable, plan.is_printing);
+    *world_slot.lock() = Some(world.clone());
+    let mut config = random_cluster_config(&mut rng, nodes, is_durable);
     // Without replicas or durable acks, a power loss can discard acknowledged records, and with them half a
     // transaction.
-    plan.transacts &= plan.has(RunPart::Transactions) && (nodes >= 3 || is_durable);
-    plan.migrates &= plan.has(RunPart::Migration) && (nodes >= 3 || is_durable);
-    plan.mixes &= plan.has(RunPart::Mixing) && (nodes >= 3 || is_durable);
-    plan.has_acls &= plan.has(RunPart::Acls);
-    let mut schemas_rng = Rng::new(plan.seed ^ schemas::DRAWS);
-    let mut registrants = Vec::new();
-    if plan.has_schemas && plan.has(RunPart::Schemas) {
-        registrants = schemas::Actor::all(&mut schemas_rng, &mut world.history().schemas);
+    plan.has_transactions &= plan.is_enabled(RunPart::Transactions) && (nodes >= 3 || is_durable);
+    plan.has_group_members &= plan.is_enabled(RunPart::Migration) && (nodes >= 3 || is_durable);
+    plan.has_mixed_topic &= plan.is_enabled(RunPart::Mixing) && (nodes >= 3 || is_durable);
+    plan.has_acls &= plan.is_enabled(RunPart::Acls);
+    let mut schemas_rng = Rng::new(plan.seed ^ schemas::RNG_SALT);
+    let mut schema_clients = Vec::new();
+    if plan.has_schemas && plan.is_enabled(RunPart::Schemas) {
+        schema_clients = schemas::RegistryActor::create_all(&mut schemas_rng, &mut world.history().schemas);
     }
     let parts = [
-        (plan.transacts || plan.mixes, &TRANSACTION_CONFIG[..]),
-        (plan.shares || plan.mixes || plan.has_stragglers, &SHARE_CONFIG),
-        (plan.has_acls, &guarded::CONFIG),
+        (plan.has_transactions || plan.has_mixed_topic, &TRANSACTION_CONFIG[..]),
+        (plan.has_share_group || plan.has_mixed_topic || plan.has_stragglers, &SHARE_CONFIG),
+        (plan.has_acls, &acl_clients::CONFIG),
         (plan.has_acls && plan.has_tools, &tools::SECURITY_CONFIG),
         (plan.has_stragglers, &deadlines::CONFIG),
-        (plan.migrates, &migrants::CONFIG),
-        (!registrants.is_empty(), &workload::schemas::CONFIG),
+        (plan.has_group_members, &group_members::CONFIG),
+        (!schema_clients.is_empty(), &workload::schemas::CONFIG),
     ];
     for (name, value) in parts.into_iter().filter(|(is_used, _)| *is_used).flat_map(|(_, settings)| settings)
     {
         config.insert((*name).to_owned(), (*value).to_owned());
     }
     if plan.has_acls {
-        let listener = ListenerSettings::fixed(&config, guarded::LISTENER.0);
+        let listener = ListenerSettings::fixed(&config, acl_clients::LISTENER.0);
         listener.check_sasl().expect("a real node would start with these settings");
     }
-    if plan.ages {
+    if plan.has_ageing_faults {
         let check_ms = ageing::PRODUCER_CHECK_MS.to_string();
         config.insert("producer.id.expiration.check.interval.ms".to_owned(), check_ms);
     }
-    if plan.has_small_steps && plan.has(RunPart::SmallSteps) {
-        let mut rng = Rng::new(plan.seed ^ STEPS);
+    if plan.has_small_steps && plan.is_enabled(RunPart::SmallSteps) {
+        let mut rng = Rng::new(plan.seed ^ SMALL_STEPS_SALT);
         config.extend(SMALL_STEPS.map(|(name, values)| (name.to_owned(), (*rng.pick(values)).to_owned())));
     }
-    let mut store_rng = Rng::new(plan.seed ^ STORE);
-    if plan.draws_store() {
-        world.add_store(RunStore::draw(&mut store_rng, &mut config));
+    let mut store_rng = Rng::new(plan.seed ^ STORE_SALT);
+    if plan.uses_store() {
+        world.add_store(RunStore::random(&mut store_rng, &mut config));
     }
-    world.note(format_args!(
+    world.record_key_event(format_args!(
         "seed {}, {nodes} nodes, durable {is_durable}, resets {reset_permille}, {config:?}",
         plan.seed
     ));
-    let mut cluster = Cluster::new(&world, &mut rng, nodes, &config);
+    let mut cluster = SimCluster::new(&world, &mut rng, nodes, &config);
     if plan.has_tools {
         cluster.use_racks();
     }
-    if plan.is_blind {
-        cluster.look_away();
+    if plan.are_oracles_disabled {
+        cluster.disable_oracles();
     }
-    let mut roaming_rng = Rng::new(plan.seed ^ ROAMING);
-    if plan.roams {
-        cluster.let_roam(roaming_rng.fork());
+    let mut address_change_rng = Rng::new(plan.seed ^ ADDRESS_CHANGE_SALT);
+    if plan.has_address_changes {
+        cluster.enable_address_changes(address_change_rng.fork());
     }
     let ip = CLIENTS_HOST.parse().expect("an address");
     let clients = Handle::current().create_node().name("clients").ip(ip).build();
-    for at in 0..nodes {
-        cluster.start(at).await;
+    for index in 0..nodes {
+        cluster.start(index).await;
     }
-    let begun = {
-        let (world, clients, told) = (world.clone(), clients.clone(), plan.clients.clone());
+    let setup_task = {
+        let (world, clients, scripted) = (world.clone(), clients.clone(), plan.clients.clone());
         let mut rng = rng.fork();
         madsim::task::spawn(async move {
-            match told {
-                Some((partitions, told)) => told::begin(&world, &clients, &mut rng, partitions, &told).await,
-                None => workload::begin(&world, &clients, &mut rng).await,
+            match scripted {
+                Some((partitions, scripted)) => {
+                    scripted::start(&world, &clients, &mut rng, partitions, &scripted).await
+                }
+                None => workload::start(&world, &clients, &mut rng).await,
             }
         })
     };
-    let mut workload = setup(&world, &mut cluster, begun).await;
-    let mut shape_rng = Rng::new(plan.seed ^ SHAPE);
-    let reshape = plan.reshape.clone().unwrap_or_else(|| draw_reshape(&mut shape_rng, nodes));
-    world.note(format_args!("reshape {reshape:?}"));
+    let mut workload = await_setup(&world, &mut cluster, setup_task).await;
+    let mut shape_rng = Rng::new(plan.seed ^ RESHAPE_SALT);
+    let reshape = plan.reshape.clone().unwrap_or_else(|| random_reshape(&mut shape_rng, nodes));
+    world.record_key_event(format_args!("reshape {reshape:?}"));
     if nodes > 1 {
-        let is_told = plan.clients.is_some();
-        workload::extend(&world, &clients, &mut shape_rng, &reshape, is_told, &mut workload);
-    }
-    if plan.roams {
-        let client = Client::new(&world, roaming_rng.fork(), "idle");
-        workload.tasks.push(clients.spawn(workload::admin::make_idle_topics(client)));
-    }
-    let mut sharing_rng = Rng::new(plan.seed ^ SHARING);
-    if plan.shares {
-        workload::share(&world, &clients, &mut sharing_rng, &mut workload).await;
-    }
-    if plan.keeps {
-        let mut rng = Rng::new(plan.seed ^ KEEPING);
-        workload::keep(&world, &clients, &mut rng, plan.ages, &mut workload).await;
-    }
-    if plan.transacts {
-        workload::transacting::begin(&world, &clients, &mut Rng::new(!plan.seed), &mut workload).await;
-    }
-    if plan.migrates {
-        workload::migrating::begin(
+        let is_scripted = plan.clients.is_some();
+        workload::start_cluster_clients(
             &world,
             &clients,
-            &mut Rng::new(plan.seed ^ migrants::DRAWS),
+            &mut shape_rng,
+            &reshape,
+            is_scripted,
+            &mut workload,
+        );
+    }
+    if plan.has_address_changes {
+        let client = SimClient::new(&world, address_change_rng.fork(), "idle");
+        workload.tasks.push(clients.spawn(workload::admin::create_idle_topics(client)));
+    }
+    let mut sharing_rng = Rng::new(plan.seed ^ SHARE_GROUP_SALT);
+    if plan.has_share_group {
+        workload::start_share_group(&world, &clients, &mut sharing_rng, &mut workload).await;
+    }
+    if plan.has_compacted_topic {
+        let mut rng = Rng::new(plan.seed ^ COMPACTION_SALT);
+        workload::start_compaction_clients(&world, &clients, &mut rng, plan.has_ageing_faults, &mut workload)
+            .await;
+    }
+    if plan.has_transactions {
+        workload::transaction_clients::start(&world, &clients, &mut Rng::new(!plan.seed), &mut workload)
+            .await;
+    }
+    if plan.has_group_members {
+        workload::group_member_clients::start(
+            &world,
+            &clients,
+            &mut Rng::new(plan.seed ^ group_members::RNG_SALT),
             &mut workload,
         );
     }
     if plan.has_acls {
-        guarded::begin(&world, &clients, &mut Rng::new(plan.seed ^ ACLS), &mut workload);
+        acl_clients::start(&world, &clients, &mut Rng::new(plan.seed ^ ACL_SALT), &mut workload);
     }
-    workload::schemas::begin(&world, &clients, &mut schemas_rng, registrants, &mut workload);
-    begin_extras(&plan, &world, &clients, &mut workload).await;
-    if plan.draws_store() {
-        workload::tiers::begin(&world, &clients, &mut store_rng, &mut workload).await;
+    workload::schemas::start(&world, &clients, &mut schemas_rng, schema_clients, &mut workload);
+    start_extra_clients(&plan, &world, &clients, &mut workload).await;
+    if plan.uses_store() {
+        workload::tiers::start(&world, &clients, &mut store_rng, &mut workload).await;
     }
-    let trouble_ms = plan.trouble_ms.unwrap_or_else(|| rng.within(2000, 15_000));
-    let trouble_ms = trouble_ms.min(plan.trouble_ms_max.unwrap_or(u64::MAX));
-    let mut trouble = trouble_of(&plan, rng.fork(), &reshape);
-    if plan.ages && plan.faults.is_none() {
-        trouble.age(ageing::draw(plan.seed, nodes, (200, trouble_ms)));
+    let fault_duration_ms = plan.fault_duration_ms.unwrap_or_else(|| rng.within(2000, 15_000));
+    let fault_duration_ms = fault_duration_ms.min(plan.fault_duration_ms_max.unwrap_or(u64::MAX));
+    let mut injector = fault_injector_for(&plan, rng.fork(), &reshape);
+    if plan.has_ageing_faults && plan.faults.is_none() {
+        injector.enable_ageing(ageing::generate_episodes(plan.seed, nodes, (200, fault_duration_ms)));
     }
-    if plan.draws_store() {
-        let mut of_store = StoreOutages::draw(store_rng, trouble_ms);
-        if plan.has_low_disks && plan.has(RunPart::LowDisks) {
-            of_store.lower_disks(Rng::new(plan.seed ^ LOW_DISKS), nodes, trouble_ms);
+    if plan.uses_store() {
+        let mut store_outages = StoreFaultInjector::random(store_rng, fault_duration_ms);
+        if plan.has_low_disks && plan.is_enabled(RunPart::LowDisks) {
+            store_outages.schedule_low_disks(Rng::new(plan.seed ^ LOW_DISK_SALT), nodes, fault_duration_ms);
         }
-        trouble.fail_store(of_store);
+        injector.enable_store_outages(store_outages);
     }
-    trouble.make(&mut cluster, trouble_ms).await;
+    injector.run(&mut cluster, fault_duration_ms).await;
     cluster.heal().await;
     cluster.await_health().await;
-    finish(&plan, &mut cluster, &clients, rng, workload).await;
+    run_final_checks(&plan, &mut cluster, &clients, rng, workload).await;
     // The live tasks of a dropped runtime leak, so kill them and give madsim time to clean up.
     Handle::current().kill(clients.id());
-    cluster.await_quiet().await;
-    for at in 0..nodes {
-        cluster.end(at, End::Kill);
+    cluster.await_idle().await;
+    for index in 0..nodes {
+        cluster.crash(index, CrashKind::Kill);
     }
     tokio::time::sleep(Duration::from_millis(5)).await;
 }
 
 /// Starts the optional clients that the plan enables: those of the mixed topic, the tools, the edge cases and
 /// the stragglers.
-async fn begin_extras(
+async fn start_extra_clients(
     plan: &ClusterPlan,
-    world: &Arc<World>,
+    world: &Arc<SimWorld>,
     clients: &NodeHandle,
     workload: &mut workload::Workload,
 ) {
-    if plan.mixes {
-        commons::begin(world, clients, &mut Rng::new(plan.seed ^ MIXING), workload).await;
+    if plan.has_mixed_topic {
+        mixed_topic::start(world, clients, &mut Rng::new(plan.seed ^ MIXED_TOPIC_SALT), workload).await;
     }
     if plan.has_tools
         && let Some(topic) = workload.topics.first()
     {
-        let tool = Tool::new(Client::new(world, Rng::new(plan.seed ^ TOOLS), "tool"), topic.clone());
+        let tool =
+            AdminTool::new(SimClient::new(world, Rng::new(plan.seed ^ TOOLS_SALT), "tool"), topic.clone());
         workload.tasks.push(clients.spawn(tool.run(plan.has_acls)));
     }
     if plan.has_edge_cases
-        && plan.has(RunPart::EdgeCases)
+        && plan.is_enabled(RunPart::EdgeCases)
         && let Some(topic) = workload.topics.first().cloned()
     {
-        let mut rng = Rng::new(plan.seed ^ EDGE_CASES);
-        let tool = Tool::new(Client::new(world, rng.fork(), "edge"), topic.clone());
+        let mut rng = Rng::new(plan.seed ^ EDGE_CASE_SALT);
+        let tool = AdminTool::new(SimClient::new(world, rng.fork(), "edge"), topic.clone());
         workload.tasks.push(clients.spawn(tool.run_edge_cases(plan.has_acls && plan.has_tools)));
         if plan.has_acls {
-            guarded::begin_edge_cases(world, clients, &mut rng, topic, workload);
+            acl_clients::start_edge_cases(world, clients, &mut rng, topic, workload);
         }
     }
     if plan.has_stragglers {
-        deadlines::begin(world, clients, &mut Rng::new(plan.seed ^ STRAGGLERS), workload);
+        deadlines::start(world, clients, &mut Rng::new(plan.seed ^ STRAGGLER_SALT), workload);
     }
 }
 
 /// Creates the injector for a plan's scripted or random faults.
-fn trouble_of(plan: &ClusterPlan, rng: Rng, reshape: &[Reshape]) -> FaultInjector {
-    let mut trouble = match &plan.faults {
-        Some(faults) => FaultInjector::planned(rng, faults, plan.lies_in_wait),
+fn fault_injector_for(plan: &ClusterPlan, rng: Rng, reshape: &[ReconfigurationKind]) -> FaultInjector {
+    let mut injector = match &plan.faults {
+        Some(faults) => FaultInjector::scripted(rng, faults, plan.should_time_power_loss),
         None => FaultInjector::new(rng, plan.profile),
     };
-    trouble.leave_out(|kind| !plan.has(RunPart::Fault(kind)));
-    if reshape.contains(&Reshape::Voters) {
+    injector.exclude_kinds(|kind| !plan.is_enabled(RunPart::Fault(kind)));
+    if reshape.contains(&ReconfigurationKind::Voters) {
         // The operator already removes voters, and a lost disk would remove another.
-        trouble.leave_out(|kind| kind == Kind::EmptyDisk);
+        injector.exclude_kinds(|kind| kind == ClusterFaultKind::EmptyDisk);
     }
     // The other half of the runs have no log corruption.
-    let mut damage_rng = Rng::new(plan.seed ^ DAMAGE);
-    if plan.damages && damage_rng.happens(500) {
-        trouble.damage_logs(damage_rng);
+    let mut damage_rng = Rng::new(plan.seed ^ CORRUPTION_SALT);
+    if plan.has_log_damage && damage_rng.happens(500) {
+        injector.enable_log_corruption(damage_rng);
     }
-    trouble
+    injector
 }
 
 /// Runs the checks after the faults: groups stabilise, clients finish, and all acknowledged data is present.
 /// May then run a restore, an expiry check or a disaster.
-async fn finish(
+async fn run_final_checks(
     plan: &ClusterPlan,
-    cluster: &mut Cluster,
+    cluster: &mut SimCluster,
     clients: &NodeHandle,
     mut rng: Rng,
     workload: workload::Workload,
 ) -> Option<()> {
     let world = cluster.world.clone();
-    let mut client = |name| Client::new(&world, rng.fork(), name);
-    let orders = workload.topics.first()?.clone();
+    let mut client = |name| SimClient::new(&world, rng.fork(), name);
+    let orders_topic = workload.topics.first()?.clone();
     for group in workload.groups {
         let (first, second) = (client("describer"), client("describer"));
         let settled = clients.spawn(async move {
-            mortal::await_removal(first, &group).await;
-            liveness::await_stable_group(second, &group, orders.partitions).await;
+            failing_clients::await_removal(first, &group).await;
+            liveness::await_stable_group(second, &group, orders_topic.partitions).await;
         });
-        cluster.watch(settled).await?;
+        cluster.await_task(settled).await?;
     }
-    world.note("stopping the clients");
-    world.stop();
+    world.record_key_event("stopping the clients");
+    world.request_stop();
     for task in workload.tasks {
-        if tokio::time::timeout(CLIENTS_END_MAX, task).await.is_err() {
+        if tokio::time::timeout(CLIENT_STOP_TIMEOUT, task).await.is_err() {
             world
                 .history()
-                .complain("L8", "a client's call is still waiting a minute after the faults ended");
+                .report_violation("L8", "a client's call is still waiting a minute after the faults ended");
         }
     }
-    world.go_on();
-    cluster.await_equality().await;
-    cluster.await_tidy_store().await?;
-    cluster.compare();
-    cluster.judge_compacted_replicas();
-    cluster.judge_compacted_schemas();
-    if plan.shares {
-        let leaving = clients.spawn(Leaver::new(client("leaver"), orders.clone()).run());
-        cluster.watch(clients.spawn(Sharer::new(client("drain"), orders.clone(), 0).drain())).await?;
-        cluster.watch(leaving).await?;
-        cluster.watch(clients.spawn(mortal::await_removal(client("describer"), SHARERS))).await?;
+    world.cancel_stop();
+    cluster.await_convergence().await;
+    cluster.await_store_settled().await?;
+    cluster.compare_logs();
+    cluster.check_compacted_replicas();
+    cluster.check_compacted_schemas();
+    if plan.has_share_group {
+        let leaving = clients.spawn(LeavingMember::new(client("leaver"), orders_topic.clone()).run());
+        cluster
+            .await_task(
+                clients.spawn(ShareGroupMember::new(client("drain"), orders_topic.clone(), 0).drain()),
+            )
+            .await?;
+        cluster.await_task(leaving).await?;
+        cluster
+            .await_task(clients.spawn(failing_clients::await_removal(client("describer"), SHARE_GROUP)))
+            .await?;
     }
-    let topics = workload.topics.iter().map(|topic| cluster.topic_now(&topic.name)).collect::<Option<_>>()?;
-    cluster.watch(clients.spawn(liveness::read_everything(client("fresh"), topics))).await?;
-    let mut audits_rng = Rng::new(plan.seed ^ AUDITS);
-    let mut store_rng = Rng::new(plan.seed ^ STORE_AUDITS);
-    cluster.audit_store(clients, &mut store_rng, &orders).await?;
-    audit(plan, cluster, clients, &mut audits_rng, &orders).await?;
-    if plan.draws_store() {
+    let topics =
+        workload.topics.iter().map(|topic| cluster.current_topic(&topic.name)).collect::<Option<_>>()?;
+    cluster.await_task(clients.spawn(liveness::read_everything(client("fresh"), topics))).await?;
+    let mut audits_rng = Rng::new(plan.seed ^ AUDIT_SALT);
+    let mut store_rng = Rng::new(plan.seed ^ STORE_AUDIT_SALT);
+    cluster.audit_store(clients, &mut store_rng, &orders_topic).await?;
+    run_idle_audits(plan, cluster, clients, &mut audits_rng, &orders_topic).await?;
+    if plan.uses_store() {
         match store_rng.below(10) {
             0..=2 => return cluster.restore_from_copy(clients, store_rng).await,
             3 | 4 => return cluster.restore_deleted_topic(clients, store_rng).await,
-            5 if !plan.disasters.is_empty() => return cluster.lose_piece(clients, store_rng).await,
+            5 if !plan.disasters.is_empty() => return cluster.lose_chunk(clients, store_rng).await,
             _ => {}
         }
     }
-    if rng.happens(DAYS_PERMILLE) {
-        cluster.let_days_pass(clients, rng, &orders).await?;
+    if rng.happens(EXPIRY_CHECK_PERMILLE) {
+        cluster.check_expiry_over_days(clients, rng, &orders_topic).await?;
     } else if !plan.disasters.is_empty() && audits_rng.happens(DISASTER_PERMILLE) {
-        cluster.strike(*audits_rng.pick(&plan.disasters), clients, audits_rng).await?;
+        cluster.run_disaster(*audits_rng.pick(&plan.disasters), clients, audits_rng).await?;
     }
     Some(())
 }
 
 /// Runs the checks that need a healthy cluster with no other active clients.
-async fn audit(
+async fn run_idle_audits(
     plan: &ClusterPlan,
-    cluster: &mut Cluster,
+    cluster: &mut SimCluster,
     clients: &NodeHandle,
     rng: &mut Rng,
-    orders: &TopicInfo,
+    orders_topic: &TopicInfo,
 ) -> Option<()> {
-    let (world, kills_leader) = (cluster.world.clone(), rng.happens(TAKEOVER_PERMILLE));
-    let mut client = |name| Client::new(&world, rng.fork(), name);
-    if plan.mixes {
-        let topic = cluster.topic_now(commons::COMMONS)?;
-        cluster.watch(clients.spawn(commons::read_to_the_end(client("commons-reader"), topic))).await?;
+    let (world, should_kill_leader) = (cluster.world.clone(), rng.happens(TAKEOVER_PERMILLE));
+    let mut client = |name| SimClient::new(&world, rng.fork(), name);
+    if plan.has_mixed_topic {
+        let topic = cluster.current_topic(mixed_topic::MIXED_TOPIC)?;
+        cluster.await_task(clients.spawn(mixed_topic::read_to_end(client("commons-reader"), topic))).await?;
     }
     if plan.has_stragglers {
-        cluster.watch(clients.spawn(deadlines::audit_fetch(client("auditor"), orders.clone()))).await?;
+        cluster
+            .await_task(clients.spawn(deadlines::audit_fetch(client("auditor"), orders_topic.clone())))
+            .await?;
         let (operator, members) = (client("auditor"), [client("silent-sharer"), client("next-sharer")]);
-        cluster.watch(clients.spawn(deadlines::audit_lock(operator, members, orders.clone()))).await?;
-        if kills_leader {
-            cluster.audit_takeover(clients, client("auditor"), orders).await?;
+        cluster
+            .await_task(clients.spawn(deadlines::audit_lock(operator, members, orders_topic.clone())))
+            .await?;
+        if should_kill_leader {
+            cluster.audit_takeover(clients, client("auditor"), orders_topic).await?;
         }
     }
     if plan.has_tools {
         cluster
-            .watch(clients.spawn(tools::maintenance::run(Tool::new(client("tool"), orders.clone()))))
+            .await_task(
+                clients.spawn(tools::maintenance::run(AdminTool::new(client("tool"), orders_topic.clone()))),
+            )
             .await?;
     }
     Some(())
@@ -634,41 +675,43 @@ async fn audit(
 
 /// Picks the changes that an operator makes to replicas, leaders and voters; a third of the runs have none.
 /// Voters are removed only in runs without disk loss, because both together could cost the majority.
-fn draw_reshape(rng: &mut Rng, nodes: usize) -> Vec<Reshape> {
+fn random_reshape(rng: &mut Rng, nodes: usize) -> Vec<ReconfigurationKind> {
     if nodes < 3 || rng.happens(330) {
         return Vec::new();
     }
-    let voters = *rng.pick(&[Reshape::Voters, Reshape::LostVoters]);
-    let kinds = [Reshape::Replicas, Reshape::Leaders, Reshape::Unclean, voters];
+    let voters = *rng.pick(&[ReconfigurationKind::Voters, ReconfigurationKind::LostVoters]);
+    let kinds =
+        [ReconfigurationKind::Replicas, ReconfigurationKind::Leaders, ReconfigurationKind::Unclean, voters];
     kinds.into_iter().filter(|_| rng.happens(600)).collect()
 }
 
 /// Polls the oracles until the workload's setup task finishes, and returns the workload. Reports L8 if the
 /// setup takes more than a minute.
-async fn setup(
-    world: &Arc<World>,
-    cluster: &mut Cluster,
-    begun: madsim::task::JoinHandle<workload::Workload>,
+async fn await_setup(
+    world: &Arc<SimWorld>,
+    cluster: &mut SimCluster,
+    setup_task: madsim::task::JoinHandle<workload::Workload>,
 ) -> workload::Workload {
     let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
-    while !begun.is_finished() {
-        cluster.pass(10).await;
+    while !setup_task.is_finished() {
+        cluster.run_for(10).await;
         if tokio::time::Instant::now() > deadline {
-            world
-                .history()
-                .complain("L8", "no topic could be created within a minute of a healthy cluster's start");
+            world.history().report_violation(
+                "L8",
+                "no topic could be created within a minute of a healthy cluster's start",
+            );
         }
         if world.is_stopping() {
             break;
         }
     }
-    begun.await.unwrap_or_default()
+    setup_task.await.unwrap_or_default()
 }
 
 /// Picks a random broker configuration as for a single-node run, which makes rare events frequent, and adds
 /// replication settings that fit the node count.
-pub(super) fn config(rng: &mut Rng, nodes: usize, is_durable: bool) -> ConfigMap {
-    let mut config = crate::whole::run::config(rng, is_durable);
+pub(super) fn random_cluster_config(rng: &mut Rng, nodes: usize, is_durable: bool) -> ConfigMap {
+    let mut config = crate::whole::run::random_config(rng, is_durable);
     let mut set = |name: &str, values: &[&str]| {
         config.insert(name.to_owned(), (*rng.pick(values)).to_owned());
     };

@@ -1,30 +1,30 @@
 //! Injects temporary object store faults into a cluster run: outages and missing objects. These add to the
 //! random faults of individual requests.
 
-use super::Cluster;
+use super::SimCluster;
 use crate::shared::rng::Rng;
-use crate::shared::tier::Outage;
+use crate::shared::tier::StoreOutage;
 use crate::whole::workload::tiers::ARCHIVE;
 use highwater_tier::names::topic_prefix;
 
 /// A scheduled action that ends an object store fault.
 #[derive(Clone, Copy, Debug)]
-enum Undo {
+enum StoreFaultRecovery {
     /// Ends the outage for the given node, or with `None` the outage for all nodes.
-    Serve(Option<usize>),
+    EndOutage(Option<usize>),
     /// Restores the objects that were deleted by accident, as an operator would.
-    PutBack,
+    RestoreObjects,
 }
 
 /// Schedules one run's object store outages, missing objects and periods of low disk space.
 #[derive(Debug)]
-pub(super) struct StoreOutages {
+pub(super) struct StoreFaultInjector {
     rng: Rng,
     /// The kinds of outage enabled in this run, which are about half of all kinds.
-    outages: Vec<Outage>,
-    loses_objects: bool,
+    outages: Vec<StoreOutage>,
+    should_lose_objects: bool,
     next_at_ms: u64,
-    ongoing: Vec<(u64, Undo)>,
+    ongoing: Vec<(u64, StoreFaultRecovery)>,
     /// The time, in milliseconds, at which to copy the bucket for a restore at the end of the run.
     copy_at_ms: Option<u64>,
     /// The scheduled changes of free disk space: the time in milliseconds, the machine index, and whether space
@@ -32,14 +32,14 @@ pub(super) struct StoreOutages {
     low_disks: Vec<(u64, usize, bool)>,
 }
 
-impl StoreOutages {
-    pub(super) fn draw(mut rng: Rng, trouble_ms: u64) -> Self {
+impl StoreFaultInjector {
+    pub(super) fn random(mut rng: Rng, fault_duration_ms: u64) -> Self {
         Self {
-            outages: Outage::ALL.into_iter().filter(|_| rng.happens(500)).collect(),
-            loses_objects: rng.happens(300),
+            outages: StoreOutage::ALL.into_iter().filter(|_| rng.happens(500)).collect(),
+            should_lose_objects: rng.happens(300),
             next_at_ms: rng.within(300, 2500),
             ongoing: Vec::new(),
-            copy_at_ms: Some(rng.within(trouble_ms / 4, trouble_ms)),
+            copy_at_ms: Some(rng.within(fault_duration_ms / 4, fault_duration_ms)),
             low_disks: Vec::new(),
             rng,
         }
@@ -47,36 +47,36 @@ impl StoreOutages {
 
     /// Schedules low free space for about a third of the disks, so that uploaded segments are deleted early.
     /// Half of those disks never recover.
-    pub(super) fn lower_disks(&mut self, mut rng: Rng, nodes: usize, trouble_ms: u64) {
-        for at in 0..nodes {
+    pub(super) fn schedule_low_disks(&mut self, mut rng: Rng, nodes: usize, fault_duration_ms: u64) {
+        for index in 0..nodes {
             if !rng.happens(330) {
                 continue;
             }
-            let from_ms = rng.within(0, trouble_ms);
-            self.low_disks.push((from_ms, at, true));
+            let from_ms = rng.within(0, fault_duration_ms);
+            self.low_disks.push((from_ms, index, true));
             if rng.happens(500) {
-                self.low_disks.push((rng.within(from_ms, trouble_ms), at, false));
+                self.low_disks.push((rng.within(from_ms, fault_duration_ms), index, false));
             }
         }
     }
 
     /// Starts and ends the store faults that are due at `now_ms`.
-    pub(super) fn step(&mut self, cluster: &mut Cluster, now_ms: u64) {
+    pub(super) fn step(&mut self, cluster: &mut SimCluster, now_ms: u64) {
         let world = cluster.world.clone();
         let store = world.store().expect("store faults are injected only in a run with a store");
-        for (_, undo) in self.ongoing.extract_if(.., |(at, _)| *at <= now_ms) {
-            world.note(format_args!("the store: {undo:?}"));
-            match undo {
-                Undo::Serve(node) => store.model.lock().set_outage(node, None),
-                Undo::PutBack => store.model.lock().put_back(),
+        for (_, recovery) in self.ongoing.extract_if(.., |(at, _)| *at <= now_ms) {
+            world.record_key_event(format_args!("the store: {recovery:?}"));
+            match recovery {
+                StoreFaultRecovery::EndOutage(node) => store.model.lock().set_outage(node, None),
+                StoreFaultRecovery::RestoreObjects => store.model.lock().restore_hidden_objects(),
             }
         }
         for (_, at, is_low) in self.low_disks.extract_if(.., |(at_ms, ..)| *at_ms <= now_ms) {
-            world.note(format_args!("the disk of node {} is low on space: {is_low}", at + 1));
+            world.record_key_event(format_args!("the disk of node {} is low on space: {is_low}", at + 1));
             cluster.machine(at).disk().set_low(is_low);
         }
         if self.copy_at_ms.take_if(|at| *at <= now_ms).is_some() {
-            world.note("the bucket is copied");
+            world.record_key_event("the bucket is copied");
             cluster.bucket_copy = Some(store.model.lock().objects().clone());
         }
         if now_ms < self.next_at_ms {
@@ -84,18 +84,18 @@ impl StoreOutages {
         }
         self.next_at_ms = now_ms + self.rng.within(500, 4000);
         let ends_at_ms = now_ms + self.rng.within(100, 4000);
-        if self.loses_objects && self.rng.happens(400) {
+        if self.should_lose_objects && self.rng.happens(400) {
             let archive = cluster.newest_image().and_then(|image| Some(image.topic(ARCHIVE)?.id));
             let pick = self.rng.next_u64() as usize;
-            let lost = archive.and_then(|id| store.model.lock().take_away(&topic_prefix(id), pick));
-            world.note(format_args!("accidental deletion of {lost:?}"));
-            self.ongoing.push((ends_at_ms, Undo::PutBack));
+            let lost = archive.and_then(|id| store.model.lock().hide_object(&topic_prefix(id), pick));
+            world.record_key_event(format_args!("accidental deletion of {lost:?}"));
+            self.ongoing.push((ends_at_ms, StoreFaultRecovery::RestoreObjects));
         } else if !self.outages.is_empty() {
             let outage = *self.rng.pick(&self.outages);
             let node = self.rng.happens(500).then(|| self.rng.within(1, cluster.len() as u64) as usize);
-            world.note(format_args!("the store: {outage:?} for node {node:?}"));
+            world.record_key_event(format_args!("the store: {outage:?} for node {node:?}"));
             store.model.lock().set_outage(node, Some(outage));
-            self.ongoing.push((ends_at_ms, Undo::Serve(node)));
+            self.ongoing.push((ends_at_ms, StoreFaultRecovery::EndOutage(node)));
         }
     }
 }

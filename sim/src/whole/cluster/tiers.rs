@@ -1,16 +1,16 @@
 //! The oracles that check replicas against the object store: continuously (O71, O72, O76), and after the faults
 //! have ended (O73).
 
-use super::Cluster;
+use super::SimCluster;
 use crate::shared::rng::Rng;
-use crate::shared::tier::{Outage, StoreClock, leftovers};
-use crate::whole::client::{Client, TopicInfo};
+use crate::shared::tier::{StoreClock, StoreOutage, check_no_garbage};
+use crate::whole::client::{SimClient, TopicInfo};
 use crate::whole::history::PartitionKey;
-use crate::whole::machine::Machine;
+use crate::whole::machine::SimMachine;
 use crate::whole::store::committed::CommittedLog;
-use crate::whole::store::{RunStore, key_of};
+use crate::whole::store::{RunStore, partition_key};
 use crate::whole::workload::reading::read_from;
-use crate::whole::workload::tiers::{LateReader, READ_LATE};
+use crate::whole::workload::tiers::{LATE_READ_TOPICS, LateReader};
 use crate::whole::workload::writing;
 use bytes::Bytes;
 use highwater_broker::node::Node;
@@ -41,11 +41,11 @@ const BATCH_BYTES_MAX: u64 = 1000;
 
 /// The local start offset and log end offset of each replica at the previous poll, keyed by node and partition.
 #[derive(Debug, Default)]
-pub(super) struct LocalLogs(SortedMap<(i32, PartitionKey), (i64, i64)>);
+pub(super) struct LocalLogRanges(SortedMap<(i32, PartitionKey), (i64, i64)>);
 
-impl Cluster {
+impl SimCluster {
     /// Returns the replicas on all running nodes whose disk is not frozen.
-    fn sound_replicas(&self) -> Vec<(Arc<Node>, Arc<Partition>)> {
+    fn live_replicas(&self) -> Vec<(Arc<Node>, Arc<Partition>)> {
         let nodes =
             self.machines.iter().filter(|machine| !machine.disk().is_frozen()).filter_map(|it| it.node());
         nodes
@@ -57,27 +57,28 @@ impl Cluster {
 
     /// Records the newly committed batches, audits new manifest pointers and object deletions, and checks each
     /// replica's start offsets and each node's cold read memory.
-    pub(super) fn look_at_store(&mut self) {
+    pub(super) fn poll_store_oracles(&mut self) {
         let world = self.world.clone();
         let Some(store) = world.store() else { return };
         store.model.lock().advance(store.clock.now());
-        for (node, partition) in self.sound_replicas() {
-            store.learn(&world, node.id().0, &partition);
+        for (node, partition) in self.live_replicas() {
+            store.record_committed(&world, node.id().0, &partition);
             // Another check reports a broken cell.
-            let _ = partition.inspect(|replica, _| self.look_at_starts(node.id().0, &partition, replica));
+            let _ =
+                partition.inspect(|replica, _| self.check_start_offsets(node.id().0, &partition, replica));
         }
-        if let Some(image) = self.truth.newest() {
+        if let Some(image) = self.ground_truth.newest_image() {
             store.follow_image(&world, image);
         }
-        store.judge_deletions(&world);
-        self.look_at_read_memory(store);
+        store.check_deletions(&world);
+        self.check_cold_read_memory(store);
     }
 
     /// O71: checks that the replica's manifest pointer covers all records between its log start and its local
     /// start. Also counts local deletions.
-    fn look_at_starts(&mut self, node: i32, partition: &Partition, replica: &Replica) {
+    fn check_start_offsets(&mut self, node: i32, partition: &Partition, replica: &Replica) {
         let (start, local_start, pointer) = (replica.log_start(), replica.local_start(), replica.pointer());
-        let key = (node, key_of(partition.id()));
+        let key = (node, partition_key(partition.id()));
         let before = self.local_logs.0.insert(key, (local_start.0, replica.log_end().0));
         if start == local_start {
             return;
@@ -85,65 +86,71 @@ impl Cluster {
         let mut history = self.world.history();
         let (start_before, end_before) = before.unwrap_or_default();
         if local_start.0 > end_before {
-            history.totals.store.started_over += 1;
+            history.totals.store.restarts_at_tier_end += 1;
         } else if local_start.0 > start_before {
             history.totals.store.deleted_locally += 1;
         }
         if !pointer.is_tiered() || start < pointer.start || pointer.end < local_start {
-            let what = format_args!(
+            let description = format_args!(
                 "{} {} starts at {start}, and on the disk of node {node} at {local_start}; its pointer is {pointer:?}",
                 partition.topic(),
                 partition.id().partition
             );
-            history.complain("O71", what);
+            history.report_violation("O71", description);
         }
     }
 
     /// O73: after all writes have stopped, waits until everything is uploaded, local retention has been
     /// applied, and the store contains no garbage.
-    pub(super) async fn await_tidy_store(&mut self) -> Option<()> {
+    pub(super) async fn await_store_settled(&mut self) -> Option<()> {
         let world = self.world.clone();
         let Some(store) = world.store() else { return Some(()) };
         let mut verdict = Ok(());
         for _ in 0..SETTLE_STEPS_MAX {
-            verdict = self.replicas_have_settled(store).and_then(|()| self.store_is_swept(store));
+            verdict = self.check_replicas_settled(store).and_then(|()| self.check_garbage_collected(store));
             if verdict.is_ok() || world.is_stopping() {
                 break;
             }
             tokio::time::sleep(Duration::from_millis(SETTLE_STEP_MS)).await;
-            self.observe();
+            self.poll_nodes();
         }
-        world.history().judge("O73", verdict);
+        world.history().record_verdict("O73", verdict);
         (!world.is_stopping()).then_some(())
     }
 
-    fn store_is_swept(&self, store: &RunStore) -> Result<(), String> {
+    fn check_garbage_collected(&self, store: &RunStore) -> Result<(), String> {
         let image = self.newest_image().ok_or("no node has metadata")?;
         let model = store.model.lock();
-        leftovers(model.objects(), &image, model.of_faulty_time().ok_or("a request is still on its way")?)
+        check_no_garbage(
+            model.objects(),
+            &image,
+            model.fault_phase_objects().ok_or("a request is still on its way")?,
+        )
     }
 
-    fn replicas_have_settled(&self, store: &RunStore) -> Result<(), String> {
-        for (node, partition) in self.sound_replicas() {
+    fn check_replicas_settled(&self, store: &RunStore) -> Result<(), String> {
+        for (node, partition) in self.live_replicas() {
             let (topic, config) = (partition.topic(), partition.config());
-            let tiering = node.image().broker_config(node.id(), node.fixed()).tiering;
-            let is_saved = config.tiering.is_enabled || tiering.backs_up_all || is_internal(topic);
+            let tiering = node.image().broker_config(node.id(), node.static_config()).tiering;
+            let is_saved = config.tiering.is_enabled || tiering.back_up_all_topics || is_internal(topic);
             let is_restored = node.image().restored_generation() > 0
-                || self.world.history().restored.contains(&key_of(partition.id()));
+                || self.world.history().restored.contains(&partition_key(partition.id()));
             let verdict = partition.inspect(|replica, log| {
                 if is_saved && !config.tiering.is_copy_disabled && config.tiering.copy_lag.is_none() {
-                    is_uploaded(replica)?;
-                    keeps_little(&config, replica, log)?;
+                    check_uploaded(replica)?;
+                    check_local_retention(&config, replica, log)?;
                 }
                 match &**topic {
                     "retained" => {
-                        retains_by_size(store, &config, replica, tiering.piece_bytes as u64, is_restored)
+                        check_size_retention(store, &config, replica, tiering.chunk_bytes as u64, is_restored)
                     }
                     _ => Ok(()),
                 }
             });
-            let about = |what| format!("{topic} {} on node {}: {what}", partition.id().partition, node.id());
-            verdict.unwrap_or(Ok(())).map_err(about)?;
+            let with_context = |description| {
+                format!("{topic} {} on node {}: {description}", partition.id().partition, node.id())
+            };
+            verdict.unwrap_or(Ok(())).map_err(with_context)?;
         }
         Ok(())
     }
@@ -154,53 +161,56 @@ impl Cluster {
         &mut self,
         clients: &NodeHandle,
         rng: &mut Rng,
-        orders: &TopicInfo,
+        orders_topic: &TopicInfo,
     ) -> Option<()> {
         let world = self.world.clone();
         let Some(store) = world.store() else { return Some(()) };
         let image = self.newest_image()?;
-        let present = READ_LATE.into_iter().filter(|name| image.topic(name).is_some());
-        let topics: Vec<_> = present.map(|name| self.topic_now(name)).collect::<Option<_>>()?;
-        let (skips_hours, mut rng) = (rng.happens(300), rng.fork());
-        let mut client = |name| Client::new(&world, rng.fork(), name);
-        self.watch(clients.spawn(LateReader::new(client("late")).read_everything(topics.clone()))).await?;
+        let present = LATE_READ_TOPICS.into_iter().filter(|name| image.topic(name).is_some());
+        let topics: Vec<_> = present.map(|name| self.current_topic(name)).collect::<Option<_>>()?;
+        let (should_skip_hours, mut rng) = (rng.happens(300), rng.fork());
+        let mut client = |name| SimClient::new(&world, rng.fork(), name);
+        self.await_task(clients.spawn(LateReader::new(client("late")).read_everything(topics.clone())))
+            .await?;
 
-        world.note("the store hangs");
-        store.model.lock().set_outage(None, Some(Outage::Hangs));
+        world.record_key_event("the store hangs");
+        store.model.lock().set_outage(None, Some(StoreOutage::Hanging));
         let cold = topics.iter().cycle().take(COLD_READERS);
         let cold: Vec<_> = cold
             .map(|topic| clients.spawn(LateReader::new(client("cold")).fetch_first(topic.clone(), 0)))
             .collect();
-        self.watch(clients.spawn(time_warm_records(client("warm"), orders.clone()))).await?;
+        self.await_task(clients.spawn(check_warm_latency(client("warm"), orders_topic.clone()))).await?;
         for reader in cold {
-            let code = self.watch(reader).await?.map_or(ErrorCode::None, |(code, _)| code);
+            let code = self.await_task(reader).await?.map_or(ErrorCode::None, |(code, _)| code);
             if code.is_error() && !code.is_retriable() && code != ErrorCode::OffsetOutOfRange {
-                world.history().complain("O76", format_args!("the store hangs, and a reader receives {code}"));
+                world
+                    .history()
+                    .report_violation("O76", format_args!("the store hangs, and a reader receives {code}"));
             }
         }
-        if skips_hours {
-            world.note("3 hours pass");
-            world.forward.advance(Duration::from_secs(3 * 3600));
-            self.pass(700).await;
-            self.compare();
+        if should_skip_hours {
+            world.record_key_event("3 hours pass");
+            world.fast_forward.advance(Duration::from_secs(3 * 3600));
+            self.run_for(700).await;
+            self.compare_logs();
         }
-        world.note("the store has recovered");
+        world.record_key_event("the store has recovered");
         store.model.lock().set_outage(None, None);
-        self.await_tidy_store().await
+        self.await_store_settled().await
     }
 
     /// O76: checks that each node's cold reads stay within their memory limit. Only a single block that is
     /// larger than the limit may exceed it.
-    fn look_at_read_memory(&self, store: &RunStore) {
+    fn check_cold_read_memory(&self, store: &RunStore) {
         let limit = store.read_memory_bytes.max(store.block_bytes + BATCH_BYTES_MAX);
-        for node in self.machines.iter().filter_map(Machine::node) {
-            let used = node.shell().cold.figures().memory_bytes as u64;
+        for node in self.machines.iter().filter_map(SimMachine::node) {
+            let used = node.shell().cold.stats().memory_bytes as u64;
             if used > limit {
-                let what = format_args!(
+                let description = format_args!(
                     "the cold reads of node {} use {used} bytes, but the limit is {limit}",
                     node.id()
                 );
-                self.world.history().complain("O76", what);
+                self.world.history().report_violation("O76", description);
             }
         }
     }
@@ -208,12 +218,12 @@ impl Cluster {
 
 /// Checks that all records below the last stable offset are uploaded, and that a replica with cold records has
 /// loaded their producer snapshot.
-fn is_uploaded(replica: &Replica) -> Result<(), String> {
+fn check_uploaded(replica: &Replica) -> Result<(), String> {
     let (pointer, stable) = (replica.pointer(), replica.last_stable_offset());
     if pointer.end.max(replica.log_start()) < stable {
         return Err(format!("the records up to {stable} are not uploaded: {pointer:?}"));
     }
-    if replica.log_start() < replica.local_start() && replica.border_end().is_none() {
+    if replica.log_start() < replica.local_start() && replica.producer_snapshot_end().is_none() {
         return Err("it has cold records, but no producer snapshot".to_owned());
     }
     Ok(())
@@ -221,15 +231,15 @@ fn is_uploaded(replica: &Replica) -> Result<(), String> {
 
 /// Checks that the local segments other than the oldest total at most `local.retention.bytes`, unless the
 /// oldest is not uploaded yet.
-fn keeps_little(config: &TopicConfig, replica: &Replica, log: &Log) -> Result<(), String> {
+fn check_local_retention(config: &TopicConfig, replica: &Replica, log: &Log) -> Result<(), String> {
     let limit = config.tiering.local_retention.size_bytes_max.filter(|_| config.is_tiered());
     let oldest = log.segments().find(|segment| segment.end > replica.local_start());
     let (Some(limit), Some(oldest)) = (limit, oldest) else { return Ok(()) };
-    let rest: u64 =
+    let newer_bytes: u64 =
         log.segments().filter(|segment| segment.base > oldest.base).map(|segment| segment.bytes).sum();
-    if rest > limit && oldest.end <= replica.pointer().end {
+    if newer_bytes > limit && oldest.end <= replica.pointer().end {
         return Err(format!(
-            "its disk has {rest} bytes after the uploaded {oldest:?}, but should retain only {limit}"
+            "its disk has {newer_bytes} bytes after the uploaded {oldest:?}, but should retain only {limit}"
         ));
     }
     Ok(())
@@ -237,46 +247,49 @@ fn keeps_little(config: &TopicConfig, replica: &Replica, log: &Log) -> Result<()
 
 /// Checks that `retention.bytes` applies to local and tiered data together, and counts each byte once. Allows
 /// for retention deleting only entire chunks or segments.
-fn retains_by_size(
+fn check_size_retention(
     store: &RunStore,
     config: &TopicConfig,
     replica: &Replica,
-    piece_bytes: u64,
+    chunk_bytes: u64,
     is_restored: bool,
 ) -> Result<(), String> {
     let (logs, start) = (store.committed(), replica.log_start().0);
     // For a restored log, the oracles know only the records that were on a disk.
-    let is_known = |log: &&CommittedLog| log.whole_from <= start && log.end == replica.high_watermark().0;
-    let log = logs.get(&key_of(replica.partition())).filter(is_known);
+    let is_known =
+        |log: &&CommittedLog| log.contiguous_from <= start && log.end == replica.high_watermark().0;
+    let log = logs.get(&partition_key(replica.partition())).filter(is_known);
     let (Some(log), Some(limit)) = (log, config.retention_bytes.and_then(|limit| u64::try_from(limit).ok()))
     else {
         return Ok(());
     };
-    let kept: u64 = log.within(start..log.end).iter().map(|batch| batch.bytes.len() as u64).sum();
+    let retained: u64 = log.batches_within(start..log.end).iter().map(|batch| batch.bytes.len() as u64).sum();
     // Retention also counted the end of the log, which was not uploaded and is lost in a restore.
-    let kept_min = if start == 0 || is_restored { 0 } else { limit };
-    let kept_max = limit + piece_bytes.max(config.segment_bytes as u64) + BATCH_BYTES_MAX;
-    if !(kept_min..=kept_max).contains(&kept) {
-        return Err(format!("it has {kept} bytes from offset {start} on, but retention.bytes is {limit}"));
+    let retained_min = if start == 0 || is_restored { 0 } else { limit };
+    let retained_max = limit + chunk_bytes.max(config.segment_bytes as u64) + BATCH_BYTES_MAX;
+    if !(retained_min..=retained_max).contains(&retained) {
+        return Err(format!(
+            "it has {retained} bytes from offset {start} on, but retention.bytes is {limit}"
+        ));
     }
     Ok(())
 }
 
 /// O76: writes a few records and reads each back immediately, within `WARM_TIME_MAX`. Stops without a violation
 /// if a request fails, as after a leader change.
-async fn time_warm_records(mut client: Client, topic: TopicInfo) -> Option<()> {
+async fn check_warm_latency(mut client: SimClient, topic: TopicInfo) -> Option<()> {
     for number in 0..4 {
         let value = format!("warm {number} {}", "x".repeat(400));
-        client.world.history().sends(&topic, &value);
-        let began = client.world.now();
+        client.world.history().record_send(&topic, &value);
+        let started_at = client.world.now();
         let offset = writing::write(&mut client, &topic, 0, &Bytes::from(value)).await?;
         let read = read_from(&mut client, &topic, 0, offset).await?;
-        client.succeeded(read.code)?;
-        let took = client.world.now().since(began);
-        if read.records.is_empty() || took > WARM_TIME_MAX {
-            let what =
-                format_args!("the store hangs, and offset {offset} takes {took:?} to be read as {read:?}");
-            client.world.history().complain("O76", what);
+        client.check_success(read.code)?;
+        let elapsed = client.world.now().since(started_at);
+        if read.records.is_empty() || elapsed > WARM_TIME_MAX {
+            let description =
+                format_args!("the store hangs, and offset {offset} takes {elapsed:?} to be read as {read:?}");
+            client.world.history().report_violation("O76", description);
         }
     }
     Some(())

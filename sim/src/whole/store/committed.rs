@@ -3,11 +3,11 @@
 
 use crate::shared::check::dump::DumpedBatch;
 use crate::shared::check::records::{self, ProducerOrder};
-use crate::shared::tier::{CommittedBatch, Ledger};
-use crate::whole::history::{History, PartitionKey};
+use crate::shared::tier::{ChunkHistory, CommittedBatch};
+use crate::whole::history::{PartitionKey, RunHistory};
 use crate::whole::workload::tiers::ARCHIVE;
 use highwater_broker::storage::log::Log;
-use highwater_core::batch::{self, Content, Marker, Record};
+use highwater_core::batch::{self, BatchContent, Record, TransactionMarker};
 use highwater_core::ids::{Offset, ProducerId};
 use highwater_core::replica::Replica;
 use highwater_core::sorted::SortedMap;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 /// The topics whose producers number their records, so that O3, O4 and O17 apply. The other topics have their
 /// own oracles.
-const NUMBERED: [&str; 3] = ["orders", "retained", ARCHIVE];
+const NUMBERED_TOPICS: [&str; 3] = ["orders", "retained", ARCHIVE];
 
 /// All committed batches of one partition, as copied from the replicas' disks.
 ///
@@ -30,21 +30,21 @@ pub(crate) struct CommittedLog {
     /// The offset after the last copied batch.
     pub(crate) end: i64,
     /// The first offset after the last gap in the copied batches, or 0 if there is no gap.
-    pub(crate) whole_from: i64,
+    pub(crate) contiguous_from: i64,
     /// The largest log start offset seen on any replica.
-    pub(crate) start_max: i64,
+    pub(crate) log_start_max: i64,
     /// The base offsets of the batches of each open transaction, by producer.
-    open: SortedMap<ProducerId, Vec<i64>>,
+    open_transactions: SortedMap<ProducerId, Vec<i64>>,
     /// The marker that ended the transaction of each transactional batch, by the batch's base offset.
-    outcomes: SortedMap<i64, Marker>,
-    judged: usize,
+    outcomes: SortedMap<i64, TransactionMarker>,
+    checked_count: usize,
     order: ProducerOrder,
 }
 
 impl CommittedLog {
-    pub(super) fn learn(&mut self, replica: &Replica, log: &Log) {
-        self.start_max = self.start_max.max(replica.log_start().0);
-        let committed = replica.high_watermark().min(log.settled_end());
+    pub(super) fn copy_new_batches(&mut self, replica: &Replica, log: &Log) {
+        self.log_start_max = self.log_start_max.max(replica.log_start().0);
+        let committed = replica.high_watermark().min(log.confirmed_end());
         if committed.0 <= self.end {
             return;
         }
@@ -62,20 +62,20 @@ impl CommittedLog {
         let (header, first) = (batch.header, batch.header.base_offset.0);
         if first > self.end {
             // The gap may contain the markers of the open transactions.
-            self.open.clear();
-            self.whole_from = first;
+            self.open_transactions.clear();
+            self.contiguous_from = first;
         }
-        let content = Content::of(&header, &batch.bytes);
+        let content = BatchContent::from_batch(&header, &batch.bytes);
         match content {
-            Content::Records if header.attributes.is_transactional() => {
-                self.open.entry(header.producer_id).or_default().push(first);
+            BatchContent::Records if header.attributes.is_transactional() => {
+                self.open_transactions.entry(header.producer_id).or_default().push(first);
             }
-            Content::Records => {}
-            Content::Marker(marker, _) => {
-                let ended = self.open.remove(&header.producer_id).unwrap_or_default();
+            BatchContent::Records => {}
+            BatchContent::Marker(marker, _) => {
+                let ended = self.open_transactions.remove(&header.producer_id).unwrap_or_default();
                 self.outcomes.extend(ended.into_iter().map(|first| (first, marker)));
             }
-            Content::OtherControl => drop(self.open.remove(&header.producer_id)),
+            BatchContent::OtherControl => drop(self.open_transactions.remove(&header.producer_id)),
         }
         self.end = header.next_offset().0;
         self.headers.push(CommittedBatch { header, content });
@@ -84,24 +84,24 @@ impl CommittedLog {
 
     /// Checks O3, O4 and O17 for the batches added since the last call. These checks need the complete log: no
     /// disk reveals a duplicate batch whose first copy is only in the store.
-    pub(super) fn judge_new_batches(&mut self, topic: &str, key: PartitionKey, history: &mut History) {
-        let new = &self.batches[std::mem::replace(&mut self.judged, self.batches.len())..];
-        if new.is_empty() || !NUMBERED.contains(&topic) {
+    pub(super) fn check_new_batches(&mut self, topic: &str, key: PartitionKey, history: &mut RunHistory) {
+        let new_batches = &self.batches[std::mem::replace(&mut self.checked_count, self.batches.len())..];
+        if new_batches.is_empty() || !NUMBERED_TOPICS.contains(&topic) {
             return;
         }
-        let Some(known) = history.partitions.get(&key) else { return };
-        history.judge("O17", records::only_sent_records(known, new));
-        history.judge("O3", self.order.no_duplicates(topic, new));
-        history.judge("O4", self.order.sends_are_in_order(topic, new));
+        let Some(partition_history) = history.partitions.get(&key) else { return };
+        history.record_verdict("O17", records::check_only_sent_records(partition_history, new_batches));
+        history.record_verdict("O3", self.order.check_no_duplicates(topic, new_batches));
+        history.record_verdict("O4", self.order.check_send_order(topic, new_batches));
     }
 
     /// Returns the batches that the stored chunks must match, for a log that is not compacted.
-    pub(super) fn ledger(&self) -> Ledger<'_> {
-        Ledger { batches: &self.headers, is_compacted: false }
+    pub(super) fn chunk_history(&self) -> ChunkHistory<'_> {
+        ChunkHistory { batches: &self.headers, is_compacted: false }
     }
 
     /// Returns the batches that overlap the range `offsets`.
-    pub(crate) fn within(&self, offsets: Range<i64>) -> &[Arc<DumpedBatch>] {
+    pub(crate) fn batches_within(&self, offsets: Range<i64>) -> &[Arc<DumpedBatch>] {
         let first = self.batches.partition_point(|batch| batch.header.next_offset().0 <= offsets.start);
         let later = &self.batches[first..];
         let count = later.partition_point(|batch| batch.header.base_offset.0 < offsets.end);
@@ -109,13 +109,13 @@ impl CommittedLog {
     }
 
     /// Returns the batch that contains `offset`.
-    pub(crate) fn at(&self, offset: i64) -> Option<&Arc<DumpedBatch>> {
-        self.within(offset..offset + 1).first()
+    pub(crate) fn batch_at(&self, offset: i64) -> Option<&Arc<DumpedBatch>> {
+        self.batches_within(offset..offset + 1).first()
     }
 
     /// Returns the records in the range `offsets`, including transaction markers.
     pub(crate) fn records(&self, offsets: Range<i64>) -> impl Iterator<Item = Record> {
-        let records = self.within(offsets.clone()).iter().flat_map(|batch| records_of(batch));
+        let records = self.batches_within(offsets.clone()).iter().flat_map(|batch| records_of(batch));
         records.filter(move |record| offsets.contains(&record.offset.0))
     }
 
@@ -126,26 +126,30 @@ impl CommittedLog {
         if attributes.is_control() || !attributes.is_transactional() {
             return Some(!attributes.is_control());
         }
-        self.outcomes.get(&batch.header.base_offset.0).map(|marker| *marker == Marker::Commit)
+        self.outcomes.get(&batch.header.base_offset.0).map(|marker| *marker == TransactionMarker::Commit)
     }
 
     /// Checks that a copy of this compacted log that ends at `end` has the value that each key had at that
     /// offset (O75).
     ///
     /// `copy` maps each key to the offset of its newest committed record in the copy, including tombstones.
-    pub(crate) fn has_values_at(&self, end: i64, copy: &SortedMap<bytes::Bytes, i64>) -> Result<(), String> {
+    pub(crate) fn check_values_at(
+        &self,
+        end: i64,
+        copy: &SortedMap<bytes::Bytes, i64>,
+    ) -> Result<(), String> {
         let mut newest = SortedMap::new();
-        for batch in self.within(0..end).iter().filter(|batch| self.is_visible(batch) == Some(true)) {
+        for batch in self.batches_within(0..end).iter().filter(|batch| self.is_visible(batch) == Some(true)) {
             newest
                 .extend(batch.keys.iter().map(|(key, offset, is_tombstone)| (key, (*offset, *is_tombstone))));
         }
         for (key, (offset, is_tombstone)) in newest {
-            let found = copy.get(key);
+            let copy_offset = copy.get(key);
             // A gap may contain a newer record, or the tombstone of a key that the copy lacks.
-            let is_gone = found.is_none() && (is_tombstone || offset < self.whole_from);
-            if !is_gone && found.is_none_or(|found| *found < offset) {
+            let may_be_absent = copy_offset.is_none() && (is_tombstone || offset < self.contiguous_from);
+            if !may_be_absent && copy_offset.is_none_or(|copy_offset| *copy_offset < offset) {
                 return Err(format!(
-                    "it ends at {end}, where the newest record of key {key:?} is at offset {offset}, and it has {found:?}"
+                    "it ends at {end}, where the newest record of key {key:?} is at offset {offset}, and it has {copy_offset:?}"
                 ));
             }
         }

@@ -14,9 +14,9 @@ use crate::shared::rng::Rng;
 use crate::shared::small_scale::SMALL_STORE;
 use crate::shared::tier::{SharedStore, SimStore, StoreFaults};
 use crate::shared::transactions::{PAYMENTS, RECEIPTS};
-use crate::whole::client::World;
+use crate::whole::client::SimWorld;
 use crate::whole::history::PartitionKey;
-use crate::whole::workload::{PLACES, commons::COMMONS, tiers::ARCHIVE};
+use crate::whole::workload::{PLACES, mixed_topic::MIXED_TOPIC, tiers::ARCHIVE};
 use committed::CommittedLog;
 use highwater_broker::partition::Partition;
 use highwater_core::config::ConfigMap;
@@ -30,7 +30,7 @@ use stored::StoredLogs;
 pub(crate) use node::{SimClock, open_store};
 
 /// The topics for which a run may enable tiering at creation.
-const TIERED_AT_FIRST: [&str; 10] = [
+const INITIALLY_TIERED_TOPICS: [&str; 10] = [
     "orders",
     "retained",
     "comes-and-goes",
@@ -39,12 +39,12 @@ const TIERED_AT_FIRST: [&str; 10] = [
     PAYMENTS,
     RECEIPTS,
     PLACES,
-    COMMONS,
+    MIXED_TOPIC,
     ARCHIVE,
 ];
 
 /// Topic settings as the name and value pairs that a client sends.
-pub(crate) type Settings = Vec<(&'static str, &'static str)>;
+pub(crate) type TopicSettings = Vec<(&'static str, &'static str)>;
 
 /// The simulated object store of one run, with the run's tiering settings and the ground truth for the tiering
 /// oracles.
@@ -57,32 +57,32 @@ pub(crate) struct RunStore {
     pub(crate) read_memory_bytes: u64,
     /// The nodes' value of `highwater.tiering.block.bytes` in this run.
     pub(crate) block_bytes: u64,
-    topics: SortedMap<&'static str, Settings>,
+    topic_settings: SortedMap<&'static str, TopicSettings>,
     committed: Mutex<SortedMap<PartitionKey, CommittedLog>>,
     stored: Mutex<StoredLogs>,
 }
 
 impl RunStore {
     /// Creates a store with random faults and settings, and adds the node settings for tiering to `config`.
-    pub(crate) fn draw(rng: &mut Rng, config: &mut ConfigMap) -> Self {
+    pub(crate) fn random(rng: &mut Rng, config: &mut ConfigMap) -> Self {
         for (name, values) in SMALL_STORE {
             config.insert(name.to_owned(), (*rng.pick(values)).to_owned());
         }
-        let mut topics = SortedMap::new();
-        for name in TIERED_AT_FIRST {
+        let mut topic_settings = SortedMap::new();
+        for name in INITIALLY_TIERED_TOPICS {
             // The operator may enable tiering for the other topics later.
             if name == "last-resort" || rng.happens(800) {
-                topics.insert(name, draw_tiering(rng));
+                topic_settings.insert(name, random_tiering_settings(rng));
             }
         }
         let size = |name: &str| config[name].parse().expect("a size is a number");
-        let faults = StoreFaults::draw(rng);
+        let faults = StoreFaults::random(rng);
         Self {
             model: Arc::new(Mutex::new(SimStore::new(rng.fork(), faults))),
             clock: Arc::new(SimClock::start()),
             read_memory_bytes: size("highwater.tiering.read.memory.bytes"),
             block_bytes: size("highwater.tiering.block.bytes"),
-            topics,
+            topic_settings,
             committed: Mutex::default(),
             stored: Mutex::default(),
         }
@@ -90,8 +90,8 @@ impl RunStore {
 
     /// Returns the tiering settings to add when `topic` is created. Empty if the topic does not start out
     /// tiered.
-    pub(crate) fn settings_of(&self, topic: &str) -> &[(&'static str, &'static str)] {
-        self.topics.get(topic).map_or(&[], Vec::as_slice)
+    pub(crate) fn tiering_settings(&self, topic: &str) -> &[(&'static str, &'static str)] {
+        self.topic_settings.get(topic).map_or(&[], Vec::as_slice)
     }
 
     /// Locks and returns the committed batches by partition. Partitions that may lose committed records are
@@ -107,34 +107,34 @@ impl RunStore {
 
     /// Resets the ground truth because the cluster is lost and will be restored from the store. Returns the
     /// logs that the lost cluster had committed.
-    pub(crate) fn forget_cluster(&self) -> SortedMap<PartitionKey, CommittedLog> {
-        *self.stored() = StoredLogs::of_restored_cluster();
+    pub(crate) fn reset_for_restore(&self) -> SortedMap<PartitionKey, CommittedLog> {
+        *self.stored() = StoredLogs::for_restored_cluster();
         let mut logs = self.committed();
         std::mem::take(&mut *logs)
     }
 
     /// Copies a replica's newly committed batches into the ground truth, and checks them. The node's disk must
     /// not be frozen.
-    pub(crate) fn learn(&self, world: &World, node: i32, partition: &Partition) {
-        let key = key_of(partition.id());
+    pub(crate) fn record_committed(&self, world: &SimWorld, node: i32, partition: &Partition) {
+        let key = partition_key(partition.id());
         let mut history = world.history();
         if history.may_lose_records(key) {
             self.committed().remove(&key);
             return;
         }
-        if history.damaged.contains(&(node, key)) {
+        if history.damaged_logs.contains(&(node, key)) {
             return;
         }
         let mut logs = self.committed();
         let log = logs.entry(key).or_default();
         // Another oracle reports a broken cell.
-        let _ = partition.inspect(|replica, on_disk| log.learn(replica, on_disk));
-        log.judge_new_batches(partition.topic(), key, &mut history);
+        let _ = partition.inspect(|replica, on_disk| log.copy_new_batches(replica, on_disk));
+        log.check_new_batches(partition.topic(), key, &mut history);
     }
 }
 
 /// Returns random topic settings that enable tiering with a small local retention.
-pub(crate) fn draw_tiering(rng: &mut Rng) -> Settings {
+pub(crate) fn random_tiering_settings(rng: &mut Rng) -> TopicSettings {
     let mut settings = vec![("remote.storage.enable", "true"), ("remote.log.copy.disable", "false")];
     settings.extend(*rng.pick(&[
         [("local.retention.bytes", "1"), ("local.retention.ms", "-2")],
@@ -146,6 +146,6 @@ pub(crate) fn draw_tiering(rng: &mut Rng) -> Settings {
 }
 
 /// Returns the key under which the history records a partition.
-pub(crate) const fn key_of(id: TopicPartition) -> PartitionKey {
+pub(crate) const fn partition_key(id: TopicPartition) -> PartitionKey {
     (Uuid(id.topic_id.0), id.partition.0)
 }

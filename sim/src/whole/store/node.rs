@@ -3,11 +3,11 @@
 use super::RunStore;
 use crate::shared::disk::SimDisk;
 use crate::shared::tier::{StoreClient, StoreClock};
-use crate::whole::client::World;
+use crate::whole::client::SimWorld;
 use bytes::Bytes;
 use highwater_broker::tiering::OpenStore;
 use highwater_tier::names::ObjectName;
-use highwater_tier::store::{Listed, Pending, Store};
+use highwater_tier::store::{ListedObject, Store, StoreFuture};
 use std::fmt;
 use std::ops::Range;
 use std::pin::Pin;
@@ -30,8 +30,8 @@ impl StoreClock for SimClock {
         self.0.elapsed()
     }
 
-    fn sleep_until(&self, at: Duration) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-        Box::pin(tokio::time::sleep_until(self.0 + at))
+    fn sleep_until(&self, deadline: Duration) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        Box::pin(tokio::time::sleep_until(self.0 + deadline))
     }
 }
 
@@ -44,7 +44,7 @@ impl RunStore {
 
 /// Returns the function with which the node on `disk` opens the run's object store, or `None` if the run has no
 /// store.
-pub(crate) fn open_store(world: &Arc<World>, node: i32, disk: &SimDisk) -> Option<OpenStore> {
+pub(crate) fn open_store(world: &Arc<SimWorld>, node: i32, disk: &SimDisk) -> Option<OpenStore> {
     let client = world.store()?.client(node);
     let store = NodeStore { client, node, world: Arc::downgrade(world), disk: disk.clone() };
     Some(Arc::new(move |_| Ok(Arc::new(store.clone()))))
@@ -56,7 +56,7 @@ pub(crate) fn open_store(world: &Arc<World>, node: i32, disk: &SimDisk) -> Optio
 struct NodeStore {
     client: StoreClient,
     node: i32,
-    world: Weak<World>,
+    world: Weak<SimWorld>,
     disk: SimDisk,
 }
 
@@ -69,19 +69,24 @@ impl fmt::Debug for NodeStore {
 impl NodeStore {
     /// Runs a store request and traces its outcome. If the disk is frozen, the machine has lost power, so the
     /// request is never sent and never completes.
-    fn send<T: Send + 'static>(&self, verb: &'static str, name: &str, request: Pending<T>) -> Pending<T> {
+    fn send<T: Send + 'static>(
+        &self,
+        verb: &'static str,
+        name: &str,
+        request: StoreFuture<T>,
+    ) -> StoreFuture<T> {
         let (this, name) = (self.clone(), name.to_owned());
         Box::pin(async move {
             if this.disk.is_frozen() {
                 std::future::pending::<()>().await;
             }
             if verb == "PUT" {
-                this.learn_log_of(&name);
+                this.record_committed_for(&name);
             }
             let outcome = request.await;
             if let Some(world) = this.world.upgrade() {
                 let text = outcome.as_ref().err().map_or("done", |error| &error.message);
-                world.trace().note(format_args!("node {}: {verb} {name}: {text}", this.node));
+                world.trace().record(format_args!("node {}: {verb} {name}: {text}", this.node));
             }
             outcome
         })
@@ -89,33 +94,33 @@ impl NodeStore {
 
     /// Copies the committed batches of the partition that the object `name` belongs to into the ground truth.
     /// Uploaded records may be deleted from the disk before the next regular poll of the nodes.
-    fn learn_log_of(&self, name: &str) -> Option<()> {
+    fn record_committed_for(&self, name: &str) -> Option<()> {
         let (world, object) = (self.world.upgrade()?, ObjectName::parse(name)?);
         let node = world.history().nodes.get(&self.node)?.upgrade()?;
         let partition = node.partition_table().get(object.partition)?;
-        world.store()?.learn(&world, self.node, &partition);
+        world.store()?.record_committed(&world, self.node, &partition);
         Some(())
     }
 }
 
 impl Store for NodeStore {
-    fn put(&self, name: &str, parts: Vec<Bytes>) -> Pending<()> {
+    fn put(&self, name: &str, parts: Vec<Bytes>) -> StoreFuture<()> {
         self.send("PUT", name, self.client.put(name, parts))
     }
 
-    fn put_new(&self, name: &str, body: Bytes) -> Pending<()> {
+    fn put_new(&self, name: &str, body: Bytes) -> StoreFuture<()> {
         self.send("PUT", name, self.client.put_new(name, body))
     }
 
-    fn get(&self, name: &str, range: Option<Range<u64>>) -> Pending<Bytes> {
+    fn get(&self, name: &str, range: Option<Range<u64>>) -> StoreFuture<Bytes> {
         self.send("GET", name, self.client.get(name, range))
     }
 
-    fn delete(&self, name: &str) -> Pending<()> {
+    fn delete(&self, name: &str) -> StoreFuture<()> {
         self.send("DELETE", name, self.client.delete(name))
     }
 
-    fn list(&self, prefix: &str, after: Option<&str>) -> Pending<Vec<Listed>> {
+    fn list(&self, prefix: &str, after: Option<&str>) -> StoreFuture<Vec<ListedObject>> {
         self.send("LIST", prefix, self.client.list(prefix, after))
     }
 }

@@ -1,75 +1,80 @@
 //! Tracks and audits the chunks that each partition's newest manifest pointer references. Combines them with a
 //! replica's local log to reconstruct the complete log.
 
-use super::{RunStore, key_of};
+use super::{RunStore, partition_key};
 use crate::shared::check::dump::{DumpedBatch, LogDump};
-use crate::shared::tier::{Audit, Complaint, Objects, StoredPiece};
-use crate::whole::client::World;
-use crate::whole::machine::COMPACTED;
+use crate::shared::tier::{BucketAudit, BucketObjects, OracleFailure, StoredChunk};
+use crate::whole::client::SimWorld;
+use crate::whole::machine::COMPACTED_TOPICS;
 use highwater_broker::partition::Partition;
 use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::metadata::MetadataImage;
 use highwater_core::sorted::SortedMap;
-use highwater_core::tier::{ObjectId, Pointer};
-use highwater_tier::list::Entry;
+use highwater_core::tier::{ManifestPointer, ObjectId};
+use highwater_tier::manifest::ManifestEntry;
 use std::sync::Arc;
 
 /// The batches of a chunk, each with a flag that is `true` if the chunk marks the batch as aborted.
-type Batches = Vec<(Arc<DumpedBatch>, bool)>;
+type ChunkBatches = Vec<(Arc<DumpedBatch>, bool)>;
 
 /// The decoded contents of the object store for all partitions, according to their newest manifest pointers.
 #[derive(Debug, Default)]
 pub(crate) struct StoredLogs {
-    audit: Audit,
+    audit: BucketAudit,
     /// Whether the cluster was restored from the store, so that the first manifest pointer of each partition
     /// references chunks that the lost cluster wrote.
     is_restored: bool,
     /// The chunks that each partition's newest manifest pointer references, by start offset and object id.
-    pieces: SortedMap<TopicPartition, SortedMap<(Offset, ObjectId), Batches>>,
+    chunks: SortedMap<TopicPartition, SortedMap<(Offset, ObjectId), ChunkBatches>>,
 }
 
 impl StoredLogs {
     /// Returns the empty state for a cluster that is about to be restored from the store.
-    pub(super) fn of_restored_cluster() -> Self {
+    pub(super) fn for_restored_cluster() -> Self {
         Self { is_restored: true, ..Self::default() }
     }
 
-    /// Returns the partition's newest manifest pointer seen on any node, or `Pointer::NONE` if none was seen.
-    pub(crate) fn pointer(&self, id: TopicPartition) -> Pointer {
-        self.audit.seen(id).copied().unwrap_or(Pointer::NONE)
+    /// Returns the partition's newest manifest pointer seen on any node, or `ManifestPointer::NONE` if none was seen.
+    pub(crate) fn pointer(&self, id: TopicPartition) -> ManifestPointer {
+        self.audit.last_checked_pointer(id).copied().unwrap_or(ManifestPointer::NONE)
     }
 
     /// Returns the batches that the partition's newest manifest pointer references, each with whether its chunk
     /// marks it as aborted.
     pub(crate) fn batches(&self, id: TopicPartition) -> impl Iterator<Item = &(Arc<DumpedBatch>, bool)> {
-        self.pieces.get(&id).into_iter().flat_map(SortedMap::values).flatten()
+        self.chunks.get(&id).into_iter().flat_map(SortedMap::values).flatten()
     }
 
-    fn keep(&mut self, objects: &Objects, id: TopicPartition, entries: &[Entry]) -> Result<(), String> {
-        let mut before = self.pieces.remove(&id).unwrap_or_default();
-        let kept = self.pieces.entry(id).or_default();
+    fn update_chunks(
+        &mut self,
+        objects: &BucketObjects,
+        id: TopicPartition,
+        entries: &[ManifestEntry],
+    ) -> Result<(), String> {
+        let mut previous = self.chunks.remove(&id).unwrap_or_default();
+        let current = self.chunks.entry(id).or_default();
         for entry in entries {
-            let batches = match before.remove(&(entry.start, entry.id)) {
+            let batches = match previous.remove(&(entry.start, entry.id)) {
                 Some(batches) => batches,
-                None => decode(&StoredPiece::read(objects, id, entry)?)?,
+                None => decode(&StoredChunk::read(objects, id, entry)?)?,
             };
-            kept.insert((entry.start, entry.id), batches);
+            current.insert((entry.start, entry.id), batches);
         }
         Ok(())
     }
 
     /// Returns the offset of each key's newest committed record in the partition's stored chunks.
-    fn newest_of_keys(&self, id: TopicPartition) -> SortedMap<bytes::Bytes, i64> {
+    fn newest_offsets_by_key(&self, id: TopicPartition) -> SortedMap<bytes::Bytes, i64> {
         let committed = self.batches(id).filter(|(_, is_aborted)| !is_aborted);
         committed.flat_map(|(batch, _)| &batch.keys).map(|(key, offset, _)| (key.clone(), *offset)).collect()
     }
 }
 
-fn decode(piece: &StoredPiece) -> Result<Batches, String> {
-    let decoded = piece.batches.iter().map(|(header, bytes)| {
-        let batch =
-            DumpedBatch::of(*header, bytes.clone()).map_err(|error| format!("{}: {error}", piece.name))?;
-        Ok((Arc::new(batch), piece.is_aborted(header)))
+fn decode(chunk: &StoredChunk) -> Result<ChunkBatches, String> {
+    let decoded = chunk.batches.iter().map(|(header, bytes)| {
+        let batch = DumpedBatch::decode(*header, bytes.clone())
+            .map_err(|error| format!("{}: {error}", chunk.name))?;
+        Ok((Arc::new(batch), chunk.is_aborted(header)))
     });
     decoded.collect()
 }
@@ -77,76 +82,84 @@ fn decode(piece: &StoredPiece) -> Result<Batches, String> {
 impl RunStore {
     /// Audits the new manifest pointers in `image` (O70, O72, O75), and forgets the partitions that no longer
     /// have a pointer.
-    pub(crate) fn follow_image(&self, world: &World, image: &MetadataImage) {
+    pub(crate) fn follow_image(&self, world: &SimWorld, image: &MetadataImage) {
         for (id, pointer) in image.pointers() {
             let topic = image.topic_by_id(id.topic_id).expect("a pointer belongs to a topic");
-            self.follow(world, &topic.name, id, pointer);
+            self.follow_pointer(world, &topic.name, id, pointer);
         }
         let mut stored = self.stored();
         stored.audit.retain(image);
-        stored.pieces.retain(|id, _| image.pointer(*id).is_some());
+        stored.chunks.retain(|id, _| image.pointer(*id).is_some());
     }
 
     /// Checks that no manifest pointer references an object that was deleted from the store since the last call
     /// (O72).
-    pub(crate) fn judge_deletions(&self, world: &World) {
+    pub(crate) fn check_deletions(&self, world: &SimWorld) {
         let deleted = self.model.lock().take_deleted();
-        let verdict = deleted.iter().try_for_each(|name| self.stored().audit.deleted(name));
+        let verdict = deleted.iter().try_for_each(|name| self.stored().audit.check_deletion(name));
         let mut history = world.history();
-        history.totals.store.swept += deleted.len() as u64;
-        if let Err((oracle, what)) = verdict {
-            history.judge(oracle, Err(what));
+        history.totals.store.garbage_collected += deleted.len() as u64;
+        if let Err((oracle, description)) = verdict {
+            history.record_verdict(oracle, Err(description));
         }
     }
 
-    fn follow(&self, world: &World, topic: &str, id: TopicPartition, pointer: &Pointer) {
+    fn follow_pointer(&self, world: &SimWorld, topic: &str, id: TopicPartition, pointer: &ManifestPointer) {
         if pointer.version <= self.stored().pointer(id).version {
             return;
         }
         let verdict = self.audit(topic, id, pointer);
         let mut history = world.history();
         history.totals.store.pointers += 1;
-        if let Err((oracle, what)) = verdict {
-            history.judge(oracle, Err(format!("{topic} {}: {what}", id.partition)));
+        if let Err((oracle, description)) = verdict {
+            history.record_verdict(oracle, Err(format!("{topic} {}: {description}", id.partition)));
         }
     }
 
-    fn audit(&self, topic: &str, id: TopicPartition, pointer: &Pointer) -> Result<(), Complaint> {
+    fn audit(&self, topic: &str, id: TopicPartition, pointer: &ManifestPointer) -> Result<(), OracleFailure> {
         let (model, logs, mut stored) = (self.model.lock(), self.committed(), self.stored());
-        let (log, is_compacted) = (logs.get(&key_of(id)), COMPACTED.contains(&topic));
+        let (log, is_compacted) = (logs.get(&partition_key(id)), COMPACTED_TOPICS.contains(&topic));
         // New chunks either follow the old ones, or replace them from the log start on.
         let compared_from = stored.pointer(id).end.0;
-        let is_of_lost_cluster = stored.is_restored && stored.pointer(id).version == 0;
-        let log = if is_of_lost_cluster { None } else { log };
-        let ledger =
-            log.filter(|log| !is_compacted && log.whole_from <= compared_from).map(|log| log.ledger());
-        let Some(list) = stored.audit.pointer(model.objects(), id, pointer, ledger)? else { return Ok(()) };
-        stored.keep(model.objects(), id, &list.pieces).map_err(|what| ("O72", what))?;
+        let is_from_lost_cluster = stored.is_restored && stored.pointer(id).version == 0;
+        let log = if is_from_lost_cluster { None } else { log };
+        let history = log
+            .filter(|log| !is_compacted && log.contiguous_from <= compared_from)
+            .map(|log| log.chunk_history());
+        let Some(manifest) = stored.audit.check_pointer(model.objects(), id, pointer, history)? else {
+            return Ok(());
+        };
+        stored
+            .update_chunks(model.objects(), id, &manifest.chunks)
+            .map_err(|description| ("O72", description))?;
         match log {
-            Some(log) if is_compacted && pointer.has_records() => log
-                .has_values_at(pointer.end.0, &stored.newest_of_keys(id))
-                .map_err(|what| ("O75", format!("version {} of its backup: {what}", pointer.version))),
+            Some(log) if is_compacted && pointer.has_records() => {
+                log.check_values_at(pointer.end.0, &stored.newest_offsets_by_key(id)).map_err(|description| {
+                    ("O75", format!("version {} of its backup: {description}", pointer.version))
+                })
+            }
             _ => Ok(()),
         }
     }
 
     /// Returns a replica's log from its log start: the batches that only the store has, followed by the `local`
     /// log.
-    pub(crate) fn whole_log(&self, world: &World, partition: &Partition, local: &LogDump) -> LogDump {
+    pub(crate) fn complete_log(&self, world: &SimWorld, partition: &Partition, local: &LogDump) -> LogDump {
         let id = partition.id();
-        let Ok((own, log_start)) = partition.inspect(|replica, _| (*replica.pointer(), replica.log_start()))
+        let Ok((replica_pointer, log_start)) =
+            partition.inspect(|replica, _| (*replica.pointer(), replica.log_start()))
         else {
             return local.clone();
         };
         // A single node commits a pointer without waiting for peers, so its pointer may be newer than the last
         // poll.
         if world.hosts.len() == 1 {
-            self.follow(world, partition.topic(), id, &own);
+            self.follow_pointer(world, partition.topic(), id, &replica_pointer);
         }
         let stored = self.stored();
         let pointer = stored.pointer(id);
         // A replica that was just opened has no pointer yet, and knows only its local log start.
-        let start = if own.version == 0 { pointer.start } else { pointer.start.max(log_start) }.0;
+        let start = if replica_pointer.version == 0 { pointer.start } else { pointer.start.max(log_start) }.0;
         if !pointer.is_tiered() || local.start <= start || pointer.end.0 < local.start {
             return local.clone();
         }

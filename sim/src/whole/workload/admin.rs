@@ -2,8 +2,8 @@
 //! changes settings during a run.
 
 use super::reading::{EARLIEST, list_offset};
-use crate::whole::client::{Client, To, TopicInfo};
-use highwater_core::batch::{Builder, Codec};
+use crate::whole::client::{RequestTarget, SimClient, TopicInfo};
+use highwater_core::batch::{BatchBuilder, Codec};
 use highwater_protocol::messages::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, DeleteRecordsPartition, DeleteRecordsRequest,
     DeleteRecordsTopic, DeleteTopicState, DeleteTopicsRequest, FetchPartition, FetchRequest, FetchTopic,
@@ -22,7 +22,7 @@ const IDLE_TOPICS_MAX: usize = 5;
 /// Creates a topic, retrying until it exists, and returns its metadata. Tolerates lost responses. Returns
 /// `None` if the run stops first.
 pub async fn create(
-    client: &mut Client,
+    client: &mut SimClient,
     name: &str,
     partitions: i32,
     configs: &[(&str, &str)],
@@ -38,60 +38,68 @@ pub async fn create(
         configs: configs.collect(),
         ..Default::default()
     };
-    create_as(client, topic, partitions).await
+    create_with(client, topic, partitions).await
 }
 
 /// Like [`create`], but the caller specifies the complete `CreatableTopic`. In a run with an object store, adds
 /// the topic's tiering settings.
-pub async fn create_as(client: &mut Client, mut topic: CreatableTopic, partitions: i32) -> Option<TopicInfo> {
+pub async fn create_with(
+    client: &mut SimClient,
+    mut topic: CreatableTopic,
+    partitions: i32,
+) -> Option<TopicInfo> {
     let name = topic.name.clone();
-    for (setting, value) in client.world.store().map_or(&[][..], |store| store.settings_of(&name)) {
+    for (setting, value) in client.world.store().map_or(&[][..], |store| store.tiering_settings(&name)) {
         topic
             .configs
             .push(CreatableTopicConfig { name: (*setting).to_owned(), value: Some((*value).to_owned()) });
     }
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 2000, ..Default::default() };
     while !client.world.is_stopping() {
-        let Some(answer) = client.ask(To::Controller, &request).await else { continue };
-        let code = answer.topics.first().map_or(ErrorCode::UnknownServerError, |t| t.error_code);
-        client.note(format_args!("create {name}: {code}"));
+        let Some(response) = client.send(RequestTarget::Controller, &request).await else { continue };
+        let code = response.topics.first().map_or(ErrorCode::UnknownServerError, |t| t.error_code);
+        client.record(format_args!("create {name}: {code}"));
         match code {
             ErrorCode::None | ErrorCode::TopicAlreadyExists => break,
-            _ => client.pause().await,
+            _ => client.back_off().await,
         }
     }
-    find(client, &name, partitions).await
+    await_topic(client, &name, partitions).await
 }
 
-async fn find(client: &mut Client, name: &str, partitions: i32) -> Option<TopicInfo> {
+async fn await_topic(client: &mut SimClient, name: &str, partitions: i32) -> Option<TopicInfo> {
     while !client.world.is_stopping() {
-        let Some(found) = describe(client, name).await else { continue };
-        if !found.error_code.is_error() {
-            return Some(TopicInfo { name: name.to_owned(), id: found.topic_id, partitions });
+        let Some(metadata) = describe(client, name).await else { continue };
+        if !metadata.error_code.is_error() {
+            return Some(TopicInfo { name: name.to_owned(), id: metadata.topic_id, partitions });
         }
-        client.pause().await;
+        client.back_off().await;
     }
     None
 }
 
 /// Sends one Metadata request for the topic `name`. Returns `None` if the topic does not exist or the request
 /// fails.
-pub async fn look_up(client: &mut Client, name: &str) -> Option<TopicInfo> {
-    let found = describe(client, name).await.filter(|found| !found.error_code.is_error())?;
-    Some(TopicInfo { name: name.to_owned(), id: found.topic_id, partitions: found.partitions.len() as i32 })
+pub async fn find_topic(client: &mut SimClient, name: &str) -> Option<TopicInfo> {
+    let metadata = describe(client, name).await.filter(|metadata| !metadata.error_code.is_error())?;
+    Some(TopicInfo {
+        name: name.to_owned(),
+        id: metadata.topic_id,
+        partitions: metadata.partitions.len() as i32,
+    })
 }
 
-async fn describe(client: &mut Client, name: &str) -> Option<MetadataResponseTopic> {
+async fn describe(client: &mut SimClient, name: &str) -> Option<MetadataResponseTopic> {
     let topic = MetadataRequestTopic { name: Some(name.to_owned()), ..Default::default() };
     let request =
         MetadataRequest { topics: Some(vec![topic]), allow_auto_topic_creation: false, ..Default::default() };
-    client.ask(To::Any, &request).await?.topics.into_iter().next()
+    client.send(RequestTarget::Any, &request).await?.topics.into_iter().next()
 }
 
 /// Changes settings of a topic or group with IncrementalAlterConfigs. Returns the error code, or `None` if no
 /// response arrives.
 pub async fn configure(
-    client: &mut Client,
+    client: &mut SimClient,
     (resource_type, name): (i8, &str),
     settings: &[(&str, &str)],
 ) -> Option<ErrorCode> {
@@ -106,16 +114,16 @@ pub async fn configure(
         configs: configs.collect(),
     };
     let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
-    let answer = client.ask(To::Controller, &request).await?;
-    let code = answer.responses.first().map(|response| response.error_code)?;
-    client.note(format_args!("{name}: set {settings:?}: {code}"));
+    let response = client.send(RequestTarget::Controller, &request).await?;
+    let code = response.responses.first().map(|resource_response| resource_response.error_code)?;
+    client.record(format_args!("{name}: set {settings:?}: {code}"));
     Some(code)
 }
 
 /// Creates topics that no producer writes to, at random intervals while other topics receive writes.
-pub async fn make_idle_topics(mut client: Client) {
+pub async fn create_idle_topics(mut client: SimClient) {
     for number in 1..=IDLE_TOPICS_MAX {
-        client.rest(100, 2000).await;
+        client.sleep_between(100, 2000).await;
         if client.world.is_stopping()
             || create(&mut client, &format!("idle-{number}"), 3, &[]).await.is_none()
         {
@@ -126,40 +134,40 @@ pub async fn make_idle_topics(mut client: Client) {
 
 /// Retries FindCoordinator until `group` has a coordinator. The first such request makes the cluster create the
 /// internal offsets topic.
-pub async fn find_coordinator(client: &mut Client, group: &str) {
+pub async fn find_coordinator(client: &mut SimClient, group: &str) {
     while !client.world.is_stopping() && client.coordinator(group).await.is_none() {}
 }
 
 /// A simulated operator that deletes records, changes topic settings, and repeatedly creates and deletes a
 /// topic.
 #[derive(Debug)]
-pub struct Operator {
-    client: Client,
+pub struct AdminOperator {
+    client: SimClient,
     topic: TopicInfo,
     round: u64,
     /// The probability, in permille, that the operator acts in a round.
-    acts_permille: u32,
+    action_permille: u32,
 }
 
-impl Operator {
+impl AdminOperator {
     /// Creates an operator that administers `topic`, which other clients use, and a topic of its own.
-    pub const fn new(client: Client, topic: TopicInfo) -> Self {
-        Self { client, topic, round: 0, acts_permille: 1000 }
+    pub const fn new(client: SimClient, topic: TopicInfo) -> Self {
+        Self { client, topic, round: 0, action_permille: 1000 }
     }
 
     /// Makes the operator act in only `action_permille` of a thousand rounds, and skip the others.
     #[must_use]
-    pub fn rarely(self, acts_permille: u32) -> Self {
-        Self { acts_permille, ..self }
+    pub fn with_action_permille(self, action_permille: u32) -> Self {
+        Self { action_permille, ..self }
     }
 
     /// Performs random admin operations until the run stops.
     pub async fn run(mut self) {
         while !self.client.world.is_stopping() {
-            if self.acts_permille == 1000 || self.client.rng.happens(self.acts_permille) {
+            if self.action_permille == 1000 || self.client.rng.happens(self.action_permille) {
                 self.act().await;
             }
-            self.client.rest(20, 300).await;
+            self.client.sleep_between(20, 300).await;
         }
     }
 
@@ -171,7 +179,7 @@ impl Operator {
             _ => {
                 // A failure needs no handling: a lost response ends the round, and the next round continues
                 // from the topic's current state.
-                let _ = self.come_and_go().await;
+                let _ = self.cycle_topic().await;
             }
         }
     }
@@ -180,47 +188,46 @@ impl Operator {
         let partition = self.client.rng.below(self.topic.partitions as u64) as i32;
         let (offset, losses) = {
             let mut history = self.client.world.history();
-            let known = history.partition(self.topic.key(partition));
-            let offset = self
-                .client
-                .rng
-                .within(known.removable_before as u64, known.latest.max(known.removable_before) as u64)
-                as i64;
-            known.removable_before = offset;
+            let partition_history = history.partition(self.topic.key(partition));
+            let offset = self.client.rng.within(
+                partition_history.removable_before as u64,
+                partition_history.latest_offset.max(partition_history.removable_before) as u64,
+            ) as i64;
+            partition_history.removable_before = offset;
             (offset, history.losses)
         };
         let partitions = vec![DeleteRecordsPartition { partition_index: partition, offset }];
         let topics = vec![DeleteRecordsTopic { name: self.topic.name.clone(), partitions }];
         let request = DeleteRecordsRequest { topics, timeout_ms: 2000 };
-        let leader = To::Leader(self.topic.key(partition));
-        let Some(answer) = self.client.ask(leader, &request).await else { return };
-        let code = answer.topics.first().and_then(|t| Some(t.partitions.first()?.error_code));
-        self.client.heed(code.unwrap_or_default());
-        self.client.note(format_args!("delete records {partition} before {offset}: {code:?}"));
+        let leader = RequestTarget::Leader(self.topic.key(partition));
+        let Some(response) = self.client.send(leader, &request).await else { return };
+        let code = response.topics.first().and_then(|t| Some(t.partitions.first()?.error_code));
+        self.client.invalidate_routes_on_error(code.unwrap_or_default());
+        self.client.record(format_args!("delete records {partition} before {offset}: {code:?}"));
         if code == Some(ErrorCode::None) {
-            self.removed(partition, offset, losses);
-            self.look_at_start(partition, offset, losses).await;
+            self.record_deletion(partition, offset, losses);
+            self.record_log_start(partition, offset, losses).await;
         }
-        self.done(code);
+        self.count_success(code);
     }
 
-    fn removed(&self, partition: i32, before: i64, losses: u64) {
+    fn record_deletion(&self, partition: i32, before: i64, losses: u64) {
         let mut history = self.client.world.history();
         if history.losses == losses {
-            let known = history.partition(self.topic.key(partition));
-            known.removed_before = known.removed_before.max(before);
+            let partition_history = history.partition(self.topic.key(partition));
+            partition_history.removed_before = partition_history.removed_before.max(before);
         }
     }
 
     /// Queries the log start offset after a DeleteRecords request, and records the leader epoch in which the
     /// deletion is visible. DeleteRecords itself carries no leader epoch.
-    async fn look_at_start(&mut self, partition: i32, removed_before: i64, losses: u64) {
+    async fn record_log_start(&mut self, partition: i32, removed_before: i64, losses: u64) {
         let Some(start) = list_offset(&mut self.client, &self.topic, partition, EARLIEST).await else {
             return;
         };
         let mut history = self.client.world.history();
         if history.losses == losses && start.offset >= removed_before {
-            history.partition(self.topic.key(partition)).told_removed(start.leader_epoch, removed_before);
+            history.partition(self.topic.key(partition)).record_log_start(start.leader_epoch, removed_before);
         }
     }
 
@@ -246,22 +253,22 @@ impl Operator {
         };
         if code == ErrorCode::None {
             let mut history = self.client.world.history();
-            let known = history.settings.entry(key).or_default();
-            known.unknown.remove(value);
-            known.acked = Some(value.to_owned());
+            let setting = history.settings.entry(key).or_default();
+            setting.unknown.remove(value);
+            setting.acked = Some(value.to_owned());
         }
-        self.done(Some(code));
+        self.count_success(Some(code));
     }
 
-    fn done(&self, code: Option<ErrorCode>) {
+    fn count_success(&self, code: Option<ErrorCode>) {
         if code == Some(ErrorCode::None) {
-            self.client.world.history().totals.admin += 1;
+            self.client.world.history().totals.admin_requests += 1;
         }
     }
 
     /// Creates, writes to, reads and deletes the operator's own topic. Every round reuses the same topic name
     /// (O12).
-    async fn come_and_go(&mut self) -> Option<()> {
+    async fn cycle_topic(&mut self) -> Option<()> {
         let topic = create(&mut self.client, "comes-and-goes", 1, &[]).await?;
         let value = format!("round {}", self.round);
         let losses = self.client.world.history().losses;
@@ -273,10 +280,10 @@ impl Operator {
     }
 
     async fn write(&mut self, topic: &TopicInfo, value: &str) -> Option<i64> {
-        let mut builder = Builder::new(Codec::None);
+        let mut builder = BatchBuilder::new(Codec::None);
         builder.push(highwater_broker::runtime::clock::Clock::wall(), None, Some(value.as_bytes()), &[]);
         // Any other record in this topic must come from an earlier topic with the same name (O12, O17).
-        self.client.world.history().sends(topic, value);
+        self.client.world.history().record_send(topic, value);
         let records = Some(builder.build().bytes().clone());
         let request = ProduceRequest {
             acks: -1,
@@ -288,10 +295,10 @@ impl Operator {
             }],
             ..Default::default()
         };
-        let answer = self.client.ask(To::Leader(topic.key(0)), &request).await?;
-        let answer = answer.responses.first()?.partition_responses.first()?;
-        self.client.heed(answer.error_code);
-        (answer.error_code == ErrorCode::None).then_some(answer.base_offset)
+        let response = self.client.send(RequestTarget::Leader(topic.key(0)), &request).await?;
+        let response = response.responses.first()?.partition_responses.first()?;
+        self.client.invalidate_routes_on_error(response.error_code);
+        (response.error_code == ErrorCode::None).then_some(response.base_offset)
     }
 
     async fn read(&mut self, topic: &TopicInfo, fetch_offset: i64, losses: u64, value: &str) -> Option<()> {
@@ -307,22 +314,22 @@ impl Operator {
             }],
             ..Default::default()
         };
-        let answer = self.client.ask(To::Leader(topic.key(0)), &request).await?;
-        let data = answer.responses.first()?.partitions.first()?;
+        let response = self.client.send(RequestTarget::Leader(topic.key(0)), &request).await?;
+        let data = response.responses.first()?.partitions.first()?;
         // A newly elected leader may not know the high watermark yet.
         if data.error_code.is_error() || data.high_watermark <= fetch_offset {
-            self.client.heed(data.error_code);
+            self.client.invalidate_routes_on_error(data.error_code);
             return None;
         }
         let records = data.records.clone().unwrap_or_default();
         if records.is_empty() && self.client.world.store().is_some() {
             return None; // the record is already only in the store, and the store is slow
         }
-        let is_there = records.windows(value.len()).any(|window| window == value.as_bytes());
+        let is_present = records.windows(value.len()).any(|window| window == value.as_bytes());
         let mut history = self.client.world.history();
-        if history.losses == losses && !is_there {
+        if history.losses == losses && !is_present {
             let bytes = records.len();
-            history.complain(
+            history.report_violation(
                 "O1",
                 format_args!("{value} was acknowledged by {} and is not among {bytes} bytes", topic.name),
             );
@@ -333,20 +340,20 @@ impl Operator {
     async fn delete(&mut self, topic: &TopicInfo) -> Option<()> {
         let state = DeleteTopicState { name: None, topic_id: topic.id };
         let request = DeleteTopicsRequest { topics: vec![state], timeout_ms: 2000, ..Default::default() };
-        let answer = self.client.ask(To::Controller, &request).await?;
-        let code = answer.responses.first().map(|r| r.error_code);
-        self.client.note(format_args!("delete {}: {code:?}", topic.name));
-        self.done(code);
+        let response = self.client.send(RequestTarget::Controller, &request).await?;
+        let code = response.responses.first().map(|r| r.error_code);
+        self.client.record(format_args!("delete {}: {code:?}", topic.name));
+        self.count_success(code);
         if code == Some(ErrorCode::None) {
-            self.client.world.history().deleted.insert(topic.id);
-            self.is_gone(topic.id).await?;
+            self.client.world.history().deleted_topics.insert(topic.id);
+            self.check_deleted(topic.id).await?;
         }
         Some(())
     }
 
     /// Checks that a topic no longer exists once its deletion was acknowledged (O12). Applies only to a single
     /// node, because other brokers learn of the deletion slightly later.
-    async fn is_gone(&mut self, id: Uuid) -> Option<()> {
+    async fn check_deleted(&mut self, id: Uuid) -> Option<()> {
         if self.client.world.hosts.len() > 1 {
             return Some(());
         }
@@ -356,9 +363,9 @@ impl Operator {
             allow_auto_topic_creation: false,
             ..Default::default()
         };
-        let answer = self.client.ask(To::Any, &request).await?;
-        if answer.topics.first()?.error_code == ErrorCode::None {
-            self.client.world.history().complain("O12", "a topic still exists after its deletion");
+        let response = self.client.send(RequestTarget::Any, &request).await?;
+        if response.topics.first()?.error_code == ErrorCode::None {
+            self.client.world.history().report_violation("O12", "a topic still exists after its deletion");
         }
         Some(())
     }

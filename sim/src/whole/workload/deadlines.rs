@@ -5,15 +5,15 @@
 //! setting reaches its state machine.
 
 use super::consumer::Consumer;
-use super::lending::Borrower;
 use super::producer::Producer;
 use super::reading::{LATEST, list_offset};
-use super::sharing::{GROUP_RESOURCE, positions};
-use super::{Workload, admin, mortal, writing};
+use super::share_group::{GROUP_RESOURCE, describe_share_offsets};
+use super::stepwise_member::StepwiseShareMember;
+use super::{Workload, admin, failing_clients, writing};
 use crate::shared::rng::Rng;
-use crate::whole::client::{Client, To, TopicInfo, World};
+use crate::whole::client::{RequestTarget, SimClient, SimWorld, TopicInfo};
 use bytes::Bytes;
-use highwater_core::share::Kind;
+use highwater_core::share::AcknowledgementKind;
 use highwater_protocol::{ErrorCode, messages as wire};
 use madsim::runtime::NodeHandle;
 use std::ops::RangeInclusive;
@@ -33,93 +33,115 @@ const TRIES_MAX: usize = 100;
 
 /// Starts a producer and a consumer that die, a consumer that stalls, and a client that connects but sends
 /// nothing.
-pub fn begin(world: &Arc<World>, clients: &NodeHandle, rng: &mut Rng, workload: &mut Workload) {
+pub fn start(world: &Arc<SimWorld>, clients: &NodeHandle, rng: &mut Rng, workload: &mut Workload) {
     let Some(topic) = workload.topics.first() else { return };
-    let mut client = |name: &str| Client::new(world, rng.fork(), name);
+    let mut client = |name: &str| SimClient::new(world, rng.fork(), name);
     let producer = Producer::new(client("dying"), topic.clone(), true).paced(Duration::from_millis(40));
     let [dying, slow] =
         ["dying-reader", "slow-reader"].map(|name| Consumer::new(client(name), topic.clone(), true));
     workload.tasks.push(clients.spawn(stay_silent(client("silent"))));
-    workload.tasks.push(clients.spawn(mortal::live(world.clone(), rng.fork(), producer.run())));
-    workload.tasks.push(clients.spawn(mortal::live(world.clone(), rng.fork(), dying.run())));
-    workload.tasks.push(clients.spawn(mortal::dawdle(world.clone(), rng.fork(), slow.run())));
+    workload.tasks.push(clients.spawn(failing_clients::run_until_death(
+        world.clone(),
+        rng.fork(),
+        producer.run(),
+    )));
+    workload.tasks.push(clients.spawn(failing_clients::run_until_death(
+        world.clone(),
+        rng.fork(),
+        dying.run(),
+    )));
+    workload.tasks.push(clients.spawn(failing_clients::run_with_stalls(
+        world.clone(),
+        rng.fork(),
+        slow.run(),
+    )));
 }
 
-fn expect_time(client: &Client, oracle: &'static str, what: &str, took: Duration, ms: RangeInclusive<u128>) {
-    if !ms.contains(&took.as_millis()) {
+fn check_duration(
+    client: &SimClient,
+    oracle: &'static str,
+    event: &str,
+    elapsed: Duration,
+    expected_ms: RangeInclusive<u128>,
+) {
+    if !expected_ms.contains(&elapsed.as_millis()) {
         client
             .world
             .history()
-            .complain(oracle, format_args!("{what} after {took:?}, expected {ms:?} ms"));
+            .report_violation(oracle, format_args!("{event} after {elapsed:?}, expected {expected_ms:?} ms"));
     }
 }
 
 /// Opens a connection, sends nothing, and checks that the broker closes it (O64). Faults may close it earlier,
 /// and a paused node may close it later.
-async fn stay_silent(mut client: Client) {
-    let Some(connection) = client.connection(To::Any).await else { return };
+async fn stay_silent(mut client: SimClient) {
+    let Some(connection) = client.connection(RequestTarget::Any).await else { return };
     let mut undisturbed_since = client.world.now();
     while !connection.is_closed() && !client.world.is_stopping() {
-        if client.world.history().still_nodes > 0 {
+        if client.world.history().suspended_nodes > 0 {
             undisturbed_since = client.world.now();
         }
         let open_for = client.world.now().since(undisturbed_since);
-        expect_time(&client, "O64", "a silent connection is still open", open_for, 0..=2 * IDLE_MS_MAX);
-        client.rest(50, 50).await;
+        check_duration(&client, "O64", "a silent connection is still open", open_for, 0..=2 * IDLE_MS_MAX);
+        client.sleep_between(50, 50).await;
     }
 }
 
 /// Checks that a fetch that finds no records waits for its `max_wait_ms` (O64). All producers must have
 /// stopped.
-pub async fn audit_fetch(mut client: Client, topic: TopicInfo) -> Option<()> {
+pub async fn audit_fetch(mut client: SimClient, topic: TopicInfo) -> Option<()> {
     let end = list_offset(&mut client, &topic, 0, LATEST).await?.offset;
-    let asked =
+    let partition =
         wire::FetchPartition { fetch_offset: end, partition_max_bytes: 1 << 20, ..Default::default() };
     let topics =
-        vec![wire::FetchTopic { topic: topic.name.clone(), topic_id: topic.id, partitions: vec![asked] }];
+        vec![wire::FetchTopic { topic: topic.name.clone(), topic_id: topic.id, partitions: vec![partition] }];
     let wait_ms = client.rng.within(100, 400);
     let request =
         wire::FetchRequest { max_wait_ms: wait_ms as i32, min_bytes: 1 << 19, topics, ..Default::default() };
-    let sent = client.world.now();
-    let answer = client.ask(To::Leader(topic.key(0)), &request).await?;
-    client.succeeded(answer.responses.first()?.partitions.first()?.error_code)?;
-    let (took, wait_ms) = (client.world.now().since(sent), u128::from(wait_ms));
-    expect_time(&client, "O64", "an empty fetch returned", took, wait_ms..=wait_ms + SLACK_MS);
+    let sent_at = client.world.now();
+    let response = client.send(RequestTarget::Leader(topic.key(0)), &request).await?;
+    client.check_success(response.responses.first()?.partitions.first()?.error_code)?;
+    let (elapsed, wait_ms) = (client.world.now().since(sent_at), u128::from(wait_ms));
+    check_duration(&client, "O64", "an empty fetch returned", elapsed, wait_ms..=wait_ms + SLACK_MS);
     Some(())
 }
 
 /// Checks that partition 0 of `topic` has expired all its producers (O64). The caller ensures that they have
 /// been dead for longer than `producer.id.expiration.ms`.
-pub async fn audit_producers(mut client: Client, topic: TopicInfo) -> Option<()> {
+pub async fn audit_producers(mut client: SimClient, topic: TopicInfo) -> Option<()> {
     let topics = vec![wire::DescribeProducersRequestTopicRequest {
         name: topic.name.clone(),
         partition_indexes: vec![0],
     }];
-    let answer = client.ask(To::Leader(topic.key(0)), &wire::DescribeProducersRequest { topics }).await?;
-    let producer = answer.topics.first()?.partitions.first()?.active_producers.first()?;
-    let what =
+    let response =
+        client.send(RequestTarget::Leader(topic.key(0)), &wire::DescribeProducersRequest { topics }).await?;
+    let producer = response.topics.first()?.partitions.first()?.active_producers.first()?;
+    let description =
         format_args!("{} 0 remembers a producer that has been dead for days: {producer:?}", topic.name);
-    client.world.history().complain("O64", what);
+    client.world.history().report_violation("O64", description);
     Some(())
 }
 
 /// Checks that another share group member acquires a record when a silent member's lock expires, and no earlier
 /// (O32). Also checks that the group's lag is exact (O47).
-pub async fn audit_lock(mut operator: Client, members: [Client; 2], topic: TopicInfo) -> Option<()> {
+pub async fn audit_lock(mut operator: SimClient, members: [SimClient; 2], topic: TopicInfo) -> Option<()> {
     let end = list_offset(&mut operator, &topic, 0, LATEST).await?.offset;
     // The first request of a share group makes the cluster create the share state topic, so retry.
     for tries_left in (0..TRIES_MAX).rev() {
-        if begin_at(&mut operator, &topic, end).await.is_some() {
+        if set_start_offset(&mut operator, &topic, end).await.is_some() {
             break;
         }
         if tries_left == 0 {
-            operator.world.history().complain("O47", format_args!("{GROUP} cannot be moved to offset {end}"));
+            operator
+                .world
+                .history()
+                .report_violation("O47", format_args!("{GROUP} cannot be moved to offset {end}"));
             return None;
         }
-        operator.rest(100, 100).await;
+        operator.sleep_between(100, 100).await;
     }
-    let [mut silent, mut next] = members.map(|client| Borrower::new(client, GROUP, topic.clone()));
-    let reign = operator.world.history().reigns.get(&topic.key(0)).copied();
+    let [mut silent, mut next] = members.map(|client| StepwiseShareMember::new(client, GROUP, topic.clone()));
+    let leadership = operator.world.history().reigns.get(&topic.key(0)).copied();
     silent.join().await?;
     next.join().await?;
     // A share partition that is already open must also apply the new setting.
@@ -129,34 +151,40 @@ pub async fn audit_lock(mut operator: Client, members: [Client; 2], topic: Topic
     let lock_ms = LOCK_MS.to_string();
     let settings = [("share.record.lock.duration.ms", &*lock_ms)];
     let code = admin::configure(&mut operator, (GROUP_RESOURCE, GROUP), &settings).await?;
-    operator.succeeded(code)?;
+    operator.check_success(code)?;
     // Brokers learn of the new setting slightly later.
-    operator.rest(300, 300).await;
+    operator.sleep_between(300, 300).await;
 
-    operator.world.history().sends(&topic, "locked");
+    operator.world.history().record_send(&topic, "locked");
     let offset = writing::write(&mut operator, &topic, 0, &Bytes::from_static(b"locked")).await?;
     expect_position(&mut operator, &topic, Some((end, offset + 1 - end))).await?;
-    let mut locked = operator.world.now();
+    let mut locked_at = operator.world.now();
     silent.fetch(500).await?.get(&offset)?;
     if operator.rng.happens(500) {
-        operator.rest(600, 600).await;
-        locked = operator.world.now();
-        silent.acknowledge(vec![offset], Kind::Renew).await?;
+        operator.sleep_between(600, 600).await;
+        locked_at = operator.world.now();
+        silent.acknowledge(vec![offset], AcknowledgementKind::Renew).await?;
     }
-    let confirmed_after = operator.world.now().since(locked).as_millis();
+    let confirmed_after = operator.world.now().since(locked_at).as_millis();
     next.fetch(2 * LOCK_MS as i32).await?;
-    if operator.world.history().reigns.get(&topic.key(0)).copied() == reign {
-        let took = operator.world.now().since(locked);
-        expect_time(&operator, "O32", "a lock expired", took, LOCK_MS..=LOCK_MS + confirmed_after + SLACK_MS);
+    if operator.world.history().reigns.get(&topic.key(0)).copied() == leadership {
+        let elapsed = operator.world.now().since(locked_at);
+        check_duration(
+            &operator,
+            "O32",
+            "a lock expired",
+            elapsed,
+            LOCK_MS..=LOCK_MS + confirmed_after + SLACK_MS,
+        );
     }
     silent.leave().await?;
     next.leave().await?;
-    forget_position(&mut operator, &topic).await
+    delete_offsets(&mut operator, &topic).await
 }
 
 /// Sets the share group's start offset in partition 0. Also checks that the unknown partitions in the same
 /// request are rejected (O63).
-async fn begin_at(client: &mut Client, topic: &TopicInfo, start_offset: i64) -> Option<()> {
+async fn set_start_offset(client: &mut SimClient, topic: &TopicInfo, start_offset: i64) -> Option<()> {
     let partitions = [0, 99].map(|partition_index| wire::AlterShareGroupOffsetsRequestPartition {
         partition_index,
         start_offset,
@@ -166,38 +194,50 @@ async fn begin_at(client: &mut Client, topic: &TopicInfo, start_offset: i64) -> 
         partitions: partitions.to_vec(),
     });
     let request = wire::AlterShareGroupOffsetsRequest { group_id: GROUP.into(), topics: topics.into() };
-    let answer = client.ask(To::Coordinator(GROUP), &request).await?;
-    client.succeeded(answer.error_code)?;
-    let codes: Vec<_> =
-        answer.responses.iter().flat_map(|topic| &topic.partitions).map(|of| of.error_code).collect();
+    let response = client.send(RequestTarget::Coordinator(GROUP), &request).await?;
+    client.check_success(response.error_code)?;
+    let codes: Vec<_> = response
+        .responses
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+        .map(|partition| partition.error_code)
+        .collect();
     if codes[1..] != [ErrorCode::UnknownTopicOrPartition; 3] {
-        client
-            .world
-            .history()
-            .complain("O63", format_args!("wrong error codes for altering offsets of {GROUP} in unknown partitions: {codes:?}"));
+        client.world.history().report_violation(
+            "O63",
+            format_args!(
+                "wrong error codes for altering offsets of {GROUP} in unknown partitions: {codes:?}"
+            ),
+        );
     }
-    client.succeeded(codes[0])
+    client.check_success(codes[0])
 }
 
-async fn forget_position(client: &mut Client, topic: &TopicInfo) -> Option<()> {
+async fn delete_offsets(client: &mut SimClient, topic: &TopicInfo) -> Option<()> {
     let topics = [&*topic.name, "not-there"]
         .map(|name| wire::DeleteShareGroupOffsetsRequestTopic { topic_name: name.into() });
     let request = wire::DeleteShareGroupOffsetsRequest { group_id: GROUP.into(), topics: topics.into() };
-    let answer = client.ask(To::Coordinator(GROUP), &request).await?;
-    client.succeeded(answer.error_code)?;
-    client.succeeded(answer.responses.first()?.error_code)?;
+    let response = client.send(RequestTarget::Coordinator(GROUP), &request).await?;
+    client.check_success(response.error_code)?;
+    client.check_success(response.responses.first()?.error_code)?;
     expect_position(client, topic, None).await
 }
 
 /// Checks that the share group's start offset and lag in partition 0 equal `expected` (O47). `None` expects
 /// that the group has no start offset.
-async fn expect_position(client: &mut Client, topic: &TopicInfo, expected: Option<(i64, i64)>) -> Option<()> {
-    let told = positions(client, GROUP, &topic.name).await?;
-    let first = told.iter().find(|of| of.partition_index == 0 && of.start_offset >= 0);
-    let found = first.map(|of| (of.start_offset, of.lag));
-    if found != expected {
-        let what = format_args!("{GROUP} has the start offset and lag {found:?}, expected {expected:?}");
-        client.world.history().complain("O47", what);
+async fn expect_position(
+    client: &mut SimClient,
+    topic: &TopicInfo,
+    expected: Option<(i64, i64)>,
+) -> Option<()> {
+    let reported = describe_share_offsets(client, GROUP, &topic.name).await?;
+    let first =
+        reported.iter().find(|partition| partition.partition_index == 0 && partition.start_offset >= 0);
+    let actual = first.map(|partition| (partition.start_offset, partition.lag));
+    if actual != expected {
+        let description =
+            format_args!("{GROUP} has the start offset and lag {actual:?}, expected {expected:?}");
+        client.world.history().report_violation("O47", description);
     }
     Some(())
 }

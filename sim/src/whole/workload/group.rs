@@ -2,7 +2,7 @@
 //! register.
 
 use crate::shared::check::coordinator;
-use crate::whole::client::{Client, To, TopicInfo};
+use crate::whole::client::{RequestTarget, SimClient, TopicInfo};
 use highwater_protocol::messages::{
     ConsumerProtocolSubscription, HeartbeatRequest, JoinGroupRequest, JoinGroupRequestProtocol,
     JoinGroupResponse, LeaveGroupRequest, MemberIdentity, OffsetCommitRequest, OffsetCommitRequestPartition,
@@ -15,23 +15,23 @@ const PROTOCOL: &str = "sim";
 
 /// A simulated member of a consumer group that uses the classic protocol (JoinGroup and SyncGroup).
 #[derive(Debug)]
-pub struct Member {
-    pub(super) client: Client,
+pub struct ClassicGroupMember {
+    pub(super) client: SimClient,
     pub(super) group: String,
     pub(super) topic: TopicInfo,
     pub(super) member_id: String,
     /// The `group.instance.id` of a static member (KIP-345), or `None` for a dynamic member.
     instance_id: Option<String>,
     pub(super) session_timeout_ms: i32,
-    committed: i64,
+    last_committed_offset: i64,
 }
 
-impl Member {
+impl ClassicGroupMember {
     /// Creates a member that has not joined its group yet. Some members are static, chosen at random.
-    pub fn new(mut client: Client, group: String, topic: TopicInfo) -> Self {
+    pub fn new(mut client: SimClient, group: String, topic: TopicInfo) -> Self {
         let instance_id = client.rng.happens(300).then(|| client.name.clone());
         if instance_id.is_some() {
-            client.speak(ApiKey::JoinGroup, 5, i16::MAX);
+            client.set_version_range(ApiKey::JoinGroup, 5, i16::MAX);
         }
         Self {
             client,
@@ -40,7 +40,7 @@ impl Member {
             instance_id,
             member_id: String::new(),
             session_timeout_ms: 1000,
-            committed: 0,
+            last_committed_offset: 0,
         }
     }
 
@@ -51,10 +51,10 @@ impl Member {
             if let Some(joined) = self.join().await
                 && let Some(assigned) = self.sync(&joined).await
             {
-                self.own(losses, joined.generation_id, &assigned);
-                self.work(joined.generation_id, &assigned).await;
+                self.record_assignment(losses, joined.generation_id, &assigned);
+                self.run_generation(joined.generation_id, &assigned).await;
             }
-            self.client.pause().await;
+            self.client.back_off().await;
         }
     }
 
@@ -79,22 +79,22 @@ impl Member {
             group_instance_id: self.instance_id.clone(),
             reason: Some("its turn is over".into()),
         };
-        let answer = self.client.ask(To::Coordinator(&self.group), &request).await?;
-        match answer.error_code {
+        let response = self.client.send(RequestTarget::Coordinator(&self.group), &request).await?;
+        match response.error_code {
             ErrorCode::None => {
-                self.member_id = answer.member_id.clone();
-                Some(answer)
+                self.member_id = response.member_id.clone();
+                Some(response)
             }
             ErrorCode::MemberIdRequired => {
-                self.member_id = answer.member_id;
+                self.member_id = response.member_id;
                 None
             }
             code => {
                 if matches!(code, ErrorCode::UnknownMemberId | ErrorCode::FencedInstanceId) {
                     self.member_id.clear();
                 }
-                self.client.note(format_args!("join {}: {code}", self.group));
-                self.client.heed(code);
+                self.client.record(format_args!("join {}: {code}", self.group));
+                self.client.invalidate_routes_on_error(code);
                 None
             }
         }
@@ -104,14 +104,15 @@ impl Member {
     /// round-robin, in a byte format that only the simulator reads.
     pub(super) async fn sync(&mut self, joined: &JoinGroupResponse) -> Option<Vec<i32>> {
         let members = &joined.members;
-        let share = |place: usize| {
-            let of_member = |partition: &u8| usize::from(*partition) % members.len() == place;
-            (0..self.topic.partitions as u8).filter(of_member).collect::<Vec<u8>>()
+        let assignment_for = |member_index: usize| {
+            let is_assigned = |partition: &u8| usize::from(*partition) % members.len() == member_index;
+            (0..self.topic.partitions as u8).filter(is_assigned).collect::<Vec<u8>>()
         };
-        let assignments = members.iter().enumerate().map(|(place, member)| SyncGroupRequestAssignment {
-            member_id: member.member_id.clone(),
-            assignment: share(place).into(),
-        });
+        let assignments =
+            members.iter().enumerate().map(|(member_index, member)| SyncGroupRequestAssignment {
+                member_id: member.member_id.clone(),
+                assignment: assignment_for(member_index).into(),
+            });
         let request = SyncGroupRequest {
             group_id: self.group.clone(),
             generation_id: joined.generation_id,
@@ -121,46 +122,51 @@ impl Member {
             assignments: assignments.collect(),
             group_instance_id: self.instance_id.clone(),
         };
-        let answer = self.client.ask(To::Coordinator(&self.group), &request).await?;
-        if answer.error_code.is_error() {
-            self.client.note(format_args!("sync {}: {}", self.group, answer.error_code));
-            self.client.heed(answer.error_code);
+        let response = self.client.send(RequestTarget::Coordinator(&self.group), &request).await?;
+        if response.error_code.is_error() {
+            self.client.record(format_args!("sync {}: {}", self.group, response.error_code));
+            self.client.invalidate_routes_on_error(response.error_code);
             return None;
         }
-        Some(answer.assignment.iter().map(|partition| i32::from(*partition)).collect())
+        Some(response.assignment.iter().map(|partition| i32::from(*partition)).collect())
     }
 
     /// Records this member's assignment, and checks that no other member owns the same partitions in this
     /// generation (O22).
-    pub(super) fn own(&self, losses: u64, generation: i32, assigned: &[i32]) {
-        self.client.note(format_args!("{} generation {generation}: {assigned:?}", self.group));
+    pub(super) fn record_assignment(&self, losses: u64, generation: i32, assigned: &[i32]) {
+        self.client.record(format_args!("{} generation {generation}: {assigned:?}", self.group));
         let mut history = self.client.world.history();
         history.totals.generations += 1;
         if history.losses != losses {
             return;
         }
         let member = self.instance_id.as_ref().unwrap_or(&self.member_id);
-        let verdict =
-            coordinator::one_owner_per_partition(&mut history, &self.group, generation, member, assigned);
-        history.judge("O22", verdict);
+        let verdict = coordinator::check_one_owner_per_partition(
+            &mut history,
+            &self.group,
+            generation,
+            member,
+            assigned,
+        );
+        history.record_verdict("O22", verdict);
     }
 
-    async fn work(&mut self, generation: i32, assigned: &[i32]) {
-        let turns = self.client.rng.within(3, 30);
-        for _ in 0..turns {
+    async fn run_generation(&mut self, generation: i32, assigned: &[i32]) {
+        let rounds = self.client.rng.within(3, 30);
+        for _ in 0..rounds {
             if self.client.world.is_stopping() || self.heartbeat(generation).await != Some(ErrorCode::None) {
                 return;
             }
-            self.committed += 1;
-            let offsets: Vec<_> = assigned.iter().map(|p| (*p, self.committed)).collect();
-            let request = commit(&self.group, &self.topic, &offsets, generation, &self.member_id);
+            self.last_committed_offset += 1;
+            let offsets: Vec<_> = assigned.iter().map(|p| (*p, self.last_committed_offset)).collect();
+            let request = commit_request(&self.group, &self.topic, &offsets, generation, &self.member_id);
             let request = OffsetCommitRequest { group_instance_id: self.instance_id.clone(), ..request };
-            let answer = self.client.ask(To::Coordinator(&self.group), &request).await;
-            let code = answer.as_ref().and_then(|a| a.topics.first()?.partitions.first());
+            let response = self.client.send(RequestTarget::Coordinator(&self.group), &request).await;
+            let code = response.as_ref().and_then(|a| a.topics.first()?.partitions.first());
             if code.is_some_and(|p| p.error_code == ErrorCode::None) {
                 self.client.world.history().totals.commits += 1;
             }
-            self.client.rest(10, 120).await;
+            self.client.sleep_between(10, 120).await;
         }
         if self.client.rng.happens(500) {
             self.leave().await;
@@ -174,8 +180,8 @@ impl Member {
             member_id: self.member_id.clone(),
             group_instance_id: self.instance_id.clone(),
         };
-        let code = self.client.ask(To::Coordinator(&self.group), &request).await?.error_code;
-        self.client.heed(code);
+        let code = self.client.send(RequestTarget::Coordinator(&self.group), &request).await?.error_code;
+        self.client.invalidate_routes_on_error(code);
         if matches!(code, ErrorCode::UnknownMemberId | ErrorCode::FencedInstanceId) {
             self.member_id.clear();
         }
@@ -193,15 +199,15 @@ impl Member {
             members: vec![member],
             member_id: self.member_id.clone(),
         };
-        if self.client.ask(To::Coordinator(&self.group), &request).await.is_some() {
-            self.client.note(format_args!("left {}", self.group));
+        if self.client.send(RequestTarget::Coordinator(&self.group), &request).await.is_some() {
+            self.client.record(format_args!("left {}", self.group));
             self.member_id.clear();
         }
     }
 }
 
 /// Builds an OffsetCommit request for `offsets`, which are pairs of partition index and offset.
-pub(crate) fn commit(
+pub(crate) fn commit_request(
     group: &str,
     topic: &TopicInfo,
     offsets: &[(i32, i64)],
@@ -229,40 +235,41 @@ pub(crate) fn commit(
 
 /// Fetches a group's committed offsets for `partitions` of each topic. Returns pairs of partition index and
 /// offset, topic by topic, or `None` after any error.
-pub(crate) async fn committed(
-    client: &mut Client,
+pub(crate) async fn fetch_committed_offsets(
+    client: &mut SimClient,
     group: &str,
     topics: &[TopicInfo],
     partitions: &[i32],
 ) -> Option<Vec<(i32, i64)>> {
-    let new = |topic: &TopicInfo| OffsetFetchRequestTopics {
+    let new_format = |topic: &TopicInfo| OffsetFetchRequestTopics {
         name: topic.name.clone(),
         topic_id: topic.id,
         partition_indexes: partitions.to_vec(),
     };
-    let old = |topic: &TopicInfo| OffsetFetchRequestTopic {
+    let old_format = |topic: &TopicInfo| OffsetFetchRequestTopic {
         name: topic.name.clone(),
         partition_indexes: partitions.to_vec(),
     };
-    let of_group = OffsetFetchRequestGroup {
+    let group_request = OffsetFetchRequestGroup {
         group_id: group.to_owned(),
-        topics: Some(topics.iter().map(new).collect()),
+        topics: Some(topics.iter().map(new_format).collect()),
         ..Default::default()
     };
     let request = OffsetFetchRequest {
         group_id: group.to_owned(),
-        topics: Some(topics.iter().map(old).collect()),
-        groups: vec![of_group],
+        topics: Some(topics.iter().map(old_format).collect()),
+        groups: vec![group_request],
         require_stable: client.rng.happens(500),
     };
-    let answer = client.ask(To::Coordinator(group), &request).await?;
-    let old = answer.topics.iter().flat_map(|topic| &topic.partitions);
-    let new = answer.groups.iter().flat_map(|group| &group.topics).flat_map(|topic| &topic.partitions);
-    let old = old.map(|p| (p.error_code, (p.partition_index, p.committed_offset)));
+    let response = client.send(RequestTarget::Coordinator(group), &request).await?;
+    let old_format = response.topics.iter().flat_map(|topic| &topic.partitions);
+    let new_format =
+        response.groups.iter().flat_map(|group| &group.topics).flat_map(|topic| &topic.partitions);
+    let old_format = old_format.map(|p| (p.error_code, (p.partition_index, p.committed_offset)));
     let (mut codes, offsets): (Vec<_>, Vec<_>) =
-        old.chain(new.map(|p| (p.error_code, (p.partition_index, p.committed_offset)))).unzip();
-    codes.push(answer.groups.first().map_or(answer.error_code, |group| group.error_code));
-    codes.iter().for_each(|code| client.heed(*code));
+        old_format.chain(new_format.map(|p| (p.error_code, (p.partition_index, p.committed_offset)))).unzip();
+    codes.push(response.groups.first().map_or(response.error_code, |group| group.error_code));
+    codes.iter().for_each(|code| client.invalidate_routes_on_error(*code));
     codes.iter().all(|code| !code.is_error()).then_some(offsets)
 }
 
@@ -270,16 +277,16 @@ pub(crate) async fn committed(
 /// fetching them behaves like reading a register (O20).
 #[derive(Debug)]
 pub struct RegisterClient {
-    client: Client,
+    client: SimClient,
     group: String,
     topic: TopicInfo,
-    next: i64,
+    next_offset: i64,
 }
 
 impl RegisterClient {
     /// Creates a client for `group`, which no other client may use.
-    pub const fn new(client: Client, group: String, topic: TopicInfo) -> Self {
-        Self { client, group, topic, next: 1 }
+    pub const fn new(client: SimClient, group: String, topic: TopicInfo) -> Self {
+        Self { client, group, topic, next_offset: 1 }
     }
 
     /// Commits and fetches offsets at random until the run stops.
@@ -290,33 +297,33 @@ impl RegisterClient {
             } else {
                 self.read().await;
             }
-            self.client.rest(0, 40).await;
+            self.client.sleep_between(0, 40).await;
         }
     }
 
     async fn commit(&mut self) {
-        let offset = self.next;
-        self.next += 1;
+        let offset = self.next_offset;
+        self.next_offset += 1;
         let key = (self.group.clone(), 0);
         let losses = {
             let mut history = self.client.world.history();
-            let register = history.registers.entry(key.clone()).or_default();
+            let register = history.offset_registers.entry(key.clone()).or_default();
             register.unknown.insert(offset);
             register.sent.insert(offset);
             history.losses
         };
-        let request = commit(&self.group, &self.topic, &[(0, offset)], -1, "");
-        let answer = self.client.ask(To::Coordinator(&self.group), &request).await;
-        let code = answer.and_then(|a| Some(a.topics.first()?.partitions.first()?.error_code));
-        self.client.note(format_args!("commit {} {offset}: {code:?}", self.group));
-        self.client.heed(code.unwrap_or_default());
+        let request = commit_request(&self.group, &self.topic, &[(0, offset)], -1, "");
+        let response = self.client.send(RequestTarget::Coordinator(&self.group), &request).await;
+        let code = response.and_then(|a| Some(a.topics.first()?.partitions.first()?.error_code));
+        self.client.record(format_args!("commit {} {offset}: {code:?}", self.group));
+        self.client.invalidate_routes_on_error(code.unwrap_or_default());
         let mut history = self.client.world.history();
         if history.losses != losses {
             return;
         }
         if code == Some(ErrorCode::None) {
             history.totals.commits += 1;
-            let register = history.registers.entry(key).or_default();
+            let register = history.offset_registers.entry(key).or_default();
             register.unknown.remove(&offset);
             register.acked = Some(offset);
         }
@@ -327,23 +334,25 @@ impl RegisterClient {
         let (losses, acked, unknown) = {
             let mut history = self.client.world.history();
             let losses = history.losses;
-            let register = history.registers.entry(key.clone()).or_default();
+            let register = history.offset_registers.entry(key.clone()).or_default();
             (losses, register.acked, register.unknown.clone())
         };
-        let Some(found) =
-            committed(&mut self.client, &self.group, std::slice::from_ref(&self.topic), &[0]).await
+        let Some(offsets) =
+            fetch_committed_offsets(&mut self.client, &self.group, std::slice::from_ref(&self.topic), &[0])
+                .await
         else {
             return;
         };
-        let read = found.first().map_or(-1, |(_, offset)| *offset);
-        self.client.note(format_args!("committed {}: {read}", self.group));
+        let fetched = offsets.first().map_or(-1, |(_, offset)| *offset);
+        self.client.record(format_args!("committed {}: {fetched}", self.group));
         let mut history = self.client.world.history();
         if history.losses != losses {
             return;
         }
-        let then = crate::whole::history::Register { acked, unknown, ..Default::default() };
-        let now = history.registers.entry(key).or_default();
-        let verdict = coordinator::committed_offset_is_known(&self.group, &then, now, read);
-        history.judge("O20", verdict);
+        let register_before = crate::whole::history::OffsetRegister { acked, unknown, ..Default::default() };
+        let register_after = history.offset_registers.entry(key).or_default();
+        let verdict =
+            coordinator::check_committed_offset(&self.group, &register_before, register_after, fetched);
+        history.record_verdict("O20", verdict);
     }
 }

@@ -1,46 +1,46 @@
 //! The simulated clients and operators of a full-node run. The functions of this module create the topics,
 //! spawn the clients, and collect their tasks in a [`Workload`].
 
-mod acknowledging;
+mod acknowledgements;
+pub mod acl_clients;
 pub mod admin;
-pub mod ageing;
-pub mod commons;
 pub mod consumer;
+mod dead_letters;
 pub mod deadlines;
-pub mod farewell;
+pub mod disaster_client;
+pub mod failing_clients;
 pub mod group;
+pub mod group_member_clients;
 pub mod group_reader;
-pub mod growth;
-pub mod guarded;
-mod lending;
-mod letters;
-pub mod migrating;
-pub mod mortal;
+pub mod last_member;
+pub mod mixed_topic;
+pub mod offset_retention;
+pub mod partition_growth;
 pub mod producer;
 pub mod reading;
+mod request_variants;
 pub mod reshape;
-pub mod salvage;
 pub(crate) mod schemas;
-pub mod sharing;
-mod steward;
-mod survey;
+pub mod scripted;
+pub mod share_group;
+mod stepwise_member;
 pub(crate) mod tiers;
-pub mod told;
 pub mod tools;
-pub mod transacting;
+mod topic_operator;
+pub mod transaction_clients;
 pub mod writing;
 
 use crate::shared::rng::Rng;
-use crate::shared::scenario::Reshape;
-use crate::whole::client::{Client, TopicInfo, World};
-use admin::Operator;
+use crate::shared::scenario::ReconfigurationKind;
+use crate::whole::client::{SimClient, SimWorld, TopicInfo};
+use admin::AdminOperator;
 use consumer::Consumer;
-use group::{Member, RegisterClient};
+use group::{ClassicGroupMember, RegisterClient};
 use group_reader::GroupReader;
 use madsim::runtime::NodeHandle;
 use producer::Producer;
-use reshape::Reshaper;
-use sharing::Sharer;
+use reshape::ReshapeOperator;
+use share_group::ShareGroupMember;
 use std::sync::Arc;
 
 /// The name of the compacted topic that clients write to.
@@ -65,8 +65,8 @@ pub struct Workload {
 
 /// Creates the basic topics, and starts the producers, consumers, group members and operator. Returns an empty
 /// workload if the run stops before the topics exist.
-pub async fn begin(world: &Arc<World>, clients: &NodeHandle, rng: &mut Rng) -> Workload {
-    let client = |name: &str, rng: &mut Rng| Client::new(world, rng.fork(), name);
+pub async fn start(world: &Arc<SimWorld>, clients: &NodeHandle, rng: &mut Rng) -> Workload {
+    let client = |name: &str, rng: &mut Rng| SimClient::new(world, rng.fork(), name);
     let mut setup = client("setup", rng);
     let created = clients.spawn(async move {
         let orders = admin::create(&mut setup, "orders", 2, &[]).await?;
@@ -76,7 +76,7 @@ pub async fn begin(world: &Arc<World>, clients: &NodeHandle, rng: &mut Rng) -> W
         Some((orders, retained))
     });
     let Ok(Some((orders, retained))) = created.await else { return Workload::default() };
-    name_topics(world, &[(&orders, false), (&retained, true)]);
+    register_topics(world, &[(&orders, false), (&retained, true)]);
     let group = |name: &str| format!("group-{name}");
     let mut tasks = Vec::new();
     for (name, topic, is_idempotent) in
@@ -91,23 +91,23 @@ pub async fn begin(world: &Arc<World>, clients: &NodeHandle, rng: &mut Rng) -> W
         tasks.push(clients.spawn(consumer.run()));
     }
     for name in ["m1", "m2"] {
-        let member = Member::new(client(name, rng), group("members"), orders.clone());
+        let member = ClassicGroupMember::new(client(name, rng), group("members"), orders.clone());
         tasks.push(clients.spawn(member.run()));
     }
     let register = RegisterClient::new(client("reg", rng), group("register"), orders.clone());
     tasks.push(clients.spawn(register.run()));
-    tasks.push(clients.spawn(Operator::new(client("op", rng), orders.clone()).run()));
+    tasks.push(clients.spawn(AdminOperator::new(client("op", rng), orders.clone()).run()));
     Workload { tasks, topics: vec![orders, retained], groups: Vec::new() }
 }
 
 /// Records each topic's name in the history, and whether size-based retention deletes its records.
-fn name_topics(world: &World, topics: &[(&TopicInfo, bool)]) {
+fn register_topics(world: &SimWorld, topics: &[(&TopicInfo, bool)]) {
     let mut history = world.history();
     for (topic, is_retained) in topics {
         for partition in 0..topic.partitions {
-            let known = history.partition(topic.key(partition));
-            known.topic.clone_from(&topic.name);
-            known.is_retained = *is_retained;
+            let partition_history = history.partition(topic.key(partition));
+            partition_history.topic.clone_from(&topic.name);
+            partition_history.has_retention = *is_retained;
         }
     }
 }
@@ -115,83 +115,105 @@ fn name_topics(world: &World, topics: &[(&TopicInfo, bool)]) {
 /// Starts the clients that only cluster runs have: a consumer group and the request variant clients, unless the
 /// scenario scripts its own groups, and an operator that applies `reshape`. All random choices come from `rng`,
 /// which no other part of the run uses.
-pub fn extend(
-    world: &Arc<World>,
+pub fn start_cluster_clients(
+    world: &Arc<SimWorld>,
     clients: &NodeHandle,
     rng: &mut Rng,
-    reshape: &[Reshape],
-    is_told: bool,
+    reshape: &[ReconfigurationKind],
+    has_scripted_groups: bool,
     workload: &mut Workload,
 ) {
     let Some(orders) = workload.topics.first().cloned() else { return };
-    let readers: &[&str] = if is_told { &[] } else { &["r1", "r2"] };
+    let readers: &[&str] = if has_scripted_groups { &[] } else { &["r1", "r2"] };
     for name in readers {
         let reader =
-            GroupReader::new(Client::new(world, rng.fork(), *name), READERS.to_owned(), orders.clone());
+            GroupReader::new(SimClient::new(world, rng.fork(), *name), READERS.to_owned(), orders.clone());
         workload.tasks.push(clients.spawn(reader.run()));
         workload.groups = vec![READERS.to_owned()];
     }
-    if !is_told {
-        let reader =
-            GroupReader::new(Client::new(world, rng.fork(), mortal::MORTAL), READERS.to_owned(), orders);
-        workload.tasks.push(clients.spawn(mortal::live(world.clone(), rng.fork(), reader.run())));
-        let [records, admin] = ["wide", "survey"].map(|name| Client::new(world, rng.fork(), name));
-        workload.tasks.push(clients.spawn(survey::records::run(records, workload.topics.clone())));
-        workload.tasks.push(clients.spawn(survey::admin::run(admin, workload.topics.clone())));
+    if !has_scripted_groups {
+        let reader = GroupReader::new(
+            SimClient::new(world, rng.fork(), failing_clients::DYING_CLIENT_ID),
+            READERS.to_owned(),
+            orders,
+        );
+        workload.tasks.push(clients.spawn(failing_clients::run_until_death(
+            world.clone(),
+            rng.fork(),
+            reader.run(),
+        )));
+        let [records, admin] = ["wide", "survey"].map(|name| SimClient::new(world, rng.fork(), name));
+        workload.tasks.push(clients.spawn(request_variants::records::run(records, workload.topics.clone())));
+        workload.tasks.push(clients.spawn(request_variants::admin::run(admin, workload.topics.clone())));
     }
     if !reshape.is_empty() {
-        let client = Client::new(world, rng.fork(), "shape");
-        let reshaper = Reshaper::new(client, reshape, workload.topics.clone());
+        let client = SimClient::new(world, rng.fork(), "shape");
+        let reshaper = ReshapeOperator::new(client, reshape, workload.topics.clone());
         workload.tasks.push(clients.spawn(reshaper.run()));
     }
 }
 
 /// Creates a compacted topic, which is read at the end of the run, and starts its producers. With
 /// `with_retiring_producer`, an additional producer deletes its keys permanently.
-pub async fn keep(
-    world: &Arc<World>,
+pub async fn start_compaction_clients(
+    world: &Arc<SimWorld>,
     clients: &NodeHandle,
     rng: &mut Rng,
-    retires: bool,
+    with_retiring_producer: bool,
     workload: &mut Workload,
 ) {
-    let mut setup = Client::new(world, rng.fork(), "setup");
+    let mut setup = SimClient::new(world, rng.fork(), "setup");
     let configs = [
         ("cleanup.policy", "compact"),
         ("segment.bytes", "1024"),
         ("min.cleanable.dirty.ratio", "0.1"),
         ("delete.retention.ms", *rng.pick(&["0", "1000", "60000"])),
     ];
-    let made = clients.spawn(async move { admin::create(&mut setup, PLACES, 1, &configs).await });
-    let Ok(Some(places)) = made.await else { return };
+    let created = clients.spawn(async move { admin::create(&mut setup, PLACES, 1, &configs).await });
+    let Ok(Some(compacted_topic)) = created.await else { return };
     for name in ["k1", "k2"] {
-        let producer = Producer::new(Client::new(world, rng.fork(), name), places.clone(), true);
+        let producer = Producer::new(SimClient::new(world, rng.fork(), name), compacted_topic.clone(), true);
         workload.tasks.push(clients.spawn(producer.keyed(5).run()));
     }
-    if retires {
-        let producer = Producer::new(Client::new(world, rng.fork(), "k3"), places.clone(), true);
+    if with_retiring_producer {
+        let producer = Producer::new(SimClient::new(world, rng.fork(), "k3"), compacted_topic.clone(), true);
         workload.tasks.push(clients.spawn(producer.retiring().run()));
     }
-    workload.topics.push(places);
+    workload.topics.push(compacted_topic);
 }
 
 /// Starts a share group that consumes the workload's first topic.
-pub async fn share(world: &Arc<World>, clients: &NodeHandle, rng: &mut Rng, workload: &mut Workload) {
+pub async fn start_share_group(
+    world: &Arc<SimWorld>,
+    clients: &NodeHandle,
+    rng: &mut Rng,
+    workload: &mut Workload,
+) {
     let Some(orders) = workload.topics.first().cloned() else { return };
-    let mut setup = Client::new(world, rng.fork(), "setup");
-    if clients.spawn(async move { sharing::prepare(&mut setup).await }).await.is_err() {
+    let mut setup = SimClient::new(world, rng.fork(), "setup");
+    if clients.spawn(async move { share_group::configure_group(&mut setup).await }).await.is_err() {
         return;
     }
     for number in 1..=3 {
-        let client = Client::new(world, rng.fork(), format!("s{number}"));
-        workload.tasks.push(clients.spawn(Sharer::new(client, orders.clone(), number).run()));
+        let client = SimClient::new(world, rng.fork(), format!("s{number}"));
+        workload.tasks.push(clients.spawn(ShareGroupMember::new(client, orders.clone(), number).run()));
     }
-    let sharer = Sharer::new(Client::new(world, rng.fork(), mortal::MORTAL), orders.clone(), 4);
-    workload.tasks.push(clients.spawn(mortal::live(world.clone(), rng.fork(), sharer.run())));
+    let member = ShareGroupMember::new(
+        SimClient::new(world, rng.fork(), failing_clients::DYING_CLIENT_ID),
+        orders.clone(),
+        4,
+    );
+    workload.tasks.push(clients.spawn(failing_clients::run_until_death(
+        world.clone(),
+        rng.fork(),
+        member.run(),
+    )));
     if rng.happens(GROWTH_PERMILLE) {
-        let [operator, producer] = ["grow", "grown"].map(|name| Client::new(world, rng.fork(), name));
-        workload.tasks.push(clients.spawn(growth::grow(operator, producer, orders)));
+        let [operator, producer] = ["grow", "grown"].map(|name| SimClient::new(world, rng.fork(), name));
+        workload.tasks.push(clients.spawn(partition_growth::grow(operator, producer, orders)));
     }
-    let wide = Client::new(world, rng.fork(), "wide-sharer");
-    workload.tasks.push(clients.spawn(survey::sharing::run(wide, workload.topics.clone())));
+    let variants_client = SimClient::new(world, rng.fork(), "wide-sharer");
+    workload
+        .tasks
+        .push(clients.spawn(request_variants::sharing::run(variants_client, workload.topics.clone())));
 }

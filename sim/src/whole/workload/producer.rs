@@ -1,12 +1,12 @@
 //! Simulated producers: idempotent ones that retry each batch until its outcome is known, and plain ones that
 //! never retry.
 
-use crate::whole::client::{Client, To, TopicInfo};
-use crate::whole::history::History;
+use crate::whole::client::{RequestTarget, SimClient, TopicInfo};
+use crate::whole::history::RunHistory;
 use bytes::Bytes;
 use highwater_client::Connection;
-use highwater_core::batch::{Builder, Codec};
 use highwater_core::ids::{ProducerEpoch, ProducerId, Sequence};
+use highwater_core::batch::{BatchBuilder, Codec};
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 use highwater_protocol::messages::{
@@ -21,15 +21,15 @@ use std::time::Duration;
 const IN_FLIGHT_MAX: u64 = 5;
 
 /// With reused keys, a record is a tombstone if its number is a multiple of this interval.
-const TOMBSTONE_EVERY: u64 = 7;
+const TOMBSTONE_INTERVAL: u64 = 7;
 
 /// The number of records between the only write of a key and its tombstone. Must be odd, because tombstones
 /// have even record numbers.
-const KEY_LIFE: u64 = 21;
+const KEY_LIFETIME_RECORDS: u64 = 21;
 
 /// How a producer to a compacted topic chooses its record keys.
 #[derive(Clone, Copy, Debug)]
-enum Keys {
+enum KeyPattern {
     /// A key pattern in which the producer cycles through the given number of keys.
     Reused(u64),
     /// Each odd-numbered record has a new key, and each even-numbered record deletes a key. No later write can
@@ -38,14 +38,14 @@ enum Keys {
 }
 
 /// The mean pause between two windows of pipelined batches, for a producer without its own pace.
-const USUAL_REST: Duration = Duration::from_millis(10);
+const DEFAULT_PAUSE: Duration = Duration::from_millis(10);
 
 /// A batch that the producer has not sent yet, or has sent without receiving an acknowledgement.
 #[derive(Clone, Debug)]
-struct Batch {
+struct PendingBatch {
     base_sequence: i32,
     /// The serial number that the producer gave to the batch's first record.
-    first: u64,
+    first_number: u64,
     values: Vec<Bytes>,
     attempts: u32,
 }
@@ -55,43 +55,43 @@ struct Batch {
 enum SendResult {
     Acked,
     /// The broker expects a different sequence number, or no longer accepts the producer's id or epoch.
-    Refused(ErrorCode),
+    Rejected(ErrorCode),
     /// The outcome is unknown or the error is retriable, so the batch must be sent again.
-    Again,
+    Retry,
 }
 
 /// A simulated producer that writes numbered records to one topic in windows of pipelined batches, and records
 /// them in the history.
 #[derive(Debug)]
 pub struct Producer {
-    client: Client,
+    client: SimClient,
     topic: TopicInfo,
     is_idempotent: bool,
     /// The mean interval between batches. With `None`, the mean pause between windows is `DEFAULT_PAUSE`.
     pace: Option<Duration>,
     /// The pattern of the record keys, which also makes some records tombstones. With `None`, all records have
     /// the same key and none is a tombstone.
-    keys: Option<Keys>,
-    session: Option<Session>,
-    number: u64,
+    keys: Option<KeyPattern>,
+    session: Option<ProducerSession>,
+    last_number: u64,
 }
 
 /// The producer id, epoch and next sequence numbers of an idempotent producer, valid until a broker rejects
 /// them.
 #[derive(Debug)]
-struct Session {
+struct ProducerSession {
     id: ProducerId,
     epoch: ProducerEpoch,
     sequences: SortedMap<i32, i32>,
-    /// The value of `History::losses`, the number of power losses that destroyed data, when the session
+    /// The value of `RunHistory::losses`, the number of power losses that destroyed data, when the session
     /// started.
     losses: u64,
 }
 
 impl Producer {
     /// Creates an idempotent or plain producer for `topic`.
-    pub const fn new(client: Client, topic: TopicInfo, is_idempotent: bool) -> Self {
-        Self { client, topic, is_idempotent, pace: None, keys: None, session: None, number: 0 }
+    pub const fn new(client: SimClient, topic: TopicInfo, is_idempotent: bool) -> Self {
+        Self { client, topic, is_idempotent, pace: None, keys: None, session: None, last_number: 0 }
     }
 
     /// Sets the mean interval between batches.
@@ -103,20 +103,21 @@ impl Producer {
     /// Makes the producer cycle through `keys` keys and write occasional tombstones, for a compacted topic.
     #[must_use]
     pub fn keyed(self, keys: u64) -> Self {
-        Self { keys: Some(Keys::Reused(keys)), ..self }
+        Self { keys: Some(KeyPattern::Reused(keys)), ..self }
     }
 
     /// Makes the producer write each key once and delete it soon afterwards, for a compacted topic.
     #[must_use]
     pub fn retiring(self) -> Self {
-        Self { keys: Some(Keys::Retired), ..self.paced(Duration::from_millis(40)) }
+        Self { keys: Some(KeyPattern::Retired), ..self.paced(Duration::from_millis(40)) }
     }
 
     fn key(&self, number: u64) -> Bytes {
         match self.keys {
-            Some(Keys::Reused(keys)) => format!("{}/{}", self.client.name, number % keys).into(),
-            Some(Keys::Retired) => {
-                let deleted_at = if self.is_tombstone(number) { number } else { number + KEY_LIFE };
+            Some(KeyPattern::Reused(keys)) => format!("{}/{}", self.client.name, number % keys).into(),
+            Some(KeyPattern::Retired) => {
+                let deleted_at =
+                    if self.is_tombstone(number) { number } else { number + KEY_LIFETIME_RECORDS };
                 format!("{}/{deleted_at}", self.client.name).into()
             }
             None => self.client.name.clone().into(),
@@ -125,23 +126,23 @@ impl Producer {
 
     const fn is_tombstone(&self, number: u64) -> bool {
         match self.keys {
-            Some(Keys::Reused(_)) => number.is_multiple_of(TOMBSTONE_EVERY),
-            Some(Keys::Retired) => number.is_multiple_of(2),
+            Some(KeyPattern::Reused(_)) => number.is_multiple_of(TOMBSTONE_INTERVAL),
+            Some(KeyPattern::Retired) => number.is_multiple_of(2),
             None => false,
         }
     }
 
     /// Produces records until the run stops.
     pub async fn run(mut self) {
-        self.client.speak(ApiKey::Produce, 0, i16::MAX);
+        self.client.set_version_range(ApiKey::Produce, 0, i16::MAX);
         while !self.client.world.is_stopping() {
             if self.is_idempotent && self.session.is_none() {
-                self.begin_session().await;
+                self.start_session().await;
                 continue;
             }
             let partition = self.client.rng.below(self.topic.partitions as u64) as i32;
             let count = self.client.rng.within(1, IN_FLIGHT_MAX);
-            let mut window: VecDeque<Batch> = (0..count).map(|_| self.batch(partition)).collect();
+            let mut window: VecDeque<PendingBatch> = (0..count).map(|_| self.next_batch(partition)).collect();
             while !window.is_empty() && !self.client.world.is_stopping() {
                 self.send(partition, &mut window).await;
                 if !self.is_idempotent {
@@ -149,12 +150,12 @@ impl Producer {
                 }
             }
             let batches = if self.is_idempotent { count as u32 } else { 1 };
-            let mean = self.pace.map_or(USUAL_REST, |pace| pace * batches);
-            self.client.rest(0, 2 * mean.as_millis() as u64).await;
+            let mean = self.pace.map_or(DEFAULT_PAUSE, |pace| pace * batches);
+            self.client.sleep_between(0, 2 * mean.as_millis() as u64).await;
         }
     }
 
-    async fn begin_session(&mut self) {
+    async fn start_session(&mut self) {
         let losses = self.client.world.history().losses;
         let request = InitProducerIdRequest {
             transaction_timeout_ms: 60_000,
@@ -162,27 +163,27 @@ impl Producer {
             producer_epoch: -1,
             ..Default::default()
         };
-        let Some(answer) = self.client.ask(To::Any, &request).await else { return };
-        if answer.error_code.is_error() {
-            return self.client.pause().await;
+        let Some(response) = self.client.send(RequestTarget::Any, &request).await else { return };
+        if response.error_code.is_error() {
+            return self.client.back_off().await;
         }
-        self.client.note(format_args!("producer id {}", answer.producer_id));
-        self.session = Some(Session {
-            id: ProducerId(answer.producer_id),
-            epoch: ProducerEpoch(answer.producer_epoch),
+        self.client.record(format_args!("producer id {}", response.producer_id));
+        self.session = Some(ProducerSession {
+            id: ProducerId(response.producer_id),
+            epoch: ProducerEpoch(response.producer_epoch),
             sequences: SortedMap::new(),
             losses,
         });
     }
 
-    fn batch(&mut self, partition: i32) -> Batch {
+    fn next_batch(&mut self, partition: i32) -> PendingBatch {
         let count = self.client.rng.within(1, 3);
-        let first = self.number + 1;
+        let first_number = self.last_number + 1;
         let mut values = Vec::new();
         for _ in 0..count {
-            self.number += 1;
+            self.last_number += 1;
             let padding = self.client.rng.within(1, 200) as usize;
-            let value = format!("{}-{}.{}", self.client.name, self.number, "x".repeat(padding));
+            let value = format!("{}-{}.{}", self.client.name, self.last_number, "x".repeat(padding));
             values.push(Bytes::from(value));
         }
         let mut base_sequence = -1;
@@ -191,11 +192,11 @@ impl Producer {
             base_sequence = *next;
             *next += count as i32;
         }
-        self.note_sent(partition, first, &values);
-        Batch { base_sequence, first, values, attempts: 0 }
+        self.record_sent(partition, first_number, &values);
+        PendingBatch { base_sequence, first_number, values, attempts: 0 }
     }
 
-    fn note_sent(&self, partition: i32, first: u64, values: &[Bytes]) {
+    fn record_sent(&self, partition: i32, first_number: u64, values: &[Bytes]) {
         let key = self.topic.key(partition);
         let mut history = self.client.world.history();
         if self.keys.is_none() {
@@ -204,27 +205,27 @@ impl Producer {
         if let Some(session) = &self.session {
             history.sequences.insert((key, session.id), Sequence(session.sequences[&partition] - 1));
         }
-        let kept = history.kept.entry(key).or_default();
-        for number in (first..).take(values.len()).filter(|number| self.is_tombstone(*number)) {
-            kept.sends_tombstone(&self.key(number), number);
+        let compacted = history.compacted.entry(key).or_default();
+        for number in (first_number..).take(values.len()).filter(|number| self.is_tombstone(*number)) {
+            compacted.record_tombstone_sent(&self.key(number), number);
         }
     }
 
-    fn note_acked(&self, history: &mut History, partition: i32, batch: &Batch, base_offset: i64) {
+    fn record_acked(&self, history: &mut RunHistory, partition: i32, batch: &PendingBatch, base_offset: i64) {
         let key = self.topic.key(partition);
         history.totals.acked += batch.values.len() as u64;
         if self.keys.is_some() {
-            let kept = history.kept.entry(key).or_default();
-            for (offset, number) in (base_offset..).zip(batch.first..).take(batch.values.len()) {
-                kept.acknowledged(&self.key(number), number, offset);
+            let compacted = history.compacted.entry(key).or_default();
+            for (offset, number) in (base_offset..).zip(batch.first_number..).take(batch.values.len()) {
+                compacted.record_ack(&self.key(number), number, offset);
             }
         } else {
             history.partition(key).acked.extend((base_offset..).zip(batch.values.iter().cloned()));
         }
-        history.acknowledged((key, base_offset + batch.values.len() as i64 - 1));
+        history.record_ack((key, base_offset + batch.values.len() as i64 - 1));
     }
 
-    fn request(&mut self, partition: i32, batch: &Batch, acks: i16) -> ProduceRequest {
+    fn build_request(&mut self, partition: i32, batch: &PendingBatch, acks: i16) -> ProduceRequest {
         let codec = *self.client.rng.pick(&[
             Codec::None,
             Codec::None,
@@ -233,12 +234,12 @@ impl Producer {
             Codec::Lz4,
             Codec::Snappy,
         ]);
-        let mut builder = Builder::new(codec);
+        let mut builder = BatchBuilder::new(codec);
         if let Some(session) = &self.session {
             builder = builder.idempotent(session.id, session.epoch, Sequence(batch.base_sequence));
         }
         let now = highwater_broker::runtime::clock::Clock::wall();
-        for (number, value) in (batch.first..).zip(&batch.values) {
+        for (number, value) in (batch.first_number..).zip(&batch.values) {
             let value = (!self.is_tombstone(number)).then_some(&value[..]);
             builder.push(Timestamp(now.0), Some(&self.key(number)), value, &[]);
         }
@@ -256,35 +257,37 @@ impl Producer {
     }
 
     /// Sends all remaining batches of `window` pipelined, and removes the acknowledged batches from its front.
-    async fn send(&mut self, partition: i32, window: &mut VecDeque<Batch>) {
+    async fn send(&mut self, partition: i32, window: &mut VecDeque<PendingBatch>) {
         let losses = self.client.world.history().losses;
         let acks = if self.is_idempotent || self.client.rng.happens(500) { -1 } else { 1 };
-        let leader = To::Leader(self.topic.key(partition));
+        let leader = RequestTarget::Leader(self.topic.key(partition));
         let Some(connection) = self.client.connection(leader).await else { return };
-        let answers = self.exchange(&connection, partition, window, acks).await;
+        let responses = self.exchange(&connection, partition, window, acks).await;
         // The number of batches at the front of the window that must be retried.
-        let mut left = 0;
-        for answer in answers {
-            let outcome = match answer {
-                None => SendResult::Again,
-                Some(answer) => self.outcome(partition, &window[left], &answer, losses, acks),
+        let mut retry_count = 0;
+        for response in responses {
+            let outcome = match response {
+                None => SendResult::Retry,
+                Some(response) => {
+                    self.classify_response(partition, &window[retry_count], &response, losses, acks)
+                }
             };
             match outcome {
-                SendResult::Acked if left == 0 => {
+                SendResult::Acked if retry_count == 0 => {
                     window.pop_front();
                 }
-                SendResult::Refused(code) if left == 0 && self.is_idempotent => {
+                SendResult::Rejected(code) if retry_count == 0 && self.is_idempotent => {
                     self.end_session(partition, &window[0], code);
                     window.clear();
                     return;
                 }
-                SendResult::Acked | SendResult::Refused(_) | SendResult::Again => left += 1,
+                SendResult::Acked | SendResult::Rejected(_) | SendResult::Retry => retry_count += 1,
             }
         }
         if !window.is_empty() {
             self.client.world.history().totals.retries += 1;
-            self.client.reroute();
-            self.client.pause().await;
+            self.client.invalidate_routes();
+            self.client.back_off().await;
         }
     }
 
@@ -292,74 +295,74 @@ impl Producer {
         &mut self,
         connection: &Connection,
         partition: i32,
-        window: &mut VecDeque<Batch>,
+        window: &mut VecDeque<PendingBatch>,
         acks: i16,
     ) -> Vec<Option<PartitionProduceResponse>> {
         let mut pending = Vec::new();
         for batch in window.iter_mut() {
-            let request = self.request(partition, batch, acks);
+            let request = self.build_request(partition, batch, acks);
             batch.attempts += 1;
-            match connection.begin_in(&request, self.client.version::<ProduceRequest>()).await {
+            match connection.begin_in(&request, self.client.pick_version::<ProduceRequest>()).await {
                 Ok(sent) => pending.push(sent),
                 Err(_) => break,
             }
         }
         if self.client.rng.happens(20) {
             // Simulate a client that closes its connection with requests in flight.
-            self.client.note("disconnects");
+            self.client.record("disconnects");
             self.client.disconnect();
         }
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for sent in pending {
-            let answer = sent.answer().await.ok();
-            let of_partition = answer.and_then(|a| a.responses.into_iter().next());
-            answers.push(of_partition.and_then(|t| t.partition_responses.into_iter().next()));
+            let response = sent.answer().await.ok();
+            let topic_response = response.and_then(|a| a.responses.into_iter().next());
+            responses.push(topic_response.and_then(|t| t.partition_responses.into_iter().next()));
         }
-        answers
+        responses
     }
 
-    fn outcome(
+    fn classify_response(
         &self,
         partition: i32,
-        batch: &Batch,
-        answer: &PartitionProduceResponse,
+        batch: &PendingBatch,
+        response: &PartitionProduceResponse,
         losses: u64,
         acks: i16,
     ) -> SendResult {
-        let code = answer.error_code;
-        self.client.note(format_args!(
+        let code = response.error_code;
+        self.client.record(format_args!(
             "{} {partition} sequence {} x{} acks {acks}: {code} at {}",
             self.topic.name,
             batch.base_sequence,
             batch.values.len(),
-            answer.base_offset
+            response.base_offset
         ));
         match code {
             ErrorCode::None => {
                 let mut history = self.client.world.history();
                 if history.losses == losses && acks == -1 {
-                    self.note_acked(&mut history, partition, batch, answer.base_offset);
+                    self.record_acked(&mut history, partition, batch, response.base_offset);
                 }
                 SendResult::Acked
             }
             ErrorCode::DuplicateSequenceNumber => SendResult::Acked,
             ErrorCode::OutOfOrderSequenceNumber
             | ErrorCode::InvalidProducerEpoch
-            | ErrorCode::UnknownProducerId => SendResult::Refused(code),
-            _ => SendResult::Again,
+            | ErrorCode::UnknownProducerId => SendResult::Rejected(code),
+            _ => SendResult::Retry,
         }
     }
 
     /// Ends the producer session after the broker rejected the first unacknowledged batch, which means that the
     /// broker lost producer state. That violates O15, unless a power loss destroyed data that the durability
     /// policy does not protect.
-    fn end_session(&mut self, partition: i32, batch: &Batch, code: ErrorCode) {
+    fn end_session(&mut self, partition: i32, batch: &PendingBatch, code: ErrorCode) {
         let Some(session) = self.session.take() else { return };
         let mut history = self.client.world.history();
         history.totals.sessions_lost += 1;
         if history.losses == session.losses {
             let (name, sequence) = (&self.topic.name, batch.base_sequence);
-            history.complain(
+            history.report_violation(
                 "O15",
                 format_args!(
                     "{name} {partition}: producer {} sends the next sequence, {sequence}, and receives {code}",
@@ -372,7 +375,7 @@ impl Producer {
 
 /// Parses the serial number that a producer embedded in a record's value. Returns `None` if the value has
 /// another format.
-pub fn number_of(value: &Bytes) -> Option<u64> {
+pub fn record_number(value: &Bytes) -> Option<u64> {
     let (_, numbered) = std::str::from_utf8(value).ok()?.rsplit_once('-')?;
     numbered.split_once('.')?.0.parse().ok()
 }

@@ -6,9 +6,9 @@
 //! After the faults have ended, it only completes the changes that it started.
 
 use super::admin;
-use crate::shared::scenario::Reshape;
-use crate::whole::client::{Client, To, TopicInfo};
-use highwater_core::batch::{Builder, Codec};
+use crate::shared::scenario::ReconfigurationKind;
+use crate::whole::client::{RequestTarget, SimClient, TopicInfo};
+use highwater_core::batch::{BatchBuilder, Codec};
 use highwater_core::coordinator::internal_topics::SCHEMAS_TOPIC;
 use highwater_protocol::messages::{
     AddRaftVoterRequest, AlterPartitionReassignmentsRequest, CreatableReplicaAssignment, CreatableTopic,
@@ -23,7 +23,7 @@ use highwater_protocol::{ErrorCode, Uuid};
 const EXPENDABLE: &str = "expendable";
 
 /// The name of the internal offsets topic. Reassigning its replicas also moves the group coordinators.
-const OFFSETS: &str = "__consumer_offsets";
+const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// Kafka's `ElectionType` code for a preferred leader election.
 const PREFERRED: i8 = 0;
@@ -32,49 +32,55 @@ const UNCLEAN: i8 = 1;
 
 /// A simulated operator that reassigns partitions, triggers leader elections, and adds and removes voters.
 #[derive(Debug)]
-pub struct Reshaper {
-    client: Client,
-    kinds: Vec<Reshape>,
+pub struct ReshapeOperator {
+    client: SimClient,
+    kinds: Vec<ReconfigurationKind>,
     topics: Vec<TopicInfo>,
-    nodes: i32,
+    node_count: i32,
     expendable: Option<TopicInfo>,
-    written: u64,
+    written_count: u64,
 }
 
-impl Reshaper {
+impl ReshapeOperator {
     /// Creates an operator that makes the changes listed in `kinds`. It reassigns partitions of `topics` and of
     /// the internal topics.
-    pub fn new(client: Client, kinds: &[Reshape], topics: Vec<TopicInfo>) -> Self {
-        let nodes = client.world.hosts.len() as i32;
-        Self { client, kinds: kinds.to_vec(), topics, nodes, expendable: None, written: 0 }
+    pub fn new(client: SimClient, kinds: &[ReconfigurationKind], topics: Vec<TopicInfo>) -> Self {
+        let node_count = client.world.hosts.len() as i32;
+        Self { client, kinds: kinds.to_vec(), topics, node_count, expendable: None, written_count: 0 }
     }
 
     /// Makes random changes during the faults, and then completes the unfinished ones until the run stops.
     pub async fn run(mut self) {
         while !self.client.world.is_stopping() {
             // A failure needs no handling: the next round sees whether an unanswered request took effect.
-            let _ = if self.client.world.is_calm() { self.finish().await } else { self.turn().await };
-            self.client.rest(50, 600).await;
+            let _ = if self.client.world.have_faults_ended() {
+                self.finish().await
+            } else {
+                self.make_random_change().await
+            };
+            self.client.sleep_between(50, 600).await;
         }
     }
 
-    async fn turn(&mut self) -> Option<()> {
+    async fn make_random_change(&mut self) -> Option<()> {
         match *self.client.rng.pick(&self.kinds) {
-            Reshape::Replicas => self.reassign().await,
-            Reshape::Leaders => self.elect(PREFERRED, None).await,
-            Reshape::Unclean => self.elect_unclean().await,
-            Reshape::Voters => self.change_voters(true).await,
-            Reshape::LostVoters => self.change_voters(false).await,
+            ReconfigurationKind::Replicas => self.reassign().await,
+            ReconfigurationKind::Leaders => self.elect(PREFERRED, None).await,
+            ReconfigurationKind::Unclean => self.elect_unclean().await,
+            ReconfigurationKind::Voters => self.change_voters(true).await,
+            ReconfigurationKind::LostVoters => self.change_voters(false).await,
         }
     }
 
     /// Completes the changes that must not remain unfinished: restores a missing voter, and elects a leader for
     /// the partition that needs an unclean election.
     async fn finish(&mut self) -> Option<()> {
-        if self.kinds.contains(&Reshape::Unclean) {
+        if self.kinds.contains(&ReconfigurationKind::Unclean) {
             self.elect_unclean().await;
         }
-        if self.kinds.contains(&Reshape::Voters) || self.kinds.contains(&Reshape::LostVoters) {
+        if self.kinds.contains(&ReconfigurationKind::Voters)
+            || self.kinds.contains(&ReconfigurationKind::LostVoters)
+        {
             self.change_voters(false).await;
         }
         Some(())
@@ -85,47 +91,51 @@ impl Reshaper {
         let has_schemas = self.client.world.history().schemas.is_used();
         let (name, partition) = match self.client.rng.below(4) {
             0 if has_schemas && self.client.rng.happens(500) => (SCHEMAS_TOPIC.to_owned(), 0),
-            0 => (OFFSETS.to_owned(), 0),
+            0 => (OFFSETS_TOPIC.to_owned(), 0),
             _ => {
                 let topic = self.client.rng.pick(&self.topics).clone();
                 (topic.name, self.client.rng.below(topic.partitions as u64) as i32)
             }
         };
-        let replicas = (!self.client.rng.happens(150)).then(|| self.draw_replicas());
-        let asked = ReassignablePartition { partition_index: partition, replicas: replicas.clone() };
-        let topics = vec![ReassignableTopic { name: name.clone(), partitions: vec![asked] }];
+        let replicas = (!self.client.rng.happens(150)).then(|| self.random_replicas());
+        let reassignment = ReassignablePartition { partition_index: partition, replicas: replicas.clone() };
+        let topics = vec![ReassignableTopic { name: name.clone(), partitions: vec![reassignment] }];
         let request = AlterPartitionReassignmentsRequest { timeout_ms: 2000, topics, ..Default::default() };
-        let answer = self.client.ask(To::Controller, &request).await?;
-        let code = match answer.error_code {
-            ErrorCode::None => answer.responses.first()?.partitions.first()?.error_code,
+        let response = self.client.send(RequestTarget::Controller, &request).await?;
+        let code = match response.error_code {
+            ErrorCode::None => response.responses.first()?.partitions.first()?.error_code,
             code => code,
         };
-        self.client.note(format_args!("reassign {name} {partition} to {replicas:?}: {code}"));
-        self.client.world.history().totals.moves += u64::from(code == ErrorCode::None);
+        self.client.record(format_args!("reassign {name} {partition} to {replicas:?}: {code}"));
+        self.client.world.history().totals.reassignments += u64::from(code == ErrorCode::None);
         Some(())
     }
 
     /// Picks random nodes for a replica set: as many as `min.insync.replicas` (two), and usually one more.
-    fn draw_replicas(&mut self) -> Vec<i32> {
-        let mut nodes: Vec<i32> = (1..=self.nodes).collect();
+    fn random_replicas(&mut self) -> Vec<i32> {
+        let mut nodes: Vec<i32> = (1..=self.node_count).collect();
         let count = if self.client.rng.happens(700) { 3 } else { 2 };
-        let mut drawn = Vec::new();
-        while drawn.len() < count && !nodes.is_empty() {
-            drawn.push(nodes.swap_remove(self.client.rng.below(nodes.len() as u64) as usize));
+        let mut chosen = Vec::new();
+        while chosen.len() < count && !nodes.is_empty() {
+            chosen.push(nodes.swap_remove(self.client.rng.below(nodes.len() as u64) as usize));
         }
-        drawn
+        chosen
     }
 
     async fn elect(&mut self, election_type: i8, topic: Option<&str>) -> Option<()> {
-        let only = |topic: &str| {
+        let first_partition_of = |topic: &str| {
             vec![ElectLeadersRequestTopicPartitions { topic: topic.to_owned(), partitions: vec![0] }]
         };
-        let request =
-            ElectLeadersRequest { election_type, topic_partitions: topic.map(only), timeout_ms: 2000 };
-        let answer = self.client.ask(To::Controller, &request).await?;
-        let results = answer.replica_election_results.iter().flat_map(|topic| &topic.partition_result);
+        let request = ElectLeadersRequest {
+            election_type,
+            topic_partitions: topic.map(first_partition_of),
+            timeout_ms: 2000,
+        };
+        let response = self.client.send(RequestTarget::Controller, &request).await?;
+        let results = response.replica_election_results.iter().flat_map(|topic| &topic.partition_result);
         let elected = results.filter(|result| result.error_code == ErrorCode::None).count();
-        self.client.note(format_args!("elect, type {election_type}: {}, {elected} elected", answer.error_code));
+        self.client
+            .record(format_args!("elect, type {election_type}: {}, {elected} elected", response.error_code));
         if election_type == UNCLEAN {
             self.client.world.history().totals.unclean_elections += elected as u64;
         }
@@ -145,7 +155,7 @@ impl Reshaper {
     }
 
     async fn create_expendable(&mut self) -> Option<TopicInfo> {
-        let broker_ids: Vec<i32> = self.draw_replicas().into_iter().take(2).collect();
+        let broker_ids: Vec<i32> = self.random_replicas().into_iter().take(2).collect();
         let config = |name: &str, value: &str| CreatableTopicConfig {
             name: name.to_owned(),
             value: Some(value.to_owned()),
@@ -157,26 +167,27 @@ impl Reshaper {
             assignments: vec![CreatableReplicaAssignment { partition_index: 0, broker_ids }],
             configs: vec![config("min.insync.replicas", "1")],
         };
-        let topic = admin::create_as(&mut self.client, topic, 1).await?;
+        let topic = admin::create_with(&mut self.client, topic, 1).await?;
         self.client.world.history().partition(topic.key(0)).is_expendable = true;
         Some(topic)
     }
 
     async fn write(&mut self, topic: &TopicInfo) -> Option<()> {
-        self.written += 1;
-        let value = format!("expendable-{}", self.written);
-        let mut builder = Builder::new(Codec::None);
+        self.written_count += 1;
+        let value = format!("expendable-{}", self.written_count);
+        let mut builder = BatchBuilder::new(Codec::None);
         builder.push(highwater_broker::runtime::clock::Clock::wall(), None, Some(value.as_bytes()), &[]);
-        self.client.world.history().sends(topic, &value);
+        self.client.world.history().record_send(topic, &value);
         let records = Some(builder.build().bytes().clone());
         let data = PartitionProduceData { index: 0, records };
-        let of_topic =
+        let topic_data =
             TopicProduceData { name: topic.name.clone(), topic_id: topic.id, partition_data: vec![data] };
         let acks = *self.client.rng.pick(&[-1, 1]);
         let request =
-            ProduceRequest { acks, timeout_ms: 1000, topic_data: vec![of_topic], ..Default::default() };
-        let answer = self.client.ask(To::Leader(topic.key(0)), &request).await?;
-        self.client.heed(answer.responses.first()?.partition_responses.first()?.error_code);
+            ProduceRequest { acks, timeout_ms: 1000, topic_data: vec![topic_data], ..Default::default() };
+        let response = self.client.send(RequestTarget::Leader(topic.key(0)), &request).await?;
+        self.client
+            .invalidate_routes_on_error(response.responses.first()?.partition_responses.first()?.error_code);
         Some(())
     }
 
@@ -191,7 +202,7 @@ impl Reshaper {
                 None => self.add_voter(observer).await,
             };
         }
-        if may_remove && voters.len() >= 3 && voters.len() as i32 == self.nodes {
+        if may_remove && voters.len() >= 3 && voters.len() as i32 == self.node_count {
             let voter = self.client.rng.pick(voters).clone();
             return self.remove_voter(&voter).await;
         }
@@ -205,15 +216,15 @@ impl Reshaper {
             partitions: vec![partition],
         };
         let request = DescribeQuorumRequest { topics: vec![topic] };
-        let answer = self.client.ask(To::Controller, &request).await?;
-        answer.topics.into_iter().next()?.partitions.into_iter().next()
+        let response = self.client.send(RequestTarget::Controller, &request).await?;
+        response.topics.into_iter().next()?.partitions.into_iter().next()
     }
 
     async fn remove_voter(&mut self, voter: &DescribeQuorumResponseReplicaState) -> Option<()> {
         let (voter_id, voter_directory_id) = (voter.replica_id, voter.replica_directory_id);
         let request = RemoveRaftVoterRequest { cluster_id: None, voter_id, voter_directory_id };
-        let answer = self.client.ask(To::Controller, &request).await?;
-        self.voters_changed("remove", voter_id, voter_directory_id, answer.error_code);
+        let response = self.client.send(RequestTarget::Controller, &request).await?;
+        self.record_voter_change("remove", voter_id, voter_directory_id, response.error_code);
         Some(())
     }
 
@@ -226,13 +237,13 @@ impl Reshaper {
             ack_when_committed: true,
             ..Default::default()
         };
-        let answer = self.client.ask(To::Controller, &request).await?;
-        self.voters_changed("add", voter_id, voter_directory_id, answer.error_code);
+        let response = self.client.send(RequestTarget::Controller, &request).await?;
+        self.record_voter_change("add", voter_id, voter_directory_id, response.error_code);
         Some(())
     }
 
-    fn voters_changed(&self, verb: &str, voter: i32, directory: Uuid, code: ErrorCode) {
-        self.client.note(format_args!("{verb} voter {voter} of directory {directory:?}: {code}"));
+    fn record_voter_change(&self, verb: &str, voter: i32, directory: Uuid, code: ErrorCode) {
+        self.client.record(format_args!("{verb} voter {voter} of directory {directory:?}: {code}"));
         self.client.world.history().totals.voter_changes += u64::from(code == ErrorCode::None);
     }
 }

@@ -1,15 +1,20 @@
 //! Simple writes of a single record to a partition's leader, with acks=all.
 
-use crate::whole::client::{Client, To, TopicInfo};
+use crate::whole::client::{RequestTarget, SimClient, TopicInfo};
 use crate::whole::history::PartitionKey;
 use bytes::Bytes;
 use highwater_broker::runtime::clock::Clock;
-use highwater_core::batch::{Builder, Codec};
+use highwater_core::batch::{BatchBuilder, Codec};
 use highwater_protocol::messages::{PartitionProduceData, ProduceRequest, TopicProduceData};
 
 /// Builds an acks=all Produce request with one record. `builder` supplies the batch's codec and producer
 /// fields.
-pub fn request(topic: &TopicInfo, index: i32, mut builder: Builder, value: &[u8]) -> ProduceRequest {
+pub fn produce_request(
+    topic: &TopicInfo,
+    index: i32,
+    mut builder: BatchBuilder,
+    value: &[u8],
+) -> ProduceRequest {
     builder.push(Clock::wall(), None, Some(value), &[]);
     let partition_data = vec![PartitionProduceData { index, records: Some(builder.build().bytes().clone()) }];
     let topic_data = vec![TopicProduceData { name: topic.name.clone(), topic_id: topic.id, partition_data }];
@@ -17,14 +22,19 @@ pub fn request(topic: &TopicInfo, index: i32, mut builder: Builder, value: &[u8]
 }
 
 /// Sends a single-record Produce request once, and returns the record's offset if it was acknowledged.
-pub async fn send(client: &mut Client, partition: PartitionKey, request: &ProduceRequest) -> Option<i64> {
-    let answer =
-        client.ask(To::Leader(partition), request).await?.responses.pop()?.partition_responses.pop()?;
-    client.succeeded(answer.error_code).map(|()| answer.base_offset)
+pub async fn send(client: &mut SimClient, partition: PartitionKey, request: &ProduceRequest) -> Option<i64> {
+    let response = client
+        .send(RequestTarget::Leader(partition), request)
+        .await?
+        .responses
+        .pop()?
+        .partition_responses
+        .pop()?;
+    client.check_success(response.error_code).map(|()| response.base_offset)
 }
 
 /// Writes one record without a producer id and without retries, and returns its offset if it was acknowledged.
-pub async fn write(client: &mut Client, topic: &TopicInfo, partition: i32, value: &Bytes) -> Option<i64> {
-    let request = request(topic, partition, Builder::new(Codec::None), value);
+pub async fn write(client: &mut SimClient, topic: &TopicInfo, partition: i32, value: &Bytes) -> Option<i64> {
+    let request = produce_request(topic, partition, BatchBuilder::new(Codec::None), value);
     send(client, topic.key(partition), &request).await
 }

@@ -5,11 +5,11 @@
 //! and by then the response for another stream has often made it unnecessary. Thousands of streams that resume
 //! together therefore cause only a few fetches.
 
-use super::feed::Partition;
-use super::pages::{Origin, Page};
-use super::stream::{Need, Stream, need};
-use super::{Effect, Hub, Source, StreamId, WaitCause, current_feed};
-use crate::events::{Gap, GapCause, Place};
+use super::feed::FeedPartition;
+use super::pages::{PageOrigin, RecordPage};
+use super::stream::{HubStream, ReadRequirement, next_requirement};
+use super::{HubEffect, PartitionSource, StallCause, StreamHub, StreamId, current_feed};
+use crate::events::{GapCause, OffsetGap, StreamPosition};
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex};
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
@@ -30,15 +30,15 @@ pub struct QueueId {
 
 /// A request that a worker sends to a partition leader on behalf of a lagging stream.
 #[derive(Debug)]
-pub struct Job {
-    pub source: Source,
-    pub question: Question,
+pub struct LeaderJob {
+    pub source: PartitionSource,
+    pub query: LeaderQuery,
     stream: StreamId,
 }
 
 /// The information that a [`LeaderJob`] requests from a partition leader.
 #[derive(Clone, Copy, Debug)]
-pub enum Question {
+pub enum LeaderQuery {
     /// Fetches the records starting at this offset.
     Records(Offset),
     /// Looks up the offset for `time`, or uses `head` if all records are older. The result is then moved `back`
@@ -54,115 +54,122 @@ pub enum Question {
 
 /// A partition leader's reply to a [`LeaderQuery`].
 #[derive(Debug)]
-pub enum Answer {
-    Page(Page),
+pub enum LeaderReply {
+    Page(RecordPage),
     /// The requested offset, or −1 if there is none. If a fetch was out of range, this is the log start offset.
     Offset(Offset),
     Failed(ErrorCode),
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Queues(SortedMap<QueueId, Queue>);
+pub(super) struct JobQueues(SortedMap<QueueId, JobQueue>);
 
-type Ticket = (StreamId, PartitionIndex);
+type QueuedJob = (StreamId, PartitionIndex);
 
 #[derive(Debug, Default)]
-struct Queue {
+struct JobQueue {
     /// The clients that have queued jobs, in the order in which workers will serve them.
-    turns: VecDeque<Arc<str>>,
-    tickets: SortedMap<Arc<str>, VecDeque<Ticket>>,
+    round_robin: VecDeque<Arc<str>>,
+    queued_jobs: SortedMap<Arc<str>, VecDeque<QueuedJob>>,
     workers: usize,
 }
 
-impl Queues {
+impl JobQueues {
     pub(super) fn push(
         &mut self,
         id: QueueId,
         client: &Arc<str>,
         stream: StreamId,
         partition: PartitionIndex,
-    ) -> Option<Effect> {
+    ) -> Option<HubEffect> {
         let queue = self.0.entry(id).or_default();
-        let tickets = queue.tickets.entry(client.clone()).or_default();
-        if tickets.is_empty() {
-            queue.turns.push_back(client.clone());
+        let queued_jobs = queue.queued_jobs.entry(client.clone()).or_default();
+        if queued_jobs.is_empty() {
+            queue.round_robin.push_back(client.clone());
         }
-        tickets.push_back((stream, partition));
+        queued_jobs.push_back((stream, partition));
         if queue.workers == WORKERS_MAX {
             return None;
         }
         queue.workers += 1;
-        Some(Effect::StartWorker(id))
+        Some(HubEffect::StartWorker(id))
     }
 
     /// Dequeues the next job, rotating between clients. On `None`, the calling worker is counted as exited.
-    fn pop(&mut self, id: QueueId) -> Option<Ticket> {
+    fn pop(&mut self, id: QueueId) -> Option<QueuedJob> {
         let queue = self.0.get_mut(&id)?;
-        let Some(client) = queue.turns.pop_front() else {
+        let Some(client) = queue.round_robin.pop_front() else {
             queue.workers -= 1;
             return None;
         };
-        let tickets = queue.tickets.get_mut(&client).expect("every client in the rotation has queued jobs");
-        let ticket = tickets.pop_front();
-        if tickets.is_empty() {
-            queue.tickets.remove(&client);
+        let queued_jobs =
+            queue.queued_jobs.get_mut(&client).expect("every client in the rotation has queued jobs");
+        let queued_job = queued_jobs.pop_front();
+        if queued_jobs.is_empty() {
+            queue.queued_jobs.remove(&client);
         } else {
-            queue.turns.push_back(client);
+            queue.round_robin.push_back(client);
         }
-        ticket
+        queued_job
     }
 }
 
 /// Methods that worker tasks call.
-impl Hub {
+impl StreamHub {
     /// Returns the next job for a worker of `queue`. `None` means that the worker must exit.
-    pub fn next_job(&mut self, queue: QueueId) -> Option<Job> {
+    pub fn next_job(&mut self, queue: QueueId) -> Option<LeaderJob> {
         loop {
-            let (id, index) = self.shared.queues.pop(queue)?;
+            let (id, index) = self.context.queues.pop(queue)?;
             let Some(feed) = self.feeds.get_mut(&id.topic) else { continue };
             let Some(stream) = feed.streams.get_mut(&id.serial) else { continue };
             let partition = &feed.partitions[index.0 as usize];
             if partition.leadership.leader != Some(queue.leader) {
                 continue;
             }
-            let need = stream.pinned.get(&index).map(|place| need(*place, partition, &self.shared.pages));
-            if let Some(Need::Answer(question) | Need::Election(question)) = need {
-                return Some(Job { source: partition.source(&feed.name), question, stream: id });
+            let requirement = stream
+                .pinned
+                .get(&index)
+                .map(|position| next_requirement(*position, partition, &self.context.pages));
+            if let Some(ReadRequirement::Query(query) | ReadRequirement::MetadataUpdate(query)) = requirement
+            {
+                return Some(LeaderJob { source: partition.source(&feed.name), query, stream: id });
             }
             stream.end_job(index);
-            self.shared.effects.push(Effect::Wake(id.serial));
+            self.context.effects.push(HubEffect::Wake(id.serial));
         }
     }
 
-    pub fn finish_job(&mut self, job: &Job, answer: Answer) {
+    pub fn finish_job(&mut self, job: &LeaderJob, reply: LeaderReply) {
         let Some(feed) = current_feed(&mut self.feeds, &job.source) else { return };
         let index = job.source.partition.partition;
         let partition = &mut feed.partitions[index.0 as usize];
         let mut stream = feed.streams.get_mut(&job.stream.serial);
         let mut failure = None;
-        match (job.question, answer) {
-            (_, Answer::Failed(code)) => failure = Some(code),
-            (_, Answer::Page(page)) if page.start == page.end => failure = Some(ErrorCode::RequestTimedOut),
-            (_, Answer::Page(mut page)) => {
-                if let Some(stream) = stream.as_mut().filter(|it| it.subscription.pays_for_search) {
+        match (job.query, reply) {
+            (_, LeaderReply::Failed(code)) => failure = Some(code),
+            (_, LeaderReply::Page(page)) if page.start == page.end => {
+                failure = Some(ErrorCode::RequestTimedOut)
+            }
+            (_, LeaderReply::Page(mut page)) => {
+                if let Some(stream) = stream.as_mut().filter(|it| it.subscription.is_charged_for_search) {
                     stream.fetched_bytes += page.buffer_bytes;
                 }
                 // Drop the records beyond the head, because only the reader may advance the head.
                 page.truncate(partition.head.unwrap_or(page.start));
-                self.shared.pages.insert(partition.id, page, Origin::Backlog, self.shared.now);
+                self.context.pages.insert(partition.id, page, PageOrigin::Backlog, self.context.now);
             }
-            (Question::Records(offset), Answer::Offset(log_start)) if offset < log_start => {
+            (LeaderQuery::Records(offset), LeaderReply::Offset(log_start)) if offset < log_start => {
                 partition.log_start = partition.log_start.max(log_start);
             }
-            (Question::Records(_), Answer::Offset(_)) => failure = Some(ErrorCode::OffsetOutOfRange),
-            (Question::EpochEnd(epoch), Answer::Offset(end)) => {
+            (LeaderQuery::Records(_), LeaderReply::Offset(_)) => failure = Some(ErrorCode::OffsetOutOfRange),
+            (LeaderQuery::EpochEnd(epoch), LeaderReply::Offset(end)) => {
                 // If the leader does not know the epoch, there is no evidence of truncation.
                 partition.epoch_ends.insert(epoch, if end < Offset::ZERO { Offset(i64::MAX) } else { end });
             }
-            (Question::Offset { .. } | Question::Verify(..), Answer::Offset(found)) => {
-                partition.verified_end = partition.verified_end.max(found);
+            (LeaderQuery::Offset { .. } | LeaderQuery::Verify(..), LeaderReply::Offset(resolved)) => {
+                partition.verified_end = partition.verified_end.max(resolved);
                 if let Some(stream) = &mut stream {
-                    settle_place(stream, partition, job.question, found);
+                    resolve_position(stream, partition, job.query, resolved);
                 }
             }
         }
@@ -171,24 +178,29 @@ impl Hub {
         if let Some(code) = failure
             && stream.pinned.contains_key(&index)
         {
-            stream.note_obstacle(index, WaitCause::Unreadable(code), self.shared.now);
+            stream.record_stall(index, StallCause::Unreadable(code), self.context.now);
         }
-        self.shared.effects.push(Effect::Wake(job.stream.serial));
+        self.context.effects.push(HubEffect::Wake(job.stream.serial));
     }
 }
 
 /// Applies the result of an offset lookup or verification to a stream's position, unless the stream has moved
 /// in the meantime.
-fn settle_place(stream: &mut Stream, partition: &Partition, question: Question, found: Offset) {
+fn resolve_position(stream: &mut HubStream, partition: &FeedPartition, query: LeaderQuery, resolved: Offset) {
     let index = partition.id.partition;
-    match (question, stream.pinned.get(&index).copied()) {
-        (Question::Offset { .. }, Some(Place::Lookup(_) | Place::Before(..))) => {
-            stream.move_to(partition, found);
+    match (query, stream.pinned.get(&index).copied()) {
+        (LeaderQuery::Offset { .. }, Some(StreamPosition::Lookup(_) | StreamPosition::Before(..))) => {
+            stream.move_to(partition, resolved);
         }
-        (Question::Verify(from, epoch), Some(place)) if place == Place::At(from, epoch) => {
-            if found < from {
+        (LeaderQuery::Verify(from, epoch), Some(position)) if position == StreamPosition::At(from, epoch) => {
+            if resolved < from {
                 stream.subscription.is_replay = true;
-                stream.setbacks.push(Gap { partition: index, from, to: found, cause: GapCause::Truncated });
+                stream.pending_truncations.push(OffsetGap {
+                    partition: index,
+                    from,
+                    to: resolved,
+                    cause: GapCause::Truncated,
+                });
             } else {
                 stream.move_to(partition, from);
             }

@@ -21,34 +21,34 @@
 mod feed;
 mod jobs;
 mod pages;
+mod stalls;
 mod stream;
-mod waits;
 
-pub use jobs::{Answer, Job, Question, QueueId};
-pub use pages::{MemoryLimits, Page};
-pub use stream::{Step, Subscription};
-pub use waits::{PATIENCE, Wait, WaitCause};
+pub use jobs::{LeaderJob, LeaderQuery, LeaderReply, QueueId};
+pub use pages::{PageCacheLimits, RecordPage};
+pub use stalls::{STALL_REPORT_DELAY, StallCause, StreamStall};
+pub use stream::{StreamStep, StreamSubscription};
 
-use super::{Cursor, Place};
-use crate::{Code, Problem};
-use feed::Feed;
+use super::{StreamCursor, StreamPosition};
+use crate::{RestApiError, RestErrorCode};
+use feed::TopicFeed;
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::time::Instant;
-use jobs::Queues;
-use pages::Pages;
+use jobs::JobQueues;
+use pages::PageCache;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The number of reader tasks per leader across which topics are spread. This bounds the number of connections,
 /// while most topics still get a reader of their own.
-const LANES: usize = 16;
+const READERS_PER_LEADER: usize = 16;
 
 /// How long the hub keeps fetching a topic after its last stream has closed, in case the client reconnects.
 const LINGER: Duration = Duration::from_secs(3);
 
 /// The delay before a failed request to a leader is retried.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Identifies an event stream within its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -61,19 +61,19 @@ pub struct StreamId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ReaderId {
     pub leader: BrokerId,
-    lane: usize,
+    reader_index: usize,
 }
 
 /// The leader and leader epoch of a partition, according to the local metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Leadership {
+pub struct LeaderAndEpoch {
     pub leader: Option<BrokerId>,
     pub epoch: LeaderEpoch,
 }
 
 /// The partition and leader epoch to put into a request to the leader. The leader must validate the epoch.
 #[derive(Clone, Debug)]
-pub struct Source {
+pub struct PartitionSource {
     pub topic: Arc<str>,
     pub partition: TopicPartition,
     pub epoch: LeaderEpoch,
@@ -81,7 +81,7 @@ pub struct Source {
 
 /// An action that the [`StreamHub`] requests from its host.
 #[derive(Clone, Copy, Debug)]
-pub enum Effect {
+pub enum HubEffect {
     /// Wake the stream with this serial number, so that it calls [`StreamHub::next_step`].
     Wake(u64),
     /// Start a reader task, which fetches the partitions from [`StreamHub::assignment`] until that method
@@ -95,51 +95,51 @@ pub enum Effect {
 /// Tracks all event streams of a node, and decides what to fetch and what each stream sends next. See the
 /// [module documentation](self).
 #[derive(Debug)]
-pub struct Hub {
-    feeds: SortedMap<TopicId, Feed>,
+pub struct StreamHub {
+    feeds: SortedMap<TopicId, TopicFeed>,
     readers: SortedSet<ReaderId>,
-    shared: Shared,
+    context: HubContext,
     serial: u64,
 }
 
 /// The hub state that all topics share: the page cache, the job queues, the pending effects and the current
 /// time.
 #[derive(Debug)]
-struct Shared {
-    pages: Pages,
-    queues: Queues,
-    effects: Vec<Effect>,
+struct HubContext {
+    pages: PageCache,
+    queues: JobQueues,
+    effects: Vec<HubEffect>,
     now: Instant,
     /// The last time at which the node was disconnected from its cluster.
-    cut_off_at: Instant,
+    disconnected_at: Instant,
 }
 
 /// Methods for time, effects and metadata updates.
-impl Hub {
-    pub fn new(limits: MemoryLimits) -> Self {
-        let pages = Pages::new(limits);
-        let shared = Shared {
+impl StreamHub {
+    pub fn new(limits: PageCacheLimits) -> Self {
+        let pages = PageCache::new(limits);
+        let context = HubContext {
             pages,
-            queues: Queues::default(),
+            queues: JobQueues::default(),
             effects: Vec::new(),
             now: Instant::ZERO,
-            cut_off_at: Instant::ZERO,
+            disconnected_at: Instant::ZERO,
         };
-        Self { feeds: SortedMap::new(), readers: SortedSet::new(), shared, serial: 0 }
+        Self { feeds: SortedMap::new(), readers: SortedSet::new(), context, serial: 0 }
     }
 
     /// Sets the current time for subsequent calls.
     pub const fn set_time(&mut self, now: Instant) {
-        self.shared.now = now;
+        self.context.now = now;
     }
 
     /// Records that the node is currently disconnected from its cluster, so its metadata may be stale.
-    pub const fn note_cut_off(&mut self) {
-        self.shared.cut_off_at = self.shared.now;
+    pub const fn mark_disconnected(&mut self) {
+        self.context.disconnected_at = self.context.now;
     }
 
-    pub fn take_effects(&mut self) -> Vec<Effect> {
-        std::mem::take(&mut self.shared.effects)
+    pub fn take_effects(&mut self) -> Vec<HubEffect> {
+        std::mem::take(&mut self.context.effects)
     }
 
     /// Returns the topics that the hub is fetching.
@@ -148,18 +148,20 @@ impl Hub {
     }
 
     /// Starts fetching a topic, or applies newer leader metadata to a topic that is already being fetched.
-    pub fn update_topic(&mut self, id: TopicId, name: &Arc<str>, partitions: &[Leadership]) {
+    pub fn update_topic(&mut self, id: TopicId, name: &Arc<str>, partitions: &[LeaderAndEpoch]) {
         if !self.feeds.contains_key(&id) {
-            let load = |lane: &usize| self.feeds.values().filter(|feed| feed.lane == *lane).count();
-            let lane = (0..LANES).min_by_key(load).unwrap_or(0);
-            self.feeds.insert(id, Feed::new(id, name.clone(), lane, self.shared.now));
+            let load = |reader_index: &usize| {
+                self.feeds.values().filter(|feed| feed.reader_index == *reader_index).count()
+            };
+            let reader_index = (0..READERS_PER_LEADER).min_by_key(load).unwrap_or(0);
+            self.feeds.insert(id, TopicFeed::new(id, name.clone(), reader_index, self.context.now));
         }
         let feed = self.feeds.get_mut(&id).expect("inserted above");
-        feed.update(partitions, &mut self.shared);
+        feed.update(partitions, &mut self.context);
         for leader in partitions.iter().filter_map(|partition| partition.leader) {
-            let reader = ReaderId { leader, lane: feed.lane };
+            let reader = ReaderId { leader, reader_index: feed.reader_index };
             if self.readers.insert(reader) {
-                self.shared.effects.push(Effect::StartReader(reader));
+                self.context.effects.push(HubEffect::StartReader(reader));
             }
         }
     }
@@ -167,20 +169,20 @@ impl Hub {
     /// Stops fetching a topic and ends its streams.
     pub fn remove_topic(&mut self, id: TopicId) {
         let Some(feed) = self.feeds.remove(&id) else { return };
-        feed.wake_all(&mut self.shared);
+        feed.wake_all(&mut self.context);
         for partition in &feed.partitions {
-            self.shared.pages.forget(partition.id);
+            self.context.pages.remove_partition(partition.id);
         }
     }
 
     /// Evicts old pages, removes unused topics and detects stalled partitions. The host must call this several
     /// times per second.
     pub fn tick(&mut self) {
-        let now = self.shared.now;
-        self.shared.pages.evict(now);
+        let now = self.context.now;
+        self.context.pages.evict(now);
         let mut unused = Vec::new();
         for feed in self.feeds.values_mut() {
-            feed.note_waits(&mut self.shared);
+            feed.update_stalls(&mut self.context);
             if feed.streams.is_empty() && now.since(feed.used_at) >= LINGER {
                 unused.push(feed.id);
             }
@@ -192,43 +194,43 @@ impl Hub {
 }
 
 /// Methods that the streams' tasks call.
-impl Hub {
+impl StreamHub {
     /// Opens a stream on a topic that the hub is already fetching. Partitions that `cursor` lacks are treated
     /// as new, and are read from offset 0.
     pub fn open(
         &mut self,
         topic: TopicId,
-        subscription: Subscription,
-        cursor: &Cursor,
-    ) -> Result<StreamId, Problem> {
-        let feed = self.feeds.get_mut(&topic).ok_or_else(deleted)?;
+        subscription: StreamSubscription,
+        cursor: &StreamCursor,
+    ) -> Result<StreamId, RestApiError> {
+        let feed = self.feeds.get_mut(&topic).ok_or_else(topic_deleted_error)?;
         subscription.selection.check(&feed.name, feed.partitions.len())?;
         self.serial += 1;
         let id = StreamId { serial: self.serial, topic };
-        feed.add(stream::Stream::new(id, subscription, cursor, &feed.partitions));
+        feed.add(stream::HubStream::new(id, subscription, cursor, &feed.partitions));
         Ok(id)
     }
 
     pub fn close(&mut self, id: StreamId) {
         if let Some(feed) = self.feeds.get_mut(&id.topic) {
-            feed.remove(id.serial, self.shared.now);
+            feed.remove(id.serial, self.context.now);
         }
     }
 
     /// Returns the stream's next action, with at most about `bytes_max` of records, and advances the stream
     /// past those records. An error ends the stream.
-    pub fn next_step(&mut self, id: StreamId, bytes_max: usize) -> Result<Step, Problem> {
-        let feed = self.feeds.get_mut(&id.topic).ok_or_else(deleted)?;
-        let stream = feed.streams.get_mut(&id.serial).ok_or_else(deleted)?;
+    pub fn next_step(&mut self, id: StreamId, bytes_max: usize) -> Result<StreamStep, RestApiError> {
+        let feed = self.feeds.get_mut(&id.topic).ok_or_else(topic_deleted_error)?;
+        let stream = feed.streams.get_mut(&id.serial).ok_or_else(topic_deleted_error)?;
         stream.subscription.selection.check(&feed.name, feed.partitions.len())?;
-        Ok(stream.next_step(&mut feed.partitions, &mut self.shared, bytes_max))
+        Ok(stream.next_step(&mut feed.partitions, &mut self.context, bytes_max))
     }
 
     /// Moves a stream back to `position`, so that it rereads records that it could not send.
-    pub fn rewind(&mut self, id: StreamId, partition: PartitionIndex, place: Place) {
+    pub fn rewind(&mut self, id: StreamId, partition: PartitionIndex, position: StreamPosition) {
         if let Some(stream) = self.feeds.get_mut(&id.topic).and_then(|feed| feed.streams.get_mut(&id.serial))
         {
-            stream.pinned.insert(partition, place);
+            stream.pinned.insert(partition, position);
         }
     }
 
@@ -241,35 +243,36 @@ impl Hub {
 
     /// Returns the partition's head, which is the next position that its reader fetches, or `None` if it is not
     /// known yet.
-    pub fn head(&self, topic: TopicId, partition: PartitionIndex) -> Option<Place> {
-        self.feeds.get(&topic)?.partitions.get(partition.0 as usize)?.head_place()
+    pub fn head(&self, topic: TopicId, partition: PartitionIndex) -> Option<StreamPosition> {
+        self.feeds.get(&topic)?.partitions.get(partition.0 as usize)?.head_position()
     }
 
     /// Returns a stream's current position in all its partitions, or `None` if the stream does not exist.
-    pub fn cursor(&self, id: StreamId) -> Option<Cursor> {
+    pub fn cursor(&self, id: StreamId) -> Option<StreamCursor> {
         let feed = self.feeds.get(&id.topic)?;
         Some(feed.streams.get(&id.serial)?.cursor(&feed.partitions))
     }
 
     /// Returns a stall that has blocked the stream for long enough to be reported to its client, if any.
-    pub fn wait(&self, id: StreamId) -> Option<Wait> {
+    pub fn stall(&self, id: StreamId) -> Option<StreamStall> {
         let feed = self.feeds.get(&id.topic)?;
         let stream = feed.streams.get(&id.serial)?;
-        let of_topic = feed.waits.iter().find(|wait| stream.subscription.selection.contains(wait.partition));
-        of_topic.copied().or_else(|| stream.wait(self.shared.now))
+        let topic_stall =
+            feed.stalls.iter().find(|wait| stream.subscription.selection.contains(wait.partition));
+        topic_stall.copied().or_else(|| stream.reportable_stall(self.context.now))
     }
 }
 
 /// Methods that reader tasks call. Results from an earlier leader epoch are ignored.
-impl Hub {
+impl StreamHub {
     /// Returns the partitions that a reader should fetch now, each with its head offset. If a head is unknown,
     /// the reader must look it up and call [`StreamHub::init_head`]. `None` means that the reader must exit.
-    pub fn assignment(&mut self, reader: ReaderId) -> Option<Vec<(Source, Option<Offset>)>> {
+    pub fn assignment(&mut self, reader: ReaderId) -> Option<Vec<(PartitionSource, Option<Offset>)>> {
         let mut assignment = None;
-        for feed in self.feeds.values().filter(|feed| feed.lane == reader.lane) {
+        for feed in self.feeds.values().filter(|feed| feed.reader_index == reader.reader_index) {
             for partition in feed.partitions.iter().filter(|it| it.leadership.leader == Some(reader.leader)) {
                 let due = assignment.get_or_insert_with(Vec::new);
-                if partition.retry_at <= self.shared.now {
+                if partition.retry_at <= self.context.now {
                     due.push((partition.source(&feed.name), partition.head));
                 }
             }
@@ -281,48 +284,57 @@ impl Hub {
     }
 
     /// Sets a partition's initial head, from which fetching starts. The reader passes the last stable offset.
-    pub fn found_head(&mut self, source: &Source, head: Offset) {
+    pub fn init_head(&mut self, source: &PartitionSource, head: Offset) {
         if let Some(feed) = current_feed(&mut self.feeds, source) {
-            feed.found_head(source.partition.partition, head, &mut self.shared);
+            feed.init_head(source.partition.partition, head, &mut self.context);
         }
     }
 
     /// Handles a successful fetch from a partition's head. `page` may be empty. `is_blocked_by_transaction` is
     /// `true` if an open transaction hides later records.
-    pub fn fetched(&mut self, source: &Source, page: Page, log_start: Offset, is_held: bool) {
+    pub fn on_fetched(
+        &mut self,
+        source: &PartitionSource,
+        page: RecordPage,
+        log_start: Offset,
+        is_blocked_by_transaction: bool,
+    ) {
         if let Some(feed) = current_feed(&mut self.feeds, source) {
             let index = source.partition.partition;
-            let stands_still = is_held && page.start == page.end;
-            feed.partition(index).answered(log_start, stands_still, self.shared.now);
-            feed.append(index, page, &mut self.shared);
+            let is_stalled = is_blocked_by_transaction && page.start == page.end;
+            feed.partition(index).record_response(log_start, is_stalled, self.context.now);
+            feed.append(index, page, &mut self.context);
         }
     }
 
     /// Delays the next fetch of a partition whose leader returned an error or is unreachable.
-    pub fn refused(&mut self, source: &Source) {
+    pub fn on_fetch_failed(&mut self, source: &PartitionSource) {
         if let Some(feed) = current_feed(&mut self.feeds, source) {
-            feed.partition(source.partition.partition).retry_at = self.shared.now + RETRY_PAUSE;
+            feed.partition(source.partition.partition).retry_at = self.context.now + RETRY_BACKOFF;
         }
     }
 
     /// Handles deleted or corrupt records at a partition's head. The reader restarts at the end of the log, and
     /// each stream discovers its own gap.
-    pub fn lost_head(&mut self, source: &Source) {
+    pub fn on_head_lost(&mut self, source: &PartitionSource) {
         if let Some(feed) = current_feed(&mut self.feeds, source) {
-            feed.restart(source.partition.partition, &mut self.shared);
+            feed.restart(source.partition.partition, &mut self.context);
         }
-        self.refused(source);
+        self.on_fetch_failed(source);
     }
 }
 
 /// Returns the feed of the source's topic, unless the topic was removed or the source's leader epoch is no
 /// longer current.
-fn current_feed<'a>(feeds: &'a mut SortedMap<TopicId, Feed>, source: &Source) -> Option<&'a mut Feed> {
+fn current_feed<'a>(
+    feeds: &'a mut SortedMap<TopicId, TopicFeed>,
+    source: &PartitionSource,
+) -> Option<&'a mut TopicFeed> {
     let feed = feeds.get_mut(&source.partition.topic_id)?;
     let partition = feed.partitions.get(source.partition.partition.0 as usize)?;
     (partition.leadership.epoch == source.epoch).then_some(feed)
 }
 
-fn deleted() -> Problem {
-    Problem::new(Code::TopicNotFound, "The topic was deleted.")
+fn topic_deleted_error() -> RestApiError {
+    RestApiError::new(RestErrorCode::TopicNotFound, "The topic was deleted.")
 }

@@ -3,7 +3,7 @@
 
 use crate::key;
 use highwater_core::batch::{Record, crc32c};
-use highwater_core::client::consumer::memory_of;
+use highwater_core::client::consumer::memory_size;
 use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Instant;
@@ -25,14 +25,14 @@ const GROWTH_BYTES: usize = 64 << 10;
 /// The memory limits of the page cache. Live and backlog pages have separate limits, so lagging streams cannot
 /// evict the records of streams that are caught up.
 #[derive(Clone, Copy, Debug)]
-pub struct MemoryLimits {
+pub struct PageCacheLimits {
     pub live_bytes: usize,
     pub backlog_bytes: usize,
 }
 
 /// All committed records of one partition in the offset range `start..end`.
 #[derive(Debug)]
-pub struct Page {
+pub struct RecordPage {
     pub(super) start: Offset,
     pub(super) end: Offset,
     pub(super) records: Vec<Record>,
@@ -43,14 +43,14 @@ pub struct Page {
     bytes: usize,
 }
 
-impl Page {
+impl RecordPage {
     /// Creates a page for the offsets `start..end`. `buffer_bytes` is the size of the buffer that the records
     /// may be slices of, and counts towards the page's memory.
     pub fn new(start: Offset, end: Offset, mut records: Vec<Record>, buffer_bytes: usize) -> Self {
         records.shrink_to_fit();
         let hashes =
-            records.iter().map(|record| key::name_in(record).map_or(0, |name| hash(&name))).collect();
-        let bytes = size_of::<Self>() + buffer_bytes + records.iter().map(memory_of).sum::<usize>();
+            records.iter().map(|record| key::record_key_name(record).map_or(0, |name| hash(&name))).collect();
+        let bytes = size_of::<Self>() + buffer_bytes + records.iter().map(memory_size).sum::<usize>();
         Self { start, end, records, hashes, is_damaged: false, buffer_bytes, bytes }
     }
 
@@ -81,7 +81,7 @@ pub(super) fn hash(name: &[u8]) -> u32 {
 /// Whether a page was fetched at the partition's head by a reader (live), or for a lagging stream by a worker
 /// (backlog).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Origin {
+pub(super) enum PageOrigin {
     Live,
     Backlog,
 }
@@ -93,49 +93,55 @@ type PageKey = (TopicPartition, Offset);
 /// Invariant: no page's range contains another page's range. So if any page contains an offset, the last page
 /// that starts at or before that offset does.
 #[derive(Debug)]
-pub(super) struct Pages {
-    pages: SortedMap<PageKey, Cached>,
+pub(super) struct PageCache {
+    pages: SortedMap<PageKey, CachedPage>,
     /// The memory accounting and eviction order of live and backlog pages, indexed by [`PageOrigin`].
-    pools: [Pool; 2],
+    pools: [PagePool; 2],
     serial: u64,
 }
 
 #[derive(Debug)]
-struct Cached {
-    page: Page,
-    origin: Origin,
+struct CachedPage {
+    page: RecordPage,
+    origin: PageOrigin,
     added: (Instant, u64),
 }
 
 #[derive(Debug)]
-struct Pool {
+struct PagePool {
     by_age: SortedMap<(Instant, u64), PageKey>,
     bytes: usize,
     bytes_max: usize,
     age_max: Duration,
 }
 
-impl Pages {
-    pub(super) fn new(limits: MemoryLimits) -> Self {
-        let pool = |bytes_max, age_max| Pool { by_age: SortedMap::new(), bytes: 0, bytes_max, age_max };
+impl PageCache {
+    pub(super) fn new(limits: PageCacheLimits) -> Self {
+        let pool = |bytes_max, age_max| PagePool { by_age: SortedMap::new(), bytes: 0, bytes_max, age_max };
         let pools = [pool(limits.live_bytes, LIVE_AGE_MAX), pool(limits.backlog_bytes, BACKLOG_AGE_MAX)];
         Self { pages: SortedMap::new(), pools, serial: 0 }
     }
 
-    pub(super) fn find(&self, partition: TopicPartition, offset: Offset) -> Option<&Page> {
+    pub(super) fn find(&self, partition: TopicPartition, offset: Offset) -> Option<&RecordPage> {
         let ((owner, _), cached) = self.pages.range(..=(partition, offset)).next_back()?;
         (*owner == partition && offset < cached.page.end).then_some(&cached.page)
     }
 
-    pub(super) fn insert(&mut self, partition: TopicPartition, mut page: Page, origin: Origin, now: Instant) {
-        let is_known = self.find(partition, page.start).is_some_and(|known| known.end >= page.end);
-        if is_known || page.start >= page.end {
+    pub(super) fn insert(
+        &mut self,
+        partition: TopicPartition,
+        mut page: RecordPage,
+        origin: PageOrigin,
+        now: Instant,
+    ) {
+        let is_cached = self.find(partition, page.start).is_some_and(|existing| existing.end >= page.end);
+        if is_cached || page.start >= page.end {
             return;
         }
         self.remove_within(partition, page.start, page.end);
         self.pools[origin as usize].bytes += page.bytes;
-        if origin == Origin::Live
-            && let Some(last) = self.growing(partition, page.start, now)
+        if origin == PageOrigin::Live
+            && let Some(last) = self.extendable_page(partition, page.start, now)
         {
             last.end = page.end;
             last.bytes += page.bytes;
@@ -145,26 +151,31 @@ impl Pages {
             self.serial += 1;
             let added = (now, self.serial);
             self.pools[origin as usize].by_age.insert(added, (partition, page.start));
-            self.pages.insert((partition, page.start), Cached { page, origin, added });
+            self.pages.insert((partition, page.start), CachedPage { page, origin, added });
         }
         self.evict(now);
     }
 
     /// Returns the live page that ends at `end`, if it is still new and small enough to be extended.
-    fn growing(&mut self, partition: TopicPartition, end: Offset, now: Instant) -> Option<&mut Page> {
+    fn extendable_page(
+        &mut self,
+        partition: TopicPartition,
+        end: Offset,
+        now: Instant,
+    ) -> Option<&mut RecordPage> {
         let start = self.find(partition, end.plus(-1))?.start;
-        let Cached { page, origin, added } = self.pages.get_mut(&(partition, start))?;
-        let has_room = now.since(added.0) < GROWTH_TIME && page.bytes < GROWTH_BYTES;
-        (*origin == Origin::Live && page.end == end && has_room).then_some(page)
+        let CachedPage { page, origin, added } = self.pages.get_mut(&(partition, start))?;
+        let has_capacity = now.since(added.0) < GROWTH_TIME && page.bytes < GROWTH_BYTES;
+        (*origin == PageOrigin::Live && page.end == end && has_capacity).then_some(page)
     }
 
     pub(super) fn evict(&mut self, now: Instant) {
-        while let Some(key) = self.pools.iter().find_map(|pool| pool.next_to_go(now)) {
+        while let Some(key) = self.pools.iter().find_map(|pool| pool.next_to_evict(now)) {
             self.remove(key);
         }
     }
 
-    pub(super) fn forget(&mut self, partition: TopicPartition) {
+    pub(super) fn remove_partition(&mut self, partition: TopicPartition) {
         self.remove_within(partition, Offset::ZERO, Offset(i64::MAX));
     }
 
@@ -184,8 +195,8 @@ impl Pages {
     }
 }
 
-impl Pool {
-    fn next_to_go(&self, now: Instant) -> Option<PageKey> {
+impl PagePool {
+    fn next_to_evict(&self, now: Instant) -> Option<PageKey> {
         let ((added_at, _), oldest) = self.by_age.first_key_value()?;
         // Never evict the only page for its size, so that a record larger than the limit can still be
         // delivered.

@@ -10,17 +10,17 @@ const DIGITS_MAX: usize = 1_024;
 pub(super) const BYTES_MAX: usize = 426;
 
 /// A decimal number with the value `digits` times ten to the power of `-scale`.
-pub(super) struct Decimal {
+pub(super) struct AvroDecimal {
     negative: bool,
     /// The decimal digits of the unscaled value, without leading zeros. Empty for zero.
     digits: String,
     pub scale: i64,
 }
 
-impl Decimal {
+impl AvroDecimal {
     /// Decodes a big-endian two's complement unscaled value. Returns `None` if it is longer than [`BYTES_MAX`]
     /// bytes.
-    pub(super) fn from_bytes(bytes: &[u8], scale: i64) -> Option<Decimal> {
+    pub(super) fn from_bytes(bytes: &[u8], scale: i64) -> Option<AvroDecimal> {
         if bytes.len() > BYTES_MAX {
             return None;
         }
@@ -43,27 +43,27 @@ impl Decimal {
             }
         }
         let digits: String = groups.iter().rev().map(|group| format!("{group:09}")).collect();
-        Some(Decimal { negative, digits: digits.trim_start_matches('0').to_owned(), scale })
+        Some(AvroDecimal { negative, digits: digits.trim_start_matches('0').to_owned(), scale })
     }
 
     /// Parses a decimal such as `-12.30` or `1.5e3`.
-    pub(super) fn parse(text: &str) -> Option<Decimal> {
+    pub(super) fn parse(text: &str) -> Option<AvroDecimal> {
         let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
         let exponent = i64::from(exponent.parse::<i32>().ok()?);
         let unsigned = mantissa.strip_prefix(['-', '+']).unwrap_or(mantissa);
-        let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
-        let digits = format!("{whole}{fraction}");
+        let (integer_part, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
+        let digits = format!("{integer_part}{fraction}");
         if !(1..=DIGITS_MAX).contains(&digits.len()) || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
             return None;
         }
         let digits = digits.trim_start_matches('0').to_owned();
         let negative = mantissa.starts_with('-') && !digits.is_empty();
-        Some(Decimal { negative, digits, scale: fraction.len() as i64 - exponent })
+        Some(AvroDecimal { negative, digits, scale: fraction.len() as i64 - exponent })
     }
 
     /// Returns the same number with another scale. Returns `None` if that requires rounding or more than
     /// `precision` digits.
-    pub(super) fn rescaled(mut self, precision: u32, scale: u32) -> Option<Decimal> {
+    pub(super) fn rescaled(mut self, precision: u32, scale: u32) -> Option<AvroDecimal> {
         let scale = i64::from(scale);
         if !self.digits.is_empty() {
             let length = usize::try_from(self.digits.len() as i64 + scale - self.scale).ok()?;
@@ -73,7 +73,7 @@ impl Decimal {
             }
             self.digits = format!("{:0<length$}", &self.digits[..significant]);
         }
-        Some(Decimal { scale, ..self })
+        Some(AvroDecimal { scale, ..self })
     }
 
     /// Encodes the unscaled value as big-endian two's complement in as few bytes as possible, sign-extended to
@@ -92,8 +92,8 @@ impl Decimal {
         if self.negative {
             negate(&mut bytes);
         }
-        let only_sign = |pair: &&[u8]| matches!(pair, [0x00, 0x00..=0x7f] | [0xff, 0x80..=0xff]);
-        let redundant = bytes.windows(2).take_while(only_sign).count();
+        let is_sign_extension = |pair: &&[u8]| matches!(pair, [0x00, 0x00..=0x7f] | [0xff, 0x80..=0xff]);
+        let redundant = bytes.windows(2).take_while(is_sign_extension).count();
         bytes.split_off(redundant.min(bytes.len() - size))
     }
 }
@@ -105,7 +105,7 @@ fn negate(bytes: &mut [u8]) {
     }
 }
 
-impl fmt::Display for Decimal {
+impl fmt::Display for AvroDecimal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const PLAIN_SCALE_MAX: usize = 100;
         let sign = if self.negative { "-" } else { "" };
@@ -113,8 +113,8 @@ impl fmt::Display for Decimal {
             Ok(0) => write!(f, "{sign}{:0>1}", self.digits),
             Ok(scale @ ..=PLAIN_SCALE_MAX) => {
                 let padded = format!("{:0>width$}", self.digits, width = scale + 1);
-                let (whole, fraction) = padded.split_at(padded.len() - scale);
-                write!(f, "{sign}{whole}.{fraction}")
+                let (integer_part, fraction) = padded.split_at(padded.len() - scale);
+                write!(f, "{sign}{integer_part}.{fraction}")
             }
             _ => write!(f, "{sign}{:0>1}E{}", self.digits, -self.scale),
         }

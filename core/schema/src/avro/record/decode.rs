@@ -1,29 +1,29 @@
 //! Decodes a binary Avro record into JSON in a single pass, without building a tree of values.
 
-use super::wire::{Malformed, Reader, write_bytes};
-use super::{Dialect, is_bare, scalar, union};
-use crate::Undecodable;
-use crate::avro::logical::Logical;
-use crate::avro::model::{Primitive, Record, Shape, TypeId, Types};
-use crate::avro::path::Path;
+use super::wire::{WireError, WireReader, write_bytes};
+use super::{JsonDialect, is_raw_bytes, scalar, union};
+use crate::RecordDecodeError;
+use crate::avro::logical::LogicalType;
+use crate::avro::model::{AvroTypes, Primitive, RecordType, TypeId, TypeShape};
+use crate::avro::path::FieldPath;
 use crate::json::write_string;
-use crate::limits::{AVRO_VALUE_DEPTH_MAX, Budget, Exhausted, RECORD_BYTES_MAX};
+use crate::limits::{AVRO_VALUE_DEPTH_MAX, BudgetExhausted, RECORD_BYTES_MAX, WorkBudget};
 
 /// The base limit on a record's JSON output, to which an allowance per payload byte is added. Nulls and empty
 /// records occupy no bytes, so without a limit a tiny record could expand to any amount of JSON.
-const JSON_BYTES_FREE: usize = 1 << 20;
+const JSON_BYTES_BASE: usize = 1 << 20;
 /// The JSON output allowed per payload byte. A single byte, such as a null in a union, can produce a long field
 /// name.
 const JSON_BYTES_PER_BYTE: usize = 256;
 
 pub(in crate::avro) fn decode(
-    types: &Types,
+    types: &AvroTypes,
     root: TypeId,
     payload: &[u8],
-    dialect: Dialect,
-) -> Result<String, Undecodable> {
+    dialect: JsonDialect,
+) -> Result<String, RecordDecodeError> {
     let mut with_length = Vec::new();
-    let payload = if is_bare(&types[root]) {
+    let payload = if is_raw_bytes(&types[root]) {
         write_bytes(&mut with_length, payload);
         &with_length[..]
     } else {
@@ -32,91 +32,95 @@ pub(in crate::avro) fn decode(
     let bytes_max = payload
         .len()
         .saturating_mul(JSON_BYTES_PER_BYTE)
-        .saturating_add(JSON_BYTES_FREE)
+        .saturating_add(JSON_BYTES_BASE)
         .min(RECORD_BYTES_MAX);
-    let budget = Budget::new(bytes_max as u64).with_depth_max(AVRO_VALUE_DEPTH_MAX);
+    let budget = WorkBudget::new(bytes_max as u64).with_depth_max(AVRO_VALUE_DEPTH_MAX);
     let mut decoder =
-        Decoder { types, dialect, reader: Reader(payload), out: String::new(), bytes_max, budget };
-    decoder.value(root, &Path::Root)?;
+        RecordDecoder { types, dialect, reader: WireReader(payload), out: String::new(), bytes_max, budget };
+    decoder.decode_value(root, &FieldPath::Root)?;
     match decoder.reader.0.len() {
         0 => Ok(decoder.out),
-        left => Err(Undecodable::new(format!(
+        remaining => Err(RecordDecodeError::new(format!(
             "the value takes only {} of the {} bytes",
-            payload.len() - left,
+            payload.len() - remaining,
             payload.len()
         ))),
     }
 }
 
-struct Decoder<'a> {
-    types: &'a Types,
-    dialect: Dialect,
-    reader: Reader<'a>,
+struct RecordDecoder<'a> {
+    types: &'a AvroTypes,
+    dialect: JsonDialect,
+    reader: WireReader<'a>,
     out: String,
     /// The maximum size of the JSON output. Every value produces some output, so this limit also bounds the
     /// decoding time.
     bytes_max: usize,
     /// Limits the nesting depth of the JSON and the work of deciding whether union values need a branch tag.
-    budget: Budget,
+    budget: WorkBudget,
 }
 
-impl Decoder<'_> {
-    fn value(&mut self, id: TypeId, path: &Path<'_>) -> Result<(), Undecodable> {
+impl RecordDecoder<'_> {
+    fn decode_value(&mut self, id: TypeId, path: &FieldPath<'_>) -> Result<(), RecordDecodeError> {
         match &self.types[id].shape {
-            Shape::Record(record) => self.record(record, path),
-            Shape::Array(items) => self.array(*items, path),
-            Shape::Map(values) => self.map(*values, path),
-            Shape::Union(branches) => self.union(branches, path),
-            _ => self.leaf(id, path),
+            TypeShape::Record(record) => self.decode_record(record, path),
+            TypeShape::Array(items) => self.decode_array(*items, path),
+            TypeShape::Map(values) => self.decode_map(*values, path),
+            TypeShape::Union(branches) => self.decode_union(branches, path),
+            _ => self.decode_leaf(id, path),
         }?;
-        if self.out.len() > self.bytes_max { Err(self.too_large(path)) } else { Ok(()) }
+        if self.out.len() > self.bytes_max { Err(self.too_large_error(path)) } else { Ok(()) }
     }
 
-    fn leaf(&mut self, id: TypeId, path: &Path<'_>) -> Result<(), Undecodable> {
+    fn decode_leaf(&mut self, id: TypeId, path: &FieldPath<'_>) -> Result<(), RecordDecodeError> {
         let leaf = &self.types[id];
         match &leaf.shape {
-            Shape::Primitive(Primitive::Null) => self.out.push_str("null"),
-            Shape::Primitive(Primitive::Boolean) => match self.reader.array().map_err(malformed(path))? {
-                [0] => self.out.push_str("false"),
-                [1] => self.out.push_str("true"),
-                [byte] => {
-                    return Err(Undecodable::at(
-                        path.to_string(),
-                        format!("the byte {byte} is not a boolean"),
-                    ));
+            TypeShape::Primitive(Primitive::Null) => self.out.push_str("null"),
+            TypeShape::Primitive(Primitive::Boolean) => {
+                match self.reader.read_array().map_err(map_malformed(path))? {
+                    [0] => self.out.push_str("false"),
+                    [1] => self.out.push_str("true"),
+                    [byte] => {
+                        return Err(RecordDecodeError::at(
+                            path.to_string(),
+                            format!("the byte {byte} is not a boolean"),
+                        ));
+                    }
                 }
-            },
-            Shape::Enum(enumeration) => {
-                let index = self.index(enumeration.symbols.len(), "the enum has no symbol", path)?;
+            }
+            TypeShape::Enum(enumeration) => {
+                let index = self.read_index(enumeration.symbols.len(), "the enum has no symbol", path)?;
                 write_string(&mut self.out, &enumeration.symbols[index]);
             }
             _ => {
-                let logical = if self.dialect == Dialect::Readable { Logical::of(leaf) } else { None };
-                scalar::decode(leaf, logical, &mut self.reader, &mut self.out).map_err(malformed(path))?;
+                let logical =
+                    if self.dialect == JsonDialect::Readable { LogicalType::from_type(leaf) } else { None };
+                scalar::decode(leaf, logical, &mut self.reader, &mut self.out)
+                    .map_err(map_malformed(path))?;
             }
         }
         Ok(())
     }
 
-    fn record(&mut self, record: &Record, path: &Path<'_>) -> Result<(), Undecodable> {
+    fn decode_record(&mut self, record: &RecordType, path: &FieldPath<'_>) -> Result<(), RecordDecodeError> {
         self.open('{', path)?;
         for field in &record.fields {
-            self.key(&field.name);
-            self.value(field.type_id, &Path::Field(path, &field.name))?;
+            self.write_key(&field.name);
+            self.decode_value(field.type_id, &FieldPath::Field(path, &field.name))?;
         }
         self.close('}');
         Ok(())
     }
 
-    fn array(&mut self, items: TypeId, path: &Path<'_>) -> Result<(), Undecodable> {
+    fn decode_array(&mut self, items: TypeId, path: &FieldPath<'_>) -> Result<(), RecordDecodeError> {
         self.open('[', path)?;
         let mut index = 0;
-        while let count @ 1.. = self.reader.block().map_err(malformed(path))? {
+        while let count @ 1.. = self.reader.read_block_count().map_err(map_malformed(path))? {
             for _ in 0..count {
                 if index > 0 {
                     self.out.push(',');
                 }
-                self.value(items, &Path::Index(path, index))?;
+                self.decode_value(items, &FieldPath::Index(path, index))?;
                 index += 1;
             }
         }
@@ -124,45 +128,53 @@ impl Decoder<'_> {
         Ok(())
     }
 
-    fn map(&mut self, values: TypeId, path: &Path<'_>) -> Result<(), Undecodable> {
+    fn decode_map(&mut self, values: TypeId, path: &FieldPath<'_>) -> Result<(), RecordDecodeError> {
         self.open('{', path)?;
-        while let count @ 1.. = self.reader.block().map_err(malformed(path))? {
+        while let count @ 1.. = self.reader.read_block_count().map_err(map_malformed(path))? {
             for _ in 0..count {
-                let key = self.reader.string().map_err(malformed(path))?;
-                self.key(key);
-                self.value(values, &Path::Key(path, key))?;
+                let key = self.reader.read_string().map_err(map_malformed(path))?;
+                self.write_key(key);
+                self.decode_value(values, &FieldPath::Key(path, key))?;
             }
         }
         self.close('}');
         Ok(())
     }
 
-    fn union(&mut self, branches: &[TypeId], path: &Path<'_>) -> Result<(), Undecodable> {
-        let branch = branches[self.index(branches.len(), "the union has no branch", path)?];
+    fn decode_union(&mut self, branches: &[TypeId], path: &FieldPath<'_>) -> Result<(), RecordDecodeError> {
+        let branch = branches[self.read_index(branches.len(), "the union has no branch", path)?];
         let types = self.types;
         let tag = match self.dialect {
-            Dialect::Readable => union::needs_tag(types, branches, branch, self.reader, &mut self.budget)
-                .map_err(exhausted(path))?
-                .then(|| union::tag_of(types, branches, branch)),
+            JsonDialect::Readable => union::needs_tag(types, branches, branch, self.reader, &mut self.budget)
+                .map_err(map_exhausted(path))?
+                .then(|| union::branch_tag(types, branches, branch)),
             // Confluent prints a value according to its own type, so a top-level union has no branch tag.
-            Dialect::Standard if matches!(path, Path::Root) || types[branch].is(Primitive::Null) => None,
-            Dialect::Standard => Some(types[branch].full_name().into()),
+            JsonDialect::Standard if matches!(path, FieldPath::Root) || types[branch].is(Primitive::Null) => {
+                None
+            }
+            JsonDialect::Standard => Some(types[branch].full_name().into()),
         };
-        let Some(tag) = tag else { return self.value(branch, path) };
+        let Some(tag) = tag else { return self.decode_value(branch, path) };
         self.open('{', path)?;
-        self.key(&tag);
-        self.value(branch, path)?;
+        self.write_key(&tag);
+        self.decode_value(branch, path)?;
         self.close('}');
         Ok(())
     }
 
-    fn index(&mut self, count: usize, complaint: &str, path: &Path<'_>) -> Result<usize, Undecodable> {
-        let number = self.reader.long().map_err(malformed(path))?;
+    fn read_index(
+        &mut self,
+        count: usize,
+        error_prefix: &str,
+        path: &FieldPath<'_>,
+    ) -> Result<usize, RecordDecodeError> {
+        let number = self.reader.read_long().map_err(map_malformed(path))?;
         let index = usize::try_from(number).ok().filter(|&index| index < count);
-        index.ok_or_else(|| Undecodable::at(path.to_string(), format!("{complaint} number {number}")))
+        index
+            .ok_or_else(|| RecordDecodeError::at(path.to_string(), format!("{error_prefix} number {number}")))
     }
 
-    fn key(&mut self, key: &str) {
+    fn write_key(&mut self, key: &str) {
         if !self.out.ends_with('{') {
             self.out.push(',');
         }
@@ -170,9 +182,9 @@ impl Decoder<'_> {
         self.out.push(':');
     }
 
-    fn open(&mut self, bracket: char, path: &Path<'_>) -> Result<(), Undecodable> {
+    fn open(&mut self, bracket: char, path: &FieldPath<'_>) -> Result<(), RecordDecodeError> {
         self.out.push(bracket);
-        self.budget.enter().map_err(exhausted(path))
+        self.budget.enter().map_err(map_exhausted(path))
     }
 
     fn close(&mut self, bracket: char) {
@@ -180,18 +192,18 @@ impl Decoder<'_> {
         self.budget.leave();
     }
 
-    fn too_large(&self, path: &Path<'_>) -> Undecodable {
-        Undecodable::at(
+    fn too_large_error(&self, path: &FieldPath<'_>) -> RecordDecodeError {
+        RecordDecodeError::at(
             path.to_string(),
             format!("the record would take more than {} bytes as JSON", self.bytes_max),
         )
     }
 }
 
-fn malformed(path: &Path<'_>) -> impl Fn(Malformed) -> Undecodable {
-    move |cause| Undecodable::at(path.to_string(), cause.to_string())
+fn map_malformed(path: &FieldPath<'_>) -> impl Fn(WireError) -> RecordDecodeError {
+    move |cause| RecordDecodeError::at(path.to_string(), cause.to_string())
 }
 
-fn exhausted(path: &Path<'_>) -> impl Fn(Exhausted) -> Undecodable {
-    move |cause| Undecodable::at(path.to_string(), format!("the record is too complex: {cause}"))
+fn map_exhausted(path: &FieldPath<'_>) -> impl Fn(BudgetExhausted) -> RecordDecodeError {
+    move |cause| RecordDecodeError::at(path.to_string(), format!("the record is too complex: {cause}"))
 }

@@ -28,11 +28,11 @@ mod wire;
 pub(super) use decode::decode;
 pub(super) use encode::encode;
 
-use super::model::{Primitive, Shape, Type};
+use super::model::{AvroType, Primitive, TypeShape};
 
 /// Selects how Avro values are represented in JSON.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Dialect {
+pub(super) enum JsonDialect {
     /// The human-readable representation, with mostly untagged unions and formatted logical types. See the
     /// [module](self) for details.
     Readable,
@@ -43,6 +43,6 @@ pub(super) enum Dialect {
 
 /// Whether the entire schema is the primitive `bytes`, in which case Confluent's serializers write the payload
 /// without a length prefix.
-const fn is_bare(root: &Type) -> bool {
-    matches!(root.shape, Shape::Primitive(Primitive::Bytes))
+const fn is_raw_bytes(root: &AvroType) -> bool {
+    matches!(root.shape, TypeShape::Primitive(Primitive::Bytes))
 }

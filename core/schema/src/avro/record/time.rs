@@ -7,7 +7,7 @@ use jiff::SignedDuration;
 use jiff::civil::{DateTime, Time};
 use jiff::fmt::temporal::Pieces;
 
-use crate::avro::logical::{Logical, TimeUnit};
+use crate::avro::logical::{LogicalType, TimeUnit};
 
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
@@ -15,59 +15,63 @@ const NANOS_PER_DAY: i128 = 86_400 * NANOS_PER_SECOND;
 
 /// Returns the nanoseconds per stored unit and the number of fractional-second digits of a date or time type.
 /// Returns `None` for other logical types.
-fn resolution(logical: Logical) -> Option<(i128, usize)> {
+fn resolution(logical: LogicalType) -> Option<(i128, usize)> {
     match logical {
-        Logical::Date => Some((NANOS_PER_DAY, 0)),
-        Logical::Time(unit) | Logical::Timestamp(unit) | Logical::LocalTimestamp(unit) => Some(match unit {
-            TimeUnit::Millis => (1_000_000, 3),
-            TimeUnit::Micros => (1_000, 6),
-            TimeUnit::Nanos => (1, 9),
-        }),
-        Logical::Decimal { .. } | Logical::BigDecimal | Logical::Uuid | Logical::Duration => None,
+        LogicalType::Date => Some((NANOS_PER_DAY, 0)),
+        LogicalType::Time(unit) | LogicalType::Timestamp(unit) | LogicalType::LocalTimestamp(unit) => {
+            Some(match unit {
+                TimeUnit::Millis => (1_000_000, 3),
+                TimeUnit::Micros => (1_000, 6),
+                TimeUnit::Nanos => (1, 9),
+            })
+        }
+        LogicalType::Decimal { .. } | LogicalType::BigDecimal | LogicalType::Uuid | LogicalType::Duration => {
+            None
+        }
     }
 }
 
 /// Returns a suffix for an error message that states how many fractional-second digits the time type allows.
-pub(super) fn digits_limit(logical: Logical) -> String {
+pub(super) fn describe_precision(logical: LogicalType) -> String {
     let digits = resolution(logical).map_or(0, |(_, digits)| digits);
     format!(" (seconds have at most {digits} digits after the point)")
 }
 
 /// Formats a stored date, time or timestamp as ISO 8601. Returns `None` if a time of day is out of range, or if
 /// the year is outside -9999 to 9999.
-pub(super) fn format(logical: Logical, stored: i64) -> Option<String> {
+pub(super) fn format(logical: LogicalType, stored: i64) -> Option<String> {
     let (unit, digits) = resolution(logical)?;
     let nanos = i128::from(stored) * unit;
     let seconds = i64::try_from(nanos / NANOS_PER_SECOND).ok()?;
-    let moment = EPOCH.checked_add(SignedDuration::new(seconds, (nanos % NANOS_PER_SECOND) as i32)).ok()?;
+    let datetime = EPOCH.checked_add(SignedDuration::new(seconds, (nanos % NANOS_PER_SECOND) as i32)).ok()?;
     match logical {
-        Logical::Date => Some(moment.date().to_string()),
-        Logical::Time(_) if (0..NANOS_PER_DAY).contains(&nanos) => {
-            Some(format!("{:.digits$}", moment.time()))
+        LogicalType::Date => Some(datetime.date().to_string()),
+        LogicalType::Time(_) if (0..NANOS_PER_DAY).contains(&nanos) => {
+            Some(format!("{:.digits$}", datetime.time()))
         }
-        Logical::Timestamp(_) => Some(format!("{moment:.digits$}Z")),
-        Logical::LocalTimestamp(_) => Some(format!("{moment:.digits$}")),
+        LogicalType::Timestamp(_) => Some(format!("{datetime:.digits$}Z")),
+        LogicalType::LocalTimestamp(_) => Some(format!("{datetime:.digits$}")),
         _ => None,
     }
 }
 
 /// Parses an ISO 8601 date, time or timestamp into its stored number. Returns `None` if the text has the wrong
 /// format or is more precise than the type.
-pub(super) fn parse(logical: Logical, text: &str) -> Option<i64> {
+pub(super) fn parse(logical: LogicalType, text: &str) -> Option<i64> {
     let (unit, _) = resolution(logical)?;
-    let nanos = if let Logical::Time(_) = logical {
+    let nanos = if let LogicalType::Time(_) = logical {
         // jiff would also accept a complete timestamp, and drop its date and offset.
         if !text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b':' | b'.')) {
             return None;
         }
         text.parse::<Time>().ok()?.duration_since(Time::midnight()).as_nanos()
     } else {
-        let pieces = Pieces::parse(text).ok()?;
-        let offset = pieces.to_numeric_offset();
-        if offset.is_some() != matches!(logical, Logical::Timestamp(_)) {
+        let parsed = Pieces::parse(text).ok()?;
+        let offset = parsed.to_numeric_offset();
+        if offset.is_some() != matches!(logical, LogicalType::Timestamp(_)) {
             return None;
         }
-        let local = pieces.date().to_datetime(pieces.time().unwrap_or(Time::midnight()));
+        let local = parsed.date().to_datetime(parsed.time().unwrap_or(Time::midnight()));
         let offset_seconds = offset.map_or(0, |offset| offset.seconds());
         local.duration_since(EPOCH).as_nanos() - i128::from(offset_seconds) * NANOS_PER_SECOND
     };
@@ -84,12 +88,12 @@ pub(super) fn format_duration(bytes: &[u8; 12]) -> String {
 pub(super) fn parse_duration(text: &str) -> Option<Vec<u8>> {
     let (months, rest) = text.strip_prefix('P')?.strip_suffix('S')?.split_once('M')?;
     let (days, seconds) = rest.split_once("DT")?;
-    let (whole, fraction) = seconds.split_once('.').unwrap_or((seconds, ""));
+    let (whole_seconds, fraction) = seconds.split_once('.').unwrap_or((seconds, ""));
     if fraction.len() > 3 {
         return None;
     }
     let mut bytes = Vec::new();
-    for part in [months, days, &format!("{whole}{fraction:0<3}")] {
+    for part in [months, days, &format!("{whole_seconds}{fraction:0<3}")] {
         bytes.extend(part.parse::<u32>().ok()?.to_le_bytes());
     }
     Some(bytes)

@@ -3,20 +3,20 @@
 
 use std::collections::BTreeSet;
 
-use crate::Invalid;
+use crate::SchemaError;
 use crate::json::{Json, shortened};
-use crate::json_schema::decimal::Decimal;
-use crate::json_schema::documents::{Draft, Located};
-use crate::json_schema::model::Counts;
-use crate::json_schema::pattern::{Malformed, Pattern};
+use crate::json_schema::decimal::ExactDecimal;
+use crate::json_schema::documents::{Draft, LocatedJson};
+use crate::json_schema::model::CountBounds;
+use crate::json_schema::pattern::{PatternSyntaxError, RegexPattern};
 
-impl<'j> Located<'j> {
+impl<'j> LocatedJson<'j> {
     pub(super) fn has_any(&self, keywords: &[&str]) -> bool {
         keywords.iter().any(|keyword| self.json.get(keyword).is_some())
     }
 
-    pub(super) fn must_be(&self, keyword: &str, expected: &str, found: &Json) -> Invalid {
-        self.invalid(
+    pub(super) fn invalid_value_error(&self, keyword: &str, expected: &str, found: &Json) -> SchemaError {
+        self.error_at(
             found,
             format!("`{}` must be {expected}, and not {}", shortened(keyword), found.describe()),
         )
@@ -27,63 +27,67 @@ impl<'j> Located<'j> {
         keyword: &str,
         expected: &str,
         convert: fn(&'j Json) -> Option<T>,
-    ) -> Result<Option<T>, Invalid> {
+    ) -> Result<Option<T>, SchemaError> {
         let Some(json) = self.json.get(keyword) else { return Ok(None) };
-        convert(json).map(Some).ok_or_else(|| self.must_be(keyword, expected, json))
+        convert(json).map(Some).ok_or_else(|| self.invalid_value_error(keyword, expected, json))
     }
 
-    pub(super) fn text(&self, keyword: &str) -> Result<Option<&'j str>, Invalid> {
+    pub(super) fn text(&self, keyword: &str) -> Result<Option<&'j str>, SchemaError> {
         self.read(keyword, "a string", Json::as_str)
     }
 
-    pub(super) fn flag(&self, keyword: &str) -> Result<bool, Invalid> {
+    pub(super) fn flag(&self, keyword: &str) -> Result<bool, SchemaError> {
         Ok(self.read(keyword, "true or false", Json::as_bool)?.unwrap_or(false))
     }
 
-    pub(super) fn array(&self, keyword: &str) -> Result<Option<&'j [Json]>, Invalid> {
+    pub(super) fn array(&self, keyword: &str) -> Result<Option<&'j [Json]>, SchemaError> {
         self.read(keyword, "an array", Json::as_array)
     }
 
-    pub(super) fn members(&self, keyword: &str) -> Result<Vec<(&'j str, &'j Json)>, Invalid> {
+    pub(super) fn members(&self, keyword: &str) -> Result<Vec<(&'j str, &'j Json)>, SchemaError> {
         let object = self.read(keyword, "an object", Json::as_object)?;
         Ok(object.map_or(Vec::new(), |object| object.iter().collect()))
     }
 
-    pub(super) fn number(&self, keyword: &str) -> Result<Option<Decimal>, Invalid> {
-        Ok(self.read(keyword, "a number", Json::as_number)?.map(|number| Decimal::new(number.as_str())))
+    pub(super) fn number(&self, keyword: &str) -> Result<Option<ExactDecimal>, SchemaError> {
+        Ok(self.read(keyword, "a number", Json::as_number)?.map(|number| ExactDecimal::new(number.as_str())))
     }
 
-    pub(super) fn counts(&self, min: &str, max: &str) -> Result<Counts, Invalid> {
-        Ok(Counts { min: self.count(min)?, max: self.count(max)? })
+    pub(super) fn counts(&self, min: &str, max: &str) -> Result<CountBounds, SchemaError> {
+        Ok(CountBounds { min: self.count(min)?, max: self.count(max)? })
     }
 
-    fn count(&self, keyword: &str) -> Result<Option<i64>, Invalid> {
+    fn count(&self, keyword: &str) -> Result<Option<i64>, SchemaError> {
         if self.draft == Draft::Modern {
             return Ok(self.read(keyword, "a number", Json::as_number)?.map(|number| number.as_f64() as i64));
         }
-        let fitting = |json: &Json| json.as_number()?.as_i64().filter(|&count| i32::try_from(count).is_ok());
-        self.read(keyword, "an integer of at most 2147483647", fitting)
+        let as_java_int =
+            |json: &Json| json.as_number()?.as_i64().filter(|&count| i32::try_from(count).is_ok());
+        self.read(keyword, "an integer of at most 2147483647", as_java_int)
     }
 
     /// Rejects a boolean schema in draft 4, which has none. Confluent enforces this only for keywords that also
     /// allow an array.
-    pub(super) fn refuse_flag_in_draft_4(&self, keyword: &str, json: &Json) -> Result<(), Invalid> {
+    pub(super) fn reject_boolean_in_draft_4(&self, keyword: &str, json: &Json) -> Result<(), SchemaError> {
         if self.draft == Draft::Four && json.as_bool().is_some() {
-            return Err(self.must_be(keyword, "an object or an array in draft 4", json));
+            return Err(self.invalid_value_error(keyword, "an object or an array in draft 4", json));
         }
         Ok(())
     }
 
     /// Parses an array of property names: the value of `required` or of one dependency.
-    pub(super) fn names(&self, keyword: &str, json: &Json) -> Result<BTreeSet<String>, Invalid> {
-        let wrong = |found| self.must_be(keyword, "an array of the names of properties", found);
-        let items = json.as_array().ok_or_else(|| wrong(json))?;
-        items.iter().map(|item| item.as_str().map(str::to_owned).ok_or_else(|| wrong(item))).collect()
+    pub(super) fn property_names(&self, keyword: &str, json: &Json) -> Result<BTreeSet<String>, SchemaError> {
+        let error = |found| self.invalid_value_error(keyword, "an array of the names of properties", found);
+        let items = json.as_array().ok_or_else(|| error(json))?;
+        items.iter().map(|item| item.as_str().map(str::to_owned).ok_or_else(|| error(item))).collect()
     }
 
-    pub(super) fn pattern(&self, written: &str, at: &Json) -> Result<Pattern, Invalid> {
-        Pattern::new(written).map_err(|Malformed(why)| {
-            self.invalid(at, format!("the pattern `{}` is no regular expression: {why}", shortened(written)))
+    pub(super) fn pattern(&self, source: &str, json: &Json) -> Result<RegexPattern, SchemaError> {
+        RegexPattern::new(source).map_err(|PatternSyntaxError(reason)| {
+            self.error_at(
+                json,
+                format!("the pattern `{}` is no regular expression: {reason}", shortened(source)),
+            )
         })
     }
 }

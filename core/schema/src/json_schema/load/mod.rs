@@ -9,101 +9,107 @@ mod types;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::documents::{Documents, Draft, Located, Target};
-use super::fingerprint::{self, Fingerprints};
-use super::model::{Combined, Model, Node, NodeId, Note, Rule, Shape, Values};
-use super::warnings::NOTED_KEYWORDS;
-use crate::Invalid;
-use crate::json::{Json, Value};
-use crate::limits::Budget;
+use super::documents::{Draft, LocatedJson, RefTarget, SchemaDocuments};
+use super::fingerprint::{self, FingerprintCache};
+use super::model::{
+    AllowedValues, Combination, Combinator, NodeId, NodeShape, SchemaGraph, SchemaNode, UncheckedKeyword,
+};
+use super::warnings::UNCHECKED_KEYWORDS;
+use crate::SchemaError;
+use crate::json::{Json, JsonValue};
+use crate::limits::WorkBudget;
 
 /// The work steps charged for each node. Bounds the memory of a loaded schema.
 const STEPS_PER_NODE: usize = 8;
 
-pub(super) fn load(documents: &Documents<'_>) -> Result<Model, Invalid> {
-    let mut loader = Loader {
+pub(super) fn load(documents: &SchemaDocuments<'_>) -> Result<SchemaGraph, SchemaError> {
+    let mut loader = SchemaLoader {
         documents,
         nodes: Vec::new(),
         by_address: BTreeMap::new(),
-        unread: VecDeque::new(),
+        pending: VecDeque::new(),
         to_flatten: BTreeSet::new(),
-        fingerprints: Fingerprints::default(),
-        budget: Budget::default(),
+        fingerprints: FingerprintCache::default(),
+        budget: WorkBudget::default(),
     };
-    let root = loader.node(documents.root.clone())?;
-    while let Some((id, schema)) = loader.unread.pop_front() {
-        loader.nodes[id] = loader.read(id, &schema)?;
+    let root = loader.intern_node(documents.root.clone())?;
+    while let Some((id, schema)) = loader.pending.pop_front() {
+        loader.nodes[id] = loader.load_node(id, &schema)?;
     }
     for id in 0..loader.nodes.len() {
         loader.choose_compared_parts(id)?;
     }
-    Ok(Model { nodes: loader.nodes, root })
+    Ok(SchemaGraph { nodes: loader.nodes, root })
 }
 
-struct Loader<'d, 'j> {
-    documents: &'d Documents<'j>,
-    nodes: Vec<Node>,
+struct SchemaLoader<'d, 'j> {
+    documents: &'d SchemaDocuments<'j>,
+    nodes: Vec<SchemaNode>,
     /// Maps the address of each schema's JSON to its node, so that all `$ref`s to one schema share a node.
     by_address: BTreeMap<*const Json, NodeId>,
-    unread: VecDeque<(NodeId, Located<'j>)>,
+    pending: VecDeque<(NodeId, LocatedJson<'j>)>,
     /// The nodes of schemas in draft 2019-09 or later, whose implied `allOf`s are flattened by
     /// `choose_compared_parts`.
     to_flatten: BTreeSet<NodeId>,
-    fingerprints: Fingerprints,
-    budget: Budget,
+    fingerprints: FingerprintCache,
+    budget: WorkBudget,
 }
 
-impl<'j> Loader<'_, 'j> {
+impl<'j> SchemaLoader<'_, 'j> {
     /// Returns the node id for `schema`. On first use, allocates a placeholder node and queues the schema for
     /// loading.
-    fn node(&mut self, schema: Located<'j>) -> Result<NodeId, Invalid> {
+    fn intern_node(&mut self, schema: LocatedJson<'j>) -> Result<NodeId, SchemaError> {
         if let Some(&id) = self.by_address.get(&std::ptr::from_ref(schema.json)) {
             return Ok(id);
         }
         self.budget.spend(schema.base.len() / 32)?;
-        let id = self.push(Node::new(Shape::Anything))?;
+        let id = self.push(SchemaNode::new(NodeShape::Anything))?;
         self.by_address.insert(schema.json, id);
-        self.unread.push_back((id, schema));
+        self.pending.push_back((id, schema));
         Ok(id)
     }
 
-    fn push(&mut self, node: Node) -> Result<NodeId, Invalid> {
+    fn push(&mut self, node: SchemaNode) -> Result<NodeId, SchemaError> {
         self.budget.spend(STEPS_PER_NODE)?;
         self.nodes.push(node);
         Ok(self.nodes.len() - 1)
     }
 
-    fn child(&mut self, parent: &Located<'j>, json: &'j Json) -> Result<NodeId, Invalid> {
-        self.node(parent.inner(json)?)
+    fn child(&mut self, parent: &LocatedJson<'j>, json: &'j Json) -> Result<NodeId, SchemaError> {
+        self.intern_node(parent.descend(json)?)
     }
 
-    fn optional_child(&mut self, schema: &Located<'j>, keyword: &str) -> Result<Option<NodeId>, Invalid> {
+    fn optional_child(
+        &mut self,
+        schema: &LocatedJson<'j>,
+        keyword: &str,
+    ) -> Result<Option<NodeId>, SchemaError> {
         schema.json.get(keyword).map(|json| self.child(schema, json)).transpose()
     }
 
-    fn children(&mut self, schema: &Located<'j>, keyword: &str) -> Result<Vec<NodeId>, Invalid> {
+    fn children(&mut self, schema: &LocatedJson<'j>, keyword: &str) -> Result<Vec<NodeId>, SchemaError> {
         schema.array(keyword)?.unwrap_or_default().iter().map(|json| self.child(schema, json)).collect()
     }
 
-    fn read(&mut self, id: NodeId, schema: &Located<'j>) -> Result<Node, Invalid> {
+    fn load_node(&mut self, id: NodeId, schema: &LocatedJson<'j>) -> Result<SchemaNode, SchemaError> {
         let mut node = match &schema.json.value {
-            Value::Bool(true) => Node::new(Shape::Anything),
-            Value::Bool(false) => Node::new(Shape::Nothing),
-            Value::Object(_) => {
-                let mut parts = self.parts(schema)?;
+            JsonValue::Bool(true) => SchemaNode::new(NodeShape::Anything),
+            JsonValue::Bool(false) => SchemaNode::new(NodeShape::Nothing),
+            JsonValue::Object(_) => {
+                let mut parts = self.load_parts(schema)?;
                 match parts.len() {
-                    0 => Node::new(Shape::Anything),
+                    0 => SchemaNode::new(NodeShape::Anything),
                     1 => parts.remove(0),
-                    _ => self.imply(Rule::All, parts)?,
+                    _ => self.implied_combination(Combinator::All, parts)?,
                 }
             }
             _ => {
                 let message =
                     format!("a schema is an object or a boolean, and not {}", schema.json.describe());
-                return Err(schema.invalid(schema.json, message));
+                return Err(schema.error_at(schema.json, message));
             }
         };
-        node.fingerprint = self.fingerprints.of(schema.json);
+        node.fingerprint = self.fingerprints.hash_value(schema.json);
         self.annotate(&mut node, schema)?;
         if schema.draft == Draft::Modern {
             self.to_flatten.insert(id);
@@ -118,12 +124,12 @@ impl<'j> Loader<'_, 'j> {
         Ok(node)
     }
 
-    fn parts(&mut self, schema: &Located<'j>) -> Result<Vec<Node>, Invalid> {
+    fn load_parts(&mut self, schema: &LocatedJson<'j>) -> Result<Vec<SchemaNode>, SchemaError> {
         let is_modern = schema.draft == Draft::Modern;
         let mut shapes = Vec::new();
         for keyword in if is_modern { &["$ref", "$dynamicRef"][..] } else { &["$ref"] } {
             if let Some(reference) = schema.text(keyword)? {
-                shapes.push((*keyword, self.reference(schema, keyword, reference)?));
+                shapes.push((*keyword, self.load_reference(schema, keyword, reference)?));
             }
         }
         // Before 2019-09, the sibling keywords of a `$ref` are ignored.
@@ -131,54 +137,56 @@ impl<'j> Loader<'_, 'j> {
         let mut parts = Vec::new();
         if !is_only_reference {
             parts = self.typed_parts(schema)?;
-            self.untyped_shapes(schema, &mut shapes)?;
+            self.load_untyped_shapes(schema, &mut shapes)?;
         }
         for (keyword, shape) in shapes {
             let keywords = if keyword == "if" { &["if", "then", "else"][..] } else { &[keyword] };
-            parts.push(Node {
-                fingerprint: self.fingerprints.of_keywords(schema.json, keywords),
-                ..Node::new(shape)
+            parts.push(SchemaNode {
+                fingerprint: self.fingerprints.hash_keywords(schema.json, keywords),
+                ..SchemaNode::new(shape)
             });
         }
         Ok(parts)
     }
 
-    fn reference(
+    fn load_reference(
         &mut self,
-        schema: &Located<'j>,
+        schema: &LocatedJson<'j>,
         keyword: &str,
         reference: &'j str,
-    ) -> Result<Shape, Invalid> {
-        let written = schema.json.get(keyword).expect("the reference was read from this keyword");
-        let target = match self.documents.resolve(schema, written, reference, &mut self.budget)? {
-            Target::Schema(target) => self.node(target)?,
-            Target::MetaSchema => self.push(Node::new(Shape::Anything))?,
+    ) -> Result<NodeShape, SchemaError> {
+        let ref_value = schema.json.get(keyword).expect("the reference was read from this keyword");
+        let target = match self.documents.resolve(schema, ref_value, reference, &mut self.budget)? {
+            RefTarget::Schema(target) => self.intern_node(target)?,
+            RefTarget::MetaSchema => self.push(SchemaNode::new(NodeShape::Anything))?,
         };
-        Ok(Shape::Reference(target))
+        Ok(NodeShape::Reference(target))
     }
 
     /// Appends a shape for each keyword that applies to values of any type: `enum`, `const`, the combinators,
     /// `not` and `if`.
-    fn untyped_shapes(
+    fn load_untyped_shapes(
         &mut self,
-        schema: &Located<'j>,
-        shapes: &mut Vec<(&str, Shape)>,
-    ) -> Result<(), Invalid> {
+        schema: &LocatedJson<'j>,
+        shapes: &mut Vec<(&str, NodeShape)>,
+    ) -> Result<(), SchemaError> {
         if let Some(values) = schema.array("enum")? {
-            shapes.push(("enum", Shape::Enum(self.values(values)?)));
+            shapes.push(("enum", NodeShape::Enum(self.load_values(values)?)));
         }
         if let Some(value) = schema.json.get("const")
             && schema.draft >= Draft::Six
         {
-            shapes.push(("const", Shape::Const(self.values(std::slice::from_ref(value))?)));
+            shapes.push(("const", NodeShape::Const(self.load_values(std::slice::from_ref(value))?)));
         }
-        for (keyword, rule) in [("allOf", Rule::All), ("anyOf", Rule::Any), ("oneOf", Rule::One)] {
+        for (keyword, rule) in
+            [("allOf", Combinator::All), ("anyOf", Combinator::Any), ("oneOf", Combinator::One)]
+        {
             if schema.json.get(keyword).is_some() {
-                shapes.push((keyword, combined(rule, self.children(schema, keyword)?)));
+                shapes.push((keyword, explicit_combination(rule, self.children(schema, keyword)?)));
             }
         }
-        if let Some(refused) = self.optional_child(schema, "not")? {
-            shapes.push(("not", Shape::Not(refused)));
+        if let Some(negated) = self.optional_child(schema, "not")? {
+            shapes.push(("not", NodeShape::Not(negated)));
         }
         let is_conditional = match schema.draft {
             Draft::Four | Draft::Six => false,
@@ -189,33 +197,38 @@ impl<'j> Loader<'_, 'j> {
             let condition = self.optional_child(schema, "if")?;
             let then = self.optional_child(schema, "then")?;
             let otherwise = self.optional_child(schema, "else")?;
-            shapes.push(("if", Shape::Conditional { condition, then, otherwise }));
+            shapes.push(("if", NodeShape::Conditional { condition, then, otherwise }));
         }
         Ok(())
     }
 
-    fn values(&mut self, values: &[Json]) -> Result<Values, Invalid> {
-        let mut set = Values { written: BTreeSet::new(), meant: BTreeSet::new() };
+    fn load_values(&mut self, values: &[Json]) -> Result<AllowedValues, SchemaError> {
+        let mut set = AllowedValues { texts: BTreeSet::new(), canonical_texts: BTreeSet::new() };
         for value in values {
-            let written = fingerprint::as_written(value);
-            self.budget.spend(2 + written.len() / 8)?;
-            set.written.insert(written);
-            set.meant.insert(fingerprint::as_meant(value));
+            let text = fingerprint::sorted_text(value);
+            self.budget.spend(2 + text.len() / 8)?;
+            set.texts.insert(text);
+            set.canonical_texts.insert(fingerprint::canonical_text(value));
         }
         Ok(set)
     }
 
     /// Creates a combination of `parts` that is implied by the schema's keywords instead of written explicitly.
-    fn imply(&mut self, rule: Rule, parts: Vec<Node>) -> Result<Node, Invalid> {
+    fn implied_combination(
+        &mut self,
+        rule: Combinator,
+        parts: Vec<SchemaNode>,
+    ) -> Result<SchemaNode, SchemaError> {
         let fingerprint = parts.iter().fold(1, |sum: u64, part| sum.wrapping_add(part.fingerprint));
         let parts = parts.into_iter().map(|part| self.push(part)).collect::<Result<_, _>>()?;
-        let combined = Combined { rule, is_implied: true, parts, compared: Vec::new(), is_single: false };
-        Ok(Node { fingerprint, ..Node::new(Shape::Combined(combined)) })
+        let combined =
+            Combination { rule, is_implied: true, parts, compared_parts: Vec::new(), is_single: false };
+        Ok(SchemaNode { fingerprint, ..SchemaNode::new(NodeShape::Combined(combined)) })
     }
 
     /// Validates the annotation keywords of `schema`, and records its default, its Kafka Connect type and its
     /// unchecked keywords in `node`.
-    fn annotate(&mut self, node: &mut Node, schema: &Located<'j>) -> Result<(), Invalid> {
+    fn annotate(&mut self, node: &mut SchemaNode, schema: &LocatedJson<'j>) -> Result<(), SchemaError> {
         for keyword in ["title", "description"] {
             schema.text(keyword)?;
         }
@@ -228,12 +241,12 @@ impl<'j> Loader<'_, 'j> {
         }
         // Confluent drops a default that is a sibling of a `$ref`. In the modern drafts, it also treats a null
         // default as absent.
-        let is_reference = matches!(node.shape, Shape::Reference(_));
-        let counts = |default: &Json| schema.draft != Draft::Modern || !default.is_null();
-        node.has_default = schema.json.get("default").is_some_and(counts) && !is_reference;
+        let is_reference = matches!(node.shape, NodeShape::Reference(_));
+        let is_effective = |default: &Json| schema.draft != Draft::Modern || !default.is_null();
+        node.has_default = schema.json.get("default").is_some_and(is_effective) && !is_reference;
         node.is_connect_bytes = schema.json.get("connect.type").and_then(Json::as_str) == Some("bytes");
-        for &(keyword, _) in NOTED_KEYWORDS {
-            let is_judged = match keyword {
+        for &(keyword, _) in UNCHECKED_KEYWORDS {
+            let is_checked_by_rules = match keyword {
                 "exclusiveMinimum" | "exclusiveMaximum" => schema.draft != Draft::Four,
                 // Pydantic writes these keywords without a `$schema`, so Confluent reads the schema as draft 7,
                 // which does not define them.
@@ -241,12 +254,16 @@ impl<'j> Loader<'_, 'j> {
                 _ => false,
             };
             if let Some(value) = schema.json.get(keyword)
-                && !is_judged
+                && !is_checked_by_rules
             {
                 self.budget.spend(STEPS_PER_NODE)?;
                 let is_scalar = value.as_array().is_none() && value.as_object().is_none();
-                let shown = is_scalar.then(|| value.describe());
-                node.notes.push(Note { keyword, shown, fingerprint: self.fingerprints.of(value) });
+                let display_value = is_scalar.then(|| value.describe());
+                node.unchecked_keywords.push(UncheckedKeyword {
+                    keyword,
+                    display_value,
+                    fingerprint: self.fingerprints.hash_value(value),
+                });
             }
         }
         Ok(())
@@ -255,13 +272,13 @@ impl<'j> Loader<'_, 'j> {
     /// Computes the subschemas of a combination that compatibility checks compare. In the modern drafts,
     /// Confluent flattens an implied `allOf` into the enclosing combination, even into a `oneOf`. That changes
     /// the schema's meaning, so document validation does not use the flattened list.
-    fn choose_compared_parts(&mut self, id: NodeId) -> Result<(), Invalid> {
-        let Shape::Combined(combined) = &self.nodes[id].shape else { return Ok(()) };
+    fn choose_compared_parts(&mut self, id: NodeId) -> Result<(), SchemaError> {
+        let NodeShape::Combined(combined) = &self.nodes[id].shape else { return Ok(()) };
         let mut compared = Vec::new();
         for &part in &combined.parts {
             match &self.nodes[part].shape {
-                Shape::Combined(all)
-                    if all.is_implied && all.rule == Rule::All && self.to_flatten.contains(&part) =>
+                NodeShape::Combined(all)
+                    if all.is_implied && all.rule == Combinator::All && self.to_flatten.contains(&part) =>
                 {
                     compared.extend(&all.parts);
                 }
@@ -272,14 +289,20 @@ impl<'j> Loader<'_, 'j> {
         let is_single = compared.len() == 1;
         let mut seen = BTreeSet::new();
         compared.retain(|&part| seen.insert(self.nodes[part].fingerprint));
-        if let Shape::Combined(combined) = &mut self.nodes[id].shape {
-            combined.compared = compared;
+        if let NodeShape::Combined(combined) = &mut self.nodes[id].shape {
+            combined.compared_parts = compared;
             combined.is_single = is_single;
         }
         Ok(())
     }
 }
 
-fn combined(rule: Rule, parts: Vec<NodeId>) -> Shape {
-    Shape::Combined(Combined { rule, is_implied: false, parts, compared: Vec::new(), is_single: false })
+fn explicit_combination(rule: Combinator, parts: Vec<NodeId>) -> NodeShape {
+    NodeShape::Combined(Combination {
+        rule,
+        is_implied: false,
+        parts,
+        compared_parts: Vec::new(),
+        is_single: false,
+    })
 }

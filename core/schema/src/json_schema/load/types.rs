@@ -2,19 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Loader;
-use crate::Invalid;
-use crate::json::{Json, Value};
-use crate::json_schema::documents::{Draft, Located};
+use super::SchemaLoader;
+use crate::SchemaError;
+use crate::json::{Json, JsonValue};
+use crate::json_schema::documents::{Draft, LocatedJson};
 use crate::json_schema::fingerprint;
 use crate::json_schema::model::{
-    ArrayRules, Node, NumberRules, ObjectRules, Others, Rule, Shape, StringRules,
+    AdditionalMembers, ArrayRules, Combinator, NodeShape, NumberRules, ObjectRules, SchemaNode, StringRules,
 };
 
 const TYPES: [&str; 7] = ["string", "integer", "number", "boolean", "null", "array", "object"];
 
 /// Returns the keywords that apply to the JSON type `name` in `draft`.
-fn keywords(name: &str, draft: Draft) -> &'static [&'static str] {
+fn type_keywords(name: &str, draft: Draft) -> &'static [&'static str] {
     const ARRAY: [&str; 6] = ["items", "additionalItems", "minItems", "maxItems", "uniqueItems", "contains"];
     const OBJECT: [&str; 8] = [
         "properties",
@@ -58,22 +58,26 @@ fn keywords(name: &str, draft: Draft) -> &'static [&'static str] {
 
 /// Whether the schema has `keyword`. In the modern drafts, Confluent treats an empty `properties` or
 /// `patternProperties` as absent.
-fn makes_part(schema: &Located<'_>, keyword: &str) -> bool {
+fn has_effective_keyword(schema: &LocatedJson<'_>, keyword: &str) -> bool {
     let Some(json) = schema.json.get(keyword) else { return false };
     let is_empty = json.as_object().is_some_and(|object| object.is_empty());
     !(schema.draft == Draft::Modern && matches!(keyword, "properties" | "patternProperties") && is_empty)
 }
 
-impl<'j> Loader<'_, 'j> {
+impl<'j> SchemaLoader<'_, 'j> {
     /// Builds the type-specific nodes of a schema: one for `type` with the keywords of the declared types, and
     /// one for each undeclared type whose keywords the schema uses.
-    pub(super) fn typed_parts(&mut self, schema: &Located<'j>) -> Result<Vec<Node>, Invalid> {
+    pub(super) fn typed_parts(&mut self, schema: &LocatedJson<'j>) -> Result<Vec<SchemaNode>, SchemaError> {
         let mut parts = Vec::new();
         let mut declared = Vec::new();
         if let Some(json) = schema.json.get("type") {
             for item in json.as_array().unwrap_or(std::slice::from_ref(json)) {
                 let Some(name) = item.as_str().filter(|name| TYPES.contains(name)) else {
-                    return Err(schema.must_be("type", &format!("one of {}", TYPES.join(", ")), item));
+                    return Err(schema.invalid_value_error(
+                        "type",
+                        &format!("one of {}", TYPES.join(", ")),
+                        item,
+                    ));
                 };
                 if !declared.contains(&name) {
                     declared.push(name);
@@ -81,12 +85,15 @@ impl<'j> Loader<'_, 'j> {
                 }
             }
             if json.as_array().is_some() {
-                parts = vec![self.imply(Rule::Any, parts)?];
+                parts = vec![self.implied_combination(Combinator::Any, parts)?];
             }
         }
         for name in ["array", "object", "number", "string"] {
             let is_declared = declared.contains(&name) || (name == "number" && declared.contains(&"integer"));
-            if !is_declared && keywords(name, schema.draft).iter().any(|keyword| makes_part(schema, keyword))
+            if !is_declared
+                && type_keywords(name, schema.draft)
+                    .iter()
+                    .any(|keyword| has_effective_keyword(schema, keyword))
             {
                 parts.push(self.typed_part(schema, name, false)?);
             }
@@ -94,72 +101,90 @@ impl<'j> Loader<'_, 'j> {
         Ok(parts)
     }
 
-    fn typed_part(&mut self, schema: &Located<'j>, name: &str, demands_type: bool) -> Result<Node, Invalid> {
+    fn typed_part(
+        &mut self,
+        schema: &LocatedJson<'j>,
+        name: &str,
+        demands_type: bool,
+    ) -> Result<SchemaNode, SchemaError> {
         let shape = match name {
-            "null" => Shape::Null,
-            "boolean" => Shape::Boolean,
-            "string" => Shape::String(Box::new(self.string(schema, demands_type)?)),
+            "null" => NodeShape::Null,
+            "boolean" => NodeShape::Boolean,
+            "string" => NodeShape::String(Box::new(self.load_string_rules(schema, demands_type)?)),
             "integer" | "number" => {
-                let rules = NumberRules { is_integer: name == "integer", ..number(schema, demands_type)? };
-                Shape::Number(Box::new(rules))
+                let rules =
+                    NumberRules { is_integer: name == "integer", ..load_number_rules(schema, demands_type)? };
+                NodeShape::Number(Box::new(rules))
             }
-            "array" => Shape::Array(Box::new(self.array(schema, demands_type)?)),
-            "object" => Shape::Object(Box::new(self.object(schema, demands_type)?)),
+            "array" => NodeShape::Array(Box::new(self.load_array_rules(schema, demands_type)?)),
+            "object" => NodeShape::Object(Box::new(self.load_object_rules(schema, demands_type)?)),
             _ => unreachable!("`{name}` is one of the types"),
         };
-        let of_type = if demands_type { fingerprint::of_type(name) } else { 0 };
-        let fingerprint =
-            self.fingerprints.of_keywords(schema.json, keywords(name, schema.draft)).wrapping_add(of_type);
-        Ok(Node { fingerprint, ..Node::new(shape) })
+        let type_fingerprint = if demands_type { fingerprint::hash_type(name) } else { 0 };
+        let fingerprint = self
+            .fingerprints
+            .hash_keywords(schema.json, type_keywords(name, schema.draft))
+            .wrapping_add(type_fingerprint);
+        Ok(SchemaNode { fingerprint, ..SchemaNode::new(shape) })
     }
 
-    fn string(&mut self, schema: &Located<'j>, demands_type: bool) -> Result<StringRules, Invalid> {
+    fn load_string_rules(
+        &mut self,
+        schema: &LocatedJson<'j>,
+        requires_type: bool,
+    ) -> Result<StringRules, SchemaError> {
         schema.text("format")?;
         let mut pattern = None;
-        if let (Some(written), Some(at)) = (schema.text("pattern")?, schema.json.get("pattern")) {
-            self.budget.spend(written.len())?;
-            pattern = Some(schema.pattern(written, at)?);
+        if let (Some(source), Some(json)) = (schema.text("pattern")?, schema.json.get("pattern")) {
+            self.budget.spend(source.len())?;
+            pattern = Some(schema.pattern(source, json)?);
         }
-        Ok(StringRules { demands_type, length: schema.counts("minLength", "maxLength")?, pattern })
+        Ok(StringRules { requires_type, length: schema.counts("minLength", "maxLength")?, pattern })
     }
 
-    fn array(&mut self, schema: &Located<'j>, demands_type: bool) -> Result<ArrayRules, Invalid> {
+    fn load_array_rules(
+        &mut self,
+        schema: &LocatedJson<'j>,
+        requires_type: bool,
+    ) -> Result<ArrayRules, SchemaError> {
         let mut rules = ArrayRules {
-            demands_type,
+            requires_type,
             count: schema.counts("minItems", "maxItems")?,
             is_unique: schema.flag("uniqueItems")?,
             every_item: None,
             tuple: Vec::new(),
-            others: Others::Unmentioned,
-            others_apply: true,
+            additional: AdditionalMembers::Unspecified,
+            is_additional_enforced: true,
             contains: None,
         };
         let items = schema.json.get("items");
         if let Some(items) = items {
-            schema.refuse_flag_in_draft_4("items", items)?;
+            schema.reject_boolean_in_draft_4("items", items)?;
         }
-        let old_tuple = items.filter(|items| items.as_array().is_some());
+        let legacy_tuple = items.filter(|items| items.as_array().is_some());
         if schema.draft == Draft::Modern {
-            if let Some(tuple) = old_tuple {
+            if let Some(tuple) = legacy_tuple {
                 let message =
                     "`items` must be one schema here: list the items of a tuple under `prefixItems`";
-                return Err(schema.invalid(tuple, message.to_owned()));
+                return Err(schema.error_at(tuple, message.to_owned()));
             }
             rules.tuple = self.children(schema, "prefixItems")?;
-            match self.others(schema, "items")? {
-                Others::Fit(every_item) if rules.tuple.is_empty() => rules.every_item = Some(every_item),
-                others => rules.others = others,
+            match self.load_additional(schema, "items")? {
+                AdditionalMembers::Schema(every_item) if rules.tuple.is_empty() => {
+                    rules.every_item = Some(every_item)
+                }
+                additional => rules.additional = additional,
             }
         } else {
-            rules.others = self.others(schema, "additionalItems")?;
-            rules.others_apply = old_tuple.is_some();
-            if old_tuple.is_some() {
+            rules.additional = self.load_additional(schema, "additionalItems")?;
+            rules.is_additional_enforced = legacy_tuple.is_some();
+            if legacy_tuple.is_some() {
                 rules.tuple = self.children(schema, "items")?;
             } else {
                 rules.every_item = self.optional_child(schema, "items")?;
             }
-            if rules.every_item.is_some() && rules.others == Others::Refused {
-                rules.others = Others::Allowed;
+            if rules.every_item.is_some() && rules.additional == AdditionalMembers::Forbidden {
+                rules.additional = AdditionalMembers::Allowed;
             }
         }
         if schema.draft >= Draft::Six
@@ -174,15 +199,19 @@ impl<'j> Loader<'_, 'j> {
         Ok(rules)
     }
 
-    fn object(&mut self, schema: &Located<'j>, demands_type: bool) -> Result<ObjectRules, Invalid> {
+    fn load_object_rules(
+        &mut self,
+        schema: &LocatedJson<'j>,
+        requires_type: bool,
+    ) -> Result<ObjectRules, SchemaError> {
         let mut rules = ObjectRules {
-            demands_type,
+            requires_type,
             count: schema.counts("minProperties", "maxProperties")?,
             properties: BTreeMap::new(),
             required: BTreeSet::new(),
             patterns: Vec::new(),
-            others: self.others(schema, "additionalProperties")?,
-            names: if schema.draft >= Draft::Six {
+            additional: self.load_additional(schema, "additionalProperties")?,
+            property_names: if schema.draft >= Draft::Six {
                 self.optional_child(schema, "propertyNames")?
             } else {
                 None
@@ -198,15 +227,15 @@ impl<'j> Loader<'_, 'j> {
             }
         }
         if let Some(json) = schema.json.get("required") {
-            rules.required = schema.names("required", json)?;
+            rules.required = schema.property_names("required", json)?;
         }
-        for (written, json) in schema.members("patternProperties")? {
-            self.budget.spend(written.len())?;
-            rules.patterns.push((schema.pattern(written, json)?, self.child(schema, json)?));
+        for (source, json) in schema.members("patternProperties")? {
+            self.budget.spend(source.len())?;
+            rules.patterns.push((schema.pattern(source, json)?, self.child(schema, json)?));
         }
         // Sort the patterns: the first matching pattern decides a verdict, which must not change when the
         // schema is normalized.
-        rules.patterns.sort_by(|a, b| a.0.written.cmp(&b.0.written));
+        rules.patterns.sort_by(|a, b| a.0.source.cmp(&b.0.source));
 
         let is_list = |(_, json): &(&str, &Json)| json.as_array().is_some();
         let (lists, schemas) = match schema.draft {
@@ -214,35 +243,39 @@ impl<'j> Loader<'_, 'j> {
             _ => schema.members("dependencies")?.into_iter().partition(is_list),
         };
         for (name, json) in lists {
-            let names = schema.names(name, json)?;
+            let names = schema.property_names(name, json)?;
             if !names.is_empty() {
                 rules.dependent_required.insert(name.to_owned(), names);
             }
         }
         for (name, json) in schemas {
-            schema.refuse_flag_in_draft_4(name, json)?;
+            schema.reject_boolean_in_draft_4(name, json)?;
             rules.dependent_schemas.insert(name.to_owned(), self.child(schema, json)?);
         }
         Ok(rules)
     }
 
-    fn others(&mut self, schema: &Located<'j>, keyword: &str) -> Result<Others, Invalid> {
-        let Some(json) = schema.json.get(keyword) else { return Ok(Others::Unmentioned) };
+    fn load_additional(
+        &mut self,
+        schema: &LocatedJson<'j>,
+        keyword: &str,
+    ) -> Result<AdditionalMembers, SchemaError> {
+        let Some(json) = schema.json.get(keyword) else { return Ok(AdditionalMembers::Unspecified) };
         match json.value {
-            Value::Bool(true) => Ok(Others::Allowed),
-            Value::Bool(false) => Ok(Others::Refused),
-            Value::Object(_) => Ok(Others::Fit(self.child(schema, json)?)),
-            _ => Err(schema.must_be(keyword, "a schema, true or false", json)),
+            JsonValue::Bool(true) => Ok(AdditionalMembers::Allowed),
+            JsonValue::Bool(false) => Ok(AdditionalMembers::Forbidden),
+            JsonValue::Object(_) => Ok(AdditionalMembers::Schema(self.child(schema, json)?)),
+            _ => Err(schema.invalid_value_error(keyword, "a schema, true or false", json)),
         }
     }
 }
 
-fn number(schema: &Located<'_>, demands_type: bool) -> Result<NumberRules, Invalid> {
+fn load_number_rules(schema: &LocatedJson<'_>, requires_type: bool) -> Result<NumberRules, SchemaError> {
     let has_flags = schema.draft == Draft::Four;
     let limit = |keyword| match schema.json.get(keyword) {
         _ if has_flags => Ok(None),
         Some(flag) if flag.as_bool().is_some() => {
-            Err(schema.must_be(keyword, "the limit itself unless `$schema` names draft 4", flag))
+            Err(schema.invalid_value_error(keyword, "the limit itself unless `$schema` names draft 4", flag))
         }
         _ => schema.number(keyword),
     };
@@ -250,10 +283,10 @@ fn number(schema: &Located<'_>, demands_type: bool) -> Result<NumberRules, Inval
     if let (Some(divisor), Some(json)) = (&multiple_of, schema.json.get("multipleOf"))
         && divisor.is_zero()
     {
-        return Err(schema.must_be("multipleOf", "greater than zero", json));
+        return Err(schema.invalid_value_error("multipleOf", "greater than zero", json));
     }
     Ok(NumberRules {
-        demands_type,
+        requires_type,
         is_integer: false,
         minimum: schema.number("minimum")?,
         maximum: schema.number("maximum")?,

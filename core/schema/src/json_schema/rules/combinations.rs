@@ -2,60 +2,65 @@
 
 use std::collections::BTreeMap;
 
-use super::{Cause, Change, Fault, Judge};
-use crate::json_schema::matching::Matching;
-use crate::json_schema::model::{Combined, NodeId, Rule, Shape};
-use crate::json_schema::place::Step;
-use crate::limits::Exhausted;
+use super::{BreakingChange, Incompatibility, IncompatibilityCause, PairChecker};
+use crate::json_schema::matching::BipartiteMatching;
+use crate::json_schema::model::{Combination, Combinator, NodeId, NodeShape};
+use crate::json_schema::path::PathStep;
+use crate::limits::BudgetExhausted;
 
-impl<'a> Judge<'_, 'a> {
+impl<'a> PairChecker<'_, 'a> {
     /// Checks two nodes of different shapes. They are compatible if one is a combination, one of its subschemas
     /// is compatible with the other node, and that subschema alone is sufficient (as in a writer's `allOf` or a
     /// reader's `anyOf`). Two nodes that both represent Kafka Connect bytes are compatible too.
-    pub(super) fn different_shapes(&mut self, writer: &'a Shape, reader: &'a Shape) -> Result<(), Exhausted> {
+    pub(super) fn check_different_shapes(
+        &mut self,
+        writer: &'a NodeShape,
+        reader: &'a NodeShape,
+    ) -> Result<(), BudgetExhausted> {
         let candidates: Vec<(NodeId, NodeId)> = match (writer, reader) {
-            (Shape::Combined(all), _) if all.is_single || all.rule == Rule::All => {
-                all.compared.iter().map(|&part| (part, self.pair.reader)).collect()
+            (NodeShape::Combined(all), _) if all.is_single || all.rule == Combinator::All => {
+                all.compared_parts.iter().map(|&part| (part, self.pair.reader)).collect()
             }
-            (_, Shape::Combined(any)) if any.is_single || any.rule != Rule::All => {
-                any.compared.iter().map(|&part| (self.pair.writer, part)).collect()
+            (_, NodeShape::Combined(any)) if any.is_single || any.rule != Combinator::All => {
+                any.compared_parts.iter().map(|&part| (self.pair.writer, part)).collect()
             }
             _ => Vec::new(),
         };
-        let mut is_any_fitting = false;
+        let mut is_any_compatible = false;
         // Query all candidates without short-circuiting: the results are provisional, and each candidate
         // queried later would cost another round of checking.
-        for &(promised, demanded) in &candidates {
-            is_any_fitting |= self.fits(promised, demanded)?;
+        for &(writer_node, reader_node) in &candidates {
+            is_any_compatible |= self.is_compatible(writer_node, reader_node)?;
         }
         let are_bytes = self.writer.nodes[self.pair.writer].is_connect_bytes
             && self.reader.nodes[self.pair.reader].is_connect_bytes;
-        if !is_any_fitting && !are_bytes && !self.blame_similar(&candidates, "TYPE_CHANGED") {
-            self.refuse_type("TYPE_CHANGED");
+        if !is_any_compatible && !are_bytes && !self.report_similar_pair(&candidates, "TYPE_CHANGED") {
+            self.reject_type("TYPE_CHANGED");
         }
         Ok(())
     }
 
-    pub(super) fn combinations(
+    pub(super) fn check_combinations(
         &mut self,
-        writer: &'a Combined,
-        reader: &'a Combined,
-    ) -> Result<(), Exhausted> {
-        let is_rule_kept_or_widened = writer.rule == reader.rule
-            || reader.rule == Rule::Any
-            || (writer.is_single && (reader.is_single || reader.rule == Rule::One))
-            || (reader.is_single && writer.rule == Rule::All);
-        if !is_rule_kept_or_widened {
-            self.refuse_type("COMBINED_TYPE_CHANGED");
+        writer: &'a Combination,
+        reader: &'a Combination,
+    ) -> Result<(), BudgetExhausted> {
+        let is_rule_same_or_wider = writer.rule == reader.rule
+            || reader.rule == Combinator::Any
+            || (writer.is_single && (reader.is_single || reader.rule == Combinator::One))
+            || (reader.is_single && writer.rule == Combinator::All);
+        if !is_rule_same_or_wider {
+            self.reject_type("COMBINED_TYPE_CHANGED");
             return Ok(());
         }
-        if reader.compared.len() > writer.compared.len() && reader.rule == Rule::All {
-            self.refuse(Step::Stay, "PRODUCT_TYPE_EXTENDED", Change::MoreConditions);
-        } else if reader.compared.len() < writer.compared.len() && writer.rule != Rule::All {
-            self.refuse(Step::Stay, "SUM_TYPE_NARROWED", Change::FewerAlternatives);
+        if reader.compared_parts.len() > writer.compared_parts.len() && reader.rule == Combinator::All {
+            self.reject(PathStep::SameValue, "PRODUCT_TYPE_EXTENDED", BreakingChange::MoreConditions);
+        } else if reader.compared_parts.len() < writer.compared_parts.len() && writer.rule != Combinator::All
+        {
+            self.reject(PathStep::SameValue, "SUM_TYPE_NARROWED", BreakingChange::FewerAlternatives);
         }
 
-        let matching = self.match_parts(&writer.compared, &reader.compared)?;
+        let matching = self.match_subschemas(&writer.compared_parts, &reader.compared_parts)?;
         if !matching.is_complete() {
             const CODE: &str = "COMBINED_TYPE_SUBSCHEMAS_CHANGED";
             let unmatched = |parts: &[NodeId], partners: &[Option<usize>]| -> Vec<NodeId> {
@@ -66,11 +71,14 @@ impl<'a> Judge<'_, 'a> {
                     .map(|(&part, _)| part)
                     .collect()
             };
-            let promised = unmatched(&writer.compared, &matching.of_writer)[0];
-            let demanded = unmatched(&reader.compared, &matching.of_reader);
-            let candidates: Vec<_> = demanded.into_iter().map(|demanded| (promised, demanded)).collect();
-            if !self.blame_similar(&candidates, CODE) {
-                self.refuse(Step::Stay, CODE, Change::Unmatched);
+            let unmatched_writer = unmatched(&writer.compared_parts, &matching.writer_partners)[0];
+            let unmatched_reader = unmatched(&reader.compared_parts, &matching.reader_partners);
+            let candidates: Vec<_> = unmatched_reader
+                .into_iter()
+                .map(|unmatched_reader| (unmatched_writer, unmatched_reader))
+                .collect();
+            if !self.report_similar_pair(&candidates, CODE) {
+                self.reject(PathStep::SameValue, CODE, BreakingChange::UnmatchedSubschema);
             }
         }
         Ok(())
@@ -78,9 +86,13 @@ impl<'a> Judge<'_, 'a> {
 
     /// Computes a matching between the subschemas of two combinations. The matching is complete if each
     /// subschema of the smaller combination has its own compatible partner in the other.
-    fn match_parts(&mut self, writer: &[NodeId], reader: &[NodeId]) -> Result<Matching, Exhausted> {
+    fn match_subschemas(
+        &mut self,
+        writer: &[NodeId],
+        reader: &[NodeId],
+    ) -> Result<BipartiteMatching, BudgetExhausted> {
         self.comparison.budget.spend(writer.len() + reader.len())?;
-        let mut matching = Matching::new(writer.len(), reader.len());
+        let mut matching = BipartiteMatching::new(writer.len(), reader.len());
         // Most subschemas are unchanged. Matching those first, by fingerprint, avoids comparing all pairs of a
         // long list.
         let mut by_fingerprint = BTreeMap::new();
@@ -88,32 +100,33 @@ impl<'a> Judge<'_, 'a> {
             by_fingerprint.insert(self.reader.nodes[part].fingerprint, index);
         }
         for (index, &part) in writer.iter().enumerate() {
-            if let Some(twin) = by_fingerprint.remove(&self.writer.nodes[part].fingerprint)
-                && self.fits(part, reader[twin])?
+            if let Some(identical_index) = by_fingerprint.remove(&self.writer.nodes[part].fingerprint)
+                && self.is_compatible(part, reader[identical_index])?
             {
-                matching.pair(index, twin);
+                matching.pair(index, identical_index);
             }
         }
         // For the same reason, try each changed subschema against the one at the same index.
         for index in 0..writer.len().min(reader.len()) {
-            let are_free = matching.of_writer[index].is_none() && matching.of_reader[index].is_none();
-            if are_free && self.fits(writer[index], reader[index])? {
+            let are_unmatched =
+                matching.writer_partners[index].is_none() && matching.reader_partners[index].is_none();
+            if are_unmatched && self.is_compatible(writer[index], reader[index])? {
                 matching.pair(index, index);
             }
         }
 
         let mut partners = |index: usize| {
             let mut partners = Vec::new();
-            for (partner, &demanded) in reader.iter().enumerate() {
-                if self.fits(writer[index], demanded)? {
+            for (partner, &reader_node) in reader.iter().enumerate() {
+                if self.is_compatible(writer[index], reader_node)? {
                     partners.push(partner);
                 }
             }
             Ok(partners)
         };
         for index in 0..writer.len() {
-            if matching.of_writer[index].is_none() && !matching.is_complete() {
-                matching.extend(index, &mut partners)?;
+            if matching.writer_partners[index].is_none() && !matching.is_complete() {
+                matching.augment(index, &mut partners)?;
             }
         }
         Ok(matching)
@@ -124,14 +137,14 @@ impl<'a> Judge<'_, 'a> {
     ///
     /// The two are probably one subschema that was edited, and their incompatibilities help the user more than
     /// "the combination changed".
-    fn blame_similar(&mut self, candidates: &[(NodeId, NodeId)], code: &'static str) -> bool {
+    fn report_similar_pair(&mut self, candidates: &[(NodeId, NodeId)], code: &'static str) -> bool {
         let is_similar = |&&(writer, reader): &&(NodeId, NodeId)| {
             let writer = self.writer.shape(self.writer.follow(writer));
             writer.is_same_kind(self.reader.shape(self.reader.follow(reader)))
         };
         let Some(&(writer, reader)) = candidates.iter().find(is_similar) else { return false };
-        let cause = Cause::Below(self.parts(writer, reader));
-        self.faults.push(Fault { step: Step::Stay, code: Some(code), cause });
+        let cause = IncompatibilityCause::NestedPair(self.nested_pair(writer, reader));
+        self.incompatibilities.push(Incompatibility { step: PathStep::SameValue, code: Some(code), cause });
         true
     }
 }

@@ -1,5 +1,5 @@
 //! Confluent's JSON Schema compatibility rules, applied to one pair of a writer's node and a reader's node.
-//! `Comparison` calls `PairChecker::run` for each pair. The rules list only the changes that Confluent rejects;
+//! `SchemaComparison` calls `PairChecker::run` for each pair. The rules list only the changes that Confluent rejects;
 //! every other change is compatible.
 //!
 //! The rules are stricter than JSON Schema in some cases and more lenient in others. The `warnings` module
@@ -10,86 +10,74 @@ mod containers;
 
 use std::collections::BTreeSet;
 
-use super::compare::{Comparison, Pair};
-use super::decimal::Decimal;
-use super::model::{Counts, Model, NodeId, NumberRules, Shape, StringRules, Values};
-use super::place::Step;
-use crate::limits::Exhausted;
+use super::compare::{NodePair, SchemaComparison};
+use super::decimal::ExactDecimal;
+use super::model::{AllowedValues, CountBounds, NodeId, NodeShape, NumberRules, SchemaGraph, StringRules};
+use super::path::PathStep;
+use crate::limits::BudgetExhausted;
 
 /// One reason why the reader's node of a pair is incompatible with the writer's node.
 #[derive(Debug)]
-pub(super) struct Fault<'a> {
+pub(super) struct Incompatibility<'a> {
     /// The path step from the pair's nodes to the property or item that is incompatible.
-    pub(super) step: Step<'a>,
+    pub(super) step: PathStep<'a>,
     /// Confluent's code for the change, such as `TYPE_CHANGED`. `None` if the cause is a nested pair whose own
     /// incompatibilities supply the code. For some nested pairs, Confluent reports the change at this level,
     /// and the code is set.
     pub(super) code: Option<&'static str>,
-    pub(super) cause: Cause<'a>,
+    pub(super) cause: IncompatibilityCause<'a>,
 }
 
 /// The origin of an incompatibility: either the pair's own nodes, or a pair of their subschemas.
 #[derive(Debug)]
-pub(super) enum Cause<'a> {
+pub(super) enum IncompatibilityCause<'a> {
     /// The given pair of subschemas is incompatible.
-    Below(Pair),
+    NestedPair(NodePair),
     /// The pair's own nodes differ in a way that the rules reject.
-    Change(Change<'a>),
+    Change(BreakingChange<'a>),
 }
 
 /// A constraint that the reader's schema imposes and the writer's schema does not.
 #[derive(Debug)]
-pub(super) enum Change<'a> {
+pub(super) enum BreakingChange<'a> {
     /// The two nodes have different types, or use incompatible combination keywords (`allOf`, `anyOf`,
     /// `oneOf`).
-    Type,
+    TypeChanged,
     /// The reader has a keyword that the writer lacks, or gives the keyword a stricter or different value.
-    Keyword {
-        keyword: &'static str,
-        writer: Option<Value<'a>>,
-        reader: Value<'a>,
-    },
+    KeywordTightened { keyword: &'static str, writer: Option<KeywordValue<'a>>, reader: KeywordValue<'a> },
     /// The reader's `enum` or `const` lacks values that the writer's allows.
-    Values {
-        writer: &'a Values,
-        reader: &'a Values,
-    },
+    EnumValuesRemoved { writer: &'a AllowedValues, reader: &'a AllowedValues },
     /// The reader requires a property that the writer does not require.
-    Required,
+    PropertyRequired,
     /// Only the reader lists the property or tuple item, and the writer allows any value for it.
-    ListedInOpen,
+    AddedToOpenModel,
     /// Only the writer lists the property or tuple item, and the reader allows no unlisted ones.
-    MissingInClosed,
+    RemovedFromClosedModel,
     /// Only one schema lists the property or tuple item, and its subschema is incompatible with the other
     /// schema's subschema for unlisted properties or items.
-    NotCovered {
-        is_listed_by_reader: bool,
-    },
+    NotCovered { is_listed_by_reader: bool },
     /// When the property is present, the reader requires further properties that the writer does not require.
-    NeedsProperties {
-        writer: Option<&'a BTreeSet<String>>,
-        reader: &'a BTreeSet<String>,
-    },
+    DependentRequired { writer: Option<&'a BTreeSet<String>>, reader: &'a BTreeSet<String> },
     /// When the property is present, the reader applies a dependent schema that the writer lacks.
-    NeedsSchema,
+    DependentSchema,
     /// The given `patternProperties` pattern cannot be evaluated, so it is unknown whether the pattern matches
     /// the property.
-    UnknownPattern(&'a str),
+    UnsupportedPattern(&'a str),
     /// The reader's combination has fewer subschemas than the writer's `anyOf` or `oneOf` has alternatives.
     FewerAlternatives,
     /// The reader's `allOf` has more subschemas than the writer's combination.
     MoreConditions,
     /// A subschema of the writer's `allOf`, `anyOf` or `oneOf` has no compatible counterpart in the reader's.
-    Unmatched,
+    UnmatchedSubschema,
     /// The reader's `not` excludes values that the writer's `not` does not exclude.
-    WiderNot,
+    NotSchemaWidened,
 }
 
 /// The value of a schema keyword, for display in a finding.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Value<'a> {
+pub(super) enum KeywordValue<'a> {
     Count(i64),
-    Number(&'a Decimal),
+    Number(&'a ExactDecimal),
     Text(&'a str),
     Flag(bool),
     Schema,
@@ -97,204 +85,266 @@ pub(super) enum Value<'a> {
 
 /// A keyword that limits a number or a count, such as `maxLength`, with Confluent's codes for adding and for
 /// tightening the limit.
-struct Limit {
+struct LimitKeyword {
     keyword: &'static str,
-    added: &'static str,
-    tightened: &'static str,
+    added_code: &'static str,
+    tightened_code: &'static str,
 }
 
 /// The keywords for the lower and the upper limit of one quantity, such as `minLength` and `maxLength`.
-type Limits = [Limit; 2];
+type LimitKeywordPair = [LimitKeyword; 2];
 
-const fn limit(keyword: &'static str, added: &'static str, tightened: &'static str) -> Limit {
-    Limit { keyword, added, tightened }
+const fn limit_keyword(
+    keyword: &'static str,
+    added_code: &'static str,
+    tightened_code: &'static str,
+) -> LimitKeyword {
+    LimitKeyword { keyword, added_code, tightened_code }
 }
 
-const LENGTH: Limits = [
-    limit("minLength", "MIN_LENGTH_ADDED", "MIN_LENGTH_INCREASED"),
-    limit("maxLength", "MAX_LENGTH_ADDED", "MAX_LENGTH_DECREASED"),
+const LENGTH_LIMITS: LimitKeywordPair = [
+    limit_keyword("minLength", "MIN_LENGTH_ADDED", "MIN_LENGTH_INCREASED"),
+    limit_keyword("maxLength", "MAX_LENGTH_ADDED", "MAX_LENGTH_DECREASED"),
 ];
-const INCLUSIVE: Limits = [
-    limit("minimum", "MINIMUM_ADDED", "MINIMUM_INCREASED"),
-    limit("maximum", "MAXIMUM_ADDED", "MAXIMUM_DECREASED"),
+const INCLUSIVE_LIMITS: LimitKeywordPair = [
+    limit_keyword("minimum", "MINIMUM_ADDED", "MINIMUM_INCREASED"),
+    limit_keyword("maximum", "MAXIMUM_ADDED", "MAXIMUM_DECREASED"),
 ];
-const EXCLUSIVE: Limits = [
-    limit("exclusiveMinimum", "EXCLUSIVE_MINIMUM_ADDED", "EXCLUSIVE_MINIMUM_INCREASED"),
-    limit("exclusiveMaximum", "EXCLUSIVE_MAXIMUM_ADDED", "EXCLUSIVE_MAXIMUM_DECREASED"),
+const EXCLUSIVE_LIMITS: LimitKeywordPair = [
+    limit_keyword("exclusiveMinimum", "EXCLUSIVE_MINIMUM_ADDED", "EXCLUSIVE_MINIMUM_INCREASED"),
+    limit_keyword("exclusiveMaximum", "EXCLUSIVE_MAXIMUM_ADDED", "EXCLUSIVE_MAXIMUM_DECREASED"),
 ];
 
 /// Applies the compatibility rules to one pair of writer and reader nodes, and collects the incompatibilities.
-pub(super) struct Judge<'c, 'a> {
-    comparison: &'c mut Comparison<'a>,
-    pair: Pair,
-    writer: &'a Model,
-    reader: &'a Model,
-    faults: Vec<Fault<'a>>,
+pub(super) struct PairChecker<'c, 'a> {
+    comparison: &'c mut SchemaComparison<'a>,
+    pair: NodePair,
+    writer: &'a SchemaGraph,
+    reader: &'a SchemaGraph,
+    incompatibilities: Vec<Incompatibility<'a>>,
 }
 
-impl<'c, 'a> Judge<'c, 'a> {
+impl<'c, 'a> PairChecker<'c, 'a> {
     /// Returns the incompatibilities of `pair`. An empty list means that the pair is compatible, assuming that
     /// the nested pairs which `comparison` has not decided yet are compatible too.
-    pub(super) fn run(comparison: &'c mut Comparison<'a>, pair: Pair) -> Result<Vec<Fault<'a>>, Exhausted> {
+    pub(super) fn run(
+        comparison: &'c mut SchemaComparison<'a>,
+        pair: NodePair,
+    ) -> Result<Vec<Incompatibility<'a>>, BudgetExhausted> {
         let (writer, reader) = comparison.models(pair);
-        let mut judge = Judge { comparison, pair, writer, reader, faults: Vec::new() };
-        judge.shapes()?;
-        Ok(judge.faults)
+        let mut checker = PairChecker { comparison, pair, writer, reader, incompatibilities: Vec::new() };
+        checker.check_shapes()?;
+        Ok(checker.incompatibilities)
     }
 
-    fn shapes(&mut self) -> Result<(), Exhausted> {
+    fn check_shapes(&mut self) -> Result<(), BudgetExhausted> {
         match (self.writer.shape(self.pair.writer), self.reader.shape(self.pair.reader)) {
-            (Shape::Nothing, _) | (_, Shape::Anything) => Ok(()),
-            (Shape::String(writer), Shape::String(reader)) => self.strings(writer, reader),
-            (Shape::Number(writer), Shape::Number(reader)) => self.numbers(writer, reader),
-            (Shape::Enum(writer), Shape::Enum(reader)) | (Shape::Const(writer), Shape::Const(reader)) => {
-                self.values(writer, reader)
+            (NodeShape::Nothing, _) | (_, NodeShape::Anything) => Ok(()),
+            (NodeShape::String(writer), NodeShape::String(reader)) => self.check_strings(writer, reader),
+            (NodeShape::Number(writer), NodeShape::Number(reader)) => self.check_numbers(writer, reader),
+            (NodeShape::Enum(writer), NodeShape::Enum(reader))
+            | (NodeShape::Const(writer), NodeShape::Const(reader)) => self.check_enum_values(writer, reader),
+            (NodeShape::Array(writer), NodeShape::Array(reader)) => self.check_arrays(writer, reader),
+            (NodeShape::Object(writer), NodeShape::Object(reader)) => self.check_objects(writer, reader),
+            (NodeShape::Combined(writer), NodeShape::Combined(reader)) => {
+                self.check_combinations(writer, reader)
             }
-            (Shape::Array(writer), Shape::Array(reader)) => self.arrays(writer, reader),
-            (Shape::Object(writer), Shape::Object(reader)) => self.objects(writer, reader),
-            (Shape::Combined(writer), Shape::Combined(reader)) => self.combinations(writer, reader),
-            (Shape::Not(writer), Shape::Not(reader)) => {
-                let swapped = Pair { writer: *reader, reader: *writer, is_swapped: !self.pair.is_swapped };
-                if !self.comparison.fits(swapped)? {
-                    self.refuse(Step::Stay, "NOT_TYPE_EXTENDED", Change::WiderNot);
+            (NodeShape::Not(writer), NodeShape::Not(reader)) => {
+                let swapped =
+                    NodePair { writer: *reader, reader: *writer, is_swapped: !self.pair.is_swapped };
+                if !self.comparison.is_compatible(swapped)? {
+                    self.reject(PathStep::SameValue, "NOT_TYPE_EXTENDED", BreakingChange::NotSchemaWidened);
                 }
                 Ok(())
             }
             // Null and boolean types have no further rules, and Confluent does not inspect `if` or follow a
             // second `$ref`.
             (writer, reader) if writer.is_same_kind(reader) => Ok(()),
-            (writer, reader) => self.different_shapes(writer, reader),
+            (writer, reader) => self.check_different_shapes(writer, reader),
         }
     }
 
-    fn strings(&mut self, writer: &'a StringRules, reader: &'a StringRules) -> Result<(), Exhausted> {
-        self.counts(&LENGTH, writer.length, reader.length);
-        let Some(demanded) = &reader.pattern else { return Ok(()) };
-        self.spend_on(&demanded.written)?;
-        let promised = writer.pattern.as_ref().map(|pattern| pattern.written.as_str());
-        if promised != Some(&demanded.written) {
-            let code = if promised.is_some() { "PATTERN_CHANGED" } else { "PATTERN_ADDED" };
-            self.refuse_keyword(code, "pattern", promised.map(Value::Text), Value::Text(&demanded.written));
+    fn check_strings(
+        &mut self,
+        writer: &'a StringRules,
+        reader: &'a StringRules,
+    ) -> Result<(), BudgetExhausted> {
+        self.check_count_limits(&LENGTH_LIMITS, writer.length, reader.length);
+        let Some(reader_pattern) = &reader.pattern else { return Ok(()) };
+        self.charge_for_text(&reader_pattern.source)?;
+        let writer_pattern = writer.pattern.as_ref().map(|pattern| pattern.source.as_str());
+        if writer_pattern != Some(&reader_pattern.source) {
+            let code = if writer_pattern.is_some() { "PATTERN_CHANGED" } else { "PATTERN_ADDED" };
+            self.reject_keyword(
+                code,
+                "pattern",
+                writer_pattern.map(KeywordValue::Text),
+                KeywordValue::Text(&reader_pattern.source),
+            );
         }
         Ok(())
     }
 
-    fn numbers(&mut self, writer: &'a NumberRules, reader: &'a NumberRules) -> Result<(), Exhausted> {
+    fn check_numbers(
+        &mut self,
+        writer: &'a NumberRules,
+        reader: &'a NumberRules,
+    ) -> Result<(), BudgetExhausted> {
         let inclusive = |rules: &'a NumberRules| [&rules.minimum, &rules.maximum];
         let exclusive = |rules: &'a NumberRules| [&rules.exclusive_minimum, &rules.exclusive_maximum];
-        self.bounds(&INCLUSIVE, inclusive(writer), inclusive(reader))?;
-        self.bounds(&EXCLUSIVE, exclusive(writer), exclusive(reader))?;
+        self.check_numeric_limits(&INCLUSIVE_LIMITS, inclusive(writer), inclusive(reader))?;
+        self.check_numeric_limits(&EXCLUSIVE_LIMITS, exclusive(writer), exclusive(reader))?;
 
-        if let Some(demanded) = &reader.multiple_of {
-            self.spend_on(demanded.written())?;
-            self.spend_on(writer.multiple_of.as_ref().map_or("", Decimal::written))?;
+        if let Some(reader_divisor) = &reader.multiple_of {
+            self.charge_for_text(reader_divisor.text())?;
+            self.charge_for_text(writer.multiple_of.as_ref().map_or("", ExactDecimal::text))?;
             let code = match &writer.multiple_of {
                 None => Some("MULTIPLE_OF_ADDED"),
-                Some(promised) if promised.written() == demanded.written() => None,
+                Some(writer_divisor) if writer_divisor.text() == reader_divisor.text() => None,
                 // Confluent also reports this code for a change from 2 to 2.0.
-                Some(promised) if demanded.is_multiple_of(promised) => Some("MULTIPLE_OF_EXPANDED"),
-                Some(promised) if promised.is_multiple_of(demanded) => None,
+                Some(writer_divisor) if reader_divisor.is_multiple_of(writer_divisor) => {
+                    Some("MULTIPLE_OF_EXPANDED")
+                }
+                Some(writer_divisor) if writer_divisor.is_multiple_of(reader_divisor) => None,
                 Some(_) => Some("MULTIPLE_OF_CHANGED"),
             };
             if let Some(code) = code {
-                let promised = writer.multiple_of.as_ref().map(Value::Number);
-                self.refuse_keyword(code, "multipleOf", promised, Value::Number(demanded));
+                let writer_divisor = writer.multiple_of.as_ref().map(KeywordValue::Number);
+                self.reject_keyword(code, "multipleOf", writer_divisor, KeywordValue::Number(reader_divisor));
             }
         }
         if reader.is_integer && !writer.is_integer {
-            self.refuse_type("TYPE_NARROWED");
+            self.reject_type("TYPE_NARROWED");
         }
         Ok(())
     }
 
-    fn values(&mut self, writer: &'a Values, reader: &'a Values) -> Result<(), Exhausted> {
-        for value in writer.written.iter().chain(&reader.written) {
-            self.spend_on(value)?;
+    fn check_enum_values(
+        &mut self,
+        writer: &'a AllowedValues,
+        reader: &'a AllowedValues,
+    ) -> Result<(), BudgetExhausted> {
+        for value in writer.texts.iter().chain(&reader.texts) {
+            self.charge_for_text(value)?;
         }
-        if !writer.written.is_subset(&reader.written) {
-            let is_narrowed = reader.written.is_subset(&writer.written);
+        if !writer.texts.is_subset(&reader.texts) {
+            let is_narrowed = reader.texts.is_subset(&writer.texts);
             let code = if is_narrowed { "ENUM_ARRAY_NARROWED" } else { "ENUM_ARRAY_CHANGED" };
-            self.refuse(Step::Stay, code, Change::Values { writer, reader });
+            self.reject(PathStep::SameValue, code, BreakingChange::EnumValuesRemoved { writer, reader });
         }
         Ok(())
     }
 
     /// Rejects each lower or upper numeric limit that the reader adds or tightens. Like Confluent, compares the
     /// limits as floating-point numbers.
-    fn bounds(
+    fn check_numeric_limits(
         &mut self,
-        limits: &Limits,
-        writer: [&'a Option<Decimal>; 2],
-        reader: [&'a Option<Decimal>; 2],
-    ) -> Result<(), Exhausted> {
+        limits: &LimitKeywordPair,
+        writer: [&'a Option<ExactDecimal>; 2],
+        reader: [&'a Option<ExactDecimal>; 2],
+    ) -> Result<(), BudgetExhausted> {
         for (side, limit) in limits.iter().enumerate() {
-            let Some(demanded) = reader[side] else { continue };
-            self.spend_on(demanded.written())?;
-            let Some(promised) = writer[side] else {
-                self.refuse_keyword(limit.added, limit.keyword, None, Value::Number(demanded));
+            let Some(reader_limit) = reader[side] else { continue };
+            self.charge_for_text(reader_limit.text())?;
+            let Some(writer_limit) = writer[side] else {
+                self.reject_keyword(
+                    limit.added_code,
+                    limit.keyword,
+                    None,
+                    KeywordValue::Number(reader_limit),
+                );
                 continue;
             };
-            self.spend_on(promised.written())?;
-            let (lower, upper) = if side == 0 { (promised, demanded) } else { (demanded, promised) };
+            self.charge_for_text(writer_limit.text())?;
+            let (lower, upper) =
+                if side == 0 { (writer_limit, reader_limit) } else { (reader_limit, writer_limit) };
             if lower.to_f64() < upper.to_f64() {
-                let promised = Some(Value::Number(promised));
-                self.refuse_keyword(limit.tightened, limit.keyword, promised, Value::Number(demanded));
+                let writer_limit = Some(KeywordValue::Number(writer_limit));
+                self.reject_keyword(
+                    limit.tightened_code,
+                    limit.keyword,
+                    writer_limit,
+                    KeywordValue::Number(reader_limit),
+                );
             }
         }
         Ok(())
     }
 
-    fn counts(&mut self, [min, max]: &Limits, writer: Counts, reader: Counts) {
+    fn check_count_limits(
+        &mut self,
+        [min, max]: &LimitKeywordPair,
+        writer: CountBounds,
+        reader: CountBounds,
+    ) {
         let sides = [
             (min, writer.min, reader.min, reader.min > writer.min),
             (max, writer.max, reader.max, reader.max < writer.max),
         ];
-        for (limit, promised, demanded, is_tighter) in sides {
-            let Some(demanded) = demanded.map(Value::Count) else { continue };
-            if promised.is_none() {
-                self.refuse_keyword(limit.added, limit.keyword, None, demanded);
+        for (limit, writer_limit, reader_limit, is_tighter) in sides {
+            let Some(reader_limit) = reader_limit.map(KeywordValue::Count) else { continue };
+            if writer_limit.is_none() {
+                self.reject_keyword(limit.added_code, limit.keyword, None, reader_limit);
             } else if is_tighter {
-                self.refuse_keyword(limit.tightened, limit.keyword, promised.map(Value::Count), demanded);
+                self.reject_keyword(
+                    limit.tightened_code,
+                    limit.keyword,
+                    writer_limit.map(KeywordValue::Count),
+                    reader_limit,
+                );
             }
         }
     }
 
-    fn parts(&self, writer: NodeId, reader: NodeId) -> Pair {
-        Pair { writer, reader, ..self.pair }
+    fn nested_pair(&self, writer: NodeId, reader: NodeId) -> NodePair {
+        NodePair { writer, reader, ..self.pair }
     }
 
-    fn fits(&mut self, writer: NodeId, reader: NodeId) -> Result<bool, Exhausted> {
-        self.comparison.fits(self.parts(writer, reader))
+    fn is_compatible(&mut self, writer: NodeId, reader: NodeId) -> Result<bool, BudgetExhausted> {
+        self.comparison.is_compatible(self.nested_pair(writer, reader))
     }
 
     /// Records an incompatibility at `step` if the subschemas `writer` and `reader` are incompatible.
-    fn descend(&mut self, step: Step<'a>, writer: NodeId, reader: NodeId) -> Result<(), Exhausted> {
-        if !self.fits(writer, reader)? {
-            self.faults.push(Fault { step, code: None, cause: Cause::Below(self.parts(writer, reader)) });
+    fn check_nested(
+        &mut self,
+        step: PathStep<'a>,
+        writer: NodeId,
+        reader: NodeId,
+    ) -> Result<(), BudgetExhausted> {
+        if !self.is_compatible(writer, reader)? {
+            self.incompatibilities.push(Incompatibility {
+                step,
+                code: None,
+                cause: IncompatibilityCause::NestedPair(self.nested_pair(writer, reader)),
+            });
         }
         Ok(())
     }
 
     /// Charges the comparison's work budget for comparing or looking up `text`.
-    fn spend_on(&mut self, text: &str) -> Result<(), Exhausted> {
+    fn charge_for_text(&mut self, text: &str) -> Result<(), BudgetExhausted> {
         self.comparison.budget.spend(1 + text.len() / 64)
     }
 
-    fn refuse(&mut self, step: Step<'a>, code: &'static str, change: Change<'a>) {
-        self.faults.push(Fault { step, code: Some(code), cause: Cause::Change(change) });
+    fn reject(&mut self, step: PathStep<'a>, code: &'static str, change: BreakingChange<'a>) {
+        self.incompatibilities.push(Incompatibility {
+            step,
+            code: Some(code),
+            cause: IncompatibilityCause::Change(change),
+        });
     }
 
-    fn refuse_keyword(
+    fn reject_keyword(
         &mut self,
         code: &'static str,
         keyword: &'static str,
-        writer: Option<Value<'a>>,
-        reader: Value<'a>,
+        writer: Option<KeywordValue<'a>>,
+        reader: KeywordValue<'a>,
     ) {
-        self.refuse(Step::Stay, code, Change::Keyword { keyword, writer, reader });
+        self.reject(PathStep::SameValue, code, BreakingChange::KeywordTightened { keyword, writer, reader });
     }
 
-    fn refuse_type(&mut self, code: &'static str) {
-        self.refuse(Step::Stay, code, Change::Type);
+    fn reject_type(&mut self, code: &'static str) {
+        self.reject(PathStep::SameValue, code, BreakingChange::TypeChanged);
     }
 }

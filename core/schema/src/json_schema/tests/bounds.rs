@@ -1,8 +1,8 @@
 //! Tests with schemas that are deeply nested, long, or exponentially expensive. Test threads have 2 MB of
 //! stack, which is the most that this crate may need.
 
-use super::{codes, json, parse_with, schema, takes};
-use crate::Direction;
+use super::{accepts, backward_codes, expand_json, parse_with, schema};
+use crate::CompatibilityDirection;
 use crate::limits::{DEPTH_MAX, FINDINGS_MAX};
 
 fn join(count: usize, part: impl Fn(usize) -> String) -> String {
@@ -29,15 +29,15 @@ fn the_deepest_schema_and_document_fit_the_stack() {
             ))
         };
         let (integers, numbers) = (nested("integer"), nested("number"));
-        assert_eq!(codes(&numbers, &integers), "TYPE_NARROWED");
+        assert_eq!(backward_codes(&numbers, &integers), "TYPE_NARROWED");
         assert_eq!(integers.normalized().unwrap().warnings(&numbers), []);
         let document = format!("{}1.5{}", open.repeat(depth), close.repeat(depth));
-        assert!(takes(&numbers, &document) && !takes(&integers, &document));
+        assert!(accepts(&numbers, &document) && !accepts(&integers, &document));
     }
 }
 
 #[test]
-fn a_schema_that_only_refers_to_itself_ends() {
+fn a_purely_self_referential_schema_terminates() {
     for text in [
         "{'$ref':'#'}",
         "{'anyOf':[{'$ref':'#'}]}",
@@ -45,10 +45,10 @@ fn a_schema_that_only_refers_to_itself_ends() {
         "{'dependencies':{'a':{'$ref':'#'}}}",
     ] {
         let endless = schema(text);
-        assert_eq!(codes(&endless, &endless), "");
+        assert_eq!(backward_codes(&endless, &endless), "");
         assert_eq!(endless.warnings(&endless), []);
         assert!(
-            endless.encode(&json("{'a':1}"), None).unwrap_err().message.contains("levels deep"),
+            endless.encode(&expand_json("{'a':1}"), None).unwrap_err().message.contains("levels deep"),
             "{text}"
         );
     }
@@ -58,43 +58,46 @@ fn a_schema_that_only_refers_to_itself_ends() {
 fn a_long_chain_of_definitions_is_compared() {
     let [earlier, new] = ["number", "integer"]
         .map(|kind| schema(&chain(5_000, "{'items':NEXT}", &format!("{{'type':'{kind}'}}"))));
-    let findings = new.compare(&earlier, Direction::Backward);
+    let findings = new.compare(&earlier, CompatibilityDirection::Backward);
     assert_eq!(findings[0].code, "TYPE_NARROWED");
     assert!(findings[0].path.len() < 100);
 }
 
 #[test]
-fn doubling_at_each_level_costs_a_comparison_nothing_and_ends_a_check() {
+fn exponential_schema_is_cheap_to_compare_and_exhausts_the_validation_budget() {
     let link = "{'allOf':[NEXT,{'allOf':[NEXT]}]}";
     let doubling = schema(&chain(60, link, "{}"));
-    assert_eq!(codes(&doubling, &doubling), "");
+    assert_eq!(backward_codes(&doubling, &doubling), "");
     assert!(doubling.encode("1", None).unwrap_err().message.contains("too many steps"));
 }
 
 #[test]
-fn long_lists_of_alternatives_are_matched_or_given_up() {
+fn long_lists_of_alternatives_are_matched_or_reported_as_too_complex() {
     let list = |first: usize, title: &str| {
         schema(&format!(
             "{{'oneOf':[{}]}}",
             join(2_000 - first, |n| format!("{{'const':{},'title':'{title}'}}", n + first))
         ))
     };
-    assert_eq!(codes(&list(1, "a"), &list(0, "a")), "");
-    assert_eq!(codes(&list(0, "a"), &list(0, "b")), "");
-    assert_eq!(codes(&list(1, "a"), &list(0, "b")), "TOO_COMPLEX");
+    assert_eq!(backward_codes(&list(1, "a"), &list(0, "a")), "");
+    assert_eq!(backward_codes(&list(0, "a"), &list(0, "b")), "");
+    assert_eq!(backward_codes(&list(1, "a"), &list(0, "b")), "TOO_COMPLEX");
 }
 
 #[test]
 fn findings_and_uris_have_limits() {
     let many = schema(&format!("{{'properties':{{{}}}}}", join(500, |n| format!("'p{n}':false"))));
-    assert_eq!(many.compare(&schema("{'type':'object'}"), Direction::Backward).len(), FINDINGS_MAX);
+    assert_eq!(
+        many.compare(&schema("{'type':'object'}"), CompatibilityDirection::Backward).len(),
+        FINDINGS_MAX
+    );
     let invalid = parse_with(&format!("{{'$id':'{}'}}", "a".repeat(3_000)), &[]).unwrap_err();
     assert!(invalid.message.contains("URI has more than"), "{invalid}");
 }
 
 #[test]
-fn a_comparison_pays_for_patterns_before_it_runs_them() {
+fn a_comparison_charges_its_budget_before_it_runs_a_pattern() {
     let earlier = schema("{'patternProperties':{'[ab]{900}c':{}}}");
     let new = schema(&format!("{{'properties':{{'{}':{{}}}}}}", "a".repeat(1_000_000)));
-    assert_eq!(codes(&earlier, &new), "TOO_COMPLEX");
+    assert_eq!(backward_codes(&earlier, &new), "TOO_COMPLEX");
 }

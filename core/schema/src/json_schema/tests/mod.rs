@@ -2,31 +2,31 @@
 //! quotes instead of double quotes.
 
 mod bounds;
+mod finding_messages;
 mod parsing;
 mod properties;
 mod records;
 mod verdicts;
-mod words;
 
 use super::JsonSchema;
-use crate::{Direction, Invalid, Source};
+use crate::{CompatibilityDirection, ResolvedReference, SchemaError};
 
 /// A placeholder in test schemas, which `expand_json` replaces with the `$schema` member for draft 2020-12.
 const MODERN: &str = "MODERN";
 
 /// Converts a test's shorthand to JSON: expands the placeholders `MODERN` and `DRAFT4`, and replaces single
 /// quotes with double quotes.
-fn json(text: &str) -> String {
+fn expand_json(text: &str) -> String {
     text.replace(MODERN, "'$schema':'https://json-schema.org/draft/2020-12/schema'")
         .replace("DRAFT4", "'$schema':'http://json-schema.org/draft-04/schema#'")
         .replace('\'', "\"")
 }
 
-fn parse_with(text: &str, references: &[(&str, &str)]) -> Result<JsonSchema, Invalid> {
-    let texts: Vec<String> = references.iter().map(|(_, text)| json(text)).collect();
-    let sources: Vec<Source> =
-        references.iter().zip(&texts).map(|((name, _), text)| Source { name, text }).collect();
-    JsonSchema::parse(&json(text), &sources)
+fn parse_with(text: &str, references: &[(&str, &str)]) -> Result<JsonSchema, SchemaError> {
+    let texts: Vec<String> = references.iter().map(|(_, text)| expand_json(text)).collect();
+    let sources: Vec<ResolvedReference> =
+        references.iter().zip(&texts).map(|((name, _), text)| ResolvedReference { name, text }).collect();
+    JsonSchema::parse(&expand_json(text), &sources)
 }
 
 #[track_caller]
@@ -36,12 +36,12 @@ fn schema(text: &str) -> JsonSchema {
 
 /// Returns the space-separated codes of the findings when `new` is checked against `earlier` at level
 /// `BACKWARD`.
-fn codes(earlier: &JsonSchema, new: &JsonSchema) -> String {
+fn backward_codes(earlier: &JsonSchema, new: &JsonSchema) -> String {
     let codes: Vec<_> =
-        new.compare(earlier, Direction::Backward).iter().map(|finding| finding.code).collect();
+        new.compare(earlier, CompatibilityDirection::Backward).iter().map(|finding| finding.code).collect();
     codes.join(" ")
 }
 
-fn takes(schema: &JsonSchema, document: &str) -> bool {
-    schema.encode(&json(document), None).is_ok()
+fn accepts(schema: &JsonSchema, document: &str) -> bool {
+    schema.encode(&expand_json(document), None).is_ok()
 }

@@ -1,9 +1,9 @@
 //! Tests of parsing JSON schemas: the stored text, error messages and the resolution of `$ref`.
 
-use super::{parse_with, schema, takes};
+use super::{accepts, parse_with, schema};
 
 #[test]
-fn the_stored_text_keeps_order_and_prints_numbers_as_java_does() {
+fn the_stored_text_preserves_order_and_prints_numbers_like_java() {
     let parsed = schema(
         "\u{feff}{ 'z': '\\u00fc\\/',\r\n 'a': [1.50, 1e3, 12.5e-1, 0.0000001, 0.000001, -0, -0.0, 100e-2, 10] }",
     );
@@ -13,7 +13,7 @@ fn the_stored_text_keeps_order_and_prints_numbers_as_java_does() {
 }
 
 #[test]
-fn normalising_sorts_keys_and_no_arrays() {
+fn normalising_sorts_keys_but_not_arrays() {
     let normalized =
         schema("{'required':['b','a'],'properties':{'b':{'type':'null','title':'t'},'a':true}}").normalized();
     let expected = r#"{"properties":{"a":true,"b":{"title":"t","type":"null"}},"required":["b","a"]}"#;
@@ -21,7 +21,7 @@ fn normalising_sorts_keys_and_no_arrays() {
 }
 
 #[test]
-fn a_refusal_names_the_place_and_the_cause() {
+fn a_parse_error_reports_the_position_and_the_cause() {
     for (text, expected) in [
         ("{'type':", "line 1, column 9: expected a JSON value"),
         ("[]", "line 1, column 1: a schema is an object or a boolean, and not an array"),
@@ -51,7 +51,7 @@ fn a_refusal_names_the_place_and_the_cause() {
 }
 
 #[test]
-fn what_a_draft_does_not_read_may_be_wrong() {
+fn keywords_that_a_draft_ignores_are_not_validated() {
     for text in [
         "true",
         "{'definitions':{'unused':{'type':'x'}}}",
@@ -66,10 +66,10 @@ fn what_a_draft_does_not_read_may_be_wrong() {
 }
 
 #[test]
-fn every_form_of_ref_finds_its_schema() {
+fn every_form_of_ref_resolves() {
     let check = |text: &str, references: &[(&str, &str)]| {
         let schema = parse_with(text, references).unwrap_or_else(|invalid| panic!("{text}: {invalid}"));
-        assert!(takes(&schema, "null") && !takes(&schema, "1"), "{text}");
+        assert!(accepts(&schema, "null") && !accepts(&schema, "1"), "{text}");
     };
     let null = "{'type':'null'}";
     for text in [
@@ -96,7 +96,7 @@ fn every_form_of_ref_finds_its_schema() {
 }
 
 #[test]
-fn an_error_in_a_reference_names_it() {
+fn an_error_in_a_reference_names_the_reference() {
     let invalid = parse_with("{'$ref':'a.json'}", &[("a.json", "{'type':1}")]).unwrap_err();
     assert!(invalid.to_string().starts_with("in the reference `a.json`: line 1, column 9:"), "{invalid}");
 }

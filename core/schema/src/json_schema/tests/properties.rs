@@ -1,29 +1,33 @@
 //! Property tests on JSON schemas and documents that are generated from fixed seeds.
 
-use super::{codes, json, schema, takes};
-use crate::Direction;
+use super::{accepts, backward_codes, expand_json, schema};
+use crate::CompatibilityDirection;
 use crate::json_schema::JsonSchema;
 
 /// Generates random schemas and documents with a xorshift generator. Two generators with the same seed and
 /// different values of `altered_choice` alter different random choices, and so produce similar schemas.
-struct Random {
+struct SchemaGenerator {
     state: u64,
-    choices: usize,
+    choice_count: usize,
     /// The number of the random choice whose result is shifted by one, counting from 1. Zero alters no choice.
-    twist: usize,
+    altered_choice: usize,
 }
 
-impl Random {
-    fn new(seed: u64, twist: usize) -> Random {
-        Random { state: seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1, choices: 0, twist }
+impl SchemaGenerator {
+    fn new(seed: u64, altered_choice: usize) -> SchemaGenerator {
+        SchemaGenerator {
+            state: seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1,
+            choice_count: 0,
+            altered_choice,
+        }
     }
 
     fn below(&mut self, end: usize) -> usize {
         self.state ^= self.state << 13;
         self.state ^= self.state >> 7;
         self.state ^= self.state << 17;
-        self.choices += 1;
-        ((self.state >> 32) as usize + usize::from(self.choices == self.twist)) % end
+        self.choice_count += 1;
+        ((self.state >> 32) as usize + usize::from(self.choice_count == self.altered_choice)) % end
     }
 
     fn pick(&mut self, options: &[&str]) -> String {
@@ -58,11 +62,11 @@ impl Random {
             7 => format!("{{'{}':[{a},{b}]}}", self.pick(&["allOf", "anyOf"])),
             8 => format!("{{'not':{a}}}"),
             _ => {
-                let more = self.pick(&["", &format!(",'b':{b}")]);
+                let second_property = self.pick(&["", &format!(",'b':{b}")]);
                 let required = self.pick(&["", "'a'"]);
-                let others = self.pick(&["true", "false", "{'type':'integer'}"]);
-                let properties = format!("'properties':{{'a':{a}{more}}},'required':[{required}]");
-                format!("{{'type':'object',{properties},'additionalProperties':{others}}}")
+                let additional = self.pick(&["true", "false", "{'type':'integer'}"]);
+                let properties = format!("'properties':{{'a':{a}{second_property}}},'required':[{required}]");
+                format!("{{'type':'object',{properties},'additionalProperties':{additional}}}")
             }
         }
     }
@@ -79,29 +83,30 @@ impl Random {
 }
 
 #[test]
-fn a_schema_reads_itself_in_each_of_its_spellings() {
+fn a_schema_is_compatible_with_its_normalized_form() {
     for seed in 0..300 {
-        let original = schema(&Random::new(seed, 0).schema(3));
-        let respelled = JsonSchema::parse(&original.normalized().unwrap().pretty(), &[]).unwrap();
-        assert_eq!(codes(&original, &respelled), "", "seed {seed}");
-        assert_eq!(respelled.warnings(&original), [], "seed {seed}");
+        let original = schema(&SchemaGenerator::new(seed, 0).schema(3));
+        let reformatted = JsonSchema::parse(&original.normalized().unwrap().pretty(), &[]).unwrap();
+        assert_eq!(backward_codes(&original, &reformatted), "", "seed {seed}");
+        assert_eq!(reformatted.warnings(&original), [], "seed {seed}");
     }
 }
 
 #[test]
-fn a_reader_that_may_follow_takes_the_documents_of_the_writer() {
+fn a_compatible_reader_accepts_the_documents_of_the_writer() {
     let mut checked = 0;
     for seed in 0..3_000 {
-        let texts = [0, 1 + seed as usize % 16].map(|twist| Random::new(seed, twist).schema(2));
+        let texts = [0, 1 + seed as usize % 16]
+            .map(|altered_choice| SchemaGenerator::new(seed, altered_choice).schema(2));
         let (writer, reader) = (schema(&texts[0]), schema(&texts[1]));
-        if texts[0] == texts[1] || !codes(&writer, &reader).is_empty() {
+        if texts[0] == texts[1] || !backward_codes(&writer, &reader).is_empty() {
             continue;
         }
-        let mut random = Random::new(seed, 0);
+        let mut generator = SchemaGenerator::new(seed, 0);
         for _ in 0..60 {
-            let document = random.document(2);
-            if takes(&writer, &document) {
-                assert!(takes(&reader, &document), "seed {seed}: {texts:?} and {document}");
+            let document = generator.document(2);
+            if accepts(&writer, &document) {
+                assert!(accepts(&reader, &document), "seed {seed}: {texts:?} and {document}");
                 checked += 1;
             }
         }
@@ -111,7 +116,7 @@ fn a_reader_that_may_follow_takes_the_documents_of_the_writer() {
 
 #[test]
 fn mutated_schemas_never_panic() {
-    let pieces = [
+    let fragments = [
         "'$ref':'#/properties/a',",
         "'$ref':'#%',",
         "'$id':'../ü#a',",
@@ -131,23 +136,23 @@ fn mutated_schemas_never_panic() {
     ];
     let mut parsed = 0;
     for seed in 0..1_500 {
-        let mut random = Random::new(seed, 0);
+        let mut generator = SchemaGenerator::new(seed, 0);
         let original =
-            format!("{{{}'allOf':[{}]}}", random.pick(&["", "MODERN,", "DRAFT4,"]), random.schema(2));
+            format!("{{{}'allOf':[{}]}}", generator.pick(&["", "MODERN,", "DRAFT4,"]), generator.schema(2));
         let mut text = original.clone();
-        for _ in 0..=random.below(3) {
-            let openings: Vec<usize> = text.match_indices("{'").map(|(at, _)| at + 1).collect();
-            let Some(&at) = openings.get(random.below(openings.len().max(1))) else { break };
-            text.insert_str(at, &random.pick(&pieces));
+        for _ in 0..=generator.below(3) {
+            let openings: Vec<usize> = text.match_indices("{'").map(|(offset, _)| offset + 1).collect();
+            let Some(&offset) = openings.get(generator.below(openings.len().max(1))) else { break };
+            text.insert_str(offset, &generator.pick(&fragments));
         }
-        let Ok(mutant) = JsonSchema::parse(&json(&text), &[]) else { continue };
+        let Ok(mutant) = JsonSchema::parse(&expand_json(&text), &[]) else { continue };
         parsed += 1;
-        assert_eq!(codes(&mutant, &mutant), "", "seed {seed}");
+        assert_eq!(backward_codes(&mutant, &mutant), "", "seed {seed}");
         let original = schema(&original);
-        original.compare(&mutant, Direction::Forward);
-        mutant.compare(&original, Direction::Backward);
+        original.compare(&mutant, CompatibilityDirection::Forward);
+        mutant.compare(&original, CompatibilityDirection::Backward);
         mutant.warnings(&original);
-        takes(&mutant, &random.document(2));
+        accepts(&mutant, &generator.document(2));
     }
     assert!(parsed > 300, "only {parsed} mutants were valid schemas");
 }

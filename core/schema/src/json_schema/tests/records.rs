@@ -1,11 +1,11 @@
 //! Tests of decoding JSON records, and of validating records against a JSON schema when encoding them.
 
-use super::{json, schema, takes};
+use super::{accepts, expand_json, schema};
 
 #[test]
-fn a_record_is_printed_on_one_line_in_its_order() {
+fn a_record_is_printed_on_one_line_in_its_original_key_order() {
     let any = schema("{}");
-    let text = json("{ 'z': 1.50,\n 'a': ['\\u00fc\\n', 12345678901234567890123] }");
+    let text = expand_json("{ 'z': 1.50,\n 'a': ['\\u00fc\\n', 12345678901234567890123] }");
     let line = r#"{"z":1.50,"a":["ü\n",12345678901234567890123]}"#;
     assert_eq!(any.decode(text.as_bytes()).unwrap(), line);
     assert_eq!(any.encode(&text, None).unwrap(), line.as_bytes());
@@ -16,8 +16,8 @@ fn a_record_is_printed_on_one_line_in_its_order() {
 }
 
 #[test]
-fn each_keyword_takes_and_refuses() {
-    for (text, taken, refused) in [
+fn each_keyword_accepts_valid_and_rejects_invalid_documents() {
+    for (text, accepted, rejected) in [
         ("{'type':'integer'}", "1.0", "1.5"),
         ("{'type':['boolean','null']}", "null", "0"),
         ("{'maxLength':1}", "12", "'ab'"),
@@ -56,13 +56,13 @@ fn each_keyword_takes_and_refuses() {
         ("{MODERN,'prefixItems':[{}],'unevaluatedItems':{'type':'null'}}", "[1,null]", "[1,1]"),
     ] {
         let schema = schema(text);
-        assert!(takes(&schema, taken), "{text} must accept {taken}");
-        assert!(!takes(&schema, refused), "{text} must reject {refused}");
+        assert!(accepts(&schema, accepted), "{text} must accept {accepted}");
+        assert!(!accepts(&schema, rejected), "{text} must reject {rejected}");
     }
 }
 
 #[test]
-fn a_refusal_names_the_field() {
+fn a_validation_error_names_the_field() {
     let pay = "{'oneOf':[{'properties':{'by':{'const':'cash'}}},{'properties':{'by':{'const':'card'}},'required':['number']}]}";
     let stop = "{'type':['object','null'],'properties':{'city':{'type':['string','null']}},'additionalProperties':false}";
     let ride = schema(&format!("{{'properties':{{'pay':{pay},'stops':{{'items':{stop}}}}}}}"));
@@ -77,12 +77,12 @@ fn a_refusal_names_the_field() {
             "field `pay.number`: it is required, but missing (in the closest of several alternatives)",
         ),
     ] {
-        assert_eq!(ride.encode(&json(document), None).unwrap_err().to_string(), expected);
+        assert_eq!(ride.encode(&expand_json(document), None).unwrap_err().to_string(), expected);
     }
 }
 
 #[test]
-fn what_cannot_be_checked_is_not_written() {
+fn a_record_that_cannot_be_validated_is_not_encoded() {
     let error = schema("{'not':{'pattern':'a(?=b)'}}").encode("\"ab\"", None).unwrap_err();
     assert!(error.message.contains("cannot be checked"), "{error}");
 }

@@ -1,13 +1,17 @@
 //! Table-driven tests of JSON Schema compatibility. Each row has two schemas, the expected finding codes for a
 //! change from the first to the second, and the expected codes for the reverse change.
 
-use super::{codes, parse_with, schema};
-use crate::{Kind, Level, Schema};
+use super::{backward_codes, parse_with, schema};
+use crate::{CompatibilityLevel, Schema, SchemaType};
 
 fn check(rows: &[(&str, &str, &str, &str)]) {
-    for (first, second, there, back) in rows {
+    for (first, second, codes_for_change, codes_for_reverse) in rows {
         let (a, b) = (schema(first), schema(second));
-        assert_eq!((codes(&a, &b).as_str(), codes(&b, &a).as_str()), (*there, *back), "{first} and {second}");
+        assert_eq!(
+            (backward_codes(&a, &b).as_str(), backward_codes(&b, &a).as_str()),
+            (*codes_for_change, *codes_for_reverse),
+            "{first} and {second}"
+        );
     }
 }
 
@@ -109,7 +113,7 @@ fn objects() {
 }
 
 #[test]
-fn partly_open_objects() {
+fn partially_open_objects() {
     let object = |properties: &str| {
         format!("{{'patternProperties':{{'^n_':{{'type':'number'}}}},'properties':{{{properties}}}}}")
     };
@@ -192,7 +196,7 @@ fn combinations() {
 }
 
 #[test]
-fn a_change_behind_a_cycle_is_found() {
+fn a_change_inside_a_reference_cycle_is_found() {
     let ring = |kind: &str| {
         format!(
             "{{'oneOf':[{{'$ref':'#/a'}},{{'$ref':'#/b'}}],\
@@ -204,16 +208,21 @@ fn a_change_behind_a_cycle_is_found() {
 }
 
 #[test]
-fn a_change_in_a_reference_counts() {
-    let with = |place| parse_with("{'properties':{'home':{'$ref':'place'}}}", &[("place", place)]).unwrap();
-    assert_eq!(codes(&with("{'type':'number'}"), &with("{'type':'integer'}")), "TYPE_NARROWED");
+fn a_change_in_a_referenced_schema_is_found() {
+    let with_reference = |referenced| {
+        parse_with("{'properties':{'home':{'$ref':'place'}}}", &[("place", referenced)]).unwrap()
+    };
+    assert_eq!(
+        backward_codes(&with_reference("{'type':'number'}"), &with_reference("{'type':'integer'}")),
+        "TYPE_NARROWED"
+    );
 }
 
 #[test]
-fn a_schema_of_another_kind_may_not_follow() {
-    let avro = Schema::parse(Kind::Avro, r#""string""#, &[]).unwrap();
-    let json = Schema::parse(Kind::Json, "{}", &[]).unwrap();
-    let findings = crate::check(Level::Full, &json, &[&avro]);
+fn a_change_of_schema_type_is_incompatible() {
+    let avro = Schema::parse(SchemaType::Avro, r#""string""#, &[]).unwrap();
+    let json = Schema::parse(SchemaType::Json, "{}", &[]).unwrap();
+    let findings = crate::check(CompatibilityLevel::Full, &json, &[&avro]);
     assert_eq!(findings.len(), 1);
     assert!(findings[0].1.problem.ends_with("from AVRO to JSON"), "{findings:?}");
 }

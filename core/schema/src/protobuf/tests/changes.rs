@@ -1,7 +1,7 @@
 //! Tests of the compatibility findings and warnings for changes to Protobuf schemas.
 
 use super::{parse, proto3, schema};
-use crate::{Finding, Level, Schema, check};
+use crate::{CompatibilityFinding, CompatibilityLevel, Schema, check};
 
 /// Builds a schema with one message `M` that contains `members`. The schema is proto2 if `members` starts with
 /// `2:`, and proto3 otherwise.
@@ -12,13 +12,13 @@ fn message(members: &str) -> Schema {
     }
 }
 
-fn summary(findings: &[Finding]) -> String {
+fn summary(findings: &[CompatibilityFinding]) -> String {
     findings.iter().map(|finding| format!("{} {}", finding.code, finding.path)).collect::<Vec<_>>().join(", ")
 }
 
 #[test]
 fn changes_that_break_in_both_directions() {
-    for (one, other, expected) in [
+    for (first, second, expected) in [
         ("fixed32 a = 1;", "float a = 1;", "FIELD_SCALAR_KIND_CHANGED M.a"),
         ("uint64 a = 1;", "sint64 a = 1;", "FIELD_SCALAR_KIND_CHANGED M.a"),
         ("bytes a = 1;", "M a = 1;", "FIELD_KIND_CHANGED M.a"),
@@ -30,16 +30,20 @@ fn changes_that_break_in_both_directions() {
         ("oneof o { bool a = 1; }", "oneof o { string a = 1; }", "FIELD_SCALAR_KIND_CHANGED M.a"),
         ("message N { bool a = 1; }", "message N { string a = 1; }", "FIELD_SCALAR_KIND_CHANGED M.N.a"),
     ] {
-        let [one, other] = [one, other].map(message);
-        assert_eq!(summary(&one.reads(&other)), expected);
-        assert_eq!(summary(&other.reads(&one)), expected);
-        assert_eq!(check(Level::Full, &one, &[&other]).len(), 1, "FULL must report the change once: {expected}");
-        assert_eq!(one.warnings(&other), [], "a rejected change needs no warning");
+        let [first, second] = [first, second].map(message);
+        assert_eq!(summary(&first.check_backward(&second)), expected);
+        assert_eq!(summary(&second.check_backward(&first)), expected);
+        assert_eq!(
+            check(CompatibilityLevel::Full, &first, &[&second]).len(),
+            1,
+            "FULL must report the change once: {expected}"
+        );
+        assert_eq!(first.warnings(&second), [], "a rejected change needs no warning");
     }
 }
 
 #[test]
-fn changes_whose_reverse_is_another_matter() {
+fn changes_whose_findings_depend_on_the_direction() {
     for (old, new, backward, forward) in [
         ("message N {}", "", "MESSAGE_REMOVED M.N", ""),
         ("enum E { A = 0; } map<bool, bool> a = 1;", "", "", ""),
@@ -61,38 +65,38 @@ fn changes_whose_reverse_is_another_matter() {
         ),
     ] {
         let [old, new] = [old, new].map(message);
-        assert_eq!(summary(&new.reads(&old)), backward);
-        assert_eq!(summary(&new.is_read_by(&old)), forward);
+        assert_eq!(summary(&new.check_backward(&old)), backward);
+        assert_eq!(summary(&new.check_forward(&old)), forward);
     }
 }
 
 #[test]
-fn findings_speak_of_the_change_that_was_made() {
-    let sentence = |findings: Vec<Finding>| findings[0].to_string();
+fn findings_describe_the_change_from_the_old_to_the_new_schema() {
+    let first_message = |findings: Vec<CompatibilityFinding>| findings[0].to_string();
     let [old, new] = ["int32 tip = 1;", "string bonus = 1;"].map(message);
     let expected = "the field `M.bonus` (number 1) changes from int32 to string, which is written differently: \
                     keep int32, or give the field a new number and reserve 1";
-    assert_eq!(sentence(new.reads(&old)), expected);
-    assert_eq!(sentence(new.is_read_by(&old)), expected);
+    assert_eq!(first_message(new.check_backward(&old)), expected);
+    assert_eq!(first_message(new.check_forward(&old)), expected);
     let [without, with] = ["", "message N {}"].map(message);
-    assert!(sentence(without.reads(&with)).starts_with("the message `M.N` is removed"));
-    assert!(sentence(with.is_read_by(&without)).starts_with("the message `M.N` is new"));
+    assert!(first_message(without.check_backward(&with)).starts_with("the message `M.N` is removed"));
+    assert!(first_message(with.check_forward(&without)).starts_with("the message `M.N` is new"));
     let [old, new] = ["package a; message M {}", "package b; message M {}"].map(proto3);
-    assert!(sentence(new.is_read_by(&old)).starts_with("the package changes from `a` to `b`"));
+    assert!(first_message(new.check_forward(&old)).starts_with("the package changes from `a` to `b`"));
 }
 
 #[test]
-fn imported_messages_count_as_far_as_fields_reach_them() {
+fn imported_messages_are_compared_only_if_reachable_through_fields() {
     let importing = |imported: &str| {
         let text = "syntax = 'proto3'; import 'i'; message M { map<string, A> a = 1; }";
         parse(text, &[("i", &format!("syntax = 'proto3'; message A {{ B b = 1; }} {imported}"))]).unwrap()
     };
     let old = importing("message B { A a = 1; int64 n = 2; } message Unused {}");
     let narrowed = importing("message B { A a = 1; int32 n = 2; }");
-    assert_eq!(narrowed.reads(&old), []);
+    assert_eq!(narrowed.check_backward(&old), []);
     assert_eq!(summary(&narrowed.warnings(&old)), "FIELD_NARROWED B.n");
     assert_eq!(
-        summary(&importing("message B { string n = 2; }").reads(&old)),
+        summary(&importing("message B { string n = 2; }").check_backward(&old)),
         "FIELD_SCALAR_KIND_CHANGED B.n"
     );
 }
@@ -105,11 +109,11 @@ fn a_long_chain_of_imported_messages_is_compared_to_its_end() {
         let imported = format!("syntax = 'proto3'; {links} message C5000 {{ {last} z = 1; }}");
         parse("syntax = 'proto3'; message M { C0 c = 1; }", &[("i", &imported)]).unwrap()
     };
-    assert_eq!(summary(&chain("bool").reads(&chain("bytes"))), "FIELD_SCALAR_KIND_CHANGED C5000.z");
+    assert_eq!(summary(&chain("bool").check_backward(&chain("bytes"))), "FIELD_SCALAR_KIND_CHANGED C5000.z");
 }
 
 #[test]
-fn changes_that_pass_and_spoil_data_get_a_warning() {
+fn compatible_changes_that_corrupt_data_cause_warnings() {
     for (old, new, expected) in [
         ("int32 a = 1;", "int64 a = 1; string b = 2; message N {}", ""),
         ("bool a = 1; string b = 2; bool c = 3;", "uint32 a = 1; bytes b = 2;", ""),
@@ -147,7 +151,7 @@ fn changes_that_pass_and_spoil_data_get_a_warning() {
         ("message A {} message B {}", "message C {} message A {} message B {}", "MESSAGE_MOVED M.A"),
     ] {
         let [old, new] = [old, new].map(message);
-        assert_eq!(new.reads(&old), [], "{}", new.text());
+        assert_eq!(new.check_backward(&old), [], "{}", new.text());
         assert_eq!(summary(&new.warnings(&old)), expected, "{}", new.text());
     }
 }

@@ -5,11 +5,12 @@ mod properties;
 mod records;
 mod texts;
 
-use crate::{Invalid, Kind, Schema, Source};
+use crate::{ResolvedReference, Schema, SchemaError, SchemaType};
 
-fn parse(text: &str, references: &[(&str, &str)]) -> Result<Schema, Invalid> {
-    let references: Vec<_> = references.iter().map(|&(name, text)| Source { name, text }).collect();
-    Schema::parse(Kind::Protobuf, text, &references)
+fn parse(text: &str, references: &[(&str, &str)]) -> Result<Schema, SchemaError> {
+    let references: Vec<_> =
+        references.iter().map(|&(name, text)| ResolvedReference { name, text }).collect();
+    Schema::parse(SchemaType::Protobuf, text, &references)
 }
 
 fn schema(text: &str) -> Schema {

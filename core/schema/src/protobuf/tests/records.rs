@@ -3,7 +3,7 @@
 use super::{parse, proto3, schema};
 use crate::Schema;
 use crate::protobuf::RECORD_DEPTH_MAX;
-use crate::protobuf::wire::Writer;
+use crate::protobuf::wire::ProtoWireWriter;
 
 pub(super) const ALL_TYPES: &str = "
     message M {
@@ -47,10 +47,13 @@ pub(super) const SAMPLES: [(&str, &str); 12] = [
 /// Builds a record's payload from the index of the file's first message and the message bytes in `hex`.
 pub(super) fn payload(hex: &str) -> Vec<u8> {
     let hex = format!("00{}", hex.replace(' ', ""));
-    (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect()
+    (0..hex.len())
+        .step_by(2)
+        .map(|offset| u8::from_str_radix(&hex[offset..offset + 2], 16).unwrap())
+        .collect()
 }
 
-fn assert_both_ways(schema: &Schema, json: &str, hex: &str) {
+fn assert_round_trip(schema: &Schema, json: &str, hex: &str) {
     assert_eq!(schema.decode(&payload(hex)).unwrap(), json);
     assert_eq!(schema.encode(json, None).unwrap(), payload(hex), "{json}");
 }
@@ -59,12 +62,12 @@ fn assert_both_ways(schema: &Schema, json: &str, hex: &str) {
 fn records_follow_protobufs_json_mapping() {
     let schema = proto3(ALL_TYPES);
     for (json, hex) in SAMPLES {
-        assert_both_ways(&schema, json, hex);
+        assert_round_trip(&schema, json, hex);
     }
 }
 
 #[test]
-fn what_the_mapping_would_drop_is_shown_and_written_back() {
+fn content_that_the_json_mapping_would_drop_survives_a_round_trip() {
     let schema = proto3(ALL_TYPES);
     for (json, hex) in [
         (
@@ -76,12 +79,12 @@ fn what_the_mapping_would_drop_is_shown_and_written_back() {
         (r#"{"any":{"@type":"x/N","@value":"CAE="}}"#, "920109 0a03782f4e 12020801"),
         (r#"{"at":{"nanos":-1}}"#, "82010b 10ffffffffffffffffff01"),
     ] {
-        assert_both_ways(&schema, json, hex);
+        assert_round_trip(&schema, json, hex);
     }
 }
 
 #[test]
-fn fields_that_are_written_twice_add_up_as_in_protobuf() {
+fn repeated_occurrences_of_a_field_are_merged_as_in_protobuf() {
     let schema = proto3(ALL_TYPES);
     for (hex, json) in [
         ("3001 0801 0802", r#"{"i":2,"b":true}"#),
@@ -100,7 +103,7 @@ fn proto2_has_groups_extensions_and_required_fields() {
         "package p; extend M { optional bool more = 9; }
          message M { required int32 a = 1; repeated int32 b = 2; repeated group G = 3 { optional bool c = 4; } }",
     );
-    assert_both_ways(
+    assert_round_trip(
         &schema,
         r#"{"a":0,"b":[1,2],"g":[{"c":true}],"[p.more]":true}"#,
         "0800 10011002 1b20011c 4801",
@@ -112,7 +115,7 @@ fn proto2_has_groups_extensions_and_required_fields() {
 }
 
 #[test]
-fn people_may_type_other_spellings() {
+fn encoding_accepts_alternative_json_forms() {
     let schema = proto3(ALL_TYPES);
     let typed = r#"{"at":"1970-01-01T02:00:01+02:00","shortText":"x","i":"1e2","s":3,"raw":"-_8","e":1,"next":null,"b":false}"#;
     let expected = r#"{"i":100,"s":"3","short_text":"x","raw":"+/8=","e":"ONE","at":"1970-01-01T00:00:01Z"}"#;
@@ -154,7 +157,7 @@ fn an_error_names_the_field() {
 }
 
 #[test]
-fn indexes_name_the_message() {
+fn message_indexes_select_the_message_type() {
     let schema = proto3(
         "package p; message A { bool a = 1; } message B { bool b = 1; message C {} message D { bool d = 1; } }",
     );
@@ -181,8 +184,8 @@ fn indexes_name_the_message() {
 
 /// Builds a payload that is nested `depth` levels deep, by calling `wrap` to embed each message in an outer
 /// one.
-fn nested(depth: usize, wrap: fn(&mut Writer, &Writer)) -> Vec<u8> {
-    let mut message = Writer::default();
+fn nested(depth: usize, wrap: fn(&mut ProtoWireWriter, &ProtoWireWriter)) -> Vec<u8> {
+    let mut message = ProtoWireWriter::default();
     for _ in 0..depth {
         let inner = std::mem::take(&mut message);
         wrap(&mut message, &inner);
@@ -191,22 +194,22 @@ fn nested(depth: usize, wrap: fn(&mut Writer, &Writer)) -> Vec<u8> {
 }
 
 #[test]
-fn deep_records_are_refused_without_a_crash() {
+fn deeply_nested_records_are_rejected_without_a_crash() {
     let schema = proto3(ALL_TYPES);
-    let in_field = |outer: &mut Writer, inner: &Writer| outer.message(12, inner);
-    let in_any = |outer: &mut Writer, inner: &Writer| {
-        let mut any = Writer::default();
-        any.text(1, "x/M");
+    let in_field = |outer: &mut ProtoWireWriter, inner: &ProtoWireWriter| outer.write_message(12, inner);
+    let in_any = |outer: &mut ProtoWireWriter, inner: &ProtoWireWriter| {
+        let mut any = ProtoWireWriter::default();
+        any.write_text(1, "x/M");
         if !inner.0.is_empty() {
-            any.message(2, inner);
+            any.write_message(2, inner);
         }
-        outer.message(18, &any);
+        outer.write_message(18, &any);
     };
-    let in_map = |outer: &mut Writer, inner: &Writer| {
-        let mut entry = Writer::default();
-        entry.integer(1, 1);
-        entry.message(2, inner);
-        outer.message(11, &entry);
+    let in_map = |outer: &mut ProtoWireWriter, inner: &ProtoWireWriter| {
+        let mut entry = ProtoWireWriter::default();
+        entry.write_integer(1, 1);
+        entry.write_message(2, inner);
+        outer.write_message(11, &entry);
     };
     for wrap in [in_field, in_any, in_map] {
         let deepest = nested(RECORD_DEPTH_MAX - 1, wrap);
@@ -228,18 +231,19 @@ fn the_features_of_an_edition_survive_in_the_stored_text() {
         "CgFlIlMKAU0SCQoBYRgBIAEoBRIQCgFiGAIgASgFQgWqAQIIARIJCgFjGAMgAygFEhAKAWQYBCADKAVC\
          BaoBAhgCEhQKAWUYBSABKAsyAi5NQgWqAQIoAkIFkgMCCAJiCGVkaXRpb25zcOgH",
     );
-    let beginning =
+    let expected_prefix =
         "\noption features = {\n  field_presence: IMPLICIT\n};\n\nmessage M {\n  optional int32 a = 1;";
-    assert!(sent.text().starts_with(beginning), "{}", sent.text());
+    assert!(sent.text().starts_with(expected_prefix), "{}", sent.text());
     let stored = schema(sent.text());
-    assert_both_ways(&stored, r#"{"b":0,"c":[1,2],"d":[1,2],"e":{"a":1}}"#, "10001a020102200120022b08012c");
+    assert_round_trip(&stored, r#"{"b":0,"c":[1,2],"d":[1,2],"e":{"a":1}}"#, "10001a020102200120022b08012c");
     assert_eq!(stored.encode(r#"{"a":0}"#, None).unwrap(), payload(""));
 }
 
 #[test]
-fn a_group_in_an_extension_is_left_out_of_the_text_and_kept_in_records() {
-    let with = |group: &str| schema(&format!("message M {{ extensions 1; }} extend M {{ {group} }}"));
-    let extended = with("optional group G = 1 { optional int32 a = 1; }");
-    assert_eq!(extended.text(), with("").text());
-    assert_both_ways(&extended, r##"{"#1":[{"group":"CAE="}]}"##, "0b08010c");
+fn a_group_in_an_extension_is_omitted_from_the_text_and_preserved_in_records() {
+    let with_extension =
+        |group: &str| schema(&format!("message M {{ extensions 1; }} extend M {{ {group} }}"));
+    let extended = with_extension("optional group G = 1 { optional int32 a = 1; }");
+    assert_eq!(extended.text(), with_extension("").text());
+    assert_round_trip(&extended, r##"{"#1":[{"group":"CAE="}]}"##, "0b08010c");
 }

@@ -6,10 +6,10 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::{parse, proto3, schema};
 use crate::protobuf::NESTING_MAX;
-use crate::protobuf::wire::Writer;
+use crate::protobuf::wire::ProtoWireWriter;
 
 /// A schema with every kind of declaration, in a different order from the stored text.
-pub(super) const EVERYTHING: &str = r#"
+pub(super) const ALL_DECLARATIONS: &str = r#"
     syntax = 'proto2';
     service Fleet { rpc Find(Ride) returns (stream .city.Ride) { option deprecated = true; } rpc Ping(Ride) returns (Ride) {} }
     import public "google/type/date.proto"; import "google/protobuf/descriptor.proto";
@@ -100,13 +100,13 @@ service Fleet {
   rpc Ping (Ride) returns (Ride);
 }
 "#;
-    assert_eq!(schema(EVERYTHING).text(), expected.replace('~', ""));
-    let as_windows_saves_it = format!("\u{feff}{}", EVERYTHING.replace('\n', "\r\n"));
-    assert_eq!(schema(&as_windows_saves_it).text(), expected.replace('~', ""));
+    assert_eq!(schema(ALL_DECLARATIONS).text(), expected.replace('~', ""));
+    let with_bom_and_crlf = format!("\u{feff}{}", ALL_DECLARATIONS.replace('\n', "\r\n"));
+    assert_eq!(schema(&with_bom_and_crlf).text(), expected.replace('~', ""));
 }
 
 #[test]
-fn the_normal_form_sorts_and_spells_out() {
+fn the_normal_form_sorts_declarations_and_qualifies_names() {
     let normal = r#"
         package city;
         import "google/protobuf/descriptor.proto"; import public "google/type/date.proto";
@@ -127,16 +127,16 @@ fn the_normal_form_sorts_and_spells_out() {
             rpc Find(.city.Ride) returns (stream .city.Ride) { option deprecated = true; }
             rpc Ping(.city.Ride) returns (.city.Ride);
         }"#;
-    assert_eq!(schema(EVERYTHING).normalized().unwrap().text(), schema(normal).text());
+    assert_eq!(schema(ALL_DECLARATIONS).normalized().unwrap().text(), schema(normal).text());
 }
 
 #[test]
-fn the_normal_form_joins_the_parts_of_an_option_and_has_javas_numbers() {
+fn the_normal_form_merges_option_assignments_and_formats_numbers_like_java() {
     let parts = r#"option (n) = [0x1F, 017, 1e3, 2.12345, -inf];
         message M { int32 a = 1 [(confluent.field_meta).tags = "A", (confluent.field_meta) = { doc: "d", tags: ["A", "B"] }]; }"#;
-    let whole = r#"option (n) = [31, 15, 1000, 2.123, -inf];
+    let merged = r#"option (n) = [31, 15, 1000, 2.123, -inf];
         message M { int32 a = 1 [(confluent.field_meta) = { doc: "d", tags: ["A", "B"] }]; }"#;
-    assert_eq!(proto3(parts).normalized().unwrap().text(), proto3(whole).text());
+    assert_eq!(proto3(parts).normalized().unwrap().text(), proto3(merged).text());
 }
 
 /// The Base64 descriptor that `protoc` generates for Python's serializer from the `source` schema of the
@@ -147,12 +147,12 @@ const FROM_PROTOC: &str = "\
     Al9uYgZwcm90bzM=";
 
 #[test]
-fn a_descriptor_stays_spelled_out_and_meets_its_text_in_the_normal_form() {
+fn a_descriptor_stays_explicit_and_has_the_same_normal_form_as_its_text() {
     let source = proto3(
         r#"package p; import "confluent/meta.proto";
         message M { map<string, M> by_id = 1; optional int32 n = 2 [(confluent.field_meta).tags = "PII"]; }"#,
     );
-    let spelled_out = proto3(
+    let explicit = proto3(
         r#"package p; import "confluent/meta.proto";
         message M {
             repeated .p.M.ByIdEntry by_id = 1; optional int32 n = 2 [(confluent.field_meta) = { tags: ["PII"] }];
@@ -160,32 +160,32 @@ fn a_descriptor_stays_spelled_out_and_meets_its_text_in_the_normal_form() {
         }"#,
     );
     let descriptor = schema(FROM_PROTOC);
-    assert_eq!(descriptor.text(), spelled_out.text());
+    assert_eq!(descriptor.text(), explicit.text());
     assert_eq!(schema(&descriptor.serialized().unwrap()).text(), descriptor.text());
     assert_eq!(descriptor.normalized().unwrap().text(), source.normalized().unwrap().text());
-    assert_eq!(descriptor.reads(&source), []);
-    assert_eq!(source.reads(&descriptor), []);
+    assert_eq!(descriptor.check_backward(&source), []);
+    assert_eq!(source.check_backward(&descriptor), []);
     assert_eq!(descriptor.warnings(&source), []);
 }
 
 #[test]
 fn a_descriptor_imports_what_it_needs_and_nothing_that_is_missing() {
-    let careless =
+    let with_wrong_imports =
         proto3(r#"import "gogo.proto"; message M { google.type.Date day = 1 [(gogo.nullable) = false]; }"#);
     let loadable = proto3(r#"import "google/type/date.proto"; message M { google.type.Date day = 1; }"#);
-    assert_eq!(schema(&careless.serialized().unwrap()).text(), loadable.text());
+    assert_eq!(schema(&with_wrong_imports.serialized().unwrap()).text(), loadable.text());
 }
 
 #[test]
-fn a_reference_hides_a_built_in_type() {
-    let own = "syntax = 'proto3'; package google.protobuf; message Timestamp { string text = 1; }";
+fn a_reference_shadows_a_built_in_type() {
+    let redeclared = "syntax = 'proto3'; package google.protobuf; message Timestamp { string text = 1; }";
     let text = "syntax = 'proto3'; message M { google.protobuf.Timestamp at = 1; }";
-    let schema = parse(text, &[("google/protobuf/timestamp.proto", own)]).unwrap();
+    let schema = parse(text, &[("google/protobuf/timestamp.proto", redeclared)]).unwrap();
     assert_eq!(schema.decode(b"\0\x0a\x03\x0a\x01x").unwrap(), r#"{"at":{"text":"x"}}"#);
 }
 
 #[test]
-fn a_mistake_has_its_line_and_column() {
+fn a_parse_error_reports_its_line_and_column() {
     for (body, expected) in [
         ("message M { int32 a = ; }", "column 23: expected the number of the field, but found `;`"),
         ("/* é */ message M { N a = 1; }", "column 21: the type `N` is not declared"),
@@ -229,19 +229,19 @@ fn only_the_normal_form_sorts_the_default_among_the_options() {
 }
 
 fn descriptor_of_nested_messages(name: &str, depth: usize) -> String {
-    let mut outer = Writer::default();
+    let mut outer = ProtoWireWriter::default();
     for level in (0..=depth).rev() {
         let inner = std::mem::take(&mut outer);
-        outer.text(1, name);
+        outer.write_text(1, name);
         if level < depth {
-            outer.message(if level == 0 { 4 } else { 3 }, &inner);
+            outer.write_message(if level == 0 { 4 } else { 3 }, &inner);
         }
     }
     STANDARD.encode(outer.0)
 }
 
 #[test]
-fn a_name_in_a_descriptor_cannot_add_text() {
+fn a_name_in_a_descriptor_cannot_inject_text() {
     let invalid = parse(&descriptor_of_nested_messages("A {} message B", 1), &[]).unwrap_err();
     assert!(invalid.message.contains("invalid name"), "{invalid}");
 }
@@ -259,7 +259,7 @@ fn nesting_has_a_limit() {
     };
     for text in nested(NESTING_MAX) {
         let deepest = schema(&text);
-        assert_eq!(schema(&deepest.serialized().unwrap()).reads(&deepest.normalized().unwrap()), []);
+        assert_eq!(schema(&deepest.serialized().unwrap()).check_backward(&deepest.normalized().unwrap()), []);
     }
     for text in nested(NESTING_MAX + 1).iter().chain(&nested(5_000)) {
         assert!(parse(text, &[]).unwrap_err().message.contains("nested more than 64 deep"));
@@ -276,9 +276,9 @@ fn a_small_schema_cannot_become_a_huge_one() {
 }
 
 #[test]
-fn a_comment_ends_with_its_line_whatever_ends_the_line() {
-    let stored = schema(EVERYTHING);
+fn a_line_comment_ends_at_any_line_terminator() {
+    let stored = schema(ALL_DECLARATIONS);
     for line_end in ["\r\n", "\r"] {
-        assert_eq!(schema(&EVERYTHING.replace('\n', line_end)).text(), stored.text());
+        assert_eq!(schema(&ALL_DECLARATIONS.replace('\n', line_end)).text(), stored.text());
     }
 }

@@ -8,7 +8,7 @@ mod properties;
 mod records;
 mod texts;
 
-use highwater_schema::{Kind, Schema};
+use highwater_schema::{Schema, SchemaType};
 
 /// Replaces single quotes with double quotes, so that tests can write JSON without escapes.
 fn quoted(text: &str) -> String {
@@ -17,7 +17,8 @@ fn quoted(text: &str) -> String {
 
 #[track_caller]
 pub(crate) fn parse(text: &str) -> Schema {
-    Schema::parse(Kind::Avro, &quoted(text), &[]).unwrap_or_else(|invalid| panic!("{invalid} in {text:.500}"))
+    Schema::parse(SchemaType::Avro, &quoted(text), &[])
+        .unwrap_or_else(|invalid| panic!("{invalid} in {text:.500}"))
 }
 
 fn record(fields: &str) -> String {
@@ -25,6 +26,6 @@ fn record(fields: &str) -> String {
 }
 
 /// Returns the schema text of a record whose only field, `a`, has the type `field_type`.
-fn holding(field_type: &str) -> String {
+fn record_with_field(field_type: &str) -> String {
     record(&format!("{{'name':'a','type':{field_type}}}"))
 }

@@ -1,21 +1,21 @@
 //! A reference model of Avro for the property tests: random types and values, a writer, and schema resolution.
 //! It shares no code with the crate under test.
 
-use crate::random::Random;
+use crate::random::SeededRng;
 
 const PRIMITIVES: [&str; 8] = ["null", "boolean", "int", "long", "float", "double", "bytes", "string"];
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 
 /// An Avro type in the reference model. A named type has a random number as its name.
 #[derive(Clone, Debug)]
-pub(super) enum Type {
+pub(super) enum ModelType {
     Primitive(&'static str),
     /// A logical type: the name of the underlying primitive, then the schema text that follows the
     /// `logicalType` key.
     Logical(&'static str, &'static str),
-    Array(Box<Type>),
-    Map(Box<Type>),
-    Union(Vec<Type>),
+    Array(Box<ModelType>),
+    Map(Box<ModelType>),
+    Union(Vec<ModelType>),
     Fixed {
         name: u64,
         size: usize,
@@ -27,31 +27,31 @@ pub(super) enum Type {
     },
     Record {
         name: u64,
-        fields: Vec<Field>,
+        fields: Vec<ModelField>,
     },
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Field {
+pub(super) struct ModelField {
     name: &'static str,
-    of: Type,
+    field_type: ModelType,
     has_default: bool,
 }
 
 /// The choices that the writer made for one value (enum symbols, union branches, elements), which determine
 /// whether a reader can resolve the value.
-pub(super) enum Datum {
+pub(super) enum ValueShape {
     Leaf,
     Symbol(usize),
-    Branch(usize, Box<Datum>),
-    Parts(Vec<Datum>),
+    Branch(usize, Box<ValueShape>),
+    Parts(Vec<ValueShape>),
 }
 
-impl Type {
-    pub(super) fn random(random: &mut Random, depth: usize) -> Type {
-        let name = random.bits();
+impl ModelType {
+    pub(super) fn random(random: &mut SeededRng, depth: usize) -> ModelType {
+        let name = random.next_bits();
         match random.below(if depth == 0 { 5 } else { 12 }) {
-            0 | 1 => Type::Primitive(random.pick(&PRIMITIVES)),
+            0 | 1 => ModelType::Primitive(random.pick(&PRIMITIVES)),
             2 => {
                 let (base, attributes) = random.pick(&[
                     ("int", "'date'"),
@@ -62,77 +62,82 @@ impl Type {
                     ("long", "'local-timestamp-micros'"),
                     ("bytes", "'decimal','precision':38,'scale':9"),
                 ]);
-                Type::Logical(base, attributes)
+                ModelType::Logical(base, attributes)
             }
-            3 => Type::Fixed { name, size: random.below(3) },
-            4 => Type::Enum { name, symbols: 1 + random.below(4), has_default: random.one_in(3) },
-            5 => Type::Array(Box::new(Type::random(random, depth - 1))),
-            6 => Type::Map(Box::new(Type::random(random, depth - 1))),
-            7 | 8 => Type::union((0..=random.below(3)).map(|_| Type::random(random, depth - 1)).collect()),
+            3 => ModelType::Fixed { name, size: random.below(3) },
+            4 => ModelType::Enum { name, symbols: 1 + random.below(4), has_default: random.one_in(3) },
+            5 => ModelType::Array(Box::new(ModelType::random(random, depth - 1))),
+            6 => ModelType::Map(Box::new(ModelType::random(random, depth - 1))),
+            7 | 8 => ModelType::union(
+                (0..=random.below(3)).map(|_| ModelType::random(random, depth - 1)).collect(),
+            ),
             _ => {
                 let names = &NAMES[random.below(2)..2 + random.below(3)];
-                let field = |&name| Field {
+                let field = |&name| ModelField {
                     name,
-                    of: Type::random(random, depth - 1),
+                    field_type: ModelType::random(random, depth - 1),
                     has_default: random.one_in(4),
                 };
-                Type::Record { name, fields: names.iter().map(field).collect() }
+                ModelType::Record { name, fields: names.iter().map(field).collect() }
             }
         }
     }
 
     /// Builds a valid union from `candidates`: flattens nested unions and drops branches whose type name is
     /// already present.
-    fn union(candidates: Vec<Type>) -> Type {
-        let mut branches: Vec<Type> = Vec::new();
+    fn union(candidates: Vec<ModelType>) -> ModelType {
+        let mut branches: Vec<ModelType> = Vec::new();
         for candidate in candidates {
-            for branch in if let Type::Union(inner) = candidate { inner } else { vec![candidate] } {
+            for branch in if let ModelType::Union(inner) = candidate { inner } else { vec![candidate] } {
                 if branches.iter().all(|other| other.name() != branch.name()) {
                     branches.push(branch);
                 }
             }
         }
-        Type::Union(branches)
+        ModelType::Union(branches)
     }
 
     fn name(&self) -> String {
         match self {
-            Type::Primitive(name) | Type::Logical(name, _) => (*name).to_owned(),
-            Type::Array(_) => "array".to_owned(),
-            Type::Map(_) => "map".to_owned(),
-            Type::Union(_) => "union".to_owned(),
-            Type::Fixed { name, .. } | Type::Enum { name, .. } | Type::Record { name, .. } => {
+            ModelType::Primitive(name) | ModelType::Logical(name, _) => (*name).to_owned(),
+            ModelType::Array(_) => "array".to_owned(),
+            ModelType::Map(_) => "map".to_owned(),
+            ModelType::Union(_) => "union".to_owned(),
+            ModelType::Fixed { name, .. } | ModelType::Enum { name, .. } | ModelType::Record { name, .. } => {
                 format!("T{name}")
             }
         }
     }
 
     /// Returns this type with one random mutation, at the top level or nested inside.
-    pub(super) fn changed(mut self, random: &mut Random) -> Type {
+    pub(super) fn mutated(mut self, random: &mut SeededRng) -> ModelType {
         match (&mut self, random.below(8)) {
-            (_, 0) => return Type::random(random, 1),
-            (_, 1) => return Type::union(vec![Type::random(random, 0), self]),
-            (Type::Primitive(_) | Type::Logical(..), _) => {
-                return Type::Primitive(random.pick(&PRIMITIVES[2..]));
+            (_, 0) => return ModelType::random(random, 1),
+            (_, 1) => return ModelType::union(vec![ModelType::random(random, 0), self]),
+            (ModelType::Primitive(_) | ModelType::Logical(..), _) => {
+                return ModelType::Primitive(random.pick(&PRIMITIVES[2..]));
             }
-            (Type::Fixed { name, .. } | Type::Enum { name, .. } | Type::Record { name, .. }, 2) => {
-                *name = random.bits();
+            (
+                ModelType::Fixed { name, .. } | ModelType::Enum { name, .. } | ModelType::Record { name, .. },
+                2,
+            ) => {
+                *name = random.next_bits();
             }
-            (Type::Fixed { size, .. }, _) => *size = random.below(3),
-            (Type::Enum { symbols, .. }, _) => *symbols = 1 + random.below(4),
-            (Type::Array(inner) | Type::Map(inner), _) => **inner = inner.clone().changed(random),
-            (Type::Union(branches), _) => {
+            (ModelType::Fixed { size, .. }, _) => *size = random.below(3),
+            (ModelType::Enum { symbols, .. }, _) => *symbols = 1 + random.below(4),
+            (ModelType::Array(inner) | ModelType::Map(inner), _) => **inner = inner.clone().mutated(random),
+            (ModelType::Union(branches), _) => {
                 let branch = branches.swap_remove(random.below(branches.len()));
-                branches.push(branch.changed(random));
-                return Type::union(branches.clone());
+                branches.push(branch.mutated(random));
+                return ModelType::union(branches.clone());
             }
-            (Type::Record { fields, .. }, _) => {
+            (ModelType::Record { fields, .. }, _) => {
                 let name = random.pick(&NAMES);
                 match fields.iter_mut().find(|field| field.name == name) {
-                    Some(field) => field.of = field.of.clone().changed(random),
-                    None => fields.push(Field {
+                    Some(field) => field.field_type = field.field_type.clone().mutated(random),
+                    None => fields.push(ModelField {
                         name,
-                        of: Type::random(random, 0),
+                        field_type: ModelType::random(random, 0),
                         has_default: random.one_in(2),
                     }),
                 }
@@ -143,56 +148,64 @@ impl Type {
 
     pub(super) fn text(&self) -> String {
         let name = self.name();
-        let listed = |items: Vec<String>| items.join(", ");
+        let comma_separated = |items: Vec<String>| items.join(", ");
         match self {
-            Type::Primitive(_) => format!("{{'type': '{name}'}}"),
-            Type::Logical(_, attributes) => format!("{{'logicalType': {attributes}, 'type': '{name}'}}"),
-            Type::Array(items) => format!("{{'items': {}, 'type': 'array'}}", items.text()),
-            Type::Map(values) => format!("{{'type': 'map', 'values': {}}}", values.text()),
-            Type::Union(branches) => format!("[{}]", listed(branches.iter().map(Type::text).collect())),
-            Type::Fixed { size, .. } => format!("{{'size': {size}, 'type': 'fixed', 'name': 'n.{name}'}}"),
-            Type::Enum { symbols, has_default, .. } => {
-                let symbols = listed((0..*symbols).map(|number| format!("'S{number}'")).collect());
+            ModelType::Primitive(_) => format!("{{'type': '{name}'}}"),
+            ModelType::Logical(_, attributes) => format!("{{'logicalType': {attributes}, 'type': '{name}'}}"),
+            ModelType::Array(items) => format!("{{'items': {}, 'type': 'array'}}", items.text()),
+            ModelType::Map(values) => format!("{{'type': 'map', 'values': {}}}", values.text()),
+            ModelType::Union(branches) => {
+                format!("[{}]", comma_separated(branches.iter().map(ModelType::text).collect()))
+            }
+            ModelType::Fixed { size, .. } => {
+                format!("{{'size': {size}, 'type': 'fixed', 'name': 'n.{name}'}}")
+            }
+            ModelType::Enum { symbols, has_default, .. } => {
+                let symbols = comma_separated((0..*symbols).map(|number| format!("'S{number}'")).collect());
                 let default = if *has_default { ", 'default': 'S0'" } else { "" };
                 format!("{{'type': 'enum', 'name': '{name}', 'symbols': [{symbols}]{default}}}")
             }
-            Type::Record { fields, .. } => {
+            ModelType::Record { fields, .. } => {
                 // The compatibility verdict does not depend on whether a default matches its field's type.
-                let field = |Field { name, of, has_default }: &Field| {
+                let field = |ModelField { name, field_type, has_default }: &ModelField| {
                     let default = if *has_default { ", 'default': null" } else { "" };
-                    format!("{{'type': {}, 'name': '{name}'{default}}}", of.text())
+                    format!("{{'type': {}, 'name': '{name}'{default}}}", field_type.text())
                 };
                 format!(
                     "{{'type': 'record', 'name': 'm.{name}', 'fields': [{}]}}",
-                    listed(fields.iter().map(field).collect())
+                    comma_separated(fields.iter().map(field).collect())
                 )
             }
         }
     }
 
     /// Appends a random value of this type to `out` in its shortest encoding, and returns the value's shape.
-    pub(super) fn write(&self, random: &mut Random, out: &mut Vec<u8>) -> Datum {
+    pub(super) fn write(&self, random: &mut SeededRng, out: &mut Vec<u8>) -> ValueShape {
         match self {
-            Type::Logical("bytes", _) => {
+            ModelType::Logical("bytes", _) => {
                 let length = 1 + random.below(15);
                 write_long(out, length as i64);
                 out.push(random.pick(&[0x01, 0x7f, 0x80, 0xfe]));
-                out.extend((1..length).map(|_| random.bits() as u8));
+                out.extend((1..length).map(|_| random.next_bits() as u8));
             }
-            Type::Primitive(name) | Type::Logical(name, _) => write_primitive(name, random, out),
-            Type::Fixed { size, .. } => out.extend((0..*size).map(|_| random.bits() as u8)),
-            Type::Enum { symbols, .. } => return Datum::Symbol(write_choice(*symbols, random, out)),
-            Type::Union(branches) => {
+            ModelType::Primitive(name) | ModelType::Logical(name, _) => write_primitive(name, random, out),
+            ModelType::Fixed { size, .. } => out.extend((0..*size).map(|_| random.next_bits() as u8)),
+            ModelType::Enum { symbols, .. } => {
+                return ValueShape::Symbol(write_choice(*symbols, random, out));
+            }
+            ModelType::Union(branches) => {
                 let index = write_choice(branches.len(), random, out);
-                return Datum::Branch(index, Box::new(branches[index].write(random, out)));
+                return ValueShape::Branch(index, Box::new(branches[index].write(random, out)));
             }
-            Type::Record { fields, .. } => {
-                return Datum::Parts(fields.iter().map(|field| field.of.write(random, out)).collect());
+            ModelType::Record { fields, .. } => {
+                return ValueShape::Parts(
+                    fields.iter().map(|field| field.field_type.write(random, out)).collect(),
+                );
             }
-            Type::Array(inner) | Type::Map(inner) => {
+            ModelType::Array(inner) | ModelType::Map(inner) => {
                 let mut parts = Vec::new();
                 for key in &NAMES[..write_choice(3, random, out)] {
-                    if let Type::Map(_) = self {
+                    if let ModelType::Map(_) = self {
                         write_string(out, key);
                     }
                     parts.push(inner.write(random, out));
@@ -200,40 +213,50 @@ impl Type {
                 if !parts.is_empty() {
                     out.push(0);
                 }
-                return Datum::Parts(parts);
+                return ValueShape::Parts(parts);
             }
         }
-        Datum::Leaf
+        ValueShape::Leaf
     }
 
     /// Returns whether this reader type can read a value with the given shape written as `writer`, according to
     /// the section "Schema Resolution" of the Avro specification.
-    pub(super) fn resolves(&self, writer: &Type, datum: &Datum) -> bool {
+    pub(super) fn resolves(&self, writer: &ModelType, shape: &ValueShape) -> bool {
         let same_name = self.name() == writer.name();
-        match (self, writer, datum) {
-            (_, Type::Union(branches), Datum::Branch(index, datum)) => {
-                self.resolves(&branches[*index], datum)
+        match (self, writer, shape) {
+            (_, ModelType::Union(branches), ValueShape::Branch(index, shape)) => {
+                self.resolves(&branches[*index], shape)
             }
-            (Type::Union(branches), _, _) => branches.iter().any(|branch| branch.resolves(writer, datum)),
-            (Type::Array(read), Type::Array(written), Datum::Parts(parts))
-            | (Type::Map(read), Type::Map(written), Datum::Parts(parts)) => {
+            (ModelType::Union(branches), _, _) => {
+                branches.iter().any(|branch| branch.resolves(writer, shape))
+            }
+            (ModelType::Array(read), ModelType::Array(written), ValueShape::Parts(parts))
+            | (ModelType::Map(read), ModelType::Map(written), ValueShape::Parts(parts)) => {
                 parts.iter().all(|part| read.resolves(written, part))
             }
-            (Type::Fixed { size, .. }, Type::Fixed { size: written, .. }, _) => same_name && size == written,
-            (Type::Enum { symbols, has_default, .. }, _, Datum::Symbol(symbol)) => {
+            (ModelType::Fixed { size, .. }, ModelType::Fixed { size: written, .. }, _) => {
+                same_name && size == written
+            }
+            (ModelType::Enum { symbols, has_default, .. }, _, ValueShape::Symbol(symbol)) => {
                 same_name && (symbol < symbols || *has_default)
             }
-            (Type::Record { fields, .. }, Type::Record { fields: written, .. }, Datum::Parts(parts)) => {
+            (
+                ModelType::Record { fields, .. },
+                ModelType::Record { fields: written, .. },
+                ValueShape::Parts(parts),
+            ) => {
                 let is_filled =
-                    |field: &Field| match written.iter().position(|other| other.name == field.name) {
-                        Some(place) => field.of.resolves(&written[place].of, &parts[place]),
+                    |field: &ModelField| match written.iter().position(|other| other.name == field.name) {
+                        Some(field_index) => {
+                            field.field_type.resolves(&written[field_index].field_type, &parts[field_index])
+                        }
                         None => field.has_default,
                     };
                 same_name && fields.iter().all(is_filled)
             }
             (
-                Type::Primitive(read) | Type::Logical(read, _),
-                Type::Primitive(written) | Type::Logical(written, _),
+                ModelType::Primitive(read) | ModelType::Logical(read, _),
+                ModelType::Primitive(written) | ModelType::Logical(written, _),
                 _,
             ) => {
                 let width =
@@ -248,8 +271,8 @@ impl Type {
     }
 }
 
-fn write_primitive(name: &str, random: &mut Random, out: &mut Vec<u8>) {
-    let bits = random.bits();
+fn write_primitive(name: &str, random: &mut SeededRng, out: &mut Vec<u8>) {
+    let bits = random.next_bits();
     match name {
         "null" => {}
         "boolean" => out.push((bits % 2) as u8),
@@ -273,7 +296,7 @@ fn write_primitive(name: &str, random: &mut Random, out: &mut Vec<u8>) {
     }
 }
 
-fn write_choice(bound: usize, random: &mut Random, out: &mut Vec<u8>) -> usize {
+fn write_choice(bound: usize, random: &mut SeededRng, out: &mut Vec<u8>) -> usize {
     let choice = random.below(bound);
     write_long(out, choice as i64);
     choice

@@ -1,7 +1,7 @@
 //! Tests the conversion of Avro records to JSON and back. The expected bytes are derived from the Avro
 //! specification.
 
-use super::{holding, parse, quoted, record};
+use super::{parse, quoted, record, record_with_field};
 
 const DECIMAL: &str = "{'type':'bytes','logicalType':'decimal','precision':6,'scale':2}";
 const EVENTS: &str = "[{'type':'record','name':'n.Paid','fields':[{'name':'id','type':'int'}]},
@@ -13,7 +13,7 @@ fn logical(base: &str, name: &str) -> String {
 }
 
 #[track_caller]
-fn assert_both_ways(schema: &str, bytes: &[u8], json: &str) {
+fn assert_round_trip(schema: &str, bytes: &[u8], json: &str) {
     assert_eq!(parse(schema).decode(bytes), Ok(quoted(json)));
     assert_encodes(schema, json, bytes);
 }
@@ -25,11 +25,11 @@ fn assert_encodes(schema: &str, json: &str, bytes: &[u8]) {
 
 #[test]
 fn plain_types() {
-    assert_both_ways("'long'", b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01", "-9223372036854775808");
-    assert_both_ways("'float'", &0.1f32.to_le_bytes(), "0.1");
-    assert_both_ways("'double'", &f64::NEG_INFINITY.to_le_bytes(), "'-Infinity'");
-    assert_both_ways("'bytes'", b"a\"\0\xff", r"'a\'\u0000\u00FF'");
-    assert_both_ways("{'type':'map','values':'boolean'}", b"\x02\x04\xc3\xa9\x01\0", "{'é':true}");
+    assert_round_trip("'long'", b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01", "-9223372036854775808");
+    assert_round_trip("'float'", &0.1f32.to_le_bytes(), "0.1");
+    assert_round_trip("'double'", &f64::NEG_INFINITY.to_le_bytes(), "'-Infinity'");
+    assert_round_trip("'bytes'", b"a\"\0\xff", r"'a\'\u0000\u00FF'");
+    assert_round_trip("{'type':'map','values':'boolean'}", b"\x02\x04\xc3\xa9\x01\0", "{'é':true}");
     let array_with_block_sizes =
         parse("{'type':'array','items':'int'}").decode(b"\x03\x04\x02\x04\x02\x06\0");
     assert_eq!(array_with_block_sizes.unwrap(), "[1,2,3]");
@@ -37,52 +37,52 @@ fn plain_types() {
 
 #[test]
 fn logical_types() {
-    assert_both_ways(DECIMAL, b"\x04\xce", "'12.30'");
-    assert_both_ways(DECIMAL, b"\x80", "'-1.28'");
-    assert_both_ways(DECIMAL, b"\x00\x80", "'1.28'");
-    assert_both_ways(DECIMAL, b"\x00", "'0.00'");
-    assert_both_ways(
+    assert_round_trip(DECIMAL, b"\x04\xce", "'12.30'");
+    assert_round_trip(DECIMAL, b"\x80", "'-1.28'");
+    assert_round_trip(DECIMAL, b"\x00\x80", "'1.28'");
+    assert_round_trip(DECIMAL, b"\x00", "'0.00'");
+    assert_round_trip(
         "{'type':'fixed','name':'F','size':3,'logicalType':'decimal','precision':4}",
         b"\xff\xff\xfe",
         "'-2'",
     );
-    assert_both_ways(&logical("bytes", "big-decimal"), b"\x02\x0f\x02", "'1.5'");
-    assert_both_ways(&logical("int", "date"), b"\x01", "'1969-12-31'");
-    assert_both_ways(&logical("int", "date"), b"\xc0\x82\xe6\x02", "'9999-12-31'");
-    assert_both_ways(&logical("int", "time-millis"), b"\x02", "'00:00:00.001'");
-    assert_both_ways(&logical("int", "time-millis"), b"\x01", "-1");
-    assert_both_ways(&logical("long", "timestamp-micros"), b"\x01", "'1969-12-31T23:59:59.999999Z'");
-    assert_both_ways(&logical("long", "local-timestamp-nanos"), b"\x02", "'1970-01-01T00:00:00.000000001'");
+    assert_round_trip(&logical("bytes", "big-decimal"), b"\x02\x0f\x02", "'1.5'");
+    assert_round_trip(&logical("int", "date"), b"\x01", "'1969-12-31'");
+    assert_round_trip(&logical("int", "date"), b"\xc0\x82\xe6\x02", "'9999-12-31'");
+    assert_round_trip(&logical("int", "time-millis"), b"\x02", "'00:00:00.001'");
+    assert_round_trip(&logical("int", "time-millis"), b"\x01", "-1");
+    assert_round_trip(&logical("long", "timestamp-micros"), b"\x01", "'1969-12-31T23:59:59.999999Z'");
+    assert_round_trip(&logical("long", "local-timestamp-nanos"), b"\x02", "'1970-01-01T00:00:00.000000001'");
     let uuid = "'abababab-abab-abab-abab-abababababab'";
-    assert_both_ways("{'type':'fixed','name':'F','size':16,'logicalType':'uuid'}", &[0xab; 16], uuid);
+    assert_round_trip("{'type':'fixed','name':'F','size':16,'logicalType':'uuid'}", &[0xab; 16], uuid);
     let duration = "{'type':'fixed','name':'F','size':12,'logicalType':'duration'}";
-    assert_both_ways(duration, b"\x01\0\0\0\x02\0\0\0\xe9\x03\0\0", "'P1M2DT1.001S'");
+    assert_round_trip(duration, b"\x01\0\0\0\x02\0\0\0\xe9\x03\0\0", "'P1M2DT1.001S'");
 }
 
 #[test]
-fn a_union_shows_its_branch_only_where_the_value_hides_it() {
-    assert_both_ways("['null','float','int']", b"\x04\x0a", "5");
-    assert_both_ways(
+fn a_union_names_its_branch_only_if_the_value_is_ambiguous() {
+    assert_round_trip("['null','float','int']", b"\x04\x0a", "5");
+    assert_round_trip(
         "['float','double']",
         &[&[2], &0.123456789012f64.to_le_bytes()[..]].concat(),
         "0.123456789012",
     );
-    assert_both_ways(EVENTS, b"\x02\x02", "{'n.Cancelled':{'id':1}}");
-    assert_both_ways(EVENTS, b"\x04\x02x", "{'note':'x'}");
-    assert_both_ways(&format!("[{DECIMAL},'float']"), &[&[2], &1.5f32.to_le_bytes()[..]].concat(), "1.5");
-    assert_both_ways("['int','long']", b"\x02\x0a", "{'long':5}");
-    assert_both_ways("['int','long']", b"\0\x0a", "5");
-    assert_both_ways("['null','bytes']", b"\x02\x02x", "'x'");
-    assert_both_ways("['string','bytes']", b"\x02\x02x", "{'bytes':'x'}");
+    assert_round_trip(EVENTS, b"\x02\x02", "{'n.Cancelled':{'id':1}}");
+    assert_round_trip(EVENTS, b"\x04\x02x", "{'note':'x'}");
+    assert_round_trip(&format!("[{DECIMAL},'float']"), &[&[2], &1.5f32.to_le_bytes()[..]].concat(), "1.5");
+    assert_round_trip("['int','long']", b"\x02\x0a", "{'long':5}");
+    assert_round_trip("['int','long']", b"\0\x0a", "5");
+    assert_round_trip("['null','bytes']", b"\x02\x02x", "'x'");
+    assert_round_trip("['string','bytes']", b"\x02\x02x", "{'bytes':'x'}");
     let times = format!("[{},{}]", logical("long", "local-timestamp-millis"), logical("int", "date"));
-    assert_both_ways(&times, b"\x02\x02", "{'int':'1970-01-02'}");
+    assert_round_trip(&times, b"\x02\x02", "{'int':'1970-01-02'}");
     let int_or_map = "['int',{'type':'map','values':'int'}]";
-    assert_both_ways(int_or_map, b"\x02\x02\x02k\x02\0", "{'k':1}");
-    assert_both_ways(int_or_map, b"\x02\x02\x06int\x02\0", "{'map':{'int':1}}");
+    assert_round_trip(int_or_map, b"\x02\x02\x02k\x02\0", "{'k':1}");
+    assert_round_trip(int_or_map, b"\x02\x02\x06int\x02\0", "{'map':{'int':1}}");
 }
 
 #[test]
-fn every_union_of_three_branches_gives_its_bytes_back() {
+fn every_union_of_three_branches_round_trips() {
     let date = logical("int", "date");
     let time = logical("long", "time-micros");
     // Each row: the name that identifies the type within a union, its schema, and encoded values whose JSON
@@ -123,7 +123,7 @@ fn every_union_of_three_branches_gives_its_bytes_back() {
 }
 
 #[test]
-fn encode_takes_what_people_type() {
+fn encode_accepts_handwritten_json() {
     assert_encodes("['null','int','long']", "{'long': 1}", b"\x04\x02");
     assert_encodes("['int','long']", "4294967296", b"\x02\x80\x80\x80\x80\x20");
     assert_encodes(EVENTS, "{'Cancelled': {'id': 1}}", b"\x02\x02");
@@ -138,8 +138,8 @@ fn encode_takes_what_people_type() {
 }
 
 #[test]
-fn a_wrong_value_names_its_field() {
-    let list = holding(&format!("{{'type':'array','items':['null',{DECIMAL}]}}"));
+fn an_encode_error_names_the_field() {
+    let list = record_with_field(&format!("{{'type':'array','items':['null',{DECIMAL}]}}"));
     let decimal = "field `a[0]`: expected a decimal with at most 4 digits before the point and 2 after it";
     for (schema, json, error) in [
         (&list, "{'a':[1.234]}", decimal),
@@ -152,7 +152,7 @@ fn a_wrong_value_names_its_field() {
         (&list, "{'A':[]}", "field `A`: the schema has no such field; it has `a`"),
         (&list, "{a}", "the value is not JSON: line 1, column 2"),
         (
-            &holding("'int'"),
+            &record_with_field("'int'"),
             "{'a':2147483648}",
             "field `a`: expected a whole number of 32 bits, but found 2147483648",
         ),
@@ -165,14 +165,14 @@ fn a_wrong_value_names_its_field() {
         (&logical("int", "date"), "'2024-05-31T13:45:00'", "expected a date"),
         (&logical("string", "uuid"), "'7'", "expected a UUID"),
     ] {
-        let refusal = parse(schema).encode(&quoted(json), None).expect_err(json).to_string();
-        assert!(refusal.starts_with(error), "{refusal}");
+        let message = parse(schema).encode(&quoted(json), None).expect_err(json).to_string();
+        assert!(message.starts_with(error), "{message}");
     }
 }
 
 #[test]
-fn wrong_bytes_name_their_field() {
-    let schema = parse(&holding("{'type':'map','values':['boolean','string']}"));
+fn a_decode_error_names_the_field() {
+    let schema = parse(&record_with_field("{'type':'map','values':['boolean','string']}"));
     for (bytes, error) in [
         (&b"\x02\x02k\x02\x08ab"[..], "field `a['k']`: the record ends too early"),
         (b"\x02\x02k\x04", "field `a['k']`: the union has no branch number 2"),
@@ -185,8 +185,8 @@ fn wrong_bytes_name_their_field() {
 }
 
 #[test]
-fn bytes_have_a_length_unless_they_are_the_whole_record() {
-    assert_both_ways("'bytes'", b"\x04ab", r"'\u0004ab'");
-    assert_both_ways("'bytes'", b"", "''");
-    assert_both_ways(&holding("'bytes'"), b"\x04ab", "{'a':'ab'}");
+fn bytes_have_a_length_prefix_except_at_the_top_level() {
+    assert_round_trip("'bytes'", b"\x04ab", r"'\u0004ab'");
+    assert_round_trip("'bytes'", b"", "''");
+    assert_round_trip(&record_with_field("'bytes'"), b"\x04ab", "{'a':'ab'}");
 }

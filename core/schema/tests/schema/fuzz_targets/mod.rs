@@ -4,9 +4,9 @@ mod checks;
 
 use std::panic::catch_unwind;
 
-use highwater_schema::{Kind, Schema};
+use highwater_schema::{Schema, SchemaType};
 
-use crate::random::Random;
+use crate::random::SeededRng;
 
 const MANIFEST: &str = include_str!("../../../fuzz/Cargo.toml");
 const RUNS: u64 = 1_500;
@@ -34,9 +34,9 @@ const JSON_VALUE: &str = r#"{"a":{"b":[]},"b":["X",1],"c":1.5,"d":"s"}"#;
 /// Returns seed inputs that reach and pass every check of the fuzz target `target`.
 fn valid_inputs(target: &str) -> Vec<Vec<u8>> {
     let (kind, schema, value) = match target.split('_').next() {
-        Some("avro") => (Kind::Avro, AVRO, AVRO_VALUE),
-        Some("protobuf") => (Kind::Protobuf, PROTOBUF, PROTOBUF_VALUE),
-        _ => (Kind::Json, JSON, JSON_VALUE),
+        Some("avro") => (SchemaType::Avro, AVRO, AVRO_VALUE),
+        Some("protobuf") => (SchemaType::Protobuf, PROTOBUF, PROTOBUF_VALUE),
+        _ => (SchemaType::Json, JSON, JSON_VALUE),
     };
     let pair = |first: &str, second: &[u8]| [first.as_bytes(), &[0], second].concat();
     let parsed = Schema::parse(kind, schema, &[]).unwrap();
@@ -56,53 +56,55 @@ fn valid_inputs(target: &str) -> Vec<Vec<u8>> {
 
 /// Mutates `input` at a random position from `start` onwards: changes, inserts or removes one byte, or replaces
 /// the entire word there, which is more likely to leave the syntax valid.
-fn damage(input: &mut Vec<u8>, from: usize, random: &mut Random) {
-    let word_at = |at: usize| {
-        let length = input[at..].iter().take_while(|byte| byte.is_ascii_alphanumeric()).count();
-        let before = input[..at].iter().rev().take_while(|byte| byte.is_ascii_alphanumeric()).count();
-        at - before..at + length
+fn mutate(input: &mut Vec<u8>, start: usize, random: &mut SeededRng) {
+    let word_at = |position: usize| {
+        let length = input[position..].iter().take_while(|byte| byte.is_ascii_alphanumeric()).count();
+        let before = input[..position].iter().rev().take_while(|byte| byte.is_ascii_alphanumeric()).count();
+        position - before..position + length
     };
-    let at = from + random.below(input.len() - from);
-    let (here, elsewhere) = (word_at(at), word_at(random.below(input.len())));
+    let position = start + random.below(input.len() - start);
+    let (target_word, source_word) = (word_at(position), word_at(random.below(input.len())));
     match random.below(8) {
-        0 => input[at] = random.bits() as u8,
-        1 => input[at] ^= 1 << random.below(8),
-        2 => input.insert(at, random.pick(b"{}[]\",:;.-\\0\xff")),
-        3 => drop(input.splice(here, random.pick(&["0", "-1", "2147483648", "1e400", "null", "é"]).bytes())),
-        4 if at + 1 < input.len() => drop(input.remove(at)),
-        _ => drop(input.splice(here, input[elsewhere].to_vec())),
+        0 => input[position] = random.next_bits() as u8,
+        1 => input[position] ^= 1 << random.below(8),
+        2 => input.insert(position, random.pick(b"{}[]\",:;.-\\0\xff")),
+        3 => drop(
+            input.splice(target_word, random.pick(&["0", "-1", "2147483648", "1e400", "null", "é"]).bytes()),
+        ),
+        4 if position + 1 < input.len() => drop(input.remove(position)),
+        _ => drop(input.splice(target_word, input[source_word].to_vec())),
     }
 }
 
 fn run(target: &str) {
     let inputs = valid_inputs(target);
     assert!(inputs.iter().all(|input| checks::run(target, input)));
-    let mut reached = 0;
+    let mut valid_count = 0;
     for seed in 0..RUNS {
-        let random = &mut Random(seed);
+        let random = &mut SeededRng(seed);
         let mut input = inputs[random.below(inputs.len())].clone();
-        let damages_record = target.ends_with("_record") && !random.one_in(3);
-        let from = if damages_record { input.iter().position(|&byte| byte == 0).unwrap() } else { 0 };
+        let should_mutate_record = target.ends_with("_record") && !random.one_in(3);
+        let start = if should_mutate_record { input.iter().position(|&byte| byte == 0).unwrap() } else { 0 };
         for _ in 0..=random.below(2) {
-            if from < input.len() {
-                damage(&mut input, from, random);
+            if start < input.len() {
+                mutate(&mut input, start, random);
             }
         }
         match catch_unwind(|| checks::run(target, &input)) {
-            Ok(was_valid) => reached += u64::from(was_valid),
+            Ok(was_valid) => valid_count += u64::from(was_valid),
             Err(_) => panic!("{target} fails with seed {seed} on {}", input.escape_ascii()),
         }
     }
-    assert!(reached > RUNS / 50, "only {reached} inputs of {target} get past the parser");
+    assert!(valid_count > RUNS / 50, "only {valid_count} inputs of {target} get past the parser");
 }
 
 #[test]
-fn every_fuzz_target_survives_damaged_input() {
+fn every_fuzz_target_survives_mutated_input() {
     let targets: Vec<_> =
         MANIFEST.split("[[bin]]\nname = \"").skip(1).filter_map(|rest| rest.split('"').next()).collect();
     assert_eq!(
         targets.len(),
-        2 + 2 * Kind::ALL.len(),
+        2 + 2 * SchemaType::ALL.len(),
         "JSON, frames, and the schemas and records of each kind"
     );
     targets.into_iter().for_each(run);

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 
 use super::records::PartitionOrTask;
-use super::{Partitions, Source};
+use super::{SourceId, UnitSet};
 use crate::sorted::{SortedMap, SortedSet};
 
 /// The maximum number of balancing rounds, which bounds the running time for groups whose subscriptions overlap
@@ -16,26 +16,26 @@ const ROUNDS_MAX: usize = 32;
 
 /// The assignor's input about a group: the location of each member, the current owners, and the locations of
 /// the data.
-pub(super) struct Seats<'a, 'p> {
+pub(super) struct MemberPlacement<'a, 'p> {
     /// The rack (consumer groups) or process id (streams groups) of each member, by member index.
-    pub(super) places: Vec<Option<&'p str>>,
+    pub(super) locations: Vec<Option<&'p str>>,
     /// The index of the member that currently owns each partition or task.
     pub(super) holders: SortedMap<PartitionOrTask, usize>,
     /// Returns the racks or processes that store the data of a partition or task.
-    pub(super) places_of: &'a dyn Fn(PartitionOrTask) -> Vec<&'p str>,
+    pub(super) data_locations: &'a dyn Fn(PartitionOrTask) -> Vec<&'p str>,
 }
 
 /// A set of partitions or tasks for which the same members are eligible.
-pub(super) struct Pool {
+pub(super) struct UnitPool {
     pub(super) members: Vec<usize>,
     pub(super) units: Vec<PartitionOrTask>,
 }
 
-impl Pool {
+impl UnitPool {
     /// Builds one pool for each distinct set of subscribers, from tuples of topic, partition count and
     /// subscriber indexes. Pools with fewer members come first, because their partitions have the fewest
     /// candidates.
-    pub(super) fn of_topics(topics: Vec<(Source, i32, Vec<usize>)>) -> Vec<Self> {
+    pub(super) fn from_topics(topics: Vec<(SourceId, i32, Vec<usize>)>) -> Vec<Self> {
         let mut pools = SortedMap::<_, Vec<PartitionOrTask>>::new();
         for (source, partitions, members) in topics {
             pools
@@ -50,106 +50,110 @@ impl Pool {
 /// The partitions or tasks that one member has from one pool, and the number (`quota`) that it should end up
 /// with.
 #[derive(Default)]
-struct Share {
+struct MemberShare {
     units: Vec<PartitionOrTask>,
     quota: usize,
 }
 
 /// The working state of the assignor while it assigns the partitions or tasks of one pool.
-struct Table {
-    shares: SortedMap<usize, Share>,
-    free: Vec<PartitionOrTask>,
+struct PoolAssignment {
+    shares: SortedMap<usize, MemberShare>,
+    unassigned: Vec<PartitionOrTask>,
 }
 
-impl Table {
-    fn new(seats: &Seats<'_, '_>, pool: &Pool, loads: &mut [usize]) -> Self {
-        let shares = pool.members.iter().map(|member| (*member, Share::default())).collect();
-        let mut table = Self { shares, free: Vec::new() };
+impl PoolAssignment {
+    fn new(placement: &MemberPlacement<'_, '_>, pool: &UnitPool, loads: &mut [usize]) -> Self {
+        let shares = pool.members.iter().map(|member| (*member, MemberShare::default())).collect();
+        let mut assignment = Self { shares, unassigned: Vec::new() };
         for unit in &pool.units {
-            match seats.holders.get(unit).and_then(|holder| table.shares.get_mut(holder)) {
+            match placement.holders.get(unit).and_then(|holder| assignment.shares.get_mut(holder)) {
                 Some(share) => share.units.push(*unit),
-                None => table.free.push(*unit),
+                None => assignment.unassigned.push(*unit),
             }
         }
-        for (member, share) in &mut table.shares {
+        for (member, share) in &mut assignment.shares {
             share.quota = share.units.len();
             loads[*member] += share.quota;
         }
-        table
+        assignment
     }
 
-    fn share(&mut self, member: usize) -> &mut Share {
+    fn share_mut(&mut self, member: usize) -> &mut MemberShare {
         self.shares.get_mut(&member).expect("the member belongs to the pool")
     }
 
     /// Raises the quotas of the least loaded members by `new_units` in total, then moves quota from the most
     /// loaded to the least loaded members. Returns whether it moved any quota between members.
-    fn level(&mut self, mut new: usize, loads: &mut [usize]) -> bool {
-        let mut takers: SortedSet<_> = self.shares.keys().map(|member| (loads[*member], *member)).collect();
-        let mut givers: SortedSet<_> =
-            takers.iter().copied().filter(|(_, member)| self.shares[member].quota > 0).collect();
-        let mut has_taken = false;
-        while let Some(&(least, taker)) = takers.first() {
-            let giver = givers
+    fn balance_quotas(&mut self, mut new_units: usize, loads: &mut [usize]) -> bool {
+        let mut receivers: SortedSet<_> =
+            self.shares.keys().map(|member| (loads[*member], *member)).collect();
+        let mut donors: SortedSet<_> =
+            receivers.iter().copied().filter(|(_, member)| self.shares[member].quota > 0).collect();
+        let mut has_moved = false;
+        while let Some(&(min_load, receiver)) = receivers.first() {
+            let donor = donors
                 .last()
-                .filter(|(most, _)| new == 0 && *most > least + 1)
-                .map(|(_, giver)| (*giver, -1));
-            if new == 0 && giver.is_none() {
+                .filter(|(max_load, _)| new_units == 0 && *max_load > min_load + 1)
+                .map(|(_, donor)| (*donor, -1));
+            if new_units == 0 && donor.is_none() {
                 break;
             }
-            (new, has_taken) = (new.saturating_sub(1), giver.is_some());
-            for (member, step) in giver.into_iter().chain([(taker, 1)]) {
-                takers.remove(&(loads[member], member));
-                givers.remove(&(loads[member], member));
-                let share = self.share(member);
+            (new_units, has_moved) = (new_units.saturating_sub(1), donor.is_some());
+            for (member, delta) in donor.into_iter().chain([(receiver, 1)]) {
+                receivers.remove(&(loads[member], member));
+                donors.remove(&(loads[member], member));
+                let share = self.share_mut(member);
                 (share.quota, loads[member]) =
-                    (share.quota.saturating_add_signed(step), loads[member].saturating_add_signed(step));
-                takers.insert((loads[member], member));
-                givers.extend((share.quota > 0).then_some((loads[member], member)));
+                    (share.quota.saturating_add_signed(delta), loads[member].saturating_add_signed(delta));
+                receivers.insert((loads[member], member));
+                donors.extend((share.quota > 0).then_some((loads[member], member)));
             }
         }
-        has_taken
+        has_moved
     }
 
     /// Unassigns the units that exceed each member's quota: first those whose data is remote, then those with
     /// the highest partition indexes, so that the member retains some partitions of each topic.
-    fn shed(&mut self, seats: &Seats<'_, '_>) {
+    fn release_excess(&mut self, placement: &MemberPlacement<'_, '_>) {
         for (member, share) in self.shares.iter_mut().filter(|(_, share)| share.units.len() > share.quota) {
-            let is_far = |unit: PartitionOrTask| {
-                seats.places[*member].is_some_and(|place| !(seats.places_of)(unit).contains(&place))
+            let is_remote = |unit: PartitionOrTask| {
+                placement.locations[*member]
+                    .is_some_and(|location| !(placement.data_locations)(unit).contains(&location))
             };
-            share.units.sort_by_cached_key(|unit| (is_far(*unit), unit.partition));
-            self.free.extend(share.units.drain(share.quota..));
+            share.units.sort_by_cached_key(|unit| (is_remote(*unit), unit.partition));
+            self.unassigned.extend(share.units.drain(share.quota..));
         }
-        self.free.sort_unstable();
+        self.unassigned.sort_unstable();
     }
 
     /// Assigns the unassigned units round-robin: first to members that are located with the unit's data, then
     /// the remainder to any member below its quota.
-    fn deal(&mut self, seats: &Seats<'_, '_>) {
-        let mut anybody: VecDeque<usize> = self.shares.keys().copied().collect();
-        let mut near = SortedMap::<&str, VecDeque<usize>>::new();
-        for (place, member) in anybody.iter().filter_map(|member| Some((seats.places[*member]?, *member))) {
-            near.entry(place).or_default().push_back(member);
+    fn distribute_unassigned(&mut self, placement: &MemberPlacement<'_, '_>) {
+        let mut all_members: VecDeque<usize> = self.shares.keys().copied().collect();
+        let mut members_by_location = SortedMap::<&str, VecDeque<usize>>::new();
+        for (location, member) in
+            all_members.iter().filter_map(|member| Some((placement.locations[*member]?, *member)))
+        {
+            members_by_location.entry(location).or_default().push_back(member);
         }
-        let mut free = std::mem::take(&mut self.free);
-        if !near.is_empty() {
-            free.retain(|unit| {
-                !(seats.places_of)(*unit)
-                    .iter()
-                    .any(|place| near.get_mut(place).is_some_and(|queue| self.offer(*unit, queue)))
+        let mut unassigned = std::mem::take(&mut self.unassigned);
+        if !members_by_location.is_empty() {
+            unassigned.retain(|unit| {
+                !(placement.data_locations)(*unit).iter().any(|location| {
+                    members_by_location.get_mut(location).is_some_and(|queue| self.try_assign(*unit, queue))
+                })
             });
         }
-        for unit in free {
-            assert!(self.offer(unit, &mut anybody), "the quotas must add up to the number of units");
+        for unit in unassigned {
+            assert!(self.try_assign(unit, &mut all_members), "the quotas must add up to the number of units");
         }
     }
 
     /// Assigns `unit` to the first member in `queue` that is below its quota, and moves that member to the
     /// back. Returns `false` if all members are full.
-    fn offer(&mut self, unit: PartitionOrTask, queue: &mut VecDeque<usize>) -> bool {
+    fn try_assign(&mut self, unit: PartitionOrTask, queue: &mut VecDeque<usize>) -> bool {
         while let Some(member) = queue.pop_front() {
-            let share = self.share(member);
+            let share = self.share_mut(member);
             if share.units.len() < share.quota {
                 share.units.push(unit);
                 queue.push_back(member);
@@ -162,52 +166,62 @@ impl Table {
 
 /// Computes the `uniform` assignment, which balances the total number of partitions or tasks per member across
 /// all pools. Returns the target of each member, by index.
-pub(super) fn uniform(seats: &Seats<'_, '_>, pools: &[Pool]) -> Vec<Partitions> {
-    let mut targets = vec![Partitions::new(); seats.places.len()];
-    add(seats, pools, &mut targets);
+pub(super) fn assign_uniform(placement: &MemberPlacement<'_, '_>, pools: &[UnitPool]) -> Vec<UnitSet> {
+    let mut targets = vec![UnitSet::new(); placement.locations.len()];
+    extend_uniform(placement, pools, &mut targets);
     targets
 }
 
 /// Like [`assign_uniform`], but adds to existing `targets`, whose units count towards each member's load.
-pub(super) fn add(seats: &Seats<'_, '_>, pools: &[Pool], targets: &mut [Partitions]) {
-    let mut loads: Vec<usize> = targets.iter().map(Partitions::len).collect();
-    let mut tables: Vec<Table> = pools.iter().map(|pool| Table::new(seats, pool, &mut loads)).collect();
+pub(super) fn extend_uniform(
+    placement: &MemberPlacement<'_, '_>,
+    pools: &[UnitPool],
+    targets: &mut [UnitSet],
+) {
+    let mut loads: Vec<usize> = targets.iter().map(UnitSet::len).collect();
+    let mut assignments: Vec<PoolAssignment> =
+        pools.iter().map(|pool| PoolAssignment::new(placement, pool, &mut loads)).collect();
     for round in 0..ROUNDS_MAX {
-        let mut is_even = round > 0;
-        for table in &mut tables {
-            is_even &= !table.level(if round == 0 { table.free.len() } else { 0 }, &mut loads);
+        let mut is_balanced = round > 0;
+        for assignment in &mut assignments {
+            is_balanced &= !assignment
+                .balance_quotas(if round == 0 { assignment.unassigned.len() } else { 0 }, &mut loads);
         }
-        if is_even {
+        if is_balanced {
             break;
         }
     }
-    for mut table in tables {
-        table.shed(seats);
-        table.deal(seats);
-        table.shares.into_iter().for_each(|(member, share)| targets[member].extend(share.units));
+    for mut assignment in assignments {
+        assignment.release_excess(placement);
+        assignment.distribute_unassigned(placement);
+        assignment.shares.into_iter().for_each(|(member, share)| targets[member].extend(share.units));
     }
 }
 
 /// Computes the `range` assignment, which balances each topic separately. Topics with the same subscribers and
 /// partition count are assigned identically, so that consumers can join them by key.
-pub(super) fn range(seats: &Seats<'_, '_>, topics: Vec<(Source, i32, Vec<usize>)>) -> Vec<Partitions> {
-    let mut alike = SortedMap::<_, Vec<Source>>::new();
+pub(super) fn assign_range(
+    placement: &MemberPlacement<'_, '_>,
+    topics: Vec<(SourceId, i32, Vec<usize>)>,
+) -> Vec<UnitSet> {
+    let mut copartitioned = SortedMap::<_, Vec<SourceId>>::new();
     for (source, partitions, members) in topics {
-        alike.entry((partitions, members)).or_default().push(source);
+        copartitioned.entry((partitions, members)).or_default().push(source);
     }
-    let mut targets = vec![Partitions::new(); seats.places.len()];
-    for ((partitions, members), sources) in alike {
+    let mut targets = vec![UnitSet::new(); placement.locations.len()];
+    for ((partitions, members), sources) in copartitioned {
         // Assign the topic with the most currently owned partitions, and copy its assignment to the other
         // topics.
-        let owners = |source: &Source| {
-            seats
+        let owners = |source: &SourceId| {
+            placement
                 .holders
                 .range(PartitionOrTask::active(*source, 0)..PartitionOrTask::active(*source, partitions))
                 .count()
         };
-        let model = sources.iter().copied().max_by_key(owners).expect("an entry has a topic");
-        let spread = uniform(seats, &Pool::of_topics(vec![(model, partitions, members)]));
-        for (target, units) in targets.iter_mut().zip(spread) {
+        let reference_topic = sources.iter().copied().max_by_key(owners).expect("an entry has a topic");
+        let reference_targets =
+            assign_uniform(placement, &UnitPool::from_topics(vec![(reference_topic, partitions, members)]));
+        for (target, units) in targets.iter_mut().zip(reference_targets) {
             target.extend(units.iter().flat_map(|unit| {
                 sources.iter().map(|source| PartitionOrTask::active(*source, unit.partition))
             }));
@@ -223,11 +237,14 @@ mod tests {
     use proptest::prelude::*;
     use proptest::test_runner::RngSeed;
 
-    fn seats(members: usize, holders: SortedMap<PartitionOrTask, usize>) -> Seats<'static, 'static> {
-        Seats { places: vec![None; members], holders, places_of: &|_| Vec::new() }
+    fn placement(
+        members: usize,
+        holders: SortedMap<PartitionOrTask, usize>,
+    ) -> MemberPlacement<'static, 'static> {
+        MemberPlacement { locations: vec![None; members], holders, data_locations: &|_| Vec::new() }
     }
 
-    fn holders(targets: &[Partitions]) -> SortedMap<PartitionOrTask, usize> {
+    fn holders(targets: &[UnitSet]) -> SortedMap<PartitionOrTask, usize> {
         targets
             .iter()
             .enumerate()
@@ -239,31 +256,31 @@ mod tests {
         #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(848), ..ProptestConfig::default() })]
 
         #[test]
-        fn equal_readers_get_even_shares_by_the_fewest_moves(members in 1..7_usize, owners in vec(0..8_usize, 1..40)) {
-            let units: Vec<_> = (0..owners.len() as i32).map(|n| PartitionOrTask::active(n as Source % 3, n / 3)).collect();
-            let before = seats(members, units.iter().copied().zip(owners.clone()).collect());
-            let targets = uniform(&before, &[Pool { members: (0..members).collect(), units }]);
+        fn equal_subscriptions_are_balanced_with_the_fewest_moves(members in 1..7_usize, owners in vec(0..8_usize, 1..40)) {
+            let units: Vec<_> = (0..owners.len() as i32).map(|n| PartitionOrTask::active(n as SourceId % 3, n / 3)).collect();
+            let before = placement(members, units.iter().copied().zip(owners.clone()).collect());
+            let targets = assign_uniform(&before, &[UnitPool { members: (0..members).collect(), units }]);
             let (least, larger) = (owners.len() / members, owners.len() % members);
             prop_assert!(targets.iter().all(|units| (least..=least + 1).contains(&units.len())));
-            let had = || (0..members).map(|member| owners.iter().filter(|owner| **owner == member).count());
-            let best = had().map(|n| n.min(least)).sum::<usize>() + had().filter(|n| *n > least).count().min(larger);
+            let previous_counts = || (0..members).map(|member| owners.iter().filter(|owner| **owner == member).count());
+            let best = previous_counts().map(|n| n.min(least)).sum::<usize>() + previous_counts().filter(|n| *n > least).count().min(larger);
             let after = holders(&targets);
             prop_assert_eq!(after.len(), owners.len());
             prop_assert_eq!(after.iter().filter(|(unit, owner)| before.holders[unit] == **owner).count(), best);
         }
 
         #[test]
-        fn each_partition_gets_one_of_its_readers_and_stays(topics in vec((1..9_i32, 1..32_usize), 1..6)) {
+        fn each_partition_is_assigned_to_a_subscriber_and_is_sticky(topics in vec((1..9_i32, 1..32_usize), 1..6)) {
             let readers = |bits: usize| (0..5).filter(|member| bits >> member & 1 == 1).collect::<Vec<usize>>();
             let topics: Vec<_> = topics.iter().zip(0..).map(|((n, bits), id)| (id, *n, readers(*bits))).collect();
             for is_range in [false, true] {
                 let assign = |held| match is_range {
-                    true => range(&seats(5, held), topics.clone()),
-                    false => uniform(&seats(5, held), &Pool::of_topics(topics.clone())),
+                    true => assign_range(&placement(5, held), topics.clone()),
+                    false => assign_uniform(&placement(5, held), &UnitPool::from_topics(topics.clone())),
                 };
                 let targets = assign(SortedMap::new());
                 let owners = holders(&targets);
-                prop_assert_eq!(owners.len(), targets.iter().map(Partitions::len).sum::<usize>());
+                prop_assert_eq!(owners.len(), targets.iter().map(UnitSet::len).sum::<usize>());
                 for (id, partitions, readers) in &topics {
                     prop_assert!((0..*partitions).all(|n| readers.contains(&owners[&PartitionOrTask::active(*id, n)])));
                 }
@@ -273,21 +290,22 @@ mod tests {
     }
 
     #[test]
-    fn a_new_topic_follows_its_twin() {
-        let before = seats(
+    fn a_new_topic_is_assigned_like_its_copartitioned_topic() {
+        let before = placement(
             2,
             [1, 0, 1].into_iter().zip(0..).map(|(owner, n)| (PartitionOrTask::active(5, n), owner)).collect(),
         );
-        let targets = range(&before, [4, 5, 6].map(|id| (id, 3, vec![0, 1])).into());
+        let targets = assign_range(&before, [4, 5, 6].map(|id| (id, 3, vec![0, 1])).into());
         assert_eq!(targets[0], [4, 5, 6].map(|id| PartitionOrTask::active(id, 1)).into());
     }
 
     #[test]
-    fn partitions_go_to_the_rack_of_a_replica() {
+    fn partitions_are_assigned_to_the_rack_of_a_replica() {
         let racks = |unit: PartitionOrTask| vec![if unit.partition < 3 { "b" } else { "a" }];
         for holders in [SortedMap::new(), (0..6).map(|n| (PartitionOrTask::active(1, n), 0)).collect()] {
-            let seats = Seats { places: vec![Some("a"), Some("b")], holders, places_of: &racks };
-            let targets = uniform(&seats, &Pool::of_topics(vec![(1, 6, vec![0, 1])]));
+            let placement =
+                MemberPlacement { locations: vec![Some("a"), Some("b")], holders, data_locations: &racks };
+            let targets = assign_uniform(&placement, &UnitPool::from_topics(vec![(1, 6, vec![0, 1])]));
             assert_eq!(targets[1], (0..3).map(|n| PartitionOrTask::active(1, n)).collect());
         }
     }

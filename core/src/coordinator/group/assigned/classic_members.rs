@@ -13,17 +13,19 @@ use highwater_protocol::messages::{
 };
 use highwater_protocol::{ErrorCode, Message, Reader};
 
-use super::super::classic::{CONSUMER, MEMBER_ID_REQUIRED_VERSION, leaving_cause, new_member_id};
+use super::super::classic::{
+    CONSUMER_PROTOCOL_TYPE, MEMBER_ID_REQUIRED_VERSION, leaving_cause, new_member_id,
+};
 use super::super::{GroupPlanner, JoinContext};
-use super::membership::JOINS;
-use super::records::{Kind, PartitionOrTask, Profile};
-use super::{AssignedGroup, Member, Partitions};
+use super::membership::JOIN_EPOCH;
+use super::records::{AssignedGroupKind, MemberProfile, PartitionOrTask};
+use super::{AssignedGroup, AssignedMember, UnitSet};
 use crate::metadata::MetadataImage;
 use crate::{guard, planted};
 
 /// Decodes a subscription or assignment of the classic consumer protocol, or returns `None` if it is malformed.
 /// Later versions only append fields, so an unknown version is decoded as the newest supported one.
-pub(super) fn embedded<M: Message>(bytes: &Bytes) -> Option<M> {
+pub(super) fn decode_embedded<M: Message>(bytes: &Bytes) -> Option<M> {
     let mut reader = Reader::new(bytes);
     let version = reader.i16().ok().filter(|version| *version >= 0)?;
     // Some clients declare a version whose fields they do not write, so fall back to older versions.
@@ -33,11 +35,14 @@ pub(super) fn embedded<M: Message>(bytes: &Bytes) -> Option<M> {
 }
 
 /// Converts partitions that are listed by topic name into units. Skips topics that do not exist in `image`.
-pub(super) fn units_of(image: &MetadataImage, topics: &[ConsumerProtocolTopicPartition]) -> Partitions {
-    let known = topics.iter().filter_map(|named| Some((image.topic(&named.topic)?.id, &named.partitions)));
+pub(super) fn resolve_partitions(
+    image: &MetadataImage,
+    topics: &[ConsumerProtocolTopicPartition],
+) -> UnitSet {
+    let known = topics.iter().filter_map(|entry| Some((image.topic(&entry.topic)?.id, &entry.partitions)));
     known
         .flat_map(|(id, partitions)| {
-            partitions.iter().map(move |index| PartitionOrTask::of_topic(id.0, *index))
+            partitions.iter().map(move |index| PartitionOrTask::from_topic_id(id.0, *index))
         })
         .collect()
 }
@@ -45,32 +50,34 @@ pub(super) fn units_of(image: &MetadataImage, topics: &[ConsumerProtocolTopicPar
 pub(super) fn classic_profile(
     subscription: &ConsumerProtocolSubscription,
     protocols: &[JoinGroupRequestProtocol],
-) -> Profile {
-    Profile {
+) -> MemberProfile {
+    MemberProfile {
         topics: subscription.topics.iter().cloned().collect(),
         rack: subscription.rack_id.clone().filter(|rack| !rack.is_empty()),
-        protocols: Some(protocols.iter().map(|it| (it.name.clone(), it.metadata.to_vec())).collect()),
-        ..Profile::default()
+        protocols: Some(
+            protocols.iter().map(|protocol| (protocol.name.clone(), protocol.metadata.to_vec())).collect(),
+        ),
+        ..MemberProfile::default()
     }
 }
 
 impl AssignedGroup {
     /// Returns whether every classic member supports `protocol`. A downgrade to a classic group needs such a
     /// common protocol.
-    pub(super) fn all_offer(&self, protocol: &str) -> bool {
-        let mut offers = self.members.values().filter_map(|member| member.profile.protocols.as_ref());
-        offers.all(|offers| offers.iter().any(|(name, _)| name == protocol))
+    pub(super) fn is_supported_by_classic_members(&self, protocol: &str) -> bool {
+        let mut member_protocols =
+            self.members.values().filter_map(|member| member.profile.protocols.as_ref());
+        member_protocols.all(|member_protocols| member_protocols.iter().any(|(name, _)| name == protocol))
     }
 
-    pub(super) fn classic_assignment<'a>(
+    pub(super) fn encode_classic_assignment<'a>(
         &self,
         image: &MetadataImage,
         units: impl IntoIterator<Item = &'a PartitionOrTask>,
     ) -> Bytes {
-        let topics = self
-            .named(image, units)
-            .into_iter()
-            .map(|it| ConsumerProtocolTopicPartition { topic: it.topic_name, partitions: it.partitions });
+        let topics = self.to_topic_partitions(image, units).into_iter().map(|topic| {
+            ConsumerProtocolTopicPartition { topic: topic.topic_name, partitions: topic.partitions }
+        });
         let assignment = ConsumerProtocolAssignment {
             assigned_partitions: topics.collect(),
             user_data: Some(Bytes::new()),
@@ -78,13 +85,13 @@ impl AssignedGroup {
         assignment.to_versioned_bytes(0).expect("topic names fit into a protocol string")
     }
 
-    fn classic_member(
+    fn validate_classic_member(
         &self,
         member_id: &str,
         instance_id: Option<&str>,
         generation: i32,
-    ) -> Result<&Member, ErrorCode> {
-        let member = self.identify(member_id, instance_id).map_err(|(code, _)| code)?;
+    ) -> Result<&AssignedMember, ErrorCode> {
+        let member = self.validate_member(member_id, instance_id).map_err(|(code, _)| code)?;
         if !member.is_classic() {
             return Err(ErrorCode::UnknownMemberId);
         }
@@ -106,12 +113,18 @@ impl GroupPlanner<'_> {
         let Some(environment) = &context.environment else {
             return Err(ErrorCode::InconsistentGroupProtocol);
         };
-        let may_mix = environment.config.may_upgrade || environment.config.may_downgrade;
-        let fits = may_mix && group.header.kind == Kind::Consumer && request.protocol_type == CONSUMER;
-        let protocol = request.protocols.iter().find(|protocol| fits && group.all_offer(&protocol.name));
-        let read =
-            protocol.and_then(|it| Some((&it.name, embedded::<ConsumerProtocolSubscription>(&it.metadata)?)));
-        let (protocol, subscription) = read.ok_or(ErrorCode::InconsistentGroupProtocol)?;
+        let allows_mixed_protocols = environment.config.can_upgrade || environment.config.can_downgrade;
+        let is_compatible = allows_mixed_protocols
+            && group.header.kind == AssignedGroupKind::Consumer
+            && request.protocol_type == CONSUMER_PROTOCOL_TYPE;
+        let protocol = request
+            .protocols
+            .iter()
+            .find(|protocol| is_compatible && group.is_supported_by_classic_members(&protocol.name));
+        let decoded = protocol.and_then(|offered| {
+            Some((&offered.name, decode_embedded::<ConsumerProtocolSubscription>(&offered.metadata)?))
+        });
+        let (protocol, subscription) = decoded.ok_or(ErrorCode::InconsistentGroupProtocol)?;
         let (mut member_id, instance_id) = (request.member_id.clone(), request.group_instance_id.clone());
         if member_id.is_empty() {
             member_id = new_member_id(context, request);
@@ -127,9 +140,9 @@ impl GroupPlanner<'_> {
             || member_id.len() > super::super::records::STRING_BYTES_MAX
         {
             // A member that was removed must learn that it has lost its partitions (GC-03).
-            group.identify(&member_id, instance_id.as_deref()).map_err(|(code, _)| code)?;
+            group.validate_member(&member_id, instance_id.as_deref()).map_err(|(code, _)| code)?;
         }
-        let profile = Profile {
+        let profile = MemberProfile {
             instance_id,
             client_id: context.client_id.clone(),
             client_host: context.client_host.clone(),
@@ -137,17 +150,17 @@ impl GroupPlanner<'_> {
             rebalance_timeout_ms: request.rebalance_timeout_ms,
             ..classic_profile(&subscription, &request.protocols)
         };
-        group.learn(environment);
-        self.enrol(group, &member_id, profile).map_err(|(code, _)| code)?;
+        group.update_environment(environment);
+        self.upsert_member(group, &member_id, profile).map_err(|(code, _)| code)?;
         // Skip the assignment interval, because each additional rebalance pauses a classic member.
-        group.target.hurry();
+        group.target.clear_delay();
         // A cooperative member continues to consume while it joins (KIP-429). An eager member has already
         // revoked all partitions, and lists none.
         let owned = planted!(CooperativeMemberOwns, &[][..], &subscription.owned_partitions[..]);
-        self.reconcile(group, &member_id, JOINS, Some(&units_of(&environment.image, owned)));
+        self.reconcile(group, &member_id, JOIN_EPOCH, Some(&resolve_partitions(&environment.image, owned)));
         Ok(JoinGroupResponse {
             generation_id: group.members[&member_id].current.epoch,
-            protocol_type: Some(CONSUMER.to_owned()),
+            protocol_type: Some(CONSUMER_PROTOCOL_TYPE.to_owned()),
             protocol_name: Some(protocol.clone()),
             member_id,
             ..Default::default()
@@ -160,7 +173,7 @@ impl GroupPlanner<'_> {
         group: &AssignedGroup,
         request: SyncGroupRequest,
     ) -> Result<SyncGroupResponse, ErrorCode> {
-        let member = group.classic_member(
+        let member = group.validate_classic_member(
             &request.member_id,
             request.group_instance_id.as_deref(),
             request.generation_id,
@@ -168,11 +181,11 @@ impl GroupPlanner<'_> {
         // After a failover the coordinator lacks the topic names until the next JoinGroup supplies the
         // metadata.
         group.environment.as_ref().ok_or(ErrorCode::RebalanceInProgress)?;
-        self.keep_alive(group, &request.member_id);
+        self.renew_session(group, &request.member_id);
         Ok(SyncGroupResponse {
             protocol_type: request.protocol_type,
             protocol_name: request.protocol_name,
-            assignment: group.classic_assignment(&group.last_image(), member.current.assigned.keys()),
+            assignment: group.encode_classic_assignment(&group.last_image(), member.current.assigned.keys()),
             ..Default::default()
         })
     }
@@ -186,13 +199,19 @@ impl GroupPlanner<'_> {
         request: &HeartbeatRequest,
     ) -> Result<(), ErrorCode> {
         let member_id = &request.member_id;
-        group.classic_member(member_id, request.group_instance_id.as_deref(), request.generation_id)?;
-        self.keep_alive(group, member_id);
-        group.learn_topics(image);
+        group.validate_classic_member(
+            member_id,
+            request.group_instance_id.as_deref(),
+            request.generation_id,
+        )?;
+        self.renew_session(group, member_id);
+        group.update_image(image);
         self.refresh_target(group);
-        let is_blind = group.environment.is_none() && group.members.values().all(Member::is_classic);
-        let must_join = is_blind || group.next_holdings(member_id, Some(&Partitions::new())).is_some();
-        self.await_member(group, member_id, must_join);
+        let is_metadata_missing =
+            group.environment.is_none() && group.members.values().all(AssignedMember::is_classic);
+        let must_join =
+            is_metadata_missing || group.next_assignment(member_id, Some(&UnitSet::new())).is_some();
+        self.set_member_awaited(group, member_id, must_join);
         if must_join { Err(ErrorCode::RebalanceInProgress) } else { Ok(()) }
     }
 
@@ -201,14 +220,15 @@ impl GroupPlanner<'_> {
     pub(in super::super) fn leave_assigned(
         &mut self,
         group: &mut AssignedGroup,
-        who: &MemberIdentity,
+        identity: &MemberIdentity,
     ) -> Result<(), ErrorCode> {
-        let instance_id = who.group_instance_id.as_deref();
-        let holder = instance_id.and_then(|id| group.instances.get(id)).filter(|_| who.member_id.is_empty());
-        let member_id = holder.unwrap_or(&who.member_id).clone();
-        let member = group.identify(&member_id, instance_id).map_err(|(code, _)| code)?;
-        let cause = leaving_cause(who.reason.as_deref(), Some(member.profile.rebalance_timeout_ms));
-        self.dismiss(group, &member_id, &cause);
+        let instance_id = identity.group_instance_id.as_deref();
+        let holder =
+            instance_id.and_then(|id| group.instances.get(id)).filter(|_| identity.member_id.is_empty());
+        let member_id = holder.unwrap_or(&identity.member_id).clone();
+        let member = group.validate_member(&member_id, instance_id).map_err(|(code, _)| code)?;
+        let cause = leaving_cause(identity.reason.as_deref(), Some(member.profile.rebalance_timeout_ms));
+        self.remove_assigned_member(group, &member_id, &cause);
         Ok(())
     }
 }

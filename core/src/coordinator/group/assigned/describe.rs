@@ -12,18 +12,18 @@ use highwater_protocol::messages::{
 use highwater_protocol::{ErrorCode, Uuid};
 
 use super::super::describe::GROUP_OPERATIONS;
-use super::membership::BACK_SOON;
-use super::records::{Kind, PartitionOrTask, Role};
-use super::{AssignedGroup, Member, by_source};
+use super::membership::STATIC_LEAVE_EPOCH;
+use super::records::{AssignedGroupKind, PartitionOrTask, TaskRole};
+use super::{AssignedGroup, AssignedMember, partitions_by_source};
 use crate::ids::TopicId;
 use crate::metadata::MetadataImage;
 use crate::time::Instant;
 
-impl Member {
+impl AssignedMember {
     /// Returns the member epoch to report in descriptions, which is -2 for a static member that has left
     /// temporarily.
-    pub(super) const fn shown_epoch(&self) -> i32 {
-        if self.current.is_away { BACK_SOON } else { self.current.epoch }
+    pub(super) const fn reported_epoch(&self) -> i32 {
+        if self.current.is_offline { STATIC_LEAVE_EPOCH } else { self.current.epoch }
     }
 }
 
@@ -32,11 +32,11 @@ impl AssignedGroup {
     pub(super) fn state(&self) -> &'static str {
         let states = [
             (self.is_empty(), "Empty"),
-            (self.application.obstacle().is_some(), "NotReady"),
+            (self.application.not_ready_status().is_some(), "NotReady"),
             (!self.target.is_current, "Assigning"),
-            (!self.is_settled(), "Reconciling"),
+            (!self.is_reconciled(), "Reconciling"),
         ];
-        states.into_iter().find_map(|(holds, state)| holds.then_some(state)).unwrap_or("Stable")
+        states.into_iter().find_map(|(applies, state)| applies.then_some(state)).unwrap_or("Stable")
     }
 
     pub(super) fn assignment_epoch(&self) -> i32 {
@@ -51,33 +51,38 @@ impl AssignedGroup {
 
     /// Returns the topic partitions, with topic names, that the active `units` consume. A streams task yields
     /// one partition of each input topic.
-    pub(super) fn named<'a>(
+    pub(super) fn to_topic_partitions<'a>(
         &self,
         image: &MetadataImage,
         units: impl IntoIterator<Item = &'a PartitionOrTask>,
     ) -> Vec<TopicPartitions> {
-        let mut named = Vec::new();
-        for (source, partitions) in by_source(units, Role::Active) {
-            let own = image
+        let mut topic_partitions = Vec::new();
+        for (source, partitions) in partitions_by_source(units, TaskRole::Active) {
+            let consumer_topic = image
                 .topic_by_id(TopicId(source.to_be_bytes()))
-                .filter(|_| self.header.kind == Kind::Consumer);
-            for topic in self.application.inputs(source).filter_map(|name| image.topic(name)).chain(own) {
+                .filter(|_| self.header.kind == AssignedGroupKind::Consumer);
+            for topic in self
+                .application
+                .input_topics(source)
+                .filter_map(|name| image.topic(name))
+                .chain(consumer_topic)
+            {
                 let partitions = partitions
                     .iter()
                     .copied()
-                    .filter(|index| own.is_some() || *index < topic.partition_count())
+                    .filter(|index| consumer_topic.is_some() || *index < topic.partition_count())
                     .collect();
-                named.push(TopicPartitions {
+                topic_partitions.push(TopicPartitions {
                     topic_id: Uuid(topic.id.0),
                     topic_name: topic.name.to_string(),
                     partitions,
                 });
             }
         }
-        named
+        topic_partitions
     }
 
-    pub(in super::super) fn listed(&self) -> ListedGroup {
+    pub(in super::super) fn to_listed_group(&self) -> ListedGroup {
         ListedGroup {
             group_id: self.id.clone(),
             protocol_type: self.type_name().to_owned(),
@@ -91,20 +96,24 @@ impl AssignedGroup {
         &self,
         image: &MetadataImage,
     ) -> Result<ConsumerGroup, ErrorCode> {
-        if self.header.kind != Kind::Consumer {
+        if self.header.kind != AssignedGroupKind::Consumer {
             return Err(ErrorCode::GroupIdNotFound);
         }
-        let member = |(id, member): (&String, &Member)| ConsumerMember {
+        let member = |(id, member): (&String, &AssignedMember)| ConsumerMember {
             member_id: id.clone(),
             instance_id: member.profile.instance_id.clone(),
             rack_id: member.profile.rack.clone(),
-            member_epoch: member.shown_epoch(),
+            member_epoch: member.reported_epoch(),
             client_id: member.profile.client_id.clone(),
             client_host: member.profile.client_host.clone(),
             subscribed_topic_names: member.profile.topics.iter().cloned().collect(),
             subscribed_topic_regex: member.profile.pattern.clone(),
-            assignment: Assignment { topic_partitions: self.named(image, member.current.assigned.keys()) },
-            target_assignment: Assignment { topic_partitions: self.named(image, &member.target) },
+            assignment: Assignment {
+                topic_partitions: self.to_topic_partitions(image, member.current.assigned.keys()),
+            },
+            target_assignment: Assignment {
+                topic_partitions: self.to_topic_partitions(image, &member.target),
+            },
             member_type: i8::from(!member.is_classic()),
         };
         Ok(ConsumerGroup {
@@ -121,19 +130,19 @@ impl AssignedGroup {
 
     /// Describes the group in the format of DescribeGroups, which Highwater's own commands use for groups of
     /// all types.
-    pub(in super::super) fn described(&self, image: &MetadataImage, now: Instant) -> DescribedGroup {
-        let member = |(id, member): (&String, &Member)| DescribedGroupMember {
+    pub(in super::super) fn describe(&self, image: &MetadataImage, now: Instant) -> DescribedGroup {
+        let member = |(id, member): (&String, &AssignedMember)| DescribedGroupMember {
             member_id: id.clone(),
             group_instance_id: member.profile.instance_id.clone(),
             client_id: member.profile.client_id.clone(),
             client_host: member.profile.client_host.clone(),
             member_assignment: self
-                .classic_assignment(image, &member.current.units().collect::<super::Partitions>()),
-            target_assignment: self.classic_assignment(image, &member.target),
+                .encode_classic_assignment(image, &member.current.units().collect::<super::UnitSet>()),
+            target_assignment: self.encode_classic_assignment(image, &member.target),
             awaited_ms: member
                 .awaited_since
                 .map_or(-1, |since| i64::try_from(now.since(since).as_millis()).unwrap_or(i64::MAX)),
-            is_away: member.current.is_away,
+            is_away: member.current.is_offline,
             ..Default::default()
         };
         DescribedGroup {
@@ -142,19 +151,19 @@ impl AssignedGroup {
             group_type: self.type_name().to_owned(),
             obstacle: self
                 .application
-                .obstacle()
+                .not_ready_status()
                 .filter(|_| !self.is_empty())
-                .map(|it| it.status_detail.clone())
+                .map(|status| status.status_detail.clone())
                 .unwrap_or_default(),
             protocol_type: self.type_name().to_owned(),
-            protocol_data: if self.header.kind == Kind::Streams {
+            protocol_data: if self.header.kind == AssignedGroupKind::Streams {
                 super::streams::ASSIGNOR
             } else {
                 self.assignor()
             }
             .to_owned(),
             members: self.members.iter().map(member).collect(),
-            rebalances: self.history.described(),
+            rebalances: self.history.describe(),
             ..Default::default()
         }
     }

@@ -7,56 +7,57 @@ use highwater_protocol::messages::{
     ConsumerProtocolAssignment, ConsumerProtocolSubscription, GroupMetadataValue, MemberMetadata,
 };
 
-use super::super::classic::{self, CONSUMER, ClassicGroup, ClassicGroupState};
-use super::super::{Group, GroupPlanner, Groups, records};
-use super::classic_members::{classic_profile, embedded, units_of};
-use super::membership::{Beat, JOINS, unknown};
-use super::records::{CurrentAssignment, Header, Kind, Profile, RecordKey};
-use super::{ApiError, AssignedGroup, Environment, Member};
+use super::super::classic::{self, CONSUMER_PROTOCOL_TYPE, ClassicGroup, ClassicGroupState};
+use super::super::{Group, GroupPlanner, GroupTable, records};
+use super::classic_members::{classic_profile, decode_embedded, resolve_partitions};
+use super::membership::{JOIN_EPOCH, MemberHeartbeat, unknown_member};
+use super::records::{AssignedGroupKind, CurrentAssignment, GroupHeader, MemberProfile, RecordKey};
+use super::{ApiError, AssignedGroup, AssignedMember, GroupEnvironment};
 use crate::coordinator::batch_bytes;
 use crate::{guard, planted};
 
 /// The classic assignors whose members need only a list of partitions from the leader, so that an upgrade to a
 /// consumer group can discard the assignment's user data.
-const PLAIN_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];
+const UPGRADABLE_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];
 
 impl GroupPlanner<'_> {
     /// Returns the consumer or streams group that a heartbeat addresses. For a joining member, creates the
     /// group or converts an existing group of another type if necessary.
-    pub(super) fn group_for<'g>(
+    pub(super) fn group_for_heartbeat<'g>(
         &mut self,
-        groups: &'g mut Groups,
-        kind: Kind,
-        beat: &Beat<'_>,
+        groups: &'g mut GroupTable,
+        kind: AssignedGroupKind,
+        heartbeat: &MemberHeartbeat<'_>,
     ) -> Result<&'g mut AssignedGroup, ApiError> {
-        let id = beat.group_id;
+        let id = heartbeat.group_id;
         if groups.get::<AssignedGroup>(id).is_none_or(|group| group.header.kind != kind) {
-            if beat.epoch != JOINS {
-                return Err(unknown(id, beat.member_id));
+            if heartbeat.epoch != JOIN_EPOCH {
+                return Err(unknown_member(id, heartbeat.member_id));
             }
             let mut group = AssignedGroup {
                 id: id.to_owned(),
-                header: Header { kind, ..Header::default() },
+                header: GroupHeader { kind, ..GroupHeader::default() },
                 ..Default::default()
             };
-            let taken =
-                |by: &str| Err((ErrorCode::GroupIdNotFound, format!("The id {id} belongs to a {by} group.")));
-            match groups.any_mut(id) {
+            let id_in_use = |group_type: &str| {
+                Err((ErrorCode::GroupIdNotFound, format!("The id {id} belongs to a {group_type} group.")))
+            };
+            match groups.find_mut(id) {
                 None => {}
-                Some(Group::Share(_)) => return taken("share"),
+                Some(Group::Share(_)) => return id_in_use("share"),
                 Some(Group::Assigned(old)) if !guard!(GroupIdOfOneType, old.is_empty()) => {
-                    return taken(old.type_name());
+                    return id_in_use(old.type_name());
                 }
                 Some(Group::Assigned(old)) => {
                     self.plan.append(RecordKey::Topology.tombstone(id));
                     group.header.epoch = old.header.epoch;
                 }
                 Some(Group::Classic(old)) => {
-                    group.adopt(old, &beat.context.environment)?;
+                    group.adopt_classic_members(old, &heartbeat.context.environment)?;
                     group.history = std::mem::take(&mut old.rebalances);
                 }
             }
-            self.found(&mut group);
+            self.log_new_group(&mut group);
             groups.replace(id, group);
         }
         Ok(groups.get_mut(id).expect("the group existed or was just created"))
@@ -64,18 +65,22 @@ impl GroupPlanner<'_> {
 
     /// Logs a newly created or converted group, and arms the timers of its members. The header record follows
     /// the member records, which take effect only once the header exists.
-    fn found(&mut self, group: &mut AssignedGroup) {
+    fn log_new_group(&mut self, group: &mut AssignedGroup) {
         for (id, member) in &group.members {
             self.plan.append(RecordKey::Profile(id.clone()).record(&group.id, &member.profile));
             self.plan.append(RecordKey::Assignment(id.clone()).record(&group.id, &member.current));
         }
         for id in group.members.keys().cloned().collect::<Vec<_>>() {
-            self.keep_alive(group, &id);
-            self.await_member(group, &id, !group.members[&id].current.revoking.is_empty());
+            self.renew_session(group, &id);
+            self.set_member_awaited(group, &id, !group.members[&id].current.revoking.is_empty());
         }
         match group.is_empty() {
-            true => self.next_epoch(group),
-            false => self.change(group, "", "it changed from the classic protocol to the consumer protocol"),
+            true => self.bump_group_epoch(group),
+            false => self.invalidate_target(
+                group,
+                "",
+                "it changed from the classic protocol to the consumer protocol",
+            ),
         }
         if self.durable.groups.contains_key(&group.id) {
             self.plan.append(records::group_tombstone(&group.id));
@@ -85,22 +90,23 @@ impl GroupPlanner<'_> {
     /// Converts a consumer or streams group into a classic group if it is empty or has only classic members,
     /// and otherwise does nothing. The conversion waits until all members have the same epoch, which becomes
     /// their generation, so that no offset commit is rejected.
-    pub(in super::super) fn downgrade(&mut self, groups: &mut Groups, group_id: &str) {
+    pub(in super::super) fn try_downgrade(&mut self, groups: &mut GroupTable, group_id: &str) {
         let Some(group) = groups.get_mut::<AssignedGroup>(group_id) else { return };
-        let may = group.is_empty() || group.environment.as_ref().is_some_and(|it| it.config.may_downgrade);
-        if !(may && group.members.values().all(Member::is_classic) && group.is_settled()) {
+        let is_allowed = group.is_empty()
+            || group.environment.as_ref().is_some_and(|environment| environment.config.can_downgrade);
+        if !(is_allowed && group.members.values().all(AssignedMember::is_classic) && group.is_reconciled()) {
             return;
         }
-        let value = group.as_classic();
+        let value = group.to_classic_metadata();
         let record = records::group_record(group_id, &value);
         if batch_bytes([&record]) > self.config.append_bytes_max {
             return;
         }
         self.plan.append(record);
-        self.erase(group_id, group.members.keys());
+        self.delete_group_records(group_id, group.members.keys());
         let mut classic = ClassicGroup::from_record(group_id, &value);
         classic.rebalances = std::mem::take(&mut group.history);
-        self.resume(&mut classic, &value);
+        self.resume_classic_group(&mut classic, &value);
         groups.replace(group_id, classic);
     }
 }
@@ -108,21 +114,27 @@ impl GroupPlanner<'_> {
 impl AssignedGroup {
     /// Imports the members of the classic group `old`, with the partitions that they own. Fails if the group
     /// cannot be upgraded in its current state.
-    fn adopt(&mut self, old: &ClassicGroup, environment: &Environment) -> Result<(), ApiError> {
+    fn adopt_classic_members(
+        &mut self,
+        old: &ClassicGroup,
+        environment: &GroupEnvironment,
+    ) -> Result<(), ApiError> {
         self.header.epoch = old.generation.max(0);
-        let refusal = |why: &str| {
+        let rejection = |reason: &str| {
             (
                 ErrorCode::GroupIdNotFound,
-                format!("Group {} has classic members, and {why}. Stop them first.", old.group_id),
+                format!("Group {} has classic members, and {reason}. Stop them first.", old.group_id),
             )
         };
         match old.state {
             ClassicGroupState::Empty => return Ok(()),
-            _ if self.header.kind == Kind::Streams => return Err(refusal("a streams group can have none")),
-            _ if !environment.config.may_upgrade => {
-                return Err(refusal("group.consumer.migration.policy forbids the change"));
+            _ if self.header.kind == AssignedGroupKind::Streams => {
+                return Err(rejection("a streams group can have none"));
             }
-            _ if !old.uses_consumer_protocol() => return Err(refusal("they are no consumers")),
+            _ if !environment.config.can_upgrade => {
+                return Err(rejection("group.consumer.migration.policy forbids the change"));
+            }
+            _ if !old.uses_consumer_protocol() => return Err(rejection("they are no consumers")),
             ClassicGroupState::Stable => {}
             // Partition ownership is only known between rebalances. Clients retry after this error.
             _ => {
@@ -132,71 +144,76 @@ impl AssignedGroup {
                 ));
             }
         }
-        let read =
-            old.members.values().map(|member| Some((member, read_member(member, old.protocol.as_deref()?)?)));
-        let read: Vec<_> =
-            read.collect::<Option<_>>().ok_or_else(|| refusal("their assignor sends data of its own"))?;
-        let free = |group: &Self, topics| {
-            let units = units_of(&environment.image, topics).into_iter();
+        let decoded = old
+            .members
+            .values()
+            .map(|member| Some((member, decode_classic_member(member, old.protocol.as_deref()?)?)));
+        let decoded: Vec<_> = decoded
+            .collect::<Option<_>>()
+            .ok_or_else(|| rejection("their assignor sends data of its own"))?;
+        let unowned = |group: &Self, topics| {
+            let units = resolve_partitions(&environment.image, topics).into_iter();
             units
                 .filter(|unit| group.holders_of(*unit).next().is_none())
                 .map(|unit| (unit, old.generation))
                 .collect()
         };
-        for (member, (profile, _, assignment)) in &read {
-            let (epoch, assigned) = (old.generation, free(self, &assignment.assigned_partitions));
+        for (member, (profile, _, assignment)) in &decoded {
+            let (epoch, assigned) = (old.generation, unowned(self, &assignment.assigned_partitions));
             let current =
                 CurrentAssignment { epoch, previous_epoch: epoch, assigned, ..CurrentAssignment::default() };
             let target = current.units().collect();
-            self.insert(
+            self.insert_member(
                 &member.member_id,
-                Member { profile: profile.clone(), current, target, ..Member::default() },
+                AssignedMember { profile: profile.clone(), current, target, ..AssignedMember::default() },
             );
         }
         // Between the two rounds of a cooperative rebalance, members still own partitions that are assigned to
         // no member.
-        for (member, (_, subscription, _)) in &read {
+        for (member, (_, subscription, _)) in &decoded {
             let owned = planted!(UpgradeKeepsRevoking, &[][..], &subscription.owned_partitions[..]);
-            let revoking = free(self, owned);
-            let mut adopted = self.take(&member.member_id);
+            let revoking = unowned(self, owned);
+            let mut adopted = self.remove_member(&member.member_id);
             adopted.current.revoking = revoking;
-            self.insert(&member.member_id, adopted);
+            self.insert_member(&member.member_id, adopted);
         }
         Ok(())
     }
 
-    fn as_classic(&self) -> GroupMetadataValue {
-        let offers = self
+    fn to_classic_metadata(&self) -> GroupMetadataValue {
+        let protocols = self
             .members
             .values()
             .next()
             .into_iter()
             .flat_map(|member| member.profile.protocols.iter().flatten());
-        let protocol = offers.map(|(name, _)| name).find(|name| self.all_offer(name));
-        let member = |(id, Member { profile, current, .. }): (&String, &Member)| MemberMetadata {
-            member_id: id.clone(),
-            group_instance_id: profile.instance_id.clone(),
-            client_id: profile.client_id.clone(),
-            client_host: profile.client_host.clone(),
-            rebalance_timeout: profile.rebalance_timeout_ms,
-            session_timeout: profile.session_timeout_ms,
-            subscription: profile
-                .protocols
-                .iter()
-                .flatten()
-                .find(|(name, _)| Some(name) == protocol)
-                .map(|(_, it)| it.clone().into())
-                .unwrap_or_default(),
-            assignment: self.classic_assignment(&self.last_image(), current.assigned.keys()),
-        };
+        let protocol =
+            protocols.map(|(name, _)| name).find(|name| self.is_supported_by_classic_members(name));
+        let member =
+            |(id, AssignedMember { profile, current, .. }): (&String, &AssignedMember)| MemberMetadata {
+                member_id: id.clone(),
+                group_instance_id: profile.instance_id.clone(),
+                client_id: profile.client_id.clone(),
+                client_host: profile.client_host.clone(),
+                rebalance_timeout: profile.rebalance_timeout_ms,
+                session_timeout: profile.session_timeout_ms,
+                subscription: profile
+                    .protocols
+                    .iter()
+                    .flatten()
+                    .find(|(name, _)| Some(name) == protocol)
+                    .map(|(_, metadata)| metadata.clone().into())
+                    .unwrap_or_default(),
+                assignment: self.encode_classic_assignment(&self.last_image(), current.assigned.keys()),
+            };
         GroupMetadataValue {
-            protocol_type: CONSUMER.to_owned(),
+            protocol_type: CONSUMER_PROTOCOL_TYPE.to_owned(),
             generation: self.header.epoch - planted!(DowngradeKeepsEpoch, 1, 0),
             protocol: protocol.cloned(),
             // No member knows that it is the leader. A record without a leader makes the group rebalance, also
             // after a failover.
             leader: None,
-            current_state_timestamp: self.header.since_ms,
+            current_state_timestamp: self.header.epoch_start_ms,
             members: self.members.iter().map(member).collect(),
         }
     }
@@ -204,14 +221,14 @@ impl AssignedGroup {
 
 /// Decodes a classic member's subscription and assignment. Returns `None` if either is malformed, or if a
 /// custom assignor relies on user data in the assignment.
-fn read_member(
-    member: &classic::Member,
+fn decode_classic_member(
+    member: &classic::ClassicMember,
     protocol: &str,
-) -> Option<(Profile, ConsumerProtocolSubscription, ConsumerProtocolAssignment)> {
-    let subscription = embedded(&member.metadata_of(Some(protocol)))?;
+) -> Option<(MemberProfile, ConsumerProtocolSubscription, ConsumerProtocolAssignment)> {
+    let subscription = decode_embedded(&member.metadata_of(Some(protocol)))?;
     let assignment: ConsumerProtocolAssignment =
-        if member.assignment.is_empty() { Default::default() } else { embedded(&member.assignment)? };
-    let profile = Profile {
+        if member.assignment.is_empty() { Default::default() } else { decode_embedded(&member.assignment)? };
+    let profile = MemberProfile {
         instance_id: member.group_instance_id.clone(),
         client_id: member.client_id.clone(),
         client_host: member.client_host.clone(),
@@ -219,7 +236,7 @@ fn read_member(
         rebalance_timeout_ms: member.rebalance_timeout_ms,
         ..classic_profile(&subscription, &member.protocols)
     };
-    let is_plain = PLAIN_ASSIGNORS.contains(&protocol)
+    let is_upgradable = UPGRADABLE_ASSIGNORS.contains(&protocol)
         || assignment.user_data.as_ref().is_none_or(bytes::Bytes::is_empty);
-    is_plain.then_some((profile, subscription, assignment))
+    is_upgradable.then_some((profile, subscription, assignment))
 }

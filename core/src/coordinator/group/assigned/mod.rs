@@ -43,29 +43,29 @@ use std::sync::Arc;
 
 use highwater_protocol::{ErrorCode, Uuid};
 
-use super::history::History;
+use super::history::RebalanceHistory;
 use crate::config::AssignedGroupConfig;
 use crate::metadata::MetadataImage;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
-use records::{CurrentAssignment, Header, Kind, PartitionOrTask, Profile, Role};
+use records::{AssignedGroupKind, CurrentAssignment, GroupHeader, MemberProfile, PartitionOrTask, TaskRole};
 
-pub use consumer::{ConsumerAnswer, Matches, Matching};
+pub use consumer::{ConsumerHeartbeatReply, PatternMatcher, PatternMatches};
 pub use records::AssignedDurable;
-pub use streams::StreamsAnswer;
+pub use streams::StreamsHeartbeatReply;
 
 /// Identifies the topic or subtopology to which a partition or task belongs: a topic id, or the index of a
 /// subtopology in its topology.
-type Source = u128;
+type SourceId = u128;
 /// A set of partitions or tasks, such as the assignment of one member.
-type Partitions = SortedSet<PartitionOrTask>;
+type UnitSet = SortedSet<PartitionOrTask>;
 /// An error code and the error message for the client.
 type ApiError = (ErrorCode, String);
 
 /// The cluster metadata and settings that a consumer or streams group needs to compute assignments. Requests
 /// carry them to the coordinator.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Environment {
+pub struct GroupEnvironment {
     /// The metadata image, which supplies the topics and the racks of their replicas.
     pub image: Arc<MetadataImage>,
     /// The group's settings.
@@ -73,7 +73,7 @@ pub struct Environment {
 }
 
 /// Equality is total, because the only floats in a metadata image are quotas, which are finite.
-impl Eq for Environment {}
+impl Eq for GroupEnvironment {}
 
 /// The information that accompanies a consumer or streams heartbeat: the identity of the client, and the
 /// cluster metadata.
@@ -88,17 +88,17 @@ pub struct HeartbeatContext {
     pub member_uuid: Option<Uuid>,
     /// The topics that match the member's subscription pattern. The broker sets this field when it retries a
     /// heartbeat for which the coordinator requested the matches.
-    pub matches: Option<Matches>,
+    pub matches: Option<PatternMatches>,
     /// The cluster metadata and the group's settings.
-    pub environment: Arc<Environment>,
+    pub environment: Arc<GroupEnvironment>,
 }
 
 /// The in-memory state of a consumer group or streams group.
 #[derive(Debug, Default)]
 pub(super) struct AssignedGroup {
     id: String,
-    header: Header,
-    members: SortedMap<String, Member>,
+    header: GroupHeader,
+    members: SortedMap<String, AssignedMember>,
     /// Maps the instance id of each static member to its member id.
     instances: SortedMap<String, String>,
     /// An index of each partition or task with the id of a member that owns it, including members that are
@@ -106,32 +106,32 @@ pub(super) struct AssignedGroup {
     holders: SortedSet<(PartitionOrTask, String)>,
     /// The newest metadata and settings that a member's request supplied. `None` after a failover until the
     /// first such request, and in an empty group.
-    environment: Option<Arc<Environment>>,
+    environment: Option<Arc<GroupEnvironment>>,
     /// The topics that match each subscription pattern, by pattern.
-    patterns: SortedMap<String, Matches>,
-    target: target::Basis,
-    application: streams::Application,
-    history: History,
+    pattern_matches: SortedMap<String, PatternMatches>,
+    target: target::TargetStatus,
+    application: streams::StreamsApplication,
+    history: RebalanceHistory,
 }
 
 /// A member of a consumer group or streams group.
 #[derive(Debug, Default)]
-struct Member {
-    profile: Profile,
+struct AssignedMember {
+    profile: MemberProfile,
     current: CurrentAssignment,
-    target: Partitions,
+    target: UnitSet,
     /// The time since which the group has been waiting for this member to revoke partitions or to rejoin.
     /// `None` if the group is not waiting for the member.
     awaited_since: Option<Instant>,
-    progress: streams::Progress,
+    progress: streams::ChangelogProgress,
 }
 
-impl Member {
+impl AssignedMember {
     const fn is_classic(&self) -> bool {
         self.profile.protocols.is_some()
     }
 
-    fn has_its_target(&self) -> bool {
+    fn has_reached_target(&self) -> bool {
         self.current.revoking.is_empty() && self.current.assigned.keys().eq(&self.target)
     }
 }
@@ -148,32 +148,32 @@ impl AssignedGroup {
     /// Returns Kafka's name for the group's type.
     const fn type_name(&self) -> &'static str {
         match self.header.kind {
-            Kind::Consumer => "consumer",
-            Kind::Streams => "streams",
+            AssignedGroupKind::Consumer => "consumer",
+            AssignedGroupKind::Streams => "streams",
         }
     }
 
     /// Returns whether the group is empty, or the target assignment is up to date and every member has reached
     /// it.
-    fn is_settled(&self) -> bool {
-        let present = || self.members.values().filter(|member| !member.current.is_away);
+    fn is_reconciled(&self) -> bool {
+        let online_members = || self.members.values().filter(|member| !member.current.is_offline);
         self.is_empty()
             || (self.target.is_current
-                && present().all(|member| member.current.epoch == self.header.epoch)
-                && self.members.values().all(Member::has_its_target))
+                && online_members().all(|member| member.current.epoch == self.header.epoch)
+                && self.members.values().all(AssignedMember::has_reached_target))
     }
 
-    fn member_mut(&mut self, member_id: &str) -> &mut Member {
+    fn member_mut(&mut self, member_id: &str) -> &mut AssignedMember {
         self.members.get_mut(member_id).expect("the member was looked up earlier")
     }
 
-    fn insert(&mut self, member_id: &str, member: Member) {
+    fn insert_member(&mut self, member_id: &str, member: AssignedMember) {
         self.instances.extend(member.profile.instance_id.clone().map(|id| (id, member_id.to_owned())));
         self.holders.extend(member.current.units().map(|unit| (unit, member_id.to_owned())));
         self.members.insert(member_id.to_owned(), member);
     }
 
-    fn take(&mut self, member_id: &str) -> Member {
+    fn remove_member(&mut self, member_id: &str) -> AssignedMember {
         let member = self.members.remove(member_id).expect("the member was looked up earlier");
         if let Some(instance_id) = &member.profile.instance_id {
             self.instances.remove(instance_id);
@@ -185,22 +185,22 @@ impl AssignedGroup {
     }
 
     /// Iterates over the role and member id of each member that owns this partition or task, in any role.
-    fn holders_of(&self, unit: PartitionOrTask) -> impl Iterator<Item = (Role, &str)> {
-        let first = unit.with(Role::Active);
+    fn holders_of(&self, unit: PartitionOrTask) -> impl Iterator<Item = (TaskRole, &str)> {
+        let first = unit.with_role(TaskRole::Active);
         let holders = self.holders.range((first, String::new())..);
         holders
-            .take_while(move |(held, _)| held.with(Role::Active) == first)
-            .map(|(held, id)| (held.role, &**id))
+            .take_while(move |(held_unit, _)| held_unit.with_role(TaskRole::Active) == first)
+            .map(|(held_unit, id)| (held_unit.role, &**id))
     }
 }
 
 /// Groups the partition indexes of the `units` that have `role` by their topic or subtopology. `units` must be
 /// sorted.
-fn by_source<'a>(
+fn partitions_by_source<'a>(
     units: impl IntoIterator<Item = &'a PartitionOrTask>,
-    role: Role,
-) -> Vec<(Source, Vec<i32>)> {
-    let mut sources: Vec<(Source, Vec<i32>)> = Vec::new();
+    role: TaskRole,
+) -> Vec<(SourceId, Vec<i32>)> {
+    let mut sources: Vec<(SourceId, Vec<i32>)> = Vec::new();
     for unit in units.into_iter().filter(|unit| unit.role == role) {
         match sources.last_mut() {
             Some((source, partitions)) if *source == unit.source => partitions.push(unit.partition),
@@ -210,6 +210,6 @@ fn by_source<'a>(
     sources
 }
 
-fn invalid<T>(why: &str) -> Result<T, ApiError> {
-    Err((ErrorCode::InvalidRequest, why.to_owned()))
+fn invalid_request<T>(message: &str) -> Result<T, ApiError> {
+    Err((ErrorCode::InvalidRequest, message.to_owned()))
 }

@@ -4,8 +4,8 @@
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{OffsetCommitRequest, OffsetCommitRequestTopic, OffsetFetchRequestGroup};
 
-use super::records::{Kind, PartitionOrTask};
-use super::{AssignedGroup, Member, Source};
+use super::records::{AssignedGroupKind, PartitionOrTask};
+use super::{AssignedGroup, AssignedMember, SourceId};
 use crate::guard;
 use crate::time::Timestamp;
 
@@ -21,17 +21,24 @@ impl AssignedGroup {
         }
         let member = self.members.get(&request.member_id).ok_or(ErrorCode::UnknownMemberId)?;
         let current = &member.current;
-        let has_kept = |topic: &OffsetCommitRequestTopic| {
+        let has_owned_since_epoch = |topic: &OffsetCommitRequestTopic| {
             let source = match self.header.kind {
-                Kind::Consumer => Some(Source::from_be_bytes(topic.topic_id.0)),
-                Kind::Streams => self.application.reader_of(&topic.name),
+                AssignedGroupKind::Consumer => Some(SourceId::from_be_bytes(topic.topic_id.0)),
+                AssignedGroupKind::Streams => self.application.subtopology_reading(&topic.name),
             };
-            let since = |index| current.since(PartitionOrTask::active(source?, index));
-            topic.partitions.iter().all(|it| since(it.partition_index).is_some_and(|since| since <= epoch))
+            let since = |index| current.assigned_epoch(PartitionOrTask::active(source?, index));
+            topic
+                .partitions
+                .iter()
+                .all(|partition| since(partition.partition_index).is_some_and(|since| since <= epoch))
         };
-        let is_owner =
-            epoch == current.epoch || (epoch < current.epoch && request.topics.iter().all(has_kept));
-        if guard!(AssignmentEpoch, is_owner && !current.is_away) { Ok(()) } else { Err(member.stale()) }
+        let is_owner = epoch == current.epoch
+            || (epoch < current.epoch && request.topics.iter().all(has_owned_since_epoch));
+        if guard!(AssignmentEpoch, is_owner && !current.is_offline) {
+            Ok(())
+        } else {
+            Err(member.stale_epoch_error())
+        }
     }
 
     /// Checks the member id and epoch of an OffsetFetch request. The member's previous epoch is also accepted,
@@ -41,30 +48,35 @@ impl AssignedGroup {
             return Ok(());
         };
         let member = self.members.get(member_id).ok_or(ErrorCode::UnknownMemberId)?;
-        let known = member.current.previous_epoch..=member.current.epoch;
-        if guard!(MemberEpoch, known.contains(&request.member_epoch)) { Ok(()) } else { Err(member.stale()) }
+        let accepted_epochs = member.current.previous_epoch..=member.current.epoch;
+        if guard!(MemberEpoch, accepted_epochs.contains(&request.member_epoch)) {
+            Ok(())
+        } else {
+            Err(member.stale_epoch_error())
+        }
     }
 
     /// Returns whether a member may be reading `topic`. A pattern that has not been matched yet counts as
     /// matching every topic.
     pub(in super::super) fn is_subscribed_to(&self, topic: &str) -> bool {
-        let fits = |pattern: &String| {
-            self.patterns.get(pattern).is_none_or(|matches| matches.topics.contains(topic))
+        let may_match = |pattern: &String| {
+            self.pattern_matches.get(pattern).is_none_or(|matches| matches.topics.contains(topic))
         };
-        let reads = |member: &Member| {
-            member.profile.topics.contains(topic) || member.profile.pattern.as_ref().is_some_and(fits)
+        let is_subscriber = |member: &AssignedMember| {
+            member.profile.topics.contains(topic) || member.profile.pattern.as_ref().is_some_and(may_match)
         };
-        self.members.values().any(reads) || (!self.is_empty() && self.application.reader_of(topic).is_some())
+        self.members.values().any(is_subscriber)
+            || (!self.is_empty() && self.application.subtopology_reading(topic).is_some())
     }
 
     /// Returns the time at which the group became empty, or `None` if it has members.
     pub(in super::super) fn empty_since(&self) -> Option<Timestamp> {
-        self.is_empty().then_some(Timestamp(self.header.since_ms))
+        self.is_empty().then_some(Timestamp(self.header.epoch_start_ms))
     }
 }
 
-impl Member {
-    const fn stale(&self) -> ErrorCode {
+impl AssignedMember {
+    const fn stale_epoch_error(&self) -> ErrorCode {
         if self.is_classic() { ErrorCode::IllegalGeneration } else { ErrorCode::StaleMemberEpoch }
     }
 }

@@ -3,16 +3,16 @@
 //! ones as other members release them.
 
 use super::super::{GroupEvent, GroupPlanner, GroupTimer};
-use super::records::{CurrentAssignment, PartitionOrTask, RecordKey, Role};
-use super::{AssignedGroup, Member, Partitions};
+use super::records::{CurrentAssignment, PartitionOrTask, RecordKey, TaskRole};
+use super::{AssignedGroup, AssignedMember, UnitSet};
 use crate::time::from_millis;
 use crate::{guard, planted};
 
-impl Member {
+impl AssignedMember {
     /// Returns whether the member should retain `unit` under its target assignment. A standby or warm-up copy
     /// is retained until the member receives the active task, so that the state is not rebuilt.
-    fn keeps(&self, unit: PartitionOrTask) -> bool {
-        let task = unit.with(Role::Active);
+    fn should_retain(&self, unit: PartitionOrTask) -> bool {
+        let task = unit.with_role(TaskRole::Active);
         self.target.contains(&unit)
             || (self.target.contains(&task) && !self.current.assigned.contains_key(&task))
     }
@@ -20,10 +20,11 @@ impl Member {
 
 /// Returns whether the partitions or tasks that a member reports as `owned` include `unit`. A reported copy
 /// also counts for the active task, because the member may have missed the response that promoted the copy.
-fn claims(owned: &Partitions, unit: PartitionOrTask) -> bool {
-    let names_a_copy =
-        || [Role::Standby, Role::Warmup].into_iter().any(|role| owned.contains(&unit.with(role)));
-    owned.contains(&unit) || (unit.role == Role::Active && names_a_copy())
+fn reports_owning(owned: &UnitSet, unit: PartitionOrTask) -> bool {
+    let reports_copy = || {
+        [TaskRole::Standby, TaskRole::Warmup].into_iter().any(|role| owned.contains(&unit.with_role(role)))
+    };
+    owned.contains(&unit) || (unit.role == TaskRole::Active && reports_copy())
 }
 
 impl AssignedGroup {
@@ -35,7 +36,7 @@ impl AssignedGroup {
         let mut others = self.holders_of(unit).filter(|(_, holder)| *holder != member_id);
         let is_taken = others.any(|(role, holder)| {
             let is_same_process = planted!(OneCopyPerProcess, false, process(holder) == process(member_id));
-            (role, unit.role) == (Role::Active, Role::Active) || is_same_process
+            (role, unit.role) == (TaskRole::Active, TaskRole::Active) || is_same_process
         });
         guard!(PartitionReleased, !is_taken)
     }
@@ -43,11 +44,11 @@ impl AssignedGroup {
     /// Revokes the tasks of `member` of which another member in the same process already has a copy. This
     /// happens when a static member returns in another process. The caller must have removed `member` from the
     /// group.
-    pub(super) fn revoke_tasks_of_its_process(&self, member: &mut Member) {
-        let is_in_its_process =
+    pub(super) fn revoke_colocated_tasks(&self, member: &mut AssignedMember) {
+        let is_in_same_process =
             |holder: &str| self.members[holder].profile.process_id == member.profile.process_id;
         let is_shared =
-            |unit: &PartitionOrTask| self.holders_of(*unit).any(|(_, holder)| is_in_its_process(holder));
+            |unit: &PartitionOrTask| self.holders_of(*unit).any(|(_, holder)| is_in_same_process(holder));
         let shared = member.current.assigned.take_if(|unit, _| is_shared(unit));
         member.current.revoking.extend(shared);
     }
@@ -55,21 +56,24 @@ impl AssignedGroup {
     /// Computes the member's assignment after its next reconciliation step, or returns `None` if no step is
     /// possible or needed. `owned` contains the partitions or tasks that the member reports as its own, if it
     /// sent a list.
-    pub(super) fn next_holdings(
+    pub(super) fn next_assignment(
         &self,
         member_id: &str,
-        owned: Option<&Partitions>,
+        owned: Option<&UnitSet>,
     ) -> Option<CurrentAssignment> {
         let (member, epoch) = (&self.members[member_id], self.header.epoch);
-        let owns_any = |current: &CurrentAssignment| {
+        let owns_revoked = |current: &CurrentAssignment| {
             // A member that omits the list still owns everything that it owned before.
             let owns = |unit: &PartitionOrTask| {
-                owned.map_or(planted!(SilenceReleasesNothing, false, true), |owned| claims(owned, *unit))
+                owned.map_or(planted!(SilenceReleasesNothing, false, true), |owned| {
+                    reports_owning(owned, *unit)
+                })
             };
             current.revoking.keys().any(owns)
         };
-        let is_done = member.current.epoch == epoch && !member.current.is_away && member.has_its_target();
-        if is_done || owns_any(&member.current) {
+        let is_reconciled =
+            member.current.epoch == epoch && !member.current.is_offline && member.has_reached_target();
+        if is_reconciled || owns_revoked(&member.current) {
             return None;
         }
         let (assigned, revoking) = member
@@ -77,9 +81,9 @@ impl AssignedGroup {
             .assigned
             .iter()
             .map(|(unit, since)| (*unit, *since))
-            .partition(|(unit, _)| member.keeps(*unit));
-        let mut next = CurrentAssignment { assigned, revoking, is_away: false, ..member.current };
-        if owns_any(&next) {
+            .partition(|(unit, _)| member.should_retain(*unit));
+        let mut next = CurrentAssignment { assigned, revoking, is_offline: false, ..member.current };
+        if owns_revoked(&next) {
             // A commit with the member's current epoch is valid for any partition, so all revoked partitions
             // are released together when the member leaves that epoch.
             next.revoking.extend(&member.current.revoking);
@@ -89,8 +93,8 @@ impl AssignedGroup {
         next.epoch = epoch;
         for unit in &member.target {
             if !next.assigned.contains_key(unit) && self.is_free_for(member_id, *unit) {
-                next.assigned.remove(&unit.with(Role::Standby));
-                next.assigned.remove(&unit.with(Role::Warmup));
+                next.assigned.remove(&unit.with_role(TaskRole::Standby));
+                next.assigned.remove(&unit.with_role(TaskRole::Warmup));
                 next.assigned.insert(*unit, epoch);
             }
         }
@@ -105,44 +109,49 @@ impl GroupPlanner<'_> {
         &mut self,
         group: &mut AssignedGroup,
         member_id: &str,
-        named_epoch: i32,
-        owned: Option<&Partitions>,
+        reported_epoch: i32,
+        owned: Option<&UnitSet>,
     ) -> bool {
         self.refresh_target(group);
-        let held = &group.members[member_id].current;
-        let mut is_news =
-            named_epoch != held.epoch || owned.is_some_and(|owned| !held.assigned.keys().eq(owned));
-        if let Some(mut next) = group.next_holdings(member_id, owned) {
-            is_news |= next.assigned != held.assigned;
-            if next.epoch != held.epoch {
-                next.previous_epoch = if named_epoch > 0 { named_epoch } else { held.epoch };
+        let current = &group.members[member_id].current;
+        let mut needs_assignment =
+            reported_epoch != current.epoch || owned.is_some_and(|owned| !current.assigned.keys().eq(owned));
+        if let Some(mut next) = group.next_assignment(member_id, owned) {
+            needs_assignment |= next.assigned != current.assigned;
+            if next.epoch != current.epoch {
+                next.previous_epoch = if reported_epoch > 0 { reported_epoch } else { current.epoch };
             }
-            self.hold(group, member_id, next);
+            self.set_assignment(group, member_id, next);
             // The member has completed its step, so any further revocation starts a new rebalance timeout.
-            self.await_member(group, member_id, false);
+            self.set_member_awaited(group, member_id, false);
         }
-        self.await_member(group, member_id, !group.members[member_id].current.revoking.is_empty());
-        if group.history.is_open() && group.is_settled() {
-            group.history.settle(self.now.wall);
+        self.set_member_awaited(group, member_id, !group.members[member_id].current.revoking.is_empty());
+        if group.history.is_rebalancing() && group.is_reconciled() {
+            group.history.record_completion(self.now.wall);
             let (epoch, members) = (group.header.epoch, group.members.len());
-            self.plan.event(GroupEvent::Settled { group_id: group.id.clone(), epoch, members });
+            self.plan.log_event(GroupEvent::Reconciled { group_id: group.id.clone(), epoch, members });
         }
-        is_news
+        needs_assignment
     }
 
     /// Immediately releases the partitions or tasks that an offline static member must give up. The member is
     /// not consuming, so the group does not wait for a confirmation.
-    pub(super) fn release_for_absent(&mut self, group: &mut AssignedGroup, member_id: &str) {
+    pub(super) fn revoke_from_offline_member(&mut self, group: &mut AssignedGroup, member_id: &str) {
         let member = &group.members[member_id];
         let mut current = member.current.clone();
         current.revoking.clear();
-        current.assigned.retain(|unit, _| member.keeps(*unit));
-        self.hold(group, member_id, current);
-        self.await_member(group, member_id, false);
+        current.assigned.retain(|unit, _| member.should_retain(*unit));
+        self.set_assignment(group, member_id, current);
+        self.set_member_awaited(group, member_id, false);
     }
 
     /// Sets a member's current assignment, and logs it if it changed.
-    pub(super) fn hold(&mut self, group: &mut AssignedGroup, member_id: &str, current: CurrentAssignment) {
+    pub(super) fn set_assignment(
+        &mut self,
+        group: &mut AssignedGroup,
+        member_id: &str,
+        current: CurrentAssignment,
+    ) {
         let old = &group.members[member_id].current;
         if *old == current {
             return;
@@ -151,19 +160,24 @@ impl GroupPlanner<'_> {
         if (&old.assigned, &old.revoking) == (&current.assigned, &current.revoking) {
             group.member_mut(member_id).current = current;
         } else {
-            let member = group.take(member_id);
-            group.insert(member_id, Member { current, ..member });
-            group.application.touch();
+            let member = group.remove_member(member_id);
+            group.insert_member(member_id, AssignedMember { current, ..member });
+            group.application.record_change();
         }
     }
 
     /// Starts or stops waiting for a member to revoke partitions or to rejoin, by arming or cancelling its
     /// rebalance timeout.
-    pub(super) fn await_member(&mut self, group: &mut AssignedGroup, member_id: &str, is_awaited: bool) {
+    pub(super) fn set_member_awaited(
+        &mut self,
+        group: &mut AssignedGroup,
+        member_id: &str,
+        is_awaited: bool,
+    ) {
         if group.members[member_id].awaited_since.is_some() == is_awaited {
             return;
         }
-        let timer = GroupTimer::Release { group_id: group.id.clone(), member_id: member_id.to_owned() };
+        let timer = GroupTimer::Reconcile { group_id: group.id.clone(), member_id: member_id.to_owned() };
         let member = group.member_mut(member_id);
         member.awaited_since = is_awaited.then_some(self.now.mono);
         match is_awaited {

@@ -8,15 +8,15 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::Source;
-use crate::coordinator::{Record, ReplayError};
+use super::SourceId;
+use crate::coordinator::{CoordinatorRecord, ReplayError};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Timestamp;
 
 /// The record type of consumer and streams groups in `__consumer_offsets`. The value is far from Kafka's types,
 /// which count up from 0.
-pub(in super::super) const TYPE: i16 = 10_000;
-const VERSION: i16 = 0;
+pub(in super::super) const RECORD_TYPE: i16 = 10_000;
+const VALUE_VERSION: i16 = 0;
 
 /// The part of a record's key that identifies the record within its group. The strings are member ids.
 #[derive(Debug, Serialize, Deserialize)]
@@ -28,7 +28,7 @@ pub(super) enum RecordKey {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Kind {
+pub(super) enum AssignedGroupKind {
     #[default]
     Consumer,
     Streams,
@@ -37,16 +37,16 @@ pub(super) enum Kind {
 /// The record that stores the type and epoch of a consumer or streams group. The group exists exactly as long
 /// as this record does.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Header {
-    pub(super) kind: Kind,
+pub(super) struct GroupHeader {
+    pub(super) kind: AssignedGroupKind,
     pub(super) epoch: i32,
     /// The time at which the group epoch started, in milliseconds since the Unix epoch.
-    pub(super) since_ms: i64,
+    pub(super) epoch_start_ms: i64,
 }
 
 /// The logged description of a group member, taken from its requests: identity, timeouts and subscription.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Profile {
+pub(super) struct MemberProfile {
     pub(super) instance_id: Option<String>,
     pub(super) rack: Option<String>,
     pub(super) client_id: String,
@@ -69,7 +69,7 @@ pub(super) struct Profile {
 /// The role in which a member has a task: running it, or maintaining a copy of its state. Partitions of
 /// consumer groups are always `Active`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) enum Role {
+pub(super) enum TaskRole {
     Active,
     Standby,
     Warmup,
@@ -78,27 +78,27 @@ pub(super) enum Role {
 /// The unit of assignment: a partition of a topic, or a task of a subtopology.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct PartitionOrTask {
-    pub(super) source: Source,
+    pub(super) source: SourceId,
     pub(super) partition: i32,
-    pub(super) role: Role,
+    pub(super) role: TaskRole,
 }
 
 impl PartitionOrTask {
-    pub(super) const fn active(source: Source, partition: i32) -> Self {
-        Self { source, partition, role: Role::Active }
+    pub(super) const fn active(source: SourceId, partition: i32) -> Self {
+        Self { source, partition, role: TaskRole::Active }
     }
 
-    pub(super) const fn of_topic(id: [u8; 16], partition: i32) -> Self {
-        Self::active(Source::from_be_bytes(id), partition)
+    pub(super) const fn from_topic_id(id: [u8; 16], partition: i32) -> Self {
+        Self::active(SourceId::from_be_bytes(id), partition)
     }
 
-    pub(super) const fn with(self, role: Role) -> Self {
+    pub(super) const fn with_role(self, role: TaskRole) -> Self {
         Self { role, ..self }
     }
 }
 
 /// A member's partitions or tasks, each with the epoch in which it was assigned to the member (KIP-1251).
-pub(super) type Held = SortedMap<PartitionOrTask, i32>;
+pub(super) type AssignedUnits = SortedMap<PartitionOrTask, i32>;
 
 /// The epoch and assignment that the coordinator has given to a member, including the partitions or tasks that
 /// the member must still revoke.
@@ -109,11 +109,11 @@ pub(super) struct CurrentAssignment {
     /// responses were lost.
     pub(super) previous_epoch: i32,
     /// Whether the member is a static member that has left temporarily (epoch -2) and is expected to return.
-    pub(super) is_away: bool,
-    #[serde(with = "each_source_once")]
-    pub(super) assigned: Held,
-    #[serde(with = "each_source_once")]
-    pub(super) revoking: Held,
+    pub(super) is_offline: bool,
+    #[serde(with = "grouped_by_source")]
+    pub(super) assigned: AssignedUnits,
+    #[serde(with = "grouped_by_source")]
+    pub(super) revoking: AssignedUnits,
 }
 
 impl CurrentAssignment {
@@ -123,30 +123,35 @@ impl CurrentAssignment {
 
     /// Returns the epoch in which `unit` was assigned to the member, or `None` if the member neither has nor is
     /// revoking it.
-    pub(super) fn since(&self, unit: PartitionOrTask) -> Option<i32> {
+    pub(super) fn assigned_epoch(&self, unit: PartitionOrTask) -> Option<i32> {
         self.assigned.get(&unit).or_else(|| self.revoking.get(&unit)).copied()
     }
 }
 
 /// Serializes [`AssignedUnits`] grouped by topic or subtopology, so that each source id is written only once.
-mod each_source_once {
-    use super::{Deserialize, Held, PartitionOrTask, Role, Serialize, SortedMap, Source};
+mod grouped_by_source {
+    use super::{AssignedUnits, Deserialize, PartitionOrTask, Serialize, SortedMap, SourceId, TaskRole};
 
-    type Sources = SortedMap<Source, Vec<(i32, Role, i32)>>;
+    type UnitsBySource = SortedMap<SourceId, Vec<(i32, TaskRole, i32)>>;
 
-    pub(super) fn serialize<S: serde::Serializer>(held: &Held, to: S) -> Result<S::Ok, S::Error> {
-        let mut sources = Sources::new();
-        for (unit, since) in held {
-            sources.entry(unit.source).or_default().push((unit.partition, unit.role, *since));
+    pub(super) fn serialize<S: serde::Serializer>(
+        units: &AssignedUnits,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        let mut sources = UnitsBySource::new();
+        for (unit, epoch) in units {
+            sources.entry(unit.source).or_default().push((unit.partition, unit.role, *epoch));
         }
-        sources.serialize(to)
+        sources.serialize(serializer)
     }
 
-    pub(super) fn deserialize<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Held, D::Error> {
-        let units = Sources::deserialize(from)?.into_iter().flat_map(|(source, units)| {
+    pub(super) fn deserialize<'de, D: serde::Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<AssignedUnits, D::Error> {
+        let units = UnitsBySource::deserialize(deserializer)?.into_iter().flat_map(|(source, units)| {
             units
                 .into_iter()
-                .map(move |(partition, role, since)| (PartitionOrTask { source, partition, role }, since))
+                .map(move |(partition, role, epoch)| (PartitionOrTask { source, partition, role }, epoch))
         });
         Ok(units.collect())
     }
@@ -156,10 +161,10 @@ mod each_source_once {
 /// records in any order.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AssignedDurable {
-    pub(super) header: Option<Header>,
+    pub(super) header: Option<GroupHeader>,
     /// The topology of a streams group, encoded as a 16-bit version followed by the wire format.
     pub(super) topology: Option<Vec<u8>>,
-    pub(super) profiles: SortedMap<String, Profile>,
+    pub(super) profiles: SortedMap<String, MemberProfile>,
     pub(super) current: SortedMap<String, CurrentAssignment>,
 }
 
@@ -172,17 +177,17 @@ impl AssignedDurable {
 
     /// Returns a member's epoch and the partitions of a topic that it owns or is still revoking, or `None` for
     /// an unknown member. The simulator uses this for oracle O56.
-    pub fn holdings(&self, member_id: &str, topic_id: [u8; 16]) -> Option<(i32, Vec<i32>)> {
+    pub fn owned_partitions(&self, member_id: &str, topic_id: [u8; 16]) -> Option<(i32, Vec<i32>)> {
         let current = self.current.get(member_id)?;
-        let of_topic = current.units().filter(|unit| unit.source == Source::from_be_bytes(topic_id));
-        Some((current.epoch, of_topic.map(|unit| unit.partition).collect()))
+        let topic_units = current.units().filter(|unit| unit.source == SourceId::from_be_bytes(topic_id));
+        Some((current.epoch, topic_units.map(|unit| unit.partition).collect()))
     }
 
     /// Returns the records that remove all members and start a new epoch at `now`. Returns no records if the
     /// group is already empty.
-    pub(in super::super) fn remove_members(&self, group_id: &str, now: Timestamp) -> Vec<Record> {
+    pub(in super::super) fn remove_members(&self, group_id: &str, now: Timestamp) -> Vec<CoordinatorRecord> {
         let Some(header) = self.header.filter(|_| !self.profiles.is_empty()) else { return Vec::new() };
-        let header = Header { epoch: header.epoch.saturating_add(1), since_ms: now.0, ..header };
+        let header = GroupHeader { epoch: header.epoch.saturating_add(1), epoch_start_ms: now.0, ..header };
         let assignments = self.current.keys().cloned().map(RecordKey::Assignment);
         let profiles = self.profiles.keys().cloned().map(RecordKey::Profile);
         let tombstones = assignments.chain(profiles).map(|key| key.tombstone(group_id));
@@ -192,10 +197,10 @@ impl AssignedDurable {
 
 pub(in super::super) fn replay(
     groups: &mut SortedMap<String, AssignedDurable>,
-    record: &Record,
+    record: &CoordinatorRecord,
 ) -> Result<(), ReplayError> {
-    fn value<T: DeserializeOwned>(record: &Record) -> Result<Option<T>, ReplayError> {
-        record.value.as_ref().map(|bytes| decode(VERSION, bytes)).transpose()
+    fn value<T: DeserializeOwned>(record: &CoordinatorRecord) -> Result<Option<T>, ReplayError> {
+        record.value.as_ref().map(|bytes| decode(VALUE_VERSION, bytes)).transpose()
     }
     fn set<T>(members: &mut SortedMap<String, T>, id: String, value: Option<T>) {
         match value {
@@ -203,9 +208,9 @@ pub(in super::super) fn replay(
             None => members.remove(&id),
         };
     }
-    let (group_id, part): (String, RecordKey) = decode(TYPE, &record.key)?;
+    let (group_id, key): (String, RecordKey) = decode(RECORD_TYPE, &record.key)?;
     let group = groups.entry(group_id.clone()).or_default();
-    match part {
+    match key {
         RecordKey::Header => group.header = value(record)?,
         RecordKey::Topology => group.topology = value(record)?,
         RecordKey::Profile(id) => set(&mut group.profiles, id, value(record)?),
@@ -218,12 +223,12 @@ pub(in super::super) fn replay(
 }
 
 impl RecordKey {
-    pub(super) fn record(self, group_id: &str, value: &impl Serialize) -> Record {
-        Record { value: Some(encode(VERSION, value)), ..self.tombstone(group_id) }
+    pub(super) fn record(self, group_id: &str, value: &impl Serialize) -> CoordinatorRecord {
+        CoordinatorRecord { value: Some(encode(VALUE_VERSION, value)), ..self.tombstone(group_id) }
     }
 
-    pub(super) fn tombstone(self, group_id: &str) -> Record {
-        Record { key: encode(TYPE, &(group_id, self)), value: None }
+    pub(super) fn tombstone(self, group_id: &str) -> CoordinatorRecord {
+        CoordinatorRecord { key: encode(RECORD_TYPE, &(group_id, self)), value: None }
     }
 }
 
@@ -241,10 +246,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_format_stays() {
-        let assigned = Held::from([
+    fn the_record_format_is_stable() {
+        let assigned = AssignedUnits::from([
             (PartitionOrTask::active(9, 1), 2),
-            (PartitionOrTask::active(9, 3).with(Role::Warmup), 4),
+            (PartitionOrTask::active(9, 3).with_role(TaskRole::Warmup), 4),
         ]);
         let current =
             CurrentAssignment { epoch: 4, previous_epoch: 3, assigned, ..CurrentAssignment::default() };
@@ -252,9 +257,12 @@ mod tests {
         assert_eq!(record.key, b"\x27\x10\x01g\x03\x01m"[..]);
         assert_eq!(record.value.unwrap(), [0, 0, 8, 6, 0, 1, 9, 2, 2, 0, 4, 6, 2, 8, 0][..]);
         assert_eq!(
-            encode(VERSION, &Header { kind: Kind::Streams, epoch: 2, since_ms: 3 }),
+            encode(
+                VALUE_VERSION,
+                &GroupHeader { kind: AssignedGroupKind::Streams, epoch: 2, epoch_start_ms: 3 }
+            ),
             [0, 0, 1, 4, 6][..]
         );
-        assert_eq!(encode(VERSION, &Profile::default()).len(), 15);
+        assert_eq!(encode(VALUE_VERSION, &MemberProfile::default()).len(), 15);
     }
 }

@@ -1,8 +1,8 @@
 //! The audit of classic groups: which state must survive a failover, and which timers must be armed.
 
 use super::super::GroupTimer;
-use super::super::audit::{same, session};
-use super::{ClassicGroup, ClassicGroupState, Member};
+use super::super::audit::{check_equal, session_timer};
+use super::{ClassicGroup, ClassicGroupState, ClassicMember};
 
 impl ClassicGroup {
     /// Compares this group with the one `reloaded` from the log, and describes the first difference in the
@@ -23,8 +23,8 @@ impl ClassicGroup {
             // failover.
             pending_join: _,
             pending_sync: _,
-            joined: _,
-            offers: _,
+            joined_count: _,
+            protocol_counts: _,
             rebalances: _,
         } = self;
         match state {
@@ -32,37 +32,39 @@ impl ClassicGroup {
                 return Ok(());
             }
             // The retention period of an empty group's offsets starts at this timestamp.
-            ClassicGroupState::Empty => same("state_timestamp", state_timestamp, &reloaded.state_timestamp)?,
+            ClassicGroupState::Empty => {
+                check_equal("state_timestamp", state_timestamp, &reloaded.state_timestamp)?
+            }
             ClassicGroupState::Stable => {}
         }
-        same("state", state, &reloaded.state)?;
-        same("generation", generation, &reloaded.generation)?;
-        same("protocol_type", protocol_type, &reloaded.protocol_type)?;
-        same("protocol", protocol, &reloaded.protocol)?;
-        same("leader", leader, &reloaded.leader)?;
-        same("static_members", static_members, &reloaded.static_members)?;
-        same("subscribed_topics", subscribed_topics, &reloaded.subscribed_topics)?;
+        check_equal("state", state, &reloaded.state)?;
+        check_equal("generation", generation, &reloaded.generation)?;
+        check_equal("protocol_type", protocol_type, &reloaded.protocol_type)?;
+        check_equal("protocol", protocol, &reloaded.protocol)?;
+        check_equal("leader", leader, &reloaded.leader)?;
+        check_equal("static_members", static_members, &reloaded.static_members)?;
+        check_equal("subscribed_topics", subscribed_topics, &reloaded.subscribed_topics)?;
 
-        same("the number of members", &members.len(), &reloaded.members.len())?;
+        check_equal("the number of members", &members.len(), &reloaded.members.len())?;
         let mut pairs = members.values().zip(reloaded.members.values());
-        pairs.try_for_each(|(held, reloaded)| held.compare(reloaded, protocol.as_deref()))
+        pairs.try_for_each(|(live, reloaded)| live.compare(reloaded, protocol.as_deref()))
     }
 
     /// Returns the timers that must be armed for this group. If one were missing, a dead client could block the
     /// group forever.
-    pub(in super::super) fn deadlines(&self) -> impl Iterator<Item = GroupTimer> {
+    pub(in super::super) fn required_timers(&self) -> impl Iterator<Item = GroupTimer> {
         let group_id = self.group_id.clone();
-        let of_group = match self.state {
+        let group_timer = match self.state {
             ClassicGroupState::PreparingRebalance { .. } => Some(GroupTimer::Join { group_id }),
             _ => (!self.pending_sync.is_empty()).then_some(GroupTimer::Sync { group_id }),
         };
-        let silent = self.members.values().filter(|member| !member.is_waiting());
-        let member_ids = silent.map(|member| &member.member_id).chain(&self.pending_join);
-        member_ids.map(|member_id| session(&self.group_id, member_id)).chain(of_group)
+        let not_waiting = self.members.values().filter(|member| !member.is_waiting());
+        let member_ids = not_waiting.map(|member| &member.member_id).chain(&self.pending_join);
+        member_ids.map(|member_id| session_timer(&self.group_id, member_id)).chain(group_timer)
     }
 }
 
-impl Member {
+impl ClassicMember {
     fn compare(&self, reloaded: &Self, protocol: Option<&str>) -> Result<(), String> {
         let Self {
             member_id,
@@ -74,17 +76,17 @@ impl Member {
             assignment,
             is_new,
             protocols: _,
-            join: _,
-            sync: _,
+            parked_join: _,
+            parked_sync: _,
         } = self;
-        same("member_id", member_id, &reloaded.member_id)?;
-        same("group_instance_id", group_instance_id, &reloaded.group_instance_id)?;
-        same("client_id", client_id, &reloaded.client_id)?;
-        same("client_host", client_host, &reloaded.client_host)?;
-        same("rebalance_timeout_ms", rebalance_timeout_ms, &reloaded.rebalance_timeout_ms)?;
-        same("session_timeout_ms", session_timeout_ms, &reloaded.session_timeout_ms)?;
-        same("assignment", assignment, &reloaded.assignment)?;
-        same("is_new", is_new, &reloaded.is_new)?;
-        same("the subscription", &self.metadata_of(protocol), &reloaded.metadata_of(protocol))
+        check_equal("member_id", member_id, &reloaded.member_id)?;
+        check_equal("group_instance_id", group_instance_id, &reloaded.group_instance_id)?;
+        check_equal("client_id", client_id, &reloaded.client_id)?;
+        check_equal("client_host", client_host, &reloaded.client_host)?;
+        check_equal("rebalance_timeout_ms", rebalance_timeout_ms, &reloaded.rebalance_timeout_ms)?;
+        check_equal("session_timeout_ms", session_timeout_ms, &reloaded.session_timeout_ms)?;
+        check_equal("assignment", assignment, &reloaded.assignment)?;
+        check_equal("is_new", is_new, &reloaded.is_new)?;
+        check_equal("the subscription", &self.metadata_of(protocol), &reloaded.metadata_of(protocol))
     }
 }

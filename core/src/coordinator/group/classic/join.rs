@@ -6,8 +6,8 @@ use highwater_protocol::messages::{JoinGroupRequest, JoinGroupResponse, SyncGrou
 
 use super::super::assigned::AssignedGroup;
 use super::super::records::STRING_BYTES_MAX;
-use super::super::{GroupPlanner, GroupReply, Groups, JoinContext, records};
-use super::{ClassicGroup, ClassicGroupState, Member};
+use super::super::{GroupPlanner, GroupReply, GroupTable, JoinContext, records};
+use super::{ClassicGroup, ClassicGroupState, ClassicMember};
 use crate::coordinator::batch_bytes;
 use crate::ids::Token;
 
@@ -21,29 +21,29 @@ const SKIP_ASSIGNMENT_VERSION: i16 = 9;
 const INSTANCE_ID_BYTES_MAX: usize = 249;
 
 /// Returns the text of a rebalance `cause`, followed by the `reason` from the client's request if there is one.
-pub(super) fn with_reason(what: &str, reason: Option<&str>) -> String {
+pub(super) fn with_reason(cause: &str, reason: Option<&str>) -> String {
     match reason.filter(|reason| !reason.is_empty()) {
-        Some(reason) => format!("{what}; the client says: {reason}"),
-        None => what.to_owned(),
+        Some(reason) => format!("{cause}; the client says: {reason}"),
+        None => cause.to_owned(),
     }
 }
 
 /// A JoinGroup request with its reply token and the information about its client.
-struct Join<'a> {
+struct JoinAttempt<'a> {
     token: Token,
     context: &'a JoinContext,
     request: JoinGroupRequest,
 }
 
-impl Join<'_> {
+impl JoinAttempt<'_> {
     /// Returns the text of a rebalance `cause`, followed by the reason from this JoinGroup request if there is
     /// one.
-    fn cause(&self, what: &str) -> String {
-        with_reason(what, self.request.reason.as_deref())
+    fn cause(&self, cause: &str) -> String {
+        with_reason(cause, self.request.reason.as_deref())
     }
 
-    fn member(&self, member_id: String) -> Member {
-        Member {
+    fn to_member(&self, member_id: String) -> ClassicMember {
+        ClassicMember {
             member_id,
             group_instance_id: self.request.group_instance_id.clone(),
             client_id: self.context.client_id.clone(),
@@ -53,8 +53,8 @@ impl Join<'_> {
             protocols: self.request.protocols.clone(),
             assignment: Default::default(),
             is_new: true,
-            join: None,
-            sync: None,
+            parked_join: None,
+            parked_sync: None,
         }
     }
 }
@@ -71,47 +71,47 @@ impl GroupPlanner<'_> {
     /// Plans a JoinGroup request.
     pub(in super::super) fn join(
         &mut self,
-        groups: &mut Groups,
+        groups: &mut GroupTable,
         token: Token,
         context: &JoinContext,
         mut request: JoinGroupRequest,
     ) {
         if let Err(error) = self.check_join(&request) {
-            return self.refuse_join(token, &request.member_id, error);
+            return self.reject_join(token, &request.member_id, error);
         }
         if request.rebalance_timeout_ms < 0 {
             // Version 0 has no rebalance timeout.
             request.rebalance_timeout_ms = request.session_timeout_ms;
         }
-        forget_repeated(&mut request);
+        dedup_protocols(&mut request);
         let group_id = request.group_id.clone();
         let is_unknown = request.member_id.is_empty();
         match groups.get_mut::<AssignedGroup>(&group_id) {
             Some(group) if !group.is_empty() => {
-                let answer = self
+                let response = self
                     .join_assigned(group, context, &request)
-                    .unwrap_or_else(|error| refusal(&request.member_id, error));
-                return self.plan.reply_committed(token, GroupReply::JoinGroup(answer));
+                    .unwrap_or_else(|error| join_rejection(&request.member_id, error));
+                return self.plan.reply_after_commit(token, GroupReply::JoinGroup(response));
             }
-            Some(_) => self.downgrade(groups, &group_id),
+            Some(_) => self.try_downgrade(groups, &group_id),
             None => {}
         }
         if groups.get::<ClassicGroup>(&group_id).is_none() && !is_unknown {
-            return self.refuse_join(token, &request.member_id, ErrorCode::UnknownMemberId);
+            return self.reject_join(token, &request.member_id, ErrorCode::UnknownMemberId);
         }
         let group = groups.get_or_create(&group_id, || ClassicGroup::new(&group_id));
         let Some(group) = group else {
-            return self.refuse_join(token, &request.member_id, ErrorCode::InconsistentGroupProtocol);
+            return self.reject_join(token, &request.member_id, ErrorCode::InconsistentGroupProtocol);
         };
-        let join = Join { token, context, request };
-        if !self.accepts(group, &join.request.member_id) {
-            self.turn_away(group, &join);
+        let join = JoinAttempt { token, context, request };
+        if !self.has_capacity_for(group, &join.request.member_id) {
+            self.reject_join_when_full(group, &join);
         } else if is_unknown {
-            self.join_new(group, join);
+            self.join_without_id(group, join);
         } else {
-            self.join_known(group, join);
+            self.join_with_id(group, join);
         }
-        self.forget_unused(groups, &group_id);
+        self.remove_if_unused(groups, &group_id);
     }
 
     fn check_join(&self, request: &JoinGroupRequest) -> Result<(), ErrorCode> {
@@ -134,13 +134,13 @@ impl GroupPlanner<'_> {
 
     /// Returns whether the member can join without exceeding `group.max.size`. During a rebalance only the
     /// members that have rejoined count, so that a group shrinks to a limit that was lowered.
-    fn accepts(&self, group: &ClassicGroup, member_id: &str) -> bool {
+    fn has_capacity_for(&self, group: &ClassicGroup, member_id: &str) -> bool {
         let members_max = self.config.members_max;
         let known = group.members.get(member_id);
         match group.state {
             ClassicGroupState::Empty => true,
             ClassicGroupState::PreparingRebalance { .. } => {
-                known.is_some_and(|member| member.join.is_some()) || group.joined < members_max
+                known.is_some_and(|member| member.parked_join.is_some()) || group.joined_count < members_max
             }
             ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable => {
                 known.is_some() || group.members.len() < members_max
@@ -148,19 +148,19 @@ impl GroupPlanner<'_> {
         }
     }
 
-    fn turn_away(&mut self, group: &mut ClassicGroup, join: &Join<'_>) {
+    fn reject_join_when_full(&mut self, group: &mut ClassicGroup, join: &JoinAttempt<'_>) {
         let member_id = &join.request.member_id;
         if group.pending_join.remove(member_id) {
             self.cancel_session(group, member_id);
         }
         self.remove_member(group, member_id);
-        self.refuse_join(join.token, "", ErrorCode::GroupMaxSizeReached);
+        self.reject_join(join.token, "", ErrorCode::GroupMaxSizeReached);
         self.maybe_complete_join(group);
     }
 
-    fn join_new(&mut self, group: &mut ClassicGroup, join: Join<'_>) {
-        if !group.supports(&join.request.protocol_type, &join.request.protocols) {
-            return self.refuse_join(join.token, "", ErrorCode::InconsistentGroupProtocol);
+    fn join_without_id(&mut self, group: &mut ClassicGroup, join: JoinAttempt<'_>) {
+        if !group.supports_protocols(&join.request.protocol_type, &join.request.protocols) {
+            return self.reject_join(join.token, "", ErrorCode::InconsistentGroupProtocol);
         }
         let member_id = new_member_id(join.context, &join.request);
         let instance_id = join.request.group_instance_id.as_ref();
@@ -169,42 +169,42 @@ impl GroupPlanner<'_> {
             self.replace_static_member(group, join, &holder, member_id);
         } else if instance_id.is_none() && join.context.api_version >= MEMBER_ID_REQUIRED_VERSION {
             group.pending_join.insert(member_id.clone());
-            self.arm_pending(group, &member_id, join.request.session_timeout_ms);
-            self.refuse_join(join.token, &member_id, ErrorCode::MemberIdRequired);
+            self.arm_pending_session(group, &member_id, join.request.session_timeout_ms);
+            self.reject_join(join.token, &member_id, ErrorCode::MemberIdRequired);
         } else {
             self.add_member(group, join, member_id);
         }
     }
 
-    fn join_known(&mut self, group: &mut ClassicGroup, join: Join<'_>) {
+    fn join_with_id(&mut self, group: &mut ClassicGroup, join: JoinAttempt<'_>) {
         let member_id = join.request.member_id.clone();
-        if !group.supports(&join.request.protocol_type, &join.request.protocols) {
-            return self.refuse_join(join.token, &member_id, ErrorCode::InconsistentGroupProtocol);
+        if !group.supports_protocols(&join.request.protocol_type, &join.request.protocols) {
+            return self.reject_join(join.token, &member_id, ErrorCode::InconsistentGroupProtocol);
         }
         if group.pending_join.contains(&member_id) {
             if join.request.group_instance_id.is_some() {
                 // The coordinator never requires a static member to rejoin with an issued id.
-                return self.refuse_join(join.token, &member_id, ErrorCode::UnknownServerError);
+                return self.reject_join(join.token, &member_id, ErrorCode::UnknownServerError);
             }
             return self.add_member(group, join, member_id);
         }
         if let Err(error) = group.check_member(&member_id, join.request.group_instance_id.as_deref()) {
-            return self.refuse_join(join.token, &member_id, error);
+            return self.reject_join(join.token, &member_id, error);
         }
-        let changed = group.members[&member_id].protocols != join.request.protocols;
+        let has_new_protocols = group.members[&member_id].protocols != join.request.protocols;
         let cause = match group.state {
             ClassicGroupState::Empty => {
-                return self.refuse_join(join.token, &member_id, ErrorCode::UnknownMemberId);
+                return self.reject_join(join.token, &member_id, ErrorCode::UnknownMemberId);
             }
             ClassicGroupState::PreparingRebalance { .. } => "rejoins",
             // A leader rejoins to trigger a reassignment for a change that its member metadata does not show,
             // such as new partitions.
             ClassicGroupState::Stable if group.is_leader(&member_id) => "rejoins as the leader",
-            _ if changed => "changed its metadata",
+            _ if has_new_protocols => "changed its metadata",
             // The member missed its JoinGroup response, so send the response again.
-            _ => return self.answer_join_again(group, &join),
+            _ => return self.repeat_join_response(group, &join),
         };
-        group.update(&member_id, &join.request);
+        group.update_member(&member_id, &join.request);
         self.park_join(group, &member_id, join.token);
         let cause = join.cause(cause);
         self.rebalance_or_complete(group, &member_id, &cause);
@@ -213,21 +213,21 @@ impl GroupPlanner<'_> {
     /// Repeats the JoinGroup response of the current generation for a member that missed it. The leader also
     /// receives the member list. That happens only before it has sent the assignment, because a leader that
     /// rejoins a stable group triggers a rebalance.
-    fn answer_join_again(&mut self, group: &ClassicGroup, join: &Join<'_>) {
+    fn repeat_join_response(&mut self, group: &ClassicGroup, join: &JoinAttempt<'_>) {
         let member_id = join.request.member_id.clone();
-        let members = if group.is_leader(&member_id) { group.join_members() } else { Vec::new() };
-        let answer = JoinGroupResponse { member_id, members, ..answer_from(group) };
-        self.plan.reply_committed(join.token, GroupReply::JoinGroup(answer));
+        let members = if group.is_leader(&member_id) { group.join_response_members() } else { Vec::new() };
+        let response = JoinGroupResponse { member_id, members, ..generation_response(group) };
+        self.plan.reply_after_commit(join.token, GroupReply::JoinGroup(response));
     }
 
-    fn add_member(&mut self, group: &mut ClassicGroup, join: Join<'_>, member_id: String) {
+    fn add_member(&mut self, group: &mut ClassicGroup, join: JoinAttempt<'_>, member_id: String) {
         if group.members.is_empty() {
             group.protocol_type = Some(join.request.protocol_type.clone());
         }
         if let ClassicGroupState::PreparingRebalance { initial: Some(initial) } = &mut group.state {
             initial.member_added = true;
         }
-        group.insert(join.member(member_id.clone()));
+        group.insert_member(join.to_member(member_id.clone()));
         group.leader.get_or_insert_with(|| member_id.clone());
         // The member cannot send heartbeats while its first JoinGroup is parked, and the coordinator does not
         // see closed connections. Without this timeout, clients that give up and retry would fill the group
@@ -247,16 +247,16 @@ impl GroupPlanner<'_> {
     fn replace_static_member(
         &mut self,
         group: &mut ClassicGroup,
-        join: Join<'_>,
+        join: JoinAttempt<'_>,
         old_id: &str,
         new_id: String,
     ) {
-        let leader_before = group.leader.clone().unwrap_or_default();
+        let previous_leader = group.leader.clone().unwrap_or_default();
         let was_pending = group.pending_sync.contains(old_id);
-        self.fence(group, old_id);
-        let old = group.take(old_id).expect("an instance id maps to a member");
+        self.fence_member(group, old_id);
+        let old = group.remove_member(old_id).expect("an instance id maps to a member");
         self.cancel_session(group, old_id);
-        group.insert(Member {
+        group.insert_member(ClassicMember {
             member_id: new_id.clone(),
             client_id: join.context.client_id.clone(),
             client_host: join.context.client_host.clone(),
@@ -266,13 +266,13 @@ impl GroupPlanner<'_> {
         if was_pending {
             group.pending_sync.insert(new_id.clone());
         }
-        if leader_before == old_id {
+        if previous_leader == old_id {
             group.leader = Some(new_id.clone());
         }
-        group.update(&new_id, &join.request);
+        group.update_member(&new_id, &join.request);
         self.arm_session(group, &new_id);
         if group.state == ClassicGroupState::Stable
-            && self.keep_generation(group, &join, &new_id, leader_before)
+            && self.try_keep_generation(group, &join, &new_id, previous_leader)
         {
             // The member may have returned with another subscription, whose offsets must not expire.
             group.subscribed_topics = group.compute_subscribed_topics();
@@ -286,23 +286,27 @@ impl GroupPlanner<'_> {
 
     /// Fails the parked JoinGroup and SyncGroup requests of an instance id's previous owner with
     /// `FENCED_INSTANCE_ID`.
-    fn fence(&mut self, group: &mut ClassicGroup, member_id: &str) {
+    fn fence_member(&mut self, group: &mut ClassicGroup, member_id: &str) {
         let error_code = ErrorCode::FencedInstanceId;
-        let answer =
+        let response =
             JoinGroupResponse { error_code, member_id: member_id.to_owned(), ..JoinGroupResponse::default() };
-        self.answer_join(group, member_id, answer);
-        self.answer_sync(group, member_id, SyncGroupResponse { error_code, ..SyncGroupResponse::default() });
+        self.complete_parked_join(group, member_id, response);
+        self.fail_parked_sync(
+            group,
+            member_id,
+            SyncGroupResponse { error_code, ..SyncGroupResponse::default() },
+        );
     }
 
     /// Lets a static member return to a stable group without a rebalance: logs the new member id, and responds
     /// with the current generation. Returns `false` and does nothing if the group's protocol would change or
     /// the record is too large.
-    fn keep_generation(
+    fn try_keep_generation(
         &mut self,
         group: &ClassicGroup,
-        join: &Join<'_>,
+        join: &JoinAttempt<'_>,
         member_id: &str,
-        leader_before: String,
+        previous_leader: String,
     ) -> bool {
         let record = records::group_record(&group.group_id, &group.to_record());
         if group.select_protocol() != group.protocol || batch_bytes([&record]) > self.config.append_bytes_max
@@ -311,34 +315,34 @@ impl GroupPlanner<'_> {
         }
         self.plan.append(record);
         let member_id = member_id.to_owned();
-        let answer = if join.context.api_version >= SKIP_ASSIGNMENT_VERSION {
+        let response = if join.context.api_version >= SKIP_ASSIGNMENT_VERSION {
             // If the member is the leader, it receives the member list but must not compute an assignment
             // (KIP-814).
-            let leads = group.is_leader(&member_id);
-            let members = if leads { group.join_members() } else { Vec::new() };
-            JoinGroupResponse { member_id, members, skip_assignment: leads, ..answer_from(group) }
+            let is_leader = group.is_leader(&member_id);
+            let members = if is_leader { group.join_response_members() } else { Vec::new() };
+            JoinGroupResponse { member_id, members, skip_assignment: is_leader, ..generation_response(group) }
         } else {
             // An older client would compute an assignment if it were named as the leader, so name the previous
             // leader id.
-            JoinGroupResponse { member_id, leader: leader_before, ..answer_from(group) }
+            JoinGroupResponse { member_id, leader: previous_leader, ..generation_response(group) }
         };
-        self.plan.reply_committed(join.token, GroupReply::JoinGroup(answer));
+        self.plan.reply_after_commit(join.token, GroupReply::JoinGroup(response));
         true
     }
 
-    fn refuse_join(&mut self, token: Token, member_id: &str, error: ErrorCode) {
-        self.plan.reply_now(token, GroupReply::JoinGroup(refusal(member_id, error)));
+    fn reject_join(&mut self, token: Token, member_id: &str, error: ErrorCode) {
+        self.plan.reply_now(token, GroupReply::JoinGroup(join_rejection(member_id, error)));
     }
 }
 
 /// Builds a JoinGroup response that reports `error`.
-pub(in super::super) fn refusal(member_id: &str, error: ErrorCode) -> JoinGroupResponse {
+pub(in super::super) fn join_rejection(member_id: &str, error: ErrorCode) -> JoinGroupResponse {
     JoinGroupResponse { error_code: error, member_id: member_id.to_owned(), ..JoinGroupResponse::default() }
 }
 
 /// Builds a JoinGroup response with the group's current generation, protocol and leader. The caller fills in
 /// the member's fields.
-fn answer_from(group: &ClassicGroup) -> JoinGroupResponse {
+fn generation_response(group: &ClassicGroup) -> JoinGroupResponse {
     JoinGroupResponse {
         generation_id: group.generation,
         protocol_type: group.protocol_type.clone(),
@@ -349,7 +353,7 @@ fn answer_from(group: &ClassicGroup) -> JoinGroupResponse {
 }
 
 /// Removes duplicate protocols from a JoinGroup request, and retains the first occurrence of each name.
-fn forget_repeated(request: &mut JoinGroupRequest) {
+fn dedup_protocols(request: &mut JoinGroupRequest) {
     let mut seen = crate::sorted::SortedSet::new();
     request.protocols.retain(|protocol| seen.insert(protocol.name.clone()));
 }

@@ -9,8 +9,8 @@ use highwater_protocol::messages::{
 };
 
 use super::super::assigned::AssignedGroup;
-use super::super::history::in_words;
-use super::super::{GroupPlanner, GroupReply, Groups};
+use super::super::history::format_timeout;
+use super::super::{GroupPlanner, GroupReply, GroupTable};
 use super::join::with_reason;
 use super::{ClassicGroup, ClassicGroupState};
 use crate::ids::Token;
@@ -19,13 +19,13 @@ use crate::planted;
 
 /// The first version of LeaveGroup that can name several members. Earlier versions name one member, and their
 /// response has a single error code.
-const BATCH_VERSION: i16 = 3;
+const BATCH_LEAVE_VERSION: i16 = 3;
 
 /// Returns the rebalance cause for a member that left with `reason`. A poll timeout is reported with its
 /// duration, because the Java consumer sends `max.poll.interval.ms` as its rebalance timeout.
 pub(in super::super) fn leaving_cause(reason: Option<&str>, rebalance_timeout_ms: Option<i32>) -> String {
     match rebalance_timeout_ms.filter(|_| reason.is_some_and(|reason| reason.contains("poll timeout"))) {
-        Some(ms) => format!("did not poll for {}", in_words(ms)),
+        Some(ms) => format!("did not poll for {}", format_timeout(ms)),
         None => with_reason("left", reason),
     }
 }
@@ -35,26 +35,26 @@ impl GroupPlanner<'_> {
     /// log.
     pub(in super::super) fn heartbeat(
         &mut self,
-        groups: &mut Groups,
+        groups: &mut GroupTable,
         token: Token,
         image: Arc<MetadataImage>,
         request: &HeartbeatRequest,
     ) {
-        let error_code = self.heartbeat_error(groups, image, request).err().unwrap_or_default();
-        let answer = HeartbeatResponse { error_code, ..HeartbeatResponse::default() };
-        self.plan.reply_now(token, GroupReply::Heartbeat(answer));
+        let error_code = self.apply_classic_heartbeat(groups, image, request).err().unwrap_or_default();
+        let response = HeartbeatResponse { error_code, ..HeartbeatResponse::default() };
+        self.plan.reply_now(token, GroupReply::Heartbeat(response));
     }
 
-    fn heartbeat_error(
+    fn apply_classic_heartbeat(
         &mut self,
-        groups: &mut Groups,
+        groups: &mut GroupTable,
         image: Arc<MetadataImage>,
         request: &HeartbeatRequest,
     ) -> Result<(), ErrorCode> {
         if request.group_id.is_empty() {
             return Err(ErrorCode::InvalidGroupId);
         }
-        self.downgrade(groups, &request.group_id);
+        self.try_downgrade(groups, &request.group_id);
         if let Some(group) = groups.get_mut::<AssignedGroup>(&request.group_id) {
             return self.heartbeat_assigned(group, image, request);
         }
@@ -75,28 +75,32 @@ impl GroupPlanner<'_> {
     /// Plans a LeaveGroup request.
     pub(in super::super) fn leave(
         &mut self,
-        groups: &mut Groups,
+        groups: &mut GroupTable,
         token: Token,
         api_version: i16,
         mut request: LeaveGroupRequest,
     ) {
-        if api_version < BATCH_VERSION {
+        if api_version < BATCH_LEAVE_VERSION {
             let member_id = std::mem::take(&mut request.member_id);
             request.members = vec![MemberIdentity { member_id, ..MemberIdentity::default() }];
         }
-        let answer = if request.group_id.is_empty() {
+        let response = if request.group_id.is_empty() {
             LeaveGroupResponse { error_code: ErrorCode::InvalidGroupId, ..LeaveGroupResponse::default() }
         } else {
-            let members = self.leave_all(groups, &request);
-            let one_error = members.first().map_or(ErrorCode::None, |member| member.error_code);
-            let error_code = if api_version < BATCH_VERSION { one_error } else { ErrorCode::None };
+            let members = self.remove_leaving_members(groups, &request);
+            let first_error = members.first().map_or(ErrorCode::None, |member| member.error_code);
+            let error_code = if api_version < BATCH_LEAVE_VERSION { first_error } else { ErrorCode::None };
             LeaveGroupResponse { error_code, members, ..LeaveGroupResponse::default() }
         };
-        self.plan.reply_committed(token, GroupReply::LeaveGroup(answer));
+        self.plan.reply_after_commit(token, GroupReply::LeaveGroup(response));
     }
 
-    fn leave_all(&mut self, groups: &mut Groups, request: &LeaveGroupRequest) -> Vec<MemberResponse> {
-        let answer = |member: &MemberIdentity, error_code| MemberResponse {
+    fn remove_leaving_members(
+        &mut self,
+        groups: &mut GroupTable,
+        request: &LeaveGroupRequest,
+    ) -> Vec<MemberResponse> {
+        let member_response = |member: &MemberIdentity, error_code| MemberResponse {
             member_id: member.member_id.clone(),
             group_instance_id: member.group_instance_id.clone(),
             error_code,
@@ -105,32 +109,36 @@ impl GroupPlanner<'_> {
             return request
                 .members
                 .iter()
-                .map(|m| answer(m, self.leave_assigned(group, m).err().unwrap_or_default()))
+                .map(|m| member_response(m, self.leave_assigned(group, m).err().unwrap_or_default()))
                 .collect();
         }
         let Some(group) = groups.get_mut::<ClassicGroup>(&request.group_id) else {
-            return request.members.iter().map(|m| answer(m, ErrorCode::UnknownMemberId)).collect();
+            return request.members.iter().map(|m| member_response(m, ErrorCode::UnknownMemberId)).collect();
         };
         let reason = request.members.iter().find_map(|member| member.reason.as_deref());
         let first = request.members.first().and_then(|member| group.members.get(&member.member_id));
         let cause = leaving_cause(reason, first.map(|member| member.rebalance_timeout_ms));
-        let mut left = Vec::new();
-        let mut answers = Vec::with_capacity(request.members.len());
+        let mut removed_ids = Vec::new();
+        let mut responses = Vec::with_capacity(request.members.len());
         for member in &request.members {
-            let outcome = self.leave_one(group, member);
-            answers.push(answer(member, outcome.as_ref().err().copied().unwrap_or_default()));
-            left.extend(outcome.ok());
+            let outcome = self.remove_leaving_member(group, member);
+            responses.push(member_response(member, outcome.as_ref().err().copied().unwrap_or_default()));
+            removed_ids.extend(outcome.ok());
         }
-        if !left.is_empty() {
-            self.rebalance_without(group, &left.join(", "), &cause);
+        if !removed_ids.is_empty() {
+            self.rebalance_after_leave(group, &removed_ids.join(", "), &cause);
         }
-        self.forget_unused(groups, &request.group_id);
-        answers
+        self.remove_if_unused(groups, &request.group_id);
+        responses
     }
 
     /// Removes one member that a LeaveGroup request names, and returns its member id. Administrators may
     /// identify a static member by its instance id alone.
-    fn leave_one(&mut self, group: &mut ClassicGroup, member: &MemberIdentity) -> Result<String, ErrorCode> {
+    fn remove_leaving_member(
+        &mut self,
+        group: &mut ClassicGroup,
+        member: &MemberIdentity,
+    ) -> Result<String, ErrorCode> {
         let instance_id = member.group_instance_id.as_deref();
         let mut member_id = member.member_id.clone();
         if member_id.is_empty() {
@@ -146,10 +154,10 @@ impl GroupPlanner<'_> {
         Ok(member_id)
     }
 
-    fn rebalance_without(&mut self, group: &mut ClassicGroup, left: &str, cause: &str) {
+    fn rebalance_after_leave(&mut self, group: &mut ClassicGroup, removed_ids: &str, cause: &str) {
         match group.state {
             ClassicGroupState::Stable | ClassicGroupState::CompletingRebalance => {
-                self.prepare_rebalance(group, left, cause);
+                self.prepare_rebalance(group, removed_ids, cause);
             }
             // A group without members has no reason to wait for the initial rebalance delay.
             ClassicGroupState::PreparingRebalance { .. } if group.members.is_empty() => {

@@ -28,7 +28,7 @@ use highwater_protocol::messages::{
 };
 use highwater_protocol::{ErrorCode, Message, Reader};
 
-use super::history::History;
+use super::history::RebalanceHistory;
 use crate::ids::Token;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Timestamp;
@@ -38,7 +38,7 @@ pub(super) use join::{MEMBER_ID_REQUIRED_VERSION, new_member_id};
 pub(super) use membership::leaving_cause;
 
 /// The protocol type of consumers, which is the only type whose subscriptions the coordinator can decode.
-pub(super) const CONSUMER: &str = "consumer";
+pub(super) const CONSUMER_PROTOCOL_TYPE: &str = "consumer";
 
 /// The rebalance state of a classic group. The module documentation shows the transitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,7 +84,7 @@ pub struct InitialDelay {
 
 /// A member of a classic group.
 #[derive(Clone, Debug)]
-pub struct Member {
+pub struct ClassicMember {
     pub(super) member_id: String,
     pub(super) group_instance_id: Option<String>,
     pub(super) client_id: String,
@@ -96,11 +96,11 @@ pub struct Member {
     /// Whether the member has not received its first JoinGroup response yet. Such a member cannot send
     /// heartbeats, so its session can expire even while its JoinGroup is parked.
     is_new: bool,
-    join: Option<Token>,
-    sync: Option<Token>,
+    parked_join: Option<Token>,
+    parked_sync: Option<Token>,
 }
 
-impl Member {
+impl ClassicMember {
     fn metadata(&self, protocol: &str) -> Bytes {
         let offered = self.protocols.iter().find(|offered| offered.name == protocol);
         offered.map(|offered| offered.metadata.clone()).unwrap_or_default()
@@ -120,7 +120,7 @@ impl Member {
     /// Returns whether the member has a parked JoinGroup or SyncGroup, which prevents its session from
     /// expiring. Always `false` for a new member.
     fn is_waiting(&self) -> bool {
-        !self.is_new && (self.join.is_some() || self.sync.is_some())
+        !self.is_new && (self.parked_join.is_some() || self.parked_sync.is_some())
     }
 
     fn session_timeout(&self) -> Duration {
@@ -139,7 +139,7 @@ pub struct ClassicGroup {
     pub(super) protocol_type: Option<String>,
     pub(super) protocol: Option<String>,
     pub(super) leader: Option<String>,
-    pub(super) members: SortedMap<String, Member>,
+    pub(super) members: SortedMap<String, ClassicMember>,
     /// Maps the instance id of each static member to its member id.
     static_members: SortedMap<String, String>,
     /// The member ids that the coordinator has issued to clients that have not rejoined with them yet
@@ -150,11 +150,11 @@ pub struct ClassicGroup {
     pending_sync: SortedSet<String>,
     subscribed_topics: Option<SortedSet<String>>,
     /// The number of members that support each protocol, by protocol name.
-    offers: SortedMap<String, usize>,
+    protocol_counts: SortedMap<String, usize>,
     /// The number of members that have a parked JoinGroup request.
-    joined: usize,
+    joined_count: usize,
     /// The recent rebalances, oldest first, for operators.
-    pub(super) rebalances: History,
+    pub(super) rebalances: RebalanceHistory,
 }
 
 impl ClassicGroup {
@@ -173,19 +173,19 @@ impl ClassicGroup {
             pending_join: SortedSet::new(),
             pending_sync: SortedSet::new(),
             subscribed_topics: None,
-            offers: SortedMap::new(),
-            joined: 0,
-            rebalances: History::default(),
+            protocol_counts: SortedMap::new(),
+            joined_count: 0,
+            rebalances: RebalanceHistory::default(),
         }
     }
 
     /// Returns whether the rebalance is waiting for `member`: for its JoinGroup or, if it is the leader, for
     /// its assignment.
-    pub(super) fn waits_for(&self, member: &Member) -> bool {
+    pub(super) fn is_waiting_for(&self, member: &ClassicMember) -> bool {
         match self.state {
-            ClassicGroupState::PreparingRebalance { .. } => member.join.is_none(),
+            ClassicGroupState::PreparingRebalance { .. } => member.parked_join.is_none(),
             ClassicGroupState::CompletingRebalance => {
-                self.is_leader(&member.member_id) && member.sync.is_none()
+                self.is_leader(&member.member_id) && member.parked_sync.is_none()
             }
             ClassicGroupState::Empty | ClassicGroupState::Stable => false,
         }
@@ -199,7 +199,7 @@ impl ClassicGroup {
         group.protocol_type = Some(value.protocol_type.clone()).filter(|name| !name.is_empty());
         group.protocol.clone_from(&value.protocol);
         for member in &value.members {
-            group.add_loaded(member);
+            group.add_loaded_member(member);
         }
         // Ignore a leader that is not a member, because the group would wait forever for its assignment.
         group.leader = value.leader.clone().filter(|leader| group.members.contains_key(leader));
@@ -213,7 +213,7 @@ impl ClassicGroup {
         group
     }
 
-    fn add_loaded(&mut self, loaded: &MemberMetadata) {
+    fn add_loaded_member(&mut self, loaded: &MemberMetadata) {
         // The record may come from another implementation. Skip a member with a duplicate member id or instance
         // id, because it could not be distinguished.
         let instance_id = loaded.group_instance_id.as_ref();
@@ -224,7 +224,7 @@ impl ClassicGroup {
         }
         let protocol = self.protocol.get_or_insert_default().clone();
         let timeout = loaded.rebalance_timeout;
-        self.insert(Member {
+        self.insert_member(ClassicMember {
             member_id: loaded.member_id.clone(),
             group_instance_id: loaded.group_instance_id.clone(),
             client_id: loaded.client_id.clone(),
@@ -237,14 +237,14 @@ impl ClassicGroup {
             }],
             assignment: loaded.assignment.clone(),
             is_new: false,
-            join: None,
-            sync: None,
+            parked_join: None,
+            parked_sync: None,
         });
     }
 
     /// Returns the group's metadata in the form in which it is logged.
     pub(super) fn to_record(&self) -> GroupMetadataValue {
-        let member = |member: &Member| MemberMetadata {
+        let member = |member: &ClassicMember| MemberMetadata {
             member_id: member.member_id.clone(),
             group_instance_id: member.group_instance_id.clone(),
             client_id: member.client_id.clone(),
@@ -275,7 +275,7 @@ impl ClassicGroup {
     }
 
     pub(super) fn uses_consumer_protocol(&self) -> bool {
-        self.protocol_type.as_deref() == Some(CONSUMER)
+        self.protocol_type.as_deref() == Some(CONSUMER_PROTOCOL_TYPE)
     }
 
     /// Returns whether a member may be reading `topic`. If the subscriptions of a group of consumers cannot be
@@ -287,7 +287,7 @@ impl ClassicGroup {
         }
     }
 
-    pub(super) fn knows_subscription(&self) -> bool {
+    pub(super) fn is_subscription_known(&self) -> bool {
         self.subscribed_topics.is_some()
     }
 
@@ -310,8 +310,8 @@ impl ClassicGroup {
         self.leader.as_deref() == Some(member_id)
     }
 
-    fn all_joined(&self) -> bool {
-        self.joined == self.members.len() && self.pending_join.is_empty()
+    fn have_all_joined(&self) -> bool {
+        self.joined_count == self.members.len() && self.pending_join.is_empty()
     }
 
     /// Returns the longest rebalance timeout among the members.
@@ -319,11 +319,11 @@ impl ClassicGroup {
         from_millis(self.members.values().map(|member| member.rebalance_timeout_ms).max().unwrap_or(0))
     }
 
-    fn insert(&mut self, member: Member) {
+    fn insert_member(&mut self, member: ClassicMember) {
         for protocol in &member.protocols {
-            *self.offers.entry(protocol.name.clone()).or_default() += 1;
+            *self.protocol_counts.entry(protocol.name.clone()).or_default() += 1;
         }
-        self.joined += usize::from(member.join.is_some());
+        self.joined_count += usize::from(member.parked_join.is_some());
         if let Some(instance_id) = &member.group_instance_id {
             self.static_members.insert(instance_id.clone(), member.member_id.clone());
         }
@@ -334,11 +334,11 @@ impl ClassicGroup {
 
     /// Removes a member, updates all indexes and counters, and picks another leader if necessary. The caller
     /// must respond to the member's parked requests.
-    fn take(&mut self, member_id: &str) -> Option<Member> {
+    fn remove_member(&mut self, member_id: &str) -> Option<ClassicMember> {
         self.pending_sync.remove(member_id);
         let member = self.members.remove(member_id)?;
-        self.withdraw_offers(&member);
-        self.joined -= usize::from(member.join.is_some());
+        self.uncount_protocols(&member);
+        self.joined_count -= usize::from(member.parked_join.is_some());
         if let Some(instance_id) = &member.group_instance_id {
             self.static_members.remove(instance_id);
         }
@@ -348,22 +348,23 @@ impl ClassicGroup {
         Some(member)
     }
 
-    fn withdraw_offers(&mut self, member: &Member) {
+    fn uncount_protocols(&mut self, member: &ClassicMember) {
         for protocol in &member.protocols {
-            let count = self.offers.get_mut(&protocol.name).expect("every protocol of a member is counted");
+            let count =
+                self.protocol_counts.get_mut(&protocol.name).expect("every protocol of a member is counted");
             *count -= 1;
             if *count == 0 {
-                self.offers.remove(&protocol.name);
+                self.protocol_counts.remove(&protocol.name);
             }
         }
     }
 
     /// Updates the protocols and timeouts of a rejoining member from its JoinGroup request.
-    fn update(&mut self, member_id: &str, request: &JoinGroupRequest) {
+    fn update_member(&mut self, member_id: &str, request: &JoinGroupRequest) {
         let mut member = self.members.remove(member_id).expect("the member to update exists");
-        self.withdraw_offers(&member);
+        self.uncount_protocols(&member);
         for protocol in &request.protocols {
-            *self.offers.entry(protocol.name.clone()).or_default() += 1;
+            *self.protocol_counts.entry(protocol.name.clone()).or_default() += 1;
         }
         member.protocols.clone_from(&request.protocols);
         member.rebalance_timeout_ms = request.rebalance_timeout_ms;
@@ -373,28 +374,31 @@ impl ClassicGroup {
 
     /// Returns whether a joining client is compatible with the group: it has the group's protocol type, and
     /// offers a protocol that all members support. An empty group accepts any non-empty type and list.
-    fn supports(&self, protocol_type: &str, protocols: &[JoinGroupRequestProtocol]) -> bool {
+    fn supports_protocols(&self, protocol_type: &str, protocols: &[JoinGroupRequestProtocol]) -> bool {
         if self.is_empty() {
             return !protocol_type.is_empty() && !protocols.is_empty();
         }
-        let everyone = self.members.len();
+        let member_count = self.members.len();
         self.protocol_type.as_deref() == Some(protocol_type)
-            && protocols.iter().any(|own| self.offers.get(&own.name).copied().unwrap_or(0) == everyone)
+            && protocols.iter().any(|protocol| {
+                self.protocol_counts.get(&protocol.name).copied().unwrap_or(0) == member_count
+            })
     }
 
     /// Selects the protocol with the most votes. Each member votes for its most preferred protocol among those
     /// that all members support. The leader's vote breaks a tie, and then the name.
     fn select_protocol(&self) -> Option<String> {
-        let everyone = self.members.len();
-        let common = self.offers.iter().filter(|(_, count)| **count == everyone);
+        let member_count = self.members.len();
+        let common = self.protocol_counts.iter().filter(|(_, count)| **count == member_count);
         let candidates: SortedSet<&str> = common.map(|(name, _)| name.as_str()).collect();
         let mut votes = SortedMap::<&str, usize>::new();
         for member in self.members.values() {
             *votes.entry(member.vote(&candidates)?).or_default() += 1;
         }
         let leader = self.leader.as_ref().and_then(|leader| self.members.get(leader));
-        let leaders = leader.and_then(|leader| leader.vote(&candidates));
-        let best = votes.into_iter().rev().max_by_key(|(name, count)| (*count, Some(*name) == leaders))?;
+        let leader_vote = leader.and_then(|leader| leader.vote(&candidates));
+        let best =
+            votes.into_iter().rev().max_by_key(|(name, count)| (*count, Some(*name) == leader_vote))?;
         Some(best.0.to_owned())
     }
 
@@ -420,14 +424,14 @@ impl ClassicGroup {
     }
 
     /// Returns the list of all members for the leader's JoinGroup response.
-    fn join_members(&self) -> Vec<JoinGroupResponseMember> {
+    fn join_response_members(&self) -> Vec<JoinGroupResponseMember> {
         let protocol = self.protocol.as_deref();
-        let told = |member: &Member| JoinGroupResponseMember {
+        let to_response_member = |member: &ClassicMember| JoinGroupResponseMember {
             member_id: member.member_id.clone(),
             group_instance_id: member.group_instance_id.clone(),
             metadata: member.metadata_of(protocol),
         };
-        self.members.values().map(told).collect()
+        self.members.values().map(to_response_member).collect()
     }
 
     /// Checks that `member_id` is a member of the group and, if the request names an instance id, that the
@@ -453,32 +457,42 @@ impl ClassicGroup {
 
     /// Consumes a group that is being unloaded, and returns each member's id with the tokens of its parked
     /// JoinGroup and SyncGroup requests.
-    pub(super) fn into_waiting(self) -> impl Iterator<Item = (String, Option<Token>, Option<Token>)> {
-        self.members.into_values().map(|member| (member.member_id, member.join, member.sync))
+    pub(super) fn into_parked_requests(self) -> impl Iterator<Item = (String, Option<Token>, Option<Token>)> {
+        self.members.into_values().map(|member| (member.member_id, member.parked_join, member.parked_sync))
     }
 
     pub(super) fn assert_invariants(&self) {
         let members = || self.members.values();
-        let waiting_join = members().filter(|member| member.join.is_some()).count();
-        let waiting_sync = members().filter(|member| member.sync.is_some()).count();
-        assert_eq!(self.joined, waiting_join, "the count of parked joins must be accurate");
-        for (protocol, count) in &self.offers {
+        let waiting_join = members().filter(|member| member.parked_join.is_some()).count();
+        let waiting_sync = members().filter(|member| member.parked_sync.is_some()).count();
+        assert_eq!(self.joined_count, waiting_join, "the count of parked joins must be accurate");
+        for (protocol, count) in &self.protocol_counts {
             let offering = members()
                 .flat_map(|member| &member.protocols)
                 .filter(|offered| &offered.name == protocol)
                 .count();
             assert_eq!(*count, offering, "the member count of protocol {protocol} must be accurate");
         }
-        let statics = members().filter(|member| member.group_instance_id.is_some()).count();
-        assert_eq!(self.static_members.len(), statics, "one member per instance id (GC-01)");
+        let static_count = members().filter(|member| member.group_instance_id.is_some()).count();
+        assert_eq!(self.static_members.len(), static_count, "one member per instance id (GC-01)");
         for (instance_id, member_id) in &self.static_members {
-            let named = self.members[member_id].group_instance_id.as_ref();
-            assert_eq!(named, Some(instance_id), "an instance id must map to its member");
+            let member_instance_id = self.members[member_id].group_instance_id.as_ref();
+            assert_eq!(member_instance_id, Some(instance_id), "an instance id must map to its member");
         }
-        assert_eq!(self.leader.is_some(), !self.members.is_empty(), "a group has a leader exactly if it has members");
+        assert_eq!(
+            self.leader.is_some(),
+            !self.members.is_empty(),
+            "a group has a leader exactly if it has members"
+        );
         assert!(self.leader.iter().all(|leader| self.members.contains_key(leader)), "the leader is a member");
-        assert!(self.pending_sync.iter().all(|id| self.members.contains_key(id)), "only members can have a pending sync");
-        assert!(!self.pending_join.iter().any(|id| self.members.contains_key(id)), "a member cannot also be pending");
+        assert!(
+            self.pending_sync.iter().all(|id| self.members.contains_key(id)),
+            "only members can have a pending sync"
+        );
+        assert!(
+            !self.pending_join.iter().any(|id| self.members.contains_key(id)),
+            "a member cannot also be pending"
+        );
         let preparing = matches!(self.state, ClassicGroupState::PreparingRebalance { .. });
         let completing = self.state == ClassicGroupState::CompletingRebalance;
         let stable = self.state == ClassicGroupState::Stable;

@@ -21,7 +21,11 @@ const REJOIN_WAIT_MIN: Duration = Duration::from_secs(1);
 impl GroupPlanner<'_> {
     /// Resumes a classic group that was loaded from the log or downgraded, and gives every member a full
     /// session timeout. Starts a rebalance if the group exceeds `group.max.size` or the record names no leader.
-    pub(in super::super) fn resume(&mut self, group: &mut ClassicGroup, logged: &GroupMetadataValue) {
+    pub(in super::super) fn resume_classic_group(
+        &mut self,
+        group: &mut ClassicGroup,
+        logged: &GroupMetadataValue,
+    ) {
         for member_id in group.members.keys() {
             self.arm_session(group, member_id);
         }
@@ -51,11 +55,11 @@ impl GroupPlanner<'_> {
         cause: &str,
     ) {
         if group.state == ClassicGroupState::CompletingRebalance {
-            self.refuse_assignment(group, ErrorCode::RebalanceInProgress);
+            self.abort_assignment(group, ErrorCode::RebalanceInProgress);
         }
         group.pending_sync.clear();
         self.plan.cancel(GroupTimer::Sync { group_id: group.group_id.clone() });
-        self.plan.event(GroupEvent::RebalanceStarted {
+        self.plan.log_event(GroupEvent::RebalanceStarted {
             group_id: group.group_id.clone(),
             state: group.state.name(),
             generation: group.generation,
@@ -63,7 +67,7 @@ impl GroupPlanner<'_> {
             member_id: member_id.to_owned(),
             cause: cause.to_owned(),
         });
-        group.rebalances.begin(self.now.wall, group.generation, member_id, cause).is_pause =
+        group.rebalances.record_start(self.now.wall, group.generation, member_id, cause).is_pause =
             group.protocol.as_deref().is_some_and(|name| EAGER_ASSIGNORS.contains(&name));
         let initial = group.is_empty().then(|| {
             // The group is new. Give more members time to join, to avoid one rebalance for each of them
@@ -76,7 +80,7 @@ impl GroupPlanner<'_> {
         self.transition(group, ClassicGroupState::PreparingRebalance { initial });
         match delay {
             Some(delay) => self.arm_join(group, delay),
-            None if group.all_joined() => self.complete_join(group),
+            None if group.have_all_joined() => self.complete_join(group),
             None => self.arm_join(group, group.rebalance_timeout()),
         }
     }
@@ -84,7 +88,8 @@ impl GroupPlanner<'_> {
     /// Forms the next generation if all members have joined, unless the initial rebalance delay is still
     /// running.
     pub(super) fn maybe_complete_join(&mut self, group: &mut ClassicGroup) {
-        if group.state == (ClassicGroupState::PreparingRebalance { initial: None }) && group.all_joined() {
+        if group.state == (ClassicGroupState::PreparingRebalance { initial: None }) && group.have_all_joined()
+        {
             self.complete_join(group);
         }
     }
@@ -109,7 +114,8 @@ impl GroupPlanner<'_> {
     /// Static members that did not join remain in the group until their sessions expire.
     pub(super) fn complete_join(&mut self, group: &mut ClassicGroup) {
         self.plan.cancel(GroupTimer::Join { group_id: group.group_id.clone() });
-        let absent = group.members.values().filter(|m| m.join.is_none() && m.group_instance_id.is_none());
+        let absent =
+            group.members.values().filter(|m| m.parked_join.is_none() && m.group_instance_id.is_none());
         for member_id in absent.map(|member| member.member_id.clone()).collect::<Vec<_>>() {
             self.remove_member(group, &member_id);
         }
@@ -126,7 +132,7 @@ impl GroupPlanner<'_> {
         group.protocol = Some(protocol.expect("the members of a group have a protocol in common"));
         group.subscribed_topics = group.compute_subscribed_topics();
         self.transition(group, ClassicGroupState::CompletingRebalance);
-        self.answer_joined(group);
+        self.send_join_responses(group);
         let timeout = self.now.mono + group.rebalance_timeout();
         self.plan.arm(GroupTimer::Sync { group_id: group.group_id.clone() }, timeout);
     }
@@ -137,13 +143,15 @@ impl GroupPlanner<'_> {
         group.subscribed_topics = group.compute_subscribed_topics();
         self.transition(group, ClassicGroupState::Empty);
         self.plan.append(records::group_record(&group.group_id, &group.to_record()));
-        self.plan
-            .event(GroupEvent::Emptied { group_id: group.group_id.clone(), generation: group.generation });
+        self.plan.log_event(GroupEvent::Emptied {
+            group_id: group.group_id.clone(),
+            generation: group.generation,
+        });
     }
 
-    fn answer_joined(&mut self, group: &mut ClassicGroup) {
-        let mut told = group.join_members();
-        let answer = JoinGroupResponse {
+    fn send_join_responses(&mut self, group: &mut ClassicGroup) {
+        let mut all_members = group.join_response_members();
+        let response = JoinGroupResponse {
             generation_id: group.generation,
             protocol_type: group.protocol_type.clone(),
             protocol_name: group.protocol.clone(),
@@ -152,9 +160,10 @@ impl GroupPlanner<'_> {
         };
         group.pending_sync = group.members.keys().cloned().collect();
         for member_id in group.members.keys().cloned().collect::<Vec<_>>() {
-            let members = if group.is_leader(&member_id) { std::mem::take(&mut told) } else { Vec::new() };
-            let answer = JoinGroupResponse { member_id: member_id.clone(), members, ..answer.clone() };
-            self.answer_join(group, &member_id, answer);
+            let members =
+                if group.is_leader(&member_id) { std::mem::take(&mut all_members) } else { Vec::new() };
+            let response = JoinGroupResponse { member_id: member_id.clone(), members, ..response.clone() };
+            self.complete_parked_join(group, &member_id, response);
             self.arm_session(group, &member_id);
             group.members.get_mut(&member_id).expect("the id belongs to a member").is_new = false;
         }
@@ -163,9 +172,9 @@ impl GroupPlanner<'_> {
     /// Handles the expiry of the sync timer: removes the members that have not sent SyncGroup, and starts a
     /// rebalance.
     pub(in super::super) fn sync_expired(&mut self, group: &mut ClassicGroup) {
-        let syncing =
+        let is_syncing =
             matches!(group.state, ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable);
-        if !syncing || group.pending_sync.is_empty() {
+        if !is_syncing || group.pending_sync.is_empty() {
             return;
         }
         let absent = std::mem::take(&mut group.pending_sync);
@@ -207,7 +216,7 @@ impl GroupPlanner<'_> {
     /// Forms the next generation if all remaining members have joined, even during the initial rebalance delay.
     /// Called after a member was removed.
     pub(super) fn complete_if_all_joined(&mut self, group: &mut ClassicGroup) {
-        if matches!(group.state, ClassicGroupState::PreparingRebalance { .. }) && group.all_joined() {
+        if matches!(group.state, ClassicGroupState::PreparingRebalance { .. }) && group.have_all_joined() {
             self.complete_join(group);
         }
     }
@@ -216,49 +225,54 @@ impl GroupPlanner<'_> {
     /// client that is still alive rejoins as a new member.
     pub(super) fn remove_member(&mut self, group: &mut ClassicGroup, member_id: &str) {
         let error = ErrorCode::UnknownMemberId;
-        let answer = JoinGroupResponse { error_code: error, ..JoinGroupResponse::default() };
-        self.answer_join(group, member_id, answer);
-        self.answer_sync(group, member_id, SyncGroupResponse { error_code: error, ..Default::default() });
-        group.take(member_id);
+        let response = JoinGroupResponse { error_code: error, ..JoinGroupResponse::default() };
+        self.complete_parked_join(group, member_id, response);
+        self.fail_parked_sync(
+            group,
+            member_id,
+            SyncGroupResponse { error_code: error, ..Default::default() },
+        );
+        group.remove_member(member_id);
         self.cancel_session(group, member_id);
     }
 
     /// Clears all assignments, and fails every parked SyncGroup request with `error`.
-    pub(super) fn refuse_assignment(&mut self, group: &mut ClassicGroup, error: ErrorCode) {
+    pub(super) fn abort_assignment(&mut self, group: &mut ClassicGroup, error: ErrorCode) {
         for member_id in group.members.keys().cloned().collect::<Vec<_>>() {
-            group.members.get_mut(&member_id).expect("the id belongs to a member").assignment = Default::default();
-            let answer = SyncGroupResponse { error_code: error, ..Default::default() };
-            if self.answer_sync(group, &member_id, answer) {
+            group.members.get_mut(&member_id).expect("the id belongs to a member").assignment =
+                Default::default();
+            let response = SyncGroupResponse { error_code: error, ..Default::default() };
+            if self.fail_parked_sync(group, &member_id, response) {
                 self.arm_session(group, &member_id);
             }
         }
     }
 
     /// Sends `response` to the member's parked JoinGroup request, if there is one.
-    pub(super) fn answer_join(
+    pub(super) fn complete_parked_join(
         &mut self,
         group: &mut ClassicGroup,
         member_id: &str,
-        answer: JoinGroupResponse,
+        response: JoinGroupResponse,
     ) {
         let Some(member) = group.members.get_mut(member_id) else { return };
-        if let Some(token) = member.join.take() {
-            group.joined -= 1;
-            self.plan.reply_now(token, GroupReply::JoinGroup(answer));
+        if let Some(token) = member.parked_join.take() {
+            group.joined_count -= 1;
+            self.plan.reply_now(token, GroupReply::JoinGroup(response));
         }
     }
 
     /// Sends the error `response` to the member's parked SyncGroup request. Returns whether the member had such
     /// a request.
-    pub(super) fn answer_sync(
+    pub(super) fn fail_parked_sync(
         &mut self,
         group: &mut ClassicGroup,
         member_id: &str,
-        answer: SyncGroupResponse,
+        response: SyncGroupResponse,
     ) -> bool {
-        let token = group.members.get_mut(member_id).and_then(|member| member.sync.take());
+        let token = group.members.get_mut(member_id).and_then(|member| member.parked_sync.take());
         if let Some(token) = token {
-            self.plan.reply_now(token, GroupReply::SyncGroup(answer));
+            self.plan.reply_now(token, GroupReply::SyncGroup(response));
         }
         token.is_some()
     }
@@ -266,20 +280,20 @@ impl GroupPlanner<'_> {
     /// Parks a JoinGroup request until the join phase ends. An earlier parked JoinGroup of the same member,
     /// which the client has abandoned, fails with `REBALANCE_IN_PROGRESS`.
     pub(super) fn park_join(&mut self, group: &mut ClassicGroup, member_id: &str, token: Token) {
-        let again = JoinGroupResponse {
+        let superseded = JoinGroupResponse {
             error_code: ErrorCode::RebalanceInProgress,
             member_id: member_id.to_owned(),
             ..JoinGroupResponse::default()
         };
-        self.answer_join(group, member_id, again);
+        self.complete_parked_join(group, member_id, superseded);
         let member = group.members.get_mut(member_id).expect("the joining client is a member");
-        member.join = Some(token);
-        group.joined += 1;
+        member.parked_join = Some(token);
+        group.joined_count += 1;
     }
 
     pub(super) fn transition(&self, group: &mut ClassicGroup, state: ClassicGroupState) {
         if matches!(state, ClassicGroupState::Stable | ClassicGroupState::Empty) {
-            group.rebalances.settle(self.now.wall);
+            group.rebalances.record_completion(self.now.wall);
         }
         group.state = state;
         group.state_timestamp = self.now.wall;
@@ -295,7 +309,12 @@ impl GroupPlanner<'_> {
         self.plan.arm(GroupTimer::Session { group_id, member_id }, self.now.mono + timeout);
     }
 
-    pub(super) fn arm_pending(&mut self, group: &ClassicGroup, member_id: &str, session_timeout_ms: i32) {
+    pub(super) fn arm_pending_session(
+        &mut self,
+        group: &ClassicGroup,
+        member_id: &str,
+        session_timeout_ms: i32,
+    ) {
         self.arm_session_for(group, member_id, from_millis(session_timeout_ms));
     }
 
@@ -313,9 +332,12 @@ impl GroupPlanner<'_> {
 /// Ensures that the group leader is a member that has rejoined, and elects another leader if necessary. Returns
 /// `false` if no member has rejoined.
 fn elect_leader(group: &mut ClassicGroup) -> bool {
-    let joined = |member_id: &String| group.members.get(member_id).is_some_and(|m| m.join.is_some());
-    if !group.leader.as_ref().is_some_and(joined) {
-        let Some(leader) = group.members.values().find(|member| member.join.is_some()) else { return false };
+    let has_joined =
+        |member_id: &String| group.members.get(member_id).is_some_and(|m| m.parked_join.is_some());
+    if !group.leader.as_ref().is_some_and(has_joined) {
+        let Some(leader) = group.members.values().find(|member| member.parked_join.is_some()) else {
+            return false;
+        };
         group.leader = Some(leader.member_id.clone());
     }
     true

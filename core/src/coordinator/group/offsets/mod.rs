@@ -19,8 +19,8 @@ use highwater_protocol::{ErrorCode, Uuid};
 use super::assigned::AssignedGroup;
 use super::classic::{ClassicGroup, ClassicGroupState};
 use super::records::STRING_BYTES_MAX;
-use super::{GroupPlanner, GroupReply, Groups, records};
-use crate::coordinator::{Producer, Record, batch_bytes};
+use super::{GroupPlanner, GroupReply, GroupTable, records};
+use crate::coordinator::{CoordinatorRecord, ProducerIdAndEpoch, batch_bytes};
 use crate::guard;
 use crate::ids::{PartitionIndex, Token};
 use crate::time::Timestamp;
@@ -38,7 +38,7 @@ impl GroupPlanner<'_> {
     /// Plans an OffsetCommit.
     pub(super) fn commit_offsets(
         &mut self,
-        groups: &mut Groups,
+        groups: &mut GroupTable,
         token: Token,
         api_version: i16,
         request: &OffsetCommitRequest,
@@ -47,39 +47,40 @@ impl GroupPlanner<'_> {
             .check_commit(groups, api_version, request)
             .and_then(|()| self.append_offsets(groups, request))
         {
-            Ok(answer) => self.plan.reply_committed(token, GroupReply::OffsetCommit(answer)),
+            Ok(response) => self.plan.reply_after_commit(token, GroupReply::OffsetCommit(response)),
             Err(error) => {
-                self.plan.reply_now(token, GroupReply::OffsetCommit(commit_refusal(request, error)));
+                self.plan.reply_now(token, GroupReply::OffsetCommit(commit_error_response(request, error)));
             }
         }
     }
 
     /// Plans a TxnOffsetCommit. The offsets stay pending until the producer's commit marker is written.
-    pub(super) fn hold_offsets(
+    pub(super) fn commit_transactional_offsets(
         &mut self,
-        groups: &mut Groups,
+        groups: &mut GroupTable,
         token: Token,
-        producer: Producer,
+        producer: ProducerIdAndEpoch,
         api_version: i16,
         request: &OffsetCommitRequest,
     ) {
-        self.plan.in_transaction_of(producer);
-        match check_transactional(groups, api_version, request)
+        self.plan.set_transactional_producer(producer);
+        match check_transactional_commit(groups, api_version, request)
             .and_then(|()| self.append_offsets(groups, request))
         {
-            Ok(answer) => self.plan.reply_committed(token, GroupReply::TxnOffsetCommit(answer)),
+            Ok(response) => self.plan.reply_after_commit(token, GroupReply::TxnOffsetCommit(response)),
             Err(error) => {
-                self.plan.reply_now(token, GroupReply::TxnOffsetCommit(commit_refusal(request, error)));
+                self.plan
+                    .reply_now(token, GroupReply::TxnOffsetCommit(commit_error_response(request, error)));
             }
         }
     }
 
     fn append_offsets(
         &mut self,
-        groups: &mut Groups,
+        groups: &mut GroupTable,
         request: &OffsetCommitRequest,
     ) -> Result<OffsetCommitResponse, ErrorCode> {
-        let (records, answer) = self.offset_records(request);
+        let (records, response) = self.offset_records(request);
         if batch_bytes(&records) > self.config.append_bytes_max {
             return Err(ErrorCode::InvalidCommitOffsetSize);
         }
@@ -88,12 +89,12 @@ impl GroupPlanner<'_> {
             groups.get_or_create(group_id, || ClassicGroup::new(group_id));
         }
         records.into_iter().for_each(|record| self.plan.append(record));
-        Ok(answer)
+        Ok(response)
     }
 
     fn check_commit(
         &mut self,
-        groups: &Groups,
+        groups: &GroupTable,
         api_version: i16,
         request: &OffsetCommitRequest,
     ) -> Result<(), ErrorCode> {
@@ -132,7 +133,10 @@ impl GroupPlanner<'_> {
         }
     }
 
-    fn offset_records(&self, request: &OffsetCommitRequest) -> (Vec<Record>, OffsetCommitResponse) {
+    fn offset_records(
+        &self,
+        request: &OffsetCommitRequest,
+    ) -> (Vec<CoordinatorRecord>, OffsetCommitResponse) {
         let mut records = Vec::new();
         let mut topics = Vec::with_capacity(request.topics.len());
         for topic in &request.topics {
@@ -159,7 +163,7 @@ impl GroupPlanner<'_> {
         request: &OffsetCommitRequest,
         topic: &OffsetCommitRequestTopic,
         partition: &OffsetCommitRequestPartition,
-    ) -> Result<Record, ErrorCode> {
+    ) -> Result<CoordinatorRecord, ErrorCode> {
         let metadata = partition.committed_metadata.clone().unwrap_or_default();
         if metadata.encode_utf16().count() > self.config.offset_metadata_max
             || metadata.len() > STRING_BYTES_MAX
@@ -189,37 +193,45 @@ impl GroupPlanner<'_> {
     }
 
     /// Plans an OffsetFetch of one group.
-    pub(super) fn fetch_offsets(&mut self, groups: &Groups, token: Token, request: OffsetFetchRequestGroup) {
-        let answer = self.committed_offsets(groups, request);
-        self.plan.reply_committed(token, GroupReply::OffsetFetch(answer));
+    pub(super) fn fetch_offsets(
+        &mut self,
+        groups: &GroupTable,
+        token: Token,
+        request: OffsetFetchRequestGroup,
+    ) {
+        let response = self.committed_offsets(groups, request);
+        self.plan.reply_after_commit(token, GroupReply::OffsetFetch(response));
     }
 
     /// Plans an OffsetFetch that requires stable offsets. A partition whose offset an open transaction may
     /// still replace gets `UnstableOffsetCommit`.
     pub(super) fn fetch_stable_offsets(
         &mut self,
-        groups: &Groups,
+        groups: &GroupTable,
         token: Token,
         request: OffsetFetchRequestGroup,
     ) {
-        let mut answer = self.committed_offsets(groups, request);
-        for topic in &mut answer.topics {
+        let mut response = self.committed_offsets(groups, request);
+        for topic in &mut response.topics {
             for partition in &mut topic.partitions {
                 let index = PartitionIndex(partition.partition_index);
-                if !guard!(OffsetStable, !self.durable.pending.holds(&answer.group_id, &topic.name, index)) {
+                if !guard!(
+                    OffsetStable,
+                    !self.durable.pending.contains(&response.group_id, &topic.name, index)
+                ) {
                     *partition = OffsetFetchResponsePartitions {
                         error_code: ErrorCode::UnstableOffsetCommit,
-                        ..fetched(index, None)
+                        ..fetch_partition_response(index, None)
                     };
                 }
             }
         }
-        self.plan.reply_committed(token, GroupReply::StableOffsetFetch(answer));
+        self.plan.reply_after_commit(token, GroupReply::StableOffsetFetch(response));
     }
 
     fn committed_offsets(
         &self,
-        groups: &Groups,
+        groups: &GroupTable,
         request: OffsetFetchRequestGroup,
     ) -> OffsetFetchResponseGroup {
         if let Some(Err(error_code)) =
@@ -239,8 +251,8 @@ impl GroupPlanner<'_> {
     fn fetch_topic(&self, group_id: &str, topic: OffsetFetchRequestTopics) -> OffsetFetchResponseTopics {
         let fetch = |partition_index| {
             let offset = self.durable.offset(group_id, &topic.name, PartitionIndex(partition_index));
-            let offset = offset.filter(|offset| is_of_topic(offset, topic.topic_id));
-            fetched(PartitionIndex(partition_index), offset)
+            let offset = offset.filter(|offset| matches_topic_id(offset, topic.topic_id));
+            fetch_partition_response(PartitionIndex(partition_index), offset)
         };
         let partitions = topic.partition_indexes.iter().copied().map(fetch).collect();
         OffsetFetchResponseTopics { name: topic.name, topic_id: topic.topic_id, partitions }
@@ -251,15 +263,15 @@ impl GroupPlanner<'_> {
     fn fetch_all(&self, group_id: &str) -> Vec<OffsetFetchResponseTopics> {
         let mut topics: Vec<OffsetFetchResponseTopics> = Vec::new();
         for (name, partitions) in self.durable.offsets.get(group_id).into_iter().flatten() {
-            let first = topics.len();
+            let first_entry = topics.len();
             for (partition, offset) in partitions {
-                let told = fetched(*partition, Some(offset));
-                match topics[first..].iter_mut().find(|t| t.topic_id == offset.topic_id) {
-                    Some(topic) => topic.partitions.push(told),
+                let partition_response = fetch_partition_response(*partition, Some(offset));
+                match topics[first_entry..].iter_mut().find(|t| t.topic_id == offset.topic_id) {
+                    Some(topic) => topic.partitions.push(partition_response),
                     None => topics.push(OffsetFetchResponseTopics {
                         name: name.clone(),
                         topic_id: offset.topic_id,
-                        partitions: vec![told],
+                        partitions: vec![partition_response],
                     }),
                 }
             }
@@ -270,8 +282,8 @@ impl GroupPlanner<'_> {
 
 /// Validates the group membership in a TxnOffsetCommit. A producer that names a member must name a member of
 /// the current generation (KIP-447). Older producers name no member.
-fn check_transactional(
-    groups: &Groups,
+fn check_transactional_commit(
+    groups: &GroupTable,
     api_version: i16,
     request: &OffsetCommitRequest,
 ) -> Result<(), ErrorCode> {
@@ -280,9 +292,9 @@ fn check_transactional(
     }
     let (generation, instance_id) =
         (request.generation_id_or_member_epoch, request.group_instance_id.as_deref());
-    let names_nobody = request.member_id.is_empty() && instance_id.is_none();
+    let is_anonymous = request.member_id.is_empty() && instance_id.is_none();
     if let Some(group) =
-        groups.get::<AssignedGroup>(&request.group_id).filter(|_| generation >= 0 || !names_nobody)
+        groups.get::<AssignedGroup>(&request.group_id).filter(|_| generation >= 0 || !is_anonymous)
     {
         return group.check_commit(request).map_err(|code| match code {
             ErrorCode::StaleMemberEpoch if api_version < TXN_GROUP_ID_NOT_FOUND_VERSION => {
@@ -292,7 +304,7 @@ fn check_transactional(
         });
     }
     match groups.get::<ClassicGroup>(&request.group_id) {
-        group if generation < 0 && (names_nobody || group.is_none_or(ClassicGroup::is_empty)) => Ok(()),
+        group if generation < 0 && (is_anonymous || group.is_none_or(ClassicGroup::is_empty)) => Ok(()),
         None if api_version >= TXN_GROUP_ID_NOT_FOUND_VERSION => Err(ErrorCode::GroupIdNotFound),
         None => Err(ErrorCode::IllegalGeneration),
         Some(group) => {
@@ -304,12 +316,15 @@ fn check_transactional(
 
 /// Whether `offset` was committed for the topic with id `topic_id`. Also `true` if either topic id is unknown
 /// (zero).
-fn is_of_topic(offset: &OffsetCommitValue, topic_id: Uuid) -> bool {
+fn matches_topic_id(offset: &OffsetCommitValue, topic_id: Uuid) -> bool {
     let unknown = offset.topic_id == Uuid::ZERO || topic_id == Uuid::ZERO;
     guard!(OffsetTopicId, unknown || offset.topic_id == topic_id)
 }
 
-fn fetched(partition: PartitionIndex, offset: Option<&OffsetCommitValue>) -> OffsetFetchResponsePartitions {
+fn fetch_partition_response(
+    partition: PartitionIndex,
+    offset: Option<&OffsetCommitValue>,
+) -> OffsetFetchResponsePartitions {
     OffsetFetchResponsePartitions {
         partition_index: partition.0,
         committed_offset: offset.map_or(NO_OFFSET, |offset| offset.offset),
@@ -323,7 +338,10 @@ fn fetched(partition: PartitionIndex, offset: Option<&OffsetCommitValue>) -> Off
 }
 
 /// Builds an OffsetCommit response that reports `error_code` for every partition of the request.
-pub(super) fn commit_refusal(request: &OffsetCommitRequest, error_code: ErrorCode) -> OffsetCommitResponse {
+pub(super) fn commit_error_response(
+    request: &OffsetCommitRequest,
+    error_code: ErrorCode,
+) -> OffsetCommitResponse {
     let partition = |partition: &OffsetCommitRequestPartition| OffsetCommitResponsePartition {
         partition_index: partition.partition_index,
         error_code,

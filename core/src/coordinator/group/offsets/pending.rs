@@ -5,7 +5,7 @@
 
 use highwater_protocol::messages::OffsetCommitValue;
 
-use crate::batch::Marker;
+use crate::batch::TransactionMarker;
 use crate::ids::{PartitionIndex, ProducerId};
 use crate::sorted::{SortedMap, SortedSet};
 
@@ -23,31 +23,31 @@ pub struct PendingOffsets {
 impl PendingOffsets {
     pub(crate) fn add(&mut self, producer: ProducerId, key: OffsetKey, offset: OffsetCommitValue) {
         let offsets = self.by_key.entry(key.clone()).or_default();
-        offsets.retain(|(of, _)| *of != producer);
+        offsets.retain(|(owner, _)| *owner != producer);
         offsets.push((producer, offset));
         self.by_producer.entry(producer).or_default().insert(key);
     }
 
     /// Discards the pending offsets for `key`, because a later non-transactional commit or deletion supersedes
     /// them.
-    pub(crate) fn overtake(&mut self, key: &OffsetKey) {
+    pub(crate) fn supersede(&mut self, key: &OffsetKey) {
         self.by_key.remove(key);
     }
 
     /// Ends a producer's transaction. Returns the offsets that take effect, which are none if `marker` is an
     /// abort.
-    pub(crate) fn end(
+    pub(crate) fn end_transaction(
         &mut self,
         producer: ProducerId,
-        marker: Marker,
+        marker: TransactionMarker,
     ) -> Vec<(OffsetKey, OffsetCommitValue)> {
         let mut committed = Vec::new();
         for key in self.by_producer.remove(&producer).unwrap_or_default() {
             let Some(offsets) = self.by_key.get_mut(&key) else { continue };
-            let Some(at) = offsets.iter().position(|(of, _)| *of == producer) else { continue };
-            let (_, offset) = offsets.remove(at);
-            if marker == Marker::Commit {
-                offsets.drain(..at);
+            let Some(index) = offsets.iter().position(|(owner, _)| *owner == producer) else { continue };
+            let (_, offset) = offsets.remove(index);
+            if marker == TransactionMarker::Commit {
+                offsets.drain(..index);
                 committed.push((key.clone(), offset));
             }
             if offsets.is_empty() {
@@ -63,18 +63,18 @@ impl PendingOffsets {
     }
 
     /// Whether an open transaction has a pending offset for this group and partition.
-    pub fn holds(&self, group_id: &str, topic: &str, partition: PartitionIndex) -> bool {
+    pub fn contains(&self, group_id: &str, topic: &str, partition: PartitionIndex) -> bool {
         !self.is_empty() && self.by_key.contains_key(&(group_id.to_owned(), topic.to_owned(), partition))
     }
 
     /// Returns the topics and partitions in which a group has pending transactional offsets.
-    pub(crate) fn of_group<'a>(
+    pub(crate) fn partitions_for_group<'a>(
         &'a self,
         group_id: &'a str,
     ) -> impl Iterator<Item = (&'a str, PartitionIndex)> {
-        let from = self.by_key.range((group_id.to_owned(), String::new(), PartitionIndex(i32::MIN))..);
-        from.map_while(move |((of, topic, partition), _)| {
-            (of == group_id).then_some((topic.as_str(), *partition))
+        let entries = self.by_key.range((group_id.to_owned(), String::new(), PartitionIndex(i32::MIN))..);
+        entries.map_while(move |((key_group, topic, partition), _)| {
+            (key_group == group_id).then_some((topic.as_str(), *partition))
         })
     }
 

@@ -8,7 +8,9 @@ use highwater_protocol::messages::{
 use highwater_protocol::{ErrorCode, Uuid};
 
 use super::super::classic::{ClassicGroup, ClassicGroupState};
-use super::super::{DeletedTopic, Group, GroupEvent, GroupPlanner, GroupReply, GroupTimer, Groups, records};
+use super::super::{
+    DeletedTopic, Group, GroupEvent, GroupPlanner, GroupReply, GroupTable, GroupTimer, records,
+};
 use super::copied::COPIED_EPOCH;
 use crate::ids::{PartitionIndex, Token};
 use crate::share::REDRIVES_GROUP;
@@ -17,7 +19,7 @@ use crate::{guard, planted};
 
 /// The time from which the retention period of a committed offset is measured.
 #[derive(Clone, Copy)]
-enum AgeFrom {
+enum RetentionStart {
     Commit,
     /// Retention starts when the group became empty, or at the commit time if that is unknown.
     Emptied(Timestamp),
@@ -29,11 +31,11 @@ impl GroupPlanner<'_> {
     /// Plans an OffsetDelete (KIP-496).
     pub(in super::super) fn delete_offsets(
         &mut self,
-        groups: &Groups,
+        groups: &GroupTable,
         token: Token,
         request: &OffsetDeleteRequest,
     ) {
-        let answer = match deletable(groups, &request.group_id) {
+        let response = match check_offsets_deletable(groups, &request.group_id) {
             Ok(group) => {
                 let topics = request
                     .topics
@@ -44,7 +46,7 @@ impl GroupPlanner<'_> {
             }
             Err(error_code) => OffsetDeleteResponse { error_code, ..OffsetDeleteResponse::default() },
         };
-        self.plan.reply_committed(token, GroupReply::OffsetDelete(answer));
+        self.plan.reply_after_commit(token, GroupReply::OffsetDelete(response));
     }
 
     fn delete_topic_offsets(
@@ -58,9 +60,9 @@ impl GroupPlanner<'_> {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for partition in &topic.partitions {
             let partition = PartitionIndex(partition.partition_index);
-            let is_there = self.durable.offset(group_id, &topic.name, partition).is_some()
-                || self.durable.pending.holds(group_id, &topic.name, partition);
-            if !subscribed && is_there {
+            let has_offset = self.durable.offset(group_id, &topic.name, partition).is_some()
+                || self.durable.pending.contains(group_id, &topic.name, partition);
+            if !subscribed && has_offset {
                 self.plan.append(records::offset_tombstone(group_id, &topic.name, partition));
             }
             partitions.push(OffsetDeleteResponsePartition { partition_index: partition.0, error_code });
@@ -82,19 +84,19 @@ impl GroupPlanner<'_> {
                 for (partition, offset) in offsets.get(&topic.name).into_iter().flatten() {
                     // A tombstone would also delete a pending offset of the recreated topic.
                     if (offset.topic_id == Uuid::ZERO || offset.topic_id == topic.topic_id)
-                        && !self.durable.pending.holds(group_id, &topic.name, *partition)
+                        && !self.durable.pending.contains(group_id, &topic.name, *partition)
                     {
                         self.plan.append(records::offset_tombstone(group_id, &topic.name, *partition));
                     }
                 }
             }
         }
-        self.plan.reply_committed(token, GroupReply::TopicsDeleted(()));
+        self.plan.reply_after_commit(token, GroupReply::TopicsDeleted(()));
     }
 
     /// Appends tombstones for all committed and pending offsets of a group that is being deleted.
     pub(in super::super) fn delete_all_offsets(&mut self, group_id: &str) {
-        for (topic, partition) in self.durable.pending.of_group(group_id) {
+        for (topic, partition) in self.durable.pending.partitions_for_group(group_id) {
             self.plan.append(records::offset_tombstone(group_id, topic, partition));
         }
         for (topic, partitions) in self.durable.offsets.get(group_id).into_iter().flatten() {
@@ -106,18 +108,19 @@ impl GroupPlanner<'_> {
 
     /// Removes expired offsets, and unused groups that have no offsets left. Re-arms the timer for the next
     /// check.
-    pub(in super::super) fn expire_offsets(&mut self, groups: &mut Groups) {
+    pub(in super::super) fn expire_offsets(&mut self, groups: &mut GroupTable) {
         self.arm_expiry();
         let mut emptied = Vec::new();
         for (group_id, group) in groups.iter() {
-            let (age_from, is_unused) = match group {
-                Group::Classic(group) => (age_from(group), group.is_unused()),
-                Group::Assigned(group) => {
-                    (Some(group.empty_since().map_or(AgeFrom::Commit, AgeFrom::AtLeast)), group.is_empty())
-                }
+            let (retention_start, is_unused) = match group {
+                Group::Classic(group) => (retention_start(group), group.is_unused()),
+                Group::Assigned(group) => (
+                    Some(group.empty_since().map_or(RetentionStart::Commit, RetentionStart::AtLeast)),
+                    group.is_empty(),
+                ),
                 Group::Share(_) => continue,
             };
-            if self.expire_group_offsets(group_id, group, age_from) && is_unused {
+            if self.expire_group_offsets(group_id, group, retention_start) && is_unused {
                 emptied.push(group_id.to_owned());
             }
         }
@@ -126,33 +129,38 @@ impl GroupPlanner<'_> {
                 self.plan.append(records::group_tombstone(&group_id));
             }
             if self.durable.assigned.contains_key(&group_id) {
-                self.erase(&group_id, []);
+                self.delete_group_records(&group_id, []);
             }
             groups.remove(&group_id);
-            self.plan.event(GroupEvent::Expired { group_id });
+            self.plan.log_event(GroupEvent::Expired { group_id });
         }
     }
 
     pub(in super::super) fn arm_expiry(&mut self) {
-        let at = self.now.mono + self.config.offsets_retention_check_interval;
-        self.plan.arm(GroupTimer::OffsetExpiry, at);
+        let deadline = self.now.mono + self.config.offsets_retention_check_interval;
+        self.plan.arm(GroupTimer::OffsetExpiry, deadline);
     }
 
     /// Appends tombstones for the group's expired offsets. Returns `true` if the group has no committed or
     /// pending offsets left.
-    fn expire_group_offsets(&mut self, group_id: &str, group: &Group, age_from: Option<AgeFrom>) -> bool {
-        let is_idle = self.durable.pending.of_group(group_id).next().is_none();
-        let Some(topics) = self.durable.offsets.get(group_id) else { return is_idle };
-        let Some(age_from) = age_from.filter(|_| group_id != REDRIVES_GROUP) else {
+    fn expire_group_offsets(
+        &mut self,
+        group_id: &str,
+        group: &Group,
+        retention_start: Option<RetentionStart>,
+    ) -> bool {
+        let has_no_pending = self.durable.pending.partitions_for_group(group_id).next().is_none();
+        let Some(topics) = self.durable.offsets.get(group_id) else { return has_no_pending };
+        let Some(retention_start) = retention_start.filter(|_| group_id != REDRIVES_GROUP) else {
             return false;
         };
-        let mut all_expired = is_idle;
+        let mut all_expired = has_no_pending;
         for (topic, partitions) in topics {
             let subscribed = group.is_subscribed_to(topic);
             for (partition, offset) in partitions {
                 if !subscribed
-                    && self.is_expired(offset, age_from)
-                    && !self.durable.pending.holds(group_id, topic, *partition)
+                    && self.is_expired(offset, retention_start)
+                    && !self.durable.pending.contains(group_id, topic, *partition)
                 {
                     self.plan.append(records::offset_tombstone(group_id, topic, *partition));
                 } else {
@@ -163,28 +171,28 @@ impl GroupPlanner<'_> {
         all_expired
     }
 
-    fn is_expired(&self, offset: &OffsetCommitValue, age_from: AgeFrom) -> bool {
+    fn is_expired(&self, offset: &OffsetCommitValue, retention_start: RetentionStart) -> bool {
         let now = self.now.wall;
         if offset.expire_timestamp != Timestamp::NONE.0 {
             return now.0 >= offset.expire_timestamp;
         }
-        let from = match age_from {
+        let start = match retention_start {
             // A mirror renews copied offsets even for a group that once had local members, so a later write
             // restarts the retention period.
-            AgeFrom::Emptied(at) if offset.leader_epoch == COPIED_EPOCH => {
-                at.max(Timestamp(offset.commit_timestamp))
+            RetentionStart::Emptied(time) if offset.leader_epoch == COPIED_EPOCH => {
+                time.max(Timestamp(offset.commit_timestamp))
             }
-            AgeFrom::Emptied(at) if at != Timestamp::NONE => at,
-            AgeFrom::AtLeast(at) => Timestamp(at.0.max(offset.commit_timestamp)),
+            RetentionStart::Emptied(time) if time != Timestamp::NONE => time,
+            RetentionStart::AtLeast(time) => Timestamp(time.0.max(offset.commit_timestamp)),
             _ => Timestamp(offset.commit_timestamp),
         };
         let retention_ms = i64::try_from(self.config.offsets_retention.as_millis()).unwrap_or(i64::MAX);
-        now.ms_since(from) >= retention_ms
+        now.ms_since(start) >= retention_ms
     }
 }
 
-fn deletable<'a>(groups: &'a Groups, group_id: &str) -> Result<&'a Group, ErrorCode> {
-    let group = groups.any(group_id).ok_or(ErrorCode::GroupIdNotFound)?;
+fn check_offsets_deletable<'a>(groups: &'a GroupTable, group_id: &str) -> Result<&'a Group, ErrorCode> {
+    let group = groups.find(group_id).ok_or(ErrorCode::GroupIdNotFound)?;
     // The coordinator knows the subscribed topics only for groups that use the consumer protocol.
     if matches!(group, Group::Classic(group) if !group.is_empty() && !group.uses_consumer_protocol()) {
         return Err(ErrorCode::NonEmptyGroup);
@@ -195,14 +203,14 @@ fn deletable<'a>(groups: &'a Groups, group_id: &str) -> Result<&'a Group, ErrorC
 /// Returns when the retention period of a classic group's offsets starts (KIP-211), or `None` if the offsets
 /// must not expire because the coordinator cannot tell which are in use. A rebalancing group temporarily has no
 /// subscription, and must not lose its offsets because of that (OF-05).
-fn age_from(group: &ClassicGroup) -> Option<AgeFrom> {
+fn retention_start(group: &ClassicGroup) -> Option<RetentionStart> {
     if group.protocol_type.is_none() {
-        return Some(AgeFrom::Commit);
+        return Some(RetentionStart::Commit);
     }
     if group.is_empty() {
-        return Some(AgeFrom::Emptied(group.state_timestamp));
+        return Some(RetentionStart::Emptied(group.state_timestamp));
     }
-    let readable = group.uses_consumer_protocol() && group.knows_subscription();
-    guard!(OffsetExpiryStable, readable && group.state == ClassicGroupState::Stable)
-        .then_some(AgeFrom::Commit)
+    let is_subscription_known = group.uses_consumer_protocol() && group.is_subscription_known();
+    guard!(OffsetExpiryStable, is_subscription_known && group.state == ClassicGroupState::Stable)
+        .then_some(RetentionStart::Commit)
 }

@@ -13,13 +13,13 @@ impl ShareGroup {
             member.assigned.clear();
         }
         // Rotate the first member, so that topics with few partitions do not all start with the same member.
-        let mut first = 0;
-        for (name, (topic, partitions)) in &self.topics.known {
+        let mut first_reader = 0;
+        for (name, (topic, partitions)) in &self.topics.by_name {
             let is_subscribed = |names: &[String]| names.contains(name);
             let mut readers: Vec<&mut SortedMap<TopicId, Vec<i32>>> = self
                 .members
                 .values_mut()
-                .filter(|member| is_subscribed(&member.logged.subscribed_topic_names))
+                .filter(|member| is_subscribed(&member.persisted.subscribed_topic_names))
                 .map(|member| &mut member.assigned)
                 .collect();
             let count = readers.len();
@@ -27,19 +27,19 @@ impl ShareGroup {
             if count == 0 || partitions == 0 {
                 continue;
             }
-            let mut give = |partition: usize, reader: usize| {
+            let mut assign_to = |partition: usize, reader: usize| {
                 let partition = i32::try_from(partition).expect("a partition index fits in an i32");
-                readers[(first + reader) % count].entry(*topic).or_default().push(partition);
+                readers[(first_reader + reader) % count].entry(*topic).or_default().push(partition);
             };
-            for turn in 0..count.max(partitions) {
-                give(turn % partitions, turn);
+            for index in 0..count.max(partitions) {
+                assign_to(index % partitions, index);
             }
             // The partitions before this range already have a second reader.
-            let alone = count.saturating_sub(partitions).min(partitions)..partitions;
-            for partition in alone.filter(|_| count > 1) {
-                give(partition, partition + 1);
+            let single_reader = count.saturating_sub(partitions).min(partitions)..partitions;
+            for partition in single_reader.filter(|_| count > 1) {
+                assign_to(partition, partition + 1);
             }
-            first += partitions;
+            first_reader += partitions;
         }
         for member in self.members.values_mut() {
             member.assigned.values_mut().for_each(|partitions| partitions.sort_unstable());
@@ -49,7 +49,7 @@ impl ShareGroup {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{ShareMember, Topics};
+    use super::super::{ShareMember, SubscribedTopics};
     use super::*;
     use crate::random::SplitMix64;
     use crate::sorted::SortedSet;
@@ -57,40 +57,41 @@ mod tests {
 
     fn group(members: &[&[&str]], topics: &[(&str, i32)]) -> ShareGroup {
         let member = |subscribed: &&[&str]| ShareMember {
-            logged: ShareGroupMemberMetadataValue {
+            persisted: ShareGroupMemberMetadataValue {
                 subscribed_topic_names: subscribed.iter().map(|name| (*name).to_owned()).collect(),
                 ..Default::default()
             },
-            told: None,
+            sent_epochs: None,
             assigned: SortedMap::new(),
         };
-        let members = members.iter().enumerate().map(|(at, names)| (format!("m{at:03}"), member(names)));
-        let topic = |(at, (name, partitions)): (u8, &(&str, i32))| {
-            ((*name).to_owned(), (TopicId([at; 16]), *partitions))
+        let members =
+            members.iter().enumerate().map(|(index, names)| (format!("m{index:03}"), member(names)));
+        let topic = |(index, (name, partitions)): (u8, &(&str, i32))| {
+            ((*name).to_owned(), (TopicId([index; 16]), *partitions))
         };
-        let known = (0..).zip(topics).map(topic).collect();
+        let by_name = (0..).zip(topics).map(topic).collect();
         let mut group = ShareGroup {
             history: Default::default(),
             epoch: 1,
             members: members.collect(),
-            topics: Topics { known, ..Topics::default() },
+            topics: SubscribedTopics { by_name, ..SubscribedTopics::default() },
         };
         group.assign();
         group
     }
 
-    fn shown(group: &ShareGroup) -> Vec<Vec<i32>> {
+    fn assignments(group: &ShareGroup) -> Vec<Vec<i32>> {
         group.members.values().map(|member| member.assigned.values().flatten().copied().collect()).collect()
     }
 
     #[test]
     fn partitions_are_divided_or_shared() {
         let all: &[&str] = &["t"];
-        assert_eq!(shown(&group(&[all; 3], &[("t", 3)])), [vec![0, 2], vec![0, 1], vec![1, 2]]);
-        assert_eq!(shown(&group(&[all; 3], &[("t", 2)])), [vec![0], vec![1], vec![0, 1]]);
-        assert_eq!(shown(&group(&[all; 4], &[("t", 2)])), [[0], [1], [0], [1]]);
-        assert_eq!(shown(&group(&[all], &[("t", 2)])), [[0, 1]]);
-        assert_eq!(shown(&group(&[all], &[])), [vec![0; 0]]);
+        assert_eq!(assignments(&group(&[all; 3], &[("t", 3)])), [vec![0, 2], vec![0, 1], vec![1, 2]]);
+        assert_eq!(assignments(&group(&[all; 3], &[("t", 2)])), [vec![0], vec![1], vec![0, 1]]);
+        assert_eq!(assignments(&group(&[all; 4], &[("t", 2)])), [[0], [1], [0], [1]]);
+        assert_eq!(assignments(&group(&[all], &[("t", 2)])), [[0, 1]]);
+        assert_eq!(assignments(&group(&[all], &[])), [vec![0; 0]]);
     }
 
     #[test]
@@ -105,24 +106,31 @@ mod tests {
                 .collect();
             let subscribed: Vec<&[&str]> = subscribed.iter().map(Vec::as_slice).collect();
             let group = group(&subscribed, &topics);
-            for (name, (topic, partitions)) in &group.topics.known {
+            for (name, (topic, partitions)) in &group.topics.by_name {
                 let readers: Vec<_> = group
                     .members
                     .values()
-                    .filter(|m| m.logged.subscribed_topic_names.contains(name))
+                    .filter(|m| m.persisted.subscribed_topic_names.contains(name))
                     .collect();
                 assert!(readers.iter().all(|member| !member.assigned[topic].is_empty()));
                 let read: SortedSet<i32> = readers.iter().flat_map(|m| &m.assigned[topic]).copied().collect();
                 assert!(readers.is_empty() || read.into_iter().eq(0..*partitions), "{name}");
                 for partition in 0..*partitions {
-                    let mut both = readers.iter().filter(|m| m.assigned[topic].contains(&partition));
-                    assert!(readers.len() < 2 || both.nth(1).is_some(), "{name}-{partition} has one reader");
+                    let mut partition_readers =
+                        readers.iter().filter(|m| m.assigned[topic].contains(&partition));
+                    assert!(
+                        readers.len() < 2 || partition_readers.nth(1).is_some(),
+                        "{name}-{partition} has one reader"
+                    );
                 }
                 let counts = readers.iter().map(|member| member.assigned[topic].len());
-                assert!(counts.clone().max().unwrap_or(0) <= counts.min().unwrap_or(0) + 2, "the assignment is unbalanced");
-                let has_twice =
+                assert!(
+                    counts.clone().max().unwrap_or(0) <= counts.min().unwrap_or(0) + 2,
+                    "the assignment is unbalanced"
+                );
+                let has_duplicate =
                     |m: &&ShareMember| m.assigned[topic].windows(2).any(|pair| pair[0] == pair[1]);
-                assert!(!readers.iter().any(has_twice));
+                assert!(!readers.iter().any(has_duplicate));
             }
         }
     }

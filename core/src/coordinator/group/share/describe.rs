@@ -9,7 +9,7 @@ use highwater_protocol::{ErrorCode, Uuid};
 
 use super::super::describe::GROUP_OPERATIONS;
 use super::super::records::{self, STRING_BYTES_MAX};
-use super::super::{GroupEvent, GroupPlanner, GroupReply, Groups};
+use super::super::{GroupEvent, GroupPlanner, GroupReply, GroupTable};
 use super::{SHARE, ShareGroup, ShareMember};
 use crate::ids::Token;
 
@@ -22,7 +22,7 @@ impl GroupPlanner<'_> {
     /// Plans a ShareGroupDescribe.
     pub(in super::super) fn describe_share_groups(
         &mut self,
-        groups: &Groups,
+        groups: &GroupTable,
         token: Token,
         request: ShareGroupDescribeRequest,
     ) {
@@ -31,37 +31,47 @@ impl GroupPlanner<'_> {
             request.group_ids.into_iter().map(|group_id| match groups.get::<ShareGroup>(&group_id) {
                 Some(group) => ShareGroupDescribeResponseDescribedGroup {
                     authorized_operations: if with_operations { GROUP_OPERATIONS } else { i32::MIN },
-                    ..group.described(group_id)
+                    ..group.describe(group_id)
                 },
-                None => refused(group_id, ErrorCode::GroupIdNotFound),
+                None => describe_error(group_id, ErrorCode::GroupIdNotFound),
             });
-        let answer = ShareGroupDescribeResponse { groups: described.collect(), ..Default::default() };
-        self.plan.reply_committed(token, GroupReply::ShareGroupDescribe(answer));
+        let response = ShareGroupDescribeResponse { groups: described.collect(), ..Default::default() };
+        self.plan.reply_after_commit(token, GroupReply::ShareGroupDescribe(response));
     }
 
     /// Plans a reply with the number of members of a share group, or `GroupIdNotFound`.
-    pub(in super::super) fn count_share_members(&mut self, groups: &Groups, token: Token, group_id: &str) {
+    pub(in super::super) fn count_share_members(
+        &mut self,
+        groups: &GroupTable,
+        token: Token,
+        group_id: &str,
+    ) {
         let members = groups
             .get::<ShareGroup>(group_id)
             .map(|group| group.members.len())
             .ok_or(ErrorCode::GroupIdNotFound);
-        self.plan.reply_committed(token, GroupReply::ShareMembers(members));
+        self.plan.reply_after_commit(token, GroupReply::ShareMembers(members));
     }
 
     /// Plans the creation of an empty share group, unless the group already exists. Replies with the group's
     /// member count.
-    pub(in super::super) fn create_share_group(&mut self, groups: &mut Groups, token: Token, group_id: &str) {
+    pub(in super::super) fn create_share_group(
+        &mut self,
+        groups: &mut GroupTable,
+        token: Token,
+        group_id: &str,
+    ) {
         if group_id.trim().is_empty() || group_id.len() > STRING_BYTES_MAX {
             return self.plan.reply_now(token, GroupReply::ShareCreate(Err(ErrorCode::InvalidGroupId)));
         }
         let group = groups.get_or_create(group_id, || {
             let group = ShareGroup { epoch: FIRST_EPOCH, ..ShareGroup::default() };
             self.plan.append(records::share_group_record(group_id, &group.metadata()));
-            self.plan.event(GroupEvent::ShareCreated { group_id: group_id.to_owned() });
+            self.plan.log_event(GroupEvent::ShareCreated { group_id: group_id.to_owned() });
             group
         });
         let members = group.map(|group| group.members.len()).ok_or(ErrorCode::GroupIdNotFound);
-        self.plan.reply_committed(token, GroupReply::ShareCreate(members));
+        self.plan.reply_after_commit(token, GroupReply::ShareCreate(members));
     }
 
     /// Plans the deletion of a share group. Fails with `NonEmptyGroup` if the group has members.
@@ -80,12 +90,12 @@ impl GroupPlanner<'_> {
 
 impl ShareGroup {
     /// Returns the group's ListGroups entry, or `None` if the filter rejects the group's state or type.
-    pub(in super::super) fn listed(
+    pub(in super::super) fn list_entry(
         &self,
         group_id: &str,
-        passes: impl Fn(&'static str, &'static str) -> bool,
+        matches_filter: impl Fn(&'static str, &'static str) -> bool,
     ) -> Option<ListedGroup> {
-        passes(self.state(), SHARE).then(|| ListedGroup {
+        matches_filter(self.state(), SHARE).then(|| ListedGroup {
             group_id: group_id.to_owned(),
             protocol_type: SHARE.to_owned(),
             group_state: self.state().to_owned(),
@@ -93,20 +103,20 @@ impl ShareGroup {
         })
     }
 
-    fn described(&self, group_id: String) -> ShareGroupDescribeResponseDescribedGroup {
+    fn describe(&self, group_id: String) -> ShareGroupDescribeResponseDescribedGroup {
         ShareGroupDescribeResponseDescribedGroup {
             group_id,
             group_state: self.state().to_owned(),
             group_epoch: self.epoch,
             assignment_epoch: self.epoch,
             assignor_name: ASSIGNOR.to_owned(),
-            members: self.members.iter().map(|(id, member)| self.described_member(id, member)).collect(),
+            members: self.members.iter().map(|(id, member)| self.describe_member(id, member)).collect(),
             ..Default::default()
         }
     }
 
-    fn described_member(&self, member_id: &str, member: &ShareMember) -> ShareGroupDescribeResponseMember {
-        let partitions = self.topics.known.iter().filter_map(|(name, (topic, _))| {
+    fn describe_member(&self, member_id: &str, member: &ShareMember) -> ShareGroupDescribeResponseMember {
+        let partitions = self.topics.by_name.iter().filter_map(|(name, (topic, _))| {
             Some(ShareGroupDescribeResponseTopicPartitions {
                 topic_id: Uuid(topic.0),
                 topic_name: name.clone(),
@@ -115,18 +125,18 @@ impl ShareGroup {
         });
         ShareGroupDescribeResponseMember {
             member_id: member_id.to_owned(),
-            rack_id: member.logged.rack_id.clone(),
-            member_epoch: member.told.map_or(self.epoch, |(told, _)| told),
-            client_id: member.logged.client_id.clone(),
-            client_host: member.logged.client_host.clone(),
-            subscribed_topic_names: member.logged.subscribed_topic_names.clone(),
+            rack_id: member.persisted.rack_id.clone(),
+            member_epoch: member.sent_epochs.map_or(self.epoch, |(epoch, _)| epoch),
+            client_id: member.persisted.client_id.clone(),
+            client_host: member.persisted.client_host.clone(),
+            subscribed_topic_names: member.persisted.subscribed_topic_names.clone(),
             assignment: ShareGroupDescribeResponseAssignment { topic_partitions: partitions.collect() },
         }
     }
 }
 
 /// Builds the ShareGroupDescribe entry that reports `error_code` for a group.
-pub(in super::super) fn refused(
+pub(in super::super) fn describe_error(
     group_id: String,
     error_code: ErrorCode,
 ) -> ShareGroupDescribeResponseDescribedGroup {

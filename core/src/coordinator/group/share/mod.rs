@@ -19,14 +19,14 @@ use std::time::Duration;
 
 use highwater_protocol::messages::{ShareGroupMemberMetadataValue, ShareGroupMetadataValue};
 
-use super::history::History;
+use super::history::RebalanceHistory;
 use crate::batch::crc32c;
 use crate::ids::{Offset, TopicId};
 use crate::metadata::MetadataImage;
 use crate::sorted::{SortedMap, SortedSet};
 
-pub(super) use describe::refused;
-pub(super) use heartbeat::refusal;
+pub(super) use describe::describe_error;
+pub(super) use heartbeat::heartbeat_error;
 
 /// The state name that clients see for a share group without members.
 const EMPTY: &str = "Empty";
@@ -66,29 +66,29 @@ pub struct ShareGroupDurable {
 pub(crate) struct ShareGroup {
     epoch: i32,
     members: SortedMap<String, ShareMember>,
-    topics: Topics,
-    pub(super) history: History,
+    topics: SubscribedTopics,
+    pub(super) history: RebalanceHistory,
 }
 
 /// A member of a share group.
 #[derive(Clone, Debug)]
 struct ShareMember {
     /// The member's metadata as persisted in the log.
-    logged: ShareGroupMemberMetadataValue,
+    persisted: ShareGroupMemberMetadataValue,
     /// The last epoch sent to the member, and the previous epoch, which the member repeats if the last response
     /// was lost. `None` until the member's first heartbeat to this coordinator.
-    told: Option<(i32, i32)>,
+    sent_epochs: Option<(i32, i32)>,
     /// The partitions assigned to the member, by topic.
     assigned: SortedMap<TopicId, Vec<i32>>,
 }
 
 /// The existing topics to which a share group's members subscribe, with their partition counts.
 #[derive(Clone, Debug, Default)]
-struct Topics {
+struct SubscribedTopics {
     /// The id and partition count of each topic, by topic name.
-    known: SortedMap<String, (TopicId, i32)>,
+    by_name: SortedMap<String, (TopicId, i32)>,
     /// The offset of the metadata image in which the topics were looked up; `None` before the first lookup.
-    of: Option<Offset>,
+    metadata_offset: Option<Offset>,
     hash: i64,
 }
 
@@ -96,17 +96,17 @@ impl ShareGroup {
     /// Rebuilds a share group from its persisted state, without assignments.
     pub(super) fn from_durable(durable: &ShareGroupDurable) -> Self {
         let metadata = durable.metadata.clone().unwrap_or_default();
-        let member = |logged: &ShareGroupMemberMetadataValue| ShareMember {
-            logged: logged.clone(),
-            told: None,
+        let member = |persisted: &ShareGroupMemberMetadataValue| ShareMember {
+            persisted: persisted.clone(),
+            sent_epochs: None,
             assigned: SortedMap::new(),
         };
-        let members = durable.members.iter().map(|(id, logged)| (id.clone(), member(logged)));
+        let members = durable.members.iter().map(|(id, persisted)| (id.clone(), member(persisted)));
         Self {
             epoch: metadata.epoch,
             members: members.collect(),
-            topics: Topics { hash: metadata.metadata_hash, ..Topics::default() },
-            history: History::default(),
+            topics: SubscribedTopics { hash: metadata.metadata_hash, ..SubscribedTopics::default() },
+            history: RebalanceHistory::default(),
         }
     }
 
@@ -120,34 +120,37 @@ impl ShareGroup {
 
     /// Looks up the subscribed topics in `image`. Returns `true` if the topics or their partition counts have
     /// changed.
-    fn see_topics(&mut self, image: &MetadataImage) -> bool {
+    fn refresh_topics(&mut self, image: &MetadataImage) -> bool {
         let names: SortedSet<&String> =
-            self.members.values().flat_map(|member| &member.logged.subscribed_topic_names).collect();
-        let known: SortedMap<_, _> = names
+            self.members.values().flat_map(|member| &member.persisted.subscribed_topic_names).collect();
+        let by_name: SortedMap<_, _> = names
             .into_iter()
             .filter_map(|name| {
                 image.topic(name).map(|topic| (name.clone(), (topic.id, topic.partition_count())))
             })
             .collect();
-        let hash = hash(&known);
-        let is_other = hash != self.topics.hash;
-        self.topics = Topics { known, of: Some(image.offset()), hash };
-        is_other
+        let hash = hash_topics(&by_name);
+        let has_changed = hash != self.topics.hash;
+        self.topics = SubscribedTopics { by_name, metadata_offset: Some(image.offset()), hash };
+        has_changed
     }
 
     /// Panics if the in-memory group differs from its persisted state.
     pub(super) fn assert_logged(&self, logged: Option<&ShareGroupDurable>) {
         let logged = logged.expect("every share group has persisted state");
         assert_eq!(logged.metadata.as_ref().map(|metadata| metadata.epoch), Some(self.epoch));
-        assert!(self.members.iter().map(|(id, member)| (id, &member.logged)).eq(&logged.members));
-        let told = self.members.values().filter_map(|member| member.told);
-        assert!(told.into_iter().all(|(epoch, _)| epoch <= self.epoch), "a member epoch exceeds the group epoch");
+        assert!(self.members.iter().map(|(id, member)| (id, &member.persisted)).eq(&logged.members));
+        let sent_epochs = self.members.values().filter_map(|member| member.sent_epochs);
+        assert!(
+            sent_epochs.into_iter().all(|(epoch, _)| epoch <= self.epoch),
+            "a member epoch exceeds the group epoch"
+        );
     }
 }
 
 /// Hashes the topic ids and partition counts, to detect changes since the current group epoch started. Returns
 /// 0 only if there are no topics.
-fn hash(topics: &SortedMap<String, (TopicId, i32)>) -> i64 {
+fn hash_topics(topics: &SortedMap<String, (TopicId, i32)>) -> i64 {
     let mut bytes = Vec::new();
     for (id, partitions) in topics.values() {
         bytes.extend_from_slice(&id.0);

@@ -8,9 +8,9 @@ const SEEDS: u64 = 150;
 const READERS: usize = 8;
 const STEPS_WITH_FAULTS: usize = 400;
 
-struct Dice(u64);
+struct TestRng(u64);
 
-impl Dice {
+impl TestRng {
     fn below(&mut self, bound: usize) -> usize {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) as usize % bound
@@ -20,203 +20,212 @@ impl Dice {
         choices[self.below(choices.len())]
     }
 
-    fn piece(&mut self, time: i64) -> Vec<Batch> {
-        let batch = |dice: &mut Self| Batch {
-            gap: dice.pick(&[0, 0, 0, 7]),
-            times: (0..=dice.below(3)).map(|_| time + dice.below(60) as i64).collect(),
-            value_bytes: dice.pick(&[1, 1, 30, 900]),
-            is_aborted: dice.below(4) == 0,
+    fn chunk(&mut self, time: i64) -> Vec<BatchSpec> {
+        let batch = |rng: &mut Self| BatchSpec {
+            gap: rng.pick(&[0, 0, 0, 7]),
+            times: (0..=rng.below(3)).map(|_| time + rng.below(60) as i64).collect(),
+            value_bytes: rng.pick(&[1, 1, 30, 900]),
+            is_aborted: rng.below(4) == 0,
         };
         (0..self.pick(&[0, 1, 3, 10, 10, 40])).map(|_| batch(self)).collect()
     }
 }
 
-enum Question {
-    Read(Wanted),
-    FirstAt(Timestamp, TimeSearch),
-    Largest(TimeSearch),
+enum ReadQuery {
+    Read(ColdReadRange),
+    FirstAtOrAfter(Timestamp, TimeSearch),
+    MaxTimestamp(TimeSearch),
 }
 
-struct Reader {
+struct TestReader {
     log: usize,
-    question: Question,
+    query: ReadQuery,
     /// The goal of the reader's pending read. The reader sleeps until reads of its partition complete.
-    waits_for: Option<Goal>,
+    pending_goal: Option<ColdReadGoal>,
     /// The reader's last result, which holds its block's memory like a response that has not been sent yet.
-    holds: Option<Batches>,
+    unsent_response: Option<ColdBatches>,
 }
 
-fn new_reader(dice: &mut Dice, host: &Host) -> Reader {
-    let log = dice.below(host.logs.len());
+fn new_reader(rng: &mut TestRng, host: &TestHost) -> TestReader {
+    let log = rng.below(host.logs.len());
     let ColdLog { start, end, .. } = host.logs[log].log();
-    let offset = start.plus(dice.below((end.0 - start.0) as usize) as i64);
-    let question = match dice.below(5) {
-        0 => Question::FirstAt(Timestamp(dice.below(300) as i64), TimeSearch::default()),
-        1 => Question::Largest(TimeSearch::default()),
-        _ => Question::Read(Wanted {
+    let offset = start.plus(rng.below((end.0 - start.0) as usize) as i64);
+    let query = match rng.below(5) {
+        0 => ReadQuery::FirstAtOrAfter(Timestamp(rng.below(300) as i64), TimeSearch::default()),
+        1 => ReadQuery::MaxTimestamp(TimeSearch::default()),
+        _ => ReadQuery::Read(ColdReadRange {
             offset,
-            until: offset.plus(dice.pick(&[1, 20, 1000])),
-            offsets_max: dice.pick(&[1, 10, usize::MAX]),
-            isolation: dice.pick(&[Isolation::ReadCommitted, Isolation::ReadUncommitted]),
+            until: offset.plus(rng.pick(&[1, 20, 1000])),
+            offsets_max: rng.pick(&[1, 10, usize::MAX]),
+            isolation: rng.pick(&[Isolation::ReadCommitted, Isolation::ReadUncommitted]),
             limit: ReadLimit {
-                bytes_max: dice.pick(&[0, 300, 5000, 1 << 20]),
-                at_least_one_batch: dice.below(3) > 0,
+                bytes_max: rng.pick(&[0, 300, 5000, 1 << 20]),
+                at_least_one_batch: rng.below(3) > 0,
             },
         }),
     };
-    Reader { log, question, waits_for: None, holds: None }
+    TestReader { log, query, pending_goal: None, unsent_response: None }
 }
 
-fn check_batches(model: &Uploaded, wanted: &Wanted, got: &Batches, block_bytes: usize) {
-    let first = model.batches.partition_point(|(header, _)| header.next_offset() <= wanted.offset);
-    let counted_from = model.batches[first].0.base_offset.max(wanted.offset);
+fn check_batches(model: &ModelLog, range: &ColdReadRange, actual: &ColdBatches, block_bytes: usize) {
+    let first = model.batches.partition_point(|(header, _)| header.next_offset() <= range.offset);
+    let counted_from = model.batches[first].0.base_offset.max(range.offset);
     let mut bytes = 0;
     let allowed = model.batches[first..].iter().take_while(|(header, batch)| {
-        let is_first_whole = bytes == 0 && wanted.limit.at_least_one_batch;
+        let is_first_batch_exempt = bytes == 0 && range.limit.at_least_one_batch;
         bytes += batch.len();
-        let is_of_use = ((header.base_offset.0 - counted_from.0).max(0) as usize) < wanted.offsets_max;
-        header.base_offset < wanted.until && is_of_use && (bytes <= wanted.limit.bytes_max || is_first_whole)
+        let is_within_offset_limit =
+            ((header.base_offset.0 - counted_from.0).max(0) as usize) < range.offsets_max;
+        header.base_offset < range.until
+            && is_within_offset_limit
+            && (bytes <= range.limit.bytes_max || is_first_batch_exempt)
     });
     let allowed: Vec<_> = allowed.cloned().collect();
-    let answer: Vec<_> = whole_batches(got.bytes.clone()).collect();
-    assert!(allowed.starts_with(&answer) && answer.is_empty() == allowed.is_empty(), "{wanted:?}");
-    assert_eq!(answer.iter().map(|(_, batch)| batch.len()).sum::<usize>(), got.bytes.len());
-    assert!(got.block_bytes <= block_bytes || answer.len() == 1);
-    let is_told = |batch: &BatchHeader, list: &[Aborted]| {
+    let returned: Vec<_> = complete_batches(actual.bytes.clone()).collect();
+    assert!(allowed.starts_with(&returned) && returned.is_empty() == allowed.is_empty(), "{range:?}");
+    assert_eq!(returned.iter().map(|(_, batch)| batch.len()).sum::<usize>(), actual.bytes.len());
+    assert!(actual.block_bytes <= block_bytes || returned.len() == 1);
+    let is_listed_as_aborted = |batch: &BatchHeader, aborted: &[AbortedTxn]| {
         let attributes = batch.attributes.transactional();
         let batch = BatchHeader { producer_id: ProducerId(batch.base_offset.0), attributes, ..*batch };
-        AbortedBatches::of(list).contains(&batch)
+        AbortedBatches::from_transactions(aborted).contains(&batch)
     };
-    for (batch, _) in &answer {
-        let is_skipped = wanted.isolation == Isolation::ReadCommitted && is_told(batch, &model.aborted);
-        assert_eq!(is_told(batch, &got.aborted), is_skipped, "{batch:?}");
+    for (batch, _) in &returned {
+        let is_skipped =
+            range.isolation == Isolation::ReadCommitted && is_listed_as_aborted(batch, &model.aborted);
+        assert_eq!(is_listed_as_aborted(batch, &actual.aborted), is_skipped, "{batch:?}");
     }
 }
 
-fn first_at(model: &Uploaded, time: Timestamp) -> Option<(Offset, Timestamp)> {
+fn first_at_or_after(model: &ModelLog, time: Timestamp) -> Option<(Offset, Timestamp)> {
     model.records.iter().copied().find(|record| record.0 >= model.start && record.1 >= time)
 }
 
 /// Runs the reader's query once and, if it returns a result, compares the result with the model.
-fn ask(host: &mut Host, reader: &mut Reader) -> Result<(), Unread> {
+fn query_and_check(host: &mut TestHost, reader: &mut TestReader) -> Result<(), ColdReadError> {
     let (now, model) = (host.now, &host.logs[reader.log]);
     let log = model.log();
     let find = |goal| host.reads.find(now, &log, goal);
-    let (found, expected) = match &mut reader.question {
-        Question::Read(wanted) => {
-            let lost = model.lost.iter().find(|lost| lost.contains(&wanted.offset));
-            match host.reads.read(now, &log, wanted) {
-                Err(Unread::Lost { next }) => assert_eq!(Some(next), lost.map(|lost| lost.end)),
+    let (actual, expected) = match &mut reader.query {
+        ReadQuery::Read(range) => {
+            let lost = model.lost.iter().find(|lost| lost.contains(&range.offset));
+            match host.reads.read(now, &log, range) {
+                Err(ColdReadError::Lost { next }) => assert_eq!(Some(next), lost.map(|lost| lost.end)),
                 read => {
-                    let batches = reader.holds.insert(read?);
+                    let batches = reader.unsent_response.insert(read?);
                     assert_eq!(lost, None);
-                    check_batches(model, wanted, batches, host.block_bytes.max(host.small_piece_bytes));
+                    check_batches(model, range, batches, host.block_bytes.max(host.small_chunk_bytes));
                 }
             }
             return Ok(());
         }
-        Question::FirstAt(time, search) => (search.first_at(&log, *time, find)?, first_at(model, *time)),
-        Question::Largest(search) => {
+        ReadQuery::FirstAtOrAfter(time, search) => {
+            (search.first_at_or_after(&log, *time, find)?, first_at_or_after(model, *time))
+        }
+        ReadQuery::MaxTimestamp(search) => {
             // As in the local log, the entire batch counts if the log start offset is inside it.
-            let kept = model.batches.iter().filter(|(header, _)| header.next_offset() > model.start);
-            let largest = kept.map(|(header, _)| header.max_timestamp).max();
-            (search.largest(&log, Timestamp::NONE, find)?, largest.and_then(|time| first_at(model, time)))
+            let retained = model.batches.iter().filter(|(header, _)| header.next_offset() > model.start);
+            let largest = retained.map(|(header, _)| header.max_timestamp).max();
+            (
+                search.max_timestamp_record(&log, Timestamp::NONE, find)?,
+                largest.and_then(|time| first_at_or_after(model, time)),
+            )
         }
     };
-    assert_eq!(found.map(|record| (record.offset, record.timestamp)), expected);
+    assert_eq!(actual.map(|record| (record.offset, record.timestamp)), expected);
     Ok(())
 }
 
 /// Acts as the host for one reader: wakes the reader and retries its query. Returns whether the query
 /// completed.
-fn take_turn(host: &mut Host, readers: &mut [Reader], number: usize) -> bool {
-    for partition in host.answered.drain(..) {
+fn step_reader(host: &mut TestHost, readers: &mut [TestReader], index: usize) -> bool {
+    for partition in host.completed_partitions.drain(..) {
         let woken = readers.iter_mut().filter(|reader| reader.log == partition.partition.0 as usize);
-        woken.for_each(|reader| reader.waits_for = None);
+        woken.for_each(|reader| reader.pending_goal = None);
     }
-    let reader = &mut readers[number];
-    reader.holds = None;
-    if let Some(goal) = reader.waits_for {
+    let reader = &mut readers[index];
+    reader.unsent_response = None;
+    if let Some(goal) = reader.pending_goal {
         assert!(
             host.reads.is_waiting(host.logs[reader.log].partition, goal),
             "a reader missed the wakeup for its completed read"
         );
         return false;
     }
-    let asked = ask(host, reader);
-    host.settle();
-    if let Err(Unread::Later(goal)) = asked {
-        reader.waits_for = Some(goal);
+    let result = query_and_check(host, reader);
+    host.drain_effects();
+    if let Err(ColdReadError::Pending(goal)) = result {
+        reader.pending_goal = Some(goal);
     }
-    asked.is_ok()
+    result.is_ok()
 }
 
 fn run(seed: u64) -> usize {
-    let mut dice = Dice(seed);
+    let mut rng = TestRng(seed);
     let limits = ColdSettings {
-        block_bytes: dice.pick(&[0, 1000, 1 << 20]),
-        memory_bytes: dice.pick(&[100, 3000, 20_000, 1 << 20]),
-        gets_max: dice.pick(&[1, 2, 10]),
-        bytes_per_second: dice.pick(&[None, None, Some(200_000)]),
+        block_bytes: rng.pick(&[0, 1000, 1 << 20]),
+        memory_bytes: rng.pick(&[100, 3000, 20_000, 1 << 20]),
+        gets_max: rng.pick(&[1, 2, 10]),
+        bytes_per_second: rng.pick(&[None, None, Some(200_000)]),
     };
-    let mut host = Host::new(limits, 3, dice.pick(&[300, 2000, 30_000]));
+    let mut host = TestHost::new(limits, 3, rng.pick(&[300, 2000, 30_000]));
     for log in 0..3 {
-        for piece in 0..=dice.below(14) as i64 {
-            let time = dice.pick(&[piece * 15, piece * 15, 200 - piece * 15]);
-            host.upload(log, &dice.piece(time));
+        for chunk_index in 0..=rng.below(14) as i64 {
+            let time = rng.pick(&[chunk_index * 15, chunk_index * 15, 200 - chunk_index * 15]);
+            host.upload(log, &rng.chunk(time));
         }
-        host.logs[log].start = Offset(dice.below(host.logs[log].pointer.end.0 as usize) as i64 / 2);
+        host.logs[log].start = Offset(rng.below(host.logs[log].pointer.end.0 as usize) as i64 / 2);
     }
-    let mut readers: Vec<Reader> = (0..READERS).map(|_| new_reader(&mut dice, &host)).collect();
-    let mut answers = 0;
+    let mut readers: Vec<TestReader> = (0..READERS).map(|_| new_reader(&mut rng, &host)).collect();
+    let mut completed = 0;
     for _ in 0..STEPS_WITH_FAULTS {
-        match dice.below(40) {
-            0 => host.upload(dice.below(3), &dice.piece(240)),
+        match rng.below(40) {
+            0 => host.upload(rng.below(3), &rng.chunk(240)),
             1 => {
-                host.reads.forget(host.now, host.logs[dice.below(3)].partition);
-                host.settle();
+                host.reads.remove_partition(host.now, host.logs[rng.below(3)].partition);
+                host.drain_effects();
             }
-            2..6 => host.pass(Duration::from_millis(dice.pick(&[1, 20, 600]))),
-            6..20 if !host.gets.is_empty() => {
-                let fault = dice.pick(&[Fault::Away, Fault::WrongBit, Fault::Short]);
-                let fault = if dice.below(6) == 0 { fault } else { Fault::None };
-                host.answer(dice.below(host.gets.len()), fault);
+            2..6 => host.advance_time(Duration::from_millis(rng.pick(&[1, 20, 600]))),
+            6..20 if !host.in_flight.is_empty() => {
+                let fault = rng.pick(&[StoreFault::Unavailable, StoreFault::BitFlip, StoreFault::Truncated]);
+                let fault = if rng.below(6) == 0 { fault } else { StoreFault::None };
+                host.respond(rng.below(host.in_flight.len()), fault);
             }
             _ => {
-                let number = dice.below(READERS);
-                if take_turn(&mut host, &mut readers, number) {
-                    answers += 1;
-                    let holds = readers[number].holds.take();
-                    readers[number] = Reader { holds, ..new_reader(&mut dice, &host) };
+                let index = rng.below(READERS);
+                if step_reader(&mut host, &mut readers, index) {
+                    completed += 1;
+                    let unsent_response = readers[index].unsent_response.take();
+                    readers[index] = TestReader { unsent_response, ..new_reader(&mut rng, &host) };
                 }
             }
         }
-        assert!(host.gets.len() <= limits.gets_max);
+        assert!(host.in_flight.len() <= limits.gets_max);
     }
     // Once the faults stop, every read completes and all memory is released.
-    let mut left: Vec<usize> = (0..READERS).collect();
+    let mut unfinished: Vec<usize> = (0..READERS).collect();
     for round in 0.. {
-        left.retain(|number| !take_turn(&mut host, &mut readers, *number));
-        readers.iter_mut().for_each(|reader| reader.holds = None);
-        host.answer_all();
-        if left.is_empty() {
+        unfinished.retain(|index| !step_reader(&mut host, &mut readers, *index));
+        readers.iter_mut().for_each(|reader| reader.unsent_response = None);
+        host.respond_to_all();
+        if unfinished.is_empty() {
             break;
         }
-        assert!(round < 400, "readers {left:?} make no progress");
-        host.pass(Duration::from_millis(100));
+        assert!(round < 400, "readers {unfinished:?} make no progress");
+        host.advance_time(Duration::from_millis(100));
     }
     for _ in 0..20 {
-        host.pass(Duration::from_secs(50));
-        host.answer_all();
+        host.advance_time(Duration::from_secs(50));
+        host.respond_to_all();
     }
-    assert_eq!((host.reads.figures().memory_bytes, host.reads.next_timeout()), (0, None));
-    answers
+    assert_eq!((host.reads.stats().memory_bytes, host.reads.next_timeout()), (0, None));
+    completed
 }
 
 #[test]
-fn readers_cannot_tell_the_store_from_a_disk() {
-    let answers: usize = (0..SEEDS)
+fn cold_reads_match_an_untiered_log_despite_faults() {
+    let completed: usize = (0..SEEDS)
         .map(|seed| std::panic::catch_unwind(|| run(seed)).unwrap_or_else(|_| panic!("seed {seed} fails")))
         .sum();
-    assert!(answers > 2000, "only {answers} queries completed while faults were injected");
+    assert!(completed > 2000, "only {completed} queries completed while faults were injected");
 }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::backup;
 use highwater_core::coordinator::group::{GroupCoordinator, GroupDurable};
-use highwater_core::coordinator::hosted::replay_own;
+use highwater_core::coordinator::hosted::replay_if_owned;
 use highwater_core::coordinator::internal_topics::OFFSETS_TOPIC;
 use highwater_protocol::messages::{
     GroupMetadataKey, GroupMetadataValue, MemberMetadata, OffsetCommitKey, OffsetCommitValue,
@@ -13,7 +13,12 @@ use highwater_protocol::{Message, Uuid};
 
 const COMPACTED: &[(&str, &str)] = &[("cleanup.policy", "compact")];
 
-fn commit(group: &str, partition: TopicPartition, offset: i64, transaction_of: Option<i64>) -> ValidBatch {
+fn commit(
+    group: &str,
+    partition: TopicPartition,
+    offset: i64,
+    transactional_producer: Option<i64>,
+) -> ValidBatch {
     let key = OffsetCommitKey {
         group: group.to_owned(),
         topic: "orders".to_owned(),
@@ -25,104 +30,122 @@ fn commit(group: &str, partition: TopicPartition, offset: i64, transaction_of: O
         topic_id: Uuid(partition.topic_id.0),
         ..Default::default()
     };
-    batch(&key.to_versioned_bytes(1).unwrap(), &value.to_versioned_bytes(4).unwrap(), transaction_of)
+    batch(&key.to_versioned_bytes(1).unwrap(), &value.to_versioned_bytes(4).unwrap(), transactional_producer)
 }
 
-fn keys(logged: &[Logged]) -> Vec<&[u8]> {
-    logged.iter().filter_map(Logged::record).map(|record| &record.key[..]).collect()
+fn keys(logged: &[CoordinatorLogEntry]) -> Vec<&[u8]> {
+    logged.iter().filter_map(CoordinatorLogEntry::record).map(|record| &record.key[..]).collect()
 }
 
-fn damage_in(plan: &Plan) -> Vec<(i64, i64, &str)> {
+fn damage_in(plan: &RestorePlan) -> Vec<(i64, i64, &str)> {
     plan.damage
         .iter()
-        .map(|damage| (damage.offsets.start.0, damage.offsets.end.0, &damage.why[..13]))
+        .map(|damage| (damage.offsets.start.0, damage.offsets.end.0, &damage.reason[..13]))
         .collect()
 }
 
 #[test]
-fn only_compacted_and_internal_topics_are_downloaded_unless_all_are_asked_for() {
-    let mut lost = Lost::default();
+fn only_compacted_and_internal_topics_are_downloaded_unless_download_all_is_set() {
+    let mut lost = LostCluster::default();
     let saved = [
         lost.topic("orders", 1, &[])[0],
         lost.topic("prices", 1, COMPACTED)[0],
         lost.topic(OFFSETS_TOPIC, 1, &[])[0],
     ];
     lost.topic("unsaved", 1, &[]);
-    lost.save(saved[0], &plain(3), 3);
-    lost.save(saved[1], &plain(3), 3);
+    lost.save(saved[0], &plain_batches(3), 3);
+    lost.save(saved[1], &plain_batches(3), 3);
     lost.save(saved[2], &[commit("g", saved[0], 1, None)], 1);
 
     let plan = lost.plan(OPTIONS);
-    let tiered = |plan: &Plan| saved.map(|partition| pointer_in(plan, partition).is_tiered());
+    let tiered = |plan: &RestorePlan| saved.map(|partition| restored_pointer(plan, partition).is_tiered());
     assert_eq!(tiered(&plan), [true, false, false]);
     assert_eq!(plan.newly_tiered, ["orders"]);
     assert!(plan.repairs.is_empty(), "nothing needs a repair");
     let unsaved = plan.restoration.topics.iter().find(|topic| topic.name == "unsaved").unwrap();
     assert_eq!((unsaved.partitions[0].pointer, unsaved.settings.len()), (None, 0));
 
-    assert_eq!(tiered(&lost.plan(Options { downloads_all: true, ..OPTIONS })), [false; 3]);
-    assert_eq!(tiered(&lost.plan(Options { compacts_by_default: true, ..OPTIONS })), [false; 3]);
+    assert_eq!(tiered(&lost.plan(RestoreOptions { download_all: true, ..OPTIONS })), [false; 3]);
+    assert_eq!(tiered(&lost.plan(RestoreOptions { compact_by_default: true, ..OPTIONS })), [false; 3]);
 }
 
 #[test]
-fn a_transaction_that_the_end_cuts_gets_the_marker_that_it_had() {
+fn transaction_open_at_the_saved_end_receives_its_original_marker() {
     for settings in [&[], COMPACTED] {
-        let mut lost = Lost::default();
+        let mut lost = LostCluster::default();
         let orders = lost.topic("orders", 1, settings)[0];
         let log = [
             batch(b"aborted earlier", b"", Some(1)),
             batch(b"aborted", b"", Some(2)),
-            marker(Marker::Abort, 1),
+            marker(TransactionMarker::Abort, 1),
             batch(b"committed", b"", Some(1)),
             batch(b"plain", b"", None),
-            marker(Marker::Commit, 1),
-            marker(Marker::Abort, 2),
+            marker(TransactionMarker::Commit, 1),
+            marker(TransactionMarker::Abort, 2),
         ];
         lost.save(orders, &log, 5);
         let plan = lost.plan(OPTIONS);
-        let ends = [Logged::Marker(Marker::Commit, producer(1)), Logged::Marker(Marker::Abort, producer(2))];
-        assert_eq!(lost.restored(&plan, orders)[5..], ends);
-        assert_eq!(pointer_in(&plan, orders).uploaded_at, THEN, "a repair does not change the upload time");
+        let ends = [
+            CoordinatorLogEntry::Marker(TransactionMarker::Commit, producer(1)),
+            CoordinatorLogEntry::Marker(TransactionMarker::Abort, producer(2)),
+        ];
+        assert_eq!(lost.restored_records(&plan, orders)[5..], ends);
+        assert_eq!(
+            restored_pointer(&plan, orders).uploaded_at,
+            WRITE_TIME,
+            "a repair does not change the upload time"
+        );
         let torn = Vec::from_iter(plan.torn.iter().map(|torn| (torn.producer_id.0, torn.partitions.len())));
         assert_eq!(torn, [(1, 1)], "only the committed transaction can lack records");
     }
 }
 
 #[test]
-fn a_transaction_stays_aborted_although_the_last_piece_is_from_a_replica_that_never_saw_it() {
+fn transaction_stays_aborted_if_the_last_chunk_is_from_a_replica_that_never_saw_it() {
     for settings in [&[], COMPACTED] {
-        let mut lost = Lost::default();
+        let mut lost = LostCluster::default();
         let orders = lost.topic("orders", 1, settings)[0];
-        let log = [batch(b"aborted", b"", Some(1)), batch(b"plain", b"", None), marker(Marker::Abort, 1)];
+        let log = [
+            batch(b"aborted", b"", Some(1)),
+            batch(b"plain", b"", None),
+            marker(TransactionMarker::Abort, 1),
+        ];
         let last = lost.save(orders, &log, 2)[1];
         // The manifest entry fixes the footer's size, so assign the aborted transaction to another producer
         // instead of removing it.
         let object = lost.get(last.name(orders));
-        let mut footer = Footer::decode(&object[last.bytes as usize..], &last).unwrap();
+        let mut footer = ChunkFooter::decode(&object[last.bytes as usize..], &last).unwrap();
         footer.aborted[0].producer_id = ProducerId(2);
-        let (_, parts) = Piece { batches: object.slice(..last.bytes as usize), footer }.seal(last.id, THEN);
-        finish(lost.store.put(&last.name(orders).to_string(), parts)).unwrap();
+        let (_, parts) =
+            Chunk { batches: object.slice(..last.bytes as usize), footer }.seal(last.id, WRITE_TIME);
+        run_ready(lost.store.put(&last.name(orders).to_string(), parts)).unwrap();
 
         let plan = lost.plan(OPTIONS);
-        assert_eq!(lost.restored(&plan, orders)[2..], [Logged::Marker(Marker::Abort, producer(1))]);
+        assert_eq!(
+            lost.restored_records(&plan, orders)[2..],
+            [CoordinatorLogEntry::Marker(TransactionMarker::Abort, producer(1))]
+        );
     }
 }
 
 #[test]
-fn a_copy_has_the_records_and_the_repairs_and_leaves_its_source_alone() {
-    let mut lost = Lost::default();
+fn copy_contains_records_and_repairs_and_does_not_modify_the_source() {
+    let mut lost = LostCluster::default();
     let orders = lost.topic("orders", 1, &[])[0];
-    let log = [plain(9), vec![batch(b"aborted", b"", Some(1)), marker(Marker::Abort, 1)]].concat();
+    let log = [plain_batches(9), vec![batch(b"aborted", b"", Some(1)), marker(TransactionMarker::Abort, 1)]]
+        .concat();
     lost.save(orders, &log, 10);
-    let backup = Backup {
-        name: BackupName { generation: 0, offset: Offset(1), time: THEN },
+    let backup = MetadataBackup {
+        name: BackupName { generation: 0, offset: Offset(1), time: WRITE_TIME },
         image: lost.image.clone(),
     };
-    let (before, target, progress) = (lost.store.objects(), Lost::default(), Progress::default());
-    let mut copied = finish(plan(&lost.store, &backup, Scope::Cluster, OPTIONS, &progress)).unwrap();
-    finish(copied.copy(Copying {
-        from: &lost.store,
-        to: &target.store,
+    let (before, target, progress) =
+        (lost.store.objects(), LostCluster::default(), RestoreProgress::default());
+    let mut copied =
+        run_ready(plan(&lost.store, &backup, RestoreScope::Cluster, OPTIONS, &progress)).unwrap();
+    run_ready(copied.copy(CopyParams {
+        source: &lost.store,
+        target: &target.store,
         options: OPTIONS,
         progress: &progress,
     }))
@@ -130,15 +153,15 @@ fn a_copy_has_the_records_and_the_repairs_and_leaves_its_source_alone() {
     assert_eq!((lost.store.objects(), copied.damage.len()), (before, 0));
 
     copied.partitions[0].restored = copied.restoration.topics[0].partitions[0].pointer;
-    assert_eq!(target.restored(&copied, orders), lost.restored(&lost.plan(OPTIONS), orders));
+    assert_eq!(target.restored_records(&copied, orders), lost.restored_records(&lost.plan(OPTIONS), orders));
 }
 
 #[test]
-fn groups_go_back_to_the_ends_and_lose_their_members() {
-    let mut lost = Lost::default();
+fn group_offsets_are_lowered_to_the_saved_ends_and_members_are_removed() {
+    let mut lost = LostCluster::default();
     let orders = lost.topic("orders", 2, &[]);
     let offsets = lost.topic(OFFSETS_TOPIC, 1, COMPACTED)[0];
-    lost.save(orders[0], &plain(9), 5);
+    lost.save(orders[0], &plain_batches(9), 5);
     let deleted = TopicPartition { topic_id: TopicId([99; 16]), ..orders[0] };
     let group =
         GroupMetadataValue { generation: 3, members: vec![MemberMetadata::default()], ..Default::default() };
@@ -150,14 +173,14 @@ fn groups_go_back_to_the_ends_and_lose_their_members() {
         commit("at the end", orders[0], 5, None),
         commit("of a deleted topic", deleted, 70, None),
         commit("transactional", orders[0], 7, Some(1)),
-        marker(Marker::Commit, 1),
+        marker(TransactionMarker::Commit, 1),
     ];
     lost.save(offsets, &log, 6);
 
     let plan = lost.plan(OPTIONS);
     let mut groups = GroupDurable::default();
-    for logged in lost.restored(&plan, offsets) {
-        replay_own::<GroupCoordinator>(&mut groups, &logged).unwrap();
+    for logged in lost.restored_records(&plan, offsets) {
+        replay_if_owned::<GroupCoordinator>(&mut groups, &logged).unwrap();
     }
     for (group, partition, expected) in [
         ("ahead", 0, (5, -1)),
@@ -174,12 +197,12 @@ fn groups_go_back_to_the_ends_and_lose_their_members() {
 }
 
 #[test]
-fn the_transaction_log_names_what_may_be_torn_and_is_not_restored() {
-    let mut lost = Lost::default();
+fn transaction_log_identifies_possibly_torn_transactions_and_is_not_restored() {
+    let mut lost = LostCluster::default();
     let orders = lost.topic("orders", 2, &[]);
     let transactions = lost.topic(TRANSACTIONS_TOPIC, 1, COMPACTED)[0];
     for &partition in &orders {
-        lost.save(partition, &plain(1), 1);
+        lost.save(partition, &plain_batches(1), 1);
     }
     let state = |id: &str, producer_id, transaction_status, (started, updated), partition_ids: &[i32]| {
         let topic_id = Uuid(orders[0].topic_id.0);
@@ -209,27 +232,32 @@ fn the_transaction_log_names_what_may_be_torn_and_is_not_restored() {
     lost.save(transactions, &log, log.len());
 
     let plan = lost.plan(OPTIONS);
-    let named = Vec::from_iter(plan.torn.iter().filter_map(|torn| torn.transactional_id.as_deref()));
-    assert_eq!(named, ["across the ends", "undecided"]);
+    let transactional_ids =
+        Vec::from_iter(plan.torn.iter().filter_map(|torn| torn.transactional_id.as_deref()));
+    assert_eq!(transactional_ids, ["across the ends", "undecided"]);
     assert!(plan.restoration.topics.iter().all(|topic| topic.name != TRANSACTIONS_TOPIC));
 }
 
 #[test]
-fn behind_the_transaction_log_the_lists_name_what_may_be_torn() {
-    let mut lost = Lost::default();
+fn manifests_identify_possibly_torn_transactions_after_the_transaction_log_ends() {
+    let mut lost = LostCluster::default();
     let orders = lost.topic("orders", 3, &[]);
     let transactions = lost.topic(TRANSACTIONS_TOPIC, 1, COMPACTED)[0];
     let key = TransactionLogKey { transactional_id: "pay".to_owned() }.to_versioned_bytes(0).unwrap();
     let value = TransactionLogValue { producer_id: 1, ..Default::default() }.to_versioned_bytes(1).unwrap();
     lost.save(transactions, &[batch(&key, &value, None)], 1);
-    let first = [batch(b"first", b"", Some(1)), marker(Marker::Commit, 1)];
+    let first = [batch(b"first", b"", Some(1)), marker(TransactionMarker::Commit, 1)];
     lost.save(orders[0], &first, 2);
     lost.save(orders[1], &first, 2);
-    lost.save(orders[2], &plain(1), 1);
+    lost.save(orders[2], &plain_batches(1), 1);
     assert_eq!(lost.plan(OPTIONS).torn, []);
 
     let number = TransactionNumber { coordinator_epoch: LeaderEpoch(3), number: Sequence(1) };
-    let later = Marker::Commit.batch((ProducerId(1), ProducerEpoch(0)), number, Timestamp(THEN.0 + 1));
+    let later = TransactionMarker::Commit.batch(
+        (ProducerId(1), ProducerEpoch(0)),
+        number,
+        Timestamp(WRITE_TIME.0 + 1),
+    );
     lost.save(orders[0], &[batch(b"second", b"", Some(1)), later], 2);
     let plan = lost.plan(OPTIONS);
     let [torn] = &plan.torn[..] else { panic!("one producer is at risk") };
@@ -238,98 +266,105 @@ fn behind_the_transaction_log_the_lists_name_what_may_be_torn() {
 }
 
 #[test]
-fn a_rehearsal_finds_every_damaged_or_missing_object() {
-    let mut lost = Lost::default();
+fn full_verification_finds_every_damaged_or_missing_object() {
+    let mut lost = LostCluster::default();
     let orders = lost.topic("orders", 1, &[])[0];
-    lost.save(orders, &plain(7), 7);
-    let rehearsal = Options { checks_all: true, ..OPTIONS };
-    assert_eq!(lost.plan(rehearsal).damage, []);
+    lost.save(orders, &plain_batches(7), 7);
+    let verifying_options = RestoreOptions { verify_all: true, ..OPTIONS };
+    assert_eq!(lost.plan(verifying_options).damage, []);
 
-    for (name, whole) in lost.store.objects() {
-        let mut flipped = whole.to_vec();
-        flipped[whole.len() / 3] ^= 1;
-        for body in [None, Some(whole.slice(..whole.len() - 1)), Some(whole.slice(..0)), Some(flipped.into())]
+    for (name, intact) in lost.store.objects() {
+        let mut flipped = intact.to_vec();
+        flipped[intact.len() / 3] ^= 1;
+        for body in
+            [None, Some(intact.slice(..intact.len() - 1)), Some(intact.slice(..0)), Some(flipped.into())]
         {
             let others = lost.store.objects().into_iter().filter(|(other, _)| *other != name);
-            let store = MemoryStore::with(others.chain(body.map(|body| (name.clone(), body))));
-            let found = Lost { store, image: lost.image.clone(), ids: 0 }.plan(rehearsal).damage;
-            assert_eq!(Vec::from_iter(found.iter().map(|damage| damage.object.to_string())), [&*name]);
+            let store = MemoryStore::with_objects(others.chain(body.map(|body| (name.clone(), body))));
+            let reported =
+                LostCluster { store, image: lost.image.clone(), last_id: 0 }.plan(verifying_options).damage;
+            assert_eq!(Vec::from_iter(reported.iter().map(|damage| damage.object.to_string())), [&*name]);
         }
     }
 }
 
 #[test]
-fn a_restore_that_reads_no_piece_still_misses_one() {
-    let mut lost = Lost::default();
+fn restore_without_full_verification_still_detects_a_missing_object() {
+    let mut lost = LostCluster::default();
     let orders = lost.topic("orders", 1, &[])[0];
-    lost.save(orders, &plain(7), 7);
+    lost.save(orders, &plain_batches(7), 7);
     for (name, _) in lost.store.objects() {
-        let store = MemoryStore::with(lost.store.objects().into_iter().filter(|(other, _)| *other != name));
-        let found = Lost { store, image: lost.image.clone(), ids: 0 }.plan(OPTIONS).damage;
-        assert_eq!(Vec::from_iter(found.iter().map(|damage| damage.object.to_string())), [&*name]);
+        let store =
+            MemoryStore::with_objects(lost.store.objects().into_iter().filter(|(other, _)| *other != name));
+        let reported = LostCluster { store, image: lost.image.clone(), last_id: 0 }.plan(OPTIONS).damage;
+        assert_eq!(Vec::from_iter(reported.iter().map(|damage| damage.object.to_string())), [&*name]);
     }
 }
 
 #[test]
-fn a_download_goes_around_a_missing_piece_and_its_markers() {
-    let mut lost = Lost::default();
+fn download_skips_a_missing_chunk_and_replaces_its_markers() {
+    let mut lost = LostCluster::default();
     let prices = lost.topic("prices", 1, COMPACTED)[0];
     let log = [
         batch(b"first", b"", None),
         batch(b"lost", b"", None),
         batch(b"aborted", b"", Some(1)),
-        marker(Marker::Abort, 1),
+        marker(TransactionMarker::Abort, 1),
         batch(b"committed", b"", Some(1)),
-        marker(Marker::Commit, 1),
+        marker(TransactionMarker::Commit, 1),
     ];
-    let pieces = lost.save(prices, &log, log.len());
-    for piece in [pieces[1], pieces[3]] {
-        finish(lost.store.delete(&piece.name(prices).to_string())).unwrap();
+    let chunks = lost.save(prices, &log, log.len());
+    for chunk in [chunks[1], chunks[3]] {
+        run_ready(lost.store.delete(&chunk.name(prices).to_string())).unwrap();
     }
 
     let plan = lost.plan(OPTIONS);
     assert_eq!(damage_in(&plan), [(1, 2, "it is missing"), (3, 4, "it is missing")]);
-    let restored = lost.restored(&plan, prices);
+    let restored = lost.restored_records(&plan, prices);
     assert_eq!(keys(&restored), [&b"first"[..], b"aborted", b"committed"]);
-    assert_eq!(restored[2], Logged::Marker(Marker::Abort, producer(1)), "the next commit must not cover it");
-    assert_eq!(pointer_in(&plan, prices).end, Offset(6));
+    assert_eq!(
+        restored[2],
+        CoordinatorLogEntry::Marker(TransactionMarker::Abort, producer(1)),
+        "the next commit must not cover it"
+    );
+    assert_eq!(restored_pointer(&plan, prices).end, Offset(6));
 }
 
 #[test]
-fn a_partition_without_its_list_keeps_its_offsets() {
-    let mut lost = Lost::default();
+fn partition_with_a_missing_manifest_keeps_its_end_offset() {
+    let mut lost = LostCluster::default();
     let orders = lost.topic("orders", 1, &[])[0];
-    lost.save(orders, &plain(3), 3);
-    let list = ObjectName::list(orders, lost.image.pointer(orders).unwrap().list.unwrap());
-    finish(lost.store.delete(&list.to_string())).unwrap();
+    lost.save(orders, &plain_batches(3), 3);
+    let manifest = ObjectName::manifest(orders, lost.image.pointer(orders).unwrap().manifest.unwrap());
+    run_ready(lost.store.delete(&manifest.to_string())).unwrap();
 
     let plan = lost.plan(OPTIONS);
     assert_eq!(damage_in(&plan), [(0, 3, "it is missing")]);
-    let pointer = pointer_in(&plan, orders);
-    assert_eq!((pointer.start, pointer.end, pointer.list), (Offset(3), Offset(3), None));
+    let pointer = restored_pointer(&plan, orders);
+    assert_eq!((pointer.start, pointer.end, pointer.manifest), (Offset(3), Offset(3), None));
 }
 
 #[test]
-fn the_newest_readable_backup_that_fits_is_taken() {
-    let mut lost = Lost::default();
-    let write = |lost: &Lost, time| {
-        finish(backup::write(&lost.store, 0, &lost.image, Timestamp(time))).unwrap();
+fn newest_readable_matching_backup_is_selected() {
+    let mut lost = LostCluster::default();
+    let write = |lost: &LostCluster, time| {
+        run_ready(backup::write(&lost.store, 0, &lost.image, Timestamp(time))).unwrap();
     };
-    lost.add(&Record::Cluster { id: "old".to_owned() });
+    lost.replay(&Record::Cluster { id: "old".to_owned() });
     let deleted = lost.topic("orders", 1, &[])[0].topic_id;
     write(&lost, 100);
     lost.topic("other", 1, &[]);
     write(&lost, 200);
-    lost.add(&Record::RemoveTopic { id: deleted });
-    lost.add(&Record::Topic { id: TopicId([50; 16]), name: "orders".to_owned() });
+    lost.replay(&Record::RemoveTopic { id: deleted });
+    lost.replay(&Record::Topic { id: TopicId([50; 16]), name: "orders".to_owned() });
     write(&lost, 300);
-    lost.set(ConfigResource::BrokerDefault, "num.partitions", "2");
+    lost.set_config(ConfigResource::BrokerDefault, "num.partitions", "2");
     write(&lost, 400);
-    let names = finish(backup::list(&lost.store)).unwrap();
-    finish(lost.store.put(&names[3].to_string(), vec![Bytes::from_static(b"damaged")])).unwrap();
+    let names = run_ready(backup::list(&lost.store)).unwrap();
+    run_ready(lost.store.put(&names[3].to_string(), vec![Bytes::from_static(b"damaged")])).unwrap();
 
-    let newest = |at: Option<i64>| {
-        let chosen = finish(newest_backup(&lost.store, &names, at.map(Timestamp))).unwrap();
+    let newest = |not_after: Option<i64>| {
+        let chosen = run_ready(newest_backup(&lost.store, &names, not_after.map(Timestamp))).unwrap();
         chosen.map(|chosen| (chosen.backup.name.time.0, chosen.unreadable.len()))
     };
     assert_eq!(
@@ -337,6 +372,8 @@ fn the_newest_readable_backup_that_fits_is_taken() {
         [Some((300, 1)), Some((200, 0)), Some((200, 0)), None]
     );
     let (chosen, id) =
-        finish(deleted_topic(&lost.store, &names, None, "orders", &|id| id == deleted)).unwrap().unwrap();
+        run_ready(newest_backup_with_topic(&lost.store, &names, None, "orders", &|id| id == deleted))
+            .unwrap()
+            .unwrap();
     assert_eq!((chosen.backup.name.time.0, id), (200, deleted));
 }

@@ -1,21 +1,24 @@
 //! Scenario tests of a replica and its uploader. The simulators cover injected faults and multiple replicas.
 
-mod rig;
+mod harness;
 
-use super::{Failure, Rules};
-use crate::memory::finish;
+use super::{UploaderError, UploaderSettings};
+use crate::memory::run_ready;
 use crate::names::ObjectName;
 use crate::store::Store;
-use highwater_core::batch::Marker;
+use harness::{
+    MemoryLog, PARTITION, UploadHarness, backup_settings, batch_bytes, marker, single_record_batch,
+    tiered_settings, transactional_batch,
+};
+use highwater_core::batch::TransactionMarker;
 use highwater_core::error_code::ErrorCode;
 use highwater_core::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch, Token};
 use highwater_core::replica::{
-    FetchPosition, FollowerFetch, Input, Isolation, Leadership, ListedOffset, LostRange, Replicated,
-    ReplicatedOutcome, Reply,
+    FetchPosition, FollowerFetch, Isolation, LeaderAssignment, LeaderFetchOutcome, LeaderFetchResult,
+    ListedOffset, LostRange, ReplicaInput, ReplicaReply,
 };
 use highwater_core::retention::RetentionLimits;
-use highwater_core::tier::{Pointer, PointerKind};
-use rig::{MemoryLog, PARTITION, Rig, batch_bytes, marker, record, saved, tiered, transactional};
+use highwater_core::tier::{ManifestPointer, PointerKind};
 use std::time::Duration;
 
 fn offsets(range: std::ops::Range<i64>) -> Vec<i64> {
@@ -23,22 +26,22 @@ fn offsets(range: std::ops::Range<i64>) -> Vec<i64> {
 }
 
 /// Returns a leader that has uploaded ten records, of which only the last two remain on its local disk.
-fn with_ten_records() -> Rig {
-    let mut rig = Rig::leader(tiered());
-    rig.fill(10);
+fn leader_with_ten_uploaded_records() -> UploadHarness {
+    let mut rig = UploadHarness::leader(tiered_settings());
+    rig.produce_records(10);
     rig.run();
-    assert_eq!(rig.places(), (0, 8, 10));
+    assert_eq!(rig.tier_offsets(), (0, 8, 10));
     rig
 }
 
-fn is_duplicate(reply: &Reply) -> bool {
-    matches!(reply, Reply::Produced(Ok(produced)) if produced.is_duplicate)
+fn is_duplicate(reply: &ReplicaReply) -> bool {
+    matches!(reply, ReplicaReply::Produced(Ok(produced)) if produced.is_duplicate)
 }
 
 #[test]
-fn uploaded_segments_leave_the_disk_and_the_log_starts_where_it_did() {
-    let rig = with_ten_records();
-    assert_eq!(rig.uploaded(), offsets(0..10));
+fn uploaded_segments_are_deleted_locally_without_moving_the_log_start() {
+    let rig = leader_with_ten_uploaded_records();
+    assert_eq!(rig.uploaded_offsets(), offsets(0..10));
     assert_eq!(rig.log.start, Offset(8));
     let listed = |special| match rig.replica.list_offset(special, Isolation::ReadUncommitted, None) {
         Ok(ListedOffset::Found { offset, leader_epoch, .. }) => (offset.0, leader_epoch.0),
@@ -50,137 +53,148 @@ fn uploaded_segments_leave_the_disk_and_the_log_starts_where_it_did() {
 }
 
 #[test]
-fn few_records_wait_for_the_interval_and_a_full_piece_does_not() {
-    let mut rig = Rig::leader(Rules { interval: Duration::from_secs(60), ..tiered() });
+fn a_partial_chunk_waits_for_the_interval_and_a_full_chunk_does_not() {
+    let mut rig =
+        UploadHarness::leader(UploaderSettings { interval: Duration::from_secs(60), ..tiered_settings() });
     assert_eq!(rig.run().after_bytes, Some(1));
-    rig.fill(1);
+    rig.produce_records(1);
     rig.run();
     assert_eq!(rig.pointer().end, Offset(1), "the first record does not wait");
 
-    rig.pass(10);
-    rig.fill(1);
-    let rest = rig.run();
+    rig.advance_seconds(10);
+    rig.produce_records(1);
+    let idle = rig.run();
     assert_eq!(rig.pointer().end, Offset(1));
-    assert_eq!(rest.until, Some(rig.now.mono + Duration::from_secs(50)));
-    assert_eq!(rest.after_bytes, Some(batch_bytes() as u64));
-    rig.fill(1);
+    assert_eq!(idle.until, Some(rig.now.mono + Duration::from_secs(50)));
+    assert_eq!(idle.after_bytes, Some(batch_bytes() as u64));
+    rig.produce_records(1);
     rig.run();
     assert_eq!(rig.pointer().end, Offset(3));
 
-    rig.fill(1);
-    rig.pass(60);
+    rig.produce_records(1);
+    rig.advance_seconds(60);
     rig.run();
     assert_eq!(rig.pointer().end, Offset(4));
-    let requests = rig.requests;
-    rig.pass(3_600);
+    let requests = rig.store_request_count;
+    rig.advance_seconds(3_600);
     rig.run();
-    assert_eq!(rig.requests, requests, "an idle partition sends no requests to the store");
+    assert_eq!(rig.store_request_count, requests, "an idle partition sends no requests to the store");
 }
 
 #[test]
-fn a_copy_lag_holds_segments_back() {
+fn a_copy_lag_delays_the_upload_of_segments() {
     let copy_lag = Some(RetentionLimits::new(true, None, Some(5 * batch_bytes() as u64)));
-    let mut rig = Rig::leader(Rules { copy_lag, ..tiered() });
-    rig.fill(8);
+    let mut rig = UploadHarness::leader(UploaderSettings { copy_lag, ..tiered_settings() });
+    rig.produce_records(8);
     rig.run();
     assert!(!rig.pointer().has_records());
-    rig.fill(2);
+    rig.produce_records(2);
     rig.run();
-    assert_eq!(rig.uploaded(), offsets(0..4));
+    assert_eq!(rig.uploaded_offsets(), offsets(0..4));
 }
 
 #[test]
-fn nothing_leaves_the_disk_before_the_controller_has_the_pointer() {
-    let mut rig = Rig::leader(tiered());
-    rig.is_controller_away = true;
-    rig.fill(10);
+fn local_segments_are_retained_until_the_controller_commits_the_pointer() {
+    let mut rig = UploadHarness::leader(tiered_settings());
+    rig.is_controller_offline = true;
+    rig.produce_records(10);
     rig.run();
-    rig.input(Input::DeleteLocal { before: Offset(4) });
+    rig.input(ReplicaInput::DeleteLocal { before: Offset(4) });
     assert!(!rig.store.objects().is_empty());
-    assert_eq!(rig.places(), (0, 0, 0));
+    assert_eq!(rig.tier_offsets(), (0, 0, 0));
 
-    rig.is_controller_away = false;
-    rig.pass(1);
+    rig.is_controller_offline = false;
+    rig.advance_seconds(1);
     rig.run();
-    assert_eq!(rig.places(), (0, 8, 10));
+    assert_eq!(rig.tier_offsets(), (0, 8, 10));
 }
 
 #[test]
-fn a_store_that_is_away_is_asked_less_and_less_often() {
-    let mut rig = Rig::leader(tiered());
-    rig.is_store_away = true;
-    rig.fill(10);
+fn an_offline_store_is_retried_with_exponential_backoff() {
+    let mut rig = UploadHarness::leader(tiered_settings());
+    rig.is_store_offline = true;
+    rig.produce_records(10);
     for seconds in [1, 2, 4, 4] {
-        let requests = rig.requests;
-        let pause = rig.run().until.unwrap().since(rig.now.mono);
-        assert_eq!((pause.as_secs(), rig.requests - requests), (seconds, 1));
-        rig.pass(seconds + 1);
+        let requests = rig.store_request_count;
+        let backoff = rig.run().until.unwrap().since(rig.now.mono);
+        assert_eq!((backoff.as_secs(), rig.store_request_count - requests), (seconds, 1));
+        rig.advance_seconds(seconds + 1);
     }
-    assert_eq!(rig.places(), (0, 0, 0));
-    rig.is_store_away = false;
+    assert_eq!(rig.tier_offsets(), (0, 0, 0));
+    rig.is_store_offline = false;
     rig.run();
-    assert_eq!(rig.places(), (0, 8, 10));
+    assert_eq!(rig.tier_offsets(), (0, 8, 10));
 }
 
 #[test]
-fn an_open_transaction_holds_the_upload_back_and_its_pieces_say_that_it_was_aborted() {
-    let mut rig = Rig::leader(tiered());
-    rig.fill(2);
-    (0..4).for_each(|sequence| drop(rig.produce(transactional(7, sequence))));
-    assert_eq!(rig.run().after_bytes, Some(2 * batch_bytes() as u64), "the uploader must not run after every batch");
+fn an_open_transaction_blocks_the_upload_and_its_chunks_record_the_abort() {
+    let mut rig = UploadHarness::leader(tiered_settings());
+    rig.produce_records(2);
+    (0..4).for_each(|sequence| drop(rig.produce(transactional_batch(7, sequence))));
+    assert_eq!(
+        rig.run().after_bytes,
+        Some(2 * batch_bytes() as u64),
+        "the uploader must not run after every batch"
+    );
     assert_eq!(rig.pointer().end, Offset(2));
 
-    rig.produce(marker(7, Marker::Abort));
+    rig.produce(marker(7, TransactionMarker::Abort));
     rig.run();
-    let aborted = |(footer, _): &(crate::piece::Footer, _)| {
+    let aborted = |(footer, _): &(crate::chunk::ChunkFooter, _)| {
         let within = footer.aborted_within(footer.start, footer.end);
         within.iter().map(|aborted| (aborted.first_offset.0, aborted.last_offset.0)).collect::<Vec<_>>()
     };
     let expected = [vec![], vec![(2, 6)], vec![(2, 6)], vec![(2, 6)]];
-    assert_eq!(rig.pieces().iter().map(aborted).collect::<Vec<_>>(), expected);
+    assert_eq!(rig.chunks().iter().map(aborted).collect::<Vec<_>>(), expected);
 }
 
 #[test]
-fn producers_and_epochs_outlive_their_segments_a_restart_and_a_move() {
-    let mut rig = Rig::leader(tiered());
-    rig.produce(record(Some((7, 0))));
-    rig.fill(2);
+fn producer_state_and_epochs_survive_segment_deletion_restart_and_reassignment() {
+    let mut rig = UploadHarness::leader(tiered_settings());
+    rig.produce(single_record_batch(Some((7, 0))));
+    rig.produce_records(2);
     rig.elect(3);
-    rig.fill(7);
+    rig.produce_records(7);
     rig.run();
 
-    let restarted = rig.beside(rig.log.clone());
-    let mut without_file = rig.beside(MemoryLog { border: None, ..rig.log.clone() });
-    without_file.follow(3);
-    without_file.run();
-    let mut moved = rig.beside(MemoryLog::default());
-    moved.follow(3);
-    moved.run();
-    assert_eq!(moved.places(), (0, 10, 10));
-    for mut other in [restarted, without_file, moved] {
+    let restarted = rig.sibling(rig.log.clone());
+    let mut without_snapshot = rig.sibling(MemoryLog { producer_snapshot: None, ..rig.log.clone() });
+    without_snapshot.follow(3);
+    without_snapshot.run();
+    let mut reassigned = rig.sibling(MemoryLog::default());
+    reassigned.follow(3);
+    reassigned.run();
+    assert_eq!(reassigned.tier_offsets(), (0, 10, 10));
+    for mut other in [restarted, without_snapshot, reassigned] {
         assert_eq!(other.replica.log_start(), Offset(0));
         assert_eq!(other.replica.epochs(), rig.replica.epochs());
         other.elect(4);
-        assert!(is_duplicate(&other.produce(record(Some((7, 0))))));
+        assert!(is_duplicate(&other.produce(single_record_batch(Some((7, 0))))));
     }
 }
 
 #[test]
-fn a_follower_that_lags_keeps_its_log_until_the_leader_refuses_it() {
-    let mut rig = Rig::leader(tiered());
-    rig.fill(3);
-    let behind = rig.log.clone();
-    rig.fill(7);
+fn a_lagging_follower_keeps_its_log_until_the_leader_redirects_it_to_the_store() {
+    let mut rig = UploadHarness::leader(tiered_settings());
+    rig.produce_records(3);
+    let lagging_log = rig.log.clone();
+    rig.produce_records(7);
     rig.run();
 
-    let mut follower = rig.beside(behind);
+    let mut follower = rig.sibling(lagging_log);
     follower.follow(0);
     follower.run();
     let (leader, position) = follower.replica.fetch_position().unwrap();
     assert_eq!(position.offset, Offset(3));
     let (leader_epoch, offset, last_epoch) = (position.leader_epoch, position.offset, position.last_epoch);
-    let outcome = ReplicatedOutcome::InStore;
-    follower.input(Input::Replicate(Replicated { leader, leader_epoch, offset, last_epoch, outcome }));
+    let outcome = LeaderFetchOutcome::InStore;
+    follower.input(ReplicaInput::Replicate(LeaderFetchResult {
+        leader,
+        leader_epoch,
+        offset,
+        last_epoch,
+        outcome,
+    }));
     assert_eq!(follower.replica.fetch_position(), None);
     follower.run();
     let (_, position) = follower.replica.fetch_position().unwrap();
@@ -188,134 +202,142 @@ fn a_follower_that_lags_keeps_its_log_until_the_leader_refuses_it() {
 }
 
 #[test]
-fn a_replica_with_another_history_starts_over_before_it_leads() {
-    let mut deposed = Rig::leader(tiered());
-    deposed.fill(2);
-    let mut rig = deposed.beside(deposed.log.clone());
-    deposed.fill(12);
+fn a_diverged_replica_resets_its_log_before_it_leads() {
+    let mut deposed = UploadHarness::leader(tiered_settings());
+    deposed.produce_records(2);
+    let mut rig = deposed.sibling(deposed.log.clone());
+    deposed.produce_records(12);
     rig.elect(1);
-    rig.fill(8);
+    rig.produce_records(8);
     rig.run();
 
-    let mut unclean = rig.beside(deposed.log);
-    unclean.is_store_away = true;
+    let mut unclean = rig.sibling(deposed.log);
+    unclean.is_store_offline = true;
     unclean.elect(2);
     unclean.run();
-    assert_eq!(unclean.produce(record(None)), Reply::Produced(Err(ErrorCode::NotLeaderOrFollower.into())));
+    assert_eq!(
+        unclean.produce(single_record_batch(None)),
+        ReplicaReply::Produced(Err(ErrorCode::NotLeaderOrFollower.into()))
+    );
 
-    unclean.is_store_away = false;
-    unclean.pass(2);
+    unclean.is_store_offline = false;
+    unclean.advance_seconds(2);
     unclean.run();
-    assert_eq!((unclean.places(), unclean.replica.log_end()), ((0, 10, 10), Offset(10)));
-    unclean.fill(1);
+    assert_eq!((unclean.tier_offsets(), unclean.replica.log_end()), ((0, 10, 10), Offset(10)));
+    unclean.produce_records(1);
     unclean.run();
-    assert_eq!(unclean.uploaded(), offsets(0..11));
+    assert_eq!(unclean.uploaded_offsets(), offsets(0..11));
 }
 
 #[test]
 fn delete_records_waits_for_the_pointer_but_not_for_the_store() {
-    let mut rig = with_ten_records();
-    rig.is_store_away = true;
-    rig.input(Input::DeleteRecords { token: Token(1), before: Offset(3) });
+    let mut rig = leader_with_ten_uploaded_records();
+    rig.is_store_offline = true;
+    rig.input(ReplicaInput::DeleteRecords { token: Token(1), before: Offset(3) });
     assert_eq!(rig.replies, []);
     rig.run();
-    assert_eq!(rig.replies, [Reply::RecordsDeleted(Ok(Offset(3)))]);
-    assert_eq!(rig.beside(rig.log.clone()).places(), (3, 8, 10));
+    assert_eq!(rig.replies, [ReplicaReply::RecordsDeleted(Ok(Offset(3)))]);
+    assert_eq!(rig.sibling(rig.log.clone()).tier_offsets(), (3, 8, 10));
 
-    rig.is_store_away = false;
-    rig.pass(2);
+    rig.is_store_offline = false;
+    rig.advance_seconds(2);
     rig.run();
-    assert_eq!(rig.uploaded(), offsets(2..10));
-    rig.input(Input::DeleteRecords { token: Token(1), before: Offset(4) });
+    assert_eq!(rig.uploaded_offsets(), offsets(2..10));
+    rig.input(ReplicaInput::DeleteRecords { token: Token(1), before: Offset(4) });
     rig.run();
-    assert_eq!(rig.uploaded(), offsets(4..10), "a chunk is dropped when its last record is deleted");
-    rig.fill(1);
-    rig.input(Input::DeleteRecords { token: Token(1), before: Offset(11) });
-    rig.fill(1);
+    assert_eq!(rig.uploaded_offsets(), offsets(4..10), "a chunk is dropped when its last record is deleted");
+    rig.produce_records(1);
+    rig.input(ReplicaInput::DeleteRecords { token: Token(1), before: Offset(11) });
+    rig.produce_records(1);
     rig.run();
-    assert_eq!((rig.places(), rig.uploaded()), ((11, 11, 12), vec![11]));
+    assert_eq!((rig.tier_offsets(), rig.uploaded_offsets()), ((11, 11, 12), vec![11]));
 }
 
 #[test]
 fn retention_counts_both_tiers_and_each_byte_once() {
-    let mut rig = Rig::leader(tiered());
-    rig.fill(41);
+    let mut rig = UploadHarness::leader(tiered_settings());
+    rig.produce_records(41);
     rig.run();
-    rig.rules.uploads = false;
-    rig.fill(3);
-    rig.rules.retention = RetentionLimits::new(true, None, Some(22 * batch_bytes() as u64));
+    rig.settings.is_upload_enabled = false;
+    rig.produce_records(3);
+    rig.settings.retention = RetentionLimits::new(true, None, Some(22 * batch_bytes() as u64));
     rig.run();
-    assert_eq!((rig.places(), rig.uploaded()), ((22, 40, 41), offsets(22..41)));
+    assert_eq!((rig.tier_offsets(), rig.uploaded_offsets()), ((22, 40, 41), offsets(22..41)));
 
-    rig.rules.retention = RetentionLimits::new(true, Some(5_000), None);
-    rig.pass(4);
+    rig.settings.retention = RetentionLimits::new(true, Some(5_000), None);
+    rig.advance_seconds(4);
     rig.run();
-    assert_eq!(rig.places(), (22, 40, 41));
-    rig.pass(1);
+    assert_eq!(rig.tier_offsets(), (22, 40, 41));
+    rig.advance_seconds(1);
     rig.run();
-    assert_eq!((rig.places(), rig.pointer().has_records()), ((41, 41, 41), false));
+    assert_eq!((rig.tier_offsets(), rig.pointer().has_records()), ((41, 41, 41), false));
 }
 
 #[test]
-fn the_root_of_a_list_stays_small() {
-    let mut rig = Rig::leader(Rules { piece_bytes: 1, page_entries: 8, ..tiered() });
+fn the_manifest_root_stays_small() {
+    let mut rig =
+        UploadHarness::leader(UploaderSettings { chunk_bytes: 1, page_entries: 8, ..tiered_settings() });
     for _ in 0..100 {
-        rig.fill(10);
+        rig.produce_records(10);
         rig.run();
-        assert!(rig.list().entries.len() <= 1 + 7 * 4);
+        assert!(rig.manifest().entries.len() <= 1 + 7 * 4);
     }
-    assert_eq!((rig.pointer().pieces, rig.uploaded()), (1_000, offsets(0..1_000)));
+    assert_eq!((rig.pointer().chunks, rig.uploaded_offsets()), (1_000, offsets(0..1_000)));
 }
 
 #[test]
-fn a_missing_list_is_named_with_its_offsets_and_nothing_is_deleted() {
-    let mut rig = with_ten_records();
-    let list = ObjectName::list(PARTITION, rig.pointer().list.unwrap()).to_string();
-    finish(rig.store.delete(&list)).unwrap();
-    rig.fill(10);
+fn a_missing_manifest_is_reported_with_its_offsets_and_nothing_is_deleted() {
+    let mut rig = leader_with_ten_uploaded_records();
+    let manifest = ObjectName::manifest(PARTITION, rig.pointer().manifest.unwrap()).to_string();
+    run_ready(rig.store.delete(&manifest)).unwrap();
+    rig.produce_records(10);
     rig.run();
-    assert_eq!(rig.places(), (0, 8, 10));
-    assert_eq!(rig.failures[0].to_string(), format!("the object {list}, for offsets 0 to 9, is missing"));
+    assert_eq!(rig.tier_offsets(), (0, 8, 10));
+    assert_eq!(rig.failures[0].to_string(), format!("the object {manifest}, for offsets 0 to 9, is missing"));
 }
 
 #[test]
-fn leaving_the_tier_starts_the_log_on_the_disk() {
-    let mut rig = with_ten_records();
-    rig.rules = Rules { uploads: false, keeps_objects: false, ..saved() };
+fn disabling_tiering_moves_the_log_start_to_the_local_start() {
+    let mut rig = leader_with_ten_uploaded_records();
+    rig.settings = UploaderSettings { is_upload_enabled: false, retain_objects: false, ..backup_settings() };
     rig.run();
-    assert_eq!(rig.places(), (0, 8, 10), "nothing is deleted until the settings allow it");
-    rig.rules.leaves_tier = true;
+    assert_eq!(rig.tier_offsets(), (0, 8, 10), "nothing is deleted until the settings allow it");
+    rig.settings.delete_remote_data = true;
     rig.run();
-    assert_eq!((rig.places(), rig.pointer().has_records()), ((8, 8, 8), false));
+    assert_eq!((rig.tier_offsets(), rig.pointer().has_records()), ((8, 8, 8), false));
 }
 
 #[test]
-fn a_backup_keeps_the_disk_whole_until_it_becomes_a_tier() {
-    let mut rig = Rig::leader(saved());
-    rig.fill(10);
+fn a_backed_up_log_keeps_all_local_segments_until_it_is_tiered() {
+    let mut rig = UploadHarness::leader(backup_settings());
+    rig.produce_records(10);
     rig.run();
-    assert_eq!((rig.places(), rig.pointer().kind), ((0, 0, 10), PointerKind::Saved));
-    let list = rig.pointer().list;
-    rig.rules = tiered();
+    assert_eq!((rig.tier_offsets(), rig.pointer().kind), ((0, 0, 10), PointerKind::Saved));
+    let manifest = rig.pointer().manifest;
+    rig.settings = tiered_settings();
     rig.run();
-    assert_eq!((rig.places(), rig.pointer().list), ((0, 8, 10), list), "nothing is uploaded again");
+    assert_eq!(
+        (rig.tier_offsets(), rig.pointer().manifest),
+        ((0, 8, 10), manifest),
+        "nothing is uploaded again"
+    );
 }
 
 /// Simulates a compaction that retains only the batches with the given base offsets.
-fn clean(rig: &mut Rig, kept: &[i64]) {
-    rig.log.batches.retain(|batch| kept.contains(&batch.header.base_offset.0));
-    rig.log.cleanings += 1;
+fn compact(rig: &mut UploadHarness, retained_offsets: &[i64]) {
+    rig.log.batches.retain(|batch| retained_offsets.contains(&batch.header.base_offset.0));
+    rig.log.compaction_count += 1;
 }
 
 #[test]
-fn a_log_that_was_compacted_becomes_a_tier_once_all_of_it_is_uploaded() {
+fn a_compacted_log_becomes_tiered_once_it_is_fully_uploaded() {
     let kind_with_pending = |records| {
-        let mut rig = Rig::leader(saved());
-        rig.fill(10);
+        let mut rig = UploadHarness::leader(backup_settings());
+        rig.produce_records(10);
         rig.run();
-        clean(&mut rig, &[1, 3, 5, 7, 8, 9]);
-        rig.fill(records);
-        rig.rules = Rules { uploads: false, ..tiered() };
+        compact(&mut rig, &[1, 3, 5, 7, 8, 9]);
+        rig.produce_records(records);
+        rig.settings = UploaderSettings { is_upload_enabled: false, ..tiered_settings() };
         rig.run();
         rig.pointer().kind
     };
@@ -323,55 +345,59 @@ fn a_log_that_was_compacted_becomes_a_tier_once_all_of_it_is_uploaded() {
 }
 
 #[test]
-fn a_compacted_log_is_uploaded_anew_when_it_has_halved() {
-    let mut rig = Rig::leader(saved());
-    rig.fill(10);
+fn a_compacted_log_is_uploaded_again_when_its_size_has_halved() {
+    let mut rig = UploadHarness::leader(backup_settings());
+    rig.produce_records(10);
     rig.run();
-    clean(&mut rig, &[1, 3, 5, 7, 9]);
+    compact(&mut rig, &[1, 3, 5, 7, 9]);
     rig.run();
-    assert_eq!(rig.uploaded(), offsets(0..10));
-    clean(&mut rig, &[3, 5, 7, 9]);
+    assert_eq!(rig.uploaded_offsets(), offsets(0..10));
+    compact(&mut rig, &[3, 5, 7, 9]);
     let version = rig.pointer().version;
     rig.run();
-    assert_eq!((rig.uploaded(), rig.pointer().version), (vec![3, 5, 7, 9], version + 1));
+    assert_eq!((rig.uploaded_offsets(), rig.pointer().version), (vec![3, 5, 7, 9], version + 1));
 }
 
 #[test]
-fn a_compacted_log_is_uploaded_anew_when_the_cleaner_was_faster() {
-    let mut rig = Rig::leader(saved());
-    rig.fill(4);
+fn a_compacted_log_is_uploaded_again_when_the_cleaner_overtakes_the_upload() {
+    let mut rig = UploadHarness::leader(backup_settings());
+    rig.produce_records(4);
     rig.run();
     // Offset 4 was the tombstone of the key at offset 0.
-    rig.fill(4);
-    clean(&mut rig, &[1, 2, 3, 5, 6, 7]);
+    rig.produce_records(4);
+    compact(&mut rig, &[1, 2, 3, 5, 6, 7]);
     while rig.store.objects().len() < 5 {
         assert_eq!(rig.step(), None);
     }
-    clean(&mut rig, &[2, 3, 5, 6, 7]);
+    compact(&mut rig, &[2, 3, 5, 6, 7]);
     rig.run();
-    assert_eq!(rig.uploaded(), offsets(0..4), "a compaction during the upload invalidates the upload");
-    rig.pass(2);
+    assert_eq!(
+        rig.uploaded_offsets(),
+        offsets(0..4),
+        "a compaction during the upload invalidates the upload"
+    );
+    rig.advance_seconds(2);
     rig.run();
-    assert_eq!(rig.uploaded(), [2, 3, 5, 6, 7]);
+    assert_eq!(rig.uploaded_offsets(), [2, 3, 5, 6, 7]);
 }
 
 #[test]
-fn a_backup_brings_back_what_an_unclean_leader_lacks() {
-    let mut rig = Rig::leader(saved());
-    rig.fill(3);
-    let behind = rig.log.clone();
-    let mut astray = rig.beside(behind.clone());
-    astray.elect(1);
-    astray.fill(9);
+fn an_unclean_leader_restores_missing_records_from_the_backup() {
+    let mut rig = UploadHarness::leader(backup_settings());
+    rig.produce_records(3);
+    let lagging_log = rig.log.clone();
+    let mut diverged = rig.sibling(lagging_log.clone());
+    diverged.elect(1);
+    diverged.produce_records(9);
     rig.elect(2);
-    rig.fill(7);
+    rig.produce_records(7);
     rig.run();
-    let headers = |rig: &Rig| Vec::from_iter(rig.log.batches.iter().map(|batch| batch.header));
-    for log in [MemoryLog::default(), behind, astray.log] {
-        let mut unclean = rig.beside(log);
+    let headers = |rig: &UploadHarness| Vec::from_iter(rig.log.batches.iter().map(|batch| batch.header));
+    for log in [MemoryLog::default(), lagging_log, diverged.log] {
+        let mut unclean = rig.sibling(log);
         unclean.elect(3);
         assert_eq!(unclean.replica.leader_epoch(), None);
-        run_with_pauses(&mut unclean);
+        run_with_retries(&mut unclean);
         assert_eq!(
             (headers(&unclean), unclean.replica.leader_epoch()),
             (headers(&rig), Some(LeaderEpoch(3)))
@@ -379,120 +405,127 @@ fn a_backup_brings_back_what_an_unclean_leader_lacks() {
     }
 }
 
-fn run_with_pauses(rig: &mut Rig) {
+fn run_with_retries(rig: &mut UploadHarness) {
     for _ in 0..8 {
         rig.run();
-        rig.pass(10);
+        rig.advance_seconds(10);
     }
 }
 
-fn lose_all_objects(rig: &Rig) {
-    rig.store.objects().iter().for_each(|(name, _)| finish(rig.store.delete(name)).unwrap());
+fn delete_all_objects(rig: &UploadHarness) {
+    rig.store.objects().iter().for_each(|(name, _)| run_ready(rig.store.delete(name)).unwrap());
 }
 
 #[test]
-fn a_leader_waits_for_a_backup_that_is_away_and_not_for_one_that_is_lost() {
-    let mut rig = Rig::leader(saved());
-    rig.fill(3);
+fn a_leader_waits_for_an_offline_backup_but_not_for_a_lost_one() {
+    let mut rig = UploadHarness::leader(backup_settings());
+    rig.produce_records(3);
     rig.run();
-    let mut empty = rig.beside(MemoryLog::default());
-    empty.is_store_away = true;
+    let mut empty = rig.sibling(MemoryLog::default());
+    empty.is_store_offline = true;
     empty.elect(1);
-    run_with_pauses(&mut empty);
+    run_with_retries(&mut empty);
     assert_eq!(empty.replica.leader_epoch(), None);
-    empty.is_store_away = false;
-    lose_all_objects(&rig);
-    run_with_pauses(&mut empty);
+    empty.is_store_offline = false;
+    delete_all_objects(&rig);
+    run_with_retries(&mut empty);
     assert_eq!(empty.replica.leader_epoch(), Some(LeaderEpoch(1)));
 }
 
 #[test]
-fn a_disk_repairs_a_backup_whose_list_is_lost() {
-    let mut rig = Rig::leader(saved());
-    rig.fill(3);
+fn a_backup_with_a_lost_manifest_is_repaired_from_the_local_log() {
+    let mut rig = UploadHarness::leader(backup_settings());
+    rig.produce_records(3);
     rig.run();
-    lose_all_objects(&rig);
-    rig.fill(2);
-    run_with_pauses(&mut rig);
-    assert_eq!(rig.uploaded(), offsets(0..5));
+    delete_all_objects(&rig);
+    rig.produce_records(2);
+    run_with_retries(&mut rig);
+    assert_eq!(rig.uploaded_offsets(), offsets(0..5));
 }
 
 #[test]
-fn a_request_uploads_at_once_and_gives_up_cold_records_only_if_it_says_so() {
-    let mut rig = with_ten_records();
-    rig.rules.interval = Duration::from_secs(900);
-    rig.fill(1);
-    let request = crate::upload::Request { until: Offset(11), ..Default::default() };
+fn a_request_uploads_immediately_and_discards_cold_records_only_if_allowed() {
+    let mut rig = leader_with_ten_uploaded_records();
+    rig.settings.interval = Duration::from_secs(900);
+    rig.produce_records(1);
+    let request = crate::upload::UploadRequest { until: Offset(11), ..Default::default() };
     rig.run();
-    assert!(!request.is_met(&rig.replica, &rig.log));
-    rig.uploader.request(request);
+    assert!(!request.is_satisfied(&rig.replica, &rig.log));
+    rig.uploader.add_request(request);
     rig.run();
-    assert!(request.is_met(&rig.replica, &rig.log));
+    assert!(request.is_satisfied(&rig.replica, &rig.log));
 
-    lose_all_objects(&rig);
-    for (gives_up_cold, start) in [(false, 0), (true, 8)] {
-        rig.uploader.request(crate::upload::Request {
-            replaces: rig.pointer().list,
-            gives_up_cold,
+    delete_all_objects(&rig);
+    for (discard_cold_records, start) in [(false, 0), (true, 8)] {
+        rig.uploader.add_request(crate::upload::UploadRequest {
+            manifest_to_replace: rig.pointer().manifest,
+            discard_cold_records,
             ..request
         });
         rig.run();
-        assert_eq!(rig.places(), (start, 8, 11));
+        assert_eq!(rig.tier_offsets(), (start, 8, 11));
     }
-    assert_eq!(rig.uploaded(), offsets(8..11));
+    assert_eq!(rig.uploaded_offsets(), offsets(8..11));
 }
 
 #[test]
-fn a_log_with_a_hole_does_not_replace_a_backup_that_has_those_records() {
-    use crate::upload::{Request, Shortfall};
+fn a_log_with_lost_records_does_not_replace_a_backup_that_contains_them() {
+    use crate::upload::{UploadRequest, UploadShortfall};
     // The damage is detected either before the uploader handles the request or while it reads the log.
     for steps_before_damage in 0..2 {
-        let mut rig = Rig::leader(saved());
-        rig.fill(20);
+        let mut rig = UploadHarness::leader(backup_settings());
+        rig.produce_records(20);
         rig.run();
-        let request = Request { replaces: rig.pointer().list, ..Request::of(&rig.replica) };
-        rig.uploader.request(request);
+        let request = UploadRequest {
+            manifest_to_replace: rig.pointer().manifest,
+            ..UploadRequest::for_stable_records(&rig.replica)
+        };
+        rig.uploader.add_request(request);
         for _ in 0..steps_before_damage {
             rig.step();
         }
-        rig.input(Input::Damaged(LostRange { first: Offset(17), next: Offset(19) }));
-        run_with_pauses(&mut rig);
-        assert_eq!(rig.uploaded(), offsets(0..20));
-        assert!(request.is_met(&rig.replica, &rig.log));
-        assert_eq!(request.shortfall(&rig.replica), Some(Shortfall::DiskLacksRecords));
+        rig.input(ReplicaInput::Damaged(LostRange { first: Offset(17), next: Offset(19) }));
+        run_with_retries(&mut rig);
+        assert_eq!(rig.uploaded_offsets(), offsets(0..20));
+        assert!(request.is_satisfied(&rig.replica, &rig.log));
+        assert_eq!(request.shortfall(&rig.replica), Some(UploadShortfall::DiskLacksRecords));
     }
 }
 
 #[test]
-fn a_backup_outlives_a_log_whose_files_are_gone() {
-    let mut rig = Rig::leader(saved());
-    rig.fill(10);
+fn a_backup_survives_the_loss_of_all_local_log_files() {
+    let mut rig = UploadHarness::leader(backup_settings());
+    rig.produce_records(10);
     rig.run();
     let before = rig.pointer();
     // A log that has lost its files keeps its end offset, but not the leader epochs before that offset.
-    let mut hollow = rig.beside(MemoryLog::default());
-    hollow.input(Input::Pointer(Pointer::empty(before.version, PointerKind::Saved, Offset::ZERO)));
-    hollow.elect(5);
-    hollow.fill(10);
-    hollow.input(Input::Damaged(LostRange { first: Offset::ZERO, next: Offset(10) }));
-    hollow.input(Input::Pointer(before));
-    assert!(!hollow.replica.agrees_with_pointer());
-    run_with_pauses(&mut hollow);
-    assert_eq!(hollow.pointer(), before);
-    hollow.fill(2);
-    run_with_pauses(&mut hollow);
-    assert_eq!(hollow.uploaded(), offsets(0..12));
+    let mut without_files = rig.sibling(MemoryLog::default());
+    without_files.input(ReplicaInput::Pointer(ManifestPointer::empty(
+        before.version,
+        PointerKind::Saved,
+        Offset::ZERO,
+    )));
+    without_files.elect(5);
+    without_files.produce_records(10);
+    without_files.input(ReplicaInput::Damaged(LostRange { first: Offset::ZERO, next: Offset(10) }));
+    without_files.input(ReplicaInput::Pointer(before));
+    assert!(!without_files.replica.agrees_with_pointer());
+    run_with_retries(&mut without_files);
+    assert_eq!(without_files.pointer(), before);
+    without_files.produce_records(2);
+    run_with_retries(&mut without_files);
+    assert_eq!(without_files.uploaded_offsets(), offsets(0..12));
 }
 
 #[test]
 fn a_restored_backup_is_downloaded_before_its_replica_leads() {
-    let mut rig = Rig::leader(saved());
-    rig.fill(20);
-    rig.input(Input::DeleteRecords { token: Token(1), before: Offset(3) });
+    let mut rig = UploadHarness::leader(backup_settings());
+    rig.produce_records(20);
+    rig.input(ReplicaInput::DeleteRecords { token: Token(1), before: Offset(3) });
     rig.run();
     let pointer = rig.pointer();
-    let mut restored = rig.beside(MemoryLog::default());
-    restored.input(Input::Pointer(Pointer {
+    let mut restored = rig.sibling(MemoryLog::default());
+    restored.input(ReplicaInput::Pointer(ManifestPointer {
         version: pointer.version + 1,
         kind: PointerKind::Restoring,
         ..pointer
@@ -502,10 +535,10 @@ fn a_restored_backup_is_downloaded_before_its_replica_leads() {
         assert_eq!((restored.step(), restored.replica.leader_epoch()), (None, None));
     }
 
-    let mut restarted = restored.beside(restored.log.clone());
+    let mut restarted = restored.sibling(restored.log.clone());
     restarted.elect(101);
     restarted.run();
-    let headers = |rig: &Rig| rig.log.batches.iter().map(|batch| batch.header).collect::<Vec<_>>();
+    let headers = |rig: &UploadHarness| rig.log.batches.iter().map(|batch| batch.header).collect::<Vec<_>>();
     assert_eq!(headers(&restarted), headers(&rig));
     assert_eq!(
         (restarted.replica.leader_epoch(), restarted.pointer().kind),
@@ -515,37 +548,46 @@ fn a_restored_backup_is_downloaded_before_its_replica_leads() {
 
 #[test]
 fn an_empty_restored_log_stays_restoring_until_its_followers_have_its_start() {
-    let mut rig = Rig::leader(saved()).beside(MemoryLog::default());
-    rig.input(Input::Pointer(Pointer::empty(1, PointerKind::Restoring, Offset(29))));
+    let mut rig = UploadHarness::leader(backup_settings()).sibling(MemoryLog::default());
+    rig.input(ReplicaInput::Pointer(ManifestPointer::empty(1, PointerKind::Restoring, Offset(29))));
     let (leader_epoch, replicas) = (LeaderEpoch(100), vec![BrokerId(1), BrokerId(2)]);
     let (partition_epoch, isr) = (PartitionEpoch(0), replicas.clone());
-    rig.input(Input::Lead(Leadership { leader_epoch, partition_epoch, replicas, isr, elr: Vec::new() }));
+    rig.input(ReplicaInput::Lead(LeaderAssignment {
+        leader_epoch,
+        partition_epoch,
+        replicas,
+        isr,
+        elr: Vec::new(),
+    }));
     assert!(rig.run().until.is_some());
     assert_eq!((rig.replica.log_end(), rig.pointer().kind), (Offset(29), PointerKind::Restoring));
 
     let (offset, last_epoch) = (Offset(29), LeaderEpoch::NONE);
     let position = FetchPosition { leader_epoch, offset, safe_end: offset, last_epoch, log_start: offset };
     let fetch = FollowerFetch { broker: BrokerId(2), broker_epoch: BrokerEpoch(1), position };
-    rig.input(Input::FollowerFetched(fetch));
+    rig.input(ReplicaInput::FollowerFetched(fetch));
     rig.run();
     assert_eq!(rig.pointer().kind, PointerKind::Saved);
 }
 
 #[test]
-fn lost_records_stop_the_upload_only_while_another_replica_may_have_them() {
+fn lost_records_block_the_upload_only_while_another_replica_may_have_them() {
     let lost = LostRange { first: Offset(3), next: Offset(5) };
-    let mut rig = Rig::leader(tiered());
+    let mut rig = UploadHarness::leader(tiered_settings());
     rig.elect_among(1, vec![BrokerId(1), BrokerId(2)]);
-    rig.fill(10);
-    rig.input(Input::Damaged(lost));
+    rig.produce_records(10);
+    rig.input(ReplicaInput::Damaged(lost));
     rig.run();
-    assert_eq!((rig.uploaded(), &rig.failures[..]), (offsets(0..3), &[Failure::Lost(lost)][..]));
+    assert_eq!(
+        (rig.uploaded_offsets(), &rig.failures[..]),
+        (offsets(0..3), &[UploaderError::Lost(lost)][..])
+    );
 
     rig.elect(2);
-    rig.pass(2);
+    rig.advance_seconds(2);
     rig.run();
-    assert_eq!(rig.uploaded(), [0, 1, 2, 5, 6, 7, 8, 9]);
-    let gaps = rig.pieces().into_iter().filter(|(footer, _)| footer.is_lost());
+    assert_eq!(rig.uploaded_offsets(), [0, 1, 2, 5, 6, 7, 8, 9]);
+    let gaps = rig.chunks().into_iter().filter(|(footer, _)| footer.is_lost());
     assert_eq!(
         gaps.map(|(footer, _)| (footer.start, footer.end)).collect::<Vec<_>>(),
         [(lost.first, lost.next)]

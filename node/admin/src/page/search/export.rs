@@ -2,7 +2,7 @@
 
 use super::{Break, Running};
 use highwater_client::ConsumedRecord;
-use highwater_registry_client::{DecodedRecord, Part};
+use highwater_registry_client::{DecodedRecord, RecordPart};
 use highwater_report::search::{News, export};
 use serde::Deserialize;
 
@@ -31,7 +31,8 @@ impl Format {
         decoded: &DecodedRecord,
     ) -> serde_json::Result<()> {
         if self == Self::Csv {
-            let line = export::csv_line(record, decoded.json(Part::Key), decoded.json(Part::Value))?;
+            let line =
+                export::csv_line(record, decoded.json(RecordPart::Key), decoded.json(RecordPart::Value))?;
             out.extend_from_slice(line.as_bytes());
             return Ok(());
         }

@@ -2,7 +2,7 @@
 //! nor the broker.
 
 use highwater_core::sync::Mutex;
-use highwater_net_tcp::contained;
+use highwater_net_tcp::contain_task;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -61,7 +61,7 @@ fn spawn() -> io::Result<mpsc::UnboundedSender<Job>> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let serving = async move {
         while let Some(job) = queue.recv().await {
-            tokio::spawn(contained("a search of the web UI", job));
+            tokio::spawn(contain_task("a search of the web UI", job));
         }
     };
     std::thread::Builder::new().name("hw-search".to_owned()).spawn(move || runtime.block_on(serving))?;

@@ -10,50 +10,51 @@ mod pending;
 mod response;
 mod unchecked;
 
-pub(super) use pending::Pending;
-pub(super) use response::{FetchPiece, send_pieces};
+pub(super) use pending::PendingFetch;
+pub(super) use response::{FetchResponsePart, send_parts};
 
-use super::Call;
-use highwater_core::cell::FetchWanted;
+use super::RequestCall;
+use highwater_core::cell::FetchParams;
 use highwater_core::fetch::{FetchPartition, SessionRequest, TopicKey};
 use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use highwater_core::replica::Isolation;
 use highwater_protocol::fetch::FetchView;
 use highwater_protocol::topics::TopicRef;
 use highwater_protocol::{ErrorCode, messages};
-use pending::Progress;
+use pending::PendingFetchStatus;
 use std::sync::Arc;
 
 /// The first Fetch version that identifies topics by id (KIP-516).
-const IDS_SINCE: i16 = 13;
+const TOPIC_IDS_SINCE: i16 = 13;
 
 /// The first Fetch version that carries the consumer's rack (KIP-392).
 const RACKS_SINCE: i16 = 11;
 
 /// Handles Fetch.
-pub(super) fn handle(call: Call<'_>, request: &FetchView) {
+pub(super) fn handle(call: RequestCall<'_>, request: &FetchView) {
     let now = call.broker.clock().mono();
     let isolation = match request.isolation_level {
         0 => Isolation::ReadUncommitted,
         1 => Isolation::ReadCommitted,
         _ => return response::send_error(call.responder, ErrorCode::InvalidRequest),
     };
-    let mut names = Names::default();
-    let partitions = request.partitions().map(|p| wanted(&mut names, p.topic, &p.partition)).collect();
+    let mut names = TopicNameCache::default();
+    let partitions =
+        request.partitions().map(|p| to_fetch_partition(&mut names, p.topic, &p.partition)).collect();
     let forgotten: Vec<_> =
         request.forgotten().map(|p| (names.key(p.topic), PartitionIndex(p.partition))).collect();
     let session = SessionRequest {
         session_id: request.session_id,
         epoch: request.session_epoch,
-        uses_topic_ids: call.responder.version() >= IDS_SINCE,
+        uses_topic_ids: call.responder.version() >= TOPIC_IDS_SINCE,
     };
-    let home = match call.broker.fetches().begin(now, session, partitions, &forgotten) {
-        Ok(home) => home,
+    let scope = match call.broker.fetches().start_fetch(now, session, partitions, &forgotten) {
+        Ok(scope) => scope,
         Err(code) => return response::send_error(call.responder, code),
     };
     let rack = Some(&*request.rack_id).filter(|rack| !rack.is_empty()).map(Arc::from);
     let config = call.broker.broker_config();
-    let wanted = FetchWanted {
+    let params = FetchParams {
         isolation,
         // A client whose version carries a rack can also be redirected to a follower and fetch from it
         // (KIP-392).
@@ -65,21 +66,22 @@ pub(super) fn handle(call: Call<'_>, request: &FetchView) {
         store_deadline: now + config.tiering.fetch_wait_max,
     };
     let reader = highwater_tier::cold::ReaderId::Client(call.conn.info.id.0);
-    let pending = Pending::new(call.broker.clone(), home, wanted, rack, call.responder, call.caller, reader);
-    if pending.advance() == Progress::Waits {
-        pending.arm_deadline(wanted.deadline);
-        call.conn.state.remember_fetch(pending);
+    let pending =
+        PendingFetch::new(call.broker.clone(), scope, params, rack, call.responder, call.caller, reader);
+    if pending.advance() == PendingFetchStatus::Waiting {
+        pending.arm_deadline(params.deadline);
+        call.conn.state.track_fetch(pending);
     }
 }
 
 /// Caches the latest topic name of a fetch request, so that consecutive partitions of a topic share one
 /// allocation.
 #[derive(Default)]
-struct Names {
+struct TopicNameCache {
     last: Option<Arc<str>>,
 }
 
-impl Names {
+impl TopicNameCache {
     fn key(&mut self, topic: TopicRef<'_>) -> TopicKey {
         match topic {
             TopicRef::Id(id) => TopicKey::Id(TopicId(id.0)),
@@ -95,15 +97,19 @@ impl Names {
     }
 }
 
-fn wanted(names: &mut Names, topic: TopicRef<'_>, asked: &messages::FetchPartition) -> FetchPartition {
+fn to_fetch_partition(
+    names: &mut TopicNameCache,
+    topic: TopicRef<'_>,
+    requested: &messages::FetchPartition,
+) -> FetchPartition {
     let epoch = |epoch: i32| (epoch >= 0).then_some(LeaderEpoch(epoch));
     FetchPartition {
         topic: names.key(topic),
-        partition: PartitionIndex(asked.partition),
-        fetch_offset: Offset(asked.fetch_offset),
-        current_leader_epoch: epoch(asked.current_leader_epoch),
-        last_fetched_epoch: epoch(asked.last_fetched_epoch),
-        log_start_offset: Offset(asked.log_start_offset),
-        partition_bytes_max: asked.partition_max_bytes,
+        partition: PartitionIndex(requested.partition),
+        fetch_offset: Offset(requested.fetch_offset),
+        current_leader_epoch: epoch(requested.current_leader_epoch),
+        last_fetched_epoch: epoch(requested.last_fetched_epoch),
+        log_start_offset: Offset(requested.log_start_offset),
+        partition_bytes_max: requested.partition_max_bytes,
     }
 }

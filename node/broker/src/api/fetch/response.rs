@@ -1,89 +1,97 @@
 //! Builds fetch responses. Only the headers are encoded; the records are referenced in segment files or cached
 //! blocks, without a copy.
 
-use super::unchecked::Unchecked;
+use super::unchecked::UncheckedRead;
 use crate::api::Responder;
-use crate::api::authorization::Access;
+use crate::api::authorization::BrokerAccess;
 use crate::api::authorization::Operation::Read;
 use crate::forward::LENGTH_BYTES;
-use crate::partition::{Fetched, Partition};
-use crate::runtime::traffic::Traffic;
+use crate::partition::{Partition, PlannedFetch};
+use crate::runtime::traffic::TopicTraffic;
 use crate::storage::log::FileRegion;
 use crate::storage::region::RegionPart;
 use bytes::Bytes;
-use highwater_core::cell::{FetchReply, Origin, PartitionRead};
+use highwater_core::cell::{ClientFetchReply, PartitionRead, RecordSource};
 use highwater_core::fetch::{FetchPartition, TopicKey};
 use highwater_core::ids::Offset;
-use highwater_core::replica::{Aborted, Isolation};
+use highwater_core::replica::{AbortedTxn, Isolation};
 use highwater_net_tcp::ReplyPart;
-use highwater_protocol::fetch::{FetchResponseWriter, Piece};
+use highwater_protocol::fetch::{FetchResponseWriter, ResponsePart};
 use highwater_protocol::messages::{AbortedTransaction, FetchResponseEpochEndOffset, PartitionData};
 use highwater_protocol::topics::TopicRef;
 use highwater_protocol::{EncodeError, ErrorCode, Uuid};
-use highwater_tier::cold::Batches;
+use highwater_tier::cold::ColdBatches;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The location of the batches fetched from one partition, and the aborted transactions among them.
 #[derive(Debug, Default)]
-pub(crate) struct Records {
+pub(crate) struct FetchedBatches {
     pub(super) regions: Vec<FileRegion>,
     /// Batches from the object store. A cold read fills this field instead of `regions`.
     pub(super) cold: Bytes,
-    pub(super) aborted: Vec<Aborted>,
+    pub(super) aborted: Vec<AbortedTxn>,
     /// Present until the batches have passed their integrity check. Holds the parameters for repeating the
     /// read.
-    pub(super) unchecked: Option<Box<Unchecked>>,
+    pub(super) unchecked: Option<Box<UncheckedRead>>,
     /// The topic's traffic counters, which count the batches when they are sent. `None` if there are no
     /// batches.
-    traffic: Option<Arc<Traffic>>,
+    traffic: Option<Arc<TopicTraffic>>,
 }
 
 /// Converts the result of a read from the local log into the form that the fetch cell expects.
 pub(super) fn partition_read(
     partition: &Partition,
-    fetched: Fetched,
-    unchecked: Option<Box<Unchecked>>,
-) -> PartitionRead<Records> {
-    let Fetched { bounds, plan, aborted, preferred, .. } = fetched;
+    fetched: PlannedFetch,
+    unchecked: Option<Box<UncheckedRead>>,
+) -> PartitionRead<FetchedBatches> {
+    let PlannedFetch { bounds, plan, aborted, preferred_replica, .. } = fetched;
     let traffic = (plan.bytes > 0).then(|| partition.traffic().clone());
-    let records = Records { regions: plan.regions, cold: Bytes::new(), aborted, unchecked, traffic };
+    let records = FetchedBatches { regions: plan.regions, cold: Bytes::new(), aborted, unchecked, traffic };
     PartitionRead {
         bounds,
         records,
         bytes: plan.bytes,
-        bytes_there: plan.bytes_there,
-        preferred,
-        origin: Origin::Disk,
+        bytes_available: plan.bytes_available,
+        preferred_replica,
+        source: RecordSource::Disk,
     }
 }
 
 /// Converts the result of a read from the object store into the form that the fetch cell expects.
-pub(super) fn cold_read(partition: &Partition, read: PartitionRead<Batches>) -> PartitionRead<Records> {
-    let PartitionRead { bounds, records: batches, bytes, bytes_there, preferred, origin } = read;
+pub(super) fn cold_read(
+    partition: &Partition,
+    read: PartitionRead<ColdBatches>,
+) -> PartitionRead<FetchedBatches> {
+    let PartitionRead { bounds, records: batches, bytes, bytes_available, preferred_replica, source } = read;
     let traffic = (bytes > 0).then(|| partition.traffic().clone());
-    let records = Records { cold: batches.bytes, aborted: batches.aborted, traffic, ..Records::default() };
-    PartitionRead { bounds, records, bytes, bytes_there, preferred, origin }
+    let records = FetchedBatches {
+        cold: batches.bytes,
+        aborted: batches.aborted,
+        traffic,
+        ..FetchedBatches::default()
+    };
+    PartitionRead { bounds, records, bytes, bytes_available, preferred_replica, source }
 }
 
 /// A requested partition, and the result of reading it.
-type PartitionAnswer = (FetchPartition, Result<PartitionRead<Records>, ErrorCode>);
+type PartitionReadOutcome = (FetchPartition, Result<PartitionRead<FetchedBatches>, ErrorCode>);
 
 /// A part of a fetch response frame: bytes in memory, or a range of a file.
-pub(in crate::api) enum FetchPiece {
+pub(in crate::api) enum FetchResponsePart {
     /// Encoded response fields, or records from the object store.
     Bytes(Bytes),
     /// Records that are sent directly from a segment file.
     Region(FileRegion),
 }
 
-impl From<Bytes> for FetchPiece {
+impl From<Bytes> for FetchResponsePart {
     fn from(bytes: Bytes) -> Self {
         Self::Bytes(bytes)
     }
 }
 
-impl Piece for FetchPiece {
+impl ResponsePart for FetchResponsePart {
     fn size(&self) -> usize {
         match self {
             Self::Bytes(bytes) => bytes.len(),
@@ -94,39 +102,40 @@ impl Piece for FetchPiece {
 
 /// Sends a response with a top-level error, which concerns the fetch session or the request as a whole.
 pub(super) fn send_error(responder: Responder, code: ErrorCode) {
-    let writer = FetchResponseWriter::<FetchPiece>::new(responder.header(), 0, code, 0, 0);
+    let writer = FetchResponseWriter::<FetchResponsePart>::new(responder.header(), 0, code, 0, 0);
     finish(responder, writer, Duration::ZERO);
 }
 
 /// Encodes and sends the fetch response. A throttled response is still sent immediately; the caller has removed
 /// its records, and the client fetches again after `throttle`.
 pub(super) fn send(
-    broker: &Access,
+    broker: &BrokerAccess,
     responder: Responder,
-    FetchReply { session_id, answers }: FetchReply<Records>,
+    ClientFetchReply { session_id, results }: ClientFetchReply<FetchedBatches>,
     isolation: Isolation,
     throttle: Duration,
 ) {
     let is_committed_only = isolation == Isolation::ReadCommitted;
     // Finds the next readable offset if the requested records are lost.
-    let readable_from = |wanted: &FetchPartition| {
+    let readable_from = |requested: &FetchPartition| {
         broker
-            .partition(Read, topic_ref(&wanted.topic), wanted.partition.0)
+            .partition(Read, topic_ref(&requested.topic), requested.partition.0)
             .ok()?
-            .readable_from(wanted.fetch_offset)
+            .readable_from(requested.fetch_offset)
     };
     let throttle_ms = i32::try_from(throttle.as_millis()).unwrap_or(i32::MAX);
-    let topics = group(&answers);
+    let topics = group_by_topic(&results);
     let header = responder.header();
     let mut writer = FetchResponseWriter::new(header, throttle_ms, ErrorCode::None, session_id, topics.len());
-    let mut rest = answers.into_iter();
+    let mut rest = results.into_iter();
     for (topic, count) in topics {
         writer.topic(topic_ref(&topic), count);
-        for answer in rest.by_ref().take(count) {
-            let (data, Records { regions, cold, .. }) = partition(answer, readable_from, is_committed_only);
+        for result in rest.by_ref().take(count) {
+            let (data, FetchedBatches { regions, cold, .. }) =
+                partition_response(result, readable_from, is_committed_only);
             writer.partition(
                 &data,
-                regions.into_iter().map(FetchPiece::Region).chain([FetchPiece::Bytes(cold)]),
+                regions.into_iter().map(FetchResponsePart::Region).chain([FetchResponsePart::Bytes(cold)]),
             );
         }
     }
@@ -134,12 +143,12 @@ pub(super) fn send(
 }
 
 /// Returns the topic and length of each run of consecutive partitions of the same topic, in response order.
-fn group(answers: &[PartitionAnswer]) -> Vec<(TopicKey, usize)> {
+fn group_by_topic(results: &[PartitionReadOutcome]) -> Vec<(TopicKey, usize)> {
     let mut topics: Vec<(TopicKey, usize)> = Vec::new();
-    for (wanted, _) in answers {
+    for (requested, _) in results {
         match topics.last_mut() {
-            Some((topic, count)) if *topic == wanted.topic => *count += 1,
-            _ => topics.push((wanted.topic.clone(), 1)),
+            Some((topic, count)) if *topic == requested.topic => *count += 1,
+            _ => topics.push((requested.topic.clone(), 1)),
         }
     }
     topics
@@ -152,13 +161,13 @@ pub(super) fn topic_ref(topic: &TopicKey) -> TopicRef<'_> {
     }
 }
 
-fn partition(
-    (wanted, outcome): PartitionAnswer,
+fn partition_response(
+    (requested, outcome): PartitionReadOutcome,
     readable_from: impl Fn(&FetchPartition) -> Option<Offset>,
     is_committed_only: bool,
-) -> (PartitionData, Records) {
+) -> (PartitionData, FetchedBatches) {
     let mut data = PartitionData {
-        partition_index: wanted.partition.0,
+        partition_index: requested.partition.0,
         high_watermark: -1,
         last_stable_offset: -1,
         log_start_offset: -1,
@@ -169,9 +178,9 @@ fn partition(
     match outcome {
         Err(code) => {
             data.error_code = code;
-            let next = if code == ErrorCode::CorruptMessage { readable_from(&wanted) } else { None };
+            let next = if code == ErrorCode::CorruptMessage { readable_from(&requested) } else { None };
             data.readable_from = next.map_or(-1, |offset| offset.0);
-            (data, Records::default())
+            (data, FetchedBatches::default())
         }
         Ok(fetched) => {
             assert!(fetched.records.unchecked.is_none(), "no batch is served unchecked");
@@ -181,7 +190,7 @@ fn partition(
             data.high_watermark = fetched.bounds.high_watermark.0;
             data.last_stable_offset = fetched.bounds.last_stable_offset.0;
             data.log_start_offset = fetched.bounds.log_start.0;
-            if let Some(preferred) = fetched.preferred {
+            if let Some(preferred) = fetched.preferred_replica {
                 data.preferred_read_replica = preferred.0;
             }
             if let Some(end) = fetched.bounds.diverging {
@@ -199,29 +208,29 @@ fn partition(
     }
 }
 
-fn finish(responder: Responder, writer: FetchResponseWriter<FetchPiece>, throttle: Duration) {
-    send_pieces(responder, writer.finish(&Vec::new()), throttle);
+fn finish(responder: Responder, writer: FetchResponseWriter<FetchResponsePart>, throttle: Duration) {
+    send_parts(responder, writer.finish(&Vec::new()), throttle);
 }
 
 /// Sends a response frame that consists of several parts. The first part must contain the frame's length prefix
 /// and header.
-pub(in crate::api) fn send_pieces(
+pub(in crate::api) fn send_parts(
     responder: Responder,
-    pieces: Result<Vec<FetchPiece>, EncodeError>,
+    frame_parts: Result<Vec<FetchResponsePart>, EncodeError>,
     throttle: Duration,
 ) {
-    let pieces = match pieces {
-        Ok(pieces) => pieces,
-        Err(error) => return responder.refuse(error.to_string()),
+    let frame_parts = match frame_parts {
+        Ok(frame_parts) => frame_parts,
+        Err(error) => return responder.reject(error.to_string()),
     };
-    let mut pieces = pieces.into_iter();
-    let Some(FetchPiece::Bytes(head)) = pieces.next() else {
+    let mut frame_parts = frame_parts.into_iter();
+    let Some(FetchResponsePart::Bytes(head)) = frame_parts.next() else {
         unreachable!("a response starts with its header");
     };
-    let parts = pieces
-        .map(|piece| match piece {
-            FetchPiece::Bytes(bytes) => ReplyPart::Bytes(bytes),
-            FetchPiece::Region(region) => ReplyPart::File(Arc::new(RegionPart(region))),
+    let parts = frame_parts
+        .map(|part| match part {
+            FetchResponsePart::Bytes(bytes) => ReplyPart::Bytes(bytes),
+            FetchResponsePart::Region(region) => ReplyPart::File(Arc::new(RegionPart(region))),
         })
         .collect();
     responder.send_parts(head.slice(LENGTH_BYTES..), parts, throttle);

@@ -3,42 +3,42 @@
 //! The check reads the batches from disk, so a worker performs it and then sends the response. Responses
 //! without unchecked batches bypass this module.
 
-use super::response::{self, Records};
+use super::response::{self, FetchedBatches};
 use crate::api::Responder;
-use crate::api::authorization::Access;
+use crate::api::authorization::BrokerAccess;
 use crate::partition::Partition;
-use crate::runtime::turns::{Steps, Unfinished};
+use crate::runtime::time_slicing::{TaskAborted, TimeSlicedTask};
 use crate::storage::log::FileRegion;
-use highwater_core::cell::FetchReply;
+use highwater_core::cell::ClientFetchReply;
 use highwater_core::fetch::ReadLimit;
-use highwater_core::replica::{FetchFrom, Isolation};
+use highwater_core::replica::{ConsumerFetchParams, Isolation};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The parameters of a read that returned unchecked batches, kept so that the read can be repeated if the
 /// batches are damaged.
 #[derive(Debug)]
-pub(super) struct Unchecked {
+pub(super) struct UncheckedRead {
     pub(super) partition: Arc<Partition>,
-    pub(super) from: FetchFrom,
+    pub(super) from: ConsumerFetchParams,
     pub(super) limit: ReadLimit,
 }
 
 /// A worker job that verifies the unchecked batches of a completed fetch, one partition per step, and then
 /// sends the response.
-pub(super) struct Checking {
-    pub(super) broker: Access,
+pub(super) struct FetchCheckJob {
+    pub(super) broker: BrokerAccess,
     pub(super) responder: Responder,
-    pub(super) reply: FetchReply<Records>,
+    pub(super) reply: ClientFetchReply<FetchedBatches>,
     pub(super) isolation: Isolation,
     pub(super) throttle: Duration,
     /// The number of the reply's partitions that have been processed so far.
     pub(super) checked: usize,
 }
 
-impl Steps for Checking {
+impl TimeSlicedTask for FetchCheckJob {
     fn step(&mut self) -> bool {
-        let Some((_, outcome)) = self.reply.answers.get_mut(self.checked) else { return false };
+        let Some((_, outcome)) = self.reply.results.get_mut(self.checked) else { return false };
         self.checked += 1;
         if let Ok(read) = outcome
             && let Some(unchecked) = read.records.unchecked.take()
@@ -46,7 +46,7 @@ impl Steps for Checking {
         {
             // The repeated read detects the damage again and reports it. If the replica stays online, the read
             // skips the damaged range.
-            let Unchecked { partition, from, limit } = *unchecked;
+            let UncheckedRead { partition, from, limit } = *unchecked;
             let fetched = partition.fetch(from, limit.bytes_max, limit.at_least_one_batch);
             *outcome = fetched.map(|fetched| response::partition_read(&partition, fetched, None));
         }
@@ -57,7 +57,7 @@ impl Steps for Checking {
         !self.responder.is_closed()
     }
 
-    fn finish(self, outcome: Result<(), Unfinished>) {
+    fn finish(self, outcome: Result<(), TaskAborted>) {
         assert_eq!(outcome, Ok(()), "read jobs have no limits, and no batch may be sent unchecked");
         response::send(&self.broker, self.responder, self.reply, self.isolation, self.throttle);
     }

@@ -19,14 +19,14 @@ pub(super) use share_offsets::{
 };
 pub(super) use transactional::txn_offset_commit;
 
-use super::{Call, Responder, authorization, transactions};
-use crate::api::authorization::Access;
+use super::{RequestCall, Responder, authorization, transactions};
+use crate::api::authorization::BrokerAccess;
 use crate::api::authorization::Operation::{self, ClusterAction, Delete, Describe, Read};
 use crate::partition::Partition;
-use crate::requests::gathering::collect;
+use crate::requests::response_collector::collect;
 use highwater_core::config::AssignedGroupConfig;
-use highwater_core::coordinator::Question;
-use highwater_core::coordinator::group::questions::{
+use highwater_core::coordinator::CoordinatorRequest;
+use highwater_core::coordinator::group::requests::{
     DeleteGroups, DescribeGroups, Heartbeat, JoinGroup, LeaveGroup, ListGroups, SyncGroup,
 };
 use highwater_core::coordinator::group::{GroupCoordinator, JoinContext};
@@ -49,62 +49,69 @@ use std::sync::Arc;
 ///
 /// In Kafka, only brokers look up share coordinators, so that key type is supported only in requests from other
 /// Highwater nodes.
-pub(super) fn find_coordinator(call: Call<'_>, request: FindCoordinatorRequest) {
-    let is_served = match request.key_type {
-        key_type::SHARE => !call.responder.is_client() && call.broker.serves_share_groups(),
-        key_type::TRANSACTION => call.broker.serves_transactions(),
+pub(super) fn find_coordinator(call: RequestCall<'_>, request: FindCoordinatorRequest) {
+    let is_supported = match request.key_type {
+        key_type::SHARE => !call.responder.is_client() && call.broker.can_serve_share_groups(),
+        key_type::TRANSACTION => call.broker.can_serve_transactions(),
         _ => true,
     };
-    if request.key_type == key_type::TRANSACTION && !is_served {
+    if request.key_type == key_type::TRANSACTION && !is_supported {
         let subject = request.coordinator_keys.first().unwrap_or(&request.key);
-        transactions::tell_refusal(call.broker, subject);
+        transactions::log_rejection(call.broker, subject);
     }
     let (broker, listener) = (call.broker.clone(), call.conn.info.listener.clone());
 
-    let topic = CoordinatorTopic::of_key_type(request.key_type).filter(|_| is_served);
+    let topic = CoordinatorTopic::for_key_type(request.key_type).filter(|_| is_supported);
     let keys = if call.responder.version() >= 4 {
         &request.coordinator_keys[..]
     } else {
         std::slice::from_ref(&request.key)
     };
     let missing = topic.filter(|topic| {
-        !broker.has(topic) && keys.iter().any(|key| broker.coordinator(Describe, topic, key).is_ok())
+        !broker.has_coordinator_topic(topic)
+            && keys.iter().any(|key| broker.coordinator(Describe, topic, key).is_ok())
     });
     let software = match &call.conn.state.software {
-        None => Software::Unnamed,
-        Some((name, version)) if super::librdkafka::is_librdkafka(name, version) => Software::Librdkafka,
-        Some(_) => Software::Other,
+        None => ClientSoftware::Unnamed,
+        Some((name, version)) if super::librdkafka::is_librdkafka(name, version) => {
+            ClientSoftware::Librdkafka
+        }
+        Some(_) => ClientSoftware::Other,
     };
-    let answer = move |responder: Responder| {
-        let response = coordinators(&broker, &listener, request, responder.version(), software);
+    let respond = move |responder: Responder| {
+        let response = find_coordinator_response(&broker, &listener, request, responder.version(), software);
         responder.send(&response);
     };
     match missing {
-        None => answer(call.responder),
-        Some(topic) if call.responder.is_client() => call.create_then(vec![topic.name.to_owned()], answer),
+        None => respond(call.responder),
+        Some(topic) if call.responder.is_client() => {
+            call.create_topics_then(vec![topic.name.to_owned()], respond)
+        }
         Some(topic) => {
-            if let Some((call, cluster)) = call.unless_active().and_then(|call| call.cluster(ClusterAction)) {
-                cluster.create_internal_topic(call.responder, topic, answer);
+            if let Some((call, cluster)) =
+                call.forward_unless_active_controller().and_then(|call| call.authorize_cluster(ClusterAction))
+            {
+                cluster.create_internal_topic(call.responder, topic, respond);
             }
         }
     }
 }
 
-fn coordinators(
-    broker: &Access,
+fn find_coordinator_response(
+    broker: &BrokerAccess,
     listener: &str,
     request: FindCoordinatorRequest,
     version: i16,
-    software: Software,
+    software: ClientSoftware,
 ) -> FindCoordinatorResponse {
     let is_batched = version >= 4;
     let keys = if is_batched { request.coordinator_keys } else { vec![request.key] };
-    let find = |key| coordinator(broker, listener, key, request.key_type, version, software);
-    let mut found: Vec<Coordinator> = keys.into_iter().map(find).collect();
+    let find = |key| locate_coordinator(broker, listener, key, request.key_type, version, software);
+    let mut coordinators: Vec<Coordinator> = keys.into_iter().map(find).collect();
     if is_batched {
-        return FindCoordinatorResponse { coordinators: found, ..Default::default() };
+        return FindCoordinatorResponse { coordinators, ..Default::default() };
     }
-    let Some(only) = found.pop() else { return FindCoordinatorResponse::default() };
+    let Some(only) = coordinators.pop() else { return FindCoordinatorResponse::default() };
     FindCoordinatorResponse {
         error_code: only.error_code,
         error_message: only.error_message,
@@ -118,47 +125,47 @@ fn coordinators(
 /// The kind of client software. Clients differ in which response tells them that transactions are not
 /// supported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Software {
+enum ClientSoftware {
     /// A client from before KIP-511, which sends no software name.
     Unnamed,
     Librdkafka,
     Other,
 }
 
-fn coordinator(
-    broker: &Access,
+fn locate_coordinator(
+    broker: &BrokerAccess,
     listener: &str,
     key: String,
     kind: i8,
     version: i16,
-    software: Software,
+    software: ClientSoftware,
 ) -> Coordinator {
-    let refused = |key, error_code: ErrorCode, why: &str| Coordinator {
+    let error_entry = |key, error_code: ErrorCode, reason: &str| Coordinator {
         key,
         node_id: -1,
         port: -1,
         error_code,
-        error_message: Some(why.to_owned()),
+        error_message: Some(reason.to_owned()),
         ..Default::default()
     };
-    let is_unserved = kind == key_type::TRANSACTION && !broker.serves_transactions();
+    let is_unsupported = kind == key_type::TRANSACTION && !broker.can_serve_transactions();
     let id = match kind {
         key_type::GROUP => {
-            broker.coordinator(Describe, &OFFSETS, &key).map(authorization::Coordinator::broker)
+            broker.coordinator(Describe, &OFFSETS, &key).map(authorization::CoordinatorAccess::broker)
         }
-        key_type::TRANSACTION if !is_unserved => {
-            broker.coordinator(Describe, &TRANSACTIONS, &key).map(authorization::Coordinator::broker)
+        key_type::TRANSACTION if !is_unsupported => {
+            broker.coordinator(Describe, &TRANSACTIONS, &key).map(authorization::CoordinatorAccess::broker)
         }
         // Direct old clients to this broker. They get the error when they request a producer id.
-        key_type::TRANSACTION if software == Software::Unnamed && version <= 2 => Ok(Some(broker.id())),
+        key_type::TRANSACTION if software == ClientSoftware::Unnamed && version <= 2 => Ok(Some(broker.id())),
         // FindCoordinator is the first request of every transactional producer, and the last one whose response
         // can carry an error message.
         key_type::TRANSACTION => {
-            let code = transactions::coordinator_refusal(software == Software::Librdkafka);
-            return refused(key, code, transactions::NOT_SERVED);
+            let code = transactions::find_coordinator_disabled_error(software == ClientSoftware::Librdkafka);
+            return error_entry(key, code, transactions::DISABLED_MESSAGE);
         }
         _ => {
-            return refused(
+            return error_entry(
                 key,
                 ErrorCode::InvalidRequest,
                 "only groups and transactions have a coordinator here",
@@ -168,10 +175,10 @@ fn coordinator(
     let id = match id {
         Ok(id) => id,
         Err(code) => {
-            return refused(
+            return error_entry(
                 key,
                 code,
-                &authorization::lacks(
+                &authorization::missing_permission_message(
                     Describe,
                     if kind == key_type::GROUP { "this group" } else { "this transactional id" },
                 ),
@@ -180,187 +187,219 @@ fn coordinator(
     };
     let endpoint = id.and_then(|id| Some((id, broker.endpoint(id, listener)?)));
     match endpoint {
-        None if kind == key_type::TRANSACTION => {
-            refused(key, ErrorCode::CoordinatorNotAvailable, "the transaction's coordinator is not known yet")
+        None if kind == key_type::TRANSACTION => error_entry(
+            key,
+            ErrorCode::CoordinatorNotAvailable,
+            "the transaction's coordinator is not known yet",
+        ),
+        None => {
+            error_entry(key, ErrorCode::CoordinatorNotAvailable, "the group's coordinator is not known yet")
         }
-        None => refused(key, ErrorCode::CoordinatorNotAvailable, "the group's coordinator is not known yet"),
         Some((id, endpoint)) => Coordinator {
             key,
             node_id: id.0,
             host: endpoint.host,
             port: i32::from(endpoint.port),
             error_code: ErrorCode::None,
-            error_message: is_unserved.then(|| transactions::NOT_SERVED.to_owned()),
+            error_message: is_unsupported.then(|| transactions::DISABLED_MESSAGE.to_owned()),
         },
     }
 }
 
 /// Like [`query_coordinator`], for requests that require a non-empty group id. Every broker rejects an empty id
 /// with `InvalidGroupId`, since no coordinator owns it.
-fn ask_named<Q>(
-    coordinator: Result<authorization::Coordinator<'_>, ErrorCode>,
-    question: Q,
+fn query_named_group<Q>(
+    coordinator: Result<authorization::CoordinatorAccess<'_>, ErrorCode>,
+    request: Q,
     responder: Responder,
-    finish: impl FnOnce(Q::Answer) -> Q::Answer + Send + 'static,
+    finish: impl FnOnce(Q::Reply) -> Q::Reply + Send + 'static,
 ) where
-    Q: Question<Coordinator = GroupCoordinator, Answer: Message + Clone>,
+    Q: CoordinatorRequest<Coordinator = GroupCoordinator, Reply: Message + Clone>,
 {
     match coordinator.is_ok_and(|coordinator| coordinator.key.is_empty()) {
-        true => responder.send(&question.refused(ErrorCode::InvalidGroupId)),
-        false => ask(coordinator, question, responder, finish),
+        true => responder.send(&request.rejected(ErrorCode::InvalidGroupId)),
+        false => query_coordinator(coordinator, request, responder, finish),
     }
 }
 
 /// Passes `request` to one group's local coordinator, transforms the reply with `finish` and sends it to the
 /// client. Responds with an error if `coordinator` is an error or is not on this broker.
-fn ask<Q>(
-    coordinator: Result<authorization::Coordinator<'_>, ErrorCode>,
-    question: Q,
+fn query_coordinator<Q>(
+    coordinator: Result<authorization::CoordinatorAccess<'_>, ErrorCode>,
+    request: Q,
     responder: Responder,
-    finish: impl FnOnce(Q::Answer) -> Q::Answer + Send + 'static,
+    finish: impl FnOnce(Q::Reply) -> Q::Reply + Send + 'static,
 ) where
-    Q: Question<Coordinator = GroupCoordinator, Answer: Message + Clone>,
+    Q: CoordinatorRequest<Coordinator = GroupCoordinator, Reply: Message + Clone>,
 {
-    match coordinator.and_then(authorization::Coordinator::here) {
-        Err(code) => responder.send(&question.refused(code)),
-        Ok(partition) => partition.ask(question, move |answer| responder.send(&finish(answer))),
+    match coordinator.and_then(authorization::CoordinatorAccess::local_partition) {
+        Err(code) => responder.send(&request.rejected(code)),
+        Ok(partition) => partition.request_coordinator(request, move |reply| responder.send(&finish(reply))),
     }
 }
 
 /// Handles JoinGroup.
-pub(super) fn join(call: Call<'_>, request: JoinGroupRequest) {
+pub(super) fn join(call: RequestCall<'_>, request: JoinGroupRequest) {
     let group_id = request.group_id.clone();
     let coordinator = call.coordinator(Read, &OFFSETS, &group_id);
     let context = JoinContext {
         api_version: call.responder.version(),
-        client_id: call.caller.name().to_owned(),
+        client_id: call.caller.client_id_or_empty().to_owned(),
         client_host: format!("/{}", call.conn.info.peer.ip()),
         member_uuid: Uuid(call.broker.uuid()),
-        environment: coordinator.ok().map(|it| it.environment(AssignedGroupConfig::of_consumers)),
+        environment: coordinator
+            .ok()
+            .map(|access| access.environment(AssignedGroupConfig::for_consumer_group)),
     };
     let limits = &call.broker.broker_config().group;
-    let sessions = limits.session_timeout_ms_min..=limits.session_timeout_ms_max;
-    if !group_id.is_empty() && !sessions.contains(&request.session_timeout_ms) {
+    let session_timeouts = limits.session_timeout_ms_min..=limits.session_timeout_ms_max;
+    if !group_id.is_empty() && !session_timeouts.contains(&request.session_timeout_ms) {
         // Like Kafka, reject the request regardless of which broker coordinates the group and whether it is
         // loaded, because a retry would not help.
-        return call.responder.send(&JoinGroup(context, request).refused(ErrorCode::InvalidSessionTimeout));
+        return call.responder.send(&JoinGroup(context, request).rejected(ErrorCode::InvalidSessionTimeout));
     }
-    let asked = JoinGroup(context, request);
-    ask_named(coordinator, asked, call.responder, identity);
+    let coordinator_request = JoinGroup(context, request);
+    query_named_group(coordinator, coordinator_request, call.responder, identity);
 }
 
 /// Handles SyncGroup.
-pub(super) fn sync(call: Call<'_>, request: SyncGroupRequest) {
+pub(super) fn sync(call: RequestCall<'_>, request: SyncGroupRequest) {
     let group_id = request.group_id.clone();
-    let asked = SyncGroup(call.responder.version(), request);
-    ask_named(call.coordinator(Read, &OFFSETS, &group_id), asked, call.responder, identity);
+    let coordinator_request = SyncGroup(call.responder.version(), request);
+    query_named_group(
+        call.coordinator(Read, &OFFSETS, &group_id),
+        coordinator_request,
+        call.responder,
+        identity,
+    );
 }
 
 /// Handles Heartbeat.
-pub(super) fn heartbeat(call: Call<'_>, request: HeartbeatRequest) {
+pub(super) fn heartbeat(call: RequestCall<'_>, request: HeartbeatRequest) {
     let group_id = request.group_id.clone();
-    let asked = Heartbeat(call.broker.metadata().image(), request);
-    ask_named(call.coordinator(Read, &OFFSETS, &group_id), asked, call.responder, identity);
+    let coordinator_request = Heartbeat(call.broker.metadata().image(), request);
+    query_named_group(
+        call.coordinator(Read, &OFFSETS, &group_id),
+        coordinator_request,
+        call.responder,
+        identity,
+    );
 }
 
 /// Handles LeaveGroup.
-pub(super) fn leave(call: Call<'_>, request: LeaveGroupRequest) {
+pub(super) fn leave(call: RequestCall<'_>, request: LeaveGroupRequest) {
     let group_id = request.group_id.clone();
-    let asked = LeaveGroup(call.responder.version(), request);
-    ask_named(call.coordinator(Read, &OFFSETS, &group_id), asked, call.responder, identity);
+    let coordinator_request = LeaveGroup(call.responder.version(), request);
+    query_named_group(
+        call.coordinator(Read, &OFFSETS, &group_id),
+        coordinator_request,
+        call.responder,
+        identity,
+    );
 }
 
 /// The result of routing group ids: each local coordinator partition with its group ids, and each rejected
 /// group id with its error code.
-type ByPartition = (Vec<(Arc<Partition>, Vec<String>)>, Vec<(String, ErrorCode)>);
+type GroupsByPartition = (Vec<(Arc<Partition>, Vec<String>)>, Vec<(String, ErrorCode)>);
 
 /// Authorizes `operation` on each group, and finds the local partition that hosts the group's coordinator.
-fn by_partition(broker: &Access, operation: Operation, groups: Vec<String>) -> ByPartition {
-    let mut found: SortedMap<TopicPartition, (Arc<Partition>, Vec<String>)> = SortedMap::new();
-    let mut refused = Vec::new();
+fn route_by_partition(broker: &BrokerAccess, operation: Operation, groups: Vec<String>) -> GroupsByPartition {
+    let mut groups_by_partition: SortedMap<TopicPartition, (Arc<Partition>, Vec<String>)> = SortedMap::new();
+    let mut rejected = Vec::new();
     for group in groups {
-        match broker.coordinator(operation, &OFFSETS, &group).and_then(authorization::Coordinator::here) {
+        match broker
+            .coordinator(operation, &OFFSETS, &group)
+            .and_then(authorization::CoordinatorAccess::local_partition)
+        {
             Ok(partition) => {
-                found.entry(partition.id()).or_insert_with(|| (partition, Vec::new())).1.push(group);
+                groups_by_partition
+                    .entry(partition.id())
+                    .or_insert_with(|| (partition, Vec::new()))
+                    .1
+                    .push(group);
             }
-            Err(code) => refused.push((group, code)),
+            Err(code) => rejected.push((group, code)),
         }
     }
-    (found.into_values().collect(), refused)
+    (groups_by_partition.into_values().collect(), rejected)
 }
 
 /// Sorts per-group results into the order in which the request named the groups.
-fn sort_as_asked<T>(answers: &mut [T], order: &[String], group_id: impl Fn(&T) -> &str) {
-    let mut places = SortedMap::new();
-    for (place, id) in order.iter().enumerate() {
-        places.entry(id.as_str()).or_insert(place);
+fn sort_in_request_order<T>(results: &mut [T], order: &[String], group_id: impl Fn(&T) -> &str) {
+    let mut indexes = SortedMap::new();
+    for (index, id) in order.iter().enumerate() {
+        indexes.entry(id.as_str()).or_insert(index);
     }
-    answers.sort_by_cached_key(|answer| places.get(group_id(answer)).copied());
+    results.sort_by_cached_key(|result| indexes.get(group_id(result)).copied());
 }
 
 /// Handles DescribeGroups.
-pub(super) fn describe(call: Call<'_>, mut request: DescribeGroupsRequest) {
+pub(super) fn describe(call: RequestCall<'_>, mut request: DescribeGroupsRequest) {
     let order = std::mem::take(&mut request.groups);
-    let (asked, refused) = by_partition(call.broker, Describe, order.clone());
-    let refused: Vec<_> = refused
+    let (routed, rejected) = route_by_partition(call.broker, Describe, order.clone());
+    let rejected: Vec<_> = rejected
         .into_iter()
         .map(|(group_id, error_code)| DescribedGroup { group_id, error_code, ..Default::default() })
         .collect();
     let (version, broker, responder) = (call.responder.version(), call.broker.clone(), call.responder);
-    let gathering = collect(asked.len(), refused, move |mut groups: Vec<DescribedGroup>| {
-        sort_as_asked(&mut groups, &order, |group| &group.group_id);
+    let collector = collect(routed.len(), rejected, move |mut groups: Vec<DescribedGroup>| {
+        sort_in_request_order(&mut groups, &order, |group| &group.group_id);
         for group in &mut groups {
-            broker.narrow(&mut group.authorized_operations, Resource::group(&group.group_id));
+            broker.restrict_authorized_operations(
+                &mut group.authorized_operations,
+                Resource::group(&group.group_id),
+            );
         }
-        assigned::hide_forbidden(&broker, groups, move |groups| {
+        assigned::hide_unauthorized_groups(&broker, groups, move |groups| {
             responder.send(&DescribeGroupsResponse { groups, ..Default::default() });
         });
     });
-    for (partition, groups) in asked {
-        let part = gathering.clone();
+    for (partition, groups) in routed {
+        let part = collector.clone();
         let request = DescribeGroupsRequest { groups, ..request.clone() };
-        let question = DescribeGroups(version, call.broker.metadata().image(), request);
-        partition.ask(question, move |response| part.complete(response.groups));
+        let coordinator_request = DescribeGroups(version, call.broker.metadata().image(), request);
+        partition.request_coordinator(coordinator_request, move |response| part.complete(response.groups));
     }
 }
 
 /// Handles DeleteGroups. Deletes the persisted state of share groups before the groups themselves, so that a
 /// later group with the same name starts without offsets.
-pub(super) fn delete(call: Call<'_>, request: DeleteGroupsRequest) {
+pub(super) fn delete(call: RequestCall<'_>, request: DeleteGroupsRequest) {
     let (broker, responder) = (call.broker.clone(), call.responder);
-    let asker = broker.clone();
-    share_offsets::forget_groups(&broker, request.groups_names, move |groups, refused| {
-        delete_groups(&asker, groups, refused, responder);
+    let access = broker.clone();
+    share_offsets::delete_state_of_empty_groups(&broker, request.groups_names, move |groups, rejected| {
+        delete_groups(&access, groups, rejected, responder);
     });
 }
 
 fn delete_groups(
-    broker: &Access,
+    broker: &BrokerAccess,
     groups: Vec<String>,
-    mut refused: Vec<(String, ErrorCode)>,
+    mut rejected: Vec<(String, ErrorCode)>,
     responder: Responder,
 ) {
-    let (asked, elsewhere) = by_partition(broker, Delete, groups);
-    refused.extend(elsewhere);
-    let refused: Vec<_> = refused
+    let (routed, unrouted) = route_by_partition(broker, Delete, groups);
+    rejected.extend(unrouted);
+    let rejected: Vec<_> = rejected
         .into_iter()
         .map(|(group_id, error_code)| DeletableGroupResult { group_id, error_code })
         .collect();
-    let gathering = collect(asked.len(), refused, move |results| {
+    let collector = collect(routed.len(), rejected, move |results| {
         responder.send(&DeleteGroupsResponse { results, ..Default::default() });
     });
-    for (partition, groups) in asked {
-        let part = gathering.clone();
-        partition.ask(DeleteGroups(groups), move |response| part.complete(response.results));
+    for (partition, groups) in routed {
+        let part = collector.clone();
+        partition.request_coordinator(DeleteGroups(groups), move |response| part.complete(response.results));
     }
 }
 
 /// Handles ListGroups: lists the groups of all `__consumer_offsets` partitions that this broker leads. As in
 /// Kafka, if one partition is still loading, the entire response gets a retriable error.
-pub(super) fn list(call: Call<'_>, request: ListGroupsRequest) {
-    let (partitions, broker) = (call.broker.coordinators(&OFFSETS), call.broker.widened(Describe));
+pub(super) fn list(call: RequestCall<'_>, request: ListGroupsRequest) {
+    let (partitions, broker) =
+        (call.broker.coordinator_partitions(&OFFSETS), call.broker.with_cluster_override(Describe));
     let responder = call.responder;
-    let gathering = collect(partitions.len(), Vec::new(), move |parts: Vec<ListGroupsResponse>| {
+    let collector = collect(partitions.len(), Vec::new(), move |parts: Vec<ListGroupsResponse>| {
         let mut response = ListGroupsResponse::default();
         for part in parts {
             if part.error_code != ErrorCode::None {
@@ -369,13 +408,14 @@ pub(super) fn list(call: Call<'_>, request: ListGroupsRequest) {
             response.groups.extend(
                 part.groups
                     .into_iter()
-                    .filter(|group| broker.allows(Describe, Resource::group(&group.group_id))),
+                    .filter(|group| broker.is_allowed(Describe, Resource::group(&group.group_id))),
             );
         }
         responder.send(&response);
     });
     for partition in partitions {
-        let part = gathering.clone();
-        partition.ask(ListGroups(request.clone()), move |response| part.complete(vec![response]));
+        let part = collector.clone();
+        partition
+            .request_coordinator(ListGroups(request.clone()), move |response| part.complete(vec![response]));
     }
 }

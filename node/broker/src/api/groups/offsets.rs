@@ -5,13 +5,13 @@
 //! carries only the id. The handlers fill in the missing part from the metadata image, and reject topics that
 //! the image does not contain.
 
-use super::{Call, OFFSETS, ask, ask_named, sort_as_asked};
-use crate::api::authorization::Access;
+use super::{OFFSETS, RequestCall, query_coordinator, query_named_group, sort_in_request_order};
+use crate::api::authorization::BrokerAccess;
 use crate::api::authorization::Operation::{Delete, Describe, Read};
 use crate::partition::Partition;
-use crate::requests::gathering::collect;
-use highwater_core::coordinator::group::may_tell_offsets;
-use highwater_core::coordinator::group::questions::{
+use crate::requests::response_collector::collect;
+use highwater_core::coordinator::group::can_serve_offsets;
+use highwater_core::coordinator::group::requests::{
     OffsetCommit, OffsetDelete, OffsetFetch, StableOffsetFetch,
 };
 use highwater_core::ids::{PartitionIndex, TopicId};
@@ -30,74 +30,78 @@ use highwater_protocol::{ErrorCode, Uuid};
 use std::sync::Arc;
 
 /// The first version of OffsetCommit and OffsetFetch that identifies topics by id.
-const IDS_SINCE: i16 = 10;
+const TOPIC_IDS_SINCE: i16 = 10;
 
 /// Handles OffsetCommit.
-pub(in crate::api) fn offset_commit(call: Call<'_>, mut request: OffsetCommitRequest) {
+pub(in crate::api) fn offset_commit(call: RequestCall<'_>, mut request: OffsetCommitRequest) {
     if let Err(code) = call.coordinator(Read, &OFFSETS, &request.group_id) {
-        let topics = request.topics.iter().map(|topic| refusal(topic, code)).collect();
+        let topics = request.topics.iter().map(|topic| commit_error_topic(topic, code)).collect();
         return call.responder.send(&OffsetCommitResponse { topics, ..Default::default() });
     }
-    let refused = keep_known(call.broker, &mut request, call.responder.version() >= IDS_SINCE);
-    if request.topics.is_empty() && !refused.is_empty() {
-        return call.responder.send(&OffsetCommitResponse { topics: refused, ..Default::default() });
+    let rejected =
+        resolve_commit_topics(call.broker, &mut request, call.responder.version() >= TOPIC_IDS_SINCE);
+    if request.topics.is_empty() && !rejected.is_empty() {
+        return call.responder.send(&OffsetCommitResponse { topics: rejected, ..Default::default() });
     }
     let group_id = request.group_id.clone();
-    let asked = OffsetCommit(call.responder.version(), request);
-    ask(call.coordinator(Read, &OFFSETS, &group_id), asked, call.responder, |response| {
-        with_refused(response, refused)
-    });
+    let coordinator_request = OffsetCommit(call.responder.version(), request);
+    query_coordinator(
+        call.coordinator(Read, &OFFSETS, &group_id),
+        coordinator_request,
+        call.responder,
+        |response| with_rejected(response, rejected),
+    );
 }
 
 /// Fills in the missing name or id of each topic in an offset commit. Removes the partitions that are
 /// unauthorized or do not exist from `request`, and returns their error entries.
-pub(super) fn keep_known(
-    broker: &Access,
+pub(super) fn resolve_commit_topics(
+    broker: &BrokerAccess,
     request: &mut OffsetCommitRequest,
     uses_ids: bool,
 ) -> Vec<OffsetCommitResponseTopic> {
-    let mut refused = Vec::new();
+    let mut rejected = Vec::new();
     let (image, mut known) = (broker.metadata().image(), Vec::new());
     for mut topic in std::mem::take(&mut request.topics) {
-        if let Err(code) = broker.check_topic(Read, named(&topic.name, topic.topic_id, uses_ids)) {
-            refused.push(refusal(&topic, code));
+        if let Err(code) = broker.check_topic(Read, topic_ref(&topic.name, topic.topic_id, uses_ids)) {
+            rejected.push(commit_error_topic(&topic, code));
             continue;
         }
-        let found =
+        let topic_metadata =
             if uses_ids { image.topic_by_id(TopicId(topic.topic_id.0)) } else { image.topic(&topic.name) };
-        let Some(found) = found else {
+        let Some(topic_metadata) = topic_metadata else {
             let code = if uses_ids { ErrorCode::UnknownTopicId } else { ErrorCode::UnknownTopicOrPartition };
-            refused.push(refusal(&topic, code));
+            rejected.push(commit_error_topic(&topic, code));
             continue;
         };
-        topic.name = found.name.to_string();
-        topic.topic_id = Uuid(found.id.0);
-        let (here, elsewhere): (Vec<_>, Vec<_>) =
-            topic.partitions.into_iter().partition(|p| has_partition(found, p.partition_index));
-        topic.partitions = elsewhere;
+        topic.name = topic_metadata.name.to_string();
+        topic.topic_id = Uuid(topic_metadata.id.0);
+        let (existing, missing): (Vec<_>, Vec<_>) =
+            topic.partitions.into_iter().partition(|p| has_partition(topic_metadata, p.partition_index));
+        topic.partitions = missing;
         if !topic.partitions.is_empty() {
-            refused.push(refusal(&topic, ErrorCode::UnknownTopicOrPartition));
+            rejected.push(commit_error_topic(&topic, ErrorCode::UnknownTopicOrPartition));
         }
-        topic.partitions = here;
+        topic.partitions = existing;
         if !topic.partitions.is_empty() {
             known.push(topic);
         }
     }
     request.topics = known;
-    refused
+    rejected
 }
 
 /// Merges the error entries from [`resolve_commit_topics`] into the coordinator's response.
-pub(super) fn with_refused(
+pub(super) fn with_rejected(
     mut response: OffsetCommitResponse,
-    refused: Vec<OffsetCommitResponseTopic>,
+    rejected: Vec<OffsetCommitResponseTopic>,
 ) -> OffsetCommitResponse {
     let key = |topic: &OffsetCommitResponseTopic| (topic.name.clone(), topic.topic_id);
-    merge(&mut response.topics, refused, key, |topic, more| topic.partitions.extend(more.partitions));
+    merge(&mut response.topics, rejected, key, |topic, extra| topic.partitions.extend(extra.partitions));
     response
 }
 
-const fn named(name: &str, id: Uuid, uses_ids: bool) -> TopicRef<'_> {
+const fn topic_ref(name: &str, id: Uuid, uses_ids: bool) -> TopicRef<'_> {
     if uses_ids { TopicRef::Id(id) } else { TopicRef::Name(name) }
 }
 
@@ -105,35 +109,35 @@ fn has_partition(topic: &Topic, index: i32) -> bool {
     topic.partitions.contains_key(&PartitionIndex(index))
 }
 
-fn refusal(topic: &OffsetCommitRequestTopic, error_code: ErrorCode) -> OffsetCommitResponseTopic {
-    let refuse = |index: i32| OffsetCommitResponsePartition { partition_index: index, error_code };
+fn commit_error_topic(topic: &OffsetCommitRequestTopic, error_code: ErrorCode) -> OffsetCommitResponseTopic {
+    let error_entry = |index: i32| OffsetCommitResponsePartition { partition_index: index, error_code };
     OffsetCommitResponseTopic {
         name: topic.name.clone(),
         topic_id: topic.topic_id,
-        partitions: topic.partitions.iter().map(|p| refuse(p.partition_index)).collect(),
+        partitions: topic.partitions.iter().map(|p| error_entry(p.partition_index)).collect(),
     }
 }
 
 /// Merges `rejected` topics into the `topics` of a response. If a topic with the same `key` is already present,
 /// `join` adds the partitions to it. Uses a map because a request may name a hundred thousand topics.
-fn merge<T, K: Ord>(topics: &mut Vec<T>, refused: Vec<T>, key: impl Fn(&T) -> K, join: impl Fn(&mut T, T)) {
-    let mut places = SortedMap::new();
-    for (place, topic) in topics.iter().enumerate() {
-        places.entry(key(topic)).or_insert(place);
+fn merge<T, K: Ord>(topics: &mut Vec<T>, rejected: Vec<T>, key: impl Fn(&T) -> K, join: impl Fn(&mut T, T)) {
+    let mut indexes = SortedMap::new();
+    for (index, topic) in topics.iter().enumerate() {
+        indexes.entry(key(topic)).or_insert(index);
     }
-    for more in refused {
-        match places.get(&key(&more)) {
-            Some(place) => join(&mut topics[*place], more),
+    for extra in rejected {
+        match indexes.get(&key(&extra)) {
+            Some(index) => join(&mut topics[*index], extra),
             None => {
-                places.insert(key(&more), topics.len());
-                topics.push(more);
+                indexes.insert(key(&extra), topics.len());
+                topics.push(extra);
             }
         }
     }
 }
 
 /// Handles OffsetFetch, which names one group before version 8 and several groups from then on.
-pub(in crate::api) fn offset_fetch(call: Call<'_>, request: OffsetFetchRequest) {
+pub(in crate::api) fn offset_fetch(call: RequestCall<'_>, request: OffsetFetchRequest) {
     let image = call.metadata().image();
     let version = call.responder.version();
     let mut groups = request.groups;
@@ -154,44 +158,44 @@ pub(in crate::api) fn offset_fetch(call: Call<'_>, request: OffsetFetchRequest) 
     }
     let responder = call.responder;
     let order: Vec<String> = groups.iter().map(|group| group.group_id.clone()).collect();
-    let asked_in_v1 = groups.first().filter(|_| version < 2).and_then(|group| group.topics.clone());
-    let gathering = collect(groups.len(), Vec::new(), move |mut groups: Vec<OffsetFetchResponseGroup>| {
-        sort_as_asked(&mut groups, &order, |group| &group.group_id);
-        if let (Some(asked), [group]) = (&asked_in_v1, &mut groups[..])
+    let v1_topics = groups.first().filter(|_| version < 2).and_then(|group| group.topics.clone());
+    let collector = collect(groups.len(), Vec::new(), move |mut groups: Vec<OffsetFetchResponseGroup>| {
+        sort_in_request_order(&mut groups, &order, |group| &group.group_id);
+        if let (Some(requested), [group]) = (&v1_topics, &mut groups[..])
             && group.error_code.is_error()
         {
             // Before version 2 only partitions carry errors. Without them, the client would conclude that the
             // group has no offsets.
-            group.topics = asked.iter().map(|topic| refused_topic(topic, group.error_code)).collect();
+            group.topics = requested.iter().map(|topic| fetch_error_topic(topic, group.error_code)).collect();
         }
-        responder.send(&fetched(groups, version));
+        responder.send(&offset_fetch_response(groups, version));
     });
     for mut group in groups {
-        let part = gathering.clone();
-        let unknown = complete(call.broker, &image, &mut group, version);
-        let are_all_asked = group.topics.is_none();
+        let part = collector.clone();
+        let rejected = resolve_fetch_topics(call.broker, &image, &mut group, version);
+        let is_all_topics = group.topics.is_none();
         let (image, broker) = (image.clone(), call.broker.clone());
-        match readable_partition_of(call.broker, &group.group_id) {
+        match leased_coordinator_partition(call.broker, &group.group_id) {
             Err(error_code) => {
                 let group_id = group.group_id;
                 part.complete(vec![OffsetFetchResponseGroup { group_id, error_code, ..Default::default() }]);
             }
             Ok(partition) => {
-                let then = move |mut answer: OffsetFetchResponseGroup| {
-                    if are_all_asked {
-                        answer
-                            .topics
-                            .retain_mut(|topic| is_current(&image, topic) && broker.shows(&topic.name));
-                        merge_equal(&mut answer.topics);
+                let on_reply = move |mut reply: OffsetFetchResponseGroup| {
+                    if is_all_topics {
+                        reply.topics.retain_mut(|topic| {
+                            is_current(&image, topic) && broker.can_describe_topic(&topic.name)
+                        });
+                        merge_duplicate_topics(&mut reply.topics);
                     }
-                    if answer.error_code == ErrorCode::None {
-                        answer.topics.extend(unknown);
+                    if reply.error_code == ErrorCode::None {
+                        reply.topics.extend(rejected);
                     }
-                    part.complete(vec![answer]);
+                    part.complete(vec![reply]);
                 };
                 match request.require_stable {
-                    true => partition.ask(StableOffsetFetch(group), then),
-                    false => partition.ask(OffsetFetch(group), then),
+                    true => partition.request_coordinator(StableOffsetFetch(group), on_reply),
+                    false => partition.request_coordinator(OffsetFetch(group), on_reply),
                 }
             }
         }
@@ -200,35 +204,35 @@ pub(in crate::api) fn offset_fetch(call: Call<'_>, request: OffsetFetchRequest) 
 
 /// Returns the local partition that hosts the group's coordinator. Fails if this broker has lost its lease,
 /// because another broker may coordinate the group by now.
-fn readable_partition_of(broker: &Access, group_id: &str) -> Result<Arc<Partition>, ErrorCode> {
-    let partition = broker.coordinator(Describe, &OFFSETS, group_id)?.here()?;
-    match may_tell_offsets(broker.holds_lease()) {
+fn leased_coordinator_partition(broker: &BrokerAccess, group_id: &str) -> Result<Arc<Partition>, ErrorCode> {
+    let partition = broker.coordinator(Describe, &OFFSETS, group_id)?.local_partition()?;
+    match can_serve_offsets(broker.has_lease()) {
         true => Ok(partition),
         // After NOT_COORDINATOR, librdkafka consumes nothing until its next rebalance. A controller election
         // must not cause that.
-        false if !broker.is_cut_off() => Err(ErrorCode::CoordinatorLoadInProgress),
+        false if !broker.is_isolated() => Err(ErrorCode::CoordinatorLoadInProgress),
         false => Err(ErrorCode::NotCoordinator),
     }
 }
 
 /// Fills in the missing name or id of each topic in an OffsetFetch group. Removes unauthorized topics and
 /// unknown topic ids from `group`, and returns their error entries.
-fn complete(
-    broker: &Access,
+fn resolve_fetch_topics(
+    broker: &BrokerAccess,
     image: &Arc<MetadataImage>,
     group: &mut OffsetFetchRequestGroup,
     version: i16,
 ) -> Vec<OffsetFetchResponseTopics> {
-    let mut unknown = Vec::new();
-    let Some(topics) = &mut group.topics else { return unknown };
+    let mut rejected = Vec::new();
+    let Some(topics) = &mut group.topics else { return rejected };
     topics.retain_mut(|topic| {
         if let Err(code) =
-            broker.check_topic(Describe, named(&topic.name, topic.topic_id, version >= IDS_SINCE))
+            broker.check_topic(Describe, topic_ref(&topic.name, topic.topic_id, version >= TOPIC_IDS_SINCE))
         {
-            unknown.push(refused_topic(topic, code));
+            rejected.push(fetch_error_topic(topic, code));
             return false;
         }
-        if version < IDS_SINCE {
+        if version < TOPIC_IDS_SINCE {
             // Deleting a topic deletes its offsets, so an unknown name is no error: the topic just has no
             // offsets.
             topic.topic_id = image.topic(&topic.name).map_or(Uuid::ZERO, |known| Uuid(known.id.0));
@@ -238,21 +242,21 @@ fn complete(
             topic.name = known.name.to_string();
             return true;
         }
-        unknown.push(refused_topic(topic, ErrorCode::UnknownTopicId));
+        rejected.push(fetch_error_topic(topic, ErrorCode::UnknownTopicId));
         false
     });
-    unknown
+    rejected
 }
 
-fn refused_topic(topic: &OffsetFetchRequestTopics, error_code: ErrorCode) -> OffsetFetchResponseTopics {
-    let refuse = |index: &i32| OffsetFetchResponsePartitions {
+fn fetch_error_topic(topic: &OffsetFetchRequestTopics, error_code: ErrorCode) -> OffsetFetchResponseTopics {
+    let error_entry = |index: &i32| OffsetFetchResponsePartitions {
         partition_index: *index,
         committed_offset: -1,
         committed_leader_epoch: -1,
         metadata: Some(String::new()),
         error_code,
     };
-    let partitions = topic.partition_indexes.iter().map(refuse).collect();
+    let partitions = topic.partition_indexes.iter().map(error_entry).collect();
     OffsetFetchResponseTopics { name: topic.name.clone(), topic_id: topic.topic_id, partitions }
 }
 
@@ -268,7 +272,7 @@ fn is_current(image: &MetadataImage, topic: &mut OffsetFetchResponseTopics) -> b
 
 /// Merges adjacent entries of the same topic. The coordinator returns offsets that older releases stored
 /// without a topic id in a separate entry.
-fn merge_equal(topics: &mut Vec<OffsetFetchResponseTopics>) {
+fn merge_duplicate_topics(topics: &mut Vec<OffsetFetchResponseTopics>) {
     topics.dedup_by(|later, first| {
         let is_same = later.name == first.name;
         if is_same {
@@ -281,7 +285,7 @@ fn merge_equal(topics: &mut Vec<OffsetFetchResponseTopics>) {
 
 /// Builds the OffsetFetch response in the format of `version`. Before version 8, the response holds a single
 /// group without a group id.
-fn fetched(mut groups: Vec<OffsetFetchResponseGroup>, version: i16) -> OffsetFetchResponse {
+fn offset_fetch_response(mut groups: Vec<OffsetFetchResponseGroup>, version: i16) -> OffsetFetchResponse {
     if version >= 8 {
         return OffsetFetchResponse { groups, ..Default::default() };
     }
@@ -305,37 +309,42 @@ fn fetched(mut groups: Vec<OffsetFetchResponseGroup>, version: i16) -> OffsetFet
 }
 
 /// Handles OffsetDelete (KIP-496).
-pub(in crate::api) fn offset_delete(call: Call<'_>, mut request: OffsetDeleteRequest) {
+pub(in crate::api) fn offset_delete(call: RequestCall<'_>, mut request: OffsetDeleteRequest) {
     let image = call.metadata().image();
-    let mut unknown = Vec::new();
+    let mut rejected = Vec::new();
     for topic in &mut request.topics {
         let denial = call.broker.check(Read, Resource::topic(&topic.name)).err();
         let known = image.topic(&topic.name).filter(|_| denial.is_none());
         let is_known = |index: i32| known.is_some_and(|topic| has_partition(topic, index));
-        let (here, elsewhere): (Vec<_>, Vec<_>) =
+        let (existing, missing): (Vec<_>, Vec<_>) =
             std::mem::take(&mut topic.partitions).into_iter().partition(|p| is_known(p.partition_index));
-        topic.partitions = here;
-        if !elsewhere.is_empty() {
-            let refuse = |index: i32| OffsetDeleteResponsePartition {
+        topic.partitions = existing;
+        if !missing.is_empty() {
+            let error_entry = |index: i32| OffsetDeleteResponsePartition {
                 partition_index: index,
                 error_code: denial.unwrap_or(ErrorCode::UnknownTopicOrPartition),
             };
-            unknown.push(OffsetDeleteResponseTopic {
+            rejected.push(OffsetDeleteResponseTopic {
                 name: topic.name.clone(),
-                partitions: elsewhere.iter().map(|p| refuse(p.partition_index)).collect(),
+                partitions: missing.iter().map(|p| error_entry(p.partition_index)).collect(),
             });
         }
     }
     request.topics.retain(|topic| !topic.partitions.is_empty());
     let group_id = request.group_id.clone();
-    let asked = OffsetDelete(request);
-    ask_named(call.coordinator(Delete, &OFFSETS, &group_id), asked, call.responder, move |mut response| {
-        if response.error_code == ErrorCode::None {
-            let key = |topic: &OffsetDeleteResponseTopic| topic.name.clone();
-            merge(&mut response.topics, unknown, key, |topic, more| {
-                topic.partitions.extend(more.partitions);
-            });
-        }
-        response
-    });
+    let coordinator_request = OffsetDelete(request);
+    query_named_group(
+        call.coordinator(Delete, &OFFSETS, &group_id),
+        coordinator_request,
+        call.responder,
+        move |mut response| {
+            if response.error_code == ErrorCode::None {
+                let key = |topic: &OffsetDeleteResponseTopic| topic.name.clone();
+                merge(&mut response.topics, rejected, key, |topic, extra| {
+                    topic.partitions.extend(extra.partitions);
+                });
+            }
+            response
+        },
+    );
 }

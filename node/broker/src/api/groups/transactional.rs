@@ -1,12 +1,12 @@
 //! The handler for TxnOffsetCommit (28), which commits offsets that take effect once their transaction commits.
 //! The handler converts the request to an OffsetCommit for the group coordinator.
 
-use super::offsets::{keep_known, with_refused};
-use super::{Call, OFFSETS};
+use super::offsets::{resolve_commit_topics, with_rejected};
+use super::{OFFSETS, RequestCall};
 use crate::api::authorization::Operation::Read;
 use crate::api::transactions;
-use highwater_core::coordinator::Question;
-use highwater_core::coordinator::group::questions::TxnOffsetCommit;
+use highwater_core::coordinator::CoordinatorRequest;
+use highwater_core::coordinator::group::requests::TxnOffsetCommit;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic, OffsetCommitResponse,
@@ -17,16 +17,16 @@ use highwater_protocol::messages::{
 /// The first TxnOffsetCommit version whose producers understand TRANSACTION_ABORTABLE.
 const ABORTABLE_SINCE: i16 = 4;
 /// The first TxnOffsetCommit version that implicitly performs AddOffsetsToTxn (KIP-890).
-const IMPLIED_SINCE: i16 = 5;
+const IMPLICIT_ADD_OFFSETS_SINCE: i16 = 5;
 /// The first TxnOffsetCommit version that identifies topics by id instead of by name (KIP-1319).
-const IDS_SINCE: i16 = 6;
+const TOPIC_IDS_SINCE: i16 = 6;
 
 /// Handles TxnOffsetCommit.
-pub(in crate::api) fn txn_offset_commit(call: Call<'_>, mut request: TxnOffsetCommitRequest) {
+pub(in crate::api) fn txn_offset_commit(call: RequestCall<'_>, mut request: TxnOffsetCommitRequest) {
     let (version, id) = (call.responder.version(), std::mem::take(&mut request.transactional_id));
-    let transaction = transactions::named(&call, &id, IMPLIED_SINCE);
+    let transaction = transactions::authorize_transaction(&call, &id, IMPLICIT_ADD_OFFSETS_SINCE);
     let producer = transactions::producer(request.producer_id, request.producer_epoch);
-    let mut commit = commit_of(request);
+    let mut commit = to_offset_commit(request);
     let group_id = commit.group_id.clone();
     let (transaction, coordinator) = match transaction
         .and_then(|transaction| Ok((transaction, call.coordinator(Read, &OFFSETS, &group_id)?)))
@@ -35,23 +35,25 @@ pub(in crate::api) fn txn_offset_commit(call: Call<'_>, mut request: TxnOffsetCo
         Err(code) => {
             return call
                 .responder
-                .send(&response_of(TxnOffsetCommit(producer, version, commit).refused(code), version));
+                .send(&to_txn_response(TxnOffsetCommit(producer, version, commit).rejected(code), version));
         }
     };
-    let refused = keep_known(call.broker, &mut commit, version >= IDS_SINCE);
+    let rejected = resolve_commit_topics(call.broker, &mut commit, version >= TOPIC_IDS_SINCE);
     let partition = match commit.group_id.is_empty() || commit.topics.is_empty() {
         true => Err(ErrorCode::InvalidGroupId),
-        false => transactions::may_exist(call.broker, &id).and_then(|()| coordinator.here()),
+        false => {
+            transactions::check_id_may_exist(call.broker, &id).and_then(|()| coordinator.local_partition())
+        }
     };
     let (commit, responder) = (TxnOffsetCommit(producer, version, commit), call.responder);
-    let answer = move |answer| responder.send(&response_of(with_refused(answer, refused), version));
+    let respond = move |respond| responder.send(&to_txn_response(with_rejected(respond, rejected), version));
     match partition {
-        Ok(partition) => partition.commit_offsets_in(transaction, commit, answer),
-        Err(code) => answer(commit.refused(code)),
+        Ok(partition) => partition.commit_offsets_in_transaction(transaction, commit, respond),
+        Err(code) => respond(commit.rejected(code)),
     }
 }
 
-fn commit_of(request: TxnOffsetCommitRequest) -> OffsetCommitRequest {
+fn to_offset_commit(request: TxnOffsetCommitRequest) -> OffsetCommitRequest {
     let partition = |partition: TxnOffsetCommitRequestPartition| OffsetCommitRequestPartition {
         partition_index: partition.partition_index,
         committed_offset: partition.committed_offset,
@@ -73,12 +75,12 @@ fn commit_of(request: TxnOffsetCommitRequest) -> OffsetCommitRequest {
     }
 }
 
-fn response_of(answer: OffsetCommitResponse, version: i16) -> TxnOffsetCommitResponse {
+fn to_txn_response(response: OffsetCommitResponse, version: i16) -> TxnOffsetCommitResponse {
     let partition = |partition: OffsetCommitResponsePartition| TxnOffsetCommitResponsePartition {
         partition_index: partition.partition_index,
-        error_code: transactions::abortable(partition.error_code, version >= ABORTABLE_SINCE),
+        error_code: transactions::downgrade_abortable(partition.error_code, version >= ABORTABLE_SINCE),
     };
-    let topics = answer.topics.into_iter().map(|topic| TxnOffsetCommitResponseTopic {
+    let topics = response.topics.into_iter().map(|topic| TxnOffsetCommitResponseTopic {
         name: topic.name,
         topic_id: topic.topic_id,
         partitions: topic.partitions.into_iter().map(partition).collect(),

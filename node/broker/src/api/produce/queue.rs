@@ -4,7 +4,7 @@
 //! The queue is empty whenever the connection's task is suspended, so a request never waits here for the next
 //! request.
 
-use super::{Finish, Open};
+use super::{OpenProduce, ProduceResponder};
 use crate::partition::Partition;
 use highwater_core::batch::ValidBatch;
 use highwater_core::replica::Acks;
@@ -17,7 +17,7 @@ const BYTES_MAX: usize = 1 << 20;
 /// The maximum number of batches appended during one acquisition of a partition's lock.
 const STEP_BATCHES_MAX: usize = 256;
 /// The maximum capacity, in requests and in batches, that the queue retains after it has been drained.
-const KEPT_MAX: usize = 8;
+const RETAINED_CAPACITY_MAX: usize = 8;
 
 /// One connection's Produce requests whose batches have been validated but not yet appended.
 #[derive(Debug, Default)]
@@ -29,14 +29,14 @@ pub(in crate::api) struct ProduceQueue {
 
 #[derive(Debug)]
 struct QueuedRequest {
-    open: Open,
-    finish: Finish,
+    produce: OpenProduce,
+    sender: ProduceResponder,
     deadline: Instant,
 }
 
 #[derive(Debug)]
 struct QueuedBatch {
-    place: Place,
+    slot: ResultSlot,
     partition: Arc<Partition>,
     batch: ValidBatch,
     acks: Acks,
@@ -45,7 +45,7 @@ struct QueuedBatch {
 /// Identifies where a batch's result belongs: the index of the request in the queue, and the index of the
 /// partition in that request's response.
 #[derive(Clone, Copy, Debug)]
-struct Place {
+struct ResultSlot {
     request: usize,
     index: usize,
 }
@@ -55,21 +55,21 @@ impl ProduceQueue {
     /// `index` is the position of the batch's result in the response.
     pub(super) fn push_batch(
         &mut self,
-        open: &mut Open,
+        produce: &mut OpenProduce,
         index: usize,
         partition: Arc<Partition>,
         (batch, acks): (ValidBatch, Acks),
     ) {
-        let place = Place { request: self.requests.len(), index };
+        let slot = ResultSlot { request: self.requests.len(), index };
         self.bytes += batch.bytes().len();
-        self.batches.push(QueuedBatch { place, partition, batch, acks });
+        self.batches.push(QueuedBatch { slot, partition, batch, acks });
         if self.bytes >= BYTES_MAX {
-            self.append_with(Some(open));
+            self.append_with(Some(produce));
         }
     }
 
-    pub(super) fn push_request(&mut self, open: Open, finish: Finish, deadline: Instant) {
-        self.requests.push(QueuedRequest { open, finish, deadline });
+    pub(super) fn push_request(&mut self, produce: OpenProduce, sender: ProduceResponder, deadline: Instant) {
+        self.requests.push(QueuedRequest { produce, sender, deadline });
     }
 
     /// Submits all queued batches to their partitions, and responds to the requests that need not wait.
@@ -79,31 +79,31 @@ impl ProduceQueue {
 
     /// Drains the queue like [`Self::append`]. `unfinished` is the request that is still being handled, and so
     /// has queued only some of its batches.
-    fn append_with(&mut self, unfinished: Option<&mut Open>) {
+    fn append_with(&mut self, unfinished: Option<&mut OpenProduce>) {
         if !self.requests.is_empty() && self.batches.len() > 1 {
             // The sort is stable, so each partition receives its batches in the order in which they were sent.
             self.batches.sort_by_key(|queued| queued.partition.id());
         }
-        hand_over(self.batches.drain(..), Requests { queued: &mut self.requests, unfinished });
-        for QueuedRequest { open, finish, deadline } in self.requests.drain(..) {
-            open.close(finish, deadline);
+        submit_batches(self.batches.drain(..), OpenRequests { queued: &mut self.requests, unfinished });
+        for QueuedRequest { produce, sender, deadline } in self.requests.drain(..) {
+            produce.close(sender, deadline);
         }
         self.bytes = 0;
-        self.requests.shrink_to(KEPT_MAX);
-        self.batches.shrink_to(KEPT_MAX);
+        self.requests.shrink_to(RETAINED_CAPACITY_MAX);
+        self.batches.shrink_to(RETAINED_CAPACITY_MAX);
     }
 }
 
 /// The Produce requests that own the batches being appended, for lookup by `ResultSlot`.
-struct Requests<'a> {
+struct OpenRequests<'a> {
     queued: &'a mut [QueuedRequest],
-    unfinished: Option<&'a mut Open>,
+    unfinished: Option<&'a mut OpenProduce>,
 }
 
-impl Requests<'_> {
-    fn at(&mut self, place: Place) -> &mut Open {
-        match self.queued.get_mut(place.request) {
-            Some(request) => &mut request.open,
+impl OpenRequests<'_> {
+    fn request_for(&mut self, slot: ResultSlot) -> &mut OpenProduce {
+        match self.queued.get_mut(slot.request) {
+            Some(request) => &mut request.produce,
             None => self.unfinished.as_deref_mut().expect("each batch belongs to a request"),
         }
     }
@@ -111,27 +111,28 @@ impl Requests<'_> {
 
 /// Submits each run of consecutive batches for the same partition in one step, of at most [`STEP_BATCHES_MAX`]
 /// batches.
-fn hand_over(batches: impl Iterator<Item = QueuedBatch>, mut requests: Requests<'_>) {
+fn submit_batches(batches: impl Iterator<Item = QueuedBatch>, mut requests: OpenRequests<'_>) {
     let mut batches = batches.peekable();
-    while let Some(QueuedBatch { place, partition, batch, acks }) = batches.next() {
-        let is_for_same = |next: &QueuedBatch| Arc::ptr_eq(&next.partition, &partition);
-        if !batches.peek().is_some_and(is_for_same) {
-            let open = requests.at(place);
-            let done = partition.produce(batch, acks, || open.waiter(place.index));
-            open.take(place.index, done);
+    while let Some(QueuedBatch { slot, partition, batch, acks }) = batches.next() {
+        let is_same_partition = |next: &QueuedBatch| Arc::ptr_eq(&next.partition, &partition);
+        if !batches.peek().is_some_and(is_same_partition) {
+            let produce = requests.request_for(slot);
+            let result = partition.produce(batch, acks, || produce.waiter(slot.index));
+            produce.record_result(slot.index, result);
             continue;
         }
-        let (mut places, mut together) = (vec![place], vec![(batch, acks)]);
-        while together.len() < STEP_BATCHES_MAX
-            && let Some(next) = batches.next_if(is_for_same)
+        let (mut slots, mut group) = (vec![slot], vec![(batch, acks)]);
+        while group.len() < STEP_BATCHES_MAX
+            && let Some(next) = batches.next_if(is_same_partition)
         {
-            places.push(next.place);
-            together.push((next.batch, next.acks));
+            slots.push(next.slot);
+            group.push((next.batch, next.acks));
         }
-        let outcomes =
-            partition.produce_together(together, |at| requests.at(places[at]).waiter(places[at].index));
-        for (place, done) in places.into_iter().zip(outcomes) {
-            requests.at(place).take(place.index, done);
+        let outcomes = partition.produce_batches(group, |position| {
+            requests.request_for(slots[position]).waiter(slots[position].index)
+        });
+        for (slot, result) in slots.into_iter().zip(outcomes) {
+            requests.request_for(slot).record_result(slot.index, result);
         }
     }
 }

@@ -1,9 +1,9 @@
 //! Handles CreateDelegationToken (38), RenewDelegationToken (39), ExpireDelegationToken (40) and
 //! DescribeDelegationToken (41).
 
-use crate::api::Call;
+use crate::api::RequestCall;
 use crate::api::authorization::Operation::{CreateTokens, Describe, DescribeTokens};
-use highwater_core::metadata::{TokenChange, TokenContext};
+use highwater_core::metadata::{TokenContext, TokenExpiryChange};
 use highwater_core::security::{ANONYMOUS, DelegationToken, Resource, ResourceType, Secret};
 use highwater_core::sorted::SortedSet;
 use highwater_protocol::messages::{
@@ -16,7 +16,7 @@ use highwater_protocol::{ApiKey, ErrorCode, Message, Uuid};
 
 /// Whether this is a delegation token request from a caller that is anonymous or authenticated with a token,
 /// which is not allowed. Only the broker that holds the client's connection can determine that.
-pub(in crate::api) fn is_forbidden(call: &Call<'_>) -> bool {
+pub(in crate::api) fn is_forbidden(call: &RequestCall<'_>) -> bool {
     use ApiKey::{
         CreateDelegationToken, DescribeDelegationToken, ExpireDelegationToken, RenewDelegationToken,
     };
@@ -25,8 +25,8 @@ pub(in crate::api) fn is_forbidden(call: &Call<'_>) -> bool {
             .state
             .session
             .as_ref()
-            .and_then(|session| session.proven())
-            .is_some_and(|proven| proven.is_token)
+            .and_then(|session| session.authenticated())
+            .is_some_and(|identity| identity.is_token)
     };
     matches!(
         call.responder.header().key,
@@ -34,22 +34,22 @@ pub(in crate::api) fn is_forbidden(call: &Call<'_>) -> bool {
     ) && (call.caller.principal() == ANONYMOUS || is_token())
 }
 
-fn split(principal: &str) -> (String, String) {
+fn split_principal(principal: &str) -> (String, String) {
     let (kind, name) = principal.split_once(':').unwrap_or_default();
     (kind.to_owned(), name.to_owned())
 }
 
 /// Serves CreateDelegationToken.
-pub(in crate::api) fn create(call: Call<'_>, request: CreateDelegationTokenRequest) {
-    let Some((call, metadata, settings)) = call.tokens() else { return };
+pub(in crate::api) fn create(call: RequestCall<'_>, request: CreateDelegationTokenRequest) {
+    let Some((call, metadata, settings)) = call.require_delegation_tokens() else { return };
     let requester = call.caller.principal();
-    let named =
+    let requested_owner =
         request.owner_principal_type.zip(request.owner_principal_name).filter(|(_, name)| !name.is_empty());
-    let owner = named.map_or_else(|| requester.to_owned(), |(kind, name)| format!("{kind}:{name}"));
+    let owner = requested_owner.map_or_else(|| requester.to_owned(), |(kind, name)| format!("{kind}:{name}"));
     if owner != requester
         && let Err(code) = call.broker.check(CreateTokens, Resource(ResourceType::User, &owner))
     {
-        return call.refuse(code, "");
+        return call.reject(code, "");
     }
     let renewers = request
         .renewers
@@ -62,7 +62,7 @@ pub(in crate::api) fn create(call: Call<'_>, request: CreateDelegationTokenReque
             |created| {
                 let error_code = created.as_ref().err().copied().unwrap_or_default();
                 let token =
-                    created.map(|token| described(&id, &token, settings.hmac(&id))).unwrap_or_default();
+                    created.map(|token| describe_token(&id, &token, settings.hmac(&id))).unwrap_or_default();
                 CreateDelegationTokenResponse {
                     error_code,
                     principal_type: token.principal_type,
@@ -82,11 +82,11 @@ pub(in crate::api) fn create(call: Call<'_>, request: CreateDelegationTokenReque
 }
 
 /// Serves RenewDelegationToken.
-pub(in crate::api) fn renew(call: Call<'_>, request: &RenewDelegationTokenRequest) {
-    change(
+pub(in crate::api) fn renew(call: RequestCall<'_>, request: &RenewDelegationTokenRequest) {
+    change_expiry(
         call,
         &request.hmac,
-        TokenChange::Renew(request.renew_period_ms),
+        TokenExpiryChange::Renew(request.renew_period_ms),
         |error_code, expiry_timestamp_ms| RenewDelegationTokenResponse {
             error_code,
             expiry_timestamp_ms,
@@ -96,11 +96,11 @@ pub(in crate::api) fn renew(call: Call<'_>, request: &RenewDelegationTokenReques
 }
 
 /// Serves ExpireDelegationToken.
-pub(in crate::api) fn expire(call: Call<'_>, request: &ExpireDelegationTokenRequest) {
-    change(
+pub(in crate::api) fn expire(call: RequestCall<'_>, request: &ExpireDelegationTokenRequest) {
+    change_expiry(
         call,
         &request.hmac,
-        TokenChange::Expire(request.expiry_time_period_ms),
+        TokenExpiryChange::Expire(request.expiry_time_period_ms),
         |error_code, expiry_timestamp_ms| ExpireDelegationTokenResponse {
             error_code,
             expiry_timestamp_ms,
@@ -109,13 +109,13 @@ pub(in crate::api) fn expire(call: Call<'_>, request: &ExpireDelegationTokenRequ
     );
 }
 
-fn change<R: Message + Clone + Send + 'static>(
-    call: Call<'_>,
+fn change_expiry<R: Message + Clone + Send + 'static>(
+    call: RequestCall<'_>,
     hmac: &[u8],
-    change: TokenChange,
+    change: TokenExpiryChange,
     response: fn(ErrorCode, i64) -> R,
 ) {
-    let Some((call, metadata, settings)) = call.tokens() else { return };
+    let Some((call, metadata, settings)) = call.require_delegation_tokens() else { return };
     let context = TokenContext {
         settings: &settings,
         requester: call.caller.principal(),
@@ -123,40 +123,42 @@ fn change<R: Message + Clone + Send + 'static>(
     };
     metadata.plan(call.responder, |controller, _| {
         let plan = controller.plan_change_token(context, &Secret(hmac.to_vec()), change);
-        plan.map(|expires| response(expires.err().unwrap_or_default(), expires.map_or(-1, |at| at.0)))
+        plan.map(|expires| response(expires.err().unwrap_or_default(), expires.map_or(-1, |expiry| expiry.0)))
     });
 }
 
 /// Serves DescribeDelegationToken. The response contains the tokens' HMACs, which are their passwords.
-pub(in crate::api) fn describe(call: Call<'_>, request: DescribeDelegationTokenRequest) {
-    let Some((call, metadata, settings)) = call.tokens() else { return };
-    let wanted = request.owners.map(|owners| {
+pub(in crate::api) fn describe(call: RequestCall<'_>, request: DescribeDelegationTokenRequest) {
+    let Some((call, metadata, settings)) = call.require_delegation_tokens() else { return };
+    let owner_filter = request.owners.map(|owners| {
         SortedSet::from_iter(
             owners.iter().map(|owner| format!("{}:{}", owner.principal_type, owner.principal_name)),
         )
     });
-    let is_wanted = |token: &DelegationToken| {
-        wanted.as_ref().is_none_or(|wanted| token.principals().any(|known| wanted.contains(known)))
+    let matches_filter = |token: &DelegationToken| {
+        owner_filter
+            .as_ref()
+            .is_none_or(|owner_filter| token.principals().any(|principal| owner_filter.contains(principal)))
     };
     let is_visible = |id: &str, token: &DelegationToken| {
         token.belongs_to(call.caller.principal())
-            || call.broker.allows(Describe, Resource(ResourceType::DelegationToken, id))
-            || call.broker.allows(DescribeTokens, Resource(ResourceType::User, &token.owner))
+            || call.broker.is_allowed(Describe, Resource(ResourceType::DelegationToken, id))
+            || call.broker.is_allowed(DescribeTokens, Resource(ResourceType::User, &token.owner))
     };
     let (image, now) = (metadata.image(), call.broker.clock().timestamp());
-    let found = image
+    let matching = image
         .security()
         .tokens
         .iter()
-        .filter(|(id, token)| now < token.expires && is_wanted(token) && is_visible(id, token));
-    let tokens = found.map(|(id, token)| described(id, token, settings.hmac(id))).collect();
+        .filter(|(id, token)| now < token.expires && matches_filter(token) && is_visible(id, token));
+    let tokens = matching.map(|(id, token)| describe_token(id, token, settings.hmac(id))).collect();
     call.responder.send(&DescribeDelegationTokenResponse { tokens, ..Default::default() });
 }
 
-fn described(id: &str, token: &DelegationToken, hmac: Secret) -> DescribedDelegationToken {
-    let (principal_type, principal_name) = split(&token.owner);
-    let (token_requester_principal_type, token_requester_principal_name) = split(&token.requester);
-    let renewers = token.renewers.iter().map(|renewer| split(renewer));
+fn describe_token(id: &str, token: &DelegationToken, hmac: Secret) -> DescribedDelegationToken {
+    let (principal_type, principal_name) = split_principal(&token.owner);
+    let (token_requester_principal_type, token_requester_principal_name) = split_principal(&token.requester);
+    let renewers = token.renewers.iter().map(|renewer| split_principal(renewer));
     DescribedDelegationToken {
         principal_type,
         principal_name,

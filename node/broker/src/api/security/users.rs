@@ -1,6 +1,6 @@
 //! Handles DescribeUserScramCredentials (50) and AlterUserScramCredentials (51).
 
-use crate::api::Call;
+use crate::api::RequestCall;
 use crate::api::authorization::Operation::{Alter, Describe};
 use highwater_client::random_text;
 use highwater_core::security::scram::Hash;
@@ -12,8 +12,8 @@ use highwater_protocol::messages::{
 };
 
 /// Serves DescribeUserScramCredentials. Lists all users if the request names none.
-pub(in crate::api) fn describe(call: Call<'_>, request: DescribeUserScramCredentialsRequest) {
-    let Some((call, cluster)) = call.cluster(Describe) else { return };
+pub(in crate::api) fn describe(call: RequestCall<'_>, request: DescribeUserScramCredentialsRequest) {
+    let Some((call, cluster)) = call.authorize_cluster(Describe) else { return };
     let image = cluster.metadata().image();
     let credentials = &image.security().credentials;
     let mut mentions: SortedMap<String, usize> = SortedMap::new();
@@ -31,7 +31,7 @@ pub(in crate::api) fn describe(call: Call<'_>, request: DescribeUserScramCredent
             })
         };
         let credential_infos = Vec::from_iter(Hash::ALL.into_iter().filter_map(info));
-        let (error_code, why) = match (mentions, credential_infos.len()) {
+        let (error_code, message) = match (mentions, credential_infos.len()) {
             (2.., _) => (ErrorCode::DuplicateResource, "The request names this user more than once."),
             (_, 0) => (ErrorCode::ResourceNotFound, "This user has no SCRAM credentials."),
             _ => return DescribeUserScramCredentialsResult { user, credential_infos, ..Default::default() },
@@ -39,7 +39,7 @@ pub(in crate::api) fn describe(call: Call<'_>, request: DescribeUserScramCredent
         DescribeUserScramCredentialsResult {
             user,
             error_code,
-            error_message: Some(why.to_owned()),
+            error_message: Some(message.to_owned()),
             ..Default::default()
         }
     });
@@ -48,8 +48,8 @@ pub(in crate::api) fn describe(call: Call<'_>, request: DescribeUserScramCredent
 }
 
 /// Serves AlterUserScramCredentials.
-pub(in crate::api) fn alter(call: Call<'_>, request: &AlterUserScramCredentialsRequest) {
-    let Some((call, cluster)) = call.cluster(Alter) else { return };
+pub(in crate::api) fn alter(call: RequestCall<'_>, request: &AlterUserScramCredentialsRequest) {
+    let Some((call, cluster)) = call.authorize_cluster(Alter) else { return };
     let random = random_text().as_str().into();
     cluster
         .metadata()

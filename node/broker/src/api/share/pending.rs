@@ -1,18 +1,18 @@
 //! The shell around a `ShareFetchCell`. It owns the cell's lock and connects the cell to the share partitions,
 //! the deadline timer and the client's connection.
 
-use super::response::{self, Records};
-use crate::api::authorization::Access;
+use super::response::{self, ShareFetchRecords};
+use crate::api::authorization::BrokerAccess;
 
-use crate::api::{Call, Responder};
-use crate::partition::Woken;
+use crate::api::{RequestCall, Responder};
+use crate::partition::WakeTarget;
 use crate::requests::caller::Caller;
-use crate::runtime::timers::Timed;
-use crate::share::{Look, ShareCell, Stored};
-use highwater_core::cell::{ShareFetchCell, ShareLeader, ShareWanted};
+use crate::runtime::timers::DeadlineHandler;
+use crate::share::{BatchLocation, ShareCell, ShareFetchView};
+use highwater_core::cell::{ShareFetchCell, ShareFetchHost, ShareFetchParams};
 use highwater_core::fetch::ReadLimit;
 use highwater_core::ids::TopicPartition;
-use highwater_core::share::{AcquireLimits, Acquired, Holder};
+use highwater_core::share::{AcquireLimits, AcquiredRange, HolderId};
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use highwater_protocol::ErrorCode;
@@ -21,25 +21,25 @@ use std::sync::{Arc, Weak};
 /// A ShareFetch request that awaits its response. Its connection keeps it alive; share partition cells and
 /// timers hold only weak references.
 #[derive(Debug)]
-pub(crate) struct Pending {
-    me: Weak<Self>,
-    broker: Access,
+pub(crate) struct PendingShareFetch {
+    weak_self: Weak<Self>,
+    broker: BrokerAccess,
     listener: Arc<str>,
     caller: Caller,
     group_id: String,
-    wanted: ShareWanted,
+    params: ShareFetchParams,
     cell: Mutex<ShareFetchCell<Responder>>,
 }
 
-impl Pending {
-    pub(super) fn new(call: &Call<'_>, group_id: String, wanted: ShareWanted) -> Arc<Self> {
-        Arc::new_cyclic(|me| Self {
-            me: me.clone(),
+impl PendingShareFetch {
+    pub(super) fn new(call: &RequestCall<'_>, group_id: String, params: ShareFetchParams) -> Arc<Self> {
+        Arc::new_cyclic(|weak_self| Self {
+            weak_self: weak_self.clone(),
             broker: call.broker.clone(),
             listener: call.conn.info.listener.clone(),
             caller: call.caller.clone(),
             group_id,
-            wanted,
+            params,
             cell: Mutex::default(),
         })
     }
@@ -48,15 +48,15 @@ impl Pending {
     /// delivers that result.
     pub(super) fn expect_acknowledgement(
         &self,
-        at: TopicPartition,
+        topic_partition: TopicPartition,
     ) -> impl FnOnce(Result<(), ErrorCode>) + Send + use<> {
         self.cell.lock().expect_acknowledgement();
-        let me = self.me.clone();
+        let fetch = self.weak_self.clone();
         move |result| {
-            let Some(me) = me.upgrade() else { return };
-            let is_next = me.cell.lock().acknowledged(at, result);
-            if is_next {
-                me.advance();
+            let Some(fetch) = fetch.upgrade() else { return };
+            let should_advance = fetch.cell.lock().complete_acknowledgement(topic_partition, result);
+            if should_advance {
+                fetch.advance();
             }
         }
     }
@@ -66,44 +66,48 @@ impl Pending {
     pub(super) fn start(&self, responder: Responder) -> bool {
         self.cell.lock().start(responder);
         self.advance();
-        let is_over = self.is_over();
-        if !is_over {
-            let me: Weak<dyn Timed> = self.me.clone();
-            self.broker.timers().arm(self.wanted.deadline, me);
+        let is_finished = self.is_finished();
+        if !is_finished {
+            let weak_self: Weak<dyn DeadlineHandler> = self.weak_self.clone();
+            self.broker.timers().arm(self.params.deadline, weak_self);
         }
-        is_over
+        is_finished
     }
 
     /// Reads the partitions, and sends the response if the fetch can complete.
     fn advance(&self) {
-        let Some((responder, mut answers)) = self.wanted.advance(&mut &*self) else { return };
-        let bytes = answers.values().map(|answer| answer.records.size_bytes()).sum();
-        let cut = || self.wanted.give_back(&mut &*self, &mut answers);
-        let throttle =
-            self.caller.charge_fetch(bytes, responder.handler_throttle(), self.broker.counters(), cut);
-        answers.values().for_each(|answer| answer.records.count_as_fetched());
-        let records = answers.values_mut().flat_map(|answer| &mut answer.records.stored);
-        self.broker.cold().hand_out(&responder, records.filter_map(Stored::cold_mut));
+        let Some((responder, mut results)) = self.params.advance(&mut &*self) else { return };
+        let bytes = results.values().map(|result| result.records.size_bytes()).sum();
+        let release_records = || self.params.release_unsent(&mut &*self, &mut results);
+        let throttle = self.caller.charge_fetch(
+            bytes,
+            responder.handler_throttle(),
+            self.broker.counters(),
+            release_records,
+        );
+        results.values().for_each(|result| result.records.count_as_fetched());
+        let records = results.values_mut().flat_map(|result| &mut result.records.stored);
+        self.broker.cold_reader().track_response(&responder, records.filter_map(BatchLocation::cold_mut));
         let lock_duration = self.broker.shares().lock_duration(&self.group_id);
         response::send(
             responder,
             &self.broker.metadata().image(),
             &self.listener,
             lock_duration,
-            answers,
+            results,
             throttle,
         );
     }
 
     /// Whether the response has been sent or the fetch was cancelled.
-    pub(crate) fn is_over(&self) -> bool {
-        self.cell.lock().is_over()
+    pub(crate) fn is_finished(&self) -> bool {
+        self.cell.lock().is_finished()
     }
 
     /// Stops acquiring records and responds as soon as the acknowledgement results are known. Called when the
     /// member waits for the response to a later request, or has ended its session with that request.
-    pub(crate) fn hurry(&self) {
-        self.cell.lock().hurry();
+    pub(crate) fn complete_early(&self) {
+        self.cell.lock().supersede();
         self.advance();
     }
 
@@ -113,10 +117,10 @@ impl Pending {
     }
 }
 
-impl ShareLeader for &Pending {
-    type Asker = Responder;
-    type Look = (Arc<ShareCell>, Look);
-    type Records = Records;
+impl ShareFetchHost for &PendingShareFetch {
+    type Requester = Responder;
+    type PartitionView = (Arc<ShareCell>, ShareFetchView);
+    type Records = ShareFetchRecords;
 
     fn with_fetch<T>(&mut self, step: impl FnOnce(&mut ShareFetchCell<Responder>) -> T) -> T {
         step(&mut self.cell.lock())
@@ -126,49 +130,54 @@ impl ShareLeader for &Pending {
         self.broker.clock().mono()
     }
 
-    fn look(
+    fn peek(
         &mut self,
-        at: TopicPartition,
+        topic_partition: TopicPartition,
         records_max: usize,
         limit: ReadLimit,
-    ) -> Result<(Self::Look, usize), ErrorCode> {
-        super::may_read(&self.broker, at)?;
-        let cell = self.broker.shares().cell(&self.group_id, at)?;
-        let look = cell.look(records_max, limit.bytes_max, limit.at_least_one_batch)?;
-        let bytes = look.bytes;
-        Ok(((cell, look), bytes))
+    ) -> Result<(Self::PartitionView, usize), ErrorCode> {
+        super::authorize_read(&self.broker, topic_partition)?;
+        let cell = self.broker.shares().cell(&self.group_id, topic_partition)?;
+        let view = cell.peek(records_max, limit.bytes_max, limit.at_least_one_batch)?;
+        let bytes = view.bytes;
+        Ok(((cell, view), bytes))
     }
 
     fn acquire(
         &mut self,
-        (cell, look): &Self::Look,
-        by: Holder,
+        (cell, view): &Self::PartitionView,
+        holder: HolderId,
         limits: AcquireLimits,
-    ) -> (Vec<Acquired>, Records) {
-        let (acquired, stored) = cell.acquire(by, look, limits);
-        (acquired, Records { stored, traffic: Some(cell.traffic().clone()) })
+    ) -> (Vec<AcquiredRange>, ShareFetchRecords) {
+        let (acquired, stored) = cell.acquire(holder, view, limits);
+        (acquired, ShareFetchRecords { stored, traffic: Some(cell.traffic().clone()) })
     }
 
-    fn wait(&mut self, (cell, look): &Self::Look) -> bool {
-        cell.wait(self.me.clone(), 0, look)
+    fn wait(&mut self, (cell, view): &Self::PartitionView) -> bool {
+        cell.wait(self.weak_self.clone(), 0, view)
     }
 
-    fn give_back(&mut self, at: TopicPartition, by: Holder, acquired: Vec<Acquired>) {
-        if let Some(cell) = self.broker.shares().known_cell(&self.group_id, at) {
-            cell.give_back(by, acquired);
+    fn release_unsent(
+        &mut self,
+        topic_partition: TopicPartition,
+        holder: HolderId,
+        acquired: Vec<AcquiredRange>,
+    ) {
+        if let Some(cell) = self.broker.shares().existing_cell(&self.group_id, topic_partition) {
+            cell.return_unsent(holder, acquired);
         }
     }
 }
 
-impl Woken for Pending {
+impl WakeTarget for PendingShareFetch {
     fn wake(&self, _index: usize) {
         self.advance();
     }
 }
 
-impl Timed for Pending {
+impl DeadlineHandler for PendingShareFetch {
     /// Responds with the available records, because `max_wait_ms` has elapsed.
-    fn due(&self, _at: Instant) {
+    fn on_deadline(&self, _at: Instant) {
         self.advance();
     }
 }

@@ -2,10 +2,10 @@
 //! response. Headers are encoded, while record batches are referenced and not copied.
 
 use crate::api::Responder;
-use crate::api::fetch::{FetchPiece, send_pieces};
-use crate::runtime::traffic::Traffic;
-use crate::share::Stored;
-use highwater_core::cell::ShareAnswers;
+use crate::api::fetch::{FetchResponsePart, send_parts};
+use crate::runtime::traffic::TopicTraffic;
+use crate::share::BatchLocation;
+use highwater_core::cell::ShareFetchResults;
 use highwater_core::ids::{BrokerId, TopicPartition};
 use highwater_core::metadata::MetadataImage;
 use highwater_core::sorted::SortedSet;
@@ -20,15 +20,15 @@ use std::time::Duration;
 
 /// The record batches that a ShareFetch returns from one partition.
 #[derive(Debug, Default)]
-pub(crate) struct Records {
-    pub(super) stored: Vec<Stored>,
+pub(crate) struct ShareFetchRecords {
+    pub(super) stored: Vec<BatchLocation>,
     /// The traffic counters to which the batches are added if they are sent.
-    pub(super) traffic: Option<Arc<Traffic>>,
+    pub(super) traffic: Option<Arc<TopicTraffic>>,
 }
 
-impl Records {
+impl ShareFetchRecords {
     pub(super) fn size_bytes(&self) -> usize {
-        self.stored.iter().map(Stored::size_bytes).sum()
+        self.stored.iter().map(BatchLocation::size_bytes).sum()
     }
 
     pub(super) fn count_as_fetched(&self) {
@@ -40,19 +40,23 @@ impl Records {
 
 /// A partition's leader id and leader epoch, as reported in the `current_leader` field of a response.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Leader {
+pub(super) struct LeaderHint {
     pub(super) id: i32,
     pub(super) epoch: i32,
 }
 
 /// Returns the partition's current leader (-1 if unknown) if `error` is NOT_LEADER_OR_FOLLOWER, and the default
 /// value otherwise.
-pub(super) fn leader_of(image: &MetadataImage, at: TopicPartition, error: ErrorCode) -> Leader {
+pub(super) fn leader_hint(
+    image: &MetadataImage,
+    topic_partition: TopicPartition,
+    error: ErrorCode,
+) -> LeaderHint {
     if error != ErrorCode::NotLeaderOrFollower {
-        return Leader::default();
+        return LeaderHint::default();
     }
-    let unknown = Leader { id: -1, epoch: -1 };
-    image.partition(at).map_or(unknown, |state| Leader {
+    let unknown = LeaderHint { id: -1, epoch: -1 };
+    image.partition(topic_partition).map_or(unknown, |state| LeaderHint {
         id: state.leader.map_or(-1, |leader| leader.0),
         epoch: state.leader_epoch.0,
     })
@@ -84,31 +88,32 @@ pub(super) fn send(
     image: &MetadataImage,
     listener: &str,
     lock_duration: Duration,
-    got: ShareAnswers<Records>,
+    results: ShareFetchResults<ShareFetchRecords>,
     throttle: Duration,
 ) {
     let mut responses: Vec<ShareFetchableTopicResponse> = Vec::new();
     let (mut records, mut leaders) = (Vec::new(), Vec::new());
-    for (at, got) in got {
-        let is_elsewhere = [got.error, got.acknowledged].contains(&ErrorCode::NotLeaderOrFollower);
-        let error = if is_elsewhere { ErrorCode::NotLeaderOrFollower } else { got.error };
-        let Leader { id, epoch } = leader_of(image, at, error);
-        leaders.extend(is_elsewhere.then_some(id));
-        let acquired = got.acquired.iter().map(|run| AcquiredRecords {
+    for (topic_partition, results) in results {
+        let is_not_leader =
+            [results.error, results.acknowledge_error].contains(&ErrorCode::NotLeaderOrFollower);
+        let error = if is_not_leader { ErrorCode::NotLeaderOrFollower } else { results.error };
+        let LeaderHint { id, epoch } = leader_hint(image, topic_partition, error);
+        leaders.extend(is_not_leader.then_some(id));
+        let acquired = results.acquired.iter().map(|run| AcquiredRecords {
             first_offset: run.first.0,
             last_offset: run.last.0,
             delivery_count: i16::try_from(run.deliveries).unwrap_or(i16::MAX),
         });
         let partition = ShareFetchResponsePartitionData {
-            partition_index: at.partition.0,
-            error_code: got.error,
-            acknowledge_error_code: got.acknowledged,
+            partition_index: topic_partition.partition.0,
+            error_code: results.error,
+            acknowledge_error_code: results.acknowledge_error,
             current_leader: ShareFetchResponseLeaderIdAndEpoch { leader_id: id, leader_epoch: epoch },
             acquired_records: acquired.collect(),
             ..Default::default()
         };
-        records.push(got.records.stored.into_iter().map(piece).collect::<Vec<_>>());
-        let topic_id = Uuid(at.topic_id.0);
+        records.push(results.records.stored.into_iter().map(to_response_part).collect::<Vec<_>>());
+        let topic_id = Uuid(topic_partition.topic_id.0);
         match responses.last_mut().filter(|topic| topic.topic_id == topic_id) {
             Some(topic) => topic.partitions.push(partition),
             None => responses.push(ShareFetchableTopicResponse { topic_id, partitions: vec![partition] }),
@@ -122,12 +127,12 @@ pub(super) fn send(
         ..Default::default()
     };
     let frame = share_fetch_frame(responder.header(), &response, records);
-    send_pieces(responder, frame, throttle);
+    send_parts(responder, frame, throttle);
 }
 
-fn piece(stored: Stored) -> FetchPiece {
+fn to_response_part(stored: BatchLocation) -> FetchResponsePart {
     match stored {
-        Stored::File(region) => FetchPiece::Region(region),
-        Stored::Cold(bytes) => FetchPiece::Bytes(bytes),
+        BatchLocation::File(region) => FetchResponsePart::Region(region),
+        BatchLocation::Cold(bytes) => FetchResponsePart::Bytes(bytes),
     }
 }

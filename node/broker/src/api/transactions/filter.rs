@@ -2,8 +2,8 @@
 //! matching runs in time slices, shared with other patterns.
 
 use crate::api::Responder;
-use crate::api::authorization::Access;
-use crate::runtime::turns::{Steps, Unfinished};
+use crate::api::authorization::BrokerAccess;
+use crate::runtime::time_slicing::{TaskAborted, TimeSlicedTask};
 use highwater_core::coordinator::transaction::id_pattern;
 use highwater_core::pattern::Pattern;
 use highwater_protocol::ErrorCode;
@@ -12,38 +12,45 @@ use highwater_protocol::messages::{ListTransactionsResponse, ListTransactionsRes
 /// Removes the transactional ids that do not match the pattern `text` in the background, then sends the
 /// response.
 pub(super) fn send_matching(
-    broker: Access,
+    broker: BrokerAccess,
     text: String,
     mut response: ListTransactionsResponse,
     responder: Responder,
 ) {
-    let unseen = std::mem::take(&mut response.transaction_states).into_iter();
-    broker.clone().patterns().submit(Filtering { broker, text, pattern: None, unseen, response, responder });
+    let unchecked = std::mem::take(&mut response.transaction_states).into_iter();
+    broker.clone().pattern_workers().submit(TransactionalIdFilterTask {
+        broker,
+        text,
+        pattern: None,
+        unchecked,
+        response,
+        responder,
+    });
 }
 
 /// A time-sliced task that matches one transactional id per step, and finally sends the ListTransactions
 /// response.
-struct Filtering {
-    broker: Access,
+struct TransactionalIdFilterTask {
+    broker: BrokerAccess,
     text: String,
     /// The compiled form of `text`. `None` until the first step compiles it.
     pattern: Option<Pattern>,
-    unseen: std::vec::IntoIter<ListTransactionsResponseTransactionState>,
+    unchecked: std::vec::IntoIter<ListTransactionsResponseTransactionState>,
     response: ListTransactionsResponse,
     responder: Responder,
 }
 
-impl Steps for Filtering {
+impl TimeSlicedTask for TransactionalIdFilterTask {
     fn step(&mut self) -> bool {
         let Some(pattern) = &self.pattern else {
-            let longest = self.unseen.as_slice().iter().map(|listed| listed.transactional_id.len()).max();
+            let longest = self.unchecked.as_slice().iter().map(|listed| listed.transactional_id.len()).max();
             match id_pattern(&self.text, longest.unwrap_or(0)) {
                 Ok(pattern) => self.pattern = Some(pattern),
                 Err(code) => self.response.error_code = code,
             }
             return self.pattern.is_some();
         };
-        let Some(listed) = self.unseen.next() else { return false };
+        let Some(listed) = self.unchecked.next() else { return false };
         if pattern.matches(&listed.transactional_id) {
             self.response.transaction_states.push(listed);
         }
@@ -54,13 +61,14 @@ impl Steps for Filtering {
         !self.responder.is_closed()
     }
 
-    fn finish(self, outcome: Result<(), Unfinished>) {
+    fn finish(self, outcome: Result<(), TaskAborted>) {
         let error_code = match outcome {
             Ok(()) => return self.responder.send(&self.response),
-            Err(Unfinished::Busy) => ErrorCode::CoordinatorLoadInProgress,
-            Err(Unfinished::TooCostly(time)) => {
+            Err(TaskAborted::Busy) => ErrorCode::CoordinatorLoadInProgress,
+            Err(TaskAborted::TimeLimitExceeded(time)) => {
                 // The response has no field for an error message, so log the reason.
-                if let Some(suppressed) = self.broker.notice_is_due("pattern of transactional ids".to_owned())
+                if let Some(suppressed) =
+                    self.broker.check_log_rate_limit("pattern of transactional ids".to_owned())
                 {
                     tracing::warn!(
                         suppressed,

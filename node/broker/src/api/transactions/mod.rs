@@ -11,16 +11,16 @@ mod filter;
 pub(super) use add::{add_offsets, add_partitions};
 pub(super) use admin::{describe, list, write_markers};
 
-use super::Call;
-use crate::api::authorization::Access;
+use super::RequestCall;
+use crate::api::authorization::BrokerAccess;
 use crate::api::authorization::Operation::{self, Write};
-use highwater_core::batch::Marker;
-use highwater_core::cell::InTransaction;
+use highwater_core::batch::TransactionMarker;
+use highwater_core::cell::TransactionContext;
 use highwater_core::coordinator::internal_topics::TRANSACTIONS;
-use highwater_core::coordinator::transaction::questions::{
-    Applicant, End, Init, NEEDS_PRODUCER_ID, TransactionResult,
+use highwater_core::coordinator::transaction::requests::{
+    End, EndTxnParams, Init, InitProducerParams, NEEDS_PRODUCER_ID,
 };
-use highwater_core::coordinator::{Producer, Question};
+use highwater_core::coordinator::{CoordinatorRequest, ProducerIdAndEpoch};
 use highwater_core::ids::{ProducerEpoch, ProducerId};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
@@ -34,124 +34,135 @@ const FENCED_SINCE: i16 = 2;
 /// The first EndTxn version whose response contains the producer's next epoch (KIP-890).
 const NEXT_EPOCH_SINCE: i16 = 5;
 
-const NOBODY: Producer = producer(-1, -1);
+const NO_PRODUCER: ProducerIdAndEpoch = producer(-1, -1);
 
 /// The error that a transactional producer receives from a cluster at `transaction.version` 0. An authorization
 /// error would make operators look for a missing ACL.
-pub(super) const REFUSAL: ErrorCode = ErrorCode::UnsupportedVersion;
+pub(super) const DISABLED_ERROR: ErrorCode = ErrorCode::UnsupportedVersion;
 
 /// Returns the FindCoordinator error for a cluster in which transactions are disabled. librdkafka retries
 /// forever after any error except an authorization error, after which it gives up and shows the broker's
 /// message.
-pub(super) const fn coordinator_refusal(is_librdkafka: bool) -> ErrorCode {
-    if is_librdkafka { ErrorCode::ClusterAuthorizationFailed } else { REFUSAL }
+pub(super) const fn find_coordinator_disabled_error(is_librdkafka: bool) -> ErrorCode {
+    if is_librdkafka { ErrorCode::ClusterAuthorizationFailed } else { DISABLED_ERROR }
 }
 
 /// The error message for a cluster in which transactions are disabled, for responses that have a message field.
-pub(super) const NOT_SERVED: &str = "this cluster has no transactions yet: its operator turns them on with \
+pub(super) const DISABLED_MESSAGE: &str = "this cluster has no transactions yet: its operator turns them on with \
      `highwater cluster features upgrade transaction.version=2`";
 
 /// Logs a rate-limited warning that a transactional producer was rejected because transactions are disabled.
-pub(super) fn tell_refusal(broker: &Access, transactional_id: &str) {
-    if let Some(suppressed) = broker.notice_is_due(format!("transactional.id {transactional_id}")) {
-        tracing::warn!(transactional_id, suppressed, "a transactional producer is refused: {NOT_SERVED}");
+pub(super) fn log_rejection(broker: &BrokerAccess, transactional_id: &str) {
+    if let Some(suppressed) = broker.check_log_rate_limit(format!("transactional.id {transactional_id}")) {
+        tracing::warn!(
+            transactional_id,
+            suppressed,
+            "a transactional producer is refused: {DISABLED_MESSAGE}"
+        );
     }
 }
 
-pub(super) const fn producer(id: i64, epoch: i16) -> Producer {
-    Producer { id: ProducerId(id), epoch: ProducerEpoch(epoch) }
+pub(super) const fn producer(id: i64, epoch: i16) -> ProducerIdAndEpoch {
+    ProducerIdAndEpoch { id: ProducerId(id), epoch: ProducerEpoch(epoch) }
 }
 
 /// Authorizes a write to the transactional id and returns the context for a transactional append. The check
 /// happens here because the partition's cell later contacts the coordinator on the request's behalf.
-pub(super) fn named<'a>(
-    call: &Call<'_>,
+pub(super) fn authorize_transaction<'a>(
+    call: &RequestCall<'_>,
     id: &'a str,
-    implied_since: i16,
-) -> Result<InTransaction<'a>, ErrorCode> {
+    implicit_add_since: i16,
+) -> Result<TransactionContext<'a>, ErrorCode> {
     call.broker.coordinator(Write, &TRANSACTIONS, id)?;
-    Ok(InTransaction { id, is_implied: call.responder.version() >= implied_since })
+    Ok(TransactionContext { id, has_implicit_add: call.responder.version() >= implicit_add_since })
 }
 
 /// Returns a non-retriable error if no coordinator can have registered the transactional id: the id is empty,
 /// or transactions are disabled and their topic does not exist.
-pub(super) fn may_exist(broker: &Access, id: &str) -> Result<(), ErrorCode> {
+pub(super) fn check_id_may_exist(broker: &BrokerAccess, id: &str) -> Result<(), ErrorCode> {
     match () {
         () if id.is_empty() => Err(ErrorCode::InvalidRequest),
-        () if broker.has(&TRANSACTIONS) || broker.serves_transactions() => Ok(()),
+        () if broker.has_coordinator_topic(&TRANSACTIONS) || broker.can_serve_transactions() => Ok(()),
         () => Err(ErrorCode::InvalidProducerIdMapping),
     }
 }
 
 /// Maps TRANSACTION_ABORTABLE to INVALID_TXN_STATE for a client that does not support the former.
-pub(super) fn abortable(error: ErrorCode, is_known: bool) -> ErrorCode {
-    if error == ErrorCode::TransactionAbortable && !is_known { ErrorCode::InvalidTxnState } else { error }
+pub(super) fn downgrade_abortable(error: ErrorCode, supports_abortable: bool) -> ErrorCode {
+    if error == ErrorCode::TransactionAbortable && !supports_abortable {
+        ErrorCode::InvalidTxnState
+    } else {
+        error
+    }
 }
 
 /// Returns the error code of a coordinator's reply. Maps PRODUCER_FENCED to INVALID_PRODUCER_EPOCH for a client
 /// that does not support the former.
-fn code_of<T>(answer: Result<T, ErrorCode>, knows_fenced: bool) -> ErrorCode {
-    match answer {
+fn error_code_for<T>(reply: Result<T, ErrorCode>, supports_fenced: bool) -> ErrorCode {
+    match reply {
         Ok(_) => ErrorCode::None,
-        Err(ErrorCode::ProducerFenced) if !knows_fenced => ErrorCode::InvalidProducerEpoch,
+        Err(ErrorCode::ProducerFenced) if !supports_fenced => ErrorCode::InvalidProducerEpoch,
         Err(error) => error,
     }
 }
 
 /// Authorizes `operation` on the transactional id and sends `request` to the id's coordinator on this broker.
 /// Calls `on_reply` with the reply or the rejection.
-fn ask<Q: Question>(
-    broker: &Access,
+fn send_to_coordinator<Q: CoordinatorRequest>(
+    broker: &BrokerAccess,
     operation: Operation,
     id: &str,
-    question: Q,
-    then: impl FnOnce(Q::Answer) + Send + 'static,
+    request: Q,
+    on_reply: impl FnOnce(Q::Reply) + Send + 'static,
 ) {
     match broker
         .coordinator(operation, &TRANSACTIONS, id)
-        .and_then(|coordinator| may_exist(broker, id).and(coordinator.here()))
+        .and_then(|coordinator| check_id_may_exist(broker, id).and(coordinator.local_partition()))
     {
-        Ok(partition) => partition.ask(question, then),
-        Err(code) => then(question.refused(code)),
+        Ok(partition) => partition.request_coordinator(request, on_reply),
+        Err(code) => on_reply(request.rejected(code)),
     }
 }
 
 /// Requests a producer's next epoch from the transaction coordinator. Repeats the request with an unused
 /// producer id if the coordinator needs one.
-fn ask_for_epoch<Q: Question<Answer = Result<Producer, ErrorCode>>>(
-    broker: &Access,
+fn request_next_epoch<Q: CoordinatorRequest<Reply = Result<ProducerIdAndEpoch, ErrorCode>>>(
+    broker: &BrokerAccess,
     id: &str,
-    question: impl Fn(String, Option<ProducerId>) -> Q + Send + 'static,
-    then: impl FnOnce(Q::Answer) + Send + 'static,
+    make_request: impl Fn(String, Option<ProducerId>) -> Q + Send + 'static,
+    on_reply: impl FnOnce(Q::Reply) + Send + 'static,
 ) {
-    let kept = (broker.clone(), id.to_owned());
-    ask(broker, Write, id, question(id.to_owned(), None), move |answer| {
-        if answer != Err(NEEDS_PRODUCER_ID) {
-            return then(answer);
+    let retry_state = (broker.clone(), id.to_owned());
+    send_to_coordinator(broker, Write, id, make_request(id.to_owned(), None), move |reply| {
+        if reply != Err(NEEDS_PRODUCER_ID) {
+            return on_reply(reply);
         }
-        let (broker, id) = kept;
+        let (broker, id) = retry_state;
         match broker
             .coordinator(Write, &TRANSACTIONS, &id)
             .ok()
-            .and_then(|coordinator| coordinator.unused_producer_id())
+            .and_then(|coordinator| coordinator.allocate_producer_id())
         {
-            None => then(Err(ErrorCode::CoordinatorLoadInProgress)),
-            unused => ask(&broker, Write, &id, question(id.clone(), unused), then),
+            None => on_reply(Err(ErrorCode::CoordinatorLoadInProgress)),
+            unused_id => {
+                send_to_coordinator(&broker, Write, &id, make_request(id.clone(), unused_id), on_reply)
+            }
         }
     });
 }
 
 /// Serves InitProducerId for a transactional id.
-pub(super) fn init(call: Call<'_>, id: &str, request: &InitProducerIdRequest) {
-    let applicant = Applicant {
-        was: Some(producer(request.producer_id, request.producer_epoch)).filter(|was| *was != NOBODY),
+pub(super) fn init(call: RequestCall<'_>, id: &str, request: &InitProducerIdRequest) {
+    let params = InitProducerParams {
+        previous_producer: Some(producer(request.producer_id, request.producer_epoch))
+            .filter(|previous| *previous != NO_PRODUCER),
         timeout_ms: request.transaction_timeout_ms,
-        client: format!("{}@{}", call.caller.name(), call.conn.info.peer.ip()),
+        client: format!("{}@{}", call.caller.client_id_or_empty(), call.conn.info.peer.ip()),
     };
     let responder = call.responder;
-    let answer = move |answer: Result<Producer, ErrorCode>| {
-        let error_code = code_of(answer, responder.version() >= INIT_FENCED_SINCE);
-        let Producer { id, epoch } = answer.unwrap_or(NOBODY);
+    let respond = move |respond: Result<ProducerIdAndEpoch, ErrorCode>| {
+        let error_code = error_code_for(respond, responder.version() >= INIT_FENCED_SINCE);
+        let ProducerIdAndEpoch { id, epoch } = respond.unwrap_or(NO_PRODUCER);
         responder.send(&InitProducerIdResponse {
             error_code,
             producer_id: id.0,
@@ -159,25 +170,25 @@ pub(super) fn init(call: Call<'_>, id: &str, request: &InitProducerIdRequest) {
             ..Default::default()
         });
     };
-    if !id.is_empty() && !call.broker.serves_transactions() {
-        tell_refusal(call.broker, id);
-        return answer(Err(REFUSAL));
+    if !id.is_empty() && !call.broker.can_serve_transactions() {
+        log_rejection(call.broker, id);
+        return respond(Err(DISABLED_ERROR));
     }
-    ask_for_epoch(call.broker, id, move |id, unused| Init(id, applicant.clone(), unused), answer);
+    request_next_epoch(call.broker, id, move |id, unused_id| Init(id, params.clone(), unused_id), respond);
 }
 
 /// Serves EndTxn. The broker responds when the decision is committed to the transaction log; the markers may be
 /// written later.
-pub(super) fn end(call: Call<'_>, request: &EndTxnRequest) {
+pub(super) fn end(call: RequestCall<'_>, request: &EndTxnRequest) {
     let responder = call.responder;
-    let outcome = TransactionResult {
+    let params = EndTxnParams {
         producer: producer(request.producer_id, request.producer_epoch),
-        marker: if request.committed { Marker::Commit } else { Marker::Abort },
-        ends_epoch: responder.version() >= NEXT_EPOCH_SINCE,
+        marker: if request.committed { TransactionMarker::Commit } else { TransactionMarker::Abort },
+        should_bump_epoch: responder.version() >= NEXT_EPOCH_SINCE,
     };
-    let answer = move |answer: Result<Producer, ErrorCode>| {
-        let error_code = code_of(answer, responder.version() >= FENCED_SINCE);
-        let Producer { id, epoch } = answer.unwrap_or(NOBODY);
+    let respond = move |respond: Result<ProducerIdAndEpoch, ErrorCode>| {
+        let error_code = error_code_for(respond, responder.version() >= FENCED_SINCE);
+        let ProducerIdAndEpoch { id, epoch } = respond.unwrap_or(NO_PRODUCER);
         responder.send(&EndTxnResponse {
             error_code,
             producer_id: id.0,
@@ -185,5 +196,10 @@ pub(super) fn end(call: Call<'_>, request: &EndTxnRequest) {
             ..Default::default()
         });
     };
-    ask_for_epoch(call.broker, &request.transactional_id, move |id, unused| End(id, outcome, unused), answer);
+    request_next_epoch(
+        call.broker,
+        &request.transactional_id,
+        move |id, unused_id| End(id, params, unused_id),
+        respond,
+    );
 }

@@ -15,18 +15,18 @@
 //!   arrives later as a [`Completion`]. Only appends and syncs can be pending, because they are the operations
 //!   that wait for a slow device.
 
-mod memory_group;
+mod cgroup;
+mod in_flight;
 mod page_cache;
-mod passing;
 mod real;
 mod spare;
-mod waits;
+mod uncached;
 mod writeback;
 
-pub(crate) use passing::passing;
+pub(crate) use in_flight::InFlightDiskOps;
 pub use real::RealDisk;
-pub use spare::{SPARE_ROOM_FILE, SpareBytes, SpareRoom, is_full};
-pub(crate) use waits::Waits;
+pub use spare::{SPARE_SPACE_FILE, SpareBytes, SpareSpace, is_full};
+pub(crate) use uncached::with_uncached_reads;
 pub use writeback::Writeback;
 
 use std::fmt::Debug;
@@ -136,9 +136,9 @@ pub struct DirtyMemory {
 
 impl DirtyMemory {
     /// Returns whether `self` has used a larger fraction of its dirty memory limit than `other`.
-    pub(crate) fn is_nearer(&self, other: &Self) -> bool {
-        let part = |of: &Self, max: u64| u128::from(of.bytes) * u128::from(max);
-        part(self, other.bytes_max) > part(other, self.bytes_max)
+    pub(crate) fn is_nearer_to_limit(&self, other: &Self) -> bool {
+        let scaled = |memory: &Self, max: u64| u128::from(memory.bytes) * u128::from(max);
+        scaled(self, other.bytes_max) > scaled(other, self.bytes_max)
     }
 }
 
@@ -163,8 +163,8 @@ pub trait Disk: Debug + Send + Sync {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
     /// Atomically swaps the names of two files. Not every file system supports this.
-    fn exchange(&self, one: &Path, other: &Path) -> io::Result<()> {
-        let _ = (one, other);
+    fn exchange(&self, first: &Path, second: &Path) -> io::Result<()> {
+        let _ = (first, second);
         Err(io::ErrorKind::Unsupported.into())
     }
 
@@ -213,8 +213,8 @@ pub trait Disk: Debug + Send + Sync {
     ///
     /// If only the process crashed, the page cache is intact and the id is unchanged, so recovery can be
     /// stricter.
-    fn page_cache_id_beside(&self, witness: &Path) -> io::Result<String> {
-        let _ = witness;
+    fn page_cache_id_beside(&self, marker_file: &Path) -> io::Result<String> {
+        let _ = marker_file;
         self.page_cache_id()
     }
 
@@ -227,8 +227,8 @@ pub trait Disk: Debug + Send + Sync {
     /// Sleeps briefly while the space of a removed file is freed, which some file systems do only with their
     /// next write. Returns `false`, without sleeping, once the caller should give up. `attempts` is the number
     /// of earlier calls in this wait.
-    fn waits_for_room(&self, tries: u32) -> bool {
-        let _ = tries;
+    fn waits_for_room(&self, attempts: u32) -> bool {
+        let _ = attempts;
         false
     }
 
@@ -343,15 +343,15 @@ const COPY_BYTES: usize = 1 << 20;
 /// durable.
 pub fn copy_file(disk: &dyn Disk, from: &Path, to: &Path) -> io::Result<()> {
     let (from, to) = (disk.open(from, OpenMode::Read)?, disk.open(to, OpenMode::CreateNew)?);
-    let mut piece = vec![0; COPY_BYTES];
-    let mut at = 0;
+    let mut buffer = vec![0; COPY_BYTES];
+    let mut position = 0;
     loop {
-        let n = from.read_at(&mut piece, at)?;
+        let n = from.read_at(&mut buffer, position)?;
         if n == 0 {
             return to.sync_now();
         }
-        to.write_now(at, &piece[..n])?;
-        at += n as u64;
+        to.write_now(position, &buffer[..n])?;
+        position += n as u64;
     }
 }
 
@@ -364,15 +364,17 @@ const SMALL_FILE_BYTES: u64 = 4096;
 /// The two files alternate: the previous content stays under the extension `.new`, and the next call overwrites
 /// it. Both files have preallocated space to grow, so this works even on a full disk.
 pub fn replace_file(disk: &dyn Disk, path: &Path, content: &[u8]) -> io::Result<()> {
-    let new = path.with_extension("new");
+    let temp_path = path.with_extension("new");
     let dir = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
-    let file = match disk.open(&new, OpenMode::Write) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => disk.open(&new, OpenMode::CreateEmpty)?,
-        old => {
+    let file = match disk.open(&temp_path, OpenMode::Write) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            disk.open(&temp_path, OpenMode::CreateEmpty)?
+        }
+        existing => {
             // Until the previous swap of names is durable, a power loss could make this file the current one
             // again.
             disk.sync_dir(dir).now()?;
-            old?
+            existing?
         }
     };
     let (len, len_before) = (content.len() as u64, file.len()?);
@@ -386,8 +388,8 @@ pub fn replace_file(disk: &dyn Disk, path: &Path, content: &[u8]) -> io::Result<
     }
     file.sync_now()?;
     drop(file);
-    if disk.exchange(&new, path).is_err() {
-        disk.rename(&new, path)?;
+    if disk.exchange(&temp_path, path).is_err() {
+        disk.rename(&temp_path, path)?;
     }
     disk.sync_dir(dir).now()
 }

@@ -13,27 +13,27 @@ use std::path::Path;
 
 /// The file systems that have a sysfs directory, named after their device, from their first mount to their last
 /// unmount.
-const IN_SYSFS: [&str; 2] = ["ext4", "xfs"];
+const SYSFS_FILE_SYSTEMS: [&str; 2] = ["ext4", "xfs"];
 
 /// Returns an id of the boot, the mount and `marker_file`, or `None` if one of them cannot be identified. See
 /// [`Disk::page_cache_id_beside`](super::Disk::page_cache_id_beside).
-pub(super) fn id(witness: &Path) -> Option<String> {
-    id_under(Path::new("/"), witness)
+pub(super) fn id(marker_file: &Path) -> Option<String> {
+    id_with_root(Path::new("/"), marker_file)
 }
 
 /// Returns the kernel's boot id from the `proc` file system under `root`, or `None` if it is unavailable.
-pub(super) fn boot(root: &Path) -> Option<String> {
+pub(super) fn boot_id(root: &Path) -> Option<String> {
     Some(fs::read_to_string(root.join("proc/sys/kernel/random/boot_id")).ok()?.trim().to_owned())
 }
 
-fn id_under(root: &Path, witness: &Path) -> Option<String> {
-    let boot = boot(root)?;
-    let file = fs::metadata(witness).ok()?;
+fn id_with_root(root: &Path, marker_file: &Path) -> Option<String> {
+    let boot = boot_id(root)?;
+    let file = fs::metadata(marker_file).ok()?;
     // A restarted container gets a new mount of the same file system, so the mount id is only the fallback.
     // Device numbers and the ids in /proc/self/mountinfo are unusable, because the next mount reuses them.
-    let mounted = match superblock(&root.join("sys"), os::device_numbers(file.dev())) {
+    let mounted = match superblock_id(&root.join("sys"), os::device_numbers(file.dev())) {
         Some(number) => format!("superblock {number}"),
-        None => format!("mount {}", os::unique_mount_id(witness)?),
+        None => format!("mount {}", os::unique_mount_id(marker_file)?),
     };
     // No program can set a file's ctime, so a copy or an overwritten file has a different one.
     Some(format!("{boot} {mounted} file {} {}.{}", file.ino(), file.ctime(), file.ctime_nsec()))
@@ -42,11 +42,12 @@ fn id_under(root: &Path, witness: &Path) -> Option<String> {
 /// Returns a number that identifies a device's file system until its last unmount: the inode of its sysfs
 /// directory. The kernel allocates these inodes in increasing order (`fs/kernfs/dir.c`), so the next mount gets
 /// a different number.
-fn superblock(sysfs: &Path, (major, minor): (u32, u32)) -> Option<u64> {
+fn superblock_id(sysfs: &Path, (major, minor): (u32, u32)) -> Option<u64> {
     let device = fs::read_link(sysfs.join(format!("dev/block/{major}:{minor}"))).ok()?;
     let name = device.file_name()?;
-    let directory =
-        IN_SYSFS.iter().find_map(|kind| fs::metadata(sysfs.join("fs").join(kind).join(name)).ok())?;
+    let directory = SYSFS_FILE_SYSTEMS
+        .iter()
+        .find_map(|kind| fs::metadata(sysfs.join("fs").join(kind).join(name)).ok())?;
     Some(directory.ino())
 }
 
@@ -55,48 +56,48 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_system_without_proc_gives_no_evidence() {
+    fn system_without_proc_has_no_page_cache_id() {
         let root = tempfile::tempdir().unwrap();
-        assert_eq!((boot(root.path()), id_under(root.path(), root.path())), (None, None));
+        assert_eq!((boot_id(root.path()), id_with_root(root.path(), root.path())), (None, None));
     }
 
     #[cfg(target_os = "linux")]
     #[test]
-    fn a_copy_of_a_file_is_no_witness_even_in_its_place() {
+    fn id_changes_when_a_copy_replaces_the_marker_file() {
         let dir = tempfile::tempdir().unwrap();
-        let (witness, copy) = (dir.path().join("witness"), dir.path().join("copy"));
-        assert_eq!(id(&witness), None);
-        fs::write(&witness, "").unwrap();
-        let first = id(&witness).expect("the tests run on ext4, on XFS, or on Linux 6.8 or later");
-        fs::copy(&witness, &copy).unwrap();
-        assert_eq!(id(&witness).as_ref(), Some(&first), "copying the file does not change its id");
+        let (marker_file, copy) = (dir.path().join("witness"), dir.path().join("copy"));
+        assert_eq!(id(&marker_file), None);
+        fs::write(&marker_file, "").unwrap();
+        let first = id(&marker_file).expect("the tests run on ext4, on XFS, or on Linux 6.8 or later");
+        fs::copy(&marker_file, &copy).unwrap();
+        assert_eq!(id(&marker_file).as_ref(), Some(&first), "copying the file does not change its id");
 
         // File system timestamps may advance only every few milliseconds.
-        let changed_at = || fs::metadata(&witness).map(|file| (file.ctime(), file.ctime_nsec())).unwrap();
-        let made_at = changed_at();
-        while changed_at() == made_at {
-            fs::copy(&copy, &witness).unwrap();
+        let changed_at = || fs::metadata(&marker_file).map(|file| (file.ctime(), file.ctime_nsec())).unwrap();
+        let created_at = changed_at();
+        while changed_at() == created_at {
+            fs::copy(&copy, &marker_file).unwrap();
         }
-        let overwritten = id(&witness).unwrap();
+        let overwritten = id(&marker_file).unwrap();
         assert_ne!(overwritten, first);
-        fs::rename(&copy, &witness).unwrap();
-        assert!(![first, overwritten].contains(&id(&witness).unwrap()));
+        fs::rename(&copy, &marker_file).unwrap();
+        assert!(![first, overwritten].contains(&id(&marker_file).unwrap()));
     }
 
     #[test]
-    fn a_file_system_is_known_by_its_directory_in_sysfs() {
+    fn file_system_is_identified_by_its_sysfs_directory() {
         let dir = tempfile::tempdir().unwrap();
         let sysfs = dir.path();
         fs::create_dir_all(sysfs.join("dev/block")).unwrap();
         std::os::unix::fs::symlink("../../devices/virtual/block/dm-3", sysfs.join("dev/block/253:3"))
             .unwrap();
-        assert_eq!(superblock(sysfs, (253, 3)), None, "a file system of another kind");
+        assert_eq!(superblock_id(sysfs, (253, 3)), None, "a file system of another kind");
         fs::create_dir_all(sysfs.join("fs/xfs/dm-3")).unwrap();
-        let first = superblock(sysfs, (253, 3)).unwrap();
-        assert_eq!(superblock(sysfs, (0, 3)), None, "a file system without a device");
+        let first = superblock_id(sysfs, (253, 3)).unwrap();
+        assert_eq!(superblock_id(sysfs, (0, 3)), None, "a file system without a device");
 
         fs::rename(sysfs.join("fs/xfs/dm-3"), sysfs.join("unmounted")).unwrap();
         fs::create_dir(sysfs.join("fs/xfs/dm-3")).unwrap();
-        assert_ne!(superblock(sysfs, (253, 3)).unwrap(), first);
+        assert_ne!(superblock_id(sysfs, (253, 3)).unwrap(), first);
     }
 }

@@ -1,7 +1,7 @@
 //! The [`Disk`] implementation for the operating system's files. No operation is ever pending: appends go to
 //! the page cache, and syncs block the calling thread.
 
-use super::memory_group::{self, Machine};
+use super::cgroup::{self, HostMemory};
 use super::{DirEntry, DirLock, DirtyMemory, Disk, DiskFile, EntryKind, OpenMode, Space, Submitted};
 use crate::runtime::os;
 use std::fs::{self, File, OpenOptions};
@@ -17,8 +17,8 @@ const BLOCK_BYTES: u64 = 512;
 
 /// The maximum number of times that a writer waits, for `FREE_SPACE_RETRY_DELAY` each, until the space of a
 /// removed file is free.
-const ROOM_TRIES: u32 = 40;
-const ROOM_PAUSE: Duration = Duration::from_millis(25);
+const FREE_SPACE_ATTEMPTS: u32 = 40;
+const FREE_SPACE_RETRY_DELAY: Duration = Duration::from_millis(25);
 
 /// The real file system of the machine on which this process runs.
 #[derive(Clone, Copy, Debug, Default)]
@@ -49,8 +49,8 @@ impl Disk for RealDisk {
         fs::rename(from, to)
     }
 
-    fn exchange(&self, one: &Path, other: &Path) -> io::Result<()> {
-        os::exchange_names(one, other)
+    fn exchange(&self, first: &Path, second: &Path) -> io::Result<()> {
+        os::exchange_names(first, second)
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
@@ -74,8 +74,8 @@ impl Disk for RealDisk {
             if kind.is_dir() {
                 entries.push(DirEntry { name, kind: EntryKind::Dir, len: 0, allocated: 0 });
             } else if kind.is_file() {
-                let found = entry.metadata()?;
-                let (len, allocated) = (found.len(), found.blocks().saturating_mul(BLOCK_BYTES));
+                let metadata = entry.metadata()?;
+                let (len, allocated) = (metadata.len(), metadata.blocks().saturating_mul(BLOCK_BYTES));
                 entries.push(DirEntry { name, kind: EntryKind::File, len, allocated });
             }
         }
@@ -96,9 +96,9 @@ impl Disk for RealDisk {
     }
 
     fn dirty_memory(&self) -> Option<DirtyMemory> {
-        let (dirty, machine) = dirty_memory(&fs::read_to_string("/proc/vmstat").ok()?, os::page_bytes())?;
-        Some(match memory_group::dirty_memory(&machine) {
-            Some(group) if group.is_nearer(&dirty) => group,
+        let (dirty, host) = parse_vmstat(&fs::read_to_string("/proc/vmstat").ok()?, os::page_bytes())?;
+        Some(match cgroup::dirty_memory(&host) {
+            Some(group) if group.is_nearer_to_limit(&dirty) => group,
             _ => dirty,
         })
     }
@@ -109,26 +109,26 @@ impl Disk for RealDisk {
         Ok(Box::new(RealLock(file)))
     }
 
-    fn waits_for_room(&self, tries: u32) -> bool {
-        let waits = tries < ROOM_TRIES;
-        if waits {
-            std::thread::sleep(ROOM_PAUSE);
+    fn waits_for_room(&self, attempts: u32) -> bool {
+        let should_wait = attempts < FREE_SPACE_ATTEMPTS;
+        if should_wait {
+            std::thread::sleep(FREE_SPACE_RETRY_DELAY);
         }
-        waits
+        should_wait
     }
 
     fn page_cache_id(&self) -> io::Result<String> {
-        Ok(super::page_cache::boot(Path::new("/")).unwrap_or_default())
+        Ok(super::page_cache::boot_id(Path::new("/")).unwrap_or_default())
     }
 
-    fn page_cache_id_beside(&self, witness: &Path) -> io::Result<String> {
-        Ok(super::page_cache::id(witness).unwrap_or_default())
+    fn page_cache_id_beside(&self, marker_file: &Path) -> io::Result<String> {
+        Ok(super::page_cache::id(marker_file).unwrap_or_default())
     }
 }
 
 /// Parses the host's dirty memory from the text of `/proc/vmstat`, including the threshold that results from
 /// `vm.dirty_background_ratio` or `vm.dirty_background_bytes`.
-fn dirty_memory(vmstat: &str, page_bytes: u64) -> Option<(DirtyMemory, Machine)> {
+fn parse_vmstat(vmstat: &str, page_bytes: u64) -> Option<(DirtyMemory, HostMemory)> {
     let bytes = |name: &str| -> Option<u64> {
         let line = vmstat.lines().find(|line| line.split(' ').next() == Some(name))?;
         Some(line.split(' ').nth(1)?.parse::<u64>().ok()? * page_bytes)
@@ -136,8 +136,8 @@ fn dirty_memory(vmstat: &str, page_bytes: u64) -> Option<(DirtyMemory, Machine)>
     let bytes_queued = bytes("nr_writeback")?;
     let (dirty, bytes_max) = (bytes("nr_dirty")?, bytes("nr_dirty_background_threshold")?);
     let usable = bytes("nr_free_pages")? + bytes("nr_active_file")? + bytes("nr_inactive_file")?;
-    let machine = Machine { usable, dirty, dirty_max: bytes_max };
-    Some((DirtyMemory { bytes: dirty + bytes_queued, bytes_max, bytes_queued }, machine))
+    let host = HostMemory { usable, dirty, dirty_max: bytes_max };
+    Some((DirtyMemory { bytes: dirty + bytes_queued, bytes_max, bytes_queued }, host))
 }
 
 impl DiskFile for RealFile {
@@ -173,9 +173,9 @@ impl DiskFile for RealFile {
             return Ok(read);
         }
         // Both calls are only hints. If they fail, the data stays in the page cache for a while.
-        let _ = os::read_no_further(file);
+        let _ = os::disable_readahead(file);
         let read = self.read_at(buf, position)?;
-        let _ = os::forget_cached(file, position, read as u64);
+        let _ = os::evict_from_page_cache(file, position, read as u64);
         Ok(read)
     }
 
@@ -205,9 +205,9 @@ impl DiskFile for RealFile {
     }
 
     fn owns(&self, bytes: u64) -> io::Result<bool> {
-        let found = self.0.metadata()?;
+        let metadata = self.0.metadata()?;
         // A copy-on-write file system may count blocks only after it has written them out.
-        Ok(found.len() >= bytes || found.blocks().saturating_mul(BLOCK_BYTES) >= bytes)
+        Ok(metadata.len() >= bytes || metadata.blocks().saturating_mul(BLOCK_BYTES) >= bytes)
     }
 }
 
@@ -215,7 +215,7 @@ impl DiskFile for RealFile {
 fn sync_dir(dir: &Path) -> io::Result<bool> {
     match File::open(dir)?.sync_all() {
         Ok(()) => Ok(true),
-        Err(error) if os::is_refusal(&error) => Ok(false),
+        Err(error) if os::is_unsupported(&error) => Ok(false),
         Err(error) => Err(error),
     }
 }
@@ -247,7 +247,7 @@ mod tests {
     use crate::storage::disk::{read_all, replace_file};
 
     #[test]
-    fn parts_land_one_after_another_and_reads_see_them() {
+    fn appended_parts_are_consecutive_and_readable() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("f");
         let file = RealDisk.open(&path, OpenMode::CreateNew).unwrap();
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_lock_is_refused_until_the_first_ends() {
+    fn second_lock_fails_until_the_first_is_dropped() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join(".lock");
         let first = RealDisk.lock(&path).unwrap();
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn beyond_the_end_nothing_is_cached() {
+    fn cached_read_past_the_end_returns_none() {
         let dir = tempfile::tempdir().unwrap();
         let file = RealDisk.open(&dir.path().join("f"), OpenMode::CreateNew).unwrap();
         file.write_now(0, b"abc").unwrap();
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_system_that_refuses_to_sync_directories_is_told_from_one_that_fails() {
+    fn unsupported_directory_sync_is_distinguished_from_failure() {
         let dir = tempfile::tempdir().unwrap();
         assert!(RealDisk.syncs_dirs(dir.path()).unwrap());
         // The kernel's virtual file systems have nothing to sync.
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn preallocating_leaves_the_length() {
+    fn preallocation_does_not_change_the_length() {
         let dir = tempfile::tempdir().unwrap();
         let file = RealDisk.open(&dir.path().join("f"), OpenMode::CreateNew).unwrap();
         match file.preallocate(0, 1 << 20) {

@@ -16,8 +16,10 @@
 //! Writers need no special handling: the [`Disk`] that [`SpareSpace::disk`] returns does all of this. Every
 //! write and sync passes through that disk, so it also counts them in [`InFlightDiskOps`].
 
-use super::{Completion, DirEntry, DirLock, DirtyMemory, Disk, DiskFile, OpenMode, Space, Submitted, Waits};
-use crate::runtime::background::Bell;
+use super::{
+    Completion, DirEntry, DirLock, DirtyMemory, Disk, DiskFile, InFlightDiskOps, OpenMode, Space, Submitted,
+};
+use crate::runtime::background::WorkerNotifier;
 use highwater_core::config::BrokerConfig;
 use highwater_core::random::SplitMix64;
 use highwater_core::sync::{Mutex, MutexGuard};
@@ -30,7 +32,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use tokio::sync::Notify;
 
 /// The name of the file in the data directory that reserves the spare space.
-pub const SPARE_ROOM_FILE: &str = "spare-room";
+pub const SPARE_SPACE_FILE: &str = "spare-room";
 
 /// The amounts of disk space that are reserved for use when the disk is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,30 +47,33 @@ pub struct SpareBytes {
 
 impl SpareBytes {
     /// Reads the amounts of spare space from the broker's settings.
-    pub const fn of(config: &BrokerConfig) -> Self {
-        Self { records: config.upkeep.disk_spare_bytes, metadata: config.upkeep.metadata_spare_bytes }
+    pub const fn from_config(config: &BrokerConfig) -> Self {
+        Self {
+            records: config.maintenance.disk_spare_bytes,
+            metadata: config.maintenance.metadata_spare_bytes,
+        }
     }
 
     /// Returns the bytes to reserve for records on a file system of this size, in whole blocks.
-    fn on(self, space: Space) -> u64 {
-        (self.records.min(space.total / PART_MAX) / BLOCK_BYTES).max(1) * BLOCK_BYTES
+    fn bytes_for(self, space: Space) -> u64 {
+        (self.records.min(space.total / SPARE_FRACTION_DIVISOR) / BLOCK_BYTES).max(1) * BLOCK_BYTES
     }
 
     /// Returns whether a disk that was full can accept records again, which requires twice the spare space to
     /// be available.
-    pub fn fit_into(self, space: Space) -> bool {
-        space.available >= 2 * self.on(space)
+    pub fn can_fit_into(self, space: Space) -> bool {
+        space.available >= 2 * self.bytes_for(space)
     }
 }
 
 impl Default for SpareBytes {
     fn default() -> Self {
-        Self::of(&BrokerConfig::default())
+        Self::from_config(&BrokerConfig::default())
     }
 }
 
 /// Limits the spare space on a small file system to its total size divided by this number.
-const PART_MAX: u64 = 32;
+const SPARE_FRACTION_DIVISOR: u64 = 32;
 
 /// The block size in bytes. The spare space is a multiple of it.
 const BLOCK_BYTES: u64 = 4096;
@@ -76,21 +81,21 @@ const BLOCK_BYTES: u64 = 4096;
 /// The spare disk space of one data directory: a file that is removed when the disk fills up, so that in-flight
 /// writes can complete.
 #[derive(Debug)]
-pub struct SpareRoom {
+pub struct SpareSpace {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     bytes: SpareBytes,
     /// Wakes the worker that restores the spare space. The lock also serializes releasing and restoring the
     /// space.
-    keeper: Mutex<Option<Bell>>,
+    notifier: Mutex<Option<WorkerNotifier>>,
     /// Whether the spare space is unavailable, because it was released or could never be reserved.
-    is_short: AtomicBool,
+    is_exhausted: AtomicBool,
     /// The number of writers that have removed the spare file and are still waiting for its space to become
     /// free.
-    awaited: AtomicU32,
+    pending_releases: AtomicU32,
     /// Wakes the task that monitors the disk when `is_exhausted` changes.
     changed: Notify,
-    waits: Waits,
+    in_flight_ops: InFlightDiskOps,
 }
 
 /// Returns whether `error` means that the disk is full or the user's disk quota is exceeded.
@@ -98,7 +103,7 @@ pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-impl SpareRoom {
+impl SpareSpace {
     /// Creates the handle for the spare space of `dir`, where an earlier process may have left the file. Writes
     /// nothing; [`SpareSpace::restore`] reserves the space.
     pub fn new(disk: Arc<dyn Disk>, dir: &Path, bytes: SpareBytes) -> Arc<Self> {
@@ -106,24 +111,24 @@ impl SpareRoom {
             disk,
             dir: dir.to_owned(),
             bytes,
-            keeper: Mutex::default(),
-            is_short: AtomicBool::new(false),
-            awaited: AtomicU32::new(0),
+            notifier: Mutex::default(),
+            is_exhausted: AtomicBool::new(false),
+            pending_releases: AtomicU32::new(0),
             changed: Notify::new(),
-            waits: Waits::default(),
+            in_flight_ops: InFlightDiskOps::default(),
         })
     }
 
     /// Returns a wrapper of the disk that releases the spare space and retries when a write finds the disk
     /// full.
     pub fn disk(self: &Arc<Self>) -> Arc<dyn Disk> {
-        Arc::new(RoomyDisk(self.clone()))
+        Arc::new(SpareSpaceDisk(self.clone()))
     }
 
     /// Returns whether the broker may accept records from clients, which is the case unless the spare space is
     /// exhausted.
-    pub fn has_room(&self) -> bool {
-        !self.is_short.load(Ordering::Relaxed)
+    pub fn has_free_space(&self) -> bool {
+        !self.is_exhausted.load(Ordering::Relaxed)
     }
 
     /// Waits until [`SpareSpace::has_free_space`] may have changed. Only one task may wait at a time.
@@ -132,28 +137,28 @@ impl SpareRoom {
     }
 
     /// Returns the tracker of the disk's in-flight writes and syncs.
-    pub(crate) const fn waits(&self) -> &Waits {
-        &self.waits
+    pub(crate) const fn in_flight_ops(&self) -> &InFlightDiskOps {
+        &self.in_flight_ops
     }
 
     /// Sets the notifier that is triggered when the spare space is released, so that its worker can restore the
     /// space.
-    pub fn tell(&self, keeper: &Bell) {
-        *self.keeper() = Some(keeper.clone());
+    pub fn set_restore_notifier(&self, notifier: &WorkerNotifier) {
+        *self.lock_notifier() = Some(notifier.clone());
     }
 
     /// Reserves the full spare space, and accepts records again if that succeeds. A missing spare file is
     /// recreated only if the disk has twice its size available.
     pub fn restore(&self) {
-        let keeper = self.keeper();
-        let has_room = self.try_restore().unwrap_or_else(|error| {
+        let notifier = self.lock_notifier();
+        let has_free_space = self.try_restore().unwrap_or_else(|error| {
             // Keep accepting records. If the disk is full, their writes will report it.
             tracing::warn!(dir = %self.dir.display(), %error, "failed to reserve spare space for use when the disk is full");
             true
         });
-        if !has_room {
-            self.fall_short(keeper.as_ref());
-        } else if self.is_short.swap(false, Ordering::Relaxed) {
+        if !has_free_space {
+            self.mark_exhausted(notifier.as_ref());
+        } else if self.is_exhausted.swap(false, Ordering::Relaxed) {
             tracing::info!(dir = %self.dir.display(), "the disk has room again: accepting records");
             self.changed.notify_one();
         }
@@ -161,24 +166,24 @@ impl SpareRoom {
 
     fn try_restore(&self) -> io::Result<bool> {
         let space = self.disk.space(&self.dir)?;
-        let bytes = self.bytes.on(space);
-        let path = self.dir.join(SPARE_ROOM_FILE);
+        let bytes = self.bytes.bytes_for(space);
+        let path = self.dir.join(SPARE_SPACE_FILE);
         let file = match self.disk.open(&path, OpenMode::Write) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                if !self.bytes.fit_into(space) {
+                if !self.bytes.can_fit_into(space) {
                     return Ok(false);
                 }
                 self.disk.open(&path, OpenMode::CreateNew)?
             }
-            found => found?,
+            opened => opened?,
         };
-        let made = match file.preallocate(0, bytes) {
+        let allocated = match file.preallocate(0, bytes) {
             Err(error) if is_full(&error) => Err(error),
             Ok(()) if file.owns(bytes)? => Ok(()),
             // This file system reserves only blocks that are actually written.
-            _ => self.write_noise(&*file, bytes, space.available),
+            _ => self.write_random_bytes(&*file, bytes, space.available),
         };
-        match made {
+        match allocated {
             Ok(()) => Ok(true),
             Err(error) => {
                 // A partial reservation is useless.
@@ -190,30 +195,31 @@ impl SpareRoom {
 
     /// Fills `file` up to `bytes` with random data that always occupies space: the file system can neither
     /// compress it nor deduplicate it against another node's spare file.
-    fn write_noise(&self, file: &dyn DiskFile, bytes: u64, seed: u64) -> io::Result<()> {
+    fn write_random_bytes(&self, file: &dyn DiskFile, bytes: u64, seed: u64) -> io::Result<()> {
         let path = self.dir.as_os_str().as_encoded_bytes().iter();
-        let mut noise = SplitMix64::new(path.fold(seed, |seed, byte| seed.rotate_left(8) ^ u64::from(*byte)));
-        for at in (file.len()?..bytes).step_by(BLOCK_BYTES as usize) {
-            let block: Vec<u8> = (0..BLOCK_BYTES / 8).flat_map(|_| noise.next_u64().to_le_bytes()).collect();
-            file.write_now(at, &block)?;
+        let mut random =
+            SplitMix64::new(path.fold(seed, |seed, byte| seed.rotate_left(8) ^ u64::from(*byte)));
+        for position in (file.len()?..bytes).step_by(BLOCK_BYTES as usize) {
+            let block: Vec<u8> = (0..BLOCK_BYTES / 8).flat_map(|_| random.next_u64().to_le_bytes()).collect();
+            file.write_now(position, &block)?;
         }
         Ok(())
     }
 
     /// Removes the spare file after a write found the disk full. Returns whether the file was removed, in which
     /// case `pending_releases` was incremented and the caller must decrement it.
-    fn give_up(&self) -> bool {
-        let keeper = self.keeper();
+    fn release(&self) -> bool {
+        let notifier = self.lock_notifier();
         // The file may already be removed. Then the retried write fails again, and the writer reports the
         // error.
-        let is_given = self.disk.remove(&self.dir.join(SPARE_ROOM_FILE)).is_ok();
-        self.awaited.fetch_add(u32::from(is_given), Ordering::Relaxed);
-        self.fall_short(keeper.as_ref());
-        is_given
+        let is_released = self.disk.remove(&self.dir.join(SPARE_SPACE_FILE)).is_ok();
+        self.pending_releases.fetch_add(u32::from(is_released), Ordering::Relaxed);
+        self.mark_exhausted(notifier.as_ref());
+        is_released
     }
 
-    fn fall_short(&self, keeper: Option<&Bell>) {
-        if self.is_short.swap(true, Ordering::Relaxed) {
+    fn mark_exhausted(&self, notifier: Option<&WorkerNotifier>) {
+        if self.is_exhausted.swap(true, Ordering::Relaxed) {
             return;
         }
         tracing::error!(
@@ -222,56 +228,58 @@ impl SpareRoom {
              space elsewhere"
         );
         self.changed.notify_one();
-        if let Some(keeper) = keeper {
-            keeper.ring();
+        if let Some(notifier) = notifier {
+            notifier.notify();
         }
     }
 
-    fn keeper(&self) -> MutexGuard<'_, Option<Bell>> {
-        self.keeper.lock()
+    fn lock_notifier(&self) -> MutexGuard<'_, Option<WorkerNotifier>> {
+        self.notifier.lock()
     }
 }
 
 /// A disk wrapper that releases the spare space and retries when a write finds the disk full. See
 /// [`SpareSpace::disk`].
 #[derive(Debug)]
-struct RoomyDisk(Arc<SpareRoom>);
+struct SpareSpaceDisk(Arc<SpareSpace>);
 
-impl SpareRoom {
+impl SpareSpace {
     /// Runs an operation that may need disk space. If the disk is full, releases the spare space and retries
     /// the operation.
-    fn with_room<T>(&self, act: impl Fn() -> io::Result<T>) -> io::Result<T> {
-        let _waiting = self.waits.begin();
-        match act() {
+    fn retry_if_full<T>(&self, operation: impl Fn() -> io::Result<T>) -> io::Result<T> {
+        let _in_flight = self.in_flight_ops.start();
+        match operation() {
             Err(error) if is_full(&error) => {
-                let is_given = self.give_up();
-                let done = self.once_free(act);
-                self.awaited.fetch_sub(u32::from(is_given), Ordering::Relaxed);
-                done
+                let is_released = self.release();
+                let result = self.retry_until_freed(operation);
+                self.pending_releases.fetch_sub(u32::from(is_released), Ordering::Relaxed);
+                result
             }
-            done => done,
+            result => result,
         }
     }
 
     /// Retries `operation` while the disk is full and released spare space is not free yet. Any writer may have
     /// released the space, because many logs find the disk full at the same time.
-    fn once_free<T>(&self, act: impl Fn() -> io::Result<T>) -> io::Result<T> {
-        let mut tries = 0;
+    fn retry_until_freed<T>(&self, operation: impl Fn() -> io::Result<T>) -> io::Result<T> {
+        let mut attempts = 0;
         loop {
             // Read this before the attempt, so that the attempt sees any space that was freed in the meantime.
-            let is_awaited = self.awaited.load(Ordering::Relaxed) > 0;
-            match act() {
-                Err(error) if is_full(&error) && is_awaited && self.disk.waits_for_room(tries) => tries += 1,
-                done => return done,
+            let is_release_pending = self.pending_releases.load(Ordering::Relaxed) > 0;
+            match operation() {
+                Err(error) if is_full(&error) && is_release_pending && self.disk.waits_for_room(attempts) => {
+                    attempts += 1
+                }
+                result => return result,
             }
         }
     }
 }
 
-impl Disk for RoomyDisk {
+impl Disk for SpareSpaceDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        let file = self.0.with_room(|| self.0.disk.open(path, mode))?;
-        Ok(Arc::new(RoomyFile { file, room: self.0.clone() }))
+        let file = self.0.retry_if_full(|| self.0.disk.open(path, mode))?;
+        Ok(Arc::new(SpareSpaceFile { file, spare_space: self.0.clone() }))
     }
 
     fn open_volatile(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
@@ -279,11 +287,11 @@ impl Disk for RoomyDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.0.with_room(|| self.0.disk.rename(from, to))
+        self.0.retry_if_full(|| self.0.disk.rename(from, to))
     }
 
-    fn exchange(&self, one: &Path, other: &Path) -> io::Result<()> {
-        self.0.disk.exchange(one, other)
+    fn exchange(&self, first: &Path, second: &Path) -> io::Result<()> {
+        self.0.disk.exchange(first, second)
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
@@ -291,7 +299,7 @@ impl Disk for RoomyDisk {
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        self.0.with_room(|| self.0.disk.create_dir(path))
+        self.0.retry_if_full(|| self.0.disk.create_dir(path))
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
@@ -303,7 +311,7 @@ impl Disk for RoomyDisk {
     }
 
     fn sync_dir(&self, dir: &Path) -> Submitted<()> {
-        let _waiting = self.0.waits.begin();
+        let _in_flight = self.0.in_flight_ops.start();
         self.0.disk.sync_dir(dir)
     }
 
@@ -327,8 +335,8 @@ impl Disk for RoomyDisk {
         self.0.disk.page_cache_id()
     }
 
-    fn page_cache_id_beside(&self, witness: &Path) -> io::Result<String> {
-        self.0.disk.page_cache_id_beside(witness)
+    fn page_cache_id_beside(&self, marker_file: &Path) -> io::Result<String> {
+        self.0.disk.page_cache_id_beside(marker_file)
     }
 
     fn without_spare_room(&self) -> Option<Arc<dyn Disk>> {
@@ -343,16 +351,16 @@ impl Disk for RoomyDisk {
 /// A file opened through a [`SpareSpaceDisk`]. Its writes release the spare space and retry when the disk is
 /// full.
 #[derive(Debug)]
-struct RoomyFile {
+struct SpareSpaceFile {
     file: Arc<dyn DiskFile>,
-    room: Arc<SpareRoom>,
+    spare_space: Arc<SpareSpace>,
 }
 
-impl DiskFile for RoomyFile {
+impl DiskFile for SpareSpaceFile {
     fn append(&self, position: u64, parts: &[IoSlice<'_>]) -> Submitted<()> {
         let pending = Cell::new(None);
-        let appended = self.room.with_room(|| match self.file.append(position, parts) {
-            Submitted::Done(done) => done,
+        let appended = self.spare_space.retry_if_full(|| match self.file.append(position, parts) {
+            Submitted::Done(result) => result,
             Submitted::Pending(id) => {
                 pending.set(Some(id));
                 Ok(())
@@ -362,7 +370,7 @@ impl DiskFile for RoomyFile {
     }
 
     fn write_now(&self, position: u64, bytes: &[u8]) -> io::Result<()> {
-        self.room.with_room(|| self.file.write_now(position, bytes))
+        self.spare_space.retry_if_full(|| self.file.write_now(position, bytes))
     }
 
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
@@ -382,17 +390,17 @@ impl DiskFile for RoomyFile {
     }
 
     fn sync(&self) -> Submitted<()> {
-        let _waiting = self.room.waits.begin();
+        let _in_flight = self.spare_space.in_flight_ops.start();
         self.file.sync()
     }
 
     fn sync_now(&self) -> io::Result<()> {
-        let _waiting = self.room.waits.begin();
+        let _in_flight = self.spare_space.in_flight_ops.start();
         self.file.sync_now()
     }
 
     fn truncate(&self, len: u64) -> io::Result<()> {
-        let _waiting = self.room.waits.begin();
+        let _in_flight = self.spare_space.in_flight_ops.start();
         self.file.truncate(len)
     }
 

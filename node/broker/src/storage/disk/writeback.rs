@@ -12,7 +12,7 @@
 //! during that time. Small producers are hardly affected.
 
 use super::{DirtyMemory, Disk, DiskFile};
-use crate::runtime::background::{Bell, Worker};
+use crate::runtime::background::{Worker, WorkerNotifier};
 use highwater_core::sync::{Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::fmt;
@@ -25,10 +25,10 @@ use std::time::Duration;
 const RANGES_MAX: usize = 1024;
 
 /// The number of bytes that all logs together append between two polls of the dirty memory.
-const LOOK_BYTES: u64 = 16 << 20;
+const POLL_BYTES: u64 = 16 << 20;
 
 /// The interval between polls of the dirty memory while producers are throttled.
-const LOOK_INTERVAL: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The worker submits more writeback only while the device has fewer than this many bytes queued.
 const QUEUE_BYTES_MAX: u64 = 16 << 20;
@@ -38,36 +38,36 @@ const QUEUE_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The amount of dirty memory at which the worker starts writeback, as a percentage of the kernel's background
 /// threshold.
-const WRITES_FROM: u64 = 70;
+const WRITEBACK_START_PERCENT: u64 = 70;
 
 /// The amount of dirty memory at which producers start to be throttled, as a percentage of the kernel's
 /// background threshold. The throttle time grows until `THROTTLE_MAX_PERCENT`.
-const PAUSES_FROM: u64 = 80;
-const PAUSES_UNTIL: u64 = 98;
+const THROTTLE_START_PERCENT: u64 = 80;
+const THROTTLE_MAX_PERCENT: u64 = 98;
 
 /// The lowest throttle time, in nanoseconds per KiB, which corresponds to 4 GB/s. It doubles
 /// `THROTTLE_DOUBLINGS` times, in equal steps between the two throttle percentages, down to a rate of 4 MB/s.
 /// Each producer may always write at that rate, even while the device is stalled.
-const KIB_NANOS_MIN: u64 = 250;
-const DOUBLINGS: u64 = 10;
+const NANOS_PER_KIB_MIN: u64 = 250;
+const THROTTLE_DOUBLINGS: u64 = 10;
 
 /// The worker that starts writeback of appended log data, and computes how long to throttle producers. See the
 /// [module](self).
 pub struct Writeback {
-    memory: Box<Gauge>,
-    ranges: Mutex<VecDeque<Range>>,
-    bell: Bell,
+    gauge: Box<DirtyMemoryGauge>,
+    ranges: Mutex<VecDeque<DirtyRange>>,
+    notifier: WorkerNotifier,
     /// The total number of bytes that all logs have appended.
-    appended: AtomicU64,
+    appended_bytes: AtomicU64,
     /// The current throttle time in nanoseconds per KiB produced. 0 while the device keeps up.
-    kib_nanos: AtomicU64,
+    nanos_per_kib: AtomicU64,
 }
 
 /// A function that returns the current amount of dirty memory, or `None` if it is unknown.
-type Gauge = dyn Fn() -> Option<DirtyMemory> + Send + Sync;
+type DirtyMemoryGauge = dyn Fn() -> Option<DirtyMemory> + Send + Sync;
 
 /// A range of a file that was appended and has not been submitted for writeback.
-struct Range {
+struct DirtyRange {
     /// The file that contains the range. If it has been closed, its writeback is left to the kernel.
     file: Weak<dyn DiskFile>,
     from: u64,
@@ -87,42 +87,42 @@ impl Writeback {
         Self::with_gauge(Box::new(move || disk.dirty_memory()))
     }
 
-    fn with_gauge(memory: Box<Gauge>) -> Arc<Self> {
+    fn with_gauge(gauge: Box<DirtyMemoryGauge>) -> Arc<Self> {
         Arc::new(Self {
-            memory,
+            gauge,
             ranges: Mutex::default(),
-            bell: Bell::new(),
-            appended: AtomicU64::new(0),
-            kib_nanos: AtomicU64::new(0),
+            notifier: WorkerNotifier::new(),
+            appended_bytes: AtomicU64::new(0),
+            nanos_per_kib: AtomicU64::new(0),
         })
     }
 
     /// Returns the notifier that wakes the writeback worker.
-    pub(crate) const fn bell(&self) -> &Bell {
-        &self.bell
+    pub(crate) const fn notifier(&self) -> &WorkerNotifier {
+        &self.notifier
     }
 
     /// Counts the bytes that a log has appended, and wakes the worker after every `POLL_BYTES`.
-    pub fn appended(&self, bytes: u64) {
-        let before = self.appended.fetch_add(bytes, Relaxed);
-        if before / LOOK_BYTES != (before + bytes) / LOOK_BYTES {
-            self.bell.ring();
+    pub fn record_append(&self, bytes: u64) {
+        let before = self.appended_bytes.fetch_add(bytes, Relaxed);
+        if before / POLL_BYTES != (before + bytes) / POLL_BYTES {
+            self.notifier.notify();
         }
     }
 
     /// Queues a dirty file range, which the worker writes back if dirty memory gets high.
-    pub(crate) fn offer(&self, file: &Arc<dyn DiskFile>, from: u64, len: u64) {
+    pub(crate) fn enqueue_range(&self, file: &Arc<dyn DiskFile>, from: u64, len: u64) {
         let mut ranges = self.ranges();
         if ranges.len() >= RANGES_MAX {
             ranges.pop_front();
         }
-        ranges.push_back(Range { file: Arc::downgrade(file), from, len });
+        ranges.push_back(DirtyRange { file: Arc::downgrade(file), from, len });
     }
 
     /// Returns the minimum time that producing `bytes` must currently take. A faster producer must be
     /// throttled. Zero while the device keeps up.
-    pub(crate) fn worth(&self, bytes: u64) -> Duration {
-        match self.kib_nanos.load(Relaxed) {
+    pub(crate) fn throttle_time(&self, bytes: u64) -> Duration {
+        match self.nanos_per_kib.load(Relaxed) {
             0 => Duration::ZERO,
             nanos => Duration::from_nanos(nanos.saturating_mul(bytes) >> 10),
         }
@@ -130,47 +130,48 @@ impl Writeback {
 
     /// Returns whether the device already has at least `QUEUE_BYTES_MAX` bytes queued for writing.
     pub(crate) fn is_queue_full(&self) -> bool {
-        (self.memory)().is_some_and(|memory| memory.bytes_queued >= QUEUE_BYTES_MAX)
+        (self.gauge)().is_some_and(|memory| memory.bytes_queued >= QUEUE_BYTES_MAX)
     }
 
     /// Reads the amount of dirty memory and updates the throttle time. Returns the reading if it is high enough
     /// to start writeback.
-    fn look(&self) -> Option<DirtyMemory> {
-        let memory = (self.memory)();
+    fn poll_dirty_memory(&self) -> Option<DirtyMemory> {
+        let memory = (self.gauge)();
         // Stop throttling if the amount of dirty memory is no longer known.
-        self.kib_nanos.store(memory.as_ref().map_or(0, kib_nanos), Relaxed);
-        memory.filter(|memory| memory.bytes >= memory.bytes_max / 100 * WRITES_FROM)
+        self.nanos_per_kib.store(memory.as_ref().map_or(0, nanos_per_kib), Relaxed);
+        memory.filter(|memory| memory.bytes >= memory.bytes_max / 100 * WRITEBACK_START_PERCENT)
     }
 
-    fn ranges(&self) -> MutexGuard<'_, VecDeque<Range>> {
+    fn ranges(&self) -> MutexGuard<'_, VecDeque<DirtyRange>> {
         self.ranges.lock()
     }
 }
 
 impl Worker for Writeback {
-    fn turn(&self) -> Option<Duration> {
-        while let Some(memory) = self.look() {
+    fn run_once(&self) -> Option<Duration> {
+        while let Some(memory) = self.poll_dirty_memory() {
             if memory.bytes_queued >= QUEUE_BYTES_MAX {
                 return Some(QUEUE_INTERVAL);
             }
-            let Some(Range { file, from, len }) = self.ranges().pop_front() else { break };
+            let Some(DirtyRange { file, from, len }) = self.ranges().pop_front() else { break };
             if let Some(file) = file.upgrade() {
                 // Blocks while the device's queue is full.
                 file.start_writeback(from, len);
             }
         }
-        (self.kib_nanos.load(Relaxed) > 0).then_some(LOOK_INTERVAL)
+        (self.nanos_per_kib.load(Relaxed) > 0).then_some(POLL_INTERVAL)
     }
 }
 
 /// Computes the throttle time, in nanoseconds per KiB produced, for the given amount of dirty memory.
-fn kib_nanos(memory: &DirtyMemory) -> u64 {
-    let (from, until) = (memory.bytes_max / 100 * PAUSES_FROM, memory.bytes_max / 100 * PAUSES_UNTIL);
+fn nanos_per_kib(memory: &DirtyMemory) -> u64 {
+    let (from, until) =
+        (memory.bytes_max / 100 * THROTTLE_START_PERCENT, memory.bytes_max / 100 * THROTTLE_MAX_PERCENT);
     if memory.bytes <= from {
         return 0;
     }
-    let steps = (memory.bytes - from).saturating_mul(DOUBLINGS) / (until - from).max(1);
-    KIB_NANOS_MIN << steps.min(DOUBLINGS)
+    let steps = (memory.bytes - from).saturating_mul(THROTTLE_DOUBLINGS) / (until - from).max(1);
+    NANOS_PER_KIB_MIN << steps.min(THROTTLE_DOUBLINGS)
 }
 
 #[cfg(test)]
@@ -181,9 +182,9 @@ mod tests {
 
     /// A mock file whose `start_writeback` subtracts the range's length from a shared count of dirty bytes.
     #[derive(Debug)]
-    struct Cleaned(Arc<AtomicU64>);
+    struct MockFile(Arc<AtomicU64>);
 
-    impl DiskFile for Cleaned {
+    impl DiskFile for MockFile {
         fn append(&self, _position: u64, _parts: &[IoSlice<'_>]) -> Submitted<()> {
             Submitted::Done(Ok(()))
         }
@@ -210,41 +211,45 @@ mod tests {
     }
 
     #[test]
-    fn the_device_writes_before_the_kernel_would_and_no_more_than_is_needed() {
+    fn writeback_starts_before_the_kernel_threshold_and_writes_only_what_is_needed() {
         let dirty = Arc::new(AtomicU64::new(650));
-        let seen = dirty.clone();
+        let gauge_dirty = dirty.clone();
         let queued = Arc::new(AtomicU64::new(0));
-        let queue = queued.clone();
+        let gauge_queued = queued.clone();
         let memory = move || {
-            let (bytes, bytes_queued) = (seen.load(Relaxed), queue.load(Relaxed));
+            let (bytes, bytes_queued) = (gauge_dirty.load(Relaxed), gauge_queued.load(Relaxed));
             Some(DirtyMemory { bytes, bytes_max: 1000, bytes_queued })
         };
         let writeback = Writeback::with_gauge(Box::new(memory));
-        let file: Arc<dyn DiskFile> = Arc::new(Cleaned(dirty.clone()));
-        let closed: Arc<dyn DiskFile> = Arc::new(Cleaned(dirty.clone()));
-        writeback.offer(&closed, 0, 60);
+        let file: Arc<dyn DiskFile> = Arc::new(MockFile(dirty.clone()));
+        let closed: Arc<dyn DiskFile> = Arc::new(MockFile(dirty.clone()));
+        writeback.enqueue_range(&closed, 0, 60);
         drop(closed);
-        (0..9).for_each(|at| writeback.offer(&file, at * 60, 60));
-        assert_eq!((writeback.turn(), dirty.load(Relaxed)), (None, 650), "dirty memory is below the threshold");
+        (0..9).for_each(|index| writeback.enqueue_range(&file, index * 60, 60));
+        assert_eq!(
+            (writeback.run_once(), dirty.load(Relaxed)),
+            (None, 650),
+            "dirty memory is below the threshold"
+        );
         dirty.store(800, Relaxed);
         queued.store(QUEUE_BYTES_MAX, Relaxed);
         assert_eq!(
-            (writeback.turn(), dirty.load(Relaxed)),
+            (writeback.run_once(), dirty.load(Relaxed)),
             (Some(QUEUE_INTERVAL), 800),
             "the device is busy"
         );
         queued.store(0, Relaxed);
-        assert_eq!((writeback.turn(), dirty.load(Relaxed)), (None, 680));
-        assert_eq!(writeback.worth(1 << 20), Duration::ZERO);
+        assert_eq!((writeback.run_once(), dirty.load(Relaxed)), (None, 680));
+        assert_eq!(writeback.throttle_time(1 << 20), Duration::ZERO);
         dirty.store(2000, Relaxed);
-        assert_eq!((writeback.turn(), dirty.load(Relaxed)), (Some(LOOK_INTERVAL), 1580), "all ranges");
-        assert!(writeback.worth(1 << 20) > Duration::ZERO);
+        assert_eq!((writeback.run_once(), dirty.load(Relaxed)), (Some(POLL_INTERVAL), 1580), "all ranges");
+        assert!(writeback.throttle_time(1 << 20) > Duration::ZERO);
     }
 
     #[test]
-    fn producers_pause_before_the_kernel_makes_them_wait_and_longer_the_nearer_it_is() {
-        let kib = |bytes| kib_nanos(&DirtyMemory { bytes, bytes_max: 1000, bytes_queued: 0 });
-        assert_eq!((kib(0), kib(800), kib(801)), (0, 0, KIB_NANOS_MIN));
+    fn throttling_starts_below_the_kernel_threshold_and_grows_towards_it() {
+        let kib = |bytes| nanos_per_kib(&DirtyMemory { bytes, bytes_max: 1000, bytes_queued: 0 });
+        assert_eq!((kib(0), kib(800), kib(801)), (0, 0, NANOS_PER_KIB_MIN));
         assert!(kib(890) > 20 * kib(810));
         assert_eq!((kib(980), kib(2000)), (256_000, 256_000), "4 MB a second");
     }

@@ -9,7 +9,7 @@ use super::{Log, LogError};
 use crate::storage::disk::{OpenMode, read_exact_at};
 use highwater_core::batch::crc32c;
 use highwater_core::ids::{Offset, ProducerId};
-use highwater_core::replica::{Aborted, AbortedIndex};
+use highwater_core::replica::{AbortedIndex, AbortedTxn};
 use serde::{Deserialize, Serialize};
 
 /// The size of one `.txnindex` entry. The layout is Kafka's: a two-byte version (0), then the producer id,
@@ -19,7 +19,7 @@ const ENTRY_BYTES: usize = 34;
 /// The entry count and checksum of the valid prefix of one segment's `.txnindex` file. The partition's
 /// checkpoint stores them to verify the file at the next start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AbortedFile {
+pub struct TxnIndexChecksum {
     segment: Offset,
     entries: usize,
     marker_last: Offset,
@@ -29,31 +29,31 @@ pub struct AbortedFile {
 impl Log {
     /// Writes the `.txnindex` files whose entries have changed. Returns the checksums of all files, for the
     /// partition's checkpoint.
-    pub(crate) fn save_aborted(&mut self, index: &AbortedIndex) -> Result<Vec<AbortedFile>, LogError> {
+    pub(crate) fn save_aborted(&mut self, index: &AbortedIndex) -> Result<Vec<TxnIndexChecksum>, LogError> {
         let mut files = Vec::new();
-        for at in 0..self.segments.len() {
-            let segment = &self.segments[at];
-            let entries = index.marked_within(segment.base, segment.end);
+        for segment_index in 0..self.segments.len() {
+            let segment = &self.segments[segment_index];
+            let entries = index.with_marker_in(segment.base, segment.end);
             let Some(marker_last) = entries.last().map(|entry| entry.last_offset) else { continue };
             let file = match segment
                 .aborted
                 .filter(|file| (file.entries, file.marker_last) == (entries.len(), marker_last))
             {
                 Some(file) => file,
-                None => AbortedFile {
+                None => TxnIndexChecksum {
                     segment: segment.base,
                     entries: entries.len(),
                     marker_last,
                     crc: self.write_aborted(segment.base, entries)?,
                 },
             };
-            self.segments[at].aborted = Some(file);
+            self.segments[segment_index].aborted = Some(file);
             files.push(file);
         }
         Ok(files)
     }
 
-    fn write_aborted(&self, segment: Offset, entries: &[Aborted]) -> Result<u32, LogError> {
+    fn write_aborted(&self, segment: Offset, entries: &[AbortedTxn]) -> Result<u32, LogError> {
         self.check_writable()?;
         let mut bytes = Vec::with_capacity(entries.len() * ENTRY_BYTES);
         for entry in entries {
@@ -70,26 +70,28 @@ impl Log {
 
     /// Loads the `.txnindex` files that [`Log::save_aborted`] wrote. Returns `None` if any file is missing or
     /// does not match its checksum.
-    pub(crate) fn load_aborted(&mut self, files: &[AbortedFile]) -> Option<AbortedIndex> {
+    pub(crate) fn load_aborted(&mut self, files: &[TxnIndexChecksum]) -> Option<AbortedIndex> {
         let mut entries = Vec::new();
         for expected in files.iter().filter(|file| file.marker_last >= self.log_start) {
-            let at = self.segments.binary_search_by_key(&expected.segment, |segment| segment.base).ok()?;
+            let segment_index =
+                self.segments.binary_search_by_key(&expected.segment, |segment| segment.base).ok()?;
             let path = self.dir.join(file_name(expected.segment, ABORTED_EXTENSION));
             let file = self.context.disk.open(&path, OpenMode::Read).ok()?;
-            let there = file.len().ok()?;
+            let file_len = file.len().ok()?;
             let mut bytes =
-                vec![0; expected.entries.checked_mul(ENTRY_BYTES).filter(|len| *len as u64 <= there)?];
+                vec![0; expected.entries.checked_mul(ENTRY_BYTES).filter(|len| *len as u64 <= file_len)?];
             read_exact_at(&*file, &mut bytes, 0).ok()?;
-            self.segments[at].aborted = Some((crc32c(&bytes) == expected.crc).then_some(*expected)?);
+            self.segments[segment_index].aborted =
+                Some((crc32c(&bytes) == expected.crc).then_some(*expected)?);
             entries.extend(bytes.as_chunks().0.iter().map(decode));
         }
         Some(entries.into())
     }
 }
 
-fn decode(entry: &[u8; ENTRY_BYTES]) -> Aborted {
-    let field = |at: usize| i64::from_be_bytes(entry[2..].as_chunks().0[at]);
-    Aborted {
+fn decode(entry: &[u8; ENTRY_BYTES]) -> AbortedTxn {
+    let field = |field_index: usize| i64::from_be_bytes(entry[2..].as_chunks().0[field_index]);
+    AbortedTxn {
         producer_id: ProducerId(field(0)),
         first_offset: Offset(field(1)),
         last_offset: Offset(field(2)),

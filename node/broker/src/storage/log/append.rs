@@ -1,6 +1,6 @@
 //! Appends record batches to a log, and combines consecutive batches into one write.
 
-use super::scan::Located;
+use super::scan::LocatedBatch;
 use super::{Log, LogError};
 use crate::storage::disk::{OpId, Submitted};
 use highwater_core::batch::{BatchHeader, StampedBatch};
@@ -10,11 +10,11 @@ use std::io::{self, IoSlice};
 
 /// The number of most recent batches whose file positions are cached, so that consumers at the tail never read
 /// the index.
-const RECENT_MAX: usize = 32;
+const RECENT_BATCHES_MAX: usize = 32;
 
 /// The result of a successful append to a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Appended {
+pub struct AppendInfo {
     /// The offset of the first appended record.
     pub base_offset: Offset,
     /// The log end offset after the append.
@@ -28,7 +28,7 @@ pub struct Appended {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PendingAppend {
     pub(super) id: OpId,
-    pub(super) appended: Appended,
+    pub(super) appended: AppendInfo,
     /// The byte position of the append's first batch in the active segment.
     position: u64,
     submitted_at: Timestamp,
@@ -43,7 +43,7 @@ pub(super) struct NewBatch<'a> {
 }
 
 impl<'a> NewBatch<'a> {
-    fn of(batch: &'a StampedBatch) -> Self {
+    fn from_stamped(batch: &'a StampedBatch) -> Self {
         Self { header: &batch.header, head: batch.head(), rest: batch.rest() }
     }
 
@@ -54,7 +54,7 @@ impl<'a> NewBatch<'a> {
 
 /// Returns whether the batch may be appended to a log that ends at `end` in leader epoch `epoch`: neither its
 /// offsets nor its epoch may go backwards.
-fn continues(header: &BatchHeader, end: Offset, epoch: LeaderEpoch) -> bool {
+fn can_follow(header: &BatchHeader, end: Offset, epoch: LeaderEpoch) -> bool {
     header.base_offset >= end && header.leader_epoch >= epoch && header.last_offset_delta >= 0
 }
 
@@ -71,9 +71,9 @@ impl Log {
         head: &[u8],
         rest: &[u8],
         now: Timestamp,
-    ) -> Submitted<Appended, LogError> {
+    ) -> Submitted<AppendInfo, LogError> {
         assert_eq!(head.len() + rest.len(), header.size_bytes(), "head and rest are the batch of the header");
-        self.append_leading(&[NewBatch { header, head, rest }], now).1
+        self.append_prefix(&[NewBatch { header, head, rest }], now).1
     }
 
     /// Like [`Log::append`], but writes the first batch together with all following batches that fit into the
@@ -82,38 +82,38 @@ impl Log {
         &mut self,
         batches: &[StampedBatch],
         now: Timestamp,
-    ) -> (usize, Submitted<Appended, LogError>) {
+    ) -> (usize, Submitted<AppendInfo, LogError>) {
         match batches {
-            [only] => self.append_leading(&[NewBatch::of(only)], now),
-            _ => self.append_leading(&Vec::from_iter(batches.iter().map(NewBatch::of)), now),
+            [only] => self.append_prefix(&[NewBatch::from_stamped(only)], now),
+            _ => self.append_prefix(&Vec::from_iter(batches.iter().map(NewBatch::from_stamped)), now),
         }
     }
 
-    fn append_leading(
+    fn append_prefix(
         &mut self,
         batches: &[NewBatch<'_>],
         now: Timestamp,
-    ) -> (usize, Submitted<Appended, LogError>) {
+    ) -> (usize, Submitted<AppendInfo, LogError>) {
         assert!(self.pending.is_none(), "one append at a time: the shell queues while one is pending");
-        let has_rolled = match self.make_room(batches[0].header, now) {
+        let has_rolled = match self.validate_and_roll(batches[0].header, now) {
             Ok(has_rolled) => has_rolled,
             Err(error) => return (1, Submitted::Done(Err(error))),
         };
         let in_order = batches.windows(2).take_while(|pair| {
-            let before = pair[0].header;
-            continues(pair[1].header, before.next_offset(), before.leader_epoch)
+            let previous = pair[0].header;
+            can_follow(pair[1].header, previous.next_offset(), previous.leader_epoch)
         });
         let batches = &batches[..=in_order.count()];
-        let batches = &batches[..self.active().fitting(batches, &self.config, now)];
+        let batches = &batches[..self.active().count_fitting(batches, &self.config, now)];
         (batches.len(), self.write(batches, has_rolled, now))
     }
 
     /// Checks that the batch may be appended next, and rolls a new segment if the batch needs one. Returns
     /// whether it rolled.
-    fn make_room(&mut self, header: &BatchHeader, now: Timestamp) -> Result<bool, LogError> {
+    fn validate_and_roll(&mut self, header: &BatchHeader, now: Timestamp) -> Result<bool, LogError> {
         self.check_writable()?;
         let end = self.end();
-        if !continues(header, end, self.epoch) {
+        if !can_follow(header, end, self.epoch) {
             let (base_offset, epoch) = (header.base_offset, header.leader_epoch);
             return Err(LogError::OutOfOrder { base_offset, epoch, end, epoch_last: self.epoch });
         }
@@ -122,8 +122,8 @@ impl Log {
         }
         // A segment starts where the previous one ends. A gap remains only after a jump in offsets that is too
         // large for one segment.
-        let is_leap = header.last_offset().0 - end.0 > i64::from(i32::MAX);
-        self.roll_to(if is_leap { header.base_offset } else { end }, now)?;
+        let is_offset_jump = header.last_offset().0 - end.0 > i64::from(i32::MAX);
+        self.roll_to(if is_offset_jump { header.base_offset } else { end }, now)?;
         Ok(true)
     }
 
@@ -132,24 +132,24 @@ impl Log {
         batches: &[NewBatch<'_>],
         has_rolled: bool,
         now: Timestamp,
-    ) -> Submitted<Appended, LogError> {
+    ) -> Submitted<AppendInfo, LogError> {
         let active = self.segments.last_mut().expect("a log has at least one segment");
         let position = active.size;
         let written = active.append(batches, &self.config, &self.context.writeback);
-        let owed = match self.poison_on_error(written) {
-            Ok(owed) => owed,
+        let pending_op = match self.poison_on_error(written) {
+            Ok(pending_op) => pending_op,
             Err(error) => return Submitted::Done(Err(error)),
         };
         let mut next_position = position;
         for NewBatch { header, .. } in batches {
-            let located = Located { position: next_position, header: **header };
+            let located = LocatedBatch { position: next_position, header: **header };
             next_position = located.end();
             self.epoch = header.leader_epoch;
-            self.remember(located);
+            self.cache_recent_batch(located);
         }
-        let appended = Appended { base_offset: batches[0].header.base_offset, end: self.end(), has_rolled };
-        let Some(id) = owed else {
-            self.note_end(position, now);
+        let appended = AppendInfo { base_offset: batches[0].header.base_offset, end: self.end(), has_rolled };
+        let Some(id) = pending_op else {
+            self.record_log_end(position, now);
             return Submitted::Done(Ok(appended));
         };
         self.pending = Some(PendingAppend { id, appended, position, submitted_at: now });
@@ -159,39 +159,43 @@ impl Log {
     /// Records the log end offset in the `log-ends` file after a successful append at `position`, subject to a
     /// rate limit. A segment's first append is always recorded, so that recovery detects any missing segment
     /// file.
-    fn note_end(&self, position: u64, now: Timestamp) {
-        if !self.is_deleted && (position == 0 || self.points.ends.take_turn(now)) {
-            self.points.ends.note(self.tp, self.end());
+    fn record_log_end(&self, position: u64, now: Timestamp) {
+        if !self.is_deleted && (position == 0 || self.recovery_points.log_ends.try_acquire_permit(now)) {
+            self.recovery_points.log_ends.record(self.tp, self.end());
         }
     }
 
     /// Completes the pending append with the disk's result. On an error, removes the append's batches and
     /// poisons the log.
-    pub(crate) fn complete(&mut self, id: OpId, result: io::Result<()>) -> Result<Appended, LogError> {
+    pub(crate) fn complete_append(
+        &mut self,
+        id: OpId,
+        result: io::Result<()>,
+    ) -> Result<AppendInfo, LogError> {
         let pending = self.pending.take().expect("only a pending append can complete");
         assert_eq!(pending.id, id, "the completion belongs to the pending append");
         if result.is_err() {
-            self.recent.clear();
-            self.active_mut().withdraw(pending.position, pending.appended.base_offset);
+            self.recent_batches.clear();
+            self.active_mut().roll_back_append(pending.position, pending.appended.base_offset);
         }
         let written = result.map_err(LogError::io("append to", &self.active().file.path()));
         self.poison_on_error(written)?;
-        self.note_end(pending.position, pending.submitted_at);
+        self.record_log_end(pending.position, pending.submitted_at);
         Ok(pending.appended)
     }
 
     /// Releases the disk space that a busy log preallocates. Called when nothing has been appended for a while.
-    pub fn note_quiet(&mut self) -> Result<(), LogError> {
+    pub fn mark_idle(&mut self) -> Result<(), LogError> {
         if self.is_deleted || self.pending.is_some() {
             return Ok(());
         }
-        self.segments.last_mut().expect("a log has at least one segment").note_quiet(&self.config)
+        self.segments.last_mut().expect("a log has at least one segment").on_idle(&self.config)
     }
 
-    fn remember(&mut self, batch: Located) {
-        if self.recent.len() == RECENT_MAX {
-            self.recent.pop_front();
+    fn cache_recent_batch(&mut self, batch: LocatedBatch) {
+        if self.recent_batches.len() == RECENT_BATCHES_MAX {
+            self.recent_batches.pop_front();
         }
-        self.recent.push_back(batch);
+        self.recent_batches.push_back(batch);
     }
 }

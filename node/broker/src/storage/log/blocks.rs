@@ -15,7 +15,7 @@ use std::io;
 use std::path::Path;
 
 /// The segment size below which no space is preallocated, because most partitions stay small.
-const RESERVING_BYTES_MIN: u64 = 64 << 10;
+const PREALLOCATION_THRESHOLD_BYTES: u64 = 64 << 10;
 
 /// The number of bytes that a segment must grow without an idle period to count as busy. A busy log
 /// preallocates `BUSY_STEP_BYTES` at a time.
@@ -28,75 +28,84 @@ const WRITEBACK_BYTES: u64 = 8 << 20;
 
 /// The maximum space that a file system may allocate beyond a file's length without any preallocation, for
 /// block maps and large blocks.
-const UNRESERVED_BYTES_MAX: u64 = 64 << 10;
+const ALLOCATION_OVERHEAD_BYTES_MAX: u64 = 64 << 10;
 
 /// The preallocation and writeback state of one segment file.
 #[derive(Debug)]
-pub(super) struct Blocks {
+pub(super) struct SegmentAllocation {
     /// The file position up to which blocks are preallocated. 0 if none are.
-    reserved: u64,
+    reserved_end: u64,
     /// Whether preallocation failed because it is unsupported or the disk is full. It is then not attempted
     /// again for this segment.
-    is_refused: bool,
+    has_preallocation_failed: bool,
     /// The file position up to which the data has been queued for writeback.
     written_back: u64,
     /// The file's size when its log was last idle.
-    quiet_size: u64,
+    idle_size: u64,
 }
 
-impl Blocks {
+impl SegmentAllocation {
     /// Creates the state for a segment file that already contains `size` bytes.
     pub(super) const fn new(size: u64) -> Self {
-        Self { reserved: 0, is_refused: false, written_back: size, quiet_size: size }
+        Self { reserved_end: 0, has_preallocation_failed: false, written_back: size, idle_size: size }
     }
 
     /// Preallocates space, if the settings or the write rate call for it, before `append_bytes` are appended to
     /// a file of `size` bytes.
-    pub(super) fn before_append(&mut self, file: &dyn DiskFile, size: u64, more: u64, config: &LogConfig) {
+    pub(super) fn before_append(
+        &mut self,
+        file: &dyn DiskFile,
+        size: u64,
+        append_bytes: u64,
+        config: &LogConfig,
+    ) {
         let (spare, step_max) = (u64::from(config.spare_bytes), u64::from(config.preallocate_bytes));
         if spare > 0 {
-            return self.keep_spare(file, size + more, spare);
+            return self.ensure_spare(file, size + append_bytes, spare);
         }
-        let is_busy = size.saturating_sub(self.quiet_size) >= BUSY_BYTES_MIN;
+        let is_busy = size.saturating_sub(self.idle_size) >= BUSY_BYTES_MIN;
         let step_max = if is_busy { step_max.max(BUSY_STEP_BYTES) } else { step_max };
         if step_max == 0 {
             // The setting may just have been switched off. If releasing the blocks fails, the next start
             // releases them.
-            let _ = self.give_back(file, size);
+            let _ = self.release_reserved(file, size);
             return;
         }
-        if size < RESERVING_BYTES_MIN || size + more <= self.reserved || self.is_refused {
+        if size < PREALLOCATION_THRESHOLD_BYTES
+            || size + append_bytes <= self.reserved_end
+            || self.has_preallocation_failed
+        {
             return;
         }
-        let from = self.reserved.max(size);
-        let until = (size + more + size.min(step_max)).min(u64::from(config.segment_bytes));
+        let from = self.reserved_end.max(size);
+        let until = (size + append_bytes + size.min(step_max)).min(u64::from(config.segment_bytes));
         if until <= from {
             return;
         }
         match file.preallocate(from, until - from) {
-            Ok(()) => self.reserved = until,
+            Ok(()) => self.reserved_end = until,
             Err(_) => {
                 // The call may have reserved part of the range before the device filled up.
-                (self.is_refused, self.reserved) = (true, until);
-                let _ = self.give_back(file, size);
+                (self.has_preallocation_failed, self.reserved_end) = (true, until);
+                let _ = self.release_reserved(file, size);
             }
         }
     }
 
     /// Preallocates `spare` bytes after `end` once less than half of that remains reserved. If the disk is
     /// full, the existing reservation stays and the next append retries.
-    fn keep_spare(&mut self, file: &dyn DiskFile, end: u64, spare: u64) {
-        if self.reserved < end + spare / 2 && !self.is_refused {
+    fn ensure_spare(&mut self, file: &dyn DiskFile, end: u64, spare: u64) {
+        if self.reserved_end < end + spare / 2 && !self.has_preallocation_failed {
             match file.preallocate(end, spare) {
-                Ok(()) => self.reserved = end + spare,
-                Err(error) => self.is_refused = !is_full(&error),
+                Ok(()) => self.reserved_end = end + spare,
+                Err(error) => self.has_preallocation_failed = !is_full(&error),
             }
         }
     }
 
     /// Returns the position and length of the next range to write back, given that the file now has `size`
     /// bytes. Returns `None` until at least `WRITEBACK_BYTES` have accumulated.
-    pub(super) fn due(&mut self, size: u64) -> Option<(u64, u64)> {
+    pub(super) fn take_writeback_range(&mut self, size: u64) -> Option<(u64, u64)> {
         let (from, len) = (self.written_back, size - self.written_back);
         (len >= WRITEBACK_BYTES).then(|| {
             self.written_back = size;
@@ -105,37 +114,37 @@ impl Blocks {
     }
 
     /// Records that the file was truncated to `size`, which frees every block after that position.
-    pub(super) const fn cut(&mut self, size: u64) {
-        self.reserved = 0;
+    pub(super) const fn on_truncated(&mut self, size: u64) {
+        self.reserved_end = 0;
         if self.written_back > size {
             self.written_back = size;
         }
     }
 
     /// Releases the preallocated space after `size`, which must be the file's length.
-    pub(super) fn give_back(&mut self, file: &dyn DiskFile, size: u64) -> io::Result<()> {
-        if std::mem::take(&mut self.reserved) > size { file.truncate(size) } else { Ok(()) }
+    pub(super) fn release_reserved(&mut self, file: &dyn DiskFile, size: u64) -> io::Result<()> {
+        if std::mem::take(&mut self.reserved_end) > size { file.truncate(size) } else { Ok(()) }
     }
 
     /// Records that the log is idle at a file size of `size`, so that it no longer counts as busy.
-    pub(super) const fn note_quiet(&mut self, size: u64) {
-        self.quiet_size = size;
+    pub(super) const fn mark_idle(&mut self, size: u64) {
+        self.idle_size = size;
     }
 
     /// Returns whether the file may have preallocated blocks.
-    pub(super) const fn are_reserved(&self) -> bool {
-        self.reserved > 0
+    pub(super) const fn has_reservation(&self) -> bool {
+        self.reserved_end > 0
     }
 }
 
 /// Returns whether `file` has leftover preallocated space: it occupies more than its length, `spare_bytes` and
 /// normal file system overhead together.
-pub(super) const fn is_reserved_beyond(file: &DirEntry, spare_bytes: u32) -> bool {
-    file.allocated > file.len.saturating_add(spare_bytes as u64 + UNRESERVED_BYTES_MAX)
+pub(super) const fn has_excess_allocation(file: &DirEntry, spare_bytes: u32) -> bool {
+    file.allocated > file.len.saturating_add(spare_bytes as u64 + ALLOCATION_OVERHEAD_BYTES_MAX)
 }
 
 /// Releases leftover preallocated space after the end of a file of `len` bytes. Logs a warning on failure.
-pub(super) fn give_back_left(disk: &dyn Disk, path: &Path, len: u64) {
+pub(super) fn release_leftover_reservation(disk: &dyn Disk, path: &Path, len: u64) {
     if let Err(error) = disk.open(path, OpenMode::Write).and_then(|file| file.truncate(len)) {
         tracing::warn!(path = %path.display(), %error, "failed to release preallocated disk space of a log");
     }

@@ -31,11 +31,11 @@ const HEADER_BYTES: usize = 13;
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
 /// The placeholder that a rebuilt recovery points file stores instead of a page cache id.
-const REBUILT: &str = "rebuilt";
+const REBUILT_PAGE_CACHE_ID: &str = "rebuilt";
 
 /// A byte position in a log: a segment, and a position in that segment's file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct RecoveryPlace {
+pub struct RecoveryPosition {
     /// The base offset of the segment.
     pub segment: Offset,
     /// The byte position in the segment's file.
@@ -52,7 +52,7 @@ pub struct RecoveryPoint {
     pub flushed: Offset,
     /// The file position up to which the log is durable. It is stored in addition to `flushed` because batch
     /// checksums do not cover offsets, so an offset on disk may be corrupt undetected.
-    pub place: RecoveryPlace,
+    pub position: RecoveryPosition,
     /// The offset below which the log has been compacted, if the topic's cleanup policy includes compaction.
     pub cleaned: Offset,
 }
@@ -64,7 +64,7 @@ pub struct LastRun {
     pub was_clean: bool,
     /// Whether the page cache that the previous process wrote to still exists: the machine did not reboot, the
     /// volume stayed mounted, and this directory is not a copy. Also set if the recovery points were rebuilt.
-    pub is_page_cache_kept: bool,
+    pub is_page_cache_intact: bool,
     /// The broker epoch under which the directory's data was written, or `None` if some of that data may have
     /// been lost (KIP-966).
     pub broker_epoch: Option<BrokerEpoch>,
@@ -75,7 +75,7 @@ pub struct LastRun {
 
 /// The decoded content of the recovery points file.
 #[derive(Debug, Default, Serialize, Deserialize)]
-struct Content {
+struct RecoveryPointsFile {
     is_clean: bool,
     page_cache_id: String,
     points: SortedMap<TopicPartition, RecoveryPoint>,
@@ -91,19 +91,19 @@ pub struct RecoveryPoints {
     path: PathBuf,
     /// The id of the page cache that this process writes to.
     page_cache_id: String,
-    content: Mutex<Content>,
+    content: Mutex<RecoveryPointsFile>,
     /// The flushed offset of each log as last written to the file. The lock is held during a write, so that
     /// older content never replaces newer content.
-    written: Mutex<SortedMap<TopicPartition, Offset>>,
+    persisted_flushed: Mutex<SortedMap<TopicPartition, Offset>>,
     /// The end offsets that the logs are known to have reached, which may be after their recovery points.
-    pub(super) ends: LogEnds,
+    pub(super) log_ends: LogEnds,
 }
 
 impl RecoveryPoints {
     /// Writes the initial recovery points file of a new data directory.
     pub(super) fn create(disk: Arc<dyn Disk>, dir: &Path) -> Result<(), LogError> {
         let path = dir.join(RECOVERY_POINTS_FILE);
-        let bytes = encode(&Content { is_clean: true, ..Content::default() });
+        let bytes = encode(&RecoveryPointsFile { is_clean: true, ..RecoveryPointsFile::default() });
         replace_file(&*disk, &path, &bytes).map_err(LogError::io("write", &path))
     }
 
@@ -115,13 +115,17 @@ impl RecoveryPoints {
         points: SortedMap<TopicPartition, RecoveryPoint>,
     ) -> Result<(), LogError> {
         let path = dir.join(RECOVERY_POINTS_FILE);
-        let bytes = encode(&Content { page_cache_id: REBUILT.to_owned(), points, ..Content::default() });
+        let bytes = encode(&RecoveryPointsFile {
+            page_cache_id: REBUILT_PAGE_CACHE_ID.to_owned(),
+            points,
+            ..RecoveryPointsFile::default()
+        });
         replace_file(disk, &path, &bytes).map_err(LogError::io("write", &path))
     }
 
     /// Reads the previous version of the recovery points, which [`replace_file`] leaves in the `.new` file.
     /// Returns an empty map if that file is missing or damaged.
-    pub(super) fn previous(disk: &dyn Disk, dir: &Path) -> SortedMap<TopicPartition, RecoveryPoint> {
+    pub(super) fn read_previous(disk: &dyn Disk, dir: &Path) -> SortedMap<TopicPartition, RecoveryPoint> {
         let path = dir.join(RECOVERY_POINTS_FILE).with_extension("new");
         read_content(disk, &path).map(|content| content.points).unwrap_or_default()
     }
@@ -136,28 +140,29 @@ impl RecoveryPoints {
             .map_err(LogError::io("identify the page cache of", dir))?;
         let mut last_run = LastRun {
             was_clean: content.is_clean,
-            is_page_cache_kept: !page_cache_id.is_empty() && page_cache_id == content.page_cache_id,
+            is_page_cache_intact: !page_cache_id.is_empty() && page_cache_id == content.page_cache_id,
             broker_epoch: content.broker_epoch,
             known_epoch: content.broker_epoch,
         };
-        let was_killed = !last_run.was_clean && last_run.is_page_cache_kept;
-        let ends = LogEnds::open(&*disk, dir, was_killed);
+        let was_killed = !last_run.was_clean && last_run.is_page_cache_intact;
+        let log_ends = LogEnds::open(&*disk, dir, was_killed);
         // A rebuilt file gives no evidence of a power loss, so damage in a log is reported instead of truncated
         // as a torn tail.
-        last_run.is_page_cache_kept |= content.page_cache_id == REBUILT;
-        let is_complete = guard!(LostTailEndsLife, last_run.was_clean || last_run.is_page_cache_kept);
+        last_run.is_page_cache_intact |= content.page_cache_id == REBUILT_PAGE_CACHE_ID;
+        let is_complete = guard!(LostTailEndsLife, last_run.was_clean || last_run.is_page_cache_intact);
         if !is_complete {
             // Unflushed data may be lost, and that remains true however this process ends.
             (content.broker_epoch, last_run.broker_epoch) = (None, None);
         }
         let needs_recovery =
-            planted!(PageCacheAfterRecovery, false, !content.is_clean && !last_run.is_page_cache_kept);
+            planted!(PageCacheAfterRecovery, false, !content.is_clean && !last_run.is_page_cache_intact);
         content.is_clean = false;
         if !needs_recovery {
             content.page_cache_id.clone_from(&page_cache_id);
         }
         let content = Mutex::new(content);
-        let points = Self { disk, path, page_cache_id, content, written: Mutex::default(), ends };
+        let points =
+            Self { disk, path, page_cache_id, content, persisted_flushed: Mutex::default(), log_ends };
         points.write()?;
         Ok((Arc::new(points), last_run))
     }
@@ -175,13 +180,13 @@ impl RecoveryPoints {
     /// Records that every log has been opened and its torn tail truncated, so that later writes of the file
     /// store the current page cache id. This must not happen earlier: a crash during recovery leaves torn logs,
     /// which the next start must not mistake for corruption.
-    pub(crate) fn logs_are_recovered(&self) {
+    pub(crate) fn mark_logs_recovered(&self) {
         self.content.lock().page_cache_id.clone_from(&self.page_cache_id);
     }
 
     /// Persists the broker epoch under which this process writes from now on. The epoch is durable on return. A
     /// crash before that counts as an unclean shutdown.
-    pub(crate) fn remember_broker_epoch(&self, epoch: BrokerEpoch) -> Result<(), LogError> {
+    pub(crate) fn persist_broker_epoch(&self, epoch: BrokerEpoch) -> Result<(), LogError> {
         if self.content.lock().broker_epoch.replace(epoch) == Some(epoch) {
             return Ok(());
         }
@@ -200,39 +205,42 @@ impl RecoveryPoints {
     }
 
     /// Sets a log's recovery point in memory. [`RecoveryPoints::write`] persists it.
-    pub fn note(&self, tp: TopicPartition, point: RecoveryPoint) {
+    pub fn set(&self, tp: TopicPartition, point: RecoveryPoint) {
         self.content.lock().points.insert(tp, point);
     }
 
     /// Removes the recovery point and the recorded end offset of a deleted log.
-    pub fn forget(&self, tp: TopicPartition) {
+    pub fn remove(&self, tp: TopicPartition) {
         self.content.lock().points.remove(&tp);
-        self.ends.forget(tp);
+        self.log_ends.remove(tp);
     }
 
     /// Replaces the file with the recovery points in memory. The file is durable on return.
     pub fn write(&self) -> Result<(), LogError> {
-        self.write_locked(&mut self.written.lock())
+        self.write_locked(&mut self.persisted_flushed.lock())
     }
 
-    fn write_locked(&self, written: &mut SortedMap<TopicPartition, Offset>) -> Result<(), LogError> {
+    fn write_locked(
+        &self,
+        persisted_flushed: &mut SortedMap<TopicPartition, Offset>,
+    ) -> Result<(), LogError> {
         let (bytes, flushed) = {
             let content = self.content.lock();
             let flushed = content.points.iter().map(|(tp, point)| (*tp, point.flushed)).collect();
             (encode(&content), flushed)
         };
         replace_file(&*self.disk, &self.path, &bytes).map_err(LogError::io("write", &self.path))?;
-        *written = flushed;
+        *persisted_flushed = flushed;
         Ok(())
     }
 
     /// Writes the recovery points file, unless it already records that the log is flushed up to `end`.
     pub(super) fn ensure_flushed(&self, tp: TopicPartition, end: Offset) -> Result<(), LogError> {
-        let mut written = self.written.lock();
-        if written.get(&tp).is_some_and(|flushed| *flushed >= end) {
+        let mut persisted_flushed = self.persisted_flushed.lock();
+        if persisted_flushed.get(&tp).is_some_and(|flushed| *flushed >= end) {
             return Ok(());
         }
-        self.write_locked(&mut written)
+        self.write_locked(&mut persisted_flushed)
     }
 
     /// Writes the file with the clean-shutdown marker set. This is the last write of a process, after it has
@@ -252,7 +260,7 @@ impl RecoveryPoints {
             match content.points.get_mut(&tp) {
                 Some(point) if point.flushed > flushed || point.log_start > end => {
                     point.flushed = point.flushed.min(flushed);
-                    point.place = point.place.min(RecoveryPlace { segment: flushed, position: 0 });
+                    point.position = point.position.min(RecoveryPosition { segment: flushed, position: 0 });
                     point.log_start = point.log_start.min(end);
                     point.cleaned = point.cleaned.min(end);
                 }
@@ -263,7 +271,7 @@ impl RecoveryPoints {
     }
 }
 
-fn read_content(disk: &dyn Disk, path: &Path) -> Result<Content, LogError> {
+fn read_content(disk: &dyn Disk, path: &Path) -> Result<RecoveryPointsFile, LogError> {
     let bytes = match read_all(disk, path, FILE_BYTES_MAX) {
         Ok(bytes) => bytes,
         Err(e) if e.kind() == io::ErrorKind::NotFound => {
@@ -283,7 +291,7 @@ fn corrupt(path: &Path, cause: &str) -> LogError {
     })
 }
 
-fn encode(content: &Content) -> Vec<u8> {
+fn encode(content: &RecoveryPointsFile) -> Vec<u8> {
     let body = postcard::to_allocvec(content).expect("maps, numbers and strings always encode");
     let mut out = Vec::with_capacity(HEADER_BYTES + body.len());
     out.extend_from_slice(MAGIC);
@@ -293,7 +301,7 @@ fn encode(content: &Content) -> Vec<u8> {
     out
 }
 
-fn decode(bytes: &[u8]) -> Result<Content, &'static str> {
+fn decode(bytes: &[u8]) -> Result<RecoveryPointsFile, &'static str> {
     let Some((header, body)) = bytes.split_at_checked(HEADER_BYTES) else {
         return Err("the file is too short");
     };
@@ -323,24 +331,24 @@ mod tests {
         TopicPartition { topic_id: TopicId([n; 16]), partition: PartitionIndex(i32::from(n)) }
     }
 
-    fn point(at: i64) -> RecoveryPoint {
-        RecoveryPoint { flushed: Offset(at), ..RecoveryPoint::default() }
+    fn point(offset: i64) -> RecoveryPoint {
+        RecoveryPoint { flushed: Offset(offset), ..RecoveryPoint::default() }
     }
 
     #[test]
-    fn only_an_orderly_end_is_clean() {
+    fn only_an_orderly_shutdown_is_clean() {
         let dir = tempfile::tempdir().unwrap();
         let disk: Arc<dyn Disk> = Arc::new(RealDisk);
         let _lock = disk.lock(&dir.path().join(LOCK_FILE)).unwrap();
         RecoveryPoints::create(disk.clone(), dir.path()).unwrap();
         let (points, last) = RecoveryPoints::open(disk.clone(), dir.path()).unwrap();
         assert!(last.was_clean);
-        points.note(tp(1), point(10));
+        points.set(tp(1), point(10));
         points.write().unwrap();
 
         let (points, last) = RecoveryPoints::open(disk.clone(), dir.path()).unwrap();
         assert!(!last.was_clean, "the marker is cleared before any log is opened");
-        assert!(last.is_page_cache_kept);
+        assert!(last.is_page_cache_intact);
         assert_eq!(points.point(tp(1)), Some(point(10)));
         points.write_clean().unwrap();
 
@@ -351,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn a_life_is_remembered_until_something_may_be_lost() {
+    fn broker_epoch_is_retained_until_data_may_be_lost() {
         let dir = tempfile::tempdir().unwrap();
         let disk: Arc<dyn Disk> = Arc::new(RealDisk);
         let _lock = disk.lock(&dir.path().join(LOCK_FILE)).unwrap();
@@ -359,7 +367,7 @@ mod tests {
         let open = || RecoveryPoints::open(disk.clone(), dir.path()).unwrap();
         let (points, last) = open();
         assert_eq!(last.broker_epoch, None);
-        points.remember_broker_epoch(BrokerEpoch(7)).unwrap();
+        points.persist_broker_epoch(BrokerEpoch(7)).unwrap();
         let (points, last) = open();
         assert_eq!(last.broker_epoch, Some(BrokerEpoch(7)), "the process died, the machine did not");
         points.write_clean().unwrap();
@@ -374,7 +382,7 @@ mod tests {
 
     #[test]
     fn files_of_version_1_are_read() {
-        let mut old = encode(&Content { is_clean: true, ..Content::default() });
+        let mut old = encode(&RecoveryPointsFile { is_clean: true, ..RecoveryPointsFile::default() });
         assert_eq!(old.pop(), Some(0), "no broker epoch");
         old[8] = 1;
         let crc = crc32c(&old[HEADER_BYTES..]).to_be_bytes();
@@ -386,31 +394,31 @@ mod tests {
     fn a_lost_or_damaged_file_is_reported() {
         let dir = tempfile::tempdir().unwrap();
         let disk: Arc<dyn Disk> = Arc::new(RealDisk);
-        let gone = RecoveryPoints::open(disk.clone(), dir.path()).unwrap_err();
-        assert!(gone.to_string().contains("the file is gone"), "{gone}");
+        let missing = RecoveryPoints::open(disk.clone(), dir.path()).unwrap_err();
+        assert!(missing.to_string().contains("the file is gone"), "{missing}");
 
         RecoveryPoints::create(disk.clone(), dir.path()).unwrap();
         let (points, _) = RecoveryPoints::open(disk.clone(), dir.path()).unwrap();
-        points.note(tp(1), point(10));
+        points.set(tp(1), point(10));
         points.write().unwrap();
         let path = dir.path().join(RECOVERY_POINTS_FILE);
         let good = std::fs::read(&path).unwrap();
-        for at in 0..good.len() {
+        for index in 0..good.len() {
             let mut bad = good.clone();
-            bad[at] ^= 0x10;
-            assert!(decode(&bad).is_err(), "a flipped bit in byte {at} is not detected");
-            assert!(decode(&good[..at]).is_err(), "a file truncated at {at} is not detected");
+            bad[index] ^= 0x10;
+            assert!(decode(&bad).is_err(), "a flipped bit in byte {index} is not detected");
+            assert!(decode(&good[..index]).is_err(), "a file truncated at {index} is not detected");
         }
     }
 
     #[test]
-    fn a_point_is_lowered_on_the_device_before_a_cut() {
+    fn lowering_a_recovery_point_is_durable() {
         let dir = tempfile::tempdir().unwrap();
         let disk: Arc<dyn Disk> = Arc::new(RealDisk);
         RecoveryPoints::create(disk.clone(), dir.path()).unwrap();
         let (points, _) = RecoveryPoints::open(disk.clone(), dir.path()).unwrap();
-        points.note(tp(1), point(10));
-        points.note(tp(2), point(20));
+        points.set(tp(1), point(10));
+        points.set(tp(2), point(20));
         points.write().unwrap();
         points.lower(tp(2), Offset(15), Offset(17)).unwrap();
         let (points, _) = RecoveryPoints::open(disk, dir.path()).unwrap();

@@ -26,15 +26,15 @@
 use super::error::{Corruption, LogError};
 use super::file::SegmentFile;
 use super::flush::{FlushJob, FlushScope};
-use super::index::Index;
-use super::newest_keys::NewestKeys;
-use super::scan::{Batches, Checked};
+use super::index::SegmentIndex;
+use super::offset_map::OffsetMap;
+use super::scan::{BatchScanner, ScannedBatch};
 use super::segment::{
     CLEANED_EXTENSION, INDEX_EXTENSION, LOG_EXTENSION, LogContext, Segment, file_name, swap_name,
 };
-use super::{CleanedTransactions, Log, LogConfig};
+use super::{CleanerTransactionState, Log, LogConfig};
 use bytes::Bytes;
-use highwater_core::batch::{BatchHeader, Builder, Record, records};
+use highwater_core::batch::{BatchBuilder, BatchHeader, Record, records};
 use highwater_core::ids::{LeaderEpoch, Offset, TopicPartition};
 use highwater_core::replica::ProducerBatches;
 use highwater_core::sorted::SortedSet;
@@ -76,12 +76,12 @@ pub struct CleaningStats {
     /// The number of records that compaction removed.
     pub records_dropped: u64,
     /// The number of records that compaction examined and retained.
-    pub records_kept: u64,
+    pub records_retained: u64,
 }
 
 /// A snapshot of a sealed segment that a compaction pass reads, taken when the pass was planned.
 #[derive(Clone, Debug)]
-struct Source {
+struct SourceSegment {
     base: Offset,
     end: Offset,
     size: u64,
@@ -90,13 +90,13 @@ struct Source {
 
 /// A cleaned segment that is being written, with the consecutive source segments that it will replace.
 #[derive(Debug)]
-struct Copy {
-    sources: Vec<Source>,
+struct CleanedSegment {
+    sources: Vec<SourceSegment>,
     /// The index in `sources` of the segment that is being read.
-    source: usize,
-    batches: Option<Batches>,
+    source_index: usize,
+    batches: Option<BatchScanner>,
     file: Arc<SegmentFile>,
-    index: Index,
+    index: SegmentIndex,
     size: u64,
     buffer: Vec<u8>,
 }
@@ -104,13 +104,13 @@ struct Copy {
 /// One compaction pass over one log. It first builds an offset map from the dirty segments, and then copies the
 /// retained records into cleaned segments. See the [module](self).
 #[derive(Debug)]
-pub struct Cleaning {
+pub struct CleaningPass {
     tp: TopicPartition,
     dir: PathBuf,
     context: LogContext,
     config: LogConfig,
-    transactions: CleanedTransactions,
-    drops_tombstones: bool,
+    transactions: CleanerTransactionState,
+    should_drop_tombstones: bool,
     rules: CleaningRules,
     now: Timestamp,
     generation: u64,
@@ -118,49 +118,49 @@ pub struct Cleaning {
     is_flushed: bool,
     /// The dirty segments whose keys are not in the offset map yet, newest first. `map_reader` reads the last
     /// element.
-    unmapped: Vec<Source>,
-    mapping: Option<Batches>,
+    unmapped: Vec<SourceSegment>,
+    map_reader: Option<BatchScanner>,
     first_dirty: Offset,
-    newest: NewestKeys,
+    offset_map: OffsetMap,
     /// The offset below which the keys of all dirty records are in the offset map.
     map_end: Offset,
-    all: Vec<Source>,
+    cleanable: Vec<SourceSegment>,
     is_mapped: bool,
     /// Whether the log has more dirty keys than fit into this pass's offset map.
     is_partial: bool,
-    groups: Vec<Vec<Source>>,
-    copy: Option<Copy>,
+    groups: Vec<Vec<SourceSegment>>,
+    copy: Option<CleanedSegment>,
     stats: CleaningStats,
 }
 
 impl Log {
     /// Returns the offset below which the log has been compacted.
     pub const fn cleaned_through(&self) -> Offset {
-        self.cleaned
+        self.cleaned_through
     }
 
     /// Plans a compaction pass over the sealed segments below `rules.bound`. Returns `None` unless Kafka's
     /// rules (dirty ratio and compaction lags) call for one.
-    pub fn plan_cleaning(&mut self, rules: CleaningRules, now: Timestamp) -> Option<Cleaning> {
+    pub fn plan_cleaning(&mut self, rules: CleaningRules, now: Timestamp) -> Option<CleaningPass> {
         if !self.config.is_compact_policy || self.poisoned.is_some() {
             return None;
         }
-        let all = self.cleanable(rules.bound, now);
-        let first_dirty = self.cleaned.max(self.log_start);
-        let dirty: Vec<Source> = all.iter().filter(|s| s.end > first_dirty).cloned().collect();
-        let bytes = |sources: &[Source]| sources.iter().map(|s| s.size).sum::<u64>();
-        let (dirty_bytes, all_bytes) = (bytes(&dirty), bytes(&all));
+        let cleanable = self.cleanable_segments(rules.bound, now);
+        let first_dirty = self.cleaned_through.max(self.log_start);
+        let dirty: Vec<SourceSegment> = cleanable.iter().filter(|s| s.end > first_dirty).cloned().collect();
+        let bytes = |sources: &[SourceSegment]| sources.iter().map(|s| s.size).sum::<u64>();
+        let (dirty_bytes, total_bytes) = (bytes(&dirty), bytes(&cleanable));
         // As in Kafka, the ratio must be exceeded. A ratio of 1 never is, which is how users disable cleaning.
-        let least = u128::from(all_bytes) * u128::from(self.config.dirty_billionths_min);
-        let is_dirty_enough = u128::from(dirty_bytes) * 1_000_000_000 > least;
+        let threshold = u128::from(total_bytes) * u128::from(self.config.dirty_billionths_min);
+        let is_dirty_enough = u128::from(dirty_bytes) * 1_000_000_000 > threshold;
         if dirty_bytes == 0 || !(is_dirty_enough || self.is_overdue(&dirty, now)) {
             return None;
         }
-        Some(Cleaning {
+        Some(CleaningPass {
             tp: self.tp,
             dir: self.dir.clone(),
             context: match self.context.disk.without_spare_room() {
-                Some(disk) => self.context.on(disk),
+                Some(disk) => self.context.with_disk(disk),
                 None => self.context.clone(),
             },
             config: self.config.clone(),
@@ -168,18 +168,18 @@ impl Log {
             flush: self.flush_job(FlushScope::Sealed),
             is_flushed: false,
             unmapped: dirty.into_iter().rev().collect(),
-            mapping: None,
+            map_reader: None,
             first_dirty,
-            newest: NewestKeys::new(rules.keys_max),
+            offset_map: OffsetMap::new(rules.keys_max),
             map_end: first_dirty,
-            all,
+            cleanable,
             is_mapped: false,
             is_partial: false,
             groups: Vec::new(),
             copy: None,
             stats: CleaningStats::default(),
-            transactions: CleanedTransactions::default(),
-            drops_tombstones: true,
+            transactions: CleanerTransactionState::default(),
+            should_drop_tombstones: true,
             rules,
             now,
         })
@@ -187,20 +187,20 @@ impl Log {
 
     /// Returns the leading sealed segments below `bound` whose records are all older than
     /// `min.compaction.lag.ms`.
-    fn cleanable(&self, bound: Offset, now: Timestamp) -> Vec<Source> {
-        let finished = &self.segments[..self.segments.len() - 1];
-        let is_settled = |s: &&Segment| {
+    fn cleanable_segments(&self, bound: Offset, now: Timestamp) -> Vec<SourceSegment> {
+        let sealed = &self.segments[..self.segments.len() - 1];
+        let is_cleanable = |s: &&Segment| {
             let lag_ms = self.config.compaction_lag_ms_min;
             s.end <= bound && (lag_ms == 0 || now.ms_since(s.stats(false).max_timestamp) >= lag_ms)
         };
-        let settled = finished.iter().take_while(is_settled);
+        let eligible = sealed.iter().take_while(is_cleanable);
         let sources =
-            settled.map(|s| Source { base: s.base, end: s.end, size: s.size, file: s.file.clone() });
+            eligible.map(|s| SourceSegment { base: s.base, end: s.end, size: s.size, file: s.file.clone() });
         sources.collect()
     }
 
     /// Returns whether the first batch of the dirty segments is older than `max.compaction.lag.ms` (KIP-354).
-    fn is_overdue(&self, dirty: &[Source], now: Timestamp) -> bool {
+    fn is_overdue(&self, dirty: &[SourceSegment], now: Timestamp) -> bool {
         let Some(first) = dirty.first() else { return false };
         let segment = self.segments.iter().find(|s| s.base == first.base);
         let oldest = segment.and_then(|s| s.headers(0).ok()?.next()?.ok());
@@ -210,39 +210,40 @@ impl Log {
 
     /// Replaces the source segments with the pass's completed cleaned segment. Returns `false`, and discards
     /// the cleaned segment, if truncation or retention has changed the sources meanwhile.
-    pub fn swap_cleaned(&mut self, cleaning: &mut Cleaning) -> Result<bool, LogError> {
+    pub fn swap_cleaned(&mut self, cleaning: &mut CleaningPass) -> Result<bool, LogError> {
         self.check_writable()?;
         let Some(copy) = cleaning.copy.take() else { return Ok(false) };
         self.generation = self.generation.max(cleaning.generation);
         if let Some(job) = cleaning.flush.take() {
-            self.flushed(&job.note, Ok(()))?;
+            self.complete_flush(&job.ticket, Ok(()))?;
         }
         let Some(first) = self.position_of(&copy.sources) else {
             let dropped = copy.discard(&self.context);
             return self.poison_on_error(dropped).map(|()| false);
         };
-        self.swaps += 1;
+        self.swap_count += 1;
         let swapped = self.swap_files(copy, first, cleaning.now);
         self.poison_on_error(swapped).map(|()| true)
     }
 
     /// Returns the index of the first source in `segments`, or `None` unless all sources are still sealed
     /// segments of the log and are flushed.
-    fn position_of(&self, sources: &[Source]) -> Option<usize> {
+    fn position_of(&self, sources: &[SourceSegment]) -> Option<usize> {
         let base = sources.first()?.base;
         let first = self.segments.iter().position(|s| s.base == base)?;
         let present = self.segments[first..self.segments.len() - 1].iter();
-        let same = present.zip(sources).filter(|(s, source)| Arc::ptr_eq(&s.file, &source.file)).count();
+        let unchanged_count =
+            present.zip(sources).filter(|(s, source)| Arc::ptr_eq(&s.file, &source.file)).count();
         let is_flushed = sources.last()?.end <= self.flush.through();
-        (same == sources.len() && is_flushed).then_some(first)
+        (unchanged_count == sources.len() && is_flushed).then_some(first)
     }
 
-    fn swap_files(&mut self, mut copy: Copy, first: usize, now: Timestamp) -> Result<(), LogError> {
+    fn swap_files(&mut self, mut copy: CleanedSegment, first: usize, now: Timestamp) -> Result<(), LogError> {
         let (base, end) = copy.range();
         // The cleaned segment must be below the persisted recovery point, where recovery does not mistake
         // offset gaps for a torn tail.
-        self.note_point();
-        self.points.ensure_flushed(self.tp, end)?;
+        self.update_recovery_point();
+        self.recovery_points.ensure_flushed(self.tp, end)?;
         let disk = self.context.disk.clone();
         let rename = |from: &Path, to: &Path| disk.rename(from, to).map_err(LogError::io("rename", from));
         let sync_dir = |dir: &Path| disk.sync_dir(dir).now().map_err(LogError::io("sync", dir));
@@ -258,11 +259,11 @@ impl Log {
         sync_dir(&self.dir)?;
         let path = self.dir.join(file_name(base, LOG_EXTENSION));
         rename(&swap, &path)?;
-        copy.file.moved_to(&path);
+        copy.file.set_path(&path);
         let index_path = self.dir.join(file_name(base, INDEX_EXTENSION));
         rename(copy.index.path(), &index_path)?;
-        copy.index.moved_to(&index_path);
-        self.flush.names_changed();
+        copy.index.set_path(&index_path);
+        self.flush.mark_dir_changed();
         let segment = Segment::with_files(base, end, copy.size, copy.file, copy.index, now);
         self.segments.insert(first, segment);
         Ok(())
@@ -270,14 +271,14 @@ impl Log {
 
     /// Completes a compaction pass and returns its stats. The next pass starts at the offset where this pass's
     /// offset map ended.
-    pub fn finish_cleaning(&mut self, cleaning: Cleaning) -> CleaningStats {
-        self.cleaned = self.cleaned.max(cleaning.map_end).min(self.end());
-        self.note_point();
+    pub fn finish_cleaning(&mut self, cleaning: CleaningPass) -> CleaningStats {
+        self.cleaned_through = self.cleaned_through.max(cleaning.map_end).min(self.end());
+        self.update_recovery_point();
         cleaning.stats
     }
 }
 
-impl Copy {
+impl CleanedSegment {
     fn range(&self) -> (Offset, Offset) {
         (self.sources[0].base, self.sources[self.sources.len() - 1].end)
     }
@@ -295,7 +296,7 @@ impl Copy {
     }
 
     /// Adds a batch to the cleaned segment's buffer, and writes the buffer once it holds `write_bytes`.
-    fn put(&mut self, header: &BatchHeader, bytes: &[u8], write_bytes: usize) -> Result<(), LogError> {
+    fn append(&mut self, header: &BatchHeader, bytes: &[u8], write_bytes: usize) -> Result<(), LogError> {
         self.index.observe(self.size, header);
         self.size += bytes.len() as u64;
         self.buffer.extend_from_slice(bytes);
@@ -303,8 +304,8 @@ impl Copy {
     }
 
     fn write(&mut self) -> Result<(), LogError> {
-        let at = self.size - self.buffer.len() as u64;
-        let written = self.file.handle().and_then(|file| file.write_now(at, &self.buffer));
+        let position = self.size - self.buffer.len() as u64;
+        let written = self.file.handle().and_then(|file| file.write_now(position, &self.buffer));
         self.buffer.clear();
         written.map_err(LogError::io("write", &self.file.path()))
     }
@@ -323,25 +324,25 @@ impl Copy {
     }
 }
 
-impl Cleaning {
+impl CleaningPass {
     /// Provides the log's transaction state to the pass. Must be called before the first step.
     #[must_use]
-    pub(crate) fn with_transactions(self, transactions: CleanedTransactions) -> Self {
+    pub(crate) fn with_transactions(self, transactions: CleanerTransactionState) -> Self {
         Self { transactions, ..self }
     }
 
     /// Sets whether the pass may expire tombstones. If not, it removes none and gives none a delete horizon.
     /// Must be called before the first step.
     #[must_use]
-    pub fn dropping_tombstones(self, drops_tombstones: bool) -> Self {
-        Self { drops_tombstones, ..self }
+    pub fn with_tombstone_removal(self, should_drop_tombstones: bool) -> Self {
+        Self { should_drop_tombstones, ..self }
     }
 
     /// Takes the offsets of the transaction markers that the next swap may remove. The replica must forget
     /// their transactions before the swap, or a consumer would skip the producer's records while waiting for a
     /// marker that no longer exists.
-    pub(crate) fn take_emptied(&mut self) -> SortedSet<Offset> {
-        std::mem::take(&mut self.transactions.emptied)
+    pub(crate) fn take_removable_markers(&mut self) -> SortedSet<Offset> {
+        std::mem::take(&mut self.transactions.removable_markers)
     }
 
     /// Returns whether the log has more dirty keys than fit into this pass's offset map, so that another pass
@@ -367,25 +368,25 @@ impl Cleaning {
             }
             self.is_flushed = true;
         }
-        let mut left = bytes_max;
+        let mut remaining_bytes = bytes_max;
         while !self.is_mapped {
-            if left == 0 {
+            if remaining_bytes == 0 {
                 return Ok(CleaningStep::More);
             }
             let read = self.map_batch()?;
-            left = left.saturating_sub(read);
+            remaining_bytes = remaining_bytes.saturating_sub(read);
         }
         loop {
-            if left == 0 {
+            if remaining_bytes == 0 {
                 return Ok(CleaningStep::More);
             }
             match &mut self.copy {
                 None => match self.groups.pop() {
                     None => return Ok(CleaningStep::Done),
-                    Some(sources) => self.copy = Some(self.begin_copy(sources)?),
+                    Some(sources) => self.copy = Some(self.start_copy(sources)?),
                 },
                 Some(_) => match self.copy_batch()? {
-                    Some(read) => left = left.saturating_sub(read),
+                    Some(read) => remaining_bytes = remaining_bytes.saturating_sub(read),
                     None => return Ok(CleaningStep::Swap),
                 },
             }
@@ -395,43 +396,43 @@ impl Cleaning {
     /// Adds the keys of the next dirty batch to the offset map. Returns the number of bytes read.
     fn map_batch(&mut self) -> Result<u64, LogError> {
         let Some(source) = self.unmapped.last().cloned() else {
-            self.end_map();
+            self.finish_map();
             return Ok(0);
         };
-        let batches = match &mut self.mapping {
+        let batches = match &mut self.map_reader {
             Some(batches) => batches,
-            None => self.mapping.insert(source.batches()?),
+            None => self.map_reader.insert(source.batches()?),
         };
-        match next_of(batches, &source)? {
-            Checked::Batch(batch, _) if batch.header.last_offset() < self.first_dirty => {
+        match next_batch(batches, &source)? {
+            ScannedBatch::Batch(batch, _) if batch.header.last_offset() < self.first_dirty => {
                 Ok(batch.header.size_bytes() as u64)
             }
-            Checked::Batch(batch, bytes) => {
+            ScannedBatch::Batch(batch, bytes) => {
                 source.file.check(&(batch.position..batch.end()))?;
                 let size = bytes.len() as u64;
                 if !batch.header.attributes.is_control() && !self.transactions.aborted.contains(&batch.header)
                 {
                     let keys = keys(bytes)
                         .map_err(|cause| source.corrupt(batch.position, batch.header.base_offset, cause))?;
-                    if !self.newest.add(keys.iter().map(|(key, offset)| (&key[..], *offset))) {
+                    if !self.offset_map.add(keys.iter().map(|(key, offset)| (&key[..], *offset))) {
                         // The offset map is full. Leave the remaining records to another pass.
                         self.is_partial = true;
                         self.unmapped.clear();
-                        self.end_map();
+                        self.finish_map();
                         return Ok(size);
                     }
                 }
                 self.map_end = batch.header.next_offset();
                 Ok(size)
             }
-            Checked::Bad(fault) => {
+            ScannedBatch::Invalid(fault) => {
                 let (position, offset) = (batches.position, batches.offset);
                 Err(source.corrupt(position, offset, fault.to_string()))
             }
-            Checked::End => {
+            ScannedBatch::End => {
                 self.map_end = self.map_end.max(source.end);
                 self.unmapped.pop();
-                self.mapping = None;
+                self.map_reader = None;
                 Ok(0)
             }
         }
@@ -439,12 +440,12 @@ impl Cleaning {
 
     /// Ends the mapping phase, and groups small consecutive segments so that each group becomes one cleaned
     /// segment.
-    fn end_map(&mut self) {
+    fn finish_map(&mut self) {
         self.is_mapped = true;
-        self.mapping = None;
-        self.newest.settle();
-        let mut groups: Vec<Vec<Source>> = Vec::new();
-        for source in self.all.drain(..).take_while(|s| s.base < self.map_end) {
+        self.map_reader = None;
+        self.offset_map.sort_and_dedup();
+        let mut groups: Vec<Vec<SourceSegment>> = Vec::new();
+        for source in self.cleanable.drain(..).take_while(|s| s.base < self.map_end) {
             let fits = groups.last().is_some_and(|group| {
                 let bytes: u64 = group.iter().map(|s| s.size).sum();
                 bytes + source.size <= u64::from(self.config.segment_bytes)
@@ -459,7 +460,7 @@ impl Cleaning {
         self.groups = groups;
     }
 
-    fn begin_copy(&mut self, sources: Vec<Source>) -> Result<Copy, LogError> {
+    fn start_copy(&mut self, sources: Vec<SourceSegment>) -> Result<CleanedSegment, LogError> {
         self.generation += 1;
         let base = sources[0].base;
         let path = |extension| self.dir.join(file_name(base, &format!("{extension}.{CLEANED_EXTENSION}")));
@@ -469,8 +470,16 @@ impl Cleaning {
             .map_err(LogError::io("create", &log_path))?;
         let identity = Segment::identity(self.tp, base, self.generation);
         let index =
-            Index::new(disk, files, path(INDEX_EXTENSION), identity, self.config.index_interval_bytes);
-        Ok(Copy { sources, source: 0, batches: None, file, index, size: 0, buffer: Vec::new() })
+            SegmentIndex::new(disk, files, path(INDEX_EXTENSION), identity, self.config.index_interval_bytes);
+        Ok(CleanedSegment {
+            sources,
+            source_index: 0,
+            batches: None,
+            file,
+            index,
+            size: 0,
+            buffer: Vec::new(),
+        })
     }
 
     /// Copies the retained records of the next batch to the cleaned segment. Returns the number of bytes read,
@@ -482,8 +491,8 @@ impl Cleaning {
         copied
     }
 
-    fn copy_batch_into(&mut self, copy: &mut Copy) -> Result<Option<u64>, LogError> {
-        let Some(source) = copy.sources.get(copy.source).cloned() else {
+    fn copy_batch_into(&mut self, copy: &mut CleanedSegment) -> Result<Option<u64>, LogError> {
+        let Some(source) = copy.sources.get(copy.source_index).cloned() else {
             copy.finish()?;
             return Ok(None);
         };
@@ -492,31 +501,31 @@ impl Cleaning {
             Some(batches) => batches,
             None => copy.batches.insert(source.batches()?),
         };
-        let is_last_source = copy.source + 1 == copy.sources.len();
-        match next_of(batches, &source)? {
-            Checked::Batch(batch, bytes) => {
+        let is_last_source = copy.source_index + 1 == copy.sources.len();
+        match next_batch(batches, &source)? {
+            ScannedBatch::Batch(batch, bytes) => {
                 source.file.check(&(batch.position..batch.end()))?;
                 let size = bytes.len() as u64;
                 let is_last =
                     is_last_source && (batch.end() == source.size || batch.header.next_offset() == group_end);
                 let bytes = Bytes::copy_from_slice(bytes);
-                let kept = self
+                let retained = self
                     .filter(&batch.header, &bytes, is_last)
                     .map_err(|cause| source.corrupt(batch.position, batch.header.base_offset, cause))?;
                 self.stats.bytes_read += size;
-                if let Some((header, bytes)) = kept {
+                if let Some((header, bytes)) = retained {
                     self.stats.bytes_written += bytes.len() as u64;
-                    copy.put(&header, &bytes, self.config.step_bytes)?;
+                    copy.append(&header, &bytes, self.config.step_bytes)?;
                 }
                 Ok(Some(size))
             }
-            Checked::Bad(fault) => {
+            ScannedBatch::Invalid(fault) => {
                 let (position, offset) = (batches.position, batches.offset);
                 Err(source.corrupt(position, offset, fault.to_string()))
             }
-            Checked::End => {
+            ScannedBatch::End => {
                 copy.batches = None;
-                copy.source += 1;
+                copy.source_index += 1;
                 Ok(Some(0))
             }
         }
@@ -530,62 +539,65 @@ impl Cleaning {
         bytes: &Bytes,
         is_last: bool,
     ) -> Result<Option<(BatchHeader, Bytes)>, String> {
-        let must_stay = is_last || self.rules.producer_batches.contains(header);
-        let is_needless_marker = self.transactions.observe(header) && !must_stay;
-        if (header.attributes.is_control() && !is_needless_marker) || header.base_offset >= self.map_end {
+        let must_retain = is_last || self.rules.producer_batches.contains(header);
+        let is_obsolete_marker = self.transactions.observe(header) && !must_retain;
+        if (header.attributes.is_control() && !is_obsolete_marker) || header.base_offset >= self.map_end {
             return Ok(Some((*header, bytes.clone())));
         }
         let is_expired = header.attributes.has_delete_horizon() && header.base_timestamp <= self.now;
         let is_aborted = self.transactions.aborted.contains(header);
-        let mut kept = Vec::new();
+        let mut retained = Vec::new();
         let mut count = 0;
         for record in records(bytes).map_err(|e| e.to_string())? {
             let record = record.map_err(|e| e.to_string())?;
             count += 1;
-            let stays =
-                if is_needless_marker { !is_expired } else { !is_aborted && self.stays(&record, is_expired) };
-            if stays {
-                kept.push(record);
+            let is_retained = if is_obsolete_marker {
+                !is_expired
+            } else {
+                !is_aborted && self.should_retain(&record, is_expired)
+            };
+            if is_retained {
+                retained.push(record);
             }
         }
-        self.stats.records_kept += kept.len() as u64;
-        self.stats.records_dropped += (count - kept.len()) as u64;
+        self.stats.records_retained += retained.len() as u64;
+        self.stats.records_dropped += (count - retained.len()) as u64;
         let needs_horizon = !header.attributes.has_delete_horizon()
-            && kept.iter().any(|record| is_needless_marker || self.is_ageing_tombstone(record));
-        if kept.len() == count && !needs_horizon && count > 0 {
+            && retained.iter().any(|record| is_obsolete_marker || self.is_removable_tombstone(record));
+        if retained.len() == count && !needs_horizon && count > 0 {
             return Ok(Some((*header, bytes.clone())));
         }
-        if kept.is_empty() && !must_stay {
+        if retained.is_empty() && !must_retain {
             return Ok(None);
         }
-        let mut builder = Builder::retaining(header);
+        let mut builder = BatchBuilder::retaining(header);
         if needs_horizon {
             let retention_ms = self.config.delete_retention_ms;
             builder = builder.delete_horizon(Timestamp(self.now.0.saturating_add(retention_ms)));
         }
-        kept.iter().for_each(|record| builder.keep(record));
+        retained.iter().for_each(|record| builder.retain(record));
         let batch = builder.build();
         Ok(Some((*batch.header(), batch.bytes().clone())))
     }
 
     /// Returns whether compaction retains `record`: it must be the newest record of its key, and not an expired
     /// tombstone.
-    fn stays(&self, record: &Record, is_expired: bool) -> bool {
+    fn should_retain(&self, record: &Record, is_expired: bool) -> bool {
         // A record without a key is invalid in a compacted log. Kafka's cleaner also drops it.
         let Some(key) = &record.key else { return false };
-        let is_newest = self.newest.offset(key).is_none_or(|newest| record.offset >= newest);
-        is_newest && !(is_expired && self.is_ageing_tombstone(record))
+        let is_newest = self.offset_map.offset(key).is_none_or(|newest| record.offset >= newest);
+        is_newest && !(is_expired && self.is_removable_tombstone(record))
     }
 
-    const fn is_ageing_tombstone(&self, record: &Record) -> bool {
-        self.drops_tombstones && record.value.is_none()
+    const fn is_removable_tombstone(&self, record: &Record) -> bool {
+        self.should_drop_tombstones && record.value.is_none()
     }
 }
 
-impl Source {
-    fn batches(&self) -> Result<Batches, LogError> {
+impl SourceSegment {
+    fn batches(&self) -> Result<BatchScanner, LogError> {
         let epoch = LeaderEpoch(i32::MIN);
-        Batches::new(&self.file, 0, self.size, self.base, epoch)
+        BatchScanner::new(&self.file, 0, self.size, self.base, epoch)
             .map_err(LogError::io("read", &self.file.path()))
     }
 
@@ -595,7 +607,10 @@ impl Source {
 }
 
 /// Reads the next batch of a source segment, and converts a read error into a `LogError`.
-fn next_of<'a>(batches: &'a mut Batches, source: &Source) -> Result<Checked<'a>, LogError> {
+fn next_batch<'a>(
+    batches: &'a mut BatchScanner,
+    source: &SourceSegment,
+) -> Result<ScannedBatch<'a>, LogError> {
     let (position, offset) = (batches.position, batches.offset);
     batches.next().map_err(|error| LogError::unreadable(&source.file.path(), position, offset, error))
 }

@@ -69,13 +69,13 @@ impl Default for LogConfig {
 impl LogConfig {
     /// Returns the smallest fetch size limit for which a read is trimmed to a batch boundary. For smaller
     /// limits, finding a boundary costs more than it saves.
-    pub(super) const fn cut_bytes_min(&self) -> usize {
+    pub(super) const fn batch_alignment_bytes_min(&self) -> usize {
         self.step_bytes / 16
     }
 
     /// Returns the size of the writes into which recovery combines small batches when it rewrites the unflushed
     /// tail.
-    pub(super) const fn renewal_bytes(&self) -> usize {
+    pub(super) const fn rewrite_buffer_bytes(&self) -> usize {
         self.step_bytes / 4
     }
 

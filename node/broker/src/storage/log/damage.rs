@@ -4,25 +4,25 @@
 
 use super::Log;
 use super::error::{Corruption, LogError};
-use super::scan::{Batches, Checked, Located, continuation};
+use super::scan::{BatchScanner, LocatedBatch, ScannedBatch, find_next_intact_batch};
 use super::segment::Segment;
-use super::trust::{Check, Hole};
+use super::verification::{DamagedRange, RangeCheck};
 use highwater_core::ids::{LeaderEpoch, Offset};
 use std::fmt;
 
 /// A range of unreadable records in one segment file of a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Damage {
+pub struct LogDamage {
     /// The location and cause of the damage. Its `offset` is the first lost offset.
-    pub found: Corruption,
+    pub corruption: Corruption,
     /// The offset of the first readable record after the damage.
-    pub next: Offset,
+    pub next_offset: Offset,
 }
 
-impl fmt::Display for Damage {
+impl fmt::Display for LogDamage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Corruption { path, position, offset, cause } = &self.found;
-        let last = self.next.plus(-1);
+        let Corruption { path, position, offset, cause } = &self.corruption;
+        let last = self.next_offset.plus(-1);
         write!(
             f,
             "offsets {offset} to {last} are damaged in {} from byte {position} on: {cause}",
@@ -35,71 +35,71 @@ impl Log {
     /// Rechecks suspected corruption while no write can be in progress. If the damage is confirmed, returns the
     /// lost range, which readers skip from now on. Returns `None` if the data is valid or no longer part of the
     /// log.
-    pub fn examine(&mut self, suspect: &Corruption) -> Option<Damage> {
+    pub fn confirm_damage(&mut self, suspect: &Corruption) -> Option<LogDamage> {
         let segment = self.segments.iter().find(|segment| segment.file.path() == suspect.path)?;
-        let found = segment.check_again(suspect.position)?;
-        let (hole, next) = segment.hole_at(&found);
-        segment.file.trust().add_hole(hole);
-        Some(Damage { found, next })
+        let corruption = segment.recheck(suspect.position)?;
+        let (hole, next_offset) = segment.hole_at(&corruption);
+        segment.file.verification().add_hole(hole);
+        Some(LogDamage { corruption, next_offset })
     }
 }
 
 impl Segment {
     /// Verifies the batches around `position`, even if they were verified before. Returns the corruption that
     /// it finds, if any.
-    fn check_again(&self, position: u64) -> Option<Corruption> {
+    fn recheck(&self, position: u64) -> Option<Corruption> {
         if position >= self.size {
             return None;
         }
         let spans = self.index.saved_spans();
         // Without a saved index, only the preceding batches show which offsets are lost.
         let from = if spans.is_some() { position } else { 0 };
-        let check = Check {
-            wanted: from..position + 1,
+        let check = RangeCheck {
+            range: from..position + 1,
             limit: self.size,
             spans,
             base: self.base,
-            holes: self.file.trust().holes(),
+            holes: self.file.verification().holes(),
         };
         match check.run(&self.file).1 {
-            Err(LogError::Corrupt(found)) => Some(found),
+            Err(LogError::Corrupt(corruption)) => Some(corruption),
             _ => None,
         }
     }
 
     /// Returns the byte range that the damage covers, and the offset of the next valid batch.
-    fn hole_at(&self, found: &Corruption) -> (Hole, Offset) {
-        let from = found.position;
-        let is_there = |len: u64| len > from;
-        if !self.file.handle().and_then(|file| file.len()).is_ok_and(is_there) {
-            return (Hole { from, to: self.size }, self.end);
+    fn hole_at(&self, corruption: &Corruption) -> (DamagedRange, Offset) {
+        let from = corruption.position;
+        let is_in_file = |len: u64| len > from;
+        if !self.file.handle().and_then(|file| file.len()).is_ok_and(is_in_file) {
+            return (DamagedRange { from, to: self.size }, self.end);
         }
         // The next index entry is certainly a batch boundary, but a valid batch may start earlier.
-        let (to, next) = match self.index.entry_behind(from) {
+        let (to, next) = match self.index.entry_after(from) {
             Some(entry) => (u64::from(entry.position), entry.base_offset),
             None => (self.size, self.end),
         };
-        if self.is_whole_batch(from, to) {
+        if self.is_intact_batch(from, to) {
             // The batch is intact, so it or a later batch is misplaced. The index checksum covers the span only
             // as a unit.
-            return (Hole { from, to }, next);
+            return (DamagedRange { from, to }, next);
         }
-        match self.next_batch(found, to) {
+        match self.next_batch(corruption, to) {
             Some(batch) if batch.header.base_offset < next => {
-                (Hole { from, to: batch.position }, batch.header.base_offset)
+                (DamagedRange { from, to: batch.position }, batch.header.base_offset)
             }
-            _ => (Hole { from, to }, next),
+            _ => (DamagedRange { from, to }, next),
         }
     }
 
-    fn is_whole_batch(&self, position: u64, until: u64) -> bool {
-        let batches = Batches::new(&self.file, position, until, Offset(i64::MIN), LeaderEpoch(i32::MIN));
-        batches.is_ok_and(|mut batches| matches!(batches.next(), Ok(Checked::Batch(..))))
+    fn is_intact_batch(&self, position: u64, until: u64) -> bool {
+        let batches = BatchScanner::new(&self.file, position, until, Offset(i64::MIN), LeaderEpoch(i32::MIN));
+        batches.is_ok_and(|mut batches| matches!(batches.next(), Ok(ScannedBatch::Batch(..))))
     }
 
     /// Searches for the first valid batch after the corruption and before the file position `until`.
-    fn next_batch(&self, found: &Corruption, until: u64) -> Option<Located> {
+    fn next_batch(&self, corruption: &Corruption, until: u64) -> Option<LocatedBatch> {
         let epoch = LeaderEpoch(i32::MIN);
-        continuation(&self.file, found.position + 1, until, found.offset, epoch).ok()?
+        find_next_intact_batch(&self.file, corruption.position + 1, until, corruption.offset, epoch).ok()?
     }
 }

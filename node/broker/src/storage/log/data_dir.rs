@@ -4,15 +4,15 @@
 use super::checkpoint::{LastRun, RecoveryPoints};
 use super::error::LogError;
 use super::identity::{self, METADATA_BYTES_MAX, METADATA_FILE, dir_name, parse_dir_name};
-use super::owner::{self, Owner, read_owner, read_properties};
+use super::owner::{self, DataDirOwner, read_owner, read_properties};
 use super::owner_copy;
-use super::rebuilding::rebuild_points;
-use super::recovery::{Opening, RecoveryReport};
-use super::removal::{DeletedLog, deleted_in, free_what_was_left};
+use super::rebuilding::rebuild_recovery_points;
+use super::recovery::{LogRecovery, RecoveryReport};
+use super::removal::{DeletedLog, free_leftover_space, list_deleted_logs};
 use super::segment::LogContext;
 use super::{Log, LogConfig};
 use crate::storage::disk::{
-    DirEntry, DirLock, Disk, EntryKind, OpenMode, Space, SpareBytes, SpareRoom, read_all,
+    DirEntry, DirLock, Disk, EntryKind, OpenMode, Space, SpareBytes, SpareSpace, read_all,
 };
 use highwater_core::ids::{BrokerId, DirectoryId, Offset, PartitionIndex, TopicId, TopicPartition};
 use highwater_core::metadata::METADATA_TOPIC;
@@ -126,14 +126,14 @@ impl fmt::Display for DataDirError {
 
 impl std::error::Error for DataDirError {}
 
-pub(super) fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DataDirError {
+pub(super) fn io_error(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DataDirError {
     let path = path.to_owned();
-    move |source| DataDirError::Io { what, path, source }
+    move |source| DataDirError::Io { what: operation, path, source }
 }
 
 /// A partition directory that [`DataDir::logs`] found in the data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FoundLog {
+pub struct LogDirEntry {
     /// The topic's name at the time when the partition directory was created.
     pub topic: String,
     pub partition: PartitionIndex,
@@ -145,7 +145,7 @@ pub struct FoundLog {
 #[derive(Debug)]
 pub struct DataDir {
     context: LogContext,
-    room: Arc<SpareRoom>,
+    spare_space: Arc<SpareSpace>,
     path: PathBuf,
     node_id: BrokerId,
     directory_id: DirectoryId,
@@ -154,12 +154,12 @@ pub struct DataDir {
     initial_controllers: Option<String>,
     available_bytes_min: u64,
     metadata_spare_bytes: u32,
-    points: Arc<RecoveryPoints>,
+    recovery_points: Arc<RecoveryPoints>,
     last_run: LastRun,
     /// The deleted logs whose files still exist, and that [`DataDir::take_deleted`] has not returned yet.
     deleted: Mutex<Vec<DeletedLog>>,
     /// The directories of the logs that the previous process deleted but whose files it did not remove.
-    deleted_before: SortedSet<PathBuf>,
+    previously_deleted: SortedSet<PathBuf>,
     /// The logs that this process wrote to and then [abandoned](DataDir::abandon_log) after a failure.
     abandoned: Mutex<SortedSet<TopicPartition>>,
     _lock: Box<dyn DirLock>,
@@ -168,7 +168,7 @@ pub struct DataDir {
 #[cfg(test)]
 impl DataDir {
     /// Opens the data directory of a single-node cluster at `path` on the real disk, for tests.
-    pub(crate) fn of_a_test(path: &Path) -> Self {
+    pub(crate) fn for_test(path: &Path) -> Self {
         let context = LogContext::new(Arc::new(crate::storage::disk::RealDisk), 8);
         let config = DataDirConfig {
             path: path.to_owned(),
@@ -189,8 +189,8 @@ impl DataDir {
     pub fn open(context: LogContext, config: &DataDirConfig) -> Result<Self, DataDirError> {
         let path = config.path.clone();
         create_dirs(&*context.disk, &path)?;
-        let room = SpareRoom::new(context.disk.clone(), &path, config.spare_bytes);
-        let context = context.on(room.disk());
+        let spare_space = SpareSpace::new(context.disk.clone(), &path, config.spare_bytes);
+        let context = context.with_disk(spare_space.disk());
         let disk = &*context.disk;
         let lock = disk.lock(&path.join(LOCK_FILE)).map_err(|source| match source.kind() {
             io::ErrorKind::WouldBlock => DataDirError::InUse(path.clone()),
@@ -213,24 +213,24 @@ impl DataDir {
             );
         }
         let open_points = || RecoveryPoints::open(context.disk.clone(), &path);
-        let (points, last_run) = match open_points() {
+        let (recovery_points, last_run) = match open_points() {
             Err(error) if error.is_disk_full() => {
-                free_what_was_left(disk, &path);
+                free_leftover_space(disk, &path);
                 open_points()
             }
             Err(LogError::Corrupt(damage)) => {
-                rebuild_points(&context, &path, &damage).and_then(|()| open_points())
+                rebuild_recovery_points(&context, &path, &damage).and_then(|()| open_points())
             }
             opened => opened,
         }
         .map_err(DataDirError::Corrupt)?;
-        let deleted = deleted_in(disk, &path).map_err(DataDirError::Corrupt)?;
-        owner_copy::renew(disk, &path);
-        room.restore();
+        let deleted = list_deleted_logs(disk, &path).map_err(DataDirError::Corrupt)?;
+        owner_copy::update(disk, &path);
+        spare_space.restore();
         let available_bytes_min = config.available_bytes_min;
         Ok(Self {
             context,
-            room,
+            spare_space,
             path,
             node_id: config.node_id,
             directory_id: owner.directory_id,
@@ -238,9 +238,9 @@ impl DataDir {
             initial_controllers: owner.initial_controllers,
             available_bytes_min,
             metadata_spare_bytes: config.spare_bytes.metadata,
-            points,
+            recovery_points,
             last_run,
-            deleted_before: deleted.iter().map(|log| log.dir.clone()).collect(),
+            previously_deleted: deleted.iter().map(|log| log.dir.clone()).collect(),
             deleted: Mutex::new(deleted),
             abandoned: Mutex::default(),
             _lock: lock,
@@ -288,8 +288,8 @@ impl DataDir {
     /// Durably stores the id of the cluster that this node has joined. Fails if the directory already belongs
     /// to a different cluster.
     pub fn join_cluster(&self, cluster_id: &str) -> Result<(), DataDirError> {
-        let mut known = self.cluster_id.write();
-        match known.as_deref() {
+        let mut current_id = self.cluster_id.write();
+        match current_id.as_deref() {
             Some(same) if same == cluster_id => return Ok(()),
             Some(other) => {
                 return Err(DataDirError::WrongOwner {
@@ -301,14 +301,14 @@ impl DataDir {
             }
             None => {}
         }
-        let owner = Owner {
+        let owner = DataDirOwner {
             cluster_id: Some(cluster_id.to_owned()),
             directory_id: self.directory_id,
             initial_controllers: self.initial_controllers.clone(),
         };
         owner.write(&*self.context.disk, &self.path, self.node_id)?;
-        owner_copy::renew(self.disk(), &self.path);
-        *known = owner.cluster_id;
+        owner_copy::update(self.disk(), &self.path);
+        *current_id = owner.cluster_id;
         Ok(())
     }
 
@@ -334,12 +334,12 @@ impl DataDir {
     /// Returns the recovery points. The shell writes them about once a minute, after retention, and before it
     /// responds to DeleteRecords.
     pub const fn recovery_points(&self) -> &Arc<RecoveryPoints> {
-        &self.points
+        &self.recovery_points
     }
 
     /// Returns the spare space that is reserved for use when the disk is full.
-    pub const fn spare_room(&self) -> &Arc<SpareRoom> {
-        &self.room
+    pub const fn spare_space(&self) -> &Arc<SpareSpace> {
+        &self.spare_space
     }
 
     /// Returns the size and the free space of the directory's file system.
@@ -348,23 +348,23 @@ impl DataDir {
     }
 
     /// Returns whether the available disk space is below the configured minimum.
-    pub fn is_low(&self) -> io::Result<bool> {
+    pub fn is_low_on_space(&self) -> io::Result<bool> {
         Ok(self.space()?.available < self.available_bytes_min)
     }
 
     /// Lists the partition directories, sorted by name. Ignores entries whose names are not
     /// `<topic>-<partition>`.
-    pub fn logs(&self) -> Result<Vec<FoundLog>, LogError> {
+    pub fn logs(&self) -> Result<Vec<LogDirEntry>, LogError> {
         let entries = self.context.disk.list(&self.path).map_err(LogError::io("list", &self.path))?;
         let dirs = entries.iter().filter(|e| e.kind == EntryKind::Dir);
-        let found = dirs.filter_map(|entry| {
+        let logs = dirs.filter_map(|entry| {
             let (topic, partition) = parse_dir_name(&entry.name)?;
             let metadata = self.path.join(&entry.name).join(METADATA_FILE);
             let text = read_all(&*self.context.disk, &metadata, METADATA_BYTES_MAX);
             let topic_id = text.ok().and_then(|text| identity::decode(&text));
-            Some(FoundLog { topic: topic.to_owned(), partition, topic_id })
+            Some(LogDirEntry { topic: topic.to_owned(), partition, topic_id })
         });
-        Ok(found.collect())
+        Ok(logs.collect())
     }
 
     /// Opens and recovers a partition's log, or creates it if it does not exist. A missing log that once had
@@ -376,7 +376,7 @@ impl DataDir {
         config: LogConfig,
         now: Timestamp,
     ) -> Result<(Log, RecoveryReport), LogError> {
-        self.open_log_as(topic, tp, config, now, false)
+        self.open_log_with(topic, tp, config, now, false)
     }
 
     /// Like [`DataDir::open_log`], but skips damaged ranges, and lists the lost offsets in the report. Used for
@@ -388,7 +388,7 @@ impl DataDir {
         config: LogConfig,
         now: Timestamp,
     ) -> Result<(Log, RecoveryReport), LogError> {
-        self.open_log_as(topic, tp, config, now, true)
+        self.open_log_with(topic, tp, config, now, true)
     }
 
     /// Takes a failed log out of service without deleting its files. The next open recovers the log as after a
@@ -400,22 +400,22 @@ impl DataDir {
 
     /// Returns how the previous writer of a log ended. A log that this process abandoned is treated as after a
     /// process crash.
-    fn last_run_of(&self, tp: TopicPartition) -> LastRun {
+    fn last_run_for(&self, tp: TopicPartition) -> LastRun {
         let mut last_run = self.last_run.clone();
         if self.abandoned.lock().contains(&tp) {
             last_run.was_clean = false;
-            last_run.is_page_cache_kept = true;
+            last_run.is_page_cache_intact = true;
         }
         last_run
     }
 
-    fn open_log_as(
+    fn open_log_with(
         &self,
         topic: &str,
         tp: TopicPartition,
         mut config: LogConfig,
         now: Timestamp,
-        keeps_damaged: bool,
+        should_skip_damage: bool,
     ) -> Result<(Log, RecoveryReport), LogError> {
         if topic == METADATA_TOPIC {
             // On a full disk, nothing can be deleted until the metadata log has recorded the deletion.
@@ -428,24 +428,26 @@ impl DataDir {
             Err(e) => return Err(LogError::io("create", &dir)(e)),
         };
         if is_new {
-            self.forget_deleted_before(tp)?;
+            self.remove_stale_recovery_point(tp)?;
         } else if topic == METADATA_TOPIC {
-            self.mend_identity(topic, tp)?;
+            self.repair_identity(topic, tp)?;
         }
         self.check_identity(&dir, tp)?;
-        let (context, points, last_run) = (&self.context, &self.points, &self.last_run_of(tp));
-        Opening { context, dir, tp, config, points, last_run, is_new, keeps_damaged, now }.open()
+        let (context, recovery_points, last_run) =
+            (&self.context, &self.recovery_points, &self.last_run_for(tp));
+        LogRecovery { context, dir, tp, config, recovery_points, last_run, is_new, should_skip_damage, now }
+            .open()
     }
 
     /// Removes the recovery point of a log that the previous process deleted but crashed before it wrote the
     /// recovery points. Otherwise, if the replica is assigned here again, the stale point would make its new,
     /// empty log look corrupt.
-    fn forget_deleted_before(&self, tp: TopicPartition) -> Result<(), LogError> {
-        if self.points.point(tp).is_some()
-            && self.deleted_before.contains(&self.path.join(identity::deleted_dir_name(tp)))
+    fn remove_stale_recovery_point(&self, tp: TopicPartition) -> Result<(), LogError> {
+        if self.recovery_points.point(tp).is_some()
+            && self.previously_deleted.contains(&self.path.join(identity::deleted_dir_name(tp)))
         {
-            self.points.forget(tp);
-            self.points.write()?;
+            self.recovery_points.remove(tp);
+            self.recovery_points.write()?;
         }
         Ok(())
     }
@@ -462,14 +464,14 @@ impl DataDir {
             Err(e) => return Err(LogError::io("read", &path)(e)),
         };
         let cause = match identity::decode(&text) {
-            Some(found) if found == tp.topic_id => return self.renew_identity(&path, tp, &text),
-            Some(found) => format!("the directory belongs to topic id {found}, not {}", tp.topic_id),
+            Some(stored_id) if stored_id == tp.topic_id => return self.rewrite_identity(&path, tp, &text),
+            Some(stored_id) => format!("the directory belongs to topic id {stored_id}, not {}", tp.topic_id),
             None => {
                 let entries = disk.list(dir).map_err(LogError::io("list", dir))?;
                 let has_records = entries.iter().any(|e| e.name.ends_with(".log") && e.len > 0);
-                let was_flushed = self.points.point(tp).is_some_and(|p| p.flushed > p.log_start);
+                let was_flushed = self.recovery_points.point(tp).is_some_and(|p| p.flushed > p.log_start);
                 if !has_records || !was_flushed {
-                    remove_unnamed(disk, dir, &entries)?;
+                    remove_unidentified_files(disk, dir, &entries)?;
                     let file =
                         disk.open(&path, OpenMode::CreateEmpty).map_err(LogError::io("create", &path))?;
                     let text = identity::encode(tp.topic_id);
@@ -485,8 +487,8 @@ impl DataDir {
     /// Rewrites a `partition.metadata` file that was never flushed. After a failed sync, the file may be
     /// readable but not on the device, just like batches (ST-01). The same bytes are written in place, so a
     /// crash cannot change them.
-    fn renew_identity(&self, path: &Path, tp: TopicPartition, text: &[u8]) -> Result<(), LogError> {
-        let is_durable = self.points.point(tp).is_some_and(|point| point.flushed > Offset::ZERO);
+    fn rewrite_identity(&self, path: &Path, tp: TopicPartition, text: &[u8]) -> Result<(), LogError> {
+        let is_durable = self.recovery_points.point(tp).is_some_and(|point| point.flushed > Offset::ZERO);
         if is_durable || self.last_run.was_clean {
             return Ok(());
         }
@@ -503,12 +505,12 @@ impl DataDir {
     /// Like [`DataDir::close`], but does not release the lock, for a directory that is still shared.
     pub fn mark_clean(&self) -> Result<(), LogError> {
         // Sync the names first. Otherwise a crash could preserve the clean marker but lose a log's directory.
-        self.sync_names()?;
-        self.points.write_clean()
+        self.sync_dir()?;
+        self.recovery_points.write_clean()
     }
 
     /// Syncs the data directory, which makes the names of all partition directories durable.
-    pub(crate) fn sync_names(&self) -> Result<(), LogError> {
+    pub(crate) fn sync_dir(&self) -> Result<(), LogError> {
         self.disk().sync_dir(&self.path).now().map_err(LogError::io("sync", &self.path))
     }
 }
@@ -517,18 +519,19 @@ impl DataDir {
 /// deleted topic of the same name, whose directory rename was undone by a power loss. They were never flushed
 /// for this topic, so no durable data is lost. The deletion is synced before a new `partition.metadata` assigns
 /// the directory to this topic (ST-07, PR-15).
-fn remove_unnamed(disk: &dyn Disk, dir: &Path, entries: &[DirEntry]) -> Result<(), LogError> {
-    let unnamed = entries.iter().filter(|e| e.kind == EntryKind::File && e.name != METADATA_FILE);
-    let unnamed: Vec<_> = unnamed.filter(|_| planted!(UnnamedRecordsRemoved, false, true)).collect();
-    if unnamed.is_empty() {
+fn remove_unidentified_files(disk: &dyn Disk, dir: &Path, entries: &[DirEntry]) -> Result<(), LogError> {
+    let unidentified = entries.iter().filter(|e| e.kind == EntryKind::File && e.name != METADATA_FILE);
+    let unidentified: Vec<_> =
+        unidentified.filter(|_| planted!(UnnamedRecordsRemoved, false, true)).collect();
+    if unidentified.is_empty() {
         return Ok(());
     }
     tracing::warn!(
         dir = %dir.display(),
-        files = unnamed.len(),
+        files = unidentified.len(),
         "removing leftover files without a topic id; their data was never flushed"
     );
-    for entry in unnamed {
+    for entry in unidentified {
         let path = dir.join(&entry.name);
         disk.remove(&path).map_err(LogError::io("remove", &path))?;
     }

@@ -64,9 +64,9 @@ pub struct Corruption {
 impl LogError {
     /// Returns a function that wraps an I/O error with the failed operation and its path, for use with
     /// `map_err`.
-    pub(super) fn io(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
+    pub(super) fn io(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         let path = path.to_owned();
-        move |source| Self::Io { what, path, source }
+        move |source| Self::Io { what: operation, path, source }
     }
 
     /// Creates the error for data at `position` in a file that differs from what was written.
@@ -78,7 +78,7 @@ impl LogError {
     /// process lacks a resource such as file descriptors, the log is unharmed and the result is
     /// [`LogError::Io`].
     pub(super) fn unreadable(path: &Path, position: u64, offset: Offset, error: io::Error) -> Self {
-        if is_loss(&error) {
+        if is_data_loss(&error) {
             return Self::corrupt(path, position, offset, format!("it cannot be read: {error}"));
         }
         Self::io("read", path)(error)
@@ -91,15 +91,15 @@ impl LogError {
 }
 
 /// Returns whether a read error means that the file, or part of it, is lost.
-pub(super) fn is_loss(error: &io::Error) -> bool {
-    let is_short = matches!(
+pub(super) fn is_data_loss(error: &io::Error) -> bool {
+    let is_missing = matches!(
         error.kind(),
         io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof | io::ErrorKind::NotFound
     );
     // On Linux, these mean: a failed read, a lost sector, a failed protection check, and a damaged file system.
-    let is_of_device =
+    let is_device_error =
         matches!(error.raw_os_error(), Some(libc::EIO | libc::ENODATA | libc::EILSEQ | libc::EBADMSG));
-    is_short || is_of_device || is_damaged_file_system(error)
+    is_missing || is_device_error || is_damaged_file_system(error)
 }
 
 #[cfg(target_os = "linux")]

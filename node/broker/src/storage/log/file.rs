@@ -5,8 +5,8 @@
 //! [`OpenFiles`] pool, which closes files that were not used recently when it exceeds its limit. A reader holds
 //! an `Arc<dyn DiskFile>` during the read, so the pool never closes a descriptor that is in use.
 
-use super::error::{LogError, is_loss};
-use super::trust::Trust;
+use super::error::{LogError, is_data_loss};
+use super::verification::FileVerification;
 use crate::storage::disk::{Disk, DiskFile, OpenMode, read_exact_at};
 use highwater_core::sync::Mutex;
 use std::collections::VecDeque;
@@ -44,7 +44,7 @@ impl OpenFiles {
 
     /// Adds a newly opened file to the pool. If the pool is over its limit, closes files that were not used
     /// since the last eviction scan.
-    fn admit(&self, file: Weak<SegmentFile>) {
+    fn register_open(&self, file: Weak<SegmentFile>) {
         let mut open = self.open.lock();
         open.push_back(file);
         // Each file gets at most one second chance per scan, so the loop terminates.
@@ -53,7 +53,7 @@ impl OpenFiles {
             chances -= 1;
             let Some(oldest) = open.pop_front() else { break };
             let Some(file) = oldest.upgrade() else { continue };
-            if file.used.swap(false, Ordering::Relaxed) && chances > 0 {
+            if file.is_recently_used.swap(false, Ordering::Relaxed) && chances > 0 {
                 open.push_back(oldest);
                 continue;
             }
@@ -68,7 +68,7 @@ impl OpenFiles {
 
 /// The mutable state of a [`SegmentFile`]: its current path, and its handle while it is open.
 #[derive(Debug)]
-struct State {
+struct FileHandleState {
     path: PathBuf,
     handle: Option<Arc<dyn DiskFile>>,
     /// Whether the pool must not close the handle, because the path no longer refers to this file and readers
@@ -78,12 +78,12 @@ struct State {
 
 /// The kind of storage that holds a segment file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Location {
+enum SegmentLocation {
     /// The file is in a data directory. The kernel may have it in the page cache, and can send it with
     /// `sendfile`.
     Local,
     /// The file is in a read-only store outside the data directory, and can only be read into a buffer.
-    Elsewhere,
+    Remote,
 }
 
 /// A file of a log that is opened on demand, and that the [`OpenFiles`] pool may close between uses.
@@ -91,33 +91,33 @@ enum Location {
 pub struct SegmentFile {
     disk: Arc<dyn Disk>,
     pool: Arc<OpenFiles>,
-    location: Location,
-    state: Mutex<State>,
-    used: AtomicBool,
-    removed: AtomicBool,
-    cuts: AtomicU64,
+    location: SegmentLocation,
+    state: Mutex<FileHandleState>,
+    is_recently_used: AtomicBool,
+    is_removed: AtomicBool,
+    truncation_count: AtomicU64,
     /// Tracks which batches in the file still need verification, and which ranges are damaged.
-    trust: Trust,
-    this: Weak<SegmentFile>,
+    verification: FileVerification,
+    weak_self: Weak<SegmentFile>,
 }
 
 impl SegmentFile {
     /// Creates a handle for the existing local file at `path`, without opening it.
     pub fn existing(disk: Arc<dyn Disk>, pool: Arc<OpenFiles>, path: PathBuf) -> Arc<Self> {
-        Self::with_handle(disk, pool, path, Location::Local, None)
+        Self::with_handle(disk, pool, path, SegmentLocation::Local, None)
     }
 
     /// Creates a handle for a sealed segment at `path` in a read-only store outside the data directory, without
     /// opening it.
-    pub fn elsewhere(store: Arc<dyn Disk>, pool: Arc<OpenFiles>, path: PathBuf) -> Arc<Self> {
-        Self::with_handle(store, pool, path, Location::Elsewhere, None)
+    pub fn remote(store: Arc<dyn Disk>, pool: Arc<OpenFiles>, path: PathBuf) -> Arc<Self> {
+        Self::with_handle(store, pool, path, SegmentLocation::Remote, None)
     }
 
     /// Creates an empty file at `path`, and truncates any existing file.
     pub fn create(disk: Arc<dyn Disk>, pool: Arc<OpenFiles>, path: PathBuf) -> io::Result<Arc<Self>> {
         let handle = disk.open(&path, OpenMode::CreateEmpty)?;
-        let file = Self::with_handle(disk, pool, path, Location::Local, Some(handle));
-        file.pool.admit(file.this.clone());
+        let file = Self::with_handle(disk, pool, path, SegmentLocation::Local, Some(handle));
+        file.pool.register_open(file.weak_self.clone());
         Ok(file)
     }
 
@@ -125,45 +125,45 @@ impl SegmentFile {
         disk: Arc<dyn Disk>,
         pool: Arc<OpenFiles>,
         path: PathBuf,
-        location: Location,
+        location: SegmentLocation,
         handle: Option<Arc<dyn DiskFile>>,
     ) -> Arc<Self> {
-        Arc::new_cyclic(|this| Self {
+        Arc::new_cyclic(|weak_self| Self {
             disk,
             pool,
             location,
-            state: Mutex::new(State { path, handle, is_pinned: false }),
-            used: AtomicBool::new(true),
-            removed: AtomicBool::new(false),
-            cuts: AtomicU64::new(0),
-            trust: Trust::default(),
-            this: this.clone(),
+            state: Mutex::new(FileHandleState { path, handle, is_pinned: false }),
+            is_recently_used: AtomicBool::new(true),
+            is_removed: AtomicBool::new(false),
+            truncation_count: AtomicU64::new(0),
+            verification: FileVerification::default(),
+            weak_self: weak_self.clone(),
         })
     }
 
     /// Returns the open file, and opens it first if needed.
     pub fn handle(&self) -> io::Result<Arc<dyn DiskFile>> {
-        self.used.store(true, Ordering::Relaxed);
+        self.is_recently_used.store(true, Ordering::Relaxed);
         let opened = {
             let mut state = self.state.lock();
             if let Some(handle) = &state.handle {
                 return Ok(handle.clone());
             }
             let mode = match self.location {
-                Location::Local => OpenMode::Write,
-                Location::Elsewhere => OpenMode::Read,
+                SegmentLocation::Local => OpenMode::Write,
+                SegmentLocation::Remote => OpenMode::Read,
             };
             let handle = self.disk.open(&state.path, mode)?;
             state.handle = Some(handle.clone());
             handle
         };
-        self.pool.admit(self.this.clone());
+        self.pool.register_open(self.weak_self.clone());
         Ok(opened)
     }
 
     /// Returns this process's record of the file's unverified and damaged ranges.
-    pub(super) const fn trust(&self) -> &Trust {
-        &self.trust
+    pub(super) const fn verification(&self) -> &FileVerification {
+        &self.verification
     }
 
     /// Returns the file's current path.
@@ -177,21 +177,21 @@ impl SegmentFile {
     }
 
     /// Updates the stored path after the caller has renamed the file.
-    pub(super) fn moved_to(&self, path: &Path) {
+    pub(super) fn set_path(&self, path: &Path) {
         self.state.lock().path = path.to_owned();
     }
 
     /// Records that the log is about to delete this file, so that a later failure to open it is not mistaken
     /// for data loss.
-    pub(super) fn remove_begins(&self) {
-        self.removed.store(true, Ordering::Release);
+    pub(super) fn mark_removed(&self) {
+        self.is_removed.store(true, Ordering::Release);
     }
 
     /// Returns the open file for a sync. Returns `None` if the log has deleted the file, or is about to, and it
     /// can no longer be opened: its data need not survive a crash.
-    pub(super) fn to_sync(&self) -> io::Result<Option<Arc<dyn DiskFile>>> {
+    pub(super) fn handle_for_sync(&self) -> io::Result<Option<Arc<dyn DiskFile>>> {
         match self.handle() {
-            Err(_) if self.removed.load(Ordering::Acquire) => Ok(None),
+            Err(_) if self.is_removed.load(Ordering::Acquire) => Ok(None),
             opened => opened.map(Some),
         }
     }
@@ -208,13 +208,13 @@ impl SegmentFile {
 
     /// Records that the log is about to truncate this file. This invalidates existing read plans, because other
     /// batches may be written to their regions.
-    pub(super) fn cut_begins(&self) {
-        self.cuts.fetch_add(1, Ordering::SeqCst);
+    pub(super) fn record_truncation(&self) {
+        self.truncation_count.fetch_add(1, Ordering::SeqCst);
     }
 
     /// Returns the number of times that the file has been truncated.
-    pub(crate) fn cuts(&self) -> u64 {
-        self.cuts.load(Ordering::SeqCst)
+    pub(crate) fn truncation_count(&self) -> u64 {
+        self.truncation_count.load(Ordering::SeqCst)
     }
 
     /// Reads exactly `buf.len()` bytes at `position`.
@@ -239,7 +239,7 @@ impl FileRegion {
     /// Returns whether the region's file is in a data directory. A [remote](SegmentFile::remote) file must be
     /// served through a buffer.
     pub fn is_local(&self) -> bool {
-        self.file.location == Location::Local
+        self.file.location == SegmentLocation::Local
     }
 
     /// Verifies the region's batches that this process has neither written nor verified before. May block on
@@ -260,9 +260,9 @@ impl FileRegion {
 
     /// Reports that reading the region for a response failed. If the error indicates data loss, marks the
     /// region as unverified, so that the next reader checks it and detects the damage.
-    pub fn read_failed(&self, error: &io::Error) {
-        if is_loss(error) {
-            self.file.trust().doubt(self.range());
+    pub fn report_read_error(&self, error: &io::Error) {
+        if is_data_loss(error) {
+            self.file.verification().mark_unverified(self.range());
         }
     }
 
@@ -313,7 +313,7 @@ mod tests {
     use std::io::IoSlice;
 
     #[test]
-    fn files_beyond_the_limit_are_closed_and_open_themselves_again() {
+    fn files_over_the_limit_are_closed_and_reopened_on_demand() {
         let dir = tempfile::tempdir().unwrap();
         let pool = OpenFiles::new(4);
         let disk: Arc<dyn Disk> = Arc::new(RealDisk);
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_of_a_removed_file_goes_on() {
+    fn pinned_file_stays_readable_after_removal() {
         let dir = tempfile::tempdir().unwrap();
         let pool = OpenFiles::new(2);
         let disk: Arc<dyn Disk> = Arc::new(RealDisk);
@@ -356,17 +356,17 @@ mod tests {
 
     /// The scrubber or another reader may find damage after a read is planned and before it is checked.
     #[test]
-    fn a_region_with_damage_that_was_found_meanwhile_fails_its_check() {
+    fn region_fails_its_check_if_damage_was_found_after_planning() {
         let dir = tempfile::tempdir().unwrap();
         let file =
             SegmentFile::create(Arc::new(RealDisk), OpenFiles::new(2), dir.path().join("log")).unwrap();
         let region = |from, len| FileRegion { file: file.clone(), from, len };
         let planned = region(0, 150);
-        file.trust().add_hole(super::super::trust::Hole { from: 100, to: 200 });
+        file.verification().add_hole(super::super::verification::DamagedRange { from: 100, to: 200 });
         assert!(!planned.is_checked());
-        assert!(matches!(planned.check(), Err(LogError::Corrupt(found)) if found.position == 100));
-        for around in [region(0, 100), region(200, 50)] {
-            assert!(around.is_checked() && around.check().is_ok());
+        assert!(matches!(planned.check(), Err(LogError::Corrupt(corruption)) if corruption.position == 100));
+        for adjacent in [region(0, 100), region(200, 50)] {
+            assert!(adjacent.is_checked() && adjacent.check().is_ok());
         }
     }
 }

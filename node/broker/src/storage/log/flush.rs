@@ -7,7 +7,7 @@
 //! cell lock:   log.complete_flush(&job.ticket, result)  advances the flushed offset, or poisons the log
 //! ```
 
-use super::checkpoint::{RecoveryPlace, RecoveryPoint};
+use super::checkpoint::{RecoveryPoint, RecoveryPosition};
 use super::error::LogError;
 use super::file::{FileRegion, SegmentFile};
 use super::{Log, identity};
@@ -39,7 +39,7 @@ impl SyncTarget {
     /// Syncs the file or directory. Skips a file that its log has deleted.
     pub fn sync(&self, disk: &dyn Disk) -> Submitted<()> {
         match self {
-            Self::File(file) => match file.to_sync() {
+            Self::File(file) => match file.handle_for_sync() {
                 Ok(Some(handle)) => handle.sync(),
                 Ok(None) => Submitted::Done(Ok(())),
                 Err(error) => Submitted::Done(Err(error)),
@@ -51,7 +51,7 @@ impl SyncTarget {
     /// Like [`SyncTarget::sync`], but blocks until the result is known.
     pub(crate) fn sync_now(&self, disk: &dyn Disk) -> io::Result<()> {
         match self {
-            Self::File(file) => file.to_sync()?.map_or(Ok(()), |handle| handle.sync_now()),
+            Self::File(file) => file.handle_for_sync()?.map_or(Ok(()), |handle| handle.sync_now()),
             Self::Dir(path) => disk.sync_dir(path).now(),
         }
     }
@@ -60,32 +60,32 @@ impl SyncTarget {
 /// Describes what a flush job makes durable. The caller passes it to [`Log::complete_flush`] with the job's
 /// result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FlushNote {
+pub struct FlushTicket {
     /// The offset below which the log is durable once the job succeeds.
     pub through: Offset,
-    place: RecoveryPlace,
-    names_version: u64,
-    cuts: u64,
+    position: RecoveryPosition,
+    dir_version: u64,
+    truncation_count: u64,
 }
 
 /// A log start offset that is being persisted in the recovery points, with the truncation count that shows
 /// whether it is still current.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct StartNote {
+pub struct LogStartTicket {
     pub start: Offset,
-    cuts: u64,
+    truncation_count: u64,
 }
 
 /// The syncs that make a log durable up to the end offset that it had when the job was created.
 #[derive(Clone, Debug)]
 pub struct FlushJob {
     /// The ticket to pass to [`Log::complete_flush`] after the syncs.
-    pub note: FlushNote,
+    pub ticket: FlushTicket,
     /// The targets to sync, in order: files first, then directories.
     pub targets: Vec<SyncTarget>,
     /// Whether the job includes sealed segments. If so, the recovery points should be written afterwards, or
     /// the next start would scan those segments again.
-    pub seals: bool,
+    pub has_sealed_segments: bool,
 }
 
 impl FlushJob {
@@ -100,19 +100,26 @@ impl FlushJob {
 pub(super) struct FlushState {
     through: Offset,
     /// The segment and byte position that correspond to the flushed offset `through`.
-    place: RecoveryPlace,
-    names_version: u64,
-    names_synced: u64,
+    position: RecoveryPosition,
+    dir_version: u64,
+    synced_dir_version: u64,
     /// The number of truncations. A flush job from before a truncation proves nothing about data appended after
     /// it.
-    cuts: u64,
+    truncation_count: u64,
     /// Whether the log's directory and its `partition.metadata` file may not be durable yet.
     is_new: bool,
 }
 
 impl FlushState {
-    pub(super) const fn new(through: Offset, place: RecoveryPlace, is_new: bool) -> Self {
-        Self { through, place, names_version: 1, names_synced: if is_new { 0 } else { 1 }, cuts: 0, is_new }
+    pub(super) const fn new(through: Offset, position: RecoveryPosition, is_new: bool) -> Self {
+        Self {
+            through,
+            position,
+            dir_version: 1,
+            synced_dir_version: if is_new { 0 } else { 1 },
+            truncation_count: 0,
+            is_new,
+        }
     }
 
     /// Returns the offset below which the log is durable.
@@ -122,22 +129,22 @@ impl FlushState {
 
     /// Records that a file was created, renamed or deleted in the log's directory, so that the next flush syncs
     /// the directory.
-    pub(super) const fn names_changed(&mut self) {
-        self.names_version += 1;
+    pub(super) const fn mark_dir_changed(&mut self) {
+        self.dir_version += 1;
     }
 
     /// Records that the log was truncated to `end`, which is in the segment with base offset `base`.
-    pub(super) fn truncated(&mut self, end: Offset, base: Offset) {
+    pub(super) fn on_truncated(&mut self, end: Offset, base: Offset) {
         self.through = self.through.min(end);
-        self.place = self.place.min(RecoveryPlace { segment: base.min(end), position: 0 });
-        self.cuts += 1;
+        self.position = self.position.min(RecoveryPosition { segment: base.min(end), position: 0 });
+        self.truncation_count += 1;
     }
 
     /// Records that the log was emptied and restarts at `offset`.
-    pub(super) const fn restarted(&mut self, offset: Offset) {
+    pub(super) const fn on_reset(&mut self, offset: Offset) {
         self.through = offset;
-        self.place = RecoveryPlace { segment: offset, position: 0 };
-        self.cuts += 1;
+        self.position = RecoveryPosition { segment: offset, position: 0 };
+        self.truncation_count += 1;
     }
 }
 
@@ -160,11 +167,11 @@ impl Log {
     }
 
     /// Returns the regions of the segment files that are not known to be durable.
-    pub(crate) fn unflushed(&self) -> Vec<FileRegion> {
-        let FlushState { through, place, .. } = self.flush;
+    pub(crate) fn unflushed_regions(&self) -> Vec<FileRegion> {
+        let FlushState { through, position, .. } = self.flush;
         let unflushed = self.segments.iter().filter(|segment| segment.end > through);
         let region = |segment: &super::Segment| {
-            let from = if segment.base == place.segment { place.position.min(segment.size) } else { 0 };
+            let from = if segment.base == position.segment { position.position.min(segment.size) } else { 0 };
             FileRegion { file: segment.file.clone(), from, len: (segment.size - from) as usize }
         };
         unflushed.map(region).filter(|region| region.len > 0).collect()
@@ -178,15 +185,15 @@ impl Log {
             // may become invalid.
             return Ok(());
         }
-        self.active_mut().index.save_if_there_is_room()
+        self.active_mut().index.save_unless_disk_full()
     }
 
     /// Returns the syncs that make the log durable within `scope`, or `None` if it is already durable or is
     /// poisoned.
     pub fn flush_job(&mut self, scope: FlushScope) -> Option<FlushJob> {
         let through = self.flush_end(scope);
-        let are_names_synced = self.flush.names_synced == self.flush.names_version;
-        if self.poisoned.is_some() || (self.flush.through >= through && are_names_synced) {
+        let is_dir_synced = self.flush.synced_dir_version == self.flush.dir_version;
+        if self.poisoned.is_some() || (self.flush.through >= through && is_dir_synced) {
             return None;
         }
         let unsynced = |s: &&super::Segment| s.end > self.flush.through && s.base < through && s.size > 0;
@@ -197,42 +204,50 @@ impl Log {
         let (_, sealed) = self.segments.split_last_mut().expect("a log has at least one segment");
         let sealed = sealed.iter_mut().filter(|s| s.end > flushed && s.base < through && s.size > 0);
         let indexes: Vec<_> = sealed.map(|s| s.index.take_unsynced()).collect();
-        let seals = !indexes.is_empty();
+        let has_sealed_segments = !indexes.is_empty();
         targets.extend(indexes.into_iter().flatten().map(SyncTarget::File));
         if self.flush.is_new {
             let path = self.dir.join(identity::METADATA_FILE);
             let (disk, files) = (self.context.disk.clone(), self.context.files.clone());
             targets.push(SyncTarget::File(SegmentFile::existing(disk, files, path)));
         }
-        if !are_names_synced {
+        if !is_dir_synced {
             targets.push(SyncTarget::Dir(self.dir.clone()));
         }
         if let (true, Some(parent)) = (self.flush.is_new, self.dir.parent()) {
             targets.push(SyncTarget::Dir(parent.to_owned()));
         }
-        let position =
+        let file_position =
             if through < self.end() || scope == FlushScope::Sealed { 0 } else { self.active().size };
-        let place = RecoveryPlace { segment: self.active().base, position };
-        let note =
-            FlushNote { through, place, names_version: self.flush.names_version, cuts: self.flush.cuts };
-        Some(FlushJob { note, targets, seals })
+        let position = RecoveryPosition { segment: self.active().base, position: file_position };
+        let ticket = FlushTicket {
+            through,
+            position,
+            dir_version: self.flush.dir_version,
+            truncation_count: self.flush.truncation_count,
+        };
+        Some(FlushJob { ticket, targets, has_sealed_segments })
     }
 
     /// Applies the result of a flush job, and returns the flushed offset. An error poisons the log, because the
     /// kernel has dropped the dirty bytes and a second sync would falsely succeed (ST-01).
-    pub fn flushed(&mut self, note: &FlushNote, result: io::Result<()>) -> Result<Offset, LogError> {
+    pub fn complete_flush(
+        &mut self,
+        ticket: &FlushTicket,
+        result: io::Result<()>,
+    ) -> Result<Offset, LogError> {
         if self.is_deleted {
             return Ok(self.flush.through);
         }
         let synced = result.map_err(LogError::io("sync", &self.dir));
         self.poison_on_error(synced)?;
         self.check_writable()?;
-        if note.cuts == self.flush.cuts {
-            self.flush.through = self.flush.through.max(note.through);
-            self.flush.place = self.flush.place.max(note.place);
-            self.flush.names_synced = self.flush.names_synced.max(note.names_version);
+        if ticket.truncation_count == self.flush.truncation_count {
+            self.flush.through = self.flush.through.max(ticket.through);
+            self.flush.position = self.flush.position.max(ticket.position);
+            self.flush.synced_dir_version = self.flush.synced_dir_version.max(ticket.dir_version);
             self.flush.is_new = false;
-            self.note_point();
+            self.update_recovery_point();
         }
         Ok(self.flush.through)
     }
@@ -248,49 +263,49 @@ impl Log {
             let cause = "the disk still owes the outcome of an append".to_owned();
             return Err(LogError::Poisoned { cause });
         }
-        if self.is_blank() {
+        if self.has_never_had_records() {
             // An empty log needs no sync. If its files are lost, the next start recreates them.
-            self.note_point();
+            self.update_recovery_point();
             return Ok(());
         }
         if self.config.spare_bytes == 0 {
-            self.active_mut().give_back_blocks()?;
+            self.active_mut().release_preallocated()?;
         }
         for segment in &mut self.segments {
-            segment.index.save_if_there_is_room()?;
+            segment.index.save_unless_disk_full()?;
         }
         if let Some(mut job) = self.flush_job(FlushScope::All) {
             job.targets.retain(|target| !matches!(target, SyncTarget::Dir(dir) if *dir != self.dir));
             let result = job.run(&*self.context.disk);
-            self.flushed(&job.note, result)?;
+            self.complete_flush(&job.ticket, result)?;
         }
         // Recovery would scan all of a sealed segment that has no index. It adds missing entries to the active
         // segment's index anyway.
-        let (_, finished) = self.segments.split_last_mut().expect("a log has at least one segment");
-        for file in finished.iter_mut().filter_map(|segment| segment.index.take_unsynced()) {
+        let (_, sealed) = self.segments.split_last_mut().expect("a log has at least one segment");
+        for file in sealed.iter_mut().filter_map(|segment| segment.index.take_unsynced()) {
             SyncTarget::File(file.clone())
                 .sync_now(&*self.context.disk)
                 .map_err(LogError::io("sync", &file.path()))?;
         }
-        self.note_point();
+        self.update_recovery_point();
         Ok(())
     }
 
     /// Returns whether the log consists of one empty segment at offset 0.
-    fn is_blank(&self) -> bool {
+    fn has_never_had_records(&self) -> bool {
         matches!(self.segments.as_slice(), [only] if only.base == Offset::ZERO && only.end == Offset::ZERO)
     }
 
     /// Returns a ticket for the log start offset that the next write of the recovery points persists. See
     /// [`Log::is_log_start_ticket_valid`].
-    pub(crate) const fn start_note(&self) -> StartNote {
-        StartNote { start: self.log_start, cuts: self.flush.cuts }
+    pub(crate) const fn log_start_ticket(&self) -> LogStartTicket {
+        LogStartTicket { start: self.log_start, truncation_count: self.flush.truncation_count }
     }
 
     /// Returns whether the persisted log start in `ticket` still applies: the log was neither deleted nor
     /// truncated since. A truncation may lower the log start.
-    pub(crate) const fn is_start_kept(&self, note: &StartNote) -> bool {
-        note.cuts == self.flush.cuts && !self.is_deleted
+    pub(crate) const fn is_log_start_ticket_valid(&self, ticket: &LogStartTicket) -> bool {
+        ticket.truncation_count == self.flush.truncation_count && !self.is_deleted
     }
 
     /// Returns this log's current recovery point, which the next write of the recovery points persists.
@@ -298,8 +313,8 @@ impl Log {
         RecoveryPoint {
             log_start: self.log_start,
             flushed: self.flush.through,
-            place: self.flush.place,
-            cleaned: self.cleaned,
+            position: self.flush.position,
+            cleaned: self.cleaned_through,
         }
     }
 }

@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn directory_names_read_back() {
+    fn directory_names_round_trip() {
         for topic in ["a", "with-dash", "with.dot", "ends-7"] {
             let name = dir_name(topic, PartitionIndex(12));
             assert_eq!(parse_dir_name(&name), Some((topic, PartitionIndex(12))), "{name}");
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn metadata_files_read_back_and_damage_shows() {
+    fn metadata_file_round_trips_and_damage_is_detected() {
         let id = TopicId([0, 1, 2, 3, 250, 251, 252, 253, 254, 255, 10, 11, 12, 13, 14, 15]);
         let text = encode(id);
         assert_eq!(decode(text.as_bytes()), Some(id));

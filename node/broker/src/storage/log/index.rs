@@ -34,10 +34,10 @@ pub(super) const HEADER_BYTES: usize = 64;
 const ENTRY_BYTES: usize = 32;
 
 /// The number of index entries that are buffered in memory before they are written: one page of the file.
-const UNSAVED_MAX: usize = 128;
+const UNSAVED_ENTRIES_MAX: usize = 128;
 /// The number of saved index entries that are read in one block, once a binary search has narrowed the range to
 /// that many.
-const READ_MAX: usize = 64;
+const READ_ENTRIES_MAX: usize = 64;
 
 /// The identity in an index file's header, which distinguishes its segment from all others, including earlier
 /// files of the same name.
@@ -121,19 +121,19 @@ impl IndexEntry {
     }
 }
 
-fn field<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
-    bytes[at..at + N].try_into().expect("the slice has N bytes by construction")
+fn field<const N: usize>(bytes: &[u8], position: usize) -> [u8; N] {
+    bytes[position..position + N].try_into().expect("the slice has N bytes by construction")
 }
 
 /// The running checksum over the batches since the last index entry, and the file position where those batches
 /// start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Span {
+struct SpanChecksum {
     from: u32,
     crc: u32,
 }
 
-impl Span {
+impl SpanChecksum {
     fn add(&mut self, header: &BatchHeader) {
         let mut identity = [0; 20];
         identity[..4].copy_from_slice(&self.crc.to_be_bytes());
@@ -148,14 +148,14 @@ impl Span {
 /// later entry.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SpanCheck {
-    span: Span,
+    span: SpanChecksum,
     until: u32,
     expected: u32,
 }
 
 impl SpanCheck {
     fn new(seed: u32, from: u32, until: &IndexEntry) -> Self {
-        Self { span: Span { from, crc: seed }, until: until.position, expected: until.span_crc }
+        Self { span: SpanChecksum { from, crc: seed }, until: until.position, expected: until.span_crc }
     }
 
     /// Returns the file position at which the span of batches starts.
@@ -180,7 +180,7 @@ impl SpanCheck {
 
     /// Returns whether the added batches match the checksum in the index. The caller must have added every
     /// batch of the span.
-    pub(super) fn holds(&self) -> bool {
+    pub(super) fn is_valid(&self) -> bool {
         guard!(IndexSpan, self.span.crc == self.expected)
     }
 }
@@ -195,14 +195,14 @@ pub(super) struct SavedSpans {
 
 /// A cursor over the spans of batches between consecutive saved index entries. It skips damaged entries.
 #[derive(Debug)]
-pub(super) struct SpanWalk<'a> {
+pub(super) struct SpanCursor<'a> {
     spans: &'a SavedSpans,
     /// The last valid position in the segment file. Index entries after it describe batches that no longer
     /// exist.
     limit: u64,
     /// The index entry at which the current span starts. `None` at the start of the segment, and after a
     /// damaged entry.
-    begin: Option<IndexEntry>,
+    start_entry: Option<IndexEntry>,
     /// The number of the index entry at which the current span ends.
     next: usize,
     /// The last block of entries read from the file: the number of its first entry, and the entries (`None` if
@@ -213,21 +213,22 @@ pub(super) struct SpanWalk<'a> {
 impl SavedSpans {
     /// Returns a cursor that starts at the span that contains `position`, and ignores index entries after the
     /// file position `limit`.
-    pub(super) fn walk(&self, position: u64, limit: u64) -> SpanWalk<'_> {
-        let mut walk = SpanWalk { spans: self, limit, begin: None, next: 0, block: (0, Vec::new()) };
+    pub(super) fn cursor(&self, position: u64, limit: u64) -> SpanCursor<'_> {
+        let mut cursor =
+            SpanCursor { spans: self, limit, start_entry: None, next: 0, block: (0, Vec::new()) };
         let (mut low, mut high) = (0, self.saved);
         while low < high {
             let middle = low + (high - low) / 2;
             // A damaged entry only makes the cursor start earlier.
             match self.read(middle, 1).first().copied().flatten() {
                 Some(entry) if u64::from(entry.position) <= position => {
-                    (walk.begin, walk.next) = (Some(entry), middle + 1);
+                    (cursor.start_entry, cursor.next) = (Some(entry), middle + 1);
                     low = middle + 1;
                 }
                 _ => high = middle,
             }
         }
-        walk
+        cursor
     }
 
     /// Reads up to `count` index entries, starting at entry number `first`. A damaged or unreadable entry is
@@ -242,17 +243,17 @@ impl SavedSpans {
     }
 }
 
-impl SpanWalk<'_> {
+impl SpanCursor<'_> {
     /// Returns the start of the current span: its file position, its base offset, and the leader epoch before
     /// it. `None` if the span starts at no valid index entry.
-    pub(super) fn begin(&self) -> Option<(u64, Offset, LeaderEpoch)> {
-        self.begin.map(|entry| (u64::from(entry.position), entry.base_offset, entry.epoch))
+    pub(super) fn start(&self) -> Option<(u64, Offset, LeaderEpoch)> {
+        self.start_entry.map(|entry| (u64::from(entry.position), entry.base_offset, entry.epoch))
     }
 
     fn entry(&mut self, number: usize) -> Option<IndexEntry> {
         let (first, block) = &self.block;
         if !(*first..*first + block.len()).contains(&number) {
-            self.block = (number, self.spans.read(number, READ_MAX));
+            self.block = (number, self.spans.read(number, READ_ENTRIES_MAX));
         }
         let (first, block) = &self.block;
         let entry = block.get(number - first).copied().flatten();
@@ -264,7 +265,7 @@ impl SpanWalk<'_> {
     pub(super) fn check(&mut self) -> Option<SpanCheck> {
         let until = self.entry(self.next)?;
         let is_first = self.next == 0;
-        let from = self.begin.map(|entry| entry.position).or(is_first.then_some(0))?;
+        let from = self.start_entry.map(|entry| entry.position).or(is_first.then_some(0))?;
         Some(SpanCheck::new(self.spans.seed, from, &until))
     }
 
@@ -275,15 +276,15 @@ impl SpanWalk<'_> {
 
     /// Moves the cursor to the span that starts at `position`, where the previous span ended.
     pub(super) fn advance(&mut self, position: u64) {
-        self.begin = None;
+        self.start_entry = None;
         while self.next < self.spans.saved {
             let entry = self.entry(self.next);
             if entry.is_some_and(|entry| u64::from(entry.position) > position) {
                 return;
             }
             self.next += 1;
-            self.begin = entry.filter(|entry| u64::from(entry.position) == position);
-            if self.begin.is_some() {
+            self.start_entry = entry.filter(|entry| u64::from(entry.position) == position);
+            if self.start_entry.is_some() {
                 return;
             }
         }
@@ -300,9 +301,9 @@ pub struct IndexFile {
 
 /// The result of matching an index file against the segment that it should belong to.
 #[derive(Debug)]
-pub enum FoundIndex {
+pub enum IndexFileMatch {
     /// The index file is missing, or its header is unreadable.
-    Nothing,
+    Missing,
     /// The index file belongs to another partition or segment. Contains the partition from its header.
     Foreign(TopicPartition),
     /// The index file belongs to the expected segment.
@@ -312,13 +313,13 @@ pub enum FoundIndex {
 impl IndexFile {
     /// Parses the bytes of an index file, and checks that it belongs to the segment of `partition` that starts
     /// at `base`.
-    pub fn find(bytes: &[u8], partition: TopicPartition, base: Offset) -> FoundIndex {
+    pub fn parse(bytes: &[u8], partition: TopicPartition, base: Offset) -> IndexFileMatch {
         let Some((header, entries)) = bytes.split_first_chunk::<HEADER_BYTES>() else {
-            return FoundIndex::Nothing;
+            return IndexFileMatch::Missing;
         };
-        let Some(identity) = IndexIdentity::decode(header) else { return FoundIndex::Nothing };
+        let Some(identity) = IndexIdentity::decode(header) else { return IndexFileMatch::Missing };
         if identity.partition != partition || identity.base != base {
-            return FoundIndex::Foreign(identity.partition);
+            return IndexFileMatch::Foreign(identity.partition);
         }
         let seed = identity.seed();
         let entries = entries.as_chunks::<ENTRY_BYTES>().0.iter();
@@ -326,7 +327,7 @@ impl IndexFile {
         let entries: Vec<_> = entries.map_while(|entry| IndexEntry::decode(entry, seed)).collect();
         let mut entries = entries.into_iter();
         let check = entries.next().map(|first| SpanCheck::new(seed, 0, &first));
-        FoundIndex::Own(Self { seed, entries, check })
+        IndexFileMatch::Own(Self { seed, entries, check })
     }
 
     /// Processes the segment's next batch, or the segment's end if `header` is `None`. If a span between two
@@ -334,7 +335,7 @@ impl IndexFile {
     /// index checksum.
     pub fn observe(&mut self, position: u64, header: Option<&BatchHeader>) -> Option<(u64, bool)> {
         let check = self.check.as_mut()?;
-        let ended = (!check.covers(position)).then(|| (check.from(), check.holds()));
+        let ended = (!check.covers(position)).then(|| (check.from(), check.is_valid()));
         if ended.is_some() {
             let until = check.until;
             self.check = self.entries.next().map(|next| SpanCheck::new(self.seed, until, &next));
@@ -349,7 +350,7 @@ impl IndexFile {
 /// The sparse offset and time index of a segment. Older entries are in the index file, and the newest are
 /// buffered in memory.
 #[derive(Debug)]
-pub(super) struct Index {
+pub(super) struct SegmentIndex {
     disk: Arc<dyn Disk>,
     pool: Arc<OpenFiles>,
     path: PathBuf,
@@ -362,26 +363,26 @@ pub(super) struct Index {
     interval_bytes: u32,
     saved: usize,
     unsaved: Vec<IndexEntry>,
-    span: Span,
+    span: SpanChecksum,
     max_timestamp: Timestamp,
     epoch: LeaderEpoch,
     /// The number of the saved entry that the last search found. A sequential reader's next search starts
     /// there. It is only a hint, and is verified before use.
-    found: AtomicUsize,
+    search_hint: AtomicUsize,
 }
 
 /// The starting point of a scan for the batch that contains an offset.
 #[derive(Debug)]
-pub(super) enum Place {
+pub(super) enum ScanStart {
     /// The scan starts at this byte position in the segment file.
-    At(u64),
+    Position(u64),
     /// The position must still be looked up in the index file. Contains a copy of the index that has only the
     /// saved entries.
-    Saved(Box<Index>),
+    Saved(Box<SegmentIndex>),
 }
 
 /// The result of searching one block of saved index entries for the last entry that precedes a target.
-struct Block {
+struct BlockSearchResult {
     /// The entry number and segment position of the block's last entry that precedes the target, if any.
     last: Option<(usize, u64)>,
     /// Whether the block also contains a valid entry after `last`.
@@ -390,7 +391,7 @@ struct Block {
     is_exhausted: bool,
 }
 
-impl Index {
+impl SegmentIndex {
     /// Creates the index of a new, empty segment, without writing a file.
     pub(super) fn new(
         disk: Arc<dyn Disk>,
@@ -411,10 +412,10 @@ impl Index {
             interval_bytes,
             saved: 0,
             unsaved: Vec::new(),
-            span: Span { from: 0, crc: seed },
+            span: SpanChecksum { from: 0, crc: seed },
             max_timestamp: Timestamp::NONE,
             epoch: LeaderEpoch::NONE,
-            found: AtomicUsize::new(0),
+            search_hint: AtomicUsize::new(0),
         }
     }
 
@@ -456,7 +457,7 @@ impl Index {
     }
 
     fn continue_from(&mut self, entry: Option<IndexEntry>) {
-        self.span = Span { from: entry.map_or(0, |e| e.position), crc: self.seed };
+        self.span = SpanChecksum { from: entry.map_or(0, |e| e.position), crc: self.seed };
         self.max_timestamp = entry.map_or(Timestamp::NONE, |e| e.max_timestamp);
         self.epoch = entry.map_or(LeaderEpoch::NONE, |e| e.epoch);
     }
@@ -515,7 +516,7 @@ impl Index {
 
     /// Adds an index entry at `position`. Recovery calls this at both ends of a damaged range, so that later
     /// checksum failures do not implicate the valid batches next to it.
-    pub(super) fn divide(&mut self, position: u64, base_offset: Offset) {
+    pub(super) fn split_span(&mut self, position: u64, base_offset: Offset) {
         let position = u32::try_from(position).expect("a segment rolls before 2 GiB");
         if position > self.span.from {
             self.push(position, base_offset);
@@ -531,7 +532,7 @@ impl Index {
             max_timestamp,
             span_crc: self.span.crc,
         });
-        self.span = Span { from: position, crc: self.seed };
+        self.span = SpanChecksum { from: position, crc: self.seed };
     }
 
     /// Adds the final entry, at the segment's end, when the segment is sealed.
@@ -543,8 +544,8 @@ impl Index {
     }
 
     /// Returns whether a full page of index entries is waiting to be written.
-    pub(super) fn wants_save(&self) -> bool {
-        self.unsaved.len() >= UNSAVED_MAX
+    pub(super) fn should_save(&self) -> bool {
+        self.unsaved.len() >= UNSAVED_ENTRIES_MAX
     }
 
     /// Writes the unsaved index entries. The first write creates the file.
@@ -557,7 +558,7 @@ impl Index {
 
     /// Like [`SegmentIndex::save`], but ignores a full disk. The entries then stay in memory, and can be
     /// rebuilt if they are lost.
-    pub(super) fn save_if_there_is_room(&mut self) -> Result<(), LogError> {
+    pub(super) fn save_unless_disk_full(&mut self) -> Result<(), LogError> {
         match self.save() {
             Err(error) if error.is_disk_full() => Ok(()),
             saved => saved,
@@ -593,10 +594,10 @@ impl Index {
     }
 
     /// Updates the stored path after the caller has renamed the index file.
-    pub(super) fn moved_to(&mut self, path: &Path) {
+    pub(super) fn set_path(&mut self, path: &Path) {
         self.path = path.to_owned();
         if let Some(file) = &self.file {
-            file.moved_to(path);
+            file.set_path(path);
         }
     }
 
@@ -636,14 +637,14 @@ impl Index {
 
     /// Durably removes from the file the entries that [`SegmentIndex::truncate`] dropped. Otherwise a stale
     /// entry could appear valid after the segment has grown again.
-    pub(super) fn cut_file(&self) -> Result<(), LogError> {
+    pub(super) fn truncate_file(&self) -> Result<(), LogError> {
         let Some(file) = &self.file else { return Ok(()) };
         let len = (HEADER_BYTES + self.saved * ENTRY_BYTES) as u64;
-        let cut = file.handle().and_then(|handle| {
+        let truncated = file.handle().and_then(|handle| {
             handle.truncate(len)?;
             handle.sync_now()
         });
-        cut.map_err(LogError::io("cut", &self.path))
+        truncated.map_err(LogError::io("cut", &self.path))
     }
 
     /// Returns the file position from which a scan finds the batch that contains `offset`.
@@ -653,18 +654,18 @@ impl Index {
 
     /// Like [`SegmentIndex::position_of_offset`], but performs no I/O. If the lookup needs the index file, it
     /// is deferred to the caller.
-    pub(super) fn place_of_offset(&self, offset: Offset) -> Place {
+    pub(super) fn scan_start_of_offset(&self, offset: Offset) -> ScanStart {
         match self.unsaved.partition_point(|entry| entry.base_offset <= offset) {
-            0 => Place::Saved(Box::new(Self {
+            0 => ScanStart::Saved(Box::new(Self {
                 disk: self.disk.clone(),
                 pool: self.pool.clone(),
                 path: self.path.clone(),
                 file: self.file.clone(),
                 unsaved: Vec::new(),
-                found: AtomicUsize::new(self.found.load(Relaxed)),
+                search_hint: AtomicUsize::new(self.search_hint.load(Relaxed)),
                 ..*self
             })),
-            behind => Place::At(u64::from(self.unsaved[behind - 1].position)),
+            next => ScanStart::Position(u64::from(self.unsaved[next - 1].position)),
         }
     }
 
@@ -684,7 +685,7 @@ impl Index {
     }
 
     /// Returns the first index entry after the file position `position`.
-    pub(super) fn entry_behind(&self, position: u64) -> Option<IndexEntry> {
+    pub(super) fn entry_after(&self, position: u64) -> Option<IndexEntry> {
         let (next, _) = self.last_before(|e| u64::from(e.position) <= position);
         self.entry(next)
     }
@@ -723,11 +724,11 @@ impl Index {
         if in_memory > 0 {
             return (self.saved + in_memory, u64::from(self.unsaved[in_memory - 1].position));
         }
-        if let Some(found) = self.last_before_near(self.found.load(Relaxed), &is_before) {
+        if let Some(found) = self.last_before_near(self.search_hint.load(Relaxed), &is_before) {
             return found;
         }
         let (mut low, mut high, mut position) = (0, self.saved, 0);
-        while high - low > READ_MAX {
+        while high - low > READ_ENTRIES_MAX {
             let middle = low + (high - low) / 2;
             match self.saved_entry(middle) {
                 Ok(entry) if is_before(&entry) => {
@@ -738,8 +739,8 @@ impl Index {
             }
         }
         match self.last_in_block(low, high - low, is_before) {
-            Ok(Block { last: Some((number, position)), .. }) => {
-                self.found.store(number, Relaxed);
+            Ok(BlockSearchResult { last: Some((number, position)), .. }) => {
+                self.search_hint.store(number, Relaxed);
                 (number + 1, position)
             }
             Ok(_) | Err(_) => (low, position),
@@ -753,13 +754,13 @@ impl Index {
         first: usize,
         is_before: impl Fn(&IndexEntry) -> bool,
     ) -> Option<(usize, u64)> {
-        let len = self.saved.checked_sub(first)?.min(READ_MAX);
+        let len = self.saved.checked_sub(first)?.min(READ_ENTRIES_MAX);
         let block = self.last_in_block(first, len, is_before).ok()?;
         // If every entry in the block precedes the target, the result is known only if the block is the last
         // one.
-        let is_shown = block.has_next || (block.is_exhausted && first + len == self.saved);
-        let (number, position) = block.last.filter(|_| is_shown)?;
-        self.found.store(number, Relaxed);
+        let is_conclusive = block.has_next || (block.is_exhausted && first + len == self.saved);
+        let (number, position) = block.last.filter(|_| is_conclusive)?;
+        self.search_hint.store(number, Relaxed);
         Some((number + 1, position))
     }
 
@@ -770,8 +771,8 @@ impl Index {
         first: usize,
         len: usize,
         is_before: impl Fn(&IndexEntry) -> bool,
-    ) -> io::Result<Block> {
-        let mut bytes = [0; READ_MAX * ENTRY_BYTES];
+    ) -> io::Result<BlockSearchResult> {
+        let mut bytes = [0; READ_ENTRIES_MAX * ENTRY_BYTES];
         let bytes = &mut bytes[..len * ENTRY_BYTES];
         self.read_saved(first, bytes)?;
         let (entries, _) = bytes.as_chunks::<ENTRY_BYTES>();
@@ -779,7 +780,7 @@ impl Index {
         let before = |bytes: &[u8; ENTRY_BYTES]| entry(bytes).filter(&is_before);
         let count = entries.partition_point(|bytes| before(bytes).is_some());
         let last = count.checked_sub(1).and_then(|last| Some((last, before(&entries[last])?)));
-        Ok(Block {
+        Ok(BlockSearchResult {
             last: last.map(|(last, entry)| (first + last, u64::from(entry.position))),
             has_next: entries.get(count).is_some_and(|bytes| entry(bytes).is_some()),
             is_exhausted: count == len,

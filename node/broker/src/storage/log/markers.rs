@@ -8,26 +8,26 @@
 use highwater_core::batch::BatchHeader;
 use highwater_core::guard;
 use highwater_core::ids::{Offset, ProducerId};
-use highwater_core::replica::{Aborted, AbortedBatches};
+use highwater_core::replica::{AbortedBatches, AbortedTxn};
 use highwater_core::sorted::SortedSet;
 
 /// The transaction state that one compaction pass tracks while it reads the log.
 #[derive(Debug, Default)]
-pub(crate) struct CleanedTransactions {
+pub(crate) struct CleanerTransactionState {
     pub(super) aborted: AbortedBatches,
-    drops_markers: bool,
+    should_drop_markers: bool,
     /// The producers for which the pass has seen a transactional batch since their last marker.
-    open: SortedSet<ProducerId>,
+    open_producers: SortedSet<ProducerId>,
     /// The offsets of markers whose transactions have no batches left, and that have not been reported to the
     /// replica yet.
-    pub(super) emptied: SortedSet<Offset>,
+    pub(super) removable_markers: SortedSet<Offset>,
 }
 
-impl CleanedTransactions {
+impl CleanerTransactionState {
     /// Creates the transaction state for a compaction pass. Set `should_drop_markers` only while all replicas
     /// are in sync, because a lagging replica may still have the records and need their marker.
-    pub(crate) fn new(aborted: &[Aborted], drops_markers: bool) -> Self {
-        Self { aborted: AbortedBatches::of(aborted), drops_markers, ..Self::default() }
+    pub(crate) fn new(aborted: &[AbortedTxn], should_drop_markers: bool) -> Self {
+        Self { aborted: AbortedBatches::from_transactions(aborted), should_drop_markers, ..Self::default() }
     }
 
     /// Processes the log's next batch. Returns whether it is a transaction marker that is no longer needed.
@@ -36,12 +36,12 @@ impl CleanedTransactions {
             return false;
         }
         if !batch.attributes.is_control() {
-            self.open.insert(batch.producer_id);
+            self.open_producers.insert(batch.producer_id);
             return false;
         }
-        let is_needless =
-            guard!(MarkerOutlivesRecords, !self.open.remove(&batch.producer_id)) && self.drops_markers;
-        self.emptied.extend(is_needless.then_some(batch.base_offset));
-        is_needless
+        let is_obsolete = guard!(MarkerOutlivesRecords, !self.open_producers.remove(&batch.producer_id))
+            && self.should_drop_markers;
+        self.removable_markers.extend(is_obsolete.then_some(batch.base_offset));
+        is_obsolete
     }
 }

@@ -12,7 +12,7 @@
 //! | make durable | [`Log::flush_job`] under the lock, [`FlushJob::run`] without it, [`Log::complete_flush`] under the lock |
 //! | remove records | [`Log::truncate_to`], [`Log::advance_log_start`], [`Log::retention_log_start`] |
 //! | verify before sending | [`ReadPlan::check`] without the lock, [`Log::confirm_damage`] under it if the check fails |
-//! | scrub sealed segments | [`Log::scrub`], [`Scrub::step`] without the lock |
+//! | scrub sealed segments | [`Log::scrub`], [`SegmentScrub::step`] without the lock |
 //! | compact | [`Log::plan_cleaning`], [`CleaningPass::step`] without the lock, [`Log::swap_cleaned`] |
 //!
 //! Submodules:
@@ -23,7 +23,7 @@
 //! - Compaction: [`cleaner`] and [`offset_map`].
 //! - The data directory: [`data_dir`], [`owner`] (`meta.properties`) and [`removal`] (deleted and damaged
 //!   logs).
-//! - Integrity: [`trust`] (verification before a read) and [`damage`] (handling of corrupt ranges).
+//! - Integrity: [`verification`] (verification before a read) and [`damage`] (handling of corrupt ranges).
 //! - Transactions and producers: [`aborted`], [`markers`] and [`snapshots`] (producer state before an offset).
 //! - Tiered storage: [`tier`] (uploads).
 //!
@@ -45,14 +45,14 @@ mod identity;
 mod index;
 mod log_ends;
 mod markers;
-mod newest_keys;
+mod offset_map;
 mod owner;
 mod owner_copy;
 mod read;
 mod rebuilding;
 mod recovery;
 mod removal;
-mod renewal;
+mod rewrite;
 mod salvage;
 mod scan;
 mod scrub;
@@ -61,40 +61,40 @@ mod segment;
 mod snapshots;
 mod tier;
 mod time_search;
-mod trust;
+mod verification;
 
-pub use aborted::AbortedFile;
-pub use append::Appended;
+pub use aborted::TxnIndexChecksum;
+pub use append::AppendInfo;
 pub(crate) use checkpoint::RECOVERY_POINTS_FILE;
-pub use checkpoint::{LastRun, RecoveryPlace, RecoveryPoint, RecoveryPoints};
-pub use cleaner::{Cleaning, CleaningRules, CleaningStats, CleaningStep};
+pub use checkpoint::{LastRun, RecoveryPoint, RecoveryPoints, RecoveryPosition};
+pub use cleaner::{CleaningPass, CleaningRules, CleaningStats, CleaningStep};
 pub use config::LogConfig;
-pub use damage::Damage;
-pub use data_dir::{DataDir, DataDirConfig, DataDirError, FoundLog};
+pub use damage::LogDamage;
+pub use data_dir::{DataDir, DataDirConfig, DataDirError, LogDirEntry};
 pub use error::{Corruption, LogError};
 pub use file::{FileRegion, OpenFiles, SegmentFile};
-pub use flush::{FlushJob, FlushNote, FlushScope, StartNote, SyncTarget};
-pub(crate) use markers::CleanedTransactions;
+pub use flush::{FlushJob, FlushScope, FlushTicket, LogStartTicket, SyncTarget};
+pub(crate) use markers::CleanerTransactionState;
 // This export is for the command line, which is not part of a simulated node.
-pub use index::{FoundIndex, IndexFile};
+pub use index::{IndexFile, IndexFileMatch};
 
 pub(crate) use identity::parse_topic_id;
 pub use identity::{METADATA_FILE, decode as decode_partition_metadata, dir_name, parse_dir_name};
-pub(crate) use newest_keys::KEY_BYTES;
-pub use owner::{FoundOwner, read_owner};
+pub(crate) use offset_map::KEY_BYTES;
+pub use owner::{StoredOwner, read_owner};
 pub use read::{BatchesFrom, ReadPlan, TimestampOffset};
-pub use recovery::{CutTail, RecoveryReport};
+pub use recovery::{RecoveryReport, TruncatedTail};
 pub use removal::DeletedLog;
-pub use scan::{Fault, Headers, Located};
-pub(crate) use scrub::Scrub;
-pub use search::{BatchSearch, Searched};
+pub use scan::{BatchFault, HeaderIter, LocatedBatch};
+pub(crate) use scrub::SegmentScrub;
+pub use search::{BatchSearch, BatchSearchResult};
 pub use segment::{LogContext, SegmentStats};
 pub(crate) use time_search::LogAccess;
 
 use crate::storage::disk::OpId;
 use append::PendingAppend;
 use highwater_core::ids::{LeaderEpoch, Offset, TopicPartition};
-use highwater_core::retention::{RetentionLimits, SegmentSummary, retention};
+use highwater_core::retention::{RetentionLimits, SegmentSummary, plan_retention};
 use highwater_core::time::Timestamp;
 use segment::Segment;
 use std::collections::VecDeque;
@@ -108,36 +108,36 @@ pub struct Log {
     tp: TopicPartition,
     dir: PathBuf,
     context: LogContext,
-    points: Arc<RecoveryPoints>,
+    recovery_points: Arc<RecoveryPoints>,
     config: LogConfig,
     /// The segments in offset order. The last one is the active segment. Never empty.
     segments: Vec<Segment>,
     log_start: Offset,
     /// The offset below which the log is compacted, so that only the newest record of each key remains.
-    cleaned: Offset,
+    cleaned_through: Offset,
     /// The leader epoch of the last batch.
     epoch: LeaderEpoch,
     flush: flush::FlushState,
-    recent: VecDeque<Located>,
+    recent_batches: VecDeque<LocatedBatch>,
     pending: Option<PendingAppend>,
     poisoned: Option<String>,
     /// Whether the error that poisoned the log was a full disk.
-    lacked_room: bool,
+    is_poisoned_by_full_disk: bool,
     /// Whether the log was deleted or retired. In-flight syncs may then find their files missing, and their
     /// results are ignored.
     is_deleted: bool,
     /// The segments that were removed from the log, and whose files are deleted after `file.delete.delay.ms`.
-    doomed: VecDeque<Doomed>,
+    segments_to_delete: VecDeque<RemovedSegment>,
     generation: u64,
     /// The number of times that compaction has replaced segments since the log was opened.
-    swaps: u64,
+    swap_count: u64,
 }
 
 /// A segment that is no longer part of the log, and the time at which its files may be deleted.
 #[derive(Debug)]
-struct Doomed {
+struct RemovedSegment {
     segment: Segment,
-    due: Timestamp,
+    delete_at: Timestamp,
 }
 
 impl Log {
@@ -194,8 +194,8 @@ impl Log {
     }
 
     /// Returns whether the log failed because the disk was full. Such a log can be reopened once space is free.
-    pub(crate) const fn lacked_room(&self) -> bool {
-        self.lacked_room
+    pub(crate) const fn is_poisoned_by_full_disk(&self) -> bool {
+        self.is_poisoned_by_full_disk
     }
 
     /// Returns whether the log was deleted or retired. Only reads that had already started continue.
@@ -212,7 +212,7 @@ impl Log {
     }
 
     /// Returns the end offset of all appends that are known to have succeeded, which excludes a pending append.
-    pub fn settled_end(&self) -> Offset {
+    pub fn confirmed_end(&self) -> Offset {
         self.pending.map_or_else(|| self.end(), |pending| pending.appended.base_offset)
     }
 
@@ -241,7 +241,7 @@ impl Log {
     }
 
     fn roll_files(&mut self, base: Offset, now: Timestamp) -> Result<(), LogError> {
-        self.recent.clear();
+        self.recent_batches.clear();
         if self.active().size == 0 {
             return self.replace_segments(self.segments.len() - 1, base, now);
         }
@@ -251,11 +251,11 @@ impl Log {
 
     /// Deletes the files of the segments from `first_index` on, newest first, so that a crash leaves a prefix
     /// of the log. The segments stay in `segments`, so that the list is never empty even after a disk error.
-    fn remove_segments(&mut self, keep: usize) -> Result<(), LogError> {
-        for at in (keep..self.segments.len()).rev() {
+    fn remove_segments(&mut self, first_index: usize) -> Result<(), LogError> {
+        for index in (first_index..self.segments.len()).rev() {
             // Keep the file open for current readers, because its name may be reused immediately.
-            let _ = self.segments[at].file.pin();
-            let paths = self.segments[at].removal(&self.dir);
+            let _ = self.segments[index].file.pin();
+            let paths = self.segments[index].prepare_removal(&self.dir);
             self.remove_paths(&paths)?;
         }
         Ok(())
@@ -263,17 +263,22 @@ impl Log {
 
     /// Deletes the segments from `first_index` on, and replaces them with one empty segment that starts at
     /// `base`.
-    fn replace_segments(&mut self, keep: usize, base: Offset, now: Timestamp) -> Result<(), LogError> {
-        self.remove_segments(keep)?;
-        self.put_in_place(keep, base, now)
+    fn replace_segments(&mut self, first_index: usize, base: Offset, now: Timestamp) -> Result<(), LogError> {
+        self.remove_segments(first_index)?;
+        self.substitute_empty_segment(first_index, base, now)
     }
 
     /// Replaces the segments from `first_index` on, whose files are already deleted, with one empty segment
     /// that starts at `base`.
-    fn put_in_place(&mut self, keep: usize, base: Offset, now: Timestamp) -> Result<(), LogError> {
+    fn substitute_empty_segment(
+        &mut self,
+        first_index: usize,
+        base: Offset,
+        now: Timestamp,
+    ) -> Result<(), LogError> {
         let end = self.segments.len();
         self.add_segment(base, now)?;
-        self.segments.drain(keep..end);
+        self.segments.drain(first_index..end);
         Ok(())
     }
 
@@ -282,12 +287,12 @@ impl Log {
         let identity = Segment::identity(self.tp, base, self.generation);
         let segment = Segment::create(&self.context, &self.dir, identity, &self.config, now)?;
         self.segments.push(segment);
-        self.flush.names_changed();
+        self.flush.mark_dir_changed();
         Ok(())
     }
 
     fn remove_files(&mut self, segment: &Segment) -> Result<(), LogError> {
-        let paths = segment.removal(&self.dir);
+        let paths = segment.prepare_removal(&self.dir);
         self.remove_paths(&paths)
     }
 
@@ -299,7 +304,7 @@ impl Log {
                 Err(e) => return Err(LogError::io("remove", path)(e)),
             }
         }
-        self.flush.names_changed();
+        self.flush.mark_dir_changed();
         Ok(())
     }
 
@@ -317,7 +322,7 @@ impl Log {
             && self.poisoned.is_none()
         {
             self.poisoned = Some(error.to_string());
-            self.lacked_room = error.is_disk_full();
+            self.is_poisoned_by_full_disk = error.is_disk_full();
         }
         result
     }
@@ -333,25 +338,25 @@ impl Log {
         if offset >= self.end() {
             return Ok(self.end());
         }
-        let cut = self.truncate_files(offset.max(Offset::ZERO), now);
-        self.poison_on_error(cut)?;
+        let truncated = self.truncate_files(offset.max(Offset::ZERO), now);
+        self.poison_on_error(truncated)?;
         Ok(self.end())
     }
 
     fn truncate_files(&mut self, offset: Offset, now: Timestamp) -> Result<(), LogError> {
-        let holder = self.segments.iter().rposition(|s| s.base <= offset).unwrap_or(0);
-        let located = self.segments[holder].locate(offset)?;
+        let segment_index = self.segments.iter().rposition(|s| s.base <= offset).unwrap_or(0);
+        let located = self.segments[segment_index].locate(offset)?;
         let end = match located {
             Some(batch) => offset.min(batch.header.base_offset),
             None => offset,
         };
         // Recovery relies on the recovery point being at a batch boundary or at the start of a segment.
-        self.points.lower(self.tp, end.min(self.segments[holder].base), end)?;
-        self.points.ends.lower(self.tp, end);
-        self.flush.truncated(end, self.segments[holder].base);
-        self.recent.clear();
-        self.remove_segments(holder + 1)?;
-        self.segments.truncate(holder + 1);
+        self.recovery_points.lower(self.tp, end.min(self.segments[segment_index].base), end)?;
+        self.recovery_points.log_ends.lower(self.tp, end);
+        self.flush.on_truncated(end, self.segments[segment_index].base);
+        self.recent_batches.clear();
+        self.remove_segments(segment_index + 1)?;
+        self.segments.truncate(segment_index + 1);
         let segment = self.active_mut();
         if end < segment.base {
             // The entire log is truncated: the replica restarts below its first segment.
@@ -362,11 +367,11 @@ impl Log {
             let path = segment.file.path();
             segment.file.handle().and_then(|f| f.sync_now()).map_err(LogError::io("sync", &path))?;
             let base = self.active().base;
-            self.flush.truncated(covered, base);
+            self.flush.on_truncated(covered, base);
         }
         self.context.disk.sync_dir(&self.dir).now().map_err(LogError::io("sync", &self.dir))?;
         self.log_start = self.log_start.min(end);
-        self.cleaned = self.cleaned.min(end);
+        self.cleaned_through = self.cleaned_through.min(end);
         self.epoch = self.last_epoch()?;
         Ok(())
     }
@@ -388,20 +393,20 @@ impl Log {
 
     fn reset_files(&mut self, offset: Offset, now: Timestamp) -> Result<(), LogError> {
         let start = self.log_start.min(offset);
-        self.points.lower(self.tp, start, start)?;
-        self.points.ends.forget(self.tp);
-        self.recent.clear();
+        self.recovery_points.lower(self.tp, start, start)?;
+        self.recovery_points.log_ends.remove(self.tp);
+        self.recent_batches.clear();
         self.remove_segments(0)?;
         // The removal of the old files must be durable before the recovery point records the new log start.
         self.context.disk.sync_dir(&self.dir).now().map_err(LogError::io("sync", &self.dir))?;
-        let place = RecoveryPlace { segment: offset, position: 0 };
-        let point = RecoveryPoint { log_start: offset, flushed: offset, place, cleaned: offset };
-        self.points.note(self.tp, point);
-        self.points.write()?;
-        self.put_in_place(0, offset, now)?;
-        self.flush.restarted(offset);
+        let position = RecoveryPosition { segment: offset, position: 0 };
+        let point = RecoveryPoint { log_start: offset, flushed: offset, position, cleaned: offset };
+        self.recovery_points.set(self.tp, point);
+        self.recovery_points.write()?;
+        self.substitute_empty_segment(0, offset, now)?;
+        self.flush.on_reset(offset);
         self.log_start = offset;
-        self.cleaned = offset;
+        self.cleaned_through = offset;
         self.epoch = LeaderEpoch::NONE;
         Ok(())
     }
@@ -420,18 +425,18 @@ impl Log {
             self.roll(now)?;
         }
         self.log_start = to;
-        self.note_point();
-        let due = Timestamp(now.0.saturating_add(self.config.file_delete_delay_ms));
+        self.update_recovery_point();
+        let delete_at = Timestamp(now.0.saturating_add(self.config.file_delete_delay_ms));
         let below = self.segments[..self.segments.len() - 1].iter().take_while(|s| s.end <= to).count();
         for segment in self.segments.drain(..below) {
-            self.doomed.push_back(Doomed { segment, due });
+            self.segments_to_delete.push_back(RemovedSegment { segment, delete_at });
         }
         Ok(())
     }
 
     /// Returns whether any segments were removed from the log but still have files on disk.
-    pub(crate) fn has_doomed(&self) -> bool {
-        !self.doomed.is_empty()
+    pub(crate) fn has_segments_to_delete(&self) -> bool {
+        !self.segments_to_delete.is_empty()
     }
 
     /// Deletes the files of removed segments whose delay has expired, oldest first. Returns the time at which
@@ -439,16 +444,18 @@ impl Log {
     ///
     /// The caller must have written the recovery points since the segments were removed. Otherwise a crash
     /// could restore some of the segments without those between them.
-    pub fn remove_doomed(&mut self, now: Timestamp) -> Result<Option<Timestamp>, LogError> {
+    pub fn delete_due_segments(&mut self, now: Timestamp) -> Result<Option<Timestamp>, LogError> {
         // If the clock was ahead when the segments were removed, do not retain the files for that extra time.
         let latest = Timestamp(now.0.saturating_add(self.config.file_delete_delay_ms));
-        self.doomed.iter_mut().for_each(|doomed| doomed.due = doomed.due.min(latest));
-        while let Some(doomed) = self.doomed.front() {
-            if doomed.due > now {
-                return Ok(Some(doomed.due));
+        self.segments_to_delete
+            .iter_mut()
+            .for_each(|removed| removed.delete_at = removed.delete_at.min(latest));
+        while let Some(removed) = self.segments_to_delete.front() {
+            if removed.delete_at > now {
+                return Ok(Some(removed.delete_at));
             }
-            let doomed = self.doomed.pop_front().expect("the queue is not empty");
-            self.remove_files(&doomed.segment)?;
+            let removed = self.segments_to_delete.pop_front().expect("the queue is not empty");
+            self.remove_files(&removed.segment)?;
         }
         Ok(None)
     }
@@ -456,12 +463,12 @@ impl Log {
     /// Returns the offset to which retention may advance the log start, or `None` if nothing has to be deleted.
     /// Only offsets below `bound` (the high watermark) may be deleted. Pass the result to
     /// [`Log::advance_log_start`].
-    pub fn retention_cut(&self, bound: Offset, now: Timestamp) -> Option<Offset> {
+    pub fn retention_log_start(&self, bound: Offset, now: Timestamp) -> Option<Offset> {
         let segments = self.summaries();
         let LogConfig { is_delete_policy, retention_ms, retention_bytes, .. } = self.config;
         let limits = RetentionLimits::new(is_delete_policy, retention_ms, retention_bytes);
-        let retention = retention(&segments, self.log_start, bound, now, limits)?;
-        Some(retention.log_start).filter(|cut| *cut > self.log_start)
+        let retention = plan_retention(&segments, self.log_start, bound, now, limits)?;
+        Some(retention.log_start).filter(|new_start| *new_start > self.log_start)
     }
 
     /// Returns the summary of each segment that the retention policy needs.
@@ -476,7 +483,7 @@ impl Log {
     }
 
     /// Updates this log's recovery point in memory. The next write of the recovery points persists it.
-    fn note_point(&self) {
-        self.points.note(self.tp, self.recovery_point());
+    fn update_recovery_point(&self) {
+        self.recovery_points.set(self.tp, self.recovery_point());
     }
 }

@@ -21,7 +21,7 @@ const INITIAL_CONTROLLERS: &str = "highwater.initial.controllers";
 
 /// The unvalidated values in a `meta.properties` file. A missing key is `None`.
 #[derive(Debug)]
-pub(super) struct Properties {
+pub(super) struct MetaProperties {
     format: Option<String>,
     cluster_id: Option<String>,
     node_id: Option<String>,
@@ -31,7 +31,7 @@ pub(super) struct Properties {
 
 /// The node, cluster and directory ids that a data directory's `meta.properties` contains.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct FoundOwner {
+pub struct StoredOwner {
     pub node_id: Option<BrokerId>,
     /// The cluster id, or `None` if the node has not joined a cluster yet.
     pub cluster_id: Option<String>,
@@ -41,29 +41,29 @@ pub struct FoundOwner {
 
 /// Reads the owner of a data directory from `meta.properties`, without modifying anything. Returns `None` if
 /// the directory is not formatted.
-pub fn read_owner(disk: &dyn Disk, dir: &Path) -> Result<Option<FoundOwner>, DataDirError> {
-    let found = read_properties(disk, dir)?;
-    Ok(found.map(|found| FoundOwner {
-        node_id: found.node_id.and_then(|id| id.parse().ok()).map(BrokerId),
-        cluster_id: found.cluster_id,
-        directory_id: found.directory_id,
+pub fn read_owner(disk: &dyn Disk, dir: &Path) -> Result<Option<StoredOwner>, DataDirError> {
+    let properties = read_properties(disk, dir)?;
+    Ok(properties.map(|properties| StoredOwner {
+        node_id: properties.node_id.and_then(|id| id.parse().ok()).map(BrokerId),
+        cluster_id: properties.cluster_id,
+        directory_id: properties.directory_id,
     }))
 }
 
 /// The validated cluster id, directory id and initial controllers of a data directory, as stored in
 /// `meta.properties`.
-pub(super) struct Owner {
+pub(super) struct DataDirOwner {
     pub(super) cluster_id: Option<String>,
     pub(super) directory_id: DirectoryId,
     pub(super) initial_controllers: Option<String>,
 }
 
-impl Owner {
+impl DataDirOwner {
     pub(super) fn write(&self, disk: &dyn Disk, dir: &Path, node_id: BrokerId) -> Result<(), DataDirError> {
         let cluster = self.cluster_id.as_ref().map(|id| format!("cluster.id={id}\n")).unwrap_or_default();
         let controllers = self.initial_controllers.as_ref();
         let controllers =
-            controllers.map(|named| format!("{INITIAL_CONTROLLERS}={named}\n")).unwrap_or_default();
+            controllers.map(|list| format!("{INITIAL_CONTROLLERS}={list}\n")).unwrap_or_default();
         let text = format!(
             "version=1\n{cluster}node.id={node_id}\ndirectory.id={}\n{controllers}highwater.format={FORMAT_VERSION}\n",
             self.directory_id
@@ -73,7 +73,7 @@ impl Owner {
     }
 }
 
-pub(super) fn read_properties(disk: &dyn Disk, dir: &Path) -> Result<Option<Properties>, DataDirError> {
+pub(super) fn read_properties(disk: &dyn Disk, dir: &Path) -> Result<Option<MetaProperties>, DataDirError> {
     let path = dir.join(PROPERTIES_FILE);
     let text = match read_all(disk, &path, PROPERTIES_BYTES_MAX) {
         Ok(text) => text,
@@ -85,7 +85,7 @@ pub(super) fn read_properties(disk: &dyn Disk, dir: &Path) -> Result<Option<Prop
         let mut pairs = text.lines().filter_map(|line| line.trim().split_once('='));
         pairs.find(|(key, _)| key.trim() == name).map(|(_, value)| value.trim().to_owned())
     };
-    Ok(Some(Properties {
+    Ok(Some(MetaProperties {
         format: field("highwater.format"),
         cluster_id: field("cluster.id"),
         node_id: field("node.id"),
@@ -94,7 +94,7 @@ pub(super) fn read_properties(disk: &dyn Disk, dir: &Path) -> Result<Option<Prop
     }))
 }
 
-impl Properties {
+impl MetaProperties {
     /// Validates `meta.properties` against the configuration, and returns the directory's owner. Rewrites the
     /// file to add a configured cluster id, or the directory id that directories from the single-node releases
     /// lack.
@@ -103,7 +103,7 @@ impl Properties {
         disk: &dyn Disk,
         dir: &Path,
         config: &DataDirConfig,
-    ) -> Result<Owner, DataDirError> {
+    ) -> Result<DataDirOwner, DataDirError> {
         let foreign = |cause: &str| DataDirError::Foreign { path: dir.to_owned(), cause: cause.to_owned() };
         let format = self.format.ok_or_else(|| foreign("its meta.properties has no highwater.format"))?;
         match format.parse::<u32>() {
@@ -114,16 +114,21 @@ impl Properties {
             _ => return Err(foreign(&format!("highwater.format={format} is no version"))),
         }
         let node_id = self.node_id.ok_or_else(|| foreign("its meta.properties has no node.id"))?;
-        let wrong = |what, found: &str, wanted: String| {
-            Err(DataDirError::WrongOwner { path: dir.to_owned(), what, found: found.to_owned(), wanted })
+        let wrong_owner = |what, stored: &str, expected: String| {
+            Err(DataDirError::WrongOwner {
+                path: dir.to_owned(),
+                what,
+                found: stored.to_owned(),
+                wanted: expected,
+            })
         };
         if node_id != config.node_id.to_string() {
-            return wrong("node", &node_id, config.node_id.to_string());
+            return wrong_owner("node", &node_id, config.node_id.to_string());
         }
-        if let (Some(wanted), Some(found)) = (&config.cluster_id, &self.cluster_id)
-            && wanted != found
+        if let (Some(expected), Some(stored)) = (&config.cluster_id, &self.cluster_id)
+            && expected != stored
         {
-            return wrong("cluster", found, wanted.clone());
+            return wrong_owner("cluster", stored, expected.clone());
         }
         let directory_id = match &self.directory_id {
             Some(text) => identity::parse_topic_id(text).map(|id| DirectoryId(id.0)),
@@ -133,7 +138,7 @@ impl Properties {
             return Err(foreign("the directory.id in its meta.properties is none"));
         }
         let had_cluster = self.cluster_id.is_some();
-        let owner = Owner {
+        let owner = DataDirOwner {
             cluster_id: self.cluster_id.or_else(|| config.cluster_id.clone()),
             directory_id: directory_id.unwrap_or(config.directory_id_if_new),
             initial_controllers: self.initial_controllers,
@@ -147,10 +152,10 @@ impl Properties {
 
 /// Formats an empty data directory. `meta.properties` is written last, so that after a crash the next start
 /// formats the directory again.
-pub(super) fn format(disk: &Arc<dyn Disk>, config: &DataDirConfig) -> Result<Owner, DataDirError> {
+pub(super) fn format(disk: &Arc<dyn Disk>, config: &DataDirConfig) -> Result<DataDirOwner, DataDirError> {
     let dir = &config.path;
     let entries = disk.list(dir).map_err(io_error("read the data directory", dir))?;
-    let is_ours = |name: &str| {
+    let is_allowed_entry = |name: &str| {
         // The root of a new file system contains `lost+found`.
         name == LOCK_FILE
             || name == "lost+found"
@@ -158,12 +163,12 @@ pub(super) fn format(disk: &Arc<dyn Disk>, config: &DataDirConfig) -> Result<Own
             || name == LOG_ENDS_FILE
             || name == "meta.new"
     };
-    if let Some(other) = entries.iter().find(|e| !is_ours(&e.name)) {
+    if let Some(other) = entries.iter().find(|e| !is_allowed_entry(&e.name)) {
         let cause = format!("it has {} but no {PROPERTIES_FILE}", other.name);
         return Err(DataDirError::Foreign { path: dir.clone(), cause });
     }
     RecoveryPoints::create(disk.clone(), dir).map_err(DataDirError::Corrupt)?;
-    let owner = Owner {
+    let owner = DataDirOwner {
         cluster_id: config.cluster_id.clone().or_else(|| config.cluster_id_if_new.clone()),
         directory_id: config.directory_id_if_new,
         initial_controllers: config.initial_controllers_if_new.clone(),

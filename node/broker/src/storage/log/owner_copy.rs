@@ -5,7 +5,7 @@
 //! from an operator or another release, and the original wins.
 
 use super::data_dir::{DataDirError, io_error};
-use super::error::is_loss;
+use super::error::is_data_loss;
 use crate::storage::disk::{Disk, OpenMode, read_all, replace_file};
 use highwater_core::batch::crc32c;
 use std::path::Path;
@@ -24,7 +24,7 @@ pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Option<Vec<u8>> {
 
 /// Updates the backup copy to match `meta.properties`. The copy is not synced, because the next start rewrites
 /// a torn copy.
-pub(super) fn renew(disk: &dyn Disk, dir: &Path) {
+pub(super) fn update(disk: &dyn Disk, dir: &Path) {
     let Ok(text) = read_all(disk, &dir.join(PROPERTIES_FILE), BYTES_MAX) else { return };
     if read(disk, dir).as_ref() == Some(&text) {
         return;
@@ -41,16 +41,17 @@ pub(super) fn renew(disk: &dyn Disk, dir: &Path) {
 pub(super) fn restore(disk: &dyn Disk, dir: &Path) -> Result<(), DataDirError> {
     let Some(copy) = read(disk, dir) else { return Ok(()) };
     let path = dir.join(PROPERTIES_FILE);
-    let found = match read_all(disk, &path, BYTES_MAX) {
-        Ok(found) => found,
-        Err(error) if is_loss(&error) => Vec::new(),
+    let current = match read_all(disk, &path, BYTES_MAX) {
+        Ok(current) => current,
+        Err(error) if is_data_loss(&error) => Vec::new(),
         Err(error) => return Err(io_error("read", &path)(error)),
     };
     // Complete lines that are missing at the end may be a deliberate edit.
-    let is_cut = found.len() < copy.len() && copy.starts_with(&found) && !found.ends_with(b"\n");
-    let flipped_bits: u32 = found.iter().zip(&copy).map(|(found, copy)| (found ^ copy).count_ones()).sum();
-    let is_flipped = found.len() == copy.len() && flipped_bits == 1;
-    if is_cut || is_flipped {
+    let is_truncated = current.len() < copy.len() && copy.starts_with(&current) && !current.ends_with(b"\n");
+    let flipped_bits: u32 =
+        current.iter().zip(&copy).map(|(current, copy)| (current ^ copy).count_ones()).sum();
+    let is_flipped = current.len() == copy.len() && flipped_bits == 1;
+    if is_truncated || is_flipped {
         replace_file(disk, &path, &copy).map_err(io_error("write", &path))?;
         tracing::warn!(file = %path.display(), "the file is damaged or gone, and is restored from {COPY_FILE}. Check the disk");
     }

@@ -3,10 +3,10 @@
 use super::Log;
 use super::error::LogError;
 use super::file::FileRegion;
-use super::scan::{Headers, Located};
+use super::scan::{HeaderIter, LocatedBatch};
 use super::segment::Segment;
 use bytes::{Bytes, BytesMut};
-use highwater_core::batch::{BatchHeader, Content};
+use highwater_core::batch::{BatchContent, BatchHeader};
 use highwater_core::guard;
 use highwater_core::ids::{LeaderEpoch, Offset};
 use highwater_core::time::Timestamp;
@@ -23,19 +23,19 @@ pub struct ReadPlan {
     pub bytes: usize,
     /// The number of bytes that were available within the size limit, including those trimmed to end at a batch
     /// boundary.
-    pub bytes_there: usize,
+    pub bytes_available: usize,
     /// The base offset of the first batch, or `None` if the plan is empty.
     pub first_offset: Option<Offset>,
     /// The sum of the truncation counts of the regions' files when the plan was created.
-    cuts: u64,
+    truncation_count: u64,
 }
 
 impl ReadPlan {
     /// Returns whether a file of this plan was truncated since the plan was created, so that its regions may
     /// now contain other batches. Call this after reading the regions.
-    pub fn is_void(&self) -> bool {
-        let cuts: u64 = self.regions.iter().map(|region| region.file.cuts()).sum();
-        !guard!(ReadPlanNotCut, cuts == self.cuts)
+    pub fn is_invalidated(&self) -> bool {
+        let truncation_count: u64 = self.regions.iter().map(|region| region.file.truncation_count()).sum();
+        !guard!(ReadPlanNotCut, truncation_count == self.truncation_count)
     }
 
     /// Verifies the plan's batches that this process has neither written nor verified before. May block on disk
@@ -92,7 +92,7 @@ impl Log {
         from: Offset,
         bytes_max: usize,
         until: Offset,
-        is_first_whole: bool,
+        min_one_batch: bool,
     ) -> Result<ReadPlan, LogError> {
         let (start, end) = (self.log_start, self.end());
         if from < start || from > end {
@@ -100,7 +100,7 @@ impl Log {
         }
         let until = until.min(end);
         // Even a request for zero bytes gets the first batch (KIP-74).
-        let bytes_max = if is_first_whole { bytes_max.max(1) } else { bytes_max };
+        let bytes_max = if min_one_batch { bytes_max.max(1) } else { bytes_max };
         let mut plan = ReadPlan::default();
         if from >= until {
             return Ok(plan);
@@ -112,12 +112,14 @@ impl Log {
             }
             let position = match plan.first_offset {
                 Some(_) => 0,
-                None => match self.place(segment, i, from)? {
+                None => match self.locate_batch(segment, i, from)? {
                     Some(batch) if batch.header.base_offset < until => {
                         plan.first_offset = Some(batch.header.base_offset);
-                        self.extend(&mut plan, segment, i, batch.position, until, bytes_max)?;
+                        self.extend_plan(&mut plan, segment, i, batch.position, until, bytes_max)?;
                         let first_bytes = batch.header.size_bytes();
-                        if plan.bytes < first_bytes && !grow_first(&mut plan, first_bytes, is_first_whole) {
+                        if plan.bytes < first_bytes
+                            && !extend_to_first_batch(&mut plan, first_bytes, min_one_batch)
+                        {
                             return Ok(ReadPlan::default());
                         }
                         continue;
@@ -127,21 +129,21 @@ impl Log {
                     None => continue,
                 },
             };
-            if plan.bytes_there >= bytes_max {
+            if plan.bytes_available >= bytes_max {
                 break;
             }
-            self.extend(&mut plan, segment, i, position, until, bytes_max)?;
+            self.extend_plan(&mut plan, segment, i, position, until, bytes_max)?;
         }
         Ok(plan)
     }
 
     /// Adds a region of `segment` to the plan. The region starts at the batch boundary `from`, and ends at the
     /// offset `until`, the size limit or a damaged range.
-    fn extend(
+    fn extend_plan(
         &self,
         plan: &mut ReadPlan,
         segment: &Segment,
-        number: usize,
+        segment_index: usize,
         from: u64,
         until: Offset,
         bytes_max: usize,
@@ -149,45 +151,45 @@ impl Log {
         let end = if until >= segment.end {
             segment.size
         } else {
-            self.place(segment, number, until)?.map_or(segment.size, |batch| batch.position)
+            self.locate_batch(segment, segment_index, until)?.map_or(segment.size, |batch| batch.position)
         };
         // Stop at a damaged range. A separate read returns the data after it.
-        let gap = segment.file.trust().holes().into_iter().find(|hole| hole.from >= from);
+        let gap = segment.file.verification().holes().into_iter().find(|hole| hole.from >= from);
         let end = gap.map_or(end, |gap| end.min(gap.from));
-        let room = bytes_max.saturating_sub(plan.bytes);
-        let there = usize::try_from(end.saturating_sub(from)).unwrap_or(usize::MAX);
-        let mut len = there.min(room);
-        plan.bytes_there += len;
-        if room < there && bytes_max >= self.config.cut_bytes_min() {
-            let boundary = segment.index.boundary_at_or_below(from + room as u64);
-            let whole = usize::try_from(boundary.saturating_sub(from)).unwrap_or(room);
+        let remaining_bytes = bytes_max.saturating_sub(plan.bytes);
+        let available = usize::try_from(end.saturating_sub(from)).unwrap_or(usize::MAX);
+        let mut len = available.min(remaining_bytes);
+        plan.bytes_available += len;
+        if remaining_bytes < available && bytes_max >= self.config.batch_alignment_bytes_min() {
+            let boundary = segment.index.boundary_at_or_below(from + remaining_bytes as u64);
+            let aligned_len = usize::try_from(boundary.saturating_sub(from)).unwrap_or(remaining_bytes);
             // The caller decides what to do with a first batch that exceeds the limit.
-            if whole > 0 || plan.bytes > 0 {
-                len = whole;
+            if aligned_len > 0 || plan.bytes > 0 {
+                len = aligned_len;
             }
         }
         if len > 0 {
             plan.regions.push(FileRegion { file: segment.file.clone(), from, len });
             plan.bytes += len;
-            plan.cuts += segment.file.cuts();
+            plan.truncation_count += segment.file.truncation_count();
         }
         Ok(())
     }
 
     /// Returns the first batch in `segment` whose last offset is at least `offset`. Uses the cache of recent
     /// batches if possible.
-    pub(super) fn place(
+    pub(super) fn locate_batch(
         &self,
         segment: &Segment,
-        number: usize,
+        segment_index: usize,
         offset: Offset,
-    ) -> Result<Option<Located>, LogError> {
-        if number + 1 == self.segments.len()
-            && let Some(oldest) = self.recent.front()
+    ) -> Result<Option<LocatedBatch>, LogError> {
+        if segment_index + 1 == self.segments.len()
+            && let Some(oldest) = self.recent_batches.front()
             && offset >= oldest.header.base_offset
         {
-            let found = self.recent.partition_point(|batch| batch.header.last_offset() < offset);
-            return Ok(self.recent.get(found).copied());
+            let index = self.recent_batches.partition_point(|batch| batch.header.last_offset() < offset);
+            return Ok(self.recent_batches.get(index).copied());
         }
         segment.locate(offset)
     }
@@ -204,10 +206,10 @@ impl Log {
     ///
     /// Only a batch whose offsets are not contiguous with its neighbours is read and verified. Such a gap alone
     /// proves nothing, because compaction also leaves gaps.
-    pub(crate) fn placed_batches_from(
+    pub(crate) fn verified_batches_from(
         &self,
         from: Offset,
-    ) -> impl Iterator<Item = Result<Located, LogError>> {
+    ) -> impl Iterator<Item = Result<LocatedBatch, LogError>> {
         let mut batches = self.batches_from(from);
         let with_segment =
             move || Some((batches.next()?, batches.headers.as_ref().map(|(segment, _)| *segment)));
@@ -215,14 +217,15 @@ impl Log {
         std::iter::from_fn(move || {
             loop {
                 let (batch, segment) = batches.next()?;
-                let (Ok(found), Some(segment)) = (&batch, segment) else { return Some(batch) };
+                let (Ok(located), Some(segment)) = (&batch, segment) else { return Some(batch) };
                 let next = batches
                     .peek()
                     .and_then(|(next, _)| next.as_ref().ok())
                     .map_or(self.end(), |next| next.header.base_offset);
-                let joins = found.header.base_offset == expected && found.header.next_offset() == next;
-                if joins || segment.file.check(&(found.position..found.end())).is_ok() {
-                    expected = found.header.next_offset();
+                let is_contiguous =
+                    located.header.base_offset == expected && located.header.next_offset() == next;
+                if is_contiguous || segment.file.check(&(located.position..located.end())).is_ok() {
+                    expected = located.header.next_offset();
                     return Some(batch);
                 }
             }
@@ -230,12 +233,12 @@ impl Log {
     }
 
     /// Returns the kind of content of a batch in this log. Reads the batch only if it is a control batch.
-    pub fn content_of(&self, header: &BatchHeader) -> Result<Content, LogError> {
+    pub fn content_of(&self, header: &BatchHeader) -> Result<BatchContent, LogError> {
         if !header.attributes.is_control() {
-            return Ok(Content::Records);
+            return Ok(BatchContent::Records);
         }
         let batch = self.read_batch(header.base_offset)?.unwrap_or_default();
-        Ok(Content::of(header, &batch.into()))
+        Ok(BatchContent::from_batch(header, &batch.into()))
     }
 
     /// Returns the header of the batch whose last offset is `end - 1`, if there is one.
@@ -246,10 +249,10 @@ impl Log {
 
     /// Reads the bytes of the batch that contains `offset`, or else of the next batch, without verifying them.
     /// Returns `None` if no such batch exists.
-    pub fn read_batch(&self, at: Offset) -> Result<Option<Vec<u8>>, LogError> {
-        let first = self.segments.iter().rposition(|s| s.base <= at).unwrap_or(0);
+    pub fn read_batch(&self, offset: Offset) -> Result<Option<Vec<u8>>, LogError> {
+        let first = self.segments.iter().rposition(|s| s.base <= offset).unwrap_or(0);
         for segment in &self.segments[first..] {
-            if let Some(batch) = segment.locate(at)? {
+            if let Some(batch) = segment.locate(offset)? {
                 return segment.read_batch(&batch).map(Some);
             }
         }
@@ -259,16 +262,16 @@ impl Log {
 
 /// Extends the plan to the entire first batch, which exceeds the size limit. Returns `false`, and changes
 /// nothing, if `min_one_batch` is not set or the plan is empty.
-fn grow_first(plan: &mut ReadPlan, first_bytes: usize, is_first_whole: bool) -> bool {
-    if !is_first_whole {
+fn extend_to_first_batch(plan: &mut ReadPlan, first_bytes: usize, min_one_batch: bool) -> bool {
+    if !min_one_batch {
         return false;
     }
     let Some(region) = plan.regions.first_mut() else { return false };
     region.len = first_bytes;
-    plan.cuts = region.file.cuts();
+    plan.truncation_count = region.file.truncation_count();
     plan.regions.truncate(1);
     plan.bytes = first_bytes;
-    plan.bytes_there = first_bytes;
+    plan.bytes_available = first_bytes;
     true
 }
 
@@ -277,11 +280,11 @@ fn grow_first(plan: &mut ReadPlan, first_bytes: usize, is_first_whole: bool) -> 
 pub struct BatchesFrom<'a> {
     segments: std::slice::Iter<'a, Segment>,
     from: Offset,
-    headers: Option<(&'a Segment, Headers)>,
+    headers: Option<(&'a Segment, HeaderIter)>,
 }
 
 impl Iterator for BatchesFrom<'_> {
-    type Item = Result<Located, LogError>;
+    type Item = Result<LocatedBatch, LogError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {

@@ -1,12 +1,12 @@
 //! Rebuilds small files that are damaged or missing from the rest of the data directory: the recovery points,
 //! and each log's `partition.metadata`.
 
-use super::checkpoint::{RecoveryPlace, RecoveryPoint, RecoveryPoints};
+use super::checkpoint::{RecoveryPoint, RecoveryPoints, RecoveryPosition};
 use super::data_dir::DataDir;
-use super::error::{Corruption, LogError, is_loss};
+use super::error::{Corruption, LogError, is_data_loss};
 use super::file::SegmentFile;
 use super::identity::{self, METADATA_BYTES_MAX, METADATA_FILE, dir_name, parse_dir_name};
-use super::scan::{Batches, Checked};
+use super::scan::{BatchScanner, ScannedBatch};
 use super::segment::{LOG_EXTENSION, LogContext, file_name, parse_file_name, parse_swap_name};
 use crate::storage::disk::{Disk, EntryKind, OpenMode, read_all};
 use highwater_core::ids::{LeaderEpoch, Offset, TopicPartition};
@@ -16,17 +16,17 @@ use std::path::Path;
 
 /// The maximum number of bytes that may be missing from the end of a `partition.metadata` file that still
 /// identifies its topic. 8 of the id's 22 characters (48 bits) then remain.
-const IDENTITY_CUT_MAX: usize = 15;
+const IDENTITY_MISSING_BYTES_MAX: usize = 15;
 
 /// Rebuilds the recovery points file from the logs. All readable data is synced, and counts as flushed from
 /// then on.
-pub(super) fn rebuild_points(
+pub(super) fn rebuild_recovery_points(
     context: &LogContext,
     data_dir: &Path,
     damage: &Corruption,
 ) -> Result<(), LogError> {
     let disk = &*context.disk;
-    let previous = RecoveryPoints::previous(disk, data_dir);
+    let previous = RecoveryPoints::read_previous(disk, data_dir);
     let mut points = SortedMap::new();
     for entry in disk.list(data_dir).map_err(LogError::io("list", data_dir))? {
         let Some((_, partition)) = parse_dir_name(&entry.name) else { continue };
@@ -34,7 +34,7 @@ pub(super) fn rebuild_points(
             continue;
         }
         let dir = data_dir.join(&entry.name);
-        let Some(mut point) = point_of(context, &dir)? else { continue };
+        let Some(mut point) = derive_recovery_point(context, &dir)? else { continue };
         let text = read_all(disk, &dir.join(METADATA_FILE), METADATA_BYTES_MAX).unwrap_or_default();
         let Some(topic_id) = identity::decode(&text) else {
             if point.flushed == point.log_start {
@@ -52,9 +52,11 @@ pub(super) fn rebuild_points(
         };
         let tp = TopicPartition { topic_id, partition };
         // The files do not show which records of the first segment were deleted.
-        if let Some(before) = previous.get(&tp).filter(|before| before.log_start <= point.flushed) {
-            point.log_start = point.log_start.max(before.log_start);
-            point.cleaned = before.cleaned.min(point.place.segment);
+        if let Some(previous_point) =
+            previous.get(&tp).filter(|previous_point| previous_point.log_start <= point.flushed)
+        {
+            point.log_start = point.log_start.max(previous_point.log_start);
+            point.cleaned = previous_point.cleaned.min(point.position.segment);
         }
         points.insert(tp, point);
     }
@@ -72,7 +74,7 @@ pub(super) fn rebuild_points(
 
 /// Syncs the segments in `dir` and derives a recovery point from them: the first base offset, and the end of
 /// the valid batches in the last segment. Returns `None` if there are no segments.
-fn point_of(context: &LogContext, dir: &Path) -> Result<Option<RecoveryPoint>, LogError> {
+fn derive_recovery_point(context: &LogContext, dir: &Path) -> Result<Option<RecoveryPoint>, LogError> {
     let disk = &*context.disk;
     let entries = disk.list(dir).map_err(LogError::io("list", dir))?;
     let segments: SortedMap<Offset, u64> = entries
@@ -95,15 +97,15 @@ fn point_of(context: &LogContext, dir: &Path) -> Result<Option<RecoveryPoint>, L
     let path = dir.join(file_name(last, LOG_EXTENSION));
     let file = SegmentFile::existing(context.disk.clone(), context.files.clone(), path.clone());
     let mut batches =
-        Batches::new(&file, 0, len, last, LeaderEpoch::NONE).map_err(LogError::io("read", &path))?;
+        BatchScanner::new(&file, 0, len, last, LeaderEpoch::NONE).map_err(LogError::io("read", &path))?;
     let (mut flushed, mut position) = (last, 0);
     // Stop at the first invalid batch or error. Recovery decides later how to handle it.
-    while let Ok(Checked::Batch(batch, _)) = batches.next() {
+    while let Ok(ScannedBatch::Batch(batch, _)) = batches.next() {
         flushed = batch.header.next_offset();
         position = batch.end();
     }
-    let place = RecoveryPlace { segment: last, position };
-    Ok(Some(RecoveryPoint { log_start, flushed, place, cleaned: Offset::ZERO }))
+    let recovery_position = RecoveryPosition { segment: last, position };
+    Ok(Some(RecoveryPoint { log_start, flushed, position: recovery_position, cleaned: Offset::ZERO }))
 }
 
 impl DataDir {
@@ -112,19 +114,19 @@ impl DataDir {
     ///
     /// The file has no checksum. With a flipped bit it names another topic, and the log would be deleted as a
     /// stray.
-    pub(crate) fn mend_identity(&self, topic: &str, tp: TopicPartition) -> Result<bool, LogError> {
+    pub(crate) fn repair_identity(&self, topic: &str, tp: TopicPartition) -> Result<bool, LogError> {
         let dir = self.path().join(dir_name(topic, tp.partition));
         let path = dir.join(METADATA_FILE);
-        let found = match read_all(self.disk(), &path, METADATA_BYTES_MAX) {
-            Ok(found) => found,
-            Err(error) if is_loss(&error) => Vec::new(),
+        let actual = match read_all(self.disk(), &path, METADATA_BYTES_MAX) {
+            Ok(actual) => actual,
+            Err(error) if is_data_loss(&error) => Vec::new(),
             Err(error) => return Err(LogError::io("read", &path)(error)),
         };
         let expected = identity::encode(tp.topic_id);
-        let is_damaged = match identity::decode(&found) {
+        let is_damaged = match identity::decode(&actual) {
             Some(id) if id == tp.topic_id => false,
-            Some(_) => resembles(&found, expected.as_bytes()),
-            None => resembles(&found, expected.as_bytes()) || self.has_had_identity(&dir, tp),
+            Some(_) => is_near_match(&actual, expected.as_bytes()),
+            None => is_near_match(&actual, expected.as_bytes()) || self.has_lost_identity(&dir, tp),
         };
         if is_damaged {
             write_identity(self.disk(), &dir, &expected).map_err(LogError::io("write", &path))?;
@@ -135,22 +137,22 @@ impl DataDir {
 
     /// Returns whether an unreadable `partition.metadata` in `dir` must be damage: the directory has records of
     /// this partition, and no crash can explain the loss of the file.
-    fn has_had_identity(&self, dir: &Path, tp: TopicPartition) -> bool {
+    fn has_lost_identity(&self, dir: &Path, tp: TopicPartition) -> bool {
         let Some(point) = self.recovery_points().point(tp) else { return false };
         let entries = self.disk().list(dir).unwrap_or_default();
         let has_records = entries.iter().any(|entry| entry.name.ends_with(LOG_EXTENSION) && entry.len > 0);
-        let is_all_there = self.last_run().was_clean || self.last_run().is_page_cache_kept;
-        has_records && (point.flushed > point.log_start || is_all_there)
+        let are_writes_intact = self.last_run().was_clean || self.last_run().is_page_cache_intact;
+        has_records && (point.flushed > point.log_start || are_writes_intact)
     }
 }
 
 /// Returns whether `actual` equals `expected` except for one byte or a short missing suffix. A file with
 /// another topic's random id never matches that closely.
-fn resembles(found: &[u8], expected: &[u8]) -> bool {
-    if found.len() == expected.len() {
-        return found.iter().zip(expected).filter(|(found, expected)| found != expected).count() <= 1;
+fn is_near_match(actual: &[u8], expected: &[u8]) -> bool {
+    if actual.len() == expected.len() {
+        return actual.iter().zip(expected).filter(|(actual, expected)| actual != expected).count() <= 1;
     }
-    expected.starts_with(found) && found.len() + IDENTITY_CUT_MAX >= expected.len()
+    expected.starts_with(actual) && actual.len() + IDENTITY_MISSING_BYTES_MAX >= expected.len()
 }
 
 /// Writes and syncs the `partition.metadata` file in `dir`. It overwrites the file in place, so that a crash

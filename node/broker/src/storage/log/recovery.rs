@@ -12,25 +12,25 @@
 //!   log is truncated at the hole, and the report says how much was removed.
 //!
 //! Recovery reads only the bytes above the recovery point, and reads them once. After an unclean shutdown it
-//! also [rewrites them](super::renewal).
+//! also [rewrites them](super::rewrite).
 //!
 //! The caller can choose to open a corrupt log anyway if no other copy exists. Recovery then skips the damaged
 //! ranges, and the report lists the lost offsets ([`salvage`](super::salvage)).
 
 use super::blocks;
-use super::checkpoint::{LastRun, RecoveryPlace, RecoveryPoint, RecoveryPoints};
+use super::checkpoint::{LastRun, RecoveryPoint, RecoveryPoints, RecoveryPosition};
 use super::error::{Corruption, LogError};
 use super::file::SegmentFile;
 use super::flush::FlushState;
-use super::index::{FoundIndex, HEADER_BYTES, Index, IndexFile};
-use super::renewal::Renewal;
-use super::scan::{Batches, Checked, Fault, Headers, continuation};
+use super::index::{HEADER_BYTES, IndexFile, IndexFileMatch, SegmentIndex};
+use super::rewrite::BatchRewriter;
+use super::scan::{BatchFault, BatchScanner, HeaderIter, ScannedBatch, find_next_intact_batch};
 use super::segment::{
     ABORTED_EXTENSION, CLEANED_EXTENSION, INDEX_EXTENSION, LOG_EXTENSION, LogContext, Segment, file_name,
     parse_file_name, parse_swap_name,
 };
-use super::trust::hole_at;
-use super::{Damage, Log, LogConfig, salvage};
+use super::verification::hole_at;
+use super::{Log, LogConfig, LogDamage, salvage};
 use crate::storage::disk::DirEntry;
 use highwater_core::batch::BatchHeader;
 use highwater_core::ids::{LeaderEpoch, Offset, TopicPartition};
@@ -50,14 +50,14 @@ pub struct RecoveryReport {
     /// that never had an index file does not count.
     pub indexes_rebuilt: usize,
     /// The torn tail that recovery truncated, if any.
-    pub cut: Option<CutTail>,
+    pub truncated_tail: Option<TruncatedTail>,
     /// The damaged ranges that recovery skipped. Empty unless the caller chose to open a corrupt log.
-    pub lost: Vec<Damage>,
+    pub lost: Vec<LogDamage>,
 }
 
 /// A torn tail that recovery truncated from a log. None of its data was ever flushed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CutTail {
+pub struct TruncatedTail {
     /// The segment file in which the log now ends.
     pub path: PathBuf,
     /// The byte position in that segment file at which the log was truncated.
@@ -67,10 +67,10 @@ pub struct CutTail {
     /// The number of bytes removed, including those of later segments.
     pub bytes: u64,
     /// The defect that recovery found at the truncation point.
-    pub fault: Fault,
+    pub fault: BatchFault,
 }
 
-impl std::fmt::Display for CutTail {
+impl std::fmt::Display for TruncatedTail {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { path, position, end, bytes, fault } = self;
         write!(
@@ -83,31 +83,31 @@ impl std::fmt::Display for CutTail {
 
 /// The inputs for opening and recovering one log. [`LogRecovery::open`] runs the recovery.
 #[derive(Debug)]
-pub(super) struct Opening<'a> {
+pub(super) struct LogRecovery<'a> {
     pub(super) context: &'a LogContext,
     pub(super) dir: PathBuf,
     pub(super) tp: TopicPartition,
     pub(super) config: LogConfig,
-    pub(super) points: &'a Arc<RecoveryPoints>,
+    pub(super) recovery_points: &'a Arc<RecoveryPoints>,
     pub(super) last_run: &'a LastRun,
     /// Whether the log's directory has just been created.
     pub(super) is_new: bool,
     /// Whether recovery skips damaged ranges instead of failing, because no other copy of the log exists.
-    pub(super) keeps_damaged: bool,
+    pub(super) should_skip_damage: bool,
     pub(super) now: Timestamp,
 }
 
 /// The index bookkeeping for one segment scan: whether the segment should have an index file, and the count of
 /// rebuilt indexes.
-struct IndexDue<'a> {
+struct IndexRebuildTracker<'a> {
     /// Whether an index file should exist, which is the case for a sealed segment.
-    is_due: bool,
+    is_expected: bool,
     /// The counter of rebuilt indexes in the recovery report.
     rebuilt: &'a mut usize,
 }
 
 /// The length of a segment file, the base offset of the next segment, and the total size of all later segments.
-struct Rest {
+struct SegmentExtent {
     len: u64,
     next_base: Option<Offset>,
     later_bytes: u64,
@@ -115,38 +115,38 @@ struct Rest {
 
 /// The result of scanning a segment's batches: the position, offset and epoch at which the scan stopped, and
 /// the defect that stopped it, if any.
-pub(super) struct Walk {
+pub(super) struct SegmentScan {
     base: Offset,
-    index: Index,
+    index: SegmentIndex,
     pub(super) position: u64,
     pub(super) end: Offset,
     pub(super) epoch: LeaderEpoch,
-    fault: Option<Fault>,
+    fault: Option<BatchFault>,
     bytes_read: u64,
 }
 
-impl Opening<'_> {
+impl LogRecovery<'_> {
     /// Opens the log, and repairs any damage that a crash can have caused.
     pub(super) fn open(self) -> Result<(Log, RecoveryReport), LogError> {
-        let mut files = self.list()?;
+        let mut files = self.list_segments()?;
         self.finish_swaps(&mut files)?;
-        let known = self.points.point(self.tp);
-        self.remove_below_start(&mut files, known)?;
+        let stored_point = self.recovery_points.point(self.tp);
+        self.remove_below_start(&mut files, stored_point)?;
         let mut report = RecoveryReport::default();
-        let point = match self.settle_start(&mut files, known) {
-            Err(LogError::Corrupt(found)) if self.keeps_damaged => {
-                let point = known.unwrap_or_default();
-                let next = files.keys().next().copied().unwrap_or(point.flushed);
-                report.lost.push(Damage { found, next });
+        let point = match self.validate_log_start(&mut files, stored_point) {
+            Err(LogError::Corrupt(corruption)) if self.should_skip_damage => {
+                let point = stored_point.unwrap_or_default();
+                let next_offset = files.keys().next().copied().unwrap_or(point.flushed);
+                report.lost.push(LogDamage { corruption, next_offset });
                 point
             }
-            settled => settled?,
+            validated => validated?,
         };
         let is_nothing_flushed = point.flushed <= point.log_start;
         let mut segments = match self.open_segments(&files, point, &mut report) {
             // A power loss can restore deleted segments and lose new ones. Nothing in this log was flushed, so
             // start empty.
-            Err(LogError::Corrupt(_)) if is_nothing_flushed && !self.last_run.is_page_cache_kept => {
+            Err(LogError::Corrupt(_)) if is_nothing_flushed && !self.last_run.is_page_cache_intact => {
                 Vec::new()
             }
             segments => segments?,
@@ -157,7 +157,8 @@ impl Opening<'_> {
             self.remove_all(&mut files)?;
         }
         if segments.is_empty() {
-            let base = if self.keeps_damaged { point.flushed.max(point.log_start) } else { point.log_start };
+            let base =
+                if self.should_skip_damage { point.flushed.max(point.log_start) } else { point.log_start };
             segments.push(self.create_first(base)?);
         }
         let active = segments.last_mut().expect("a segment was just created if there was none");
@@ -169,66 +170,72 @@ impl Opening<'_> {
             // the gap.
             return Err(LogError::Corrupt(self.corrupt(&active.file, active.size, active.end, cause)));
         }
-        self.check_reached(active)?;
+        self.check_recorded_end(active)?;
         let end = active.end;
         let epoch = segments.iter().rev().find(|s| s.size > 0).map_or(LeaderEpoch::NONE, |s| s.index.epoch());
         let generation = segments.iter().map(|s| s.index.generation()).max().unwrap_or(0);
         // Directory entries that a killed process created may never have been synced, however old they are.
         // Those of a log that never had a record are not synced at a clean shutdown either.
-        let has_held_records = guard!(LogNamesOnceSynced, end > Offset::ZERO);
-        let are_names_synced = known.is_some() && !self.is_new && has_held_records && self.last_run.was_clean;
+        let has_had_records = guard!(LogNamesOnceSynced, end > Offset::ZERO);
+        let is_dir_synced =
+            stored_point.is_some() && !self.is_new && has_had_records && self.last_run.was_clean;
         let log = Log {
             tp: self.tp,
             dir: self.dir,
             context: self.context.clone(),
-            points: self.points.clone(),
+            recovery_points: self.recovery_points.clone(),
             config: self.config,
             segments,
             log_start: point.log_start.min(end),
-            cleaned: point.cleaned.min(end),
+            cleaned_through: point.cleaned.min(end),
             epoch,
-            flush: FlushState::new(point.flushed.min(end), point.place, !are_names_synced),
-            recent: VecDeque::new(),
+            flush: FlushState::new(point.flushed.min(end), point.position, !is_dir_synced),
+            recent_batches: VecDeque::new(),
             pending: None,
             poisoned: None,
-            lacked_room: false,
+            is_poisoned_by_full_disk: false,
             is_deleted: false,
-            doomed: VecDeque::new(),
+            segments_to_delete: VecDeque::new(),
             generation,
-            swaps: 0,
+            swap_count: 0,
         };
-        log.note_point();
+        log.update_recovery_point();
         Ok((log, report))
     }
 
     /// Checks that the log still reaches the end offset that a killed process [recorded](super::log_ends). If
     /// this is the last copy (`should_skip_damage`), the log continues without the missing records, as after a
     /// power loss.
-    fn check_reached(&self, active: &Segment) -> Result<(), LogError> {
-        let Some(reached) = self.points.ends.reached(self.tp).filter(|reached| *reached > active.end) else {
+    fn check_recorded_end(&self, active: &Segment) -> Result<(), LogError> {
+        let Some(recorded_end) = self
+            .recovery_points
+            .log_ends
+            .recorded_end(self.tp)
+            .filter(|recorded_end| *recorded_end > active.end)
+        else {
             return Ok(());
         };
-        if self.keeps_damaged {
-            self.points.ends.lower(self.tp, active.end);
+        if self.should_skip_damage {
+            self.recovery_points.log_ends.lower(self.tp, active.end);
             return Ok(());
         }
         let cause = format!(
-            "the log ends here, but it had reached offset {reached}: files were removed or shortened"
+            "the log ends here, but it had reached offset {recorded_end}: files were removed or shortened"
         );
         Err(LogError::Corrupt(self.corrupt(&active.file, active.size, active.end, cause)))
     }
 
     /// Returns the length of each segment file by base offset. Also deletes the files of an unfinished
     /// compaction, and releases leftover preallocated space.
-    fn list(&self) -> Result<SortedMap<Offset, u64>, LogError> {
+    fn list_segments(&self) -> Result<SortedMap<Offset, u64>, LogError> {
         let entries = self.context.disk.list(&self.dir).map_err(LogError::io("list", &self.dir))?;
         let mut files = SortedMap::new();
         for entry in &entries {
             let path = || self.dir.join(&entry.name);
             if let Some(base) = parse_file_name(&entry.name, LOG_EXTENSION) {
-                if blocks::is_reserved_beyond(entry, self.config.spare_bytes) {
+                if blocks::has_excess_allocation(entry, self.config.spare_bytes) {
                     // The space was left by a killed process, or by a release that preallocated for every log.
-                    blocks::give_back_left(&*self.context.disk, &path(), entry.len);
+                    blocks::release_leftover_reservation(&*self.context.disk, &path(), entry.len);
                 }
                 files.insert(base, entry.len);
             } else if entry.name.ends_with(CLEANED_EXTENSION) {
@@ -266,9 +273,9 @@ impl Opening<'_> {
     fn remove_below_start(
         &self,
         files: &mut SortedMap<Offset, u64>,
-        known: Option<RecoveryPoint>,
+        stored_point: Option<RecoveryPoint>,
     ) -> Result<(), LogError> {
-        let Some(point) = known else { return Ok(()) };
+        let Some(point) = stored_point else { return Ok(()) };
         let bases: Vec<Offset> = files.keys().copied().collect();
         for pair in bases.windows(2) {
             if pair[1] <= point.log_start {
@@ -283,21 +290,21 @@ impl Opening<'_> {
     /// Checks that the segment files cover the log start offset, and returns the recovery point. If nothing was
     /// ever flushed, a power loss may have lost the first segment but left later ones, which are then deleted
     /// too.
-    fn settle_start(
+    fn validate_log_start(
         &self,
         files: &mut SortedMap<Offset, u64>,
-        known: Option<RecoveryPoint>,
+        stored_point: Option<RecoveryPoint>,
     ) -> Result<RecoveryPoint, LogError> {
         // A log that starts above offset 0 always has a stored recovery point.
-        let point = known.unwrap_or_default();
-        let begins_well = match files.keys().next() {
+        let point = stored_point.unwrap_or_default();
+        let is_start_present = match files.keys().next() {
             Some(first) => *first <= point.log_start,
             None => point.flushed <= point.log_start,
         };
-        if begins_well {
+        if is_start_present {
             return Ok(point);
         }
-        if point.flushed <= point.log_start && !self.last_run.is_page_cache_kept {
+        if point.flushed <= point.log_start && !self.last_run.is_page_cache_intact {
             self.remove_all(files)?;
             return Ok(point);
         }
@@ -340,30 +347,31 @@ impl Opening<'_> {
                 segments.push(segment);
                 continue;
             }
-            self.check_next_is_there((base, len), next_base, point)?;
+            self.check_next_segment_exists((base, len), next_base, point)?;
             let later_bytes: u64 = later.clone().map(|(_, len)| *len).sum();
-            let rest = Rest { len, next_base, later_bytes };
-            let (walk, fault) = self.walk_whole(base, &rest, point, epoch, &file, report)?;
-            epoch = walk.epoch;
+            let extent = SegmentExtent { len, next_base, later_bytes };
+            let (scan, fault) = self.scan_and_classify(base, &extent, point, epoch, &file, report)?;
+            epoch = scan.epoch;
             match fault {
                 None => {
-                    let end = next_base.map_or(walk.end, |next| next.max(walk.end));
+                    let end = next_base.map_or(scan.end, |next| next.max(scan.end));
                     segments.push(self.segment(
                         base,
                         end,
-                        walk.position,
+                        scan.position,
                         file,
-                        walk.index,
+                        scan.index,
                         next_base.is_some(),
                     )?);
                 }
                 Some(fault) => {
-                    let cut = (walk.position, walk.end);
-                    let mut segment = self.segment(base, walk.end, walk.position, file, walk.index, false)?;
-                    self.cut(&mut segment, later.map(|(base, _)| *base).collect())?;
-                    let bytes = len - cut.0 + later_bytes;
+                    let tail_start = (scan.position, scan.end);
+                    let mut segment = self.segment(base, scan.end, scan.position, file, scan.index, false)?;
+                    self.truncate_tail(&mut segment, later.map(|(base, _)| *base).collect())?;
+                    let bytes = len - tail_start.0 + later_bytes;
                     let path = segment.file.path();
-                    report.cut = Some(CutTail { path, position: cut.0, end: cut.1, bytes, fault });
+                    report.truncated_tail =
+                        Some(TruncatedTail { path, position: tail_start.0, end: tail_start.1, bytes, fault });
                     segments.push(segment);
                     break;
                 }
@@ -374,29 +382,33 @@ impl Opening<'_> {
 
     /// Scans a segment, and skips damaged ranges if `should_skip_damage` is set. A returned fault is a torn
     /// tail that a crash can explain. Any other damage is an error.
-    fn walk_whole(
+    fn scan_and_classify(
         &self,
         base: Offset,
-        rest: &Rest,
+        extent: &SegmentExtent,
         point: RecoveryPoint,
         epoch: LeaderEpoch,
         file: &Arc<SegmentFile>,
         report: &mut RecoveryReport,
-    ) -> Result<(Walk, Option<Fault>), LogError> {
-        let Rest { len, next_base, later_bytes } = *rest;
-        let reach = next_base.map_or(point.flushed, |next| next.min(point.flushed));
+    ) -> Result<(SegmentScan, Option<BatchFault>), LogError> {
+        let SegmentExtent { len, next_base, later_bytes } = *extent;
+        let required_end = next_base.map_or(point.flushed, |next| next.min(point.flushed));
         loop {
-            let index_file = IndexDue { is_due: next_base.is_some(), rebuilt: &mut report.indexes_rebuilt };
-            let walk = self.walk((base, len), (point.flushed, reach), epoch, file, index_file)?;
-            report.bytes_read += walk.bytes_read;
-            let Some(fault) = walk.fault.clone().or_else(|| self.gap(&walk, next_base, point)) else {
-                return Ok((walk, None));
+            let index_tracker = IndexRebuildTracker {
+                is_expected: next_base.is_some(),
+                rebuilt: &mut report.indexes_rebuilt,
             };
-            match self.check_cut(&walk, &fault, len, later_bytes, point, file) {
-                Ok(()) => return Ok((walk, Some(fault))),
-                Err(LogError::Corrupt(found)) if self.keeps_damaged && walk.position < len => {
+            let scan =
+                self.scan_segment((base, len), (point.flushed, required_end), epoch, file, index_tracker)?;
+            report.bytes_read += scan.bytes_read;
+            let Some(fault) = scan.fault.clone().or_else(|| self.check_gap(&scan, next_base, point)) else {
+                return Ok((scan, None));
+            };
+            match self.check_torn_tail(&scan, &fault, len, later_bytes, point, file) {
+                Ok(()) => return Ok((scan, Some(fault))),
+                Err(LogError::Corrupt(corruption)) if self.should_skip_damage && scan.position < len => {
                     let next = next_base.unwrap_or(point.flushed);
-                    report.lost.push(salvage::step_over(file, &walk, found, len, next)?);
+                    report.lost.push(salvage::skip_damage(file, &scan, corruption, len, next)?);
                 }
                 Err(error) => return Err(error),
             }
@@ -405,7 +417,7 @@ impl Opening<'_> {
 
     /// Checks that no segment file is missing after a sealed segment, by comparing the end offset in its index
     /// with the next segment's base offset.
-    fn check_next_is_there(
+    fn check_next_segment_exists(
         &self,
         (base, len): (Offset, u64),
         next_base: Option<Offset>,
@@ -439,65 +451,70 @@ impl Opening<'_> {
         let end = next_base.filter(|next| *next <= point.flushed)?;
         let index = self.load_index(base, len)?;
         let seal = index.last()?;
-        let is_whole = u64::from(seal.position) == len && seal.base_offset == end;
-        is_whole.then(|| {
-            file.trust().begin_doubts(len, base, index.saved_spans());
+        let is_index_complete = u64::from(seal.position) == len && seal.base_offset == end;
+        is_index_complete.then(|| {
+            file.verification().mark_unverified_before(len, base, index.saved_spans());
             Segment::with_files(base, end, len, file.clone(), index, self.now)
         })
     }
 
     /// Scans a segment's batches, starting near the recovery point if the segment has a usable index. If that
     /// scan does not reach `required_end`, rescans from the segment's start and rebuilds the index.
-    fn walk(
+    fn scan_segment(
         &self,
         (base, len): (Offset, u64),
-        (flushed, reach): (Offset, Offset),
+        (flushed, required_end): (Offset, Offset),
         epoch: LeaderEpoch,
         file: &Arc<SegmentFile>,
-        index_file: IndexDue<'_>,
-    ) -> Result<Walk, LogError> {
+        index_tracker: IndexRebuildTracker<'_>,
+    ) -> Result<SegmentScan, LogError> {
         if let Some(mut index) = self.load_index(base, len) {
             // Index entries above the recovery point may be stale.
             let position = index.position_of_offset(Offset(flushed.0 - 1));
             index.truncate(position + 1);
             self.check_last_span(&index, len, file)?;
-            if !self.is_page_cache_whole() && index.has_stale_entries() {
+            if !self.are_writes_intact() && index.has_stale_entries() {
                 // The stale entries describe batches lost in the power loss. New batches will be written at the
                 // same positions.
-                index.cut_file()?;
+                index.truncate_file()?;
             }
-            let walk = self.walk_from(base, len, flushed, epoch, file, index)?;
-            if walk.end >= reach {
-                return Ok(walk);
+            let scan = self.scan_from_index(base, len, flushed, epoch, file, index)?;
+            if scan.end >= required_end {
+                return Ok(scan);
             }
             // Either the index or the segment is wrong. Only a full scan can determine which.
         }
-        self.check_index_is_own(base)?;
-        let has_been = index_file.is_due || self.file(base, INDEX_EXTENSION).handle().is_ok();
-        *index_file.rebuilt += usize::from(len > 0 && has_been);
+        self.check_index_owner(base)?;
+        let had_index = index_tracker.is_expected || self.file(base, INDEX_EXTENSION).handle().is_ok();
+        *index_tracker.rebuilt += usize::from(len > 0 && had_index);
         let identity = Segment::identity(self.tp, base, 0);
-        let index = Index::new(
+        let index = SegmentIndex::new(
             self.context.disk.clone(),
             self.context.files.clone(),
             self.dir.join(file_name(base, INDEX_EXTENSION)),
             identity,
             self.config.index_interval_bytes,
         );
-        self.walk_from(base, len, flushed, epoch, file, index)
+        self.scan_from_index(base, len, flushed, epoch, file, index)
     }
 
     /// Returns whether everything that the previous process wrote is still present, because it shut down
     /// cleanly or its page cache is intact.
-    fn is_page_cache_whole(&self) -> bool {
-        self.last_run.was_clean || self.last_run.is_page_cache_kept
+    fn are_writes_intact(&self) -> bool {
+        self.last_run.was_clean || self.last_run.is_page_cache_intact
     }
 
     /// Fails if the batches just before the start of the scan do not match the index checksum, for example
     /// because they belong to another partition. A misdirected write leaves every batch with a valid CRC (O41).
-    fn check_last_span(&self, index: &Index, len: u64, file: &Arc<SegmentFile>) -> Result<(), LogError> {
-        let Some(mut check) = index.last_span().filter(|_| self.is_page_cache_whole()) else { return Ok(()) };
+    fn check_last_span(
+        &self,
+        index: &SegmentIndex,
+        len: u64,
+        file: &Arc<SegmentFile>,
+    ) -> Result<(), LogError> {
+        let Some(mut check) = index.last_span().filter(|_| self.are_writes_intact()) else { return Ok(()) };
         let from = check.from();
-        let headers = Headers::new(file, from, len).map_err(LogError::io("read", &file.path()))?;
+        let headers = HeaderIter::new(file, from, len).map_err(LogError::io("read", &file.path()))?;
         for batch in headers {
             // The scan reports data that does not parse as a batch.
             let Ok(batch) = batch else { return Ok(()) };
@@ -507,7 +524,7 @@ impl Opening<'_> {
             check.add(&batch.header);
         }
         // When skipping damage, data before the scan's start is verified when it is read.
-        if check.holds() || self.keeps_damaged {
+        if check.is_valid() || self.should_skip_damage {
             return Ok(());
         }
         let cause = "the batches from here on are not those that were appended here".to_owned();
@@ -516,116 +533,130 @@ impl Opening<'_> {
 
     /// Fails if the segment's index file belongs to another partition or segment, which means that the index,
     /// and perhaps the segment, is misplaced.
-    fn check_index_is_own(&self, base: Offset) -> Result<(), LogError> {
+    fn check_index_owner(&self, base: Offset) -> Result<(), LogError> {
         let file = self.file(base, INDEX_EXTENSION);
         let mut header = [0; HEADER_BYTES];
-        if !self.is_page_cache_whole() || file.read_exact_at(&mut header, 0).is_err() {
+        if !self.are_writes_intact() || file.read_exact_at(&mut header, 0).is_err() {
             return Ok(());
         }
-        let FoundIndex::Foreign(other) = IndexFile::find(&header, self.tp, base) else { return Ok(()) };
+        let IndexFileMatch::Foreign(other) = IndexFile::parse(&header, self.tp, base) else { return Ok(()) };
         let (topic_id, partition) = (other.topic_id, other.partition);
         let cause =
             format!("this is the index of partition {partition} of topic {topic_id}, not of this log");
         Err(LogError::Corrupt(self.corrupt(&file, 0, base, cause)))
     }
 
-    fn walk_from(
+    fn scan_from_index(
         &self,
         base: Offset,
         len: u64,
         flushed: Offset,
         epoch: LeaderEpoch,
         file: &Arc<SegmentFile>,
-        mut index: Index,
-    ) -> Result<Walk, LogError> {
+        mut index: SegmentIndex,
+    ) -> Result<SegmentScan, LogError> {
         let from = index.resume_position();
         // The process that wrote the earlier bytes verified them, and recovery does not read them now.
-        file.trust().begin_doubts(from, base, index.saved_spans());
+        file.verification().mark_unverified_before(from, base, index.saved_spans());
         let mut offset = index.last().map_or(base, |entry| entry.base_offset);
         let epoch = epoch.max(index.epoch());
         let first = offset;
         let read_error = |e| LogError::unreadable(&file.path(), from, first, e);
         let handle = file.handle().map_err(read_error)?;
-        let mut batches = Batches::with_pieces(handle, from, len, (offset, epoch), self.config.step_bytes);
-        let holes = file.trust().holes();
-        let mut is_behind_hole = false;
-        let is_tail_doubtful = !self.last_run.was_clean && planted!(TailRenewed, false, true);
-        let mut renewal = Renewal::new(file, self.config.renewal_bytes());
+        let mut batches =
+            BatchScanner::with_read_size(handle, from, len, (offset, epoch), self.config.step_bytes);
+        let holes = file.verification().holes();
+        let mut is_after_hole = false;
+        let should_rewrite_tail = !self.last_run.was_clean && planted!(TailRenewed, false, true);
+        let mut rewriter = BatchRewriter::new(file, self.config.rewrite_buffer_bytes());
         let fault = loop {
             if let Some(hole) = hole_at(&holes, batches.position) {
-                index.divide(hole.from, offset);
+                index.split_span(hole.from, offset);
                 batches.skip_to(hole.to);
-                is_behind_hole = true;
+                is_after_hole = true;
             }
             match batches.next().map_err(read_error)? {
-                Checked::Batch(batch, _)
-                    if !is_behind_hole && is_leap(&batch.header, base, offset, flushed) =>
+                ScannedBatch::Batch(batch, _)
+                    if !is_after_hole && is_offset_jump(&batch.header, base, offset, flushed) =>
                 {
                     let (base_offset, epoch) = (batch.header.base_offset, batch.header.leader_epoch);
                     batches.step_back(&batch, offset);
-                    break Some(Fault::Discontinuous { base_offset, epoch });
+                    break Some(BatchFault::Discontinuous { base_offset, epoch });
                 }
-                Checked::Batch(batch, bytes) => {
-                    if is_tail_doubtful && batch.header.next_offset() > flushed {
-                        renewal.add(batch.position, bytes)?;
+                ScannedBatch::Batch(batch, bytes) => {
+                    if should_rewrite_tail && batch.header.next_offset() > flushed {
+                        rewriter.add(batch.position, bytes)?;
                     }
-                    if is_behind_hole {
-                        index.divide(batch.position, batch.header.base_offset);
+                    if is_after_hole {
+                        index.split_span(batch.position, batch.header.base_offset);
                     }
                     index.observe(batch.position, &batch.header);
                     offset = batch.header.next_offset();
-                    is_behind_hole = false;
+                    is_after_hole = false;
                 }
-                Checked::Bad(fault) => break Some(fault),
-                Checked::End => break None,
+                ScannedBatch::Invalid(fault) => break Some(fault),
+                ScannedBatch::End => break None,
             }
         };
-        renewal.write()?;
+        rewriter.flush()?;
         let end = offset;
         let bytes_read = batches.position - from;
-        Ok(Walk { base, epoch: batches.epoch, position: batches.position, end, index, fault, bytes_read })
+        Ok(SegmentScan {
+            base,
+            epoch: batches.epoch,
+            position: batches.position,
+            end,
+            index,
+            fault,
+            bytes_read,
+        })
     }
 
     /// Returns a fault if the next segment does not continue at the offset where `scan` ended.
-    fn gap(&self, walk: &Walk, next_base: Option<Offset>, point: RecoveryPoint) -> Option<Fault> {
+    fn check_gap(
+        &self,
+        scan: &SegmentScan,
+        next_base: Option<Offset>,
+        point: RecoveryPoint,
+    ) -> Option<BatchFault> {
         let next = next_base?;
-        let is_gap_possible = next <= point.flushed || self.last_run.is_page_cache_kept;
+        let is_gap_possible = next <= point.flushed || self.last_run.is_page_cache_intact;
         // A cleaned segment may end before the next one starts. Such a gap is accepted wherever a crash cannot
         // have lost data.
-        let continues = next == walk.end || (next > walk.end && is_gap_possible);
-        (!continues).then_some(Fault::Discontinuous { base_offset: next, epoch: LeaderEpoch::NONE })
+        let is_contiguous = next == scan.end || (next > scan.end && is_gap_possible);
+        (!is_contiguous).then_some(BatchFault::Discontinuous { base_offset: next, epoch: LeaderEpoch::NONE })
     }
 
     /// Checks that a crash can explain `fault`, so that the log may be truncated there. Otherwise returns a
     /// corruption error.
-    fn check_cut(
+    fn check_torn_tail(
         &self,
-        walk: &Walk,
-        fault: &Fault,
+        scan: &SegmentScan,
+        fault: &BatchFault,
         len: u64,
         later_bytes: u64,
         point: RecoveryPoint,
         file: &Arc<SegmentFile>,
     ) -> Result<(), LogError> {
-        let place = RecoveryPlace { segment: walk.base, position: walk.position };
-        if walk.end < point.flushed || place < point.place {
+        let position = RecoveryPosition { segment: scan.base, position: scan.position };
+        if scan.end < point.flushed || position < point.position {
             let cause = format!("{fault}; everything up to {} was on the device", point.flushed);
-            return Err(LogError::Corrupt(self.corrupt(file, walk.position, walk.end, cause)));
+            return Err(LogError::Corrupt(self.corrupt(file, scan.position, scan.end, cause)));
         }
-        if self.last_run.was_clean || self.last_run.is_page_cache_kept {
+        if self.last_run.was_clean || self.last_run.is_page_cache_intact {
             // An intact batch with the wrong offset or epoch is not a torn write either.
-            let is_whole = matches!(fault, Fault::Discontinuous { .. });
-            let next = continuation(file, walk.position + 1, len, walk.end, walk.epoch)
+            let is_intact_batch = matches!(fault, BatchFault::Discontinuous { .. });
+            let next = find_next_intact_batch(file, scan.position + 1, len, scan.end, scan.epoch)
                 .map_err(LogError::io("read", &file.path()))?;
-            if is_whole || next.is_some() || later_bytes > 0 {
+            if is_intact_batch || next.is_some() || later_bytes > 0 {
                 let cause = format!("{fault}; good batches follow, so this is no torn tail");
-                return Err(LogError::Corrupt(self.corrupt(file, walk.position, walk.end, cause)));
+                return Err(LogError::Corrupt(self.corrupt(file, scan.position, scan.end, cause)));
             }
         }
         Ok(())
     }
 
-    fn cut(&self, segment: &mut Segment, later: Vec<Offset>) -> Result<(), LogError> {
+    fn truncate_tail(&self, segment: &mut Segment, later: Vec<Offset>) -> Result<(), LogError> {
         // Delete the newest first, so that another crash still leaves a prefix with a torn tail.
         for base in later.into_iter().rev() {
             self.remove(&self.dir.join(file_name(base, LOG_EXTENSION)))?;
@@ -644,7 +675,7 @@ impl Opening<'_> {
         end: Offset,
         size: u64,
         file: Arc<SegmentFile>,
-        index: Index,
+        index: SegmentIndex,
         is_sealed: bool,
     ) -> Result<Segment, LogError> {
         let mut segment = Segment::with_files(base, end, size, file, index, self.now);
@@ -654,10 +685,10 @@ impl Opening<'_> {
         Ok(segment)
     }
 
-    fn load_index(&self, base: Offset, len: u64) -> Option<Index> {
+    fn load_index(&self, base: Offset, len: u64) -> Option<SegmentIndex> {
         let (disk, files) = (self.context.disk.clone(), self.context.files.clone());
         let path = self.dir.join(file_name(base, INDEX_EXTENSION));
-        Index::load(disk, files, path, self.tp, base, self.config.index_interval_bytes, len)
+        SegmentIndex::load(disk, files, path, self.tp, base, self.config.index_interval_bytes, len)
     }
 
     fn file(&self, base: Offset, extension: &str) -> Arc<SegmentFile> {
@@ -689,7 +720,7 @@ impl Opening<'_> {
 /// Returns whether a batch's offset makes an impossible jump: beyond what one segment can span, or over the
 /// recovery point, at which a batch always ends. The CRC does not cover the base offset, so this is how a
 /// corrupt offset shows.
-fn is_leap(header: &BatchHeader, base: Offset, expected: Offset, flushed: Offset) -> bool {
-    let is_over_point = expected < flushed && header.base_offset >= flushed;
-    is_over_point || header.last_offset().0 - base.0 > i64::from(i32::MAX)
+fn is_offset_jump(header: &BatchHeader, base: Offset, expected: Offset, flushed: Offset) -> bool {
+    let skips_recovery_point = expected < flushed && header.base_offset >= flushed;
+    skips_recovery_point || header.last_offset().0 - base.0 > i64::from(i32::MAX)
 }

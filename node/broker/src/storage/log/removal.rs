@@ -6,14 +6,14 @@
 //! container image, and a mount point is busy. Such a directory is emptied instead: a deleted log's files are
 //! removed, and a damaged log's files are copied out first.
 
-use super::blocks::{give_back_left, is_reserved_beyond};
+use super::blocks::{has_excess_allocation, release_leftover_reservation};
 use super::data_dir::DataDir;
 use super::error::LogError;
 use super::identity::{
     METADATA_FILE, damaged_dir_name, deleted_dir_name, dir_name, is_deleted_dir, parse_dir_name,
     unfinished_copy_name,
 };
-use super::{FoundLog, Log};
+use super::{Log, LogDirEntry};
 use crate::storage::disk::{Disk, EntryKind, copy_file};
 use highwater_core::ids::TopicPartition;
 use highwater_core::metadata::METADATA_TOPIC;
@@ -27,7 +27,7 @@ pub struct DeletedLog {
     pub dir: PathBuf,
     /// Whether reads of the log may still be in progress, so that its files must stay for
     /// `file.delete.delay.ms`.
-    pub is_read: bool,
+    pub may_have_readers: bool,
 }
 
 impl DataDir {
@@ -35,13 +35,13 @@ impl DataDir {
     /// [`DataDir::remove_deleted`] removes the files later.
     pub fn delete_log(&self, log: &mut Log) -> Result<(), LogError> {
         let tp = log.topic_partition();
-        self.recovery_points().forget(tp);
+        self.recovery_points().remove(tp);
         match self.rename_deleted(log.dir(), tp, true) {
-            Ok(to) => log.moved_to(&to),
+            Ok(to) => log.on_dir_renamed(&to),
             Err(error) => {
                 tracing::debug!(dir = %log.dir().display(), %error, "cannot rename the directory of a deleted log; deleting its files in place");
-                log.is_removed();
-                self.empty(log.dir())?;
+                log.prepare_delete_in_place();
+                self.delete_in_place(log.dir())?;
             }
         }
         Ok(())
@@ -49,21 +49,21 @@ impl DataDir {
 
     /// Like [`DataDir::delete_log`], but for a stray partition directory, which was never opened and whose
     /// topic no longer exists.
-    pub(crate) fn delete_stray(&self, found: &FoundLog) -> Result<(), LogError> {
-        let from = self.path().join(dir_name(&found.topic, found.partition));
-        let tp = TopicPartition { topic_id: found.topic_id.unwrap_or_default(), partition: found.partition };
-        self.recovery_points().forget(tp);
+    pub(crate) fn delete_stray(&self, stray: &LogDirEntry) -> Result<(), LogError> {
+        let from = self.path().join(dir_name(&stray.topic, stray.partition));
+        let tp = TopicPartition { topic_id: stray.topic_id.unwrap_or_default(), partition: stray.partition };
+        self.recovery_points().remove(tp);
         match self.rename_deleted(&from, tp, false) {
             Ok(_) => Ok(()),
-            Err(_) => self.empty(&from),
+            Err(_) => self.delete_in_place(&from),
         }
     }
 
     /// Renames a log's directory to mark it as deleted, and queues it for removal. Returns the new path.
-    fn rename_deleted(&self, from: &Path, tp: TopicPartition, is_read: bool) -> io::Result<PathBuf> {
+    fn rename_deleted(&self, from: &Path, tp: TopicPartition, may_have_readers: bool) -> io::Result<PathBuf> {
         let to = self.path().join(deleted_dir_name(tp));
         self.disk().rename(from, &to)?;
-        self.newly_deleted().push(DeletedLog { dir: to.clone(), is_read });
+        self.newly_deleted().push(DeletedLog { dir: to.clone(), may_have_readers });
         Ok(to)
     }
 
@@ -75,27 +75,28 @@ impl DataDir {
     /// opened under the old name may therefore be truncated at the damage.
     ///
     /// `open_log` is the log itself if the damage was found while it was open. Reads in progress continue.
-    pub fn set_aside(
+    pub fn quarantine_log(
         &self,
         topic: &str,
         tp: TopicPartition,
-        open: Option<&mut Log>,
+        open_log: Option<&mut Log>,
     ) -> Result<PathBuf, LogError> {
         let disk = self.disk();
         let from = self.path().join(dir_name(topic, tp.partition));
         let to = self.path().join(damaged_dir_name(tp));
         if disk.list(&to).is_ok() {
-            let taken = io::Error::new(io::ErrorKind::AlreadyExists, "an earlier damaged log is kept there");
-            return Err(LogError::io("set the damaged log aside as", &to)(taken));
+            let exists_error =
+                io::Error::new(io::ErrorKind::AlreadyExists, "an earlier damaged log is kept there");
+            return Err(LogError::io("set the damaged log aside as", &to)(exists_error));
         }
-        self.recovery_points().forget(tp);
+        self.recovery_points().remove(tp);
         self.recovery_points().write()?;
-        match (disk.rename(&from, &to), open) {
-            (Ok(()), Some(log)) => log.moved_to(&to),
+        match (disk.rename(&from, &to), open_log) {
+            (Ok(()), Some(log)) => log.on_dir_renamed(&to),
             (Ok(()), None) => {}
             (Err(_), log) => {
-                log.into_iter().for_each(Log::is_removed);
-                self.copy_aside(&from, &to, tp)?;
+                log.into_iter().for_each(Log::prepare_delete_in_place);
+                self.copy_to_quarantine(&from, &to, tp)?;
             }
         }
         disk.sync_dir(self.path()).now().map_err(LogError::io("sync", self.path()))?;
@@ -104,7 +105,7 @@ impl DataDir {
 
     /// Copies a damaged log's files to the directory `to`, and then deletes the originals. Until the copy is
     /// complete it has the name of a deleted log, so that the next start removes it after a crash.
-    fn copy_aside(&self, from: &Path, to: &Path, tp: TopicPartition) -> Result<(), LogError> {
+    fn copy_to_quarantine(&self, from: &Path, to: &Path, tp: TopicPartition) -> Result<(), LogError> {
         let disk = self.disk();
         let copy = self.path().join(unfinished_copy_name(tp));
         disk.create_dir(&copy).map_err(LogError::io("create", &copy))?;
@@ -126,7 +127,7 @@ impl DataDir {
             }
             _ => disk.sync_dir(from).now().map_err(LogError::io("sync", from))?,
         }
-        self.empty(from)
+        self.delete_in_place(from)
     }
 
     /// Returns the logs that were deleted since the last call. The first call also returns those that the
@@ -142,7 +143,7 @@ impl DataDir {
 
     /// Deletes a log's files without renaming its directory, and then removes the directory if possible. A
     /// mount point stays, empty.
-    fn empty(&self, dir: &Path) -> Result<(), LogError> {
+    fn delete_in_place(&self, dir: &Path) -> Result<(), LogError> {
         remove_files(self.disk(), dir)?;
         if let Err(error) = self.disk().remove_dir(dir) {
             tracing::warn!(dir = %dir.display(), %error, "failed to remove the empty directory of a deleted log");
@@ -152,16 +153,16 @@ impl DataDir {
 }
 
 /// Lists the directories of deleted logs in `data_dir` that are waiting to be removed.
-pub(super) fn deleted_in(disk: &dyn Disk, data_dir: &Path) -> Result<Vec<DeletedLog>, LogError> {
+pub(super) fn list_deleted_logs(disk: &dyn Disk, data_dir: &Path) -> Result<Vec<DeletedLog>, LogError> {
     let entries = disk.list(data_dir).map_err(LogError::io("list", data_dir))?;
     let deleted = entries.into_iter().filter(|e| e.kind == EntryKind::Dir && is_deleted_dir(&e.name));
-    Ok(deleted.map(|e| DeletedLog { dir: data_dir.join(e.name), is_read: false }).collect())
+    Ok(deleted.map(|e| DeletedLog { dir: data_dir.join(e.name), may_have_readers: false }).collect())
 }
 
 /// Frees unneeded disk space so that a node can start on a full disk. Removes deleted logs, and releases the
 /// space that a killed process or an older release preallocated for other logs.
-pub(super) fn free_what_was_left(disk: &dyn Disk, data_dir: &Path) {
-    for log in deleted_in(disk, data_dir).unwrap_or_default() {
+pub(super) fn free_leftover_space(disk: &dyn Disk, data_dir: &Path) {
+    for log in list_deleted_logs(disk, data_dir).unwrap_or_default() {
         // On failure, log maintenance retries and reports the error.
         let _ = remove_dir(disk, &log.dir);
     }
@@ -170,8 +171,8 @@ pub(super) fn free_what_was_left(disk: &dyn Disk, data_dir: &Path) {
             continue;
         }
         let dir = data_dir.join(&dir.name);
-        for file in disk.list(&dir).unwrap_or_default().iter().filter(|file| is_reserved_beyond(file, 0)) {
-            give_back_left(disk, &dir.join(&file.name), file.len);
+        for file in disk.list(&dir).unwrap_or_default().iter().filter(|file| has_excess_allocation(file, 0)) {
+            release_leftover_reservation(disk, &dir.join(&file.name), file.len);
         }
     }
 }
@@ -195,38 +196,38 @@ fn remove_files(disk: &dyn Disk, dir: &Path) -> Result<(), LogError> {
 impl Log {
     /// Updates the paths of the log and its segments after its directory was renamed for removal, and marks the
     /// log as deleted.
-    fn moved_to(&mut self, dir: &Path) {
-        for segment in self.segments.iter().chain(self.doomed.iter().map(|d| &d.segment)) {
+    fn on_dir_renamed(&mut self, dir: &Path) {
+        for segment in self.segments.iter().chain(self.segments_to_delete.iter().map(|d| &d.segment)) {
             let path = segment.file.path();
             if let Some(name) = path.file_name() {
-                segment.file.moved_to(&dir.join(name));
+                segment.file.set_path(&dir.join(name));
             }
         }
         self.dir = dir.to_owned();
-        self.is_gone();
+        self.mark_deleted();
     }
 
     /// Marks the log as deleted and pins its segment files open, so that reads in progress continue after the
     /// files are deleted in place.
-    fn is_removed(&mut self) {
-        for segment in self.segments.iter().chain(self.doomed.iter().map(|d| &d.segment)) {
+    fn prepare_delete_in_place(&mut self) {
+        for segment in self.segments.iter().chain(self.segments_to_delete.iter().map(|d| &d.segment)) {
             // A file that cannot be opened has no readers to protect.
             let _ = segment.file.pin();
-            segment.file.remove_begins();
+            segment.file.mark_removed();
         }
         // Another log may soon create files with the same names.
-        self.doomed.clear();
-        self.is_gone();
+        self.segments_to_delete.clear();
+        self.mark_deleted();
     }
 
     /// Disables this log because another `Log` will replace it. It accepts no more writes, and completed
     /// flushes no longer update its recovery point.
-    pub(crate) fn retire(&mut self, why: &str) {
-        self.poisoned.get_or_insert_with(|| why.to_owned());
+    pub(crate) fn retire(&mut self, reason: &str) {
+        self.poisoned.get_or_insert_with(|| reason.to_owned());
         self.is_deleted = true;
     }
 
-    fn is_gone(&mut self) {
+    fn mark_deleted(&mut self) {
         self.is_deleted = true;
         self.poisoned.get_or_insert_with(|| "the log was deleted".to_owned());
     }

@@ -1,31 +1,31 @@
 //! Salvages a corrupt log that has no other replica: recovery skips the damaged ranges, so that the readable
 //! records can be served.
 
-use super::Damage;
+use super::LogDamage;
 use super::error::{Corruption, LogError};
 use super::file::SegmentFile;
-use super::recovery::Walk;
-use super::scan::continuation;
-use super::trust::Hole;
+use super::recovery::SegmentScan;
+use super::scan::find_next_intact_batch;
+use super::verification::DamagedRange;
 use highwater_core::ids::Offset;
 
 /// Finds the first intact batch after the corruption at which `walk` stopped, and marks the bytes in between as
-/// a hole that the file's readers skip. `len` is the file's length, and `next` is the first offset after the
+/// a hole that the file's readers skip. `len` is the file's length, and `next_offset` is the first offset after the
 /// segment.
-pub(super) fn step_over(
+pub(super) fn skip_damage(
     file: &SegmentFile,
-    walk: &Walk,
-    found: Corruption,
+    walk: &SegmentScan,
+    corruption: Corruption,
     len: u64,
-    next: Offset,
-) -> Result<Damage, LogError> {
+    next_offset: Offset,
+) -> Result<LogDamage, LogError> {
     let (from, offset) = (walk.position, walk.end);
-    let behind =
-        continuation(file, from + 1, len, offset, walk.epoch).map_err(LogError::io("read", &file.path()))?;
-    let (to, next) = match behind {
-        None => (len, next.max(offset)),
+    let next_intact = find_next_intact_batch(file, from + 1, len, offset, walk.epoch)
+        .map_err(LogError::io("read", &file.path()))?;
+    let (to, next_offset) = match next_intact {
+        None => (len, next_offset.max(offset)),
         Some(batch) => (batch.position, batch.header.base_offset),
     };
-    file.trust().add_hole(Hole { from, to });
-    Ok(Damage { found, next })
+    file.verification().add_hole(DamagedRange { from, to });
+    Ok(LogDamage { corruption, next_offset })
 }

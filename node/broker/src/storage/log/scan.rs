@@ -2,9 +2,9 @@
 //! validates complete batches.
 
 use super::file::SegmentFile;
-use super::trust::{Hole, hole_at};
+use super::verification::{DamagedRange, hole_at};
 use crate::storage::disk::{DiskFile, read_exact_at};
-use highwater_core::batch::{BatchHeader, HEADER_BYTES, HeaderError, crc_holds};
+use highwater_core::batch::{BatchHeader, HEADER_BYTES, HeaderError, is_crc_valid};
 use highwater_core::ids::{LeaderEpoch, Offset};
 use std::io;
 use std::sync::Arc;
@@ -17,14 +17,14 @@ const BATCHES_WINDOW_BYTES: usize = 1024 * 1024;
 
 /// A batch's header together with the batch's position in its segment file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Located {
+pub struct LocatedBatch {
     /// The position of the batch's first byte in its segment.
     pub position: u64,
     /// The batch's header.
     pub header: BatchHeader,
 }
 
-impl Located {
+impl LocatedBatch {
     /// Returns the file position just after the batch's last byte.
     pub const fn end(&self) -> u64 {
         self.position + self.header.size_bytes() as u64
@@ -33,32 +33,33 @@ impl Located {
 
 /// A read-ahead buffer over a file, so that a sequential scan of batches needs only a few large reads.
 #[derive(Debug)]
-struct Window {
+struct ReadWindow {
     file: Arc<dyn DiskFile>,
     end: u64,
     start: u64,
     bytes: Vec<u8>,
-    piece_bytes: usize,
+    read_bytes: usize,
 }
 
-impl Window {
-    fn new(file: &SegmentFile, end: u64, piece_bytes: usize) -> io::Result<Self> {
-        Ok(Self::of(file.handle()?, end, piece_bytes))
+impl ReadWindow {
+    fn new(file: &SegmentFile, end: u64, read_bytes: usize) -> io::Result<Self> {
+        Ok(Self::from_handle(file.handle()?, end, read_bytes))
     }
 
-    const fn of(file: Arc<dyn DiskFile>, end: u64, piece_bytes: usize) -> Self {
-        Self { file, end, start: 0, bytes: Vec::new(), piece_bytes }
+    const fn from_handle(file: Arc<dyn DiskFile>, end: u64, read_bytes: usize) -> Self {
+        Self { file, end, start: 0, bytes: Vec::new(), read_bytes }
     }
 
     /// Returns `len` bytes at `position`, and refills the buffer if necessary. The range must not extend beyond
     /// `end`.
     fn bytes_at(&mut self, position: u64, len: usize) -> io::Result<&[u8]> {
         debug_assert!(position + len as u64 <= self.end, "the caller has checked the bounds");
-        let held = position >= self.start && position + len as u64 <= self.start + self.bytes.len() as u64;
-        if !held {
-            let left = usize::try_from(self.end - position).unwrap_or(usize::MAX);
+        let is_buffered =
+            position >= self.start && position + len as u64 <= self.start + self.bytes.len() as u64;
+        if !is_buffered {
+            let remaining = usize::try_from(self.end - position).unwrap_or(usize::MAX);
             self.bytes.clear();
-            self.bytes.resize(self.piece_bytes.max(len).min(left), 0);
+            self.bytes.resize(self.read_bytes.max(len).min(remaining), 0);
             self.start = position;
             let mut read = read_exact_at(&*self.file, &mut self.bytes, position);
             if read.is_err() && self.bytes.len() > len {
@@ -79,62 +80,62 @@ impl Window {
 /// An iterator over the batch headers between two batch boundaries of a segment file. It skips known damaged
 /// ranges, and ends after the first error.
 #[derive(Debug)]
-pub struct Headers {
-    window: Window,
+pub struct HeaderIter {
+    window: ReadWindow,
     position: u64,
-    holes: Vec<Hole>,
+    holes: Vec<DamagedRange>,
 }
 
 /// The error for a batch whose header cannot be read or parsed.
 #[derive(Debug)]
-pub struct Unreadable {
+pub struct BatchReadError {
     /// The position of the unreadable batch in its segment file.
     pub position: u64,
     /// The I/O error from the disk, or an `InvalidData` error that describes the malformed header.
     pub source: io::Error,
 }
 
-impl From<io::Error> for Unreadable {
+impl From<io::Error> for BatchReadError {
     /// Converts an error that affects the entire file, such as a failed open, and reports it at position 0.
     fn from(source: io::Error) -> Self {
         Self { position: 0, source }
     }
 }
 
-impl From<Unreadable> for io::Error {
-    fn from(unreadable: Unreadable) -> Self {
-        unreadable.source
+impl From<BatchReadError> for io::Error {
+    fn from(error: BatchReadError) -> Self {
+        error.source
     }
 }
 
-impl Headers {
+impl HeaderIter {
     /// Creates an iterator over the headers from the batch boundary `from` up to the file position `end`.
     pub(super) fn new(file: &SegmentFile, from: u64, end: u64) -> io::Result<Self> {
-        let holes = file.trust().holes();
-        Ok(Self { window: Window::new(file, end, HEADERS_WINDOW_BYTES)?, position: from, holes })
+        let holes = file.verification().holes();
+        Ok(Self { window: ReadWindow::new(file, end, HEADERS_WINDOW_BYTES)?, position: from, holes })
     }
 }
 
-impl Iterator for Headers {
-    type Item = Result<Located, Unreadable>;
+impl Iterator for HeaderIter {
+    type Item = Result<LocatedBatch, BatchReadError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         while let Some(hole) = hole_at(&self.holes, self.position) {
             self.position = hole.to;
         }
-        let left = self.window.end.saturating_sub(self.position);
-        if left == 0 {
+        let remaining = self.window.end.saturating_sub(self.position);
+        if remaining == 0 {
             return None;
         }
-        let parsed = if left < HEADER_BYTES as u64 {
-            Err(invalid(HeaderError::Short))
+        let parsed = if remaining < HEADER_BYTES as u64 {
+            Err(invalid_data_error(HeaderError::Short))
         } else {
             let bytes = self.window.bytes_at(self.position, HEADER_BYTES);
-            bytes.and_then(|bytes| BatchHeader::parse(bytes).map_err(invalid))
+            bytes.and_then(|bytes| BatchHeader::parse(bytes).map_err(invalid_data_error))
         };
         let position = self.position;
-        let located = parsed.map(|header| Located { position, header });
-        let located = located.map_err(|source| Unreadable { position, source });
+        let located = parsed.map(|header| LocatedBatch { position, header });
+        let located = located.map_err(|source| BatchReadError { position, source });
         match &located {
             Ok(batch) => self.position = batch.end(),
             Err(_) => self.position = self.window.end,
@@ -143,15 +144,15 @@ impl Iterator for Headers {
     }
 }
 
-fn invalid(error: HeaderError) -> io::Error {
+fn invalid_data_error(error: HeaderError) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error)
 }
 
 /// The reason why the bytes at a position of a segment file are not the expected batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Fault {
+pub enum BatchFault {
     /// The file ends inside the batch.
-    Cut,
+    Truncated,
     /// The bytes do not parse as a batch header.
     Header(HeaderError),
     /// The CRC in the header does not match the batch's bytes.
@@ -166,10 +167,10 @@ pub enum Fault {
     },
 }
 
-impl std::fmt::Display for Fault {
+impl std::fmt::Display for BatchFault {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Cut => f.write_str("the file ends inside a batch"),
+            Self::Truncated => f.write_str("the file ends inside a batch"),
             Self::Header(error) => write!(f, "no batch header: {error}"),
             Self::Crc => f.write_str("the batch's bytes do not have its checksum"),
             Self::Discontinuous { base_offset, epoch } => {
@@ -181,11 +182,11 @@ impl std::fmt::Display for Fault {
 
 /// The result of validating the next batch of a segment file.
 #[derive(Debug)]
-pub(super) enum Checked<'a> {
+pub(super) enum ScannedBatch<'a> {
     /// A valid batch and its bytes.
-    Batch(Located, &'a [u8]),
+    Batch(LocatedBatch, &'a [u8]),
     /// The bytes at the scan position are not a valid batch.
-    Bad(Fault),
+    Invalid(BatchFault),
     /// The scan has reached the end of its range.
     End,
 }
@@ -193,8 +194,8 @@ pub(super) enum Checked<'a> {
 /// Scans a segment file whose contents are untrusted, and validates each batch's header, CRC, and continuity of
 /// offsets and epochs.
 #[derive(Debug)]
-pub(super) struct Batches {
-    window: Window,
+pub(super) struct BatchScanner {
+    window: ReadWindow,
     /// The file position at which the next batch must start.
     pub(super) position: u64,
     /// The lowest base offset that the next batch may have.
@@ -203,7 +204,7 @@ pub(super) struct Batches {
     pub(super) epoch: LeaderEpoch,
 }
 
-impl Batches {
+impl BatchScanner {
     /// Creates a scanner from the batch boundary `from` up to `end`. The first batch must have a base offset of
     /// at least `offset` and a leader epoch of at least `epoch`.
     pub(super) fn new(
@@ -213,59 +214,59 @@ impl Batches {
         offset: Offset,
         epoch: LeaderEpoch,
     ) -> io::Result<Self> {
-        Ok(Self::with_pieces(file.handle()?, from, end, (offset, epoch), BATCHES_WINDOW_BYTES))
+        Ok(Self::with_read_size(file.handle()?, from, end, (offset, epoch), BATCHES_WINDOW_BYTES))
     }
 
     /// Like [`BatchScanner::new`], but reads ahead only about `read_bytes` at a time, for a caller that needs a
     /// short range.
-    pub(super) fn with_pieces(
+    pub(super) fn with_read_size(
         file: Arc<dyn DiskFile>,
         from: u64,
         end: u64,
         (offset, epoch): (Offset, LeaderEpoch),
-        piece_bytes: usize,
+        read_bytes: usize,
     ) -> Self {
-        let piece_bytes = piece_bytes.clamp(HEADERS_WINDOW_BYTES, BATCHES_WINDOW_BYTES);
-        Self { window: Window::of(file, end, piece_bytes), position: from, offset, epoch }
+        let read_bytes = read_bytes.clamp(HEADERS_WINDOW_BYTES, BATCHES_WINDOW_BYTES);
+        Self { window: ReadWindow::from_handle(file, end, read_bytes), position: from, offset, epoch }
     }
 
     /// Validates the next batch, and advances past it if it is valid.
-    pub(super) fn next(&mut self) -> io::Result<Checked<'_>> {
+    pub(super) fn next(&mut self) -> io::Result<ScannedBatch<'_>> {
         let position = self.position;
-        let left = self.window.end.saturating_sub(position);
-        if left == 0 {
-            return Ok(Checked::End);
+        let remaining = self.window.end.saturating_sub(position);
+        if remaining == 0 {
+            return Ok(ScannedBatch::End);
         }
-        if left < HEADER_BYTES as u64 {
-            return Ok(Checked::Bad(Fault::Cut));
+        if remaining < HEADER_BYTES as u64 {
+            return Ok(ScannedBatch::Invalid(BatchFault::Truncated));
         }
         let header = match BatchHeader::parse(self.window.bytes_at(position, HEADER_BYTES)?) {
             Ok(header) => header,
-            Err(error) => return Ok(Checked::Bad(Fault::Header(error))),
+            Err(error) => return Ok(ScannedBatch::Invalid(BatchFault::Header(error))),
         };
-        if header.size_bytes() as u64 > left {
-            return Ok(Checked::Bad(Fault::Cut));
+        if header.size_bytes() as u64 > remaining {
+            return Ok(ScannedBatch::Invalid(BatchFault::Truncated));
         }
-        let continues = header.base_offset >= self.offset
+        let is_continuous = header.base_offset >= self.offset
             && header.leader_epoch >= self.epoch
             && header.last_offset_delta >= 0
             && header.next_offset() > header.base_offset;
         let bytes = self.window.bytes_at(position, header.size_bytes())?;
-        if !crc_holds(bytes) {
-            return Ok(Checked::Bad(Fault::Crc));
+        if !is_crc_valid(bytes) {
+            return Ok(ScannedBatch::Invalid(BatchFault::Crc));
         }
-        if !continues {
+        if !is_continuous {
             let (base_offset, epoch) = (header.base_offset, header.leader_epoch);
-            return Ok(Checked::Bad(Fault::Discontinuous { base_offset, epoch }));
+            return Ok(ScannedBatch::Invalid(BatchFault::Discontinuous { base_offset, epoch }));
         }
         self.position += header.size_bytes() as u64;
         self.offset = header.next_offset();
         self.epoch = header.leader_epoch;
-        Ok(Checked::Batch(Located { position, header }, bytes))
+        Ok(ScannedBatch::Batch(LocatedBatch { position, header }, bytes))
     }
 }
 
-impl Batches {
+impl BatchScanner {
     /// Moves the scanner to `position`, to resume after a damaged range.
     pub(super) fn skip_to(&mut self, position: u64) {
         self.position = position;
@@ -273,49 +274,49 @@ impl Batches {
 
     /// Rewinds the scanner to the start of `batch`, which it has just returned, and restores `offset` as the
     /// expected offset.
-    pub(super) fn step_back(&mut self, batch: &Located, offset: Offset) {
+    pub(super) fn step_back(&mut self, batch: &LocatedBatch, offset: Offset) {
         self.position = batch.position;
         self.offset = offset;
     }
 }
 
 /// The maximum distance after a damaged batch within which the search for an intact batch continues.
-const CONTINUATION_BYTES_MAX: u64 = 64 << 20;
+const RESYNC_BYTES_MAX: u64 = 64 << 20;
 
 /// Searches from the file position `from` for the first intact batch that can only have been appended after the
 /// damaged batch at `offset`. Length fields cannot be trusted here, so the search tries every byte position.
-pub(super) fn continuation(
+pub(super) fn find_next_intact_batch(
     file: &SegmentFile,
     from: u64,
     end: u64,
     offset: Offset,
     epoch: LeaderEpoch,
-) -> io::Result<Option<Located>> {
-    let end = end.min(from.saturating_add(CONTINUATION_BYTES_MAX));
-    let mut window = Window::new(file, end, BATCHES_WINDOW_BYTES)?;
+) -> io::Result<Option<LocatedBatch>> {
+    let end = end.min(from.saturating_add(RESYNC_BYTES_MAX));
+    let mut window = ReadWindow::new(file, end, BATCHES_WINDOW_BYTES)?;
     let mut position = from;
     while position + HEADER_BYTES as u64 <= end {
-        let piece = (end - position).min(BATCHES_WINDOW_BYTES as u64) as usize;
-        let candidates: Vec<Located> = window
-            .bytes_at(position, piece)?
+        let window_len = (end - position).min(BATCHES_WINDOW_BYTES as u64) as usize;
+        let candidates: Vec<LocatedBatch> = window
+            .bytes_at(position, window_len)?
             .windows(HEADER_BYTES)
             .enumerate()
             .filter_map(|(i, bytes)| {
                 let header = BatchHeader::parse(bytes).ok()?;
-                let continues = header.base_offset > offset
+                let is_continuous = header.base_offset > offset
                     && header.base_offset.0 - offset.0 <= i64::from(i32::MAX)
                     && header.leader_epoch >= epoch
                     && header.last_offset_delta >= 0;
-                let batch = Located { position: position + i as u64, header };
-                (continues && batch.end() <= end).then_some(batch)
+                let batch = LocatedBatch { position: position + i as u64, header };
+                (is_continuous && batch.end() <= end).then_some(batch)
             })
             .collect();
         for batch in candidates {
-            if crc_holds(window.bytes_at(batch.position, batch.header.size_bytes())?) {
+            if is_crc_valid(window.bytes_at(batch.position, batch.header.size_bytes())?) {
                 return Ok(Some(batch));
             }
         }
-        position += (piece - HEADER_BYTES + 1) as u64;
+        position += (window_len - HEADER_BYTES + 1) as u64;
     }
     Ok(None)
 }

@@ -3,8 +3,8 @@
 
 use super::Log;
 use super::file::SegmentFile;
-use super::index::Place;
-use super::scan::Headers;
+use super::index::ScanStart;
+use super::scan::HeaderIter;
 use highwater_core::batch::BatchHeader;
 use highwater_core::ids::Offset;
 use std::io;
@@ -14,27 +14,27 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub struct BatchSearch {
     offset: Offset,
-    state: State,
+    state: SearchTarget,
 }
 
 /// The location of the batch that a `BatchSearch` looks for, as far as the log can tell without reading from
 /// disk.
 #[derive(Debug)]
-enum State {
+enum SearchTarget {
     /// The batch is one of the most recent batches, whose headers the log caches in memory.
     Found(BatchHeader),
     /// The batch is in this segment, or is the first batch after the segment.
-    Segment { file: Arc<SegmentFile>, size: u64, place: Place, next: Offset },
+    Segment { file: Arc<SegmentFile>, size: u64, index_lookup: ScanStart, next_base: Offset },
 }
 
 /// The result of a `BatchSearch`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Searched {
+pub enum BatchSearchResult {
     /// The header of the matching batch.
     Found(BatchHeader),
     /// Compaction has removed all matching batches from the segment. The caller must search again from this
     /// offset.
-    Behind(Offset),
+    ContinueAt(Offset),
 }
 
 impl Log {
@@ -44,19 +44,23 @@ impl Log {
         if offset >= self.end() {
             return None;
         }
-        if let Some(oldest) = self.recent.front()
+        if let Some(oldest) = self.recent_batches.front()
             && offset >= oldest.header.base_offset
         {
-            let found = self.recent.partition_point(|batch| batch.header.last_offset() < offset);
-            return self.recent.get(found).map(|b| BatchSearch { offset, state: State::Found(b.header) });
+            let recent_index =
+                self.recent_batches.partition_point(|batch| batch.header.last_offset() < offset);
+            return self
+                .recent_batches
+                .get(recent_index)
+                .map(|b| BatchSearch { offset, state: SearchTarget::Found(b.header) });
         }
-        let number = self.segments.iter().rposition(|segment| segment.base <= offset).unwrap_or(0);
-        let segment = &self.segments[number];
-        let state = State::Segment {
+        let segment_index = self.segments.iter().rposition(|segment| segment.base <= offset).unwrap_or(0);
+        let segment = &self.segments[segment_index];
+        let state = SearchTarget::Segment {
             file: segment.file.clone(),
             size: segment.size,
-            place: segment.index.place_of_offset(offset),
-            next: self.segments.get(number + 1).map_or(self.end(), |next| next.base),
+            index_lookup: segment.index.scan_start_of_offset(offset),
+            next_base: self.segments.get(segment_index + 1).map_or(self.end(), |next| next.base),
         };
         Some(BatchSearch { offset, state })
     }
@@ -67,21 +71,23 @@ impl BatchSearch {
     ///
     /// # Errors
     /// Fails if the segment cannot be read, for example because it was deleted in the meantime.
-    pub fn run(self) -> io::Result<Searched> {
-        let (file, size, place, next) = match self.state {
-            State::Found(header) => return Ok(Searched::Found(header)),
-            State::Segment { file, size, place, next } => (file, size, place, next),
+    pub fn run(self) -> io::Result<BatchSearchResult> {
+        let (file, size, index_lookup, next_base) = match self.state {
+            SearchTarget::Found(header) => return Ok(BatchSearchResult::Found(header)),
+            SearchTarget::Segment { file, size, index_lookup, next_base } => {
+                (file, size, index_lookup, next_base)
+            }
         };
-        let from = match place {
-            Place::At(position) => position,
-            Place::Saved(index) => index.position_of_offset(self.offset),
+        let from = match index_lookup {
+            ScanStart::Position(position) => position,
+            ScanStart::Saved(index) => index.position_of_offset(self.offset),
         };
-        for batch in Headers::new(&file, from, size)? {
+        for batch in HeaderIter::new(&file, from, size)? {
             let header = batch?.header;
             if header.last_offset() >= self.offset {
-                return Ok(Searched::Found(header));
+                return Ok(BatchSearchResult::Found(header));
             }
         }
-        Ok(Searched::Behind(next))
+        Ok(BatchSearchResult::ContinueAt(next_base))
     }
 }

@@ -1,12 +1,12 @@
 //! A log segment: a file of record batches, its index, and the metadata that the log caches about both.
 
 use super::append::NewBatch;
-use super::blocks::Blocks;
+use super::blocks::SegmentAllocation;
 use super::error::{Corruption, LogError};
 use super::file::{OpenFiles, SegmentFile};
-use super::index::{Index, IndexIdentity, SpanCheck};
-use super::scan::{Headers, Located, Unreadable};
-use super::{AbortedFile, LogConfig};
+use super::index::{IndexIdentity, SegmentIndex, SpanCheck};
+use super::scan::{BatchReadError, HeaderIter, LocatedBatch};
+use super::{LogConfig, TxnIndexChecksum};
 use crate::storage::disk::{Disk, OpId, Submitted, Writeback};
 use highwater_core::batch::BatchHeader;
 use highwater_core::ids::{Offset, TopicPartition};
@@ -70,7 +70,7 @@ impl LogContext {
 
     /// Returns a copy of this context that does its I/O through `disk`, another handle to the same disk.
     #[must_use]
-    pub fn on(&self, disk: Arc<dyn Disk>) -> Self {
+    pub fn with_disk(&self, disk: Arc<dyn Disk>) -> Self {
         Self { disk, ..self.clone() }
     }
 }
@@ -98,18 +98,18 @@ pub(super) struct Segment {
     pub(super) end: Offset,
     pub(super) size: u64,
     pub(super) file: Arc<SegmentFile>,
-    pub(super) index: Index,
+    pub(super) index: SegmentIndex,
     pub(super) created: Timestamp,
     /// The timestamp of the first batch, from which `segment.ms` counts.
     pub(super) first_timestamp: Option<Timestamp>,
     /// The known contents of the segment's aborted transaction index file.
-    pub(super) aborted: Option<AbortedFile>,
-    blocks: Blocks,
+    pub(super) aborted: Option<TxnIndexChecksum>,
+    blocks: SegmentAllocation,
 }
 
 /// How full a segment is just before a batch is appended. Decides whether that batch needs a new segment.
 #[derive(Clone, Copy)]
-struct Ahead {
+struct SegmentFill {
     size: u64,
     entries: usize,
     first_timestamp: Option<Timestamp>,
@@ -128,7 +128,7 @@ impl Segment {
         let file = SegmentFile::create(context.disk.clone(), context.files.clone(), path.clone())
             .map_err(LogError::io("create", &path))?;
         let index_path = dir.join(file_name(identity.base, INDEX_EXTENSION));
-        let index = Index::new(
+        let index = SegmentIndex::new(
             context.disk.clone(),
             context.files.clone(),
             index_path,
@@ -143,7 +143,7 @@ impl Segment {
         end: Offset,
         size: u64,
         file: Arc<SegmentFile>,
-        index: Index,
+        index: SegmentIndex,
         created: Timestamp,
     ) -> Self {
         Self {
@@ -155,7 +155,7 @@ impl Segment {
             created,
             first_timestamp: None,
             aborted: None,
-            blocks: Blocks::new(size),
+            blocks: SegmentAllocation::new(size),
         }
     }
 
@@ -165,37 +165,48 @@ impl Segment {
             // An empty segment rolls only if the relative offset would overflow.
             return header.last_offset().0 - self.base.0 > i64::from(i32::MAX);
         }
-        let ahead =
-            Ahead { size: self.size, entries: self.index.len(), first_timestamp: self.first_timestamp };
-        self.is_full_for(header, ahead, config, now)
+        let fill =
+            SegmentFill { size: self.size, entries: self.index.len(), first_timestamp: self.first_timestamp };
+        self.is_full_for(header, fill, config, now)
     }
 
-    fn is_full_for(&self, header: &BatchHeader, ahead: Ahead, config: &LogConfig, now: Timestamp) -> bool {
-        let waited_ms = match ahead.first_timestamp {
+    fn is_full_for(
+        &self,
+        header: &BatchHeader,
+        fill: SegmentFill,
+        config: &LogConfig,
+        now: Timestamp,
+    ) -> bool {
+        let age_ms = match fill.first_timestamp {
             Some(first) if first.0 >= 0 && header.max_timestamp.0 >= 0 => {
                 header.max_timestamp.ms_since(first)
             }
             _ => now.ms_since(self.created),
         };
-        ahead.size + header.size_bytes() as u64 > u64::from(config.segment_bytes)
-            || waited_ms > config.segment_ms
-            || ahead.entries >= config.index_entries_max()
+        fill.size + header.size_bytes() as u64 > u64::from(config.segment_bytes)
+            || age_ms > config.segment_ms
+            || fill.entries >= config.index_entries_max()
             || header.last_offset().0 - self.base.0 > i64::from(i32::MAX)
     }
 
     /// Returns how many of `batches` can be appended without rolling a new segment. The first batch always
     /// counts.
-    pub(super) fn fitting(&self, batches: &[NewBatch<'_>], config: &LogConfig, now: Timestamp) -> usize {
+    pub(super) fn count_fitting(
+        &self,
+        batches: &[NewBatch<'_>],
+        config: &LogConfig,
+        now: Timestamp,
+    ) -> usize {
         let first_timestamp = self.first_timestamp.or(Some(batches[0].header.max_timestamp));
-        let mut ahead = Ahead { size: self.size, entries: self.index.len(), first_timestamp };
+        let mut fill = SegmentFill { size: self.size, entries: self.index.len(), first_timestamp };
         for (index, batch) in batches.iter().enumerate() {
-            if index > 0 && self.is_full_for(batch.header, ahead, config, now) {
+            if index > 0 && self.is_full_for(batch.header, fill, config, now) {
                 return index;
             }
-            ahead.size += batch.header.size_bytes() as u64;
+            fill.size += batch.header.size_bytes() as u64;
             // An upper bound on the index entries. If it is too high, the next write calls `should_roll`, which
             // has the exact count.
-            ahead.entries += 1;
+            fill.entries += 1;
         }
         batches.len()
     }
@@ -230,19 +241,19 @@ impl Segment {
             self.end = header.next_offset();
             self.first_timestamp.get_or_insert(header.max_timestamp);
         }
-        writeback.appended(bytes);
-        if let Some((from, len)) = self.blocks.due(self.size) {
-            writeback.offer(&handle, from, len);
+        writeback.record_append(bytes);
+        if let Some((from, len)) = self.blocks.take_writeback_range(self.size) {
+            writeback.enqueue_range(&handle, from, len);
         }
-        if self.index.wants_save() {
-            self.index.save_if_there_is_room()?;
+        if self.index.should_save() {
+            self.index.save_unless_disk_full()?;
         }
         Ok(pending)
     }
 
     /// Undoes the last append after its write has failed: the segment ends at `position` and the offset `end`
     /// again.
-    pub(super) fn withdraw(&mut self, position: u64, end: Offset) {
+    pub(super) fn roll_back_append(&mut self, position: u64, end: Offset) {
         self.index.truncate(position);
         self.size = position;
         self.end = end;
@@ -253,56 +264,56 @@ impl Segment {
     pub(super) fn seal(&mut self, end: Offset) -> Result<(), LogError> {
         self.end = end;
         self.index.seal(self.size, end);
-        self.index.save_if_there_is_room()?;
-        self.give_back_blocks()
+        self.index.save_unless_disk_full()?;
+        self.release_preallocated()
     }
 
     /// Releases the disk blocks that are preallocated beyond the segment's end.
-    pub(super) fn give_back_blocks(&mut self) -> Result<(), LogError> {
-        if !self.blocks.are_reserved() {
+    pub(super) fn release_preallocated(&mut self) -> Result<(), LogError> {
+        if !self.blocks.has_reservation() {
             return Ok(());
         }
-        let given = self.file.handle().and_then(|file| self.blocks.give_back(&*file, self.size));
-        given.map_err(|e| LogError::io("cut", &self.file.path())(e))
+        let released = self.file.handle().and_then(|file| self.blocks.release_reserved(&*file, self.size));
+        released.map_err(|e| LogError::io("cut", &self.file.path())(e))
     }
 
     /// Handles a pause in appends: releases the blocks that were preallocated only because the log was busy.
-    pub(super) fn note_quiet(&mut self, config: &LogConfig) -> Result<(), LogError> {
-        self.blocks.note_quiet(self.size);
-        let is_asked_for = config.preallocate_bytes > 0 || config.spare_bytes > 0;
-        if is_asked_for { Ok(()) } else { self.give_back_blocks() }
+    pub(super) fn on_idle(&mut self, config: &LogConfig) -> Result<(), LogError> {
+        self.blocks.mark_idle(self.size);
+        let is_preallocation_configured = config.preallocate_bytes > 0 || config.spare_bytes > 0;
+        if is_preallocation_configured { Ok(()) } else { self.release_preallocated() }
     }
 
     /// Returns an iterator over the batch headers from the batch boundary `from` to the segment's end.
-    pub(super) fn headers(&self, from: u64) -> Result<Headers, LogError> {
-        Headers::new(&self.file, from, self.size).map_err(|e| self.read_error(e))
+    pub(super) fn headers(&self, from: u64) -> Result<HeaderIter, LogError> {
+        HeaderIter::new(&self.file, from, self.size).map_err(|e| self.read_error(e))
     }
 
     /// Finds the segment's first batch whose last offset is at least `offset`.
-    pub(super) fn locate(&self, offset: Offset) -> Result<Option<Located>, LogError> {
+    pub(super) fn locate(&self, offset: Offset) -> Result<Option<LocatedBatch>, LogError> {
         let (from, check) = self.index.span_of_offset(offset);
         // The index's check covers a span as a unit, so it cannot verify the rest of a partly damaged span.
-        let is_whole = |check: &SpanCheck| {
-            let mut holes = self.file.trust().holes().into_iter();
+        let is_intact = |check: &SpanCheck| {
+            let mut holes = self.file.verification().holes().into_iter();
             !holes.any(|hole| hole.from < check.until() && hole.to > check.from())
         };
-        let check = check.filter(is_whole);
-        let is_wanted = |batch: &Located| batch.header.last_offset() >= offset;
-        let Some(mut check) = check else { return self.find(from, is_wanted) };
+        let check = check.filter(is_intact);
+        let is_match = |batch: &LocatedBatch| batch.header.last_offset() >= offset;
+        let Some(mut check) = check else { return self.find(from, is_match) };
         // Verify the span, because its other headers are in the read-ahead buffer anyway.
         let mut found = None;
         for batch in self.headers(from)? {
             let batch = batch.map_err(|e| self.read_error(e))?;
             if !check.covers(batch.position) {
-                found = found.or_else(|| is_wanted(&batch).then_some(batch));
+                found = found.or_else(|| is_match(&batch).then_some(batch));
                 self.check_span(&check, offset)?;
                 return match found {
                     Some(_) => Ok(found),
-                    None => self.find(batch.end(), is_wanted),
+                    None => self.find(batch.end(), is_match),
                 };
             }
             check.add(&batch.header);
-            found = found.or_else(|| is_wanted(&batch).then_some(batch));
+            found = found.or_else(|| is_match(&batch).then_some(batch));
             if found.is_some() && !check.covers(batch.end()) {
                 // A large batch forms a span of its own. The next header is far away and not needed.
                 break;
@@ -315,7 +326,7 @@ impl Segment {
     /// Returns a corruption error if the batches of an index span differ from those that were appended there,
     /// as after a misdirected write.
     pub(super) fn check_span(&self, check: &SpanCheck, offset: Offset) -> Result<(), LogError> {
-        if check.holds() {
+        if check.is_valid() {
             return Ok(());
         }
         Err(LogError::Corrupt(Corruption {
@@ -326,10 +337,14 @@ impl Segment {
         }))
     }
 
-    fn find(&self, from: u64, wanted: impl Fn(&Located) -> bool) -> Result<Option<Located>, LogError> {
+    fn find(
+        &self,
+        from: u64,
+        predicate: impl Fn(&LocatedBatch) -> bool,
+    ) -> Result<Option<LocatedBatch>, LogError> {
         for batch in self.headers(from)? {
             let batch = batch.map_err(|e| self.read_error(e))?;
-            if wanted(&batch) {
+            if predicate(&batch) {
                 return Ok(Some(batch));
             }
         }
@@ -337,7 +352,7 @@ impl Segment {
     }
 
     /// Verifies one batch, unless this process has done so already, and returns its bytes.
-    pub(super) fn read_batch(&self, batch: &Located) -> Result<Vec<u8>, LogError> {
+    pub(super) fn read_batch(&self, batch: &LocatedBatch) -> Result<Vec<u8>, LogError> {
         self.file.check(&(batch.position..batch.end()))?;
         let mut bytes = vec![0; batch.header.size_bytes()];
         self.file.read_exact_at(&mut bytes, batch.position).map_err(|e| self.read_error(e))?;
@@ -349,14 +364,14 @@ impl Segment {
     pub(super) fn truncate(&mut self, position: u64, end: Offset) -> Result<Offset, LogError> {
         assert!(position <= self.size, "the truncation point must be within the segment");
         let path = self.file.path();
-        self.file.cut_begins();
-        self.file.trust().cut(position);
+        self.file.record_truncation();
+        self.file.verification().truncate(position);
         self.index.truncate(position);
-        self.index.cut_file()?;
+        self.index.truncate_file()?;
         self.file.handle().and_then(|f| f.truncate(position)).map_err(LogError::io("cut", &path))?;
         self.size = position;
         self.end = end;
-        self.blocks.cut(position);
+        self.blocks.on_truncated(position);
         self.aborted = None;
         if position == 0 {
             self.first_timestamp = None;
@@ -395,16 +410,16 @@ impl Segment {
     }
 
     /// Converts a failed read of this segment into a `LogError` with the file's path and the position.
-    pub(super) fn read_error(&self, error: impl Into<Unreadable>) -> LogError {
-        let Unreadable { position, source } = error.into();
+    pub(super) fn read_error(&self, error: impl Into<BatchReadError>) -> LogError {
+        let BatchReadError { position, source } = error.into();
         LogError::unreadable(&self.file.path(), position, self.base, source)
     }
 
     /// Marks the segment's files as being removed, and returns their paths. The caller must remove them
     /// immediately and in this order, because an index must not outlive its segment.
-    pub(super) fn removal(&self, dir: &Path) -> [PathBuf; 3] {
-        self.file.remove_begins();
-        self.index.file().into_iter().for_each(|file| file.remove_begins());
+    pub(super) fn prepare_removal(&self, dir: &Path) -> [PathBuf; 3] {
+        self.file.mark_removed();
+        self.index.file().into_iter().for_each(|file| file.mark_removed());
         [ABORTED_EXTENSION, INDEX_EXTENSION, LOG_EXTENSION]
             .map(|extension| dir.join(file_name(self.base, extension)))
     }
@@ -420,7 +435,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn file_names_are_kafkas() {
+    fn file_names_match_kafka() {
         assert_eq!(file_name(Offset(42), LOG_EXTENSION), "00000000000000000042.log");
         assert_eq!(parse_file_name("00000000000000000042.log", "log"), Some(Offset(42)));
         for other in [

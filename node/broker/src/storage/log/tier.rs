@@ -6,8 +6,8 @@ use super::{Log, LogError};
 use crate::storage::disk::{Disk, read_all, replace_file};
 use highwater_core::ids::Offset;
 use highwater_core::retention::SegmentSummary;
-use highwater_core::tier::Border;
-use highwater_tier::sealed::{self, Tag};
+use highwater_core::tier::ProducerSnapshot;
+use highwater_tier::sealed::{self, EnvelopeTag};
 use highwater_tier::upload::LocalLog;
 use std::io;
 use std::path::PathBuf;
@@ -15,36 +15,36 @@ use std::sync::Arc;
 
 /// The name of the file that stores the leader epochs and producer state of the records that were deleted from
 /// the local disk. Only the object store could rebuild this state, so it is not stored in sled.
-const BORDER_FILE: &str = "tiering.border";
-const BORDER_TAG: Tag = *b"HWbd";
-const BORDER_BYTES_MAX: u64 = 1 << 30;
+const PRODUCER_SNAPSHOT_FILE: &str = "tiering.border";
+const PRODUCER_SNAPSHOT_TAG: EnvelopeTag = *b"HWbd";
+const PRODUCER_SNAPSHOT_BYTES_MAX: u64 = 1 << 30;
 
 /// A handle to a log's tiering producer snapshot file, which can be used without the cell's lock.
 #[derive(Debug)]
-pub(crate) struct BorderFile {
+pub(crate) struct ProducerSnapshotFile {
     disk: Arc<dyn Disk>,
     path: PathBuf,
 }
 
-impl BorderFile {
+impl ProducerSnapshotFile {
     /// Durably replaces the file's content with `snapshot`.
-    pub(crate) fn write(&self, border: &Border) -> Result<(), LogError> {
-        let bytes = sealed::seal(BORDER_TAG, border);
+    pub(crate) fn write(&self, snapshot: &ProducerSnapshot) -> Result<(), LogError> {
+        let bytes = sealed::seal(PRODUCER_SNAPSHOT_TAG, snapshot);
         replace_file(&*self.disk, &self.path, &bytes).map_err(LogError::io("write", &self.path))
     }
 
     /// Reads the producer snapshot. Returns `None` if the file is missing or unreadable; the replica then
     /// fetches the snapshot from the object store.
-    pub(crate) fn read(&self) -> Option<Border> {
-        let why = match read_all(&*self.disk, &self.path, BORDER_BYTES_MAX) {
+    pub(crate) fn read(&self) -> Option<ProducerSnapshot> {
+        let reason = match read_all(&*self.disk, &self.path, PRODUCER_SNAPSHOT_BYTES_MAX) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
             Err(error) => error.to_string(),
-            Ok(bytes) => match sealed::open(BORDER_TAG, &bytes) {
-                Ok(border) => return Some(border),
+            Ok(bytes) => match sealed::open(PRODUCER_SNAPSHOT_TAG, &bytes) {
+                Ok(snapshot) => return Some(snapshot),
                 Err(error) => error.to_string(),
             },
         };
-        tracing::warn!(file = %self.path.display(), "{why}; the file will be fetched again from the object store");
+        tracing::warn!(file = %self.path.display(), "{reason}; the file will be fetched again from the object store");
         None
     }
 }
@@ -52,13 +52,13 @@ impl BorderFile {
 /// Segments whose files are unlinked but still open. Dropping them frees their blocks, which is slow, so the
 /// caller drops them after it releases the log's lock.
 #[derive(Debug)]
-pub(crate) struct Unlinked {
+pub(crate) struct UnlinkedSegments {
     _segments: Vec<Segment>,
 }
 
 impl Log {
-    pub(crate) fn border_file(&self) -> BorderFile {
-        BorderFile { disk: self.context.disk.clone(), path: self.dir.join(BORDER_FILE) }
+    pub(crate) fn producer_snapshot_file(&self) -> ProducerSnapshotFile {
+        ProducerSnapshotFile { disk: self.context.disk.clone(), path: self.dir.join(PRODUCER_SNAPSHOT_FILE) }
     }
 
     /// Unlinks the files of the segments that were removed from the log and end at or before `before`. Ignores
@@ -66,17 +66,18 @@ impl Log {
     /// Current readers keep the files open.
     ///
     /// The recovery points must have been written since the log start passed `before`.
-    pub(crate) fn remove_uploaded(&mut self, before: Offset) -> Result<Unlinked, LogError> {
+    pub(crate) fn remove_uploaded(&mut self, before: Offset) -> Result<UnlinkedSegments, LogError> {
         let mut segments = Vec::new();
         while !self.is_deleted
-            && let Some(doomed) = self.doomed.pop_front_if(|doomed| doomed.segment.end <= before)
+            && let Some(expired) =
+                self.segments_to_delete.pop_front_if(|expired| expired.segment.end <= before)
         {
             // Ignore a failure: if the file cannot be opened now, no reader could open it either.
-            let _ = doomed.segment.file.pin();
-            self.remove_files(&doomed.segment)?;
-            segments.push(doomed.segment);
+            let _ = expired.segment.file.pin();
+            self.remove_files(&expired.segment)?;
+            segments.push(expired.segment);
         }
-        Ok(Unlinked { _segments: segments })
+        Ok(UnlinkedSegments { _segments: segments })
     }
 }
 
@@ -88,7 +89,7 @@ impl LocalLog for Log {
     fn bytes_from(&self, offset: Offset) -> u64 {
         let first = self.segments.partition_point(|segment| segment.end <= offset);
         let Some(segment) = self.segments.get(first) else { return 0 };
-        let skipped = match self.place(segment, first, offset.max(segment.base)) {
+        let skipped = match self.locate_batch(segment, first, offset.max(segment.base)) {
             Ok(batch) => batch.map_or(segment.size, |batch| batch.position),
             // The next reader of this range reports the damage.
             Err(_) => 0,
@@ -97,10 +98,10 @@ impl LocalLog for Log {
     }
 
     fn was_cleaned(&self) -> bool {
-        self.cleaned > self.log_start
+        self.cleaned_through > self.log_start
     }
 
-    fn cleanings(&self) -> u64 {
-        self.swaps
+    fn compaction_count(&self) -> u64 {
+        self.swap_count
     }
 }

@@ -4,9 +4,9 @@
 use super::Log;
 use super::error::LogError;
 use super::file::SegmentFile;
-use super::index::Place;
+use super::index::ScanStart;
 use super::read::TimestampOffset;
-use super::scan::{Headers, Located, Unreadable};
+use super::scan::{BatchReadError, HeaderIter, LocatedBatch};
 use super::segment::Segment;
 use bytes::Bytes;
 use highwater_core::batch::records;
@@ -18,24 +18,26 @@ use std::sync::Arc;
 /// segment.
 pub(crate) trait LogAccess {
     /// Runs a short closure on the log. Returns `None` if the log is no longer available.
-    fn look<R>(&self, look: impl FnOnce(&Log) -> R) -> Option<R>;
+    fn inspect_log<R>(&self, inspect: impl FnOnce(&Log) -> R) -> Option<R>;
 
     /// Finds the first record at or above the log start whose timestamp is at least `target`. Decodes the
     /// records of batches, including compressed ones.
     fn find_timestamp(&self, target: Timestamp) -> Result<Option<TimestampOffset>, LogError> {
         let mut from = Offset::ZERO;
-        while let Some(stretch) = self.look(|log| log.stretch_reaching(target, from)).flatten() {
-            if let found @ Some(_) = stretch.find(target)? {
+        while let Some(range) = self.inspect_log(|log| log.first_range_reaching(target, from)).flatten() {
+            if let found @ Some(_) = range.find(target)? {
                 return Ok(found);
             }
-            from = stretch.end;
+            from = range.end;
         }
         Ok(None)
     }
 
     /// Finds the first record with the largest timestamp at or above the log start (KIP-734).
     fn find_max_timestamp(&self) -> Result<Option<TimestampOffset>, LogError> {
-        let Some((mut largest, first)) = self.look(Log::largest_indexed) else { return Ok(None) };
+        let Some((mut largest, first)) = self.inspect_log(Log::max_indexed_timestamp) else {
+            return Ok(None);
+        };
         if let Some(first) = first {
             for batch in first.batches(None)? {
                 largest = largest.max(batch?.header.max_timestamp);
@@ -46,8 +48,8 @@ pub(crate) trait LogAccess {
 }
 
 impl LogAccess for Log {
-    fn look<R>(&self, look: impl FnOnce(&Log) -> R) -> Option<R> {
-        Some(look(self))
+    fn inspect_log<R>(&self, inspect: impl FnOnce(&Log) -> R) -> Option<R> {
+        Some(inspect(self))
     }
 }
 
@@ -65,55 +67,66 @@ impl Log {
 
     /// Returns the first segment that ends after `from` and contains a timestamp of at least `target`. Does no
     /// I/O.
-    fn stretch_reaching(&self, target: Timestamp, from: Offset) -> Option<Stretch> {
+    fn first_range_reaching(&self, target: Timestamp, from: Offset) -> Option<SegmentRange> {
         let from = from.max(self.log_start);
         let reaches = |segment: &&Segment| segment.end > from && segment.index.max_timestamp() >= target;
-        self.segments.iter().find(reaches).map(|segment| Stretch::of(segment, from))
+        self.segments.iter().find(reaches).map(|segment| SegmentRange::new(segment, from))
     }
 
     /// Returns the largest timestamp of the segments that start at or above the log start, and the segment that
     /// straddles the log start, if any. The caller must scan that segment, because its index also covers
     /// deleted records. Does no I/O.
-    fn largest_indexed(&self) -> (Timestamp, Option<Stretch>) {
-        let whole = self.segments.iter().filter(|segment| segment.base >= self.log_start);
-        let largest = whole.map(|segment| segment.index.max_timestamp()).max().unwrap_or(Timestamp::NONE);
-        let first = self.segments.iter().find(|it| it.base < self.log_start && self.log_start < it.end);
-        (largest, first.map(|segment| Stretch::of(segment, self.log_start)))
+    fn max_indexed_timestamp(&self) -> (Timestamp, Option<SegmentRange>) {
+        let live_segments = self.segments.iter().filter(|segment| segment.base >= self.log_start);
+        let largest =
+            live_segments.map(|segment| segment.index.max_timestamp()).max().unwrap_or(Timestamp::NONE);
+        let first = self
+            .segments
+            .iter()
+            .find(|candidate| candidate.base < self.log_start && self.log_start < candidate.end);
+        (largest, first.map(|segment| SegmentRange::new(segment, self.log_start)))
     }
 }
 
 /// A snapshot of the part of a segment that starts at the offset `from`, which can be searched without the
 /// log's lock.
-struct Stretch {
+struct SegmentRange {
     file: Arc<SegmentFile>,
     size: u64,
     base: Offset,
     from: Offset,
     end: Offset,
-    place: Place,
+    index_lookup: ScanStart,
 }
 
-impl Stretch {
-    fn of(segment: &Segment, from: Offset) -> Self {
+impl SegmentRange {
+    fn new(segment: &Segment, from: Offset) -> Self {
         let Segment { size, base, end, .. } = *segment;
-        Self { file: segment.file.clone(), size, base, from, end, place: segment.index.place_of_offset(from) }
+        Self {
+            file: segment.file.clone(),
+            size,
+            base,
+            from,
+            end,
+            index_lookup: segment.index.scan_start_of_offset(from),
+        }
     }
 
     /// Iterates over the batches of this range, skipping those that the index shows to be older than `target`.
     fn batches(
         &self,
         target: Option<Timestamp>,
-    ) -> Result<impl Iterator<Item = Result<Located, LogError>>, LogError> {
-        let position = match &self.place {
-            Place::At(position) => *position,
-            Place::Saved(index) => {
+    ) -> Result<impl Iterator<Item = Result<LocatedBatch, LogError>>, LogError> {
+        let position = match &self.index_lookup {
+            ScanStart::Position(position) => *position,
+            ScanStart::Saved(index) => {
                 let by_time = target.map_or(0, |target| index.position_of_timestamp(target));
                 by_time.max(index.position_of_offset(self.from))
             }
         };
         let headers =
-            Headers::new(&self.file, position, self.size).map_err(|error| self.unreadable(error))?;
-        let batches = headers.map(|batch| batch.map_err(|error| self.unreadable(error)));
+            HeaderIter::new(&self.file, position, self.size).map_err(|error| self.read_error(error))?;
+        let batches = headers.map(|batch| batch.map_err(|error| self.read_error(error)));
         Ok(batches.filter(|batch| !batch.as_ref().is_ok_and(|batch| batch.header.last_offset() < self.from)))
     }
 
@@ -121,7 +134,7 @@ impl Stretch {
         for batch in self.batches(Some(target))? {
             let batch = batch?;
             if batch.header.max_timestamp >= target
-                && let found @ Some(_) = self.record_in(&batch, target)?
+                && let found @ Some(_) = self.find_in_batch(&batch, target)?
             {
                 return Ok(found);
             }
@@ -129,10 +142,14 @@ impl Stretch {
         Ok(None)
     }
 
-    fn record_in(&self, batch: &Located, target: Timestamp) -> Result<Option<TimestampOffset>, LogError> {
+    fn find_in_batch(
+        &self,
+        batch: &LocatedBatch,
+        target: Timestamp,
+    ) -> Result<Option<TimestampOffset>, LogError> {
         self.file.check(&(batch.position..batch.end()))?;
         let mut bytes = vec![0; batch.header.size_bytes()];
-        self.file.read_exact_at(&mut bytes, batch.position).map_err(|error| self.unreadable(error))?;
+        self.file.read_exact_at(&mut bytes, batch.position).map_err(|error| self.read_error(error))?;
         let bytes = Bytes::from(bytes);
         let corrupt = |error: &dyn std::fmt::Display| {
             LogError::corrupt(&self.file.path(), batch.position, batch.header.base_offset, error.to_string())
@@ -147,8 +164,8 @@ impl Stretch {
         Ok(None)
     }
 
-    fn unreadable(&self, error: impl Into<Unreadable>) -> LogError {
-        let Unreadable { position, source } = error.into();
+    fn read_error(&self, error: impl Into<BatchReadError>) -> LogError {
+        let BatchReadError { position, source } = error.into();
         LogError::unreadable(&self.file.path(), position, self.base, source)
     }
 }

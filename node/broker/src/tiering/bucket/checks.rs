@@ -1,59 +1,61 @@
 //! The checks of the object store that the active controller runs before it accepts a configuration change.
 
-use super::{Bucket, TAKING_OVER};
+use super::{Bucket, TAKEOVER_HINT};
 use crate::runtime::clock::Clock;
 use highwater_core::config::StoreSettings;
 use highwater_core::metadata::MetadataImage;
-use highwater_tier::claim::{ClaimError, Standing};
+use highwater_tier::ownership::{OwnershipError, OwnershipStatus};
 use highwater_tier::probe;
 
-const CANNOT_OPEN: &str = "only `highwater serve` and `highwater dev` can use an object store";
+const CANNOT_OPEN_MESSAGE: &str = "only `highwater serve` and `highwater dev` can use an object store";
 
 impl Bucket {
     /// Returns the reason why no topic may enable `remote.storage.enable` now, or `None` if topics may. A
     /// temporarily unavailable store is not a reason.
-    pub(crate) fn refusal_of_topics(&self, image: &MetadataImage) -> Option<String> {
+    pub(crate) fn topic_tiering_rejection(&self, image: &MetadataImage) -> Option<String> {
         let has_uploaded = || image.pointers().any(|(_, pointer)| pointer.has_records());
-        let why = match self.standing() {
-            Some(Standing::Foreign(claim)) => {
+        let reason = match self.ownership() {
+            Some(OwnershipStatus::Foreign(marker)) => {
                 format!(
-                    "the object store belongs to another cluster, {}. {TAKING_OVER}",
-                    claim.owner.cluster_id
+                    "the object store belongs to another cluster, {}. {TAKEOVER_HINT}",
+                    marker.owner.cluster_id
                 )
             }
-            Some(Standing::Unclaimed) if has_uploaded() => ClaimError::WrongStore.to_string(),
-            Some(Standing::Unclaimed) if self.meter.has_just_failed() && self.meter.is_refused() => {
-                self.trouble()?
+            Some(OwnershipStatus::Unowned) if has_uploaded() => OwnershipError::WrongStore.to_string(),
+            Some(OwnershipStatus::Unowned)
+                if self.meter.has_last_request_failed() && self.meter.is_rejected() =>
+            {
+                self.fault_message()?
             }
-            Some(Standing::Ours(_)) if self.lease().is_none() => self.lease_fault()?.to_owned(),
-            None if self.is_set() && !self.can_open() => CANNOT_OPEN.to_owned(),
+            Some(OwnershipStatus::Owned(_)) if self.lease().is_none() => self.lease_fault()?.to_owned(),
+            None if self.is_configured() && !self.can_open() => CANNOT_OPEN_MESSAGE.to_owned(),
             _ => return None,
         };
-        Some(format!("remote.storage.enable=true is refused: {why}."))
+        Some(format!("remote.storage.enable=true is refused: {reason}."))
     }
 
     /// Probes each store that a configuration change would put into use. Returns the reason for rejecting the
     /// change, or `None` if all stores are usable.
-    pub(crate) async fn refusal_of_stores(
+    pub(crate) async fn store_settings_rejection(
         &self,
         stores: &[StoreSettings],
         image: &MetadataImage,
         clock: &Clock,
     ) -> Option<String> {
-        let deadline = clock.mono() + probe::TIME_MAX;
+        let deadline = clock.mono() + probe::PROBE_TIMEOUT;
         for settings in stores {
-            let why = match self.open.as_ref().map(|open| open(settings)) {
-                None => CANNOT_OPEN.to_owned(),
+            let reason = match self.open.as_ref().map(|open| open(settings)) {
+                None => CANNOT_OPEN_MESSAGE.to_owned(),
                 Some(Err(error)) => error.to_string(),
                 Some(Ok(store)) => {
                     match clock.before(Some(deadline), probe::check_change(&*store, image)).await {
                         Some(Ok(())) => continue,
-                        Some(Err(unfit)) => unfit.to_string(),
-                        None => format!("it did not answer within {} s", probe::TIME_MAX.as_secs()),
+                        Some(Err(probe_error)) => probe_error.to_string(),
+                        None => format!("it did not answer within {} s", probe::PROBE_TIMEOUT.as_secs()),
                     }
                 }
             };
-            return Some(format!("The object store cannot be used with these settings: {why}."));
+            return Some(format!("The object store cannot be used with these settings: {reason}."));
         }
         None
     }

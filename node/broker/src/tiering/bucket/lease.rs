@@ -1,12 +1,12 @@
 //! The bucket's view of the cluster's lease on the object store. [`leasing`](crate::tiering::leasing) acquires
 //! and renews the lease.
 
-use super::{Bucket, Metered, place};
+use super::{Bucket, MeteredStore, store_location};
 use crate::controller::ControllerCell;
 use highwater_core::batch::crc32c;
 use highwater_core::metadata::MetadataImage;
-use highwater_tier::claim::Standing;
 use highwater_tier::lease::Lease;
+use highwater_tier::ownership::OwnershipStatus;
 use highwater_tier::store::{Store, StoreError, StoreErrorKind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -14,15 +14,15 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 impl Bucket {
     /// Allows writes to the store only while the metadata shows that the current controller holds the lease, or
     /// that no lease is required.
-    pub(crate) fn follow_lease(&self, image: &MetadataImage, controller: &ControllerCell) {
-        if !self.is_set() {
+    pub(crate) fn update_lease_from_metadata(&self, image: &MetadataImage, controller: &ControllerCell) {
+        if !self.is_configured() {
             return;
         }
-        let held_in = image.store_lease().held_in;
-        let is_leased = !image.takes_store_lease() || (held_in.is_some() && held_in == controller.epoch());
+        let held_in = image.store_lease().holder_epoch;
+        let is_leased = !image.supports_store_lease() || (held_in.is_some() && held_in == controller.epoch());
         let mut state = self.state.lock();
         if std::mem::replace(&mut state.is_leased, is_leased) != is_leased {
-            state.tell_store();
+            state.update_store_flags();
             drop(state);
             self.changed.send_replace(());
         }
@@ -45,8 +45,8 @@ impl Bucket {
     /// changes.
     pub(in crate::tiering) fn set_lease(&self, lease: Option<Lease>, fault: Option<&'static str>) {
         let mut state = self.state.lock();
-        if let Some(why) = fault.filter(|_| state.lease_fault != fault) {
-            tracing::error!("{why}");
+        if let Some(message) = fault.filter(|_| state.lease_fault != fault) {
+            tracing::error!("{message}");
         }
         (state.lease, state.lease_fault) = (lease, fault);
     }
@@ -56,15 +56,15 @@ impl Bucket {
     pub(in crate::tiering) fn is_usable(&self) -> bool {
         let state = self.state.lock();
         let is_lost = state.has_lost_lease();
-        let is_ours = matches!(state.standing, Some(Standing::Ours(_)));
+        let is_owned = matches!(state.ownership, Some(OwnershipStatus::Owned(_)));
         drop(state);
-        is_ours && !is_lost && !self.meter.has_just_failed()
+        is_owned && !is_lost && !self.meter.has_last_request_failed()
     }
 
     /// Whether another cluster owns the store or holds its lease. An unreadable lease also counts.
-    pub(in crate::tiering) fn is_taken(&self) -> bool {
+    pub(in crate::tiering) fn is_owned_elsewhere(&self) -> bool {
         let state = self.state.lock();
-        matches!(state.standing, Some(Standing::Foreign(_))) || state.has_lost_lease()
+        matches!(state.ownership, Some(OwnershipStatus::Foreign(_))) || state.has_lost_lease()
     }
 
     pub(in crate::tiering) fn has_lost_lease(&self) -> bool {
@@ -72,9 +72,9 @@ impl Bucket {
     }
 
     /// Returns a checksum of the store's URL, endpoint and account, or `None` if no store is configured.
-    pub(in crate::tiering) fn place(&self) -> Option<u32> {
+    pub(in crate::tiering) fn location_hash(&self) -> Option<u32> {
         let state = self.state.lock();
-        let (url, endpoint, account) = place(state.settings.as_ref()?);
+        let (url, endpoint, account) = store_location(state.settings.as_ref()?);
         Some(crc32c([url, endpoint.unwrap_or_default(), account.unwrap_or_default()].join(" ").as_bytes()))
     }
 
@@ -82,31 +82,40 @@ impl Bucket {
     /// empty, it may be an unmounted mount point.
     pub(super) fn may_be_unmounted(&self, image: &MetadataImage) -> bool {
         let is_in_bucket = |url: &str| url.contains("://") && !url.to_ascii_lowercase().starts_with("file:");
-        let is_directory = self.state.lock().settings.as_ref().is_some_and(|it| !is_in_bucket(&it.url));
-        is_directory && image.store_lease().place.is_none_or(|before| Some(before) == self.place())
+        let is_directory =
+            self.state.lock().settings.as_ref().is_some_and(|settings| !is_in_bucket(&settings.url));
+        is_directory
+            && image.store_lease().url_checksum.is_none_or(|previous| Some(previous) == self.location_hash())
     }
 
     /// Returns a handle to the store that always allows writes. The lease is written through it, while all
     /// other writes are still forbidden.
-    pub(in crate::tiering) fn unguarded(&self) -> Option<Arc<dyn Store>> {
+    pub(in crate::tiering) fn unguarded_store(&self) -> Option<Arc<dyn Store>> {
         let store = self.metered()?;
-        Some(Arc::new(Metered { may_write: Arc::new(AtomicBool::new(true)), ..Metered::clone(&store) }))
+        Some(Arc::new(MeteredStore {
+            may_write: Arc::new(AtomicBool::new(true)),
+            ..MeteredStore::clone(&store)
+        }))
     }
 
     /// Reopens the store without this process's cached state, so that a vanished directory counts as empty. The
     /// returned handle always allows writes.
-    pub(in crate::tiering) fn open_anew(&self) -> Result<Arc<dyn Store>, StoreError> {
-        let unusable = || StoreError::new(StoreErrorKind::Refused, self.trouble().unwrap_or_default());
+    pub(in crate::tiering) fn reopen_unguarded(&self) -> Result<Arc<dyn Store>, StoreError> {
+        let unusable = || StoreError::new(StoreErrorKind::Rejected, self.fault_message().unwrap_or_default());
         let (store, settings) = (self.metered().ok_or_else(unusable)?, self.state.lock().settings.clone());
         let inner = settings.and_then(|settings| self.open_store(&settings)).ok_or_else(unusable)?;
-        Ok(Arc::new(Metered { inner, may_write: Arc::new(AtomicBool::new(true)), ..Metered::clone(&store) }))
+        Ok(Arc::new(MeteredStore {
+            inner,
+            may_write: Arc::new(AtomicBool::new(true)),
+            ..MeteredStore::clone(&store)
+        }))
     }
 
-    pub(in crate::tiering) fn ask_for_audit(&self) {
-        self.wants_audit.store(true, Relaxed);
+    pub(in crate::tiering) fn request_audit(&self) {
+        self.is_audit_requested.store(true, Relaxed);
     }
 
-    pub(in crate::tiering) fn take_wish_for_audit(&self) -> bool {
-        self.wants_audit.swap(false, Relaxed)
+    pub(in crate::tiering) fn take_audit_request(&self) -> bool {
+        self.is_audit_requested.swap(false, Relaxed)
     }
 }

@@ -4,8 +4,8 @@ use crate::runtime::clock::Clock;
 use bytes::Bytes;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
-use highwater_tier::names::TOPICS;
-use highwater_tier::store::{Listed, Pending, Store, StoreError, StoreErrorKind};
+use highwater_tier::names::TOPICS_PREFIX;
+use highwater_tier::store::{ListedObject, Store, StoreError, StoreErrorKind, StoreFuture};
 use std::future::ready;
 use std::ops::Range;
 use std::sync::Arc;
@@ -14,11 +14,11 @@ use std::time::Duration;
 
 /// A successful request clears the store's alarm only if no request has failed for this long. An intermittently
 /// failing store thus raises one alarm instead of hundreds.
-const CALM: Duration = Duration::from_secs(3);
+const ALARM_CLEAR_DELAY: Duration = Duration::from_secs(3);
 
 /// The time after a rejected request before a success of another operation type clears the alarm. It is long
 /// because credentials may allow reads but not writes.
-const CALM_AFTER_REFUSAL: Duration = Duration::from_secs(300);
+const REJECTION_ALARM_CLEAR_DELAY: Duration = Duration::from_secs(300);
 
 /// The slowest transfer rate that is tolerated: a request's timeout grows by one second for this many bytes.
 /// Twenty transfers can thus share a 10 Mbit/s link.
@@ -26,7 +26,7 @@ const BYTES_PER_SECOND_MIN: u64 = 64 << 10;
 
 /// The type of a request to the object store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Operation {
+pub enum StoreOperation {
     /// Reads an object, or a part of it.
     Get,
     /// Writes an object.
@@ -37,7 +37,7 @@ pub enum Operation {
     List,
 }
 
-impl Operation {
+impl StoreOperation {
     /// All operation types, in the order of their discriminants.
     pub const ALL: [Self; 4] = [Self::Get, Self::Put, Self::Delete, Self::List];
 
@@ -55,25 +55,25 @@ impl Operation {
 /// Cumulative counters of a node's requests to its object store.
 #[derive(Debug, Default)]
 pub struct StoreCounters {
-    requests: [AtomicU64; Operation::ALL.len()],
-    errors: [AtomicU64; Operation::ALL.len()],
+    requests: [AtomicU64; StoreOperation::ALL.len()],
+    errors: [AtomicU64; StoreOperation::ALL.len()],
     /// The bytes successfully written to the store.
     pub bytes_sent: AtomicU64,
     /// The bytes read from the store.
     pub bytes_received: AtomicU64,
     /// The number of times that an object was found damaged or missing.
-    pub damages: AtomicU64,
+    pub damaged_objects: AtomicU64,
 }
 
 impl StoreCounters {
     /// Returns the number of requests of this type that were started.
-    pub fn requests(&self, operation: Operation) -> u64 {
+    pub fn requests(&self, operation: StoreOperation) -> u64 {
         self.requests[operation as usize].load(Ordering::Relaxed)
     }
 
     /// Returns the number of requests of this type that failed. `NotFound` and `Exists` responses do not count
     /// as failures.
-    pub fn errors(&self, operation: Operation) -> u64 {
+    pub fn errors(&self, operation: StoreOperation) -> u64 {
         self.errors[operation as usize].load(Ordering::Relaxed)
     }
 }
@@ -81,24 +81,24 @@ impl StoreCounters {
 /// A node's request counters and failure alarm for the object store. They outlive changes of the store's
 /// settings.
 #[derive(Debug)]
-pub(super) struct Meter {
+pub(super) struct StoreMeter {
     clock: Clock,
     pub(super) counters: StoreCounters,
-    alarm: Mutex<Option<Failing>>,
+    alarm: Mutex<Option<StoreAlarm>>,
 }
 
 /// The alarm that is raised while requests to the object store fail, with the most recent error.
 #[derive(Debug)]
-struct Failing {
+struct StoreAlarm {
     since: Instant,
-    last_at: Instant,
-    operation: Operation,
+    last_failed_at: Instant,
+    operation: StoreOperation,
     error: StoreError,
     /// Whether a request that shows recovery from this failure has succeeded since the last error.
-    has_answered: bool,
+    has_succeeded: bool,
 }
 
-impl Meter {
+impl StoreMeter {
     pub(super) fn new(clock: Clock) -> Self {
         Self { clock, counters: StoreCounters::default(), alarm: Mutex::default() }
     }
@@ -107,7 +107,7 @@ impl Meter {
     /// alarm is raised.
     pub(super) fn alarm(&self) -> Option<String> {
         let alarm = self.alarm.lock();
-        let Failing { since, error, .. } = alarm.as_ref()?;
+        let StoreAlarm { since, error, .. } = alarm.as_ref()?;
         Some(format!(
             "the object store has failed for {} s: {error}",
             self.clock.mono().since(*since).as_secs()
@@ -115,21 +115,21 @@ impl Meter {
     }
 
     /// Whether the alarm's last error is a rejection by the store, which persists until an operator intervenes.
-    pub(super) fn is_refused(&self) -> bool {
-        self.alarm.lock().as_ref().is_some_and(|failing| failing.error.kind == StoreErrorKind::Refused)
+    pub(super) fn is_rejected(&self) -> bool {
+        self.alarm.lock().as_ref().is_some_and(|active| active.error.kind == StoreErrorKind::Rejected)
     }
 
     /// Whether the last conclusive request to the store failed.
-    pub(super) fn has_just_failed(&self) -> bool {
-        self.alarm.lock().as_ref().is_some_and(|failing| !failing.has_answered)
+    pub(super) fn has_last_request_failed(&self) -> bool {
+        self.alarm.lock().as_ref().is_some_and(|active| !active.has_succeeded)
     }
 
     /// Clears the alarm when the settings change, so that a failure under the new settings raises a new alarm.
-    pub(super) fn forget_alarm(&self) {
+    pub(super) fn clear_alarm(&self) {
         *self.alarm.lock() = None;
     }
 
-    pub(super) fn raise_alarm(&self, operation: Operation, error: &StoreError) {
+    pub(super) fn raise_alarm(&self, operation: StoreOperation, error: &StoreError) {
         let now = self.clock.mono();
         let mut alarm = self.alarm.lock();
         if alarm.is_none() {
@@ -140,30 +140,36 @@ impl Meter {
                  not uploaded"
             );
         }
-        let since = alarm.as_ref().map_or(now, |failing| failing.since);
-        *alarm = Some(Failing { since, last_at: now, operation, error: error.clone(), has_answered: false });
+        let since = alarm.as_ref().map_or(now, |active| active.since);
+        *alarm = Some(StoreAlarm {
+            since,
+            last_failed_at: now,
+            operation,
+            error: error.clone(),
+            has_succeeded: false,
+        });
     }
 
-    fn answered(&self, operation: Operation) {
+    fn record_success(&self, operation: StoreOperation) {
         let mut alarm = self.alarm.lock();
-        let Some(failing) = alarm.as_mut() else { return };
-        let says_little = failing.error.kind == StoreErrorKind::Refused && failing.operation != operation;
-        failing.has_answered |= !says_little || operation == Operation::Put;
-        let calm = if says_little { CALM_AFTER_REFUSAL } else { CALM };
-        if self.clock.mono().since(failing.last_at) >= calm {
-            let failed_s = failing.last_at.since(failing.since).as_secs();
+        let Some(active) = alarm.as_mut() else { return };
+        let is_inconclusive = active.error.kind == StoreErrorKind::Rejected && active.operation != operation;
+        active.has_succeeded |= !is_inconclusive || operation == StoreOperation::Put;
+        let clear_delay = if is_inconclusive { REJECTION_ALARM_CLEAR_DELAY } else { ALARM_CLEAR_DELAY };
+        if self.clock.mono().since(active.last_failed_at) >= clear_delay {
+            let failed_s = active.last_failed_at.since(active.since).as_secs();
             tracing::info!(failed_s, "the object store works again");
             *alarm = None;
         }
     }
 
-    fn note<T>(&self, operation: Operation, outcome: &Result<T, StoreError>) {
+    fn record_outcome<T>(&self, operation: StoreOperation, outcome: &Result<T, StoreError>) {
         match outcome {
             Err(error) if !matches!(error.kind, StoreErrorKind::NotFound | StoreErrorKind::Exists) => {
                 self.counters.errors[operation as usize].fetch_add(1, Ordering::Relaxed);
                 self.raise_alarm(operation, error);
             }
-            _ => self.answered(operation),
+            _ => self.record_success(operation),
         }
     }
 }
@@ -171,30 +177,30 @@ impl Meter {
 /// A wrapper around an object store that adds timeouts, metrics, and the rejection of writes while this cluster
 /// may not write.
 #[derive(Clone, Debug)]
-pub(super) struct Metered {
+pub(super) struct MeteredStore {
     pub(super) inner: Arc<dyn Store>,
-    pub(super) meter: Arc<Meter>,
+    pub(super) meter: Arc<StoreMeter>,
     pub(super) timeout: Duration,
     /// Whether this cluster may write: it has the newest ownership marker and any required lease. Handles to
     /// the same store with other credentials share this flag.
     pub(super) may_write: Arc<AtomicBool>,
     /// Whether the store contains an ownership marker. A store without one may be unmounted or mistyped, so its
     /// `NotFound` does not prove that an object is lost.
-    pub(super) is_claimed: Arc<AtomicBool>,
+    pub(super) has_ownership_marker: Arc<AtomicBool>,
 }
 
-impl Metered {
+impl MeteredStore {
     pub(super) fn allow_writes(&self, may_write: bool) {
         self.may_write.store(may_write, Ordering::Release);
     }
 
     /// Returns a future that fails with a rejection if this cluster may not write to the store, and otherwise
     /// `None`.
-    fn refusal(&self) -> Option<Pending<()>> {
+    fn write_rejection(&self) -> Option<StoreFuture<()>> {
         if self.may_write.load(Ordering::Acquire) {
             return None;
         }
-        let error = StoreError::new(StoreErrorKind::Refused, "this cluster does not own the object store");
+        let error = StoreError::new(StoreErrorKind::Rejected, "this cluster does not own the object store");
         Some(Box::pin(ready(Err(error))))
     }
 
@@ -202,70 +208,73 @@ impl Metered {
     /// successful response.
     fn send<T: Send + 'static>(
         &self,
-        operation: Operation,
+        operation: StoreOperation,
         bytes: u64,
-        request: Pending<T>,
+        request: StoreFuture<T>,
         count: impl FnOnce(&StoreCounters, &T) + Send + 'static,
-    ) -> Pending<T> {
+    ) -> StoreFuture<T> {
         let meter = self.meter.clone();
         let timeout = self.timeout.saturating_add(Duration::from_secs(bytes / BYTES_PER_SECOND_MIN));
         meter.counters.requests[operation as usize].fetch_add(1, Ordering::Relaxed);
         Box::pin(async move {
-            let answer = meter.clock.before(Some(meter.clock.mono() + timeout), request).await;
-            let outcome = answer.unwrap_or_else(|| {
+            let response = meter.clock.before(Some(meter.clock.mono() + timeout), request).await;
+            let outcome = response.unwrap_or_else(|| {
                 let ms = timeout.as_millis();
                 let message = format!("no answer within {ms} ms (highwater.tiering.request.timeout.ms)");
                 Err(StoreError::new(StoreErrorKind::Unavailable, message))
             });
-            if let Ok(answer) = &outcome {
-                count(&meter.counters, answer);
+            if let Ok(response) = &outcome {
+                count(&meter.counters, response);
             }
-            meter.note(operation, &outcome);
+            meter.record_outcome(operation, &outcome);
             outcome
         })
     }
 
-    fn send_put(&self, bytes: usize, request: Pending<()>) -> Pending<()> {
-        self.send(Operation::Put, bytes as u64, request, move |counters, ()| {
+    fn send_put(&self, bytes: usize, request: StoreFuture<()>) -> StoreFuture<()> {
+        self.send(StoreOperation::Put, bytes as u64, request, move |counters, ()| {
             counters.bytes_sent.fetch_add(bytes as u64, Ordering::Relaxed);
         })
     }
 }
 
-impl Store for Metered {
-    fn put(&self, name: &str, parts: Vec<Bytes>) -> Pending<()> {
+impl Store for MeteredStore {
+    fn put(&self, name: &str, parts: Vec<Bytes>) -> StoreFuture<()> {
         let bytes = parts.iter().map(Bytes::len).sum();
-        self.refusal().unwrap_or_else(|| self.send_put(bytes, self.inner.put(name, parts)))
+        self.write_rejection().unwrap_or_else(|| self.send_put(bytes, self.inner.put(name, parts)))
     }
 
     /// Creates an object without checking the write permission, because the ownership marker itself is written
     /// this way.
-    fn put_new(&self, name: &str, body: Bytes) -> Pending<()> {
+    fn put_new(&self, name: &str, body: Bytes) -> StoreFuture<()> {
         self.send_put(body.len(), self.inner.put_new(name, body))
     }
 
-    fn get(&self, name: &str, range: Option<Range<u64>>) -> Pending<Bytes> {
+    fn get(&self, name: &str, range: Option<Range<u64>>) -> StoreFuture<Bytes> {
         let bytes = range.as_ref().map_or(0, |range| range.end - range.start);
-        let got = self.send(Operation::Get, bytes, self.inner.get(name, range), |counters, body| {
-            counters.bytes_received.fetch_add(body.len() as u64, Ordering::Relaxed);
-        });
-        let is_believed = self.is_claimed.load(Ordering::Relaxed) || !name.starts_with(TOPICS);
+        let response =
+            self.send(StoreOperation::Get, bytes, self.inner.get(name, range), |counters, body| {
+                counters.bytes_received.fetch_add(body.len() as u64, Ordering::Relaxed);
+            });
+        let is_not_found_reliable =
+            self.has_ownership_marker.load(Ordering::Relaxed) || !name.starts_with(TOPICS_PREFIX);
         Box::pin(async move {
-            match got.await {
-                Err(error) if error.kind == StoreErrorKind::NotFound && !is_believed => {
-                    let why = "the object store has no ownership marker: check that it is mounted, and highwater.tiering.url";
-                    Err(StoreError::new(StoreErrorKind::Unavailable, why))
+            match response.await {
+                Err(error) if error.kind == StoreErrorKind::NotFound && !is_not_found_reliable => {
+                    let reason = "the object store has no ownership marker: check that it is mounted, and highwater.tiering.url";
+                    Err(StoreError::new(StoreErrorKind::Unavailable, reason))
                 }
-                got => got,
+                response => response,
             }
         })
     }
 
-    fn delete(&self, name: &str) -> Pending<()> {
-        self.refusal().unwrap_or_else(|| self.send(Operation::Delete, 0, self.inner.delete(name), |_, ()| {}))
+    fn delete(&self, name: &str) -> StoreFuture<()> {
+        self.write_rejection()
+            .unwrap_or_else(|| self.send(StoreOperation::Delete, 0, self.inner.delete(name), |_, ()| {}))
     }
 
-    fn list(&self, prefix: &str, after: Option<&str>) -> Pending<Vec<Listed>> {
-        self.send(Operation::List, 0, self.inner.list(prefix, after), |_, _| {})
+    fn list(&self, prefix: &str, after: Option<&str>) -> StoreFuture<Vec<ListedObject>> {
+        self.send(StoreOperation::List, 0, self.inner.list(prefix, after), |_, _| {})
     }
 }

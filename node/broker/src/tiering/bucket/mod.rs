@@ -2,24 +2,24 @@
 //!
 //! [`Bucket`] opens the configured store, and reopens it when the settings change. `metered` wraps each request
 //! with a timeout, counters and the failure alarm. `ownership` monitors the store's newest ownership marker
-//! ([`highwater_tier::claim`]).
+//! ([`highwater_tier::ownership`]).
 
 mod checks;
-mod claiming;
 mod lease;
 mod metered;
+mod ownership;
 
-pub(crate) use claiming::follow_claim;
-pub use metered::{Operation, StoreCounters};
+pub use metered::{StoreCounters, StoreOperation};
+pub(crate) use ownership::monitor_ownership;
 
-use super::backups::{BackupStatus, Written};
+use super::backups::{BackupStatus, BackupWriterState};
 use crate::runtime::clock::Clock;
 use highwater_core::config::{StoreSettings, TieringConfig};
 use highwater_core::sync::Mutex;
-use highwater_tier::claim::Standing;
 use highwater_tier::lease::Lease;
+use highwater_tier::ownership::OwnershipStatus;
 use highwater_tier::store::{Store, StoreError, StoreErrorKind};
-use metered::{Meter, Metered};
+use metered::{MeteredStore, StoreMeter};
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -27,7 +27,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
 /// Advice for the operator in error messages about a store that another cluster owns.
-const TAKING_OVER: &str = "`highwater restore` takes it over, and `highwater backup reclaim` takes it back after a mistaken \
+const TAKEOVER_HINT: &str = "`highwater restore` takes it over, and `highwater backup reclaim` takes it back after a mistaken \
     restore; or give this cluster another prefix in highwater.tiering.url";
 
 /// A function that opens the object store for the given settings. It must not send a request or wait for the
@@ -38,31 +38,31 @@ pub type OpenStore = Arc<dyn Fn(&StoreSettings) -> Result<Arc<dyn Store>, StoreE
 /// the lease and failures to decide whether the node may write.
 pub struct Bucket {
     open: Option<OpenStore>,
-    meter: Arc<Meter>,
-    state: Mutex<State>,
+    meter: Arc<StoreMeter>,
+    state: Mutex<BucketState>,
     changed: watch::Sender<()>,
     /// Wakes the task that monitors the store's ownership marker.
-    look: Notify,
+    ownership_notifier: Notify,
     /// Wakes the controller's tasks, which sleep while no store is configured.
     configured: Notify,
     /// Wakes the task that acquires and renews the store's lease.
-    pub(super) lease_news: Notify,
+    pub(super) lease_notifier: Notify,
     /// Whether an audit is requested, because the store may lack objects that the metadata refers to.
-    wants_audit: AtomicBool,
+    is_audit_requested: AtomicBool,
     pub(super) backups: Mutex<BackupStatus>,
     /// The state of the metadata backup writer. The lock is held while a backup is written.
-    pub(super) written: tokio::sync::Mutex<Written>,
+    pub(super) backup_writer: tokio::sync::Mutex<BackupWriterState>,
 }
 
 #[derive(Default)]
-struct State {
+struct BucketState {
     settings: Option<StoreSettings>,
-    store: Option<Arc<Metered>>,
+    store: Option<Arc<MeteredStore>>,
     /// Which cluster owns the store. `None` until the ownership marker has been read.
-    standing: Option<Standing>,
+    ownership: Option<OwnershipStatus>,
     /// The reason why the node does not write to the store although the store responds, as a message for the
     /// operator.
-    obstacle: Option<String>,
+    write_blocker: Option<String>,
     /// Whether the metadata allows writes: the current controller holds the lease, or the cluster's feature
     /// level requires no lease.
     is_leased: bool,
@@ -72,9 +72,9 @@ struct State {
     lease_fault: Option<&'static str>,
 }
 
-impl State {
+impl BucketState {
     fn generation(&self) -> Option<u32> {
-        self.standing.as_ref()?.generation().filter(|_| self.is_leased)
+        self.ownership.as_ref()?.generation().filter(|_| self.is_leased)
     }
 
     /// Whether another cluster holds the lease, or the lease is unreadable.
@@ -83,11 +83,11 @@ impl State {
     }
 
     /// Copies the write permission, and whether an ownership marker exists, into the metered store's flags.
-    fn tell_store(&self) {
+    fn update_store_flags(&self) {
         if let Some(store) = &self.store {
             store.allow_writes(self.generation().is_some());
-            let is_claimed = self.standing.as_ref().is_some_and(|standing| standing.claim().is_some());
-            store.is_claimed.store(is_claimed, Relaxed);
+            let is_claimed = self.ownership.as_ref().is_some_and(|ownership| ownership.marker().is_some());
+            store.has_ownership_marker.store(is_claimed, Relaxed);
         }
     }
 }
@@ -103,15 +103,15 @@ impl Bucket {
     pub(crate) fn new(open: Option<OpenStore>, clock: &Clock, config: &TieringConfig) -> Arc<Self> {
         let bucket = Self {
             open,
-            meter: Arc::new(Meter::new(clock.steady())),
+            meter: Arc::new(StoreMeter::new(clock.steady())),
             state: Mutex::default(),
             changed: watch::Sender::new(()),
-            look: Notify::new(),
+            ownership_notifier: Notify::new(),
             configured: Notify::new(),
-            lease_news: Notify::new(),
-            wants_audit: AtomicBool::new(false),
+            lease_notifier: Notify::new(),
+            is_audit_requested: AtomicBool::new(false),
             backups: Mutex::default(),
-            written: tokio::sync::Mutex::default(),
+            backup_writer: tokio::sync::Mutex::default(),
         };
         bucket.configure(config);
         Arc::new(bucket)
@@ -132,8 +132,8 @@ impl Bucket {
 
     /// Returns which cluster owns the store, or `None` if no store is open or its ownership marker has not been
     /// read yet.
-    pub fn standing(&self) -> Option<Standing> {
-        self.state.lock().standing.clone()
+    pub fn ownership(&self) -> Option<OwnershipStatus> {
+        self.state.lock().ownership.clone()
     }
 
     /// Subscribes to changes of [`Bucket::store`] and [`Bucket::ownership`]. Only one task per node should wait
@@ -144,13 +144,13 @@ impl Bucket {
     }
 
     /// Wakes the tasks that read the ownership marker and the lease, so that they check both immediately.
-    pub fn look_again(&self) {
-        self.look.notify_one();
-        self.lease_news.notify_one();
+    pub fn recheck_ownership(&self) {
+        self.ownership_notifier.notify_one();
+        self.lease_notifier.notify_one();
     }
 
     /// Whether the settings configure an object store.
-    pub fn is_set(&self) -> bool {
+    pub fn is_configured(&self) -> bool {
         self.state.lock().settings.is_some()
     }
 
@@ -162,14 +162,14 @@ impl Bucket {
     /// Whether the store's requests are failing, or a lease or ownership problem prevents this node from using
     /// the store normally.
     pub fn is_failing(&self) -> bool {
-        self.trouble().is_some()
+        self.fault_message().is_some()
     }
 
     /// Returns the reason why this node cannot use its store, as a message for an operator, or `None` if there
     /// is no problem.
-    pub fn trouble(&self) -> Option<String> {
-        let obstacle = || self.state.lock().obstacle.clone();
-        self.meter.alarm().or_else(|| self.lease_fault().map(str::to_owned)).or_else(obstacle)
+    pub fn fault_message(&self) -> Option<String> {
+        let write_blocker = || self.state.lock().write_blocker.clone();
+        self.meter.alarm().or_else(|| self.lease_fault().map(str::to_owned)).or_else(write_blocker)
     }
 
     /// Returns the cumulative counters of this node's requests to the store.
@@ -179,7 +179,7 @@ impl Bucket {
 
     /// Increments the counter of objects that were found damaged or missing.
     pub fn count_damage(&self) {
-        self.meter.counters.damages.fetch_add(1, Relaxed);
+        self.meter.counters.damaged_objects.fetch_add(1, Relaxed);
     }
 
     /// Returns the freshness of the metadata backups. It is only meaningful on the active controller.
@@ -198,29 +198,36 @@ impl Bucket {
             return;
         }
         if !is_same {
-            self.meter.forget_alarm();
+            self.meter.clear_alarm();
         }
-        if state.settings.as_ref().map(place) != config.store.as_ref().map(place) {
+        if state.settings.as_ref().map(store_location) != config.store.as_ref().map(store_location) {
             // Tasks that still hold the old store must no longer write to it.
             state.store.iter().for_each(|old| old.allow_writes(false));
-            *state = State::default();
+            *state = BucketState::default();
         }
-        let shared = state.store.as_ref().map(|old| (old.may_write.clone(), old.is_claimed.clone()));
-        let (may_write, is_claimed) = shared.unwrap_or_default();
+        let shared =
+            state.store.as_ref().map(|old| (old.may_write.clone(), old.has_ownership_marker.clone()));
+        let (may_write, has_ownership_marker) = shared.unwrap_or_default();
         state.settings.clone_from(&config.store);
         state.store = config.store.as_ref().and_then(|settings| {
             let inner = self.open_store(settings)?;
-            Some(Arc::new(Metered { inner, meter: self.meter.clone(), timeout, may_write, is_claimed }))
+            Some(Arc::new(MeteredStore {
+                inner,
+                meter: self.meter.clone(),
+                timeout,
+                may_write,
+                has_ownership_marker,
+            }))
         });
         if state.store.is_none() {
-            state.standing = None;
+            state.ownership = None;
         }
-        let has_news = !is_same || state.store.is_some();
+        let should_notify = !is_same || state.store.is_some();
         drop(state);
-        if has_news {
+        if should_notify {
             self.changed.send_replace(());
             self.configured.notify_waiters();
-            self.look_again();
+            self.recheck_ownership();
         }
     }
 
@@ -228,55 +235,55 @@ impl Bucket {
         let opened = match &self.open {
             Some(open) => open(settings),
             None => Err(StoreError::new(
-                StoreErrorKind::Refused,
+                StoreErrorKind::Rejected,
                 "highwater.tiering.url is set, but only `highwater serve` can use an object store",
             )),
         };
-        opened.inspect_err(|error| self.meter.raise_alarm(Operation::Get, error)).ok()
+        opened.inspect_err(|error| self.meter.raise_alarm(StoreOperation::Get, error)).ok()
     }
 
-    fn metered(&self) -> Option<Arc<Metered>> {
+    fn metered(&self) -> Option<Arc<MeteredStore>> {
         self.state.lock().store.clone()
     }
 
     /// Records the ownership status that was read from `store`, unless a change of settings has replaced that
     /// store in the meantime.
-    fn stands(&self, store: &Arc<Metered>, standing: Standing) {
+    fn set_ownership(&self, store: &Arc<MeteredStore>, ownership: OwnershipStatus) {
         let mut state = self.state.lock();
         let is_current = state.store.as_ref().is_some_and(|current| Arc::ptr_eq(current, store));
-        if !is_current || state.standing.as_ref() == Some(&standing) {
+        if !is_current || state.ownership.as_ref() == Some(&ownership) {
             return;
         }
-        if let (Some(generation), Some(settings)) = (standing.generation(), &state.settings) {
+        if let (Some(generation), Some(settings)) = (ownership.generation(), &state.settings) {
             tracing::info!(url = settings.url, generation, "this cluster owns the object store");
         }
-        state.standing = Some(standing);
-        state.tell_store();
+        state.ownership = Some(ownership);
+        state.update_store_flags();
         drop(state);
-        self.lease_news.notify_one();
+        self.lease_notifier.notify_one();
         self.changed.send_replace(());
     }
 
     /// Sets the reason why the node does not write to the store, or clears it with `None`. Logs the reason only
     /// when it changes.
-    fn set_obstacle(&self, obstacle: Option<String>) {
+    fn set_write_blocker(&self, write_blocker: Option<String>) {
         let mut state = self.state.lock();
         let url = state.settings.as_ref().map(|settings| settings.url.as_str());
-        if let Some(why) = &obstacle
-            && state.obstacle != obstacle
+        if let Some(reason) = &write_blocker
+            && state.write_blocker != write_blocker
         {
-            tracing::error!(url, "{why}");
+            tracing::error!(url, "{reason}");
         }
-        state.obstacle = obstacle;
+        state.write_blocker = write_blocker;
     }
 
     /// Sleeps for `delay`, and then for as long as no store is configured.
-    pub(super) async fn rest(&self, clock: &Clock, time: Duration) {
-        clock.sleep(time).await;
+    pub(super) async fn sleep_until_configured(&self, clock: &Clock, delay: Duration) {
+        clock.sleep(delay).await;
         loop {
             // Register before reading the settings, so that no change in between is missed.
             let configured = self.configured.notified();
-            if self.is_set() {
+            if self.is_configured() {
                 return;
             }
             configured.await;
@@ -286,7 +293,7 @@ impl Bucket {
 
 /// Returns the URL, endpoint and account that identify a store. Credentials are not part of the identity,
 /// except that Azure's key id is the account name.
-fn place(settings: &StoreSettings) -> (&str, Option<&str>, Option<&str>) {
+fn store_location(settings: &StoreSettings) -> (&str, Option<&str>, Option<&str>) {
     let account = if settings.url.starts_with("az") { settings.access_key_id.as_deref() } else { None };
     (&settings.url, settings.endpoint.as_deref(), account)
 }

@@ -91,14 +91,14 @@ impl Log {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use highwater_core::batch::{Builder, Codec, records};
+    use highwater_core::batch::{BatchBuilder, Codec, records};
     use highwater_core::time::Timestamp;
     use std::os::unix::fs::FileExt;
 
     #[test]
     fn a_read_gives_whole_batches_with_their_offsets() {
         let dir = tempfile::tempdir().unwrap();
-        let mut builder = Builder::new(Codec::None);
+        let mut builder = BatchBuilder::new(Codec::None);
         (0..3).for_each(|_| builder.push(Timestamp(1), None, Some(b"value"), &[]));
         let (batch, mut log) = (builder.build().bytes().clone(), Log::default());
         let bases: Vec<_> = (0..4).map(|_| log.append(dir.path(), &batch).unwrap()).collect();

@@ -11,9 +11,9 @@ mod tls;
 use bytes::{Bytes, BytesMut};
 use highwater_core::config::BrokerConfig;
 use highwater_host::os;
-use highwater_protocol::fetch::Piece;
+use highwater_protocol::fetch::ResponsePart;
 use highwater_report::CliError;
-use highwater_security::{SecureDial, Tls};
+use highwater_security::{SecureDial, TlsContext};
 use log::Stretch;
 use requests::Floor;
 use socket2::SockRef;
@@ -110,7 +110,7 @@ fn listen(port: u16) -> io::Result<TcpListener> {
     Ok(listener)
 }
 
-fn accept(listener: &TcpListener, floor: &Arc<Floor>, tls: Option<&Arc<Tls>>) -> io::Result<()> {
+fn accept(listener: &TcpListener, floor: &Arc<Floor>, tls: Option<&Arc<TlsContext>>) -> io::Result<()> {
     loop {
         let (stream, floor, tls) = (listener.accept()?.0, floor.clone(), tls.cloned());
         std::thread::Builder::new().spawn(move || {
@@ -190,7 +190,7 @@ impl From<Bytes> for ResponsePiece {
     }
 }
 
-impl Piece for ResponsePiece {
+impl ResponsePart for ResponsePiece {
     fn size(&self) -> usize {
         match self {
             Self::Bytes(bytes) => bytes.len(),

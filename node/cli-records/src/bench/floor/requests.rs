@@ -16,7 +16,7 @@ use highwater_protocol::messages::{
 use highwater_protocol::produce::{ProduceResponseWriter, ProduceView};
 use highwater_protocol::topics::TopicRef;
 use highwater_protocol::{
-    ApiKey, ErrorCode, Features, IncomingRequest, RequestBody, ResponseHeader, api_versions_response,
+    ApiKey, BrokerFeatures, ErrorCode, IncomingRequest, RequestBody, ResponseHeader, api_versions_response,
 };
 use std::io;
 use std::net::SocketAddr;
@@ -218,7 +218,7 @@ impl Floor {
 }
 
 fn versions(version: i16) -> ApiVersionsResponse {
-    let mut answer = api_versions_response(version, &Features::default());
+    let mut answer = api_versions_response(version, &BrokerFeatures::default());
     answer.api_keys.retain_mut(|api| {
         let served = SERVED.iter().find(|(key, _)| key.code() == api.api_key);
         served.inspect(|(_, version_max)| api.max_version = api.max_version.min(*version_max)).is_some()

@@ -5,7 +5,7 @@ use super::{ResponsePiece, read_frame};
 use bytes::BytesMut;
 use highwater_core::security::ListenerSettings;
 use highwater_report::CliError;
-use highwater_security::{Authority, ConfigMap, Role, SecureDial, Tls};
+use highwater_security::{CertificateAuthority, ConfigMap, SecureDial, TlsContext, TlsRole};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -25,17 +25,17 @@ fn settings<const N: usize>(entries: [(&str, &str); N]) -> ConfigMap {
 pub(super) fn fresh_key() -> Result<(NamedTempFile, SecureDial), CliError> {
     let failed = |error| CliError::new(format!("no certificate for the floor: {error}"));
     let valid = SystemTime::now() - Duration::from_secs(60)..SystemTime::now() + VALID_FOR;
-    let (authority, authority_key) = Authority::create(valid.clone()).map_err(failed)?;
-    let issuer = Authority::open(&authority, &authority_key).map_err(failed)?;
+    let (authority, authority_key) = CertificateAuthority::create(valid.clone()).map_err(failed)?;
+    let issuer = CertificateAuthority::open(&authority, &authority_key).map_err(failed)?;
     let mut file = NamedTempFile::new()?;
     file.write_all(issuer.issue("floor", &["127.0.0.1".to_owned()], valid).map_err(failed)?.as_bytes())?;
     let client = settings([("security.protocol", "SSL"), ("ssl.ca.pem", &authority)]);
     Ok((file, SecureDial::of(&client).map_err(CliError::new)?))
 }
 
-pub(super) fn load(key: &Path) -> Result<Arc<Tls>, CliError> {
+pub(super) fn load(key: &Path) -> Result<Arc<TlsContext>, CliError> {
     let listener = settings([("ssl.keystore.location", &key.to_string_lossy())]);
-    let loaded = Tls::load(ListenerSettings::fixed(&listener, ""), Role::Listener);
+    let loaded = TlsContext::load(ListenerSettings::fixed(&listener, ""), TlsRole::Listener);
     loaded.map_err(|why| CliError::usage(format!("--floor-key: {why}")))
 }
 

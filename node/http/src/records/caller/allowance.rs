@@ -2,11 +2,11 @@
 
 use super::Caller;
 use bytes::Bytes;
-use highwater_broker::requests::pauses::Payer;
+use highwater_broker::requests::pauses::QuotaPayer;
 use highwater_core::security::ANONYMOUS;
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
-use highwater_rest::{Code, Problem};
+use highwater_rest::{RestApiError, RestErrorCode};
 use std::sync::Arc;
 
 /// A bound token gets this part of a user's limit. Such tokens are on the phones of strangers, and two of them must not fill a node.
@@ -35,14 +35,14 @@ pub(crate) struct Allowance {
 #[derive(Debug, Default)]
 struct Held {
     total: usize,
-    by_holder: SortedMap<Payer, usize>,
+    by_holder: SortedMap<QuotaPayer, usize>,
 }
 
 /// A part of an [`Allowance`], which is given back when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Share {
     allowance: Arc<Allowance>,
-    holder: Payer,
+    holder: QuotaPayer,
     amount: usize,
 }
 
@@ -56,7 +56,7 @@ impl Allowance {
         Self::new(what, Limit { max, setting: "" }, Limit { max: max / 2, setting: "" })
     }
 
-    pub(crate) fn take(self: &Arc<Self>, caller: &Caller, amount: usize) -> Result<Share, Problem> {
+    pub(crate) fn take(self: &Arc<Self>, caller: &Caller, amount: usize) -> Result<Share, RestApiError> {
         let holder = caller.0.payer.clone();
         let mut share = Share { allowance: self.clone(), holder, amount: 0 };
         share.resize(amount)?;
@@ -69,7 +69,12 @@ impl Allowance {
     }
 
     /// Whether a holder may have `own`, and the node `total`.
-    fn check(&self, Payer { principal, key }: &Payer, own: usize, total: usize) -> Result<(), Problem> {
+    fn check(
+        &self,
+        QuotaPayer { principal, key }: &QuotaPayer,
+        own: usize,
+        total: usize,
+    ) -> Result<(), RestApiError> {
         let Self { what, node, user, .. } = self;
         let own_max = match key {
             Some(_) => (user.max / BOUND_TOKEN_DIVISOR).max(BOUND_TOKEN_MIN).min(user.max),
@@ -83,7 +88,7 @@ impl Allowance {
                 "{principal} has reached its limit of {own_max} {what}{scope} on this node. Try again when it has fewer{}.",
                 user.way_out()
             );
-            return Err(Problem::new(Code::TooMany, message));
+            return Err(RestApiError::new(RestErrorCode::TooManyRequests, message));
         }
         if total > node.max {
             let message = format!(
@@ -91,7 +96,7 @@ impl Allowance {
                 node.max,
                 node.way_out()
             );
-            return Err(Problem::new(Code::Unavailable, message));
+            return Err(RestApiError::new(RestErrorCode::Unavailable, message));
         }
         Ok(())
     }
@@ -105,7 +110,7 @@ impl Limit {
 
 impl Share {
     /// Changes nothing if it fails. Shrinking never fails.
-    pub(crate) fn resize(&mut self, amount: usize) -> Result<(), Problem> {
+    pub(crate) fn resize(&mut self, amount: usize) -> Result<(), RestApiError> {
         let mut held = self.allowance.held.lock();
         let own = held.by_holder.get(&self.holder).copied().unwrap_or(0) - self.amount + amount;
         let total = held.total - self.amount + amount;

@@ -3,7 +3,7 @@
 use highwater_broker::node::Node;
 use highwater_core::security::Authorizer;
 use highwater_core::sync::Mutex;
-use highwater_rest::{Code, Problem};
+use highwater_rest::{RestApiError, RestErrorCode};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -20,7 +20,7 @@ pub(crate) struct Contact(Option<Arc<Mutex<Instant>>>);
 impl Contact {
     /// `runtime` is the node's, since a look takes the locks of cells.
     pub(crate) fn watch(node: &Arc<Node>, runtime: &Handle, needs_login: bool) -> Self {
-        if !needs_login && Authorizer::of(node.fixed()).is_none() {
+        if !needs_login && Authorizer::from_config(node.static_config()).is_none() {
             return Self(None);
         }
         let confirmed_at = Arc::new(Mutex::new(Instant::now()));
@@ -28,7 +28,7 @@ impl Contact {
         let node = Arc::downgrade(node);
         // A lease counts from when a heartbeat left, so answers that have waited through a pause renew none.
         let is_in_contact =
-            |node: Arc<Node>| node.membership().holds_lease() && node.controller().stale().is_none();
+            |node: Arc<Node>| node.membership().has_lease() && node.controller().staleness().is_none();
         runtime.spawn(async move {
             loop {
                 let asked_at = Instant::now();
@@ -43,12 +43,12 @@ impl Contact {
         contact
     }
 
-    pub(super) fn require(&self) -> Result<(), Problem> {
+    pub(super) fn require(&self) -> Result<(), RestApiError> {
         if self.0.as_ref().is_none_or(|confirmed_at| confirmed_at.lock().elapsed() < SILENCE_MAX) {
             return Ok(());
         }
         let message = "This node has lost contact with its controller, so its users and ACLs may be outdated. Try again, at \
                        another node if you can.";
-        Err(Problem::new(Code::Unavailable, message))
+        Err(RestApiError::new(RestErrorCode::Unavailable, message))
     }
 }

@@ -6,7 +6,7 @@ use highwater_core::quota::QuotaKind;
 use highwater_core::security::{Operation, Resource};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::CreateTopicsResponse;
-use highwater_rest::{Code, Problem};
+use highwater_rest::{RestApiError, RestErrorCode};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
@@ -17,8 +17,9 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Caller {
     /// Returns when this node's metadata have the topic.
-    pub(crate) async fn create_topic(&self, name: &str) -> Result<(), Problem> {
-        validate_topic_name(name).map_err(|why| Problem::new(Code::BadRequest, format!("{why}.")))?;
+    pub(crate) async fn create_topic(&self, name: &str) -> Result<(), RestApiError> {
+        validate_topic_name(name)
+            .map_err(|why| RestApiError::new(RestErrorCode::BadRequest, format!("{why}.")))?;
         if self.bound_key().is_some() {
             return Err(missing(name, "a token that is bound to a key creates none"));
         }
@@ -27,16 +28,19 @@ impl Caller {
         }
         if !self.allows(Operation::Create, Resource::CLUSTER) {
             self.check(Operation::Create, Resource::topic(name)).map_err(|denial| {
-                Problem::new(Code::Forbidden, format!("The topic does not exist. {}", denial.message))
+                RestApiError::new(
+                    RestErrorCode::Forbidden,
+                    format!("The topic does not exist. {}", denial.message),
+                )
             })?;
         }
         timeout(CREATION_TIME_MAX, self.until_created(name)).await.unwrap_or_else(|_| {
             let message = format!("No controller has created the topic {name} in time. Try again.");
-            Err(Problem::new(Code::Unavailable, message))
+            Err(RestApiError::new(RestErrorCode::Unavailable, message))
         })
     }
 
-    async fn until_created(&self, name: &str) -> Result<(), Problem> {
+    async fn until_created(&self, name: &str) -> Result<(), RestApiError> {
         let mut is_created = false;
         while self.0.node.image().topic(name).is_none() {
             if !is_created && let Ok(response) = self.ask_controller(name).await {
@@ -60,7 +64,7 @@ impl Caller {
         told
     }
 
-    fn accept(&self, name: &str, response: &CreateTopicsResponse) -> Result<(), Problem> {
+    fn accept(&self, name: &str, response: &CreateTopicsResponse) -> Result<(), RestApiError> {
         let Some(result) = response.topics.first() else { return Ok(()) };
         let code = match result.error_code {
             ErrorCode::None | ErrorCode::TopicAlreadyExists => return Ok(()),
@@ -68,19 +72,19 @@ impl Caller {
                 let pause = Duration::from_millis(response.throttle_time_ms.unsigned_abs().into());
                 return Err(self.over_quota(QuotaKind::ControllerMutation, pause));
             }
-            ErrorCode::TopicAuthorizationFailed => Code::Forbidden,
-            ErrorCode::InvalidTopicException | ErrorCode::InvalidRequest => Code::BadRequest,
+            ErrorCode::TopicAuthorizationFailed => RestErrorCode::Forbidden,
+            ErrorCode::InvalidTopicException | ErrorCode::InvalidRequest => RestErrorCode::BadRequest,
             // Such as too few brokers for the replicas: nothing is wrong with the request.
-            _ => Code::Unavailable,
+            _ => RestErrorCode::Unavailable,
         };
         let why = result.error_message.as_deref().unwrap_or(result.error_code.name());
-        Err(Problem::new(code, format!("The topic {name} does not exist, and cannot be created. {why}")))
+        Err(RestApiError::new(code, format!("The topic {name} does not exist, and cannot be created. {why}")))
     }
 }
 
-fn missing(name: &str, why: &str) -> Problem {
+fn missing(name: &str, why: &str) -> RestApiError {
     let message = format!(
         "The topic {name} does not exist, and {why}. Create it with `highwater topic create {name}`."
     );
-    Problem::new(Code::TopicNotFound, message)
+    RestApiError::new(RestErrorCode::TopicNotFound, message)
 }

@@ -13,13 +13,13 @@ pub(crate) use contact::Contact;
 
 use super::Gateway;
 use highwater_broker::node::Node;
-use highwater_broker::requests::pauses::Payer;
-use highwater_broker::security::{HttpClient, HttpCredentials, HttpLogin, Permissions};
-use highwater_core::metadata::{is_closed, is_internal};
+use highwater_broker::requests::pauses::QuotaPayer;
+use highwater_broker::security::{HttpClient, HttpCredentials, HttpLogin, UserPermissions};
+use highwater_core::metadata::{is_internal, is_read_only};
 use highwater_core::security::sasl::KEY_CLAIM;
 use highwater_core::security::{ANONYMOUS, Operation, Resource, quoted};
-use highwater_rest::write::Draft;
-use highwater_rest::{Code, Problem, Query, Route, key};
+use highwater_rest::write::RecordDraft;
+use highwater_rest::{QueryParameters, RestApiError, RestErrorCode, Route, key};
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -34,10 +34,10 @@ pub(crate) struct Caller(Arc<Identified>);
 struct Identified {
     node: Arc<Node>,
     login: HttpLogin,
-    payer: Payer,
+    payer: QuotaPayer,
     contact: Contact,
     host: IpAddr,
-    permissions: Permissions,
+    permissions: UserPermissions,
 }
 
 /// Authenticates a request. `credentials` are those of its header `Authorization`.
@@ -46,23 +46,23 @@ pub(crate) async fn identify(
     client: &HttpClient,
     credentials: Option<HttpCredentials>,
     route: &Route,
-    query: &Query,
-) -> Result<Caller, Problem> {
+    query: &QueryParameters,
+) -> Result<Caller, RestApiError> {
     require_cluster_rules(gateway)?;
     let login = if gateway.access.needs_login {
         match query.bytes(URL_TOKEN) {
             Some(_) if credentials.is_some() => {
                 let message = format!("Send either the header Authorization or {URL_TOKEN}, not both.");
-                return Err(Problem::new(Code::BadRequest, message));
+                return Err(RestApiError::new(RestErrorCode::BadRequest, message));
             }
             Some(token) => log_in_by_url(gateway, client, token).await?,
             None => log_in(gateway, client, credentials).await?,
         }
-    } else if client.certified.is_some() {
+    } else if client.certificate_user.is_some() {
         log_in(gateway, client, None).await?
     } else {
         // Credentials that a program has for production do no harm where nobody logs in.
-        HttpLogin::lasting(ANONYMOUS.into())
+        HttpLogin::permanent(ANONYMOUS.into())
     };
     let caller = Caller::new(gateway, login, client.host);
     let checks_keys = matches!(route, Route::Produce { .. } | Route::ProduceV3 { .. } | Route::Events { .. });
@@ -73,40 +73,47 @@ pub(crate) async fn identify(
 }
 
 /// Refuses while this node cannot decide as the others would. Metadata from before its start may have a revoked permission.
-fn require_cluster_rules(Gateway { node, contact, .. }: &Gateway) -> Result<(), Problem> {
+fn require_cluster_rules(Gateway { node, contact, .. }: &Gateway) -> Result<(), RestApiError> {
     contact.require()?;
-    if node.security().is_informed() {
+    if node.security().has_current_metadata() {
         return require_authorizer(node);
     }
-    Err(Problem::new(
-        Code::Unavailable,
+    Err(RestApiError::new(
+        RestErrorCode::Unavailable,
         "This node has just started, and waits for its controller. Try again.",
     ))
 }
 
 /// Through this port a node reaches the partitions of all brokers, so it must not be a way around their ACLs.
-fn require_authorizer(node: &Node) -> Result<(), Problem> {
-    let Some(broker) = node.security().stricter_broker() else { return Ok(()) };
+fn require_authorizer(node: &Node) -> Result<(), RestApiError> {
+    let Some(broker) = node.security().acl_enforcing_broker() else { return Ok(()) };
     let message = format!(
         "Broker {broker} checks ACLs, but this node has no authorizer. Use another node, or give this one the cluster's \
          authorizer.class.name and other security settings."
     );
-    Err(Problem::new(Code::Unavailable, message))
+    Err(RestApiError::new(RestErrorCode::Unavailable, message))
 }
 
 async fn log_in(
     gateway: &Gateway,
     client: &HttpClient,
     credentials: Option<HttpCredentials>,
-) -> Result<HttpLogin, Problem> {
-    let login = Box::pin(gateway.node.schemas().log_in(&gateway.access, client, credentials)).await;
+) -> Result<HttpLogin, RestApiError> {
+    let login = Box::pin(gateway.node.schemas().authenticate(&gateway.access, client, credentials)).await;
     login.map_err(|problem| {
-        let is_verdict = problem.code == highwater_registry::Code::Unauthenticated;
-        Problem::new(if is_verdict { Code::Unauthenticated } else { Code::Unavailable }, problem.message)
+        let is_verdict = problem.code == highwater_registry::RegistryErrorCode::Unauthenticated;
+        RestApiError::new(
+            if is_verdict { RestErrorCode::Unauthenticated } else { RestErrorCode::Unavailable },
+            problem.message,
+        )
     })
 }
 
-async fn log_in_by_url(gateway: &Gateway, client: &HttpClient, token: &[u8]) -> Result<HttpLogin, Problem> {
+async fn log_in_by_url(
+    gateway: &Gateway,
+    client: &HttpClient,
+    token: &[u8],
+) -> Result<HttpLogin, RestApiError> {
     let token = HttpCredentials::Bearer(String::from_utf8_lossy(token).trim().to_owned());
     let login = log_in(gateway, client, Some(token)).await?;
     if login.key.is_none() {
@@ -114,7 +121,7 @@ async fn log_in_by_url(gateway: &Gateway, client: &HttpClient, token: &[u8]) -> 
             "Proxies and browsers keep URLs, so {URL_TOKEN} takes only a token with the claim {KEY_CLAIM}. Send this one in the \
              header Authorization."
         );
-        return Err(Problem::new(Code::Unauthenticated, message));
+        return Err(RestApiError::new(RestErrorCode::Unauthenticated, message));
     }
     Ok(login)
 }
@@ -122,8 +129,9 @@ async fn log_in_by_url(gateway: &Gateway, client: &HttpClient, token: &[u8]) -> 
 impl Caller {
     fn new(Gateway { node, contact, .. }: &Gateway, login: HttpLogin, host: IpAddr) -> Self {
         let host = host.to_canonical();
-        let permissions = Permissions::of_client(&login.principal, host, node.security());
-        let payer = Payer { principal: login.principal.clone(), key: login.key.as_deref().map(Arc::from) };
+        let permissions = UserPermissions::for_client(&login.principal, host, node.security());
+        let payer =
+            QuotaPayer { principal: login.principal.clone(), key: login.key.as_deref().map(Arc::from) };
         Self(Arc::new(Identified {
             node: node.clone(),
             contact: contact.clone(),
@@ -135,9 +143,13 @@ impl Caller {
     }
 
     /// The caller of one request that another node has authenticated.
-    pub(crate) fn passed_on(gateway: &Gateway, principal: Arc<str>, host: IpAddr) -> Result<Self, Problem> {
+    pub(crate) fn passed_on(
+        gateway: &Gateway,
+        principal: Arc<str>,
+        host: IpAddr,
+    ) -> Result<Self, RestApiError> {
         require_cluster_rules(gateway)?;
-        Ok(Self::new(gateway, HttpLogin::lasting(principal), host))
+        Ok(Self::new(gateway, HttpLogin::permanent(principal), host))
     }
 
     pub(crate) fn principal(&self) -> &Arc<str> {
@@ -155,57 +167,57 @@ impl Caller {
 
     /// Decides by the present ACLs. A denial is neither logged nor counted, so this is for what the caller has not named.
     pub(crate) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.0.permissions.allow(operation, resource)
+        self.0.permissions.is_allowed(operation, resource)
     }
 
     /// Checks a permission on a resource that the caller has named.
-    pub(crate) fn check(&self, operation: Operation, resource: Resource<'_>) -> Result<(), Problem> {
+    pub(crate) fn check(&self, operation: Operation, resource: Resource<'_>) -> Result<(), RestApiError> {
         if self.allows(operation, resource) {
             return Ok(());
         }
-        self.0.permissions.report_of("HTTP", operation, resource);
+        self.0.permissions.report_denial("HTTP", operation, resource);
         let message = format!(
             "{} lacks the {} permission on {resource}. An administrator can see why with `highwater acl explain`.",
             self.principal(),
             operation.word()
         );
-        Err(Problem::new(Code::Forbidden, message))
+        Err(RestApiError::new(RestErrorCode::Forbidden, message))
     }
 
     /// A request that lasts asks this again and again.
-    pub(crate) fn check_login(&self) -> Result<(), Problem> {
+    pub(crate) fn check_login(&self) -> Result<(), RestApiError> {
         let Identified { login, node, .. } = &*self.0;
-        if !login.is_by_credentials() || login.holds(node.clock().timestamp()) {
+        if !login.has_credentials() || login.is_valid(node.clock().timestamp()) {
             return Ok(());
         }
-        let message = if login.is_by_token() {
+        let message = if login.is_token_based() {
             "The token has expired. Connect again with a new one."
         } else {
             "The user was removed. Connect again as another one."
         };
-        Err(Problem::new(Code::Unauthenticated, message))
+        Err(RestApiError::new(RestErrorCode::Unauthenticated, message))
     }
 
     /// Whether the caller may read a topic now.
-    pub(crate) fn check_read(&self, topic: &str) -> Result<(), Problem> {
+    pub(crate) fn check_read(&self, topic: &str) -> Result<(), RestApiError> {
         self.check_records(Operation::Read, topic)
     }
 
     /// Whether the caller may write to a topic now.
-    pub(crate) fn check_write(&self, topic: &str) -> Result<(), Problem> {
+    pub(crate) fn check_write(&self, topic: &str) -> Result<(), RestApiError> {
         self.check_records(Operation::Write, topic)?;
         let is_for_brokers = is_internal(topic)
-            && self.0.node.image().topic(topic).is_none_or(|known| is_closed(topic, known.id));
+            && self.0.node.image().topic(topic).is_none_or(|known| is_read_only(topic, known.id));
         if is_for_brokers {
             let message = format!(
                 "Only the cluster itself writes to the internal topic {topic}. Choose another topic."
             );
-            return Err(Problem::new(Code::Forbidden, message));
+            return Err(RestApiError::new(RestErrorCode::Forbidden, message));
         }
         Ok(())
     }
 
-    fn check_records(&self, operation: Operation, topic: &str) -> Result<(), Problem> {
+    fn check_records(&self, operation: Operation, topic: &str) -> Result<(), RestApiError> {
         self.0.contact.require()?;
         require_authorizer(&self.0.node)?;
         self.check_login()?;
@@ -219,7 +231,7 @@ impl Caller {
     }
 
     /// Whether the caller may write a record as it has sent it, before a schema encodes its key.
-    pub(crate) fn check_sent(&self, draft: &Draft) -> Result<(), Problem> {
+    pub(crate) fn check_sent(&self, draft: &RecordDraft) -> Result<(), RestApiError> {
         let Some(own) = self.bound_key() else { return Ok(()) };
         let wish = match draft.record.key.as_deref() {
             None => "write a record without a key",
@@ -234,7 +246,7 @@ impl Caller {
     }
 
     /// Whether streams will take a key that is stored as these bytes for the caller's.
-    pub(crate) fn check_key(&self, stored: Option<&[u8]>) -> Result<(), Problem> {
+    pub(crate) fn check_key(&self, stored: Option<&[u8]>) -> Result<(), RestApiError> {
         let Some(own) = self.bound_key() else { return Ok(()) };
         if stored.is_some_and(|stored| *key::name(stored) == *own.as_bytes()) {
             return Ok(());
@@ -243,7 +255,7 @@ impl Caller {
     }
 
     /// The [name](key::name) of the key that a stream shows; `None` if it shows all.
-    pub(crate) fn key_to_follow(&self, asked: Option<&[u8]>) -> Result<Option<Vec<u8>>, Problem> {
+    pub(crate) fn key_to_follow(&self, asked: Option<&[u8]>) -> Result<Option<Vec<u8>>, RestApiError> {
         let Some(own) = self.bound_key() else { return Ok(asked.map(|asked| key::name(asked).into_owned())) };
         let is_own = |asked: &[u8]| asked == own.as_bytes() || *key::name(asked) == *own.as_bytes();
         if asked.is_none_or(is_own) {
@@ -253,17 +265,17 @@ impl Caller {
     }
 
     /// Refuses a bound token. `wish` completes "it cannot".
-    pub(crate) fn require_unbound(&self, wish: &'static str) -> Result<(), Problem> {
+    pub(crate) fn require_unbound(&self, wish: &'static str) -> Result<(), RestApiError> {
         self.bound_key().map_or(Ok(()), |own| Err(self.beyond_key(own, wish)))
     }
 
-    fn beyond_key(&self, own: &str, wish: &'static str) -> Problem {
+    fn beyond_key(&self, own: &str, wish: &'static str) -> RestApiError {
         self.0.node.security().report_bound_token(self.principal(), self.host(), wish);
         let message = format!(
             "This token can only write and follow the key {}. To {wish}, use a token without the claim {KEY_CLAIM}.",
             quoted(own)
         );
-        Problem::new(Code::Forbidden, message)
+        RestApiError::new(RestErrorCode::Forbidden, message)
     }
 }
 

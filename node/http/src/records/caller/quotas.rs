@@ -3,11 +3,11 @@
 //! As in Kafka, the request that exceeds a quota is served, and the next one waits.
 
 use super::Caller;
-use highwater_broker::requests::pauses::Payer;
-use highwater_broker::requests::throttle::Throttles;
+use highwater_broker::requests::pauses::QuotaPayer;
+use highwater_broker::requests::throttle::ClientThrottles;
 use highwater_core::quota::QuotaKind;
 use highwater_core::security::quoted;
-use highwater_rest::{Code, Problem};
+use highwater_rest::{RestApiError, RestErrorCode};
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::time::Duration;
@@ -17,10 +17,10 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 
 impl Caller {
     /// Charges bytes that are about to be written, or refuses them.
-    pub(crate) async fn admit_write(&self, bytes: usize) -> Result<(), Problem> {
+    pub(crate) async fn admit_write(&self, bytes: usize) -> Result<(), RestApiError> {
         let mut patience = WAIT_MAX;
         loop {
-            let pause = self.throttles().pause_left(QuotaKind::Produce, &self.0.payer);
+            let pause = self.throttles().remaining_pause(QuotaKind::Produce, &self.0.payer);
             if pause.is_zero() {
                 self.charge(QuotaKind::Produce, bytes);
                 return Ok(());
@@ -38,16 +38,16 @@ impl Caller {
 
     /// How long the caller gets no records.
     pub(crate) fn read_pause(&self) -> Duration {
-        self.throttles().pause_left(QuotaKind::Fetch, &self.0.payer)
+        self.throttles().remaining_pause(QuotaKind::Fetch, &self.0.payer)
     }
 
     /// Runs a handler under `request_percentage`. The time in which it waits is free.
     pub(crate) async fn metered<T>(&self, mut handler: Pin<&mut (dyn Future<Output = T> + Send + '_)>) -> T {
         let throttles = self.throttles();
-        if !throttles.are_requests_timed() {
+        if !throttles.has_request_quotas() {
             return handler.await;
         }
-        let pause = throttles.pause_left(QuotaKind::Request, &self.0.payer).min(WAIT_MAX);
+        let pause = throttles.remaining_pause(QuotaKind::Request, &self.0.payer).min(WAIT_MAX);
         if !pause.is_zero() {
             self.0.node.clock().sleep(pause).await;
         }
@@ -64,17 +64,17 @@ impl Caller {
         .await
     }
 
-    pub(super) fn over_quota(&self, kind: QuotaKind, pause: Duration) -> Problem {
+    pub(super) fn over_quota(&self, kind: QuotaKind, pause: Duration) -> RestApiError {
         let seconds = pause.as_secs() + 1;
         let message = format!("{}, so this was not written. Try again in {seconds} s.", self.excess(kind));
-        Problem::new(Code::TooMany, message).retry_after(Duration::from_secs(seconds))
+        RestApiError::new(RestErrorCode::TooManyRequests, message).retry_after(Duration::from_secs(seconds))
     }
 
     /// Says who is above a quota: the caller's key, or its user.
     pub(crate) fn excess(&self, kind: QuotaKind) -> String {
-        let user = Payer { principal: self.principal().clone(), key: None };
+        let user = QuotaPayer { principal: self.principal().clone(), key: None };
         match self.bound_key() {
-            Some(key) if self.throttles().pause_left(kind, &user).is_zero() => {
+            Some(key) if self.throttles().remaining_pause(kind, &user).is_zero() => {
                 format!(
                     "The key {} has exceeded its quarter of the quota {} of {}",
                     quoted(key),
@@ -90,7 +90,7 @@ impl Caller {
         self.throttles().charge_over_http(kind, &self.0.payer, bytes as f64);
     }
 
-    fn throttles(&self) -> &Throttles {
+    fn throttles(&self) -> &ClientThrottles {
         self.0.node.throttles()
     }
 }

@@ -15,7 +15,7 @@ use highwater_protocol::messages::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic, PartitionData,
 };
 use highwater_protocol::{ErrorCode, Uuid};
-use highwater_rest::events::{Page, Source};
+use highwater_rest::events::{PartitionSource, RecordPage};
 use std::sync::atomic::Ordering;
 use tokio::sync::Mutex;
 
@@ -63,10 +63,10 @@ impl Link {
     pub(super) async fn offsets(
         &self,
         gateway: &Gateway,
-        sources: &[Source],
+        sources: &[PartitionSource],
         time: Timestamp,
     ) -> Result<Vec<Result<Offset, ErrorCode>>, ClientError> {
-        let partition = |source: &Source| ListOffsetsPartition {
+        let partition = |source: &PartitionSource| ListOffsetsPartition {
             partition_index: source.partition.partition.0,
             current_leader_epoch: source.epoch.0,
             timestamp: time.0,
@@ -85,7 +85,7 @@ impl Link {
             ..Default::default()
         };
         let answer = self.connection(gateway).await?.send(&request).await?;
-        let found = |source: &Source| {
+        let found = |source: &PartitionSource| {
             let topics = answer.topics.iter().filter(|topic| *topic.name == *source.topic);
             let mut partitions = topics.flat_map(|topic| &topic.partitions);
             let found = partitions.find(|it| it.partition_index == source.partition.partition.0);
@@ -97,7 +97,7 @@ impl Link {
     pub(super) async fn epoch_end(
         &self,
         gateway: &Gateway,
-        source: &Source,
+        source: &PartitionSource,
         epoch: LeaderEpoch,
     ) -> Result<Offset, ClientError> {
         let partitions = vec![OffsetForLeaderPartition {
@@ -120,9 +120,9 @@ impl Link {
     pub(super) async fn fetch(
         &self,
         gateway: &Gateway,
-        wanted: &[(Source, Offset)],
+        wanted: &[(PartitionSource, Offset)],
     ) -> Result<Vec<(TopicPartition, PartitionData)>, ClientError> {
-        let partition = |(source, offset): &(Source, Offset)| FetchPartition {
+        let partition = |(source, offset): &(PartitionSource, Offset)| FetchPartition {
             partition: source.partition.partition.0,
             current_leader_epoch: source.epoch.0,
             fetch_offset: offset.0,
@@ -172,14 +172,14 @@ pub(super) async fn decode(
     gateway: &Gateway,
     data: PartitionData,
     offset: Offset,
-) -> Result<Page, ErrorCode> {
+) -> Result<RecordPage, ErrorCode> {
     if data.error_code.is_error() {
         return Err(data.error_code);
     }
     // As a slice, a small page could keep the answer for all partitions in memory.
     let batches = Bytes::copy_from_slice(data.records.as_deref().unwrap_or_default());
-    let is_plain =
-        batch::whole_batches(batches.clone()).all(|(header, _)| header.attributes.codec() == Ok(Codec::None));
+    let is_plain = batch::complete_batches(batches.clone())
+        .all(|(header, _)| header.attributes.codec() == Ok(Codec::None));
     let size = batches.len();
     let is_quick = size <= if is_plain { INLINE_BYTES_MAX } else { INLINE_COMPRESSED_BYTES_MAX };
     let aborted = data.aborted_transactions.unwrap_or_default();
@@ -188,7 +188,7 @@ pub(super) async fn decode(
             aborted.iter().map(|it| (Offset(it.first_offset), ProducerId(it.producer_id))).collect();
         let position = Position { offset, leader_epoch: LeaderEpoch::NONE };
         match read_committed_within(batches, position, aborted, PAGE_BYTES_MAX) {
-            Ok(read) => Ok(Page::new(offset, read.position.offset, read.records, size)),
+            Ok(read) => Ok(RecordPage::new(offset, read.position.offset, read.records, size)),
             Err(_) => Err(ErrorCode::CorruptMessage),
         }
     };

@@ -1,4 +1,4 @@
-//! `GET /topics/T/events`: the tasks and connections around the [`Hub`], which decides.
+//! `GET /topics/T/events`: the tasks and connections around the [`StreamHub`], which decides.
 
 mod link;
 mod opening;
@@ -16,13 +16,13 @@ use highwater_core::metadata::MetadataImage;
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
-use highwater_rest::events::{Effect, Hub, Leadership, MemoryLimits, Outgoing};
+use highwater_rest::events::{HubEffect, LeaderAndEpoch, OutgoingEvents, PageCacheLimits, StreamHub};
 use link::Link;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore};
 
-const PAGES: MemoryLimits = MemoryLimits { live_bytes: 32 << 20, backlog_bytes: 64 << 20 };
+const PAGES: PageCacheLimits = PageCacheLimits { live_bytes: 32 << 20, backlog_bytes: 64 << 20 };
 const OUTGOING_BYTES_MAX: usize = 64 << 20;
 
 /// How often the metadata are looked at while there are streams.
@@ -34,7 +34,7 @@ const CONNECT_MAX: Duration = Duration::from_secs(3);
 #[derive(Debug)]
 pub(crate) struct Streams {
     state: Mutex<State>,
-    outgoing: Mutex<Outgoing>,
+    outgoing: Mutex<OutgoingEvents>,
     /// One permit, so that large records leave the port's other workers free.
     large_record_turn: Semaphore,
     allowance: Arc<Allowance>,
@@ -44,7 +44,7 @@ pub(crate) struct Streams {
 
 #[derive(Debug)]
 struct State {
-    hub: Hub,
+    hub: StreamHub,
     /// By the streams' serial numbers.
     wakers: SortedMap<u64, Arc<Notify>>,
     is_ticking: bool,
@@ -63,7 +63,7 @@ impl Streams {
         };
         let client = ClientOptions { connect_max: CONNECT_MAX, ..ClientOptions::default() };
         let state = State {
-            hub: Hub::new(PAGES),
+            hub: StreamHub::new(PAGES),
             wakers: SortedMap::new(),
             is_ticking: false,
             shared_links: SortedMap::new(),
@@ -71,7 +71,7 @@ impl Streams {
         };
         Self {
             state: Mutex::new(state),
-            outgoing: Mutex::new(Outgoing::new(OUTGOING_BYTES_MAX)),
+            outgoing: Mutex::new(OutgoingEvents::new(OUTGOING_BYTES_MAX)),
             large_record_turn: Semaphore::new(1),
             allowance: Allowance::new("open streams", node, user),
             client: setup.new_client(ClusterOptions { client, ..ClusterOptions::default() }),
@@ -105,9 +105,9 @@ impl State {
         let mut woken = Vec::new();
         for effect in self.hub.take_effects() {
             match effect {
-                Effect::Wake(serial) => woken.extend(self.wakers.get(&serial).cloned()),
-                Effect::StartReader(id) => drop(tokio::spawn(reader::run(gateway.clone(), id))),
-                Effect::StartWorker(queue) => drop(tokio::spawn(worker::run(gateway.clone(), queue))),
+                HubEffect::Wake(serial) => woken.extend(self.wakers.get(&serial).cloned()),
+                HubEffect::StartReader(id) => drop(tokio::spawn(reader::run(gateway.clone(), id))),
+                HubEffect::StartWorker(queue) => drop(tokio::spawn(worker::run(gateway.clone(), queue))),
             }
         }
         woken
@@ -124,8 +124,10 @@ impl State {
     /// The image must be taken under the lock, so that the hub never goes back to an older one.
     fn update(&mut self, image: &MetadataImage, id: TopicId) {
         let Some(topic) = image.topic_by_id(id) else { return self.hub.remove_topic(id) };
-        let partitions =
-            topic.partitions.iter().map(|(_, it)| Leadership { leader: it.leader, epoch: it.leader_epoch });
+        let partitions = topic
+            .partitions
+            .iter()
+            .map(|(_, it)| LeaderAndEpoch { leader: it.leader, epoch: it.leader_epoch });
         self.hub.update_topic(id, &topic.name, &Vec::from_iter(partitions));
     }
 
@@ -150,8 +152,8 @@ impl State {
 async fn tick(gateway: Arc<Gateway>) {
     let mut applied = None;
     while with_state(&gateway, |state| state.tick(&gateway.node.image(), &mut applied)) {
-        if !gateway.node.membership().holds_lease() {
-            gateway.streams.state.lock().hub.note_cut_off();
+        if !gateway.node.membership().has_lease() {
+            gateway.streams.state.lock().hub.mark_disconnected();
         }
         tokio::time::sleep(TICK).await;
     }

@@ -11,8 +11,10 @@ use highwater_core::metadata::Topic;
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 use highwater_host::datetime;
-use highwater_rest::events::{Cursor, IdScope, Place, Source, Start, StreamRequest, Subscription};
-use highwater_rest::{Code, Problem, media};
+use highwater_rest::events::{
+    IdScope, PartitionSource, StreamCursor, StreamPosition, StreamRequest, StreamStart, StreamSubscription,
+};
+use highwater_rest::{RestApiError, RestErrorCode, media};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -28,7 +30,7 @@ const LEADER_WAIT: Duration = Duration::from_secs(2);
 const PARTITIONS_PER_SHARE: usize = 250;
 
 /// Answers `GET /topics/T/events`.
-pub(crate) async fn open(gateway: &Arc<Gateway>, call: Call, name: String) -> Result<Response, Problem> {
+pub(crate) async fn open(gateway: &Arc<Gateway>, call: Call, name: String) -> Result<Response, RestApiError> {
     call.caller.check_read(&name)?;
     let request =
         StreamRequest::parse(&call.query, call.header("last-event-id"), |it| datetime::parse(it).ok())?;
@@ -47,31 +49,39 @@ pub(crate) async fn open(gateway: &Arc<Gateway>, call: Call, name: String) -> Re
         &request.selection,
     );
     let cursor = match &request.last_event_id {
-        Some(id) => scope.cursor(id, &partitions)?,
+        Some(id) => scope.decode_id(id, &partitions)?,
         None => Some(first_cursor(gateway, &topic, &partitions, request.start).await?),
     };
     let is_reset = cursor.is_none();
-    if is_reset && !gateway.node.membership().holds_lease() {
+    if is_reset && !gateway.node.membership().has_lease() {
         // Its own topic may be the deleted one.
         return Err(cut_off());
     }
     let client = format!("{} {} {:?}", caller.principal(), caller.host(), caller.bound_key()).into();
-    let is_replay = request.last_event_id.is_none() && request.start != Start::Latest;
-    let pays_for_search = !keys.is_empty() && request.searches_history(gateway.node.clock().timestamp());
+    let is_replay = request.last_event_id.is_none() && request.start != StreamStart::Latest;
+    let is_charged_for_search =
+        !keys.is_empty() && request.is_history_search(gateway.node.clock().timestamp());
     let subscription =
-        Subscription { keys, selection: request.selection, client, is_replay, pays_for_search };
+        StreamSubscription { keys, selection: request.selection, client, is_replay, is_charged_for_search };
     let waker = Arc::new(Notify::new());
     let id = with_state(gateway, |state| {
         state.follow(gateway, topic.id);
         let opened = state.hub.open(topic.id, subscription, &cursor.unwrap_or_default());
         opened.inspect(|id| drop(state.wakers.insert(id.serial, waker.clone())))
     })?;
-    let opened =
-        Opened { id, waker, scope, caller, topic: topic.name.clone(), showing: request.showing, is_reset };
+    let opened = Opened {
+        id,
+        waker,
+        scope,
+        caller,
+        topic: topic.name.clone(),
+        showing: request.render_mode,
+        is_reset,
+    };
     Ok(Response::stream(media::EVENTS, Box::new(Body::new(gateway.clone(), opened, share))))
 }
 
-fn keys_to_follow(caller: &Caller, asked: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, Problem> {
+fn keys_to_follow(caller: &Caller, asked: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, RestApiError> {
     let mut keys = Vec::from_iter(caller.key_to_follow(None)?);
     for key in asked {
         let name = caller.key_to_follow(Some(key))?.filter(|name| !keys.contains(name));
@@ -80,7 +90,7 @@ fn keys_to_follow(caller: &Caller, asked: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, Pr
     Ok(keys)
 }
 
-async fn find_topic(gateway: &Gateway, name: &str) -> Result<Arc<Topic>, Problem> {
+async fn find_topic(gateway: &Gateway, name: &str) -> Result<Arc<Topic>, RestApiError> {
     let deadline = Instant::now() + TOPIC_WAIT;
     loop {
         if let Some(topic) = gateway.node.image().topic(name) {
@@ -88,7 +98,7 @@ async fn find_topic(gateway: &Gateway, name: &str) -> Result<Arc<Topic>, Problem
         }
         if Instant::now() >= deadline {
             let message = format!("Topic {name} does not exist. Create it before you follow it.");
-            return Err(Problem::new(Code::TopicNotFound, message));
+            return Err(RestApiError::new(RestErrorCode::TopicNotFound, message));
         }
         sleep(TICK).await;
     }
@@ -99,18 +109,18 @@ async fn first_cursor(
     gateway: &Arc<Gateway>,
     topic: &Topic,
     partitions: &[PartitionIndex],
-    start: Start,
-) -> Result<Cursor, Problem> {
-    let everywhere = |place| Cursor(partitions.iter().map(|partition| (*partition, place)).collect());
+    start: StreamStart,
+) -> Result<StreamCursor, RestApiError> {
+    let everywhere = |place| StreamCursor(partitions.iter().map(|partition| (*partition, place)).collect());
     let count = match start {
-        Start::Earliest => return Ok(everywhere(Place::EARLIEST)),
-        Start::Time(time) => return Ok(everywhere(Place::Lookup(time))),
-        Start::Offset(offset) => {
+        StreamStart::Earliest => return Ok(everywhere(StreamPosition::EARLIEST)),
+        StreamStart::Time(time) => return Ok(everywhere(StreamPosition::Lookup(time))),
+        StreamStart::Offset(offset) => {
             check_offset(gateway, topic, partitions, offset).await?;
-            return Ok(everywhere(Place::At(offset, LeaderEpoch::NONE)));
+            return Ok(everywhere(StreamPosition::At(offset, LeaderEpoch::NONE)));
         }
-        Start::Latest => 0,
-        Start::BeforeEnd(count) => count,
+        StreamStart::Latest => 0,
+        StreamStart::BeforeEnd(count) => count,
     };
     let now = gateway.node.clock().timestamp();
     let ends = list(gateway, topic, partitions, offsets::LATEST).await;
@@ -118,14 +128,15 @@ async fn first_cursor(
     let starts = if count > 0 { list(gateway, topic, &led, offsets::EARLIEST).await } else { ends.clone() };
     let place = |partition: PartitionIndex| {
         let start = starts.get(&partition).map_or(Offset::ZERO, |(start, _)| *start);
-        let end = ends.get(&partition).map(|(end, epoch)| Place::At(*end, *epoch));
+        let end = ends.get(&partition).map(|(end, epoch)| StreamPosition::At(*end, *epoch));
         // A partition without a leader must not keep new streams away. It ends where other streams stand, or else at this time.
         match end.or_else(|| gateway.streams.state.lock().hub.head(topic.id, partition)) {
-            Some(Place::At(end, epoch)) => Place::At(end.plus(-count).max(start), epoch),
-            _ => i32::try_from(count).map_or(Place::EARLIEST, |count| Place::Before(now, count)),
+            Some(StreamPosition::At(end, epoch)) => StreamPosition::At(end.plus(-count).max(start), epoch),
+            _ => i32::try_from(count)
+                .map_or(StreamPosition::EARLIEST, |count| StreamPosition::Before(now, count)),
         }
     };
-    Ok(Cursor(partitions.iter().map(|partition| (*partition, place(*partition))).collect()))
+    Ok(StreamCursor(partitions.iter().map(|partition| (*partition, place(*partition))).collect()))
 }
 
 /// An offset that no partition has reached is a mistake, often a time in seconds. The stream would skip all new records.
@@ -134,7 +145,7 @@ async fn check_offset(
     topic: &Topic,
     partitions: &[PartitionIndex],
     offset: Offset,
-) -> Result<(), Problem> {
+) -> Result<(), RestApiError> {
     let ends = list(gateway, topic, partitions, offsets::LATEST).await;
     let highest = ends.values().map(|(end, _)| *end).max().unwrap_or_default();
     if offset <= highest || ends.len() < partitions.len() {
@@ -144,7 +155,7 @@ async fn check_offset(
         "No partition has reached offset {offset}: committed records end at {highest}. For new records write from=latest, and \
          for seconds since 1970 from=@{offset}."
     );
-    Err(Problem::new(Code::BadRequest, message))
+    Err(RestApiError::new(RestErrorCode::BadRequest, message))
 }
 
 /// The offsets of `time` that the leaders tell within [`LEADER_WAIT`], each with its leader's epoch.
@@ -179,15 +190,15 @@ fn by_leader(
     gateway: &Gateway,
     topic: &Topic,
     partitions: &[PartitionIndex],
-) -> SortedMap<BrokerId, Vec<Source>> {
+) -> SortedMap<BrokerId, Vec<PartitionSource>> {
     let image = gateway.node.image();
-    let mut sources = SortedMap::<BrokerId, Vec<Source>>::new();
+    let mut sources = SortedMap::<BrokerId, Vec<PartitionSource>>::new();
     for index in partitions {
         let partition = TopicPartition { topic_id: topic.id, partition: *index };
         if let Some(state) = image.partition(partition)
             && let Some(leader) = state.leader
         {
-            let source = Source { topic: topic.name.clone(), partition, epoch: state.leader_epoch };
+            let source = PartitionSource { topic: topic.name.clone(), partition, epoch: state.leader_epoch };
             sources.entry(leader).or_default().push(source);
         }
     }
@@ -197,7 +208,7 @@ fn by_leader(
 async fn ask(
     gateway: Arc<Gateway>,
     leader: BrokerId,
-    sources: Vec<Source>,
+    sources: Vec<PartitionSource>,
     time: Timestamp,
 ) -> Vec<(PartitionIndex, (Offset, LeaderEpoch))> {
     let link = gateway

@@ -6,7 +6,7 @@ use crate::records::Gateway;
 use highwater_client::{ClientError, offsets};
 use highwater_core::ids::Offset;
 use highwater_protocol::ErrorCode;
-use highwater_rest::events::{ReaderId, Source};
+use highwater_rest::events::{PartitionSource, ReaderId};
 use std::sync::Arc;
 
 pub(super) async fn run(gateway: Arc<Gateway>, id: ReaderId) {
@@ -29,8 +29,8 @@ pub(super) async fn run(gateway: Arc<Gateway>, id: ReaderId) {
 async fn find_heads(
     gateway: &Arc<Gateway>,
     link: &Link,
-    assignment: Vec<(Source, Option<Offset>)>,
-) -> Result<Vec<(Source, Offset)>, ClientError> {
+    assignment: Vec<(PartitionSource, Option<Offset>)>,
+) -> Result<Vec<(PartitionSource, Offset)>, ClientError> {
     let mut heads = Vec::with_capacity(assignment.len());
     let mut unknown = Vec::new();
     for (source, head) in assignment {
@@ -47,10 +47,10 @@ async fn find_heads(
         for (source, found) in unknown.into_iter().zip(found) {
             match found {
                 Ok(head) => {
-                    state.hub.found_head(&source, head);
+                    state.hub.init_head(&source, head);
                     heads.push((source, head));
                 }
-                Err(_) => state.hub.refused(&source),
+                Err(_) => state.hub.on_fetch_failed(&source),
             }
         }
     });
@@ -62,7 +62,7 @@ async fn find_heads(
 async fn fetch(
     gateway: &Arc<Gateway>,
     link: &Link,
-    mut heads: Vec<(Source, Offset)>,
+    mut heads: Vec<(PartitionSource, Offset)>,
     round: usize,
 ) -> Result<(), ClientError> {
     let Some(first) = round.checked_rem(heads.len()) else {
@@ -79,9 +79,9 @@ async fn fetch(
         let is_held = data.last_stable_offset < data.high_watermark;
         let page = decode(gateway, data, *head).await;
         with_state(gateway, |state| match page {
-            Ok(page) => state.hub.fetched(source, page, log_start, is_held),
-            Err(ErrorCode::OffsetOutOfRange | ErrorCode::CorruptMessage) => state.hub.lost_head(source),
-            Err(_) => state.hub.refused(source),
+            Ok(page) => state.hub.on_fetched(source, page, log_start, is_held),
+            Err(ErrorCode::OffsetOutOfRange | ErrorCode::CorruptMessage) => state.hub.on_head_lost(source),
+            Err(_) => state.hub.on_fetch_failed(source),
         });
     }
     Ok(())

@@ -5,15 +5,15 @@ use crate::records::caller::{Caller, Share};
 use crate::records::{Chunks, Gateway, formats};
 use bytes::Bytes;
 use highwater_core::batch::Record;
-use highwater_core::client::consumer::memory_of;
+use highwater_core::client::consumer::memory_size;
 use highwater_core::ids::PartitionIndex;
 use highwater_core::quota::QuotaKind;
 use highwater_rest::events::{
-    Cursor, IdScope, Notice, PATIENCE, PIECE_BYTES, Step, StreamId, WaitCause, begin_record, end_event,
-    retry_after,
+    ControlEvent, FRAGMENT_BYTES, IdScope, STALL_REPORT_DELAY, StallCause, StreamCursor, StreamId,
+    StreamStep, end_event, retry_after, start_record,
 };
-use highwater_rest::formats::{DecodedRecord, Showing, StoredRecord};
-use highwater_rest::{Code, Problem};
+use highwater_rest::formats::{DecodedRecord, RenderMode, StoredRecord};
+use highwater_rest::{RestApiError, RestErrorCode};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -23,7 +23,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
 /// Records of about this size go out together.
-const STEP_BYTES: usize = PIECE_BYTES / 2;
+const STEP_BYTES: usize = FRAGMENT_BYTES / 2;
 
 /// How often a stream looks again while something is in its way.
 const BLOCKED_PAUSE: Duration = Duration::from_millis(400);
@@ -43,7 +43,7 @@ pub(super) struct Opened {
     pub(super) scope: IdScope,
     pub(super) caller: Caller,
     pub(super) topic: Arc<str>,
-    pub(super) showing: Showing,
+    pub(super) showing: RenderMode,
     pub(super) is_reset: bool,
 }
 
@@ -133,7 +133,7 @@ impl Session {
                 Ok(Turn::Pause(pause)) => drop(timeout(pause, self.stream.waker.notified()).await),
                 Err(problem) => {
                     self.phase = Phase::Ended;
-                    return Some(Notice::Refused(&problem).event(None).into());
+                    return Some(ControlEvent::Rejected(&problem).encode(None).into());
                 }
             }
         }
@@ -143,23 +143,23 @@ impl Session {
     fn greeting(&mut self) -> Bytes {
         self.phase = Phase::Running;
         let pause = Duration::from_millis(RECONNECT_MS + self.stream.id.serial % RECONNECT_MS);
-        let first = if self.stream.is_reset { Notice::Reset } else { Notice::Position };
+        let first = if self.stream.is_reset { ControlEvent::Reset } else { ControlEvent::Position };
         [retry_after(pause).as_bytes(), &self.event(&first)].concat().into()
     }
 
-    fn event(&self, notice: &Notice<'_>) -> Bytes {
+    fn event(&self, notice: &ControlEvent<'_>) -> Bytes {
         let cursor = self.gateway.streams.state.lock().hub.cursor(self.stream.id);
-        notice.event(cursor.map(|cursor| self.stream.scope.id(&cursor)).as_deref()).into()
+        notice.encode(cursor.map(|cursor| self.stream.scope.encode_id(&cursor)).as_deref()).into()
     }
 
     fn next_piece(&mut self, left: usize) -> Option<Bytes> {
         let streams = &self.gateway.streams;
-        let piece = streams.outgoing.lock().next_piece(self.stream.id, streams.now())?;
+        let piece = streams.outgoing.lock().next_fragment(self.stream.id, streams.now())?;
         self.phase = if piece.len() < left { Phase::Large(left - piece.len()) } else { Phase::Running };
         Some(piece)
     }
 
-    async fn turn(&mut self) -> Result<Turn, Problem> {
+    async fn turn(&mut self) -> Result<Turn, RestApiError> {
         self.stream.caller.check_read(&self.stream.topic)?;
         if let Some(event) = self.news_of_waits()? {
             return Ok(Turn::Send(event));
@@ -175,31 +175,31 @@ impl Session {
             return Ok(Turn::Send(event));
         }
         if until_heartbeat.is_zero() {
-            return Ok(Turn::Send(self.event(&Notice::Position)));
+            return Ok(Turn::Send(self.event(&ControlEvent::Position)));
         }
         Ok(Turn::Pause(if self.told.is_some() { pause.min(CUT_OFF_MAX) } else { pause }))
     }
 
     /// An event, if the stream has begun or ceased to wait.
-    fn news_of_waits(&mut self) -> Result<Option<Bytes>, Problem> {
-        let wait = with_state(&self.gateway, |state| state.hub.wait(self.stream.id));
-        let lacks_leader =
-            wait.is_some_and(|it| matches!(it.cause, WaitCause::Leader(_) | WaitCause::NoLeader));
+    fn news_of_waits(&mut self) -> Result<Option<Bytes>, RestApiError> {
+        let wait = with_state(&self.gateway, |state| state.hub.stall(self.stream.id));
+        let lacks_leader = wait
+            .is_some_and(|it| matches!(it.cause, StallCause::LeaderUnavailable(_) | StallCause::NoLeader));
         let has_waited_long = self.told.as_ref().is_some_and(|(_, since)| since.elapsed() >= CUT_OFF_MAX);
-        if lacks_leader && has_waited_long && !self.gateway.node.membership().holds_lease() {
+        if lacks_leader && has_waited_long && !self.gateway.node.membership().has_lease() {
             return Err(cut_off());
         }
-        let delay = self.delay.as_ref().filter(|(_, since)| since.elapsed() >= PATIENCE);
+        let delay = self.delay.as_ref().filter(|(_, since)| since.elapsed() >= STALL_REPORT_DELAY);
         let reason = delay.map(|(reason, _)| reason.clone()).or_else(|| wait.map(|wait| wait.to_string()));
         if reason.as_ref() == self.told.as_ref().map(|(told, _)| told) {
             return Ok(None);
         }
-        let event = self.event(&reason.as_deref().map_or(Notice::Resumed, Notice::Waiting));
+        let event = self.event(&reason.as_deref().map_or(ControlEvent::Resumed, ControlEvent::Waiting));
         self.told = reason.map(|reason| (reason, Instant::now()));
         Ok(Some(event))
     }
 
-    async fn step(&mut self) -> Result<Turn, Problem> {
+    async fn step(&mut self) -> Result<Turn, RestApiError> {
         let quota_pause = self.stream.caller.read_pause();
         if !quota_pause.is_zero() {
             let reason = format!("{}.", self.stream.caller.excess(QuotaKind::Fetch));
@@ -214,20 +214,20 @@ impl Session {
         }
         let turn = match step? {
             // Boxed, so that an idle stream does not have the memory for it.
-            Step::Records { partition, records, cursor } => {
+            StreamStep::Records { partition, records, cursor } => {
                 return Ok(Box::pin(self.send(partition, records, cursor)).await);
             }
-            Step::Gap(gap) => Turn::Send(self.event(&Notice::Gap(gap))),
-            Step::Scanned => Turn::Pause(Duration::ZERO),
-            Step::Blocked => {
+            StreamStep::Gap(gap) => Turn::Send(self.event(&ControlEvent::Gap(gap))),
+            StreamStep::Scanned => Turn::Pause(Duration::ZERO),
+            StreamStep::Blocked => {
                 self.set_behind(true);
                 Turn::Pause(BLOCKED_PAUSE)
             }
-            Step::Waiting => {
+            StreamStep::Waiting => {
                 self.set_behind(true);
                 Turn::Pause(Duration::MAX)
             }
-            Step::CaughtUp => {
+            StreamStep::CaughtUp => {
                 self.set_behind(false);
                 Turn::Pause(Duration::MAX)
             }
@@ -237,7 +237,12 @@ impl Session {
     }
 
     /// Makes events of records. The stream goes back to the first one that cannot be sent now.
-    async fn send(&mut self, partition: PartitionIndex, records: Vec<Record>, mut cursor: Cursor) -> Turn {
+    async fn send(
+        &mut self,
+        partition: PartitionIndex,
+        records: Vec<Record>,
+        mut cursor: StreamCursor,
+    ) -> Turn {
         let began = Instant::now();
         let prepared = self.prepare(partition, &records, &mut cursor).await;
         if !matches!(self.phase, Phase::Large(_)) {
@@ -261,18 +266,19 @@ impl Session {
         &mut self,
         partition: PartitionIndex,
         records: &[Record],
-        cursor: &mut Cursor,
-    ) -> Result<(usize, Turn), Problem> {
-        let size = records.iter().map(memory_of).sum::<usize>();
+        cursor: &mut StreamCursor,
+    ) -> Result<(usize, Turn), RestApiError> {
+        let size = records.iter().map(memory_size).sum::<usize>();
         if size > STEP_BYTES / 2 {
             self.set_behind(true);
         }
         let streams = &self.gateway.streams;
         // Base64 and escapes make an event larger than its record.
-        if size > PIECE_BYTES && !streams.outgoing.lock().reserve(self.stream.id, 2 * size, streams.now()) {
-            return Err(Problem::new(Code::Unavailable, MEMORY));
+        if size > FRAGMENT_BYTES && !streams.outgoing.lock().reserve(self.stream.id, 2 * size, streams.now())
+        {
+            return Err(RestApiError::new(RestErrorCode::Unavailable, MEMORY));
         }
-        let mut text = Vec::with_capacity(PIECE_BYTES.min(size + size / 2));
+        let mut text = Vec::with_capacity(FRAGMENT_BYTES.min(size + size / 2));
         let mut count = 0;
         let mut events = 0;
         for record in records {
@@ -287,7 +293,7 @@ impl Session {
             }
             cursor.advance(partition, record.offset.plus(1));
             if text.len() > length {
-                end_event(Some(&self.stream.scope.id(cursor)), &mut text);
+                end_event(Some(&self.stream.scope.encode_id(cursor)), &mut text);
                 events += 1;
             }
             if text.len() > STEP_BYTES {
@@ -297,13 +303,13 @@ impl Session {
         let length = text.len();
         let turn = if events == 0 {
             Turn::Pause(Duration::ZERO)
-        } else if length <= PIECE_BYTES {
+        } else if length <= FRAGMENT_BYTES {
             Turn::Send(text.into())
         } else if streams.outgoing.lock().store(self.stream.id, text, streams.now()) {
             self.phase = Phase::Large(length);
             Turn::Pause(Duration::ZERO)
         } else {
-            return Err(Problem::new(Code::Unavailable, MEMORY));
+            return Err(RestApiError::new(RestErrorCode::Unavailable, MEMORY));
         };
         self.stream.caller.charge_read(length);
         self.gateway.counters.events_sent.fetch_add(events, Ordering::Relaxed);
@@ -316,14 +322,14 @@ impl Session {
         partition: PartitionIndex,
         record: &Record,
         out: &mut Vec<u8>,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), RestApiError> {
         let showing = self.stream.showing;
         let borrowed = StoredRecord::new(&self.stream.topic, partition, record);
         if !formats::may_see(&self.gateway, &self.stream.caller, borrowed).await? {
             return Ok(());
         }
-        begin_record(out);
-        if memory_of(record) <= PIECE_BYTES || borrowed.needs_schemas(showing) {
+        start_record(out);
+        if memory_size(record) <= FRAGMENT_BYTES || borrowed.needs_schemas(showing) {
             return formats::show(&self.gateway, &self.stream.caller, showing, borrowed, out).await;
         }
         // All streams of a topic get a large record at the same moment, and would hold up every other event.
@@ -350,7 +356,7 @@ impl Session {
     }
 
     fn set_behind(&mut self, is_behind: bool) {
-        let gauge = &self.gateway.counters.streams_behind;
+        let gauge = &self.gateway.counters.lagging_streams;
         if is_behind && !self.is_behind {
             gauge.fetch_add(1, Ordering::Relaxed);
         } else if self.is_behind && !is_behind {
@@ -372,9 +378,9 @@ impl Drop for Session {
     }
 }
 
-pub(super) fn cut_off() -> Problem {
-    Problem::new(
-        Code::Unavailable,
+pub(super) fn cut_off() -> RestApiError {
+    RestApiError::new(
+        RestErrorCode::Unavailable,
         "This node has lost contact with its cluster. Reconnect, to another node if you can.",
     )
 }

@@ -7,7 +7,7 @@ use highwater_client::{ClientError, offsets};
 use highwater_core::ids::{LeaderEpoch, Offset};
 use highwater_core::time::Timestamp;
 use highwater_protocol::ErrorCode;
-use highwater_rest::events::{Answer, Job, Page, Question, QueueId, Source};
+use highwater_rest::events::{LeaderJob, LeaderQuery, LeaderReply, PartitionSource, QueueId, RecordPage};
 use std::sync::Arc;
 
 pub(super) async fn run(gateway: Arc<Gateway>, queue: QueueId) {
@@ -19,12 +19,14 @@ pub(super) async fn run(gateway: Arc<Gateway>, queue: QueueId) {
     while let Some(job) = with_state(&gateway, |state| state.hub.next_job(queue)) {
         let answer = match ask(&gateway, &link, &job).await {
             Ok(answer) => answer,
-            Err(ClientError::Kafka(code, _)) if code != ErrorCode::BrokerNotAvailable => Answer::Failed(code),
+            Err(ClientError::Kafka(code, _)) if code != ErrorCode::BrokerNotAvailable => {
+                LeaderReply::Failed(code)
+            }
             Err(error) => {
                 tracing::debug!(%leader, %error, "a request for a stream has failed");
                 // The other jobs for this leader would fail as well.
                 tokio::time::sleep(TICK).await;
-                Answer::Failed(ErrorCode::BrokerNotAvailable)
+                LeaderReply::Failed(ErrorCode::BrokerNotAvailable)
             }
         };
         with_state(&gateway, |state| state.hub.finish_job(&job, answer));
@@ -32,12 +34,12 @@ pub(super) async fn run(gateway: Arc<Gateway>, queue: QueueId) {
     gateway.streams.state.lock().spare_links.push(link);
 }
 
-async fn ask(gateway: &Gateway, link: &Link, job: &Job) -> Result<Answer, ClientError> {
+async fn ask(gateway: &Gateway, link: &Link, job: &LeaderJob) -> Result<LeaderReply, ClientError> {
     let source = &job.source;
-    let found = match job.question {
-        Question::EpochEnd(epoch) => link.epoch_end(gateway, source, epoch).await?,
-        Question::Verify(offset, epoch) => verify(gateway, link, source, offset, epoch).await?,
-        Question::Offset { time, head, back } => {
+    let found = match job.query {
+        LeaderQuery::EpochEnd(epoch) => link.epoch_end(gateway, source, epoch).await?,
+        LeaderQuery::Verify(offset, epoch) => verify(gateway, link, source, offset, epoch).await?,
+        LeaderQuery::Offset { time, head, back } => {
             let found = offset(gateway, link, source, time).await?;
             let found = if found < Offset::ZERO { head } else { found };
             match back {
@@ -47,20 +49,20 @@ async fn ask(gateway: &Gateway, link: &Link, job: &Job) -> Result<Answer, Client
                 }
             }
         }
-        Question::Records(from) => match page(gateway, link, source, from).await {
+        LeaderQuery::Records(from) => match page(gateway, link, source, from).await {
             Err(ClientError::Kafka(ErrorCode::OffsetOutOfRange, _)) => {
                 offset(gateway, link, source, offsets::EARLIEST).await?
             }
-            page => return page.map(Answer::Page),
+            page => return page.map(LeaderReply::Page),
         },
     };
-    Ok(Answer::Offset(found))
+    Ok(LeaderReply::Offset(found))
 }
 
 async fn verify(
     gateway: &Gateway,
     link: &Link,
-    source: &Source,
+    source: &PartitionSource,
     offset: Offset,
     epoch: LeaderEpoch,
 ) -> Result<Offset, ClientError> {
@@ -75,12 +77,17 @@ async fn verify(
     Ok(epoch_start.max(Offset::ZERO))
 }
 
-async fn page(gateway: &Gateway, link: &Link, source: &Source, offset: Offset) -> Result<Page, ClientError> {
+async fn page(
+    gateway: &Gateway,
+    link: &Link,
+    source: &PartitionSource,
+    offset: Offset,
+) -> Result<RecordPage, ClientError> {
     let (_, data) =
         link.fetch(gateway, &[(source.clone(), offset)]).await?.pop().ok_or(ClientError::Correlation)?;
     let readable_from = Offset(data.readable_from);
     if data.error_code == ErrorCode::CorruptMessage && readable_from > offset {
-        return Ok(Page::damaged(offset, readable_from));
+        return Ok(RecordPage::damaged(offset, readable_from));
     }
     decode(gateway, data, offset).await.map_err(ClientError::kafka)
 }
@@ -88,7 +95,7 @@ async fn page(gateway: &Gateway, link: &Link, source: &Source, offset: Offset) -
 async fn offset(
     gateway: &Gateway,
     link: &Link,
-    source: &Source,
+    source: &PartitionSource,
     time: Timestamp,
 ) -> Result<Offset, ClientError> {
     let found = link.offsets(gateway, std::slice::from_ref(source), time).await?.pop();

@@ -8,9 +8,10 @@ use highwater_core::coordinator::schemas::Subject;
 use highwater_core::security::{Operation, Resource};
 use highwater_core::sync::Mutex;
 use highwater_rest::formats::{
-    Cache, Decoded, DecodedRecord, Part, Question, Refusal, Showing, StoredRecord,
+    DecodedPart, DecodedRecord, GenerationalCache, RecordPart, RegistryFailure, RenderMode, StoredRecord,
+    VersionRequest,
 };
-use highwater_rest::{Code, Problem, key};
+use highwater_rest::{RestApiError, RestErrorCode, key};
 use highwater_schema::frame::SchemaId;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -34,9 +35,9 @@ const REFUSALS_BYTES_MAX: usize = 4 << 20;
 /// What the ids in the records of each topic mean.
 #[derive(Debug)]
 pub(super) struct Meanings {
-    answers: Mutex<Cache<Answer>>,
+    answers: Mutex<GenerationalCache<Answer>>,
     /// Ids that have had no schema. Binary data can have a new one in each record, and must not displace the answers.
-    refusals: Mutex<Cache<Answer>>,
+    refusals: Mutex<GenerationalCache<Answer>>,
     /// Held while the registry is asked for an unknown id, so that many readers of one topic cause one call.
     asking: [tokio::sync::Mutex<()>; LOCKS],
 }
@@ -44,25 +45,25 @@ pub(super) struct Meanings {
 impl Default for Meanings {
     fn default() -> Self {
         Self {
-            answers: Mutex::new(Cache::new(CACHE_BYTES_MAX)),
-            refusals: Mutex::new(Cache::new(REFUSALS_BYTES_MAX)),
+            answers: Mutex::new(GenerationalCache::new(CACHE_BYTES_MAX)),
+            refusals: Mutex::new(GenerationalCache::new(REFUSALS_BYTES_MAX)),
             asking: std::array::from_fn(|_| tokio::sync::Mutex::new(())),
         }
     }
 }
 
 impl Meanings {
-    fn keep(&self, key: String, meaning: &Result<Arc<Meaning>, Refusal>) {
+    fn keep(&self, key: String, meaning: &Result<Arc<Meaning>, RegistryFailure>) {
         let bytes = meaning.as_ref().map_or(0, |meaning| meaning.parsed.text_bytes);
         let has_had_schema = meaning.is_ok() || self.answers.lock().find(&key).is_some();
         let cache = if has_had_schema { &self.answers } else { &self.refusals };
-        cache.lock().keep(key, Answer { meaning: meaning.clone(), asked_at: Instant::now() }, bytes);
+        cache.lock().insert(key, Answer { meaning: meaning.clone(), asked_at: Instant::now() }, bytes);
     }
 }
 
 #[derive(Debug)]
 struct Answer {
-    meaning: Result<Arc<Meaning>, Refusal>,
+    meaning: Result<Arc<Meaning>, RegistryFailure>,
     asked_at: Instant,
 }
 
@@ -76,7 +77,7 @@ struct Meaning {
 
 /// What the cache has for one caller.
 enum Remembered {
-    Fresh(Result<Arc<Meaning>, Refusal>),
+    Fresh(Result<Arc<Meaning>, RegistryFailure>),
     /// This caller asks again, while all others go on with it.
     Old(Arc<Meaning>),
 }
@@ -85,16 +86,16 @@ enum Remembered {
 pub(crate) async fn show(
     gateway: &Gateway,
     caller: &Caller,
-    showing: Showing,
+    showing: RenderMode,
     record: StoredRecord<'_>,
     out: &mut Vec<u8>,
-) -> Result<(), Problem> {
+) -> Result<(), RestApiError> {
     let mut decoded = DecodedRecord::default();
     if record.needs_schemas(showing) {
         let registry = Registry { gateway, caller, patience: PATIENCE };
         // Boxed, because each idle stream has room for this future.
-        decoded.key = Box::pin(decode(registry, &record, Part::Key, showing)).await?;
-        decoded.value = Box::pin(decode(registry, &record, Part::Value, showing)).await?;
+        decoded.key = Box::pin(decode(registry, &record, RecordPart::Key, showing)).await?;
+        decoded.value = Box::pin(decode(registry, &record, RecordPart::Value, showing)).await?;
     }
     record.write(showing, &decoded, out);
     Ok(())
@@ -106,28 +107,28 @@ pub(crate) async fn may_see(
     gateway: &Gateway,
     caller: &Caller,
     record: StoredRecord<'_>,
-) -> Result<bool, Problem> {
+) -> Result<bool, RestApiError> {
     let Some(own) = caller.bound_key() else { return Ok(true) };
     let registry = Registry { gateway, caller, patience: PATIENCE };
-    Ok(match Box::pin(decode(registry, &record, Part::Key, Showing::Schema)).await? {
+    Ok(match Box::pin(decode(registry, &record, RecordPart::Key, RenderMode::Schema)).await? {
         None => record.key.is_some_and(|stored| *key::name(stored) == *own.as_bytes()),
-        Some(Decoded::Json(_, json)) => *key::name(&json) == *own.as_bytes(),
-        Some(Decoded::Failed(_)) => false,
+        Some(DecodedPart::Json(_, json)) => *key::name(&json) == *own.as_bytes(),
+        Some(DecodedPart::Failed(_)) => false,
     })
 }
 
 async fn decode(
     registry: Registry<'_>,
     record: &StoredRecord<'_>,
-    part: Part,
-    showing: Showing,
-) -> Result<Option<Decoded>, Problem> {
+    part: RecordPart,
+    showing: RenderMode,
+) -> Result<Option<DecodedPart>, RestApiError> {
     let Some((id, payload)) = record.split(part) else { return Ok(None) };
     tokio::task::coop::consume_budget().await;
     let decoded = match (Sought { registry, id, subject: part.subject(record.topic) }).meaning().await {
         Ok(meaning) if payload.len() <= QUICK_PAYLOAD_BYTES_MAX && !meaning.is_slow.load(Relaxed) => {
             let begun = Instant::now();
-            let decoded = Decoded::new(&meaning.parsed.schema, id, &payload, showing);
+            let decoded = DecodedPart::new(&meaning.parsed.schema, id, &payload, showing);
             if begun.elapsed() > QUICK_TIME_MAX {
                 meaning.is_slow.store(true, Relaxed);
             }
@@ -135,15 +136,15 @@ async fn decode(
         }
         Ok(meaning) => {
             let payload = payload.into_owned();
-            let work = move || Decoded::new(&meaning.parsed.schema, id, &payload, showing);
+            let work = move || DecodedPart::new(&meaning.parsed.schema, id, &payload, showing);
             registry.gateway.apart_for(registry.caller, work).await.map_err(no_worker)
         }
         Err(refusal) => Err(refusal),
     };
     match decoded {
         Ok(decoded) => Ok(Some(decoded)),
-        Err(Refusal::Away(why)) => Err(Problem::new(Code::Unavailable, why)),
-        Err(refusal) => Ok(Some(Decoded::Failed(refusal.into_message()))),
+        Err(RegistryFailure::Unavailable(why)) => Err(RestApiError::new(RestErrorCode::Unavailable, why)),
+        Err(refusal) => Ok(Some(DecodedPart::Failed(refusal.into_message()))),
     }
 }
 
@@ -155,7 +156,7 @@ struct Sought<'a> {
 }
 
 impl Sought<'_> {
-    async fn meaning(&self) -> Result<Arc<Meaning>, Refusal> {
+    async fn meaning(&self) -> Result<Arc<Meaning>, RegistryFailure> {
         let mut remembered = self.remembered();
         let _asking = if remembered.is_none() {
             let asking = &self.meanings().asking[partition_for(&self.subject, LOCKS as _).0 as usize];
@@ -169,8 +170,10 @@ impl Sought<'_> {
             return meaning;
         }
         let meaning = Box::pin(self.ask()).await;
-        if let (Err(Refusal::Away(_) | Refusal::Other(_)), Some(Remembered::Old(old))) =
-            (&meaning, remembered)
+        if let (
+            Err(RegistryFailure::Unavailable(_) | RegistryFailure::Other(_)),
+            Some(Remembered::Old(old)),
+        ) = (&meaning, remembered)
         {
             return Ok(old);
         }
@@ -178,8 +181,8 @@ impl Sought<'_> {
         meaning
     }
 
-    async fn ask(&self) -> Result<Arc<Meaning>, Refusal> {
-        let version = self.registry.ask(Question::by_id(self.id, &self.subject)).await?;
+    async fn ask(&self) -> Result<Arc<Meaning>, RegistryFailure> {
+        let version = self.registry.ask(VersionRequest::by_id(self.id, &self.subject)).await?;
         let parsed = self.registry.parse(&version).await?;
         let is_slow = AtomicBool::new(parsed.text_bytes > QUICK_SCHEMA_BYTES_MAX);
         Ok(Arc::new(Meaning { parsed, subject: version.subject, is_slow }))
@@ -208,7 +211,7 @@ impl Sought<'_> {
         })
     }
 
-    fn remembered_in(&self, cache: &Mutex<Cache<Answer>>, key: &str) -> Option<Remembered> {
+    fn remembered_in(&self, cache: &Mutex<GenerationalCache<Answer>>, key: &str) -> Option<Remembered> {
         let mut answers = cache.lock();
         let answer = answers.find(key)?;
         let age = answer.asked_at.elapsed();
@@ -230,13 +233,13 @@ impl Sought<'_> {
         }
     }
 
-    fn remember(&self, meaning: &Result<Arc<Meaning>, Refusal>) {
+    fn remember(&self, meaning: &Result<Arc<Meaning>, RegistryFailure>) {
         // Without an own answer, two users who see a schema through different subjects would displace each other's.
         let is_of_topic = meaning.as_ref().is_ok_and(|meaning| *meaning.subject.name == *self.subject);
         if !is_of_topic {
             self.meanings().keep(self.own_key(), meaning);
         }
-        if !matches!(meaning, Err(Refusal::Forbidden(_) | Refusal::Away(_))) {
+        if !matches!(meaning, Err(RegistryFailure::Forbidden(_) | RegistryFailure::Unavailable(_))) {
             self.meanings().keep(self.shared_key(), meaning);
         }
     }

@@ -7,8 +7,11 @@ use crate::records::Gateway;
 use crate::records::caller::Caller;
 use bytes::Bytes;
 use highwater_core::coordinator::schemas::Subject;
-use highwater_rest::formats::{Encoding, Part, Place, Question, Refusal, SchemaChoice, UsedSchema, Version};
-use highwater_rest::{Code, Problem};
+use highwater_rest::formats::{
+    PartEncoder, PathFormatter, RecordPart, RegistryFailure, SchemaChoice, SchemaVersion, UsedSchema,
+    VersionRequest,
+};
+use highwater_rest::{RestApiError, RestErrorCode};
 use highwater_schema::Schema;
 use highwater_schema::frame::{self, SchemaId};
 use std::sync::Arc;
@@ -22,8 +25,8 @@ const WORK_MAX: Duration = Duration::from_secs(10);
 /// Keys or values that fit their schema. That is registered last, so that a refused request leaves nothing behind.
 #[derive(Debug)]
 pub(crate) struct Encoded {
-    encoding: Encoding,
-    part: Part,
+    encoding: PartEncoder,
+    part: RecordPart,
     standing: Standing,
 }
 
@@ -31,7 +34,7 @@ pub(crate) struct Encoded {
 enum Standing {
     Registered(UsedSchema),
     /// With the call that registers it.
-    New(Question),
+    New(VersionRequest),
 }
 
 /// Encodes the JSON of each record. `None` is null, and stays so.
@@ -39,11 +42,11 @@ pub(crate) async fn encode(
     gateway: &Gateway,
     caller: &Caller,
     topic: &str,
-    part: Part,
+    part: RecordPart,
     choice: &SchemaChoice,
     data: Vec<Option<Bytes>>,
-    place: Place,
-) -> Result<Encoded, Problem> {
+    place: PathFormatter,
+) -> Result<Encoded, RestApiError> {
     Encoder::new(gateway, caller, topic).encode(part, choice, data, place).await
 }
 
@@ -63,17 +66,21 @@ impl<'a> Encoder<'a> {
     /// See [`encode`].
     pub(crate) async fn encode(
         &mut self,
-        part: Part,
+        part: RecordPart,
         choice: &SchemaChoice,
         data: Vec<Option<Bytes>>,
-        place: Place,
-    ) -> Result<Encoded, Problem> {
+        place: PathFormatter,
+    ) -> Result<Encoded, RestApiError> {
         let (schema, standing) = self.find(part, choice).await?;
-        let encoding = work_through(self.registry, part, Encoding::new(schema, part, data, place)).await?;
+        let encoding = work_through(self.registry, part, PartEncoder::new(schema, part, data, place)).await?;
         Ok(Encoded { encoding, part, standing })
     }
 
-    async fn find(&mut self, part: Part, choice: &SchemaChoice) -> Result<(Arc<Schema>, Standing), Problem> {
+    async fn find(
+        &mut self,
+        part: RecordPart,
+        choice: &SchemaChoice,
+    ) -> Result<(Arc<Schema>, Standing), RestApiError> {
         let last = &mut self.last[part as usize];
         if let Some((named, schema, used)) = &*last
             && named == choice
@@ -94,9 +101,9 @@ impl<'a> Encoder<'a> {
 
 async fn work_through(
     registry: Registry<'_>,
-    part: Part,
-    mut encoding: Encoding,
-) -> Result<Encoding, Problem> {
+    part: RecordPart,
+    mut encoding: PartEncoder,
+) -> Result<PartEncoder, RestApiError> {
     let mut spent = Duration::ZERO;
     while !encoding.is_done() {
         if spent > WORK_MAX {
@@ -105,7 +112,7 @@ async fn work_through(
                 part.name(),
                 WORK_MAX.as_secs()
             );
-            return Err(Problem::new(Code::TooLarge, message));
+            return Err(RestApiError::new(RestErrorCode::TooLarge, message));
         }
         let (further, turn) =
             registry.gateway.apart_for(registry.caller, move || take_turn(encoding)).await??;
@@ -115,7 +122,7 @@ async fn work_through(
     Ok(encoding)
 }
 
-fn take_turn(mut encoding: Encoding) -> Result<(Encoding, Duration), Problem> {
+fn take_turn(mut encoding: PartEncoder) -> Result<(PartEncoder, Duration), RestApiError> {
     let begun = Instant::now();
     while !encoding.is_done() && begun.elapsed() < TURN_MAX {
         encoding.step()?;
@@ -138,15 +145,15 @@ impl Encoded {
         self,
         gateway: &Gateway,
         caller: &Caller,
-    ) -> Result<(Vec<Option<Bytes>>, UsedSchema), Problem> {
+    ) -> Result<(Vec<Option<Bytes>>, UsedSchema), RestApiError> {
         let used = match self.standing {
             Standing::Registered(used) => used,
             Standing::New(registration) => {
                 let answer = Box::pin(registry(gateway, caller).ask(registration)).await;
-                let version = answer.map_err(|refusal| refusal.into_problem(self.part))?;
+                let version = answer.map_err(|refusal| refusal.into_api_error(self.part))?;
                 // A new version inherits the rules of its subject.
-                SchemaChoice::default().admit(self.part, &version)?;
-                version.used()
+                SchemaChoice::default().check_version(self.part, &version)?;
+                version.to_used_schema()
             }
         };
         Ok((self.encoding.finish(used.id), used))
@@ -157,43 +164,43 @@ impl Encoded {
 struct Search<'a> {
     registry: Registry<'a>,
     topic: &'a str,
-    part: Part,
+    part: RecordPart,
     choice: &'a SchemaChoice,
 }
 
 impl Search<'_> {
-    async fn run(&self) -> Result<(Arc<Schema>, Standing), Problem> {
+    async fn run(&self) -> Result<(Arc<Schema>, Standing), RestApiError> {
         let choice = self.choice;
         let subject = self.subject().await?;
-        if !frame::is_subject_of(&Subject::parse(&subject).name, self.topic, self.part == Part::Key) {
+        if !frame::is_subject_of(&Subject::parse(&subject).name, self.topic, self.part == RecordPart::Key) {
             self.registry.caller.require_unbound("use a subject of another topic")?;
         }
         let found = if let Some(id) = choice.id {
             self.by_id(id, &subject).await
         } else if let Some((kind, text)) = choice.kind.zip(choice.text.as_deref()) {
-            let look_up = Question::by_text(&subject, kind, text);
+            let look_up = VersionRequest::by_text(&subject, kind, text);
             let found = self.registry.ask(look_up.clone()).await;
-            if let Err(Refusal::Absent(_)) = found {
+            if let Err(RegistryFailure::NotFound(_)) = found {
                 self.registry.caller.require_unbound("register a schema")?;
                 return Ok((self.parse_text().await?, Standing::New(look_up.into_registration())));
             }
             found
         } else {
-            self.registry.ask(Question::by_version(&subject, choice.version)).await
+            self.registry.ask(VersionRequest::by_version(&subject, choice.version)).await
         };
-        let version = found.map_err(|refusal| refusal.into_problem(self.part))?;
-        choice.admit(self.part, &version)?;
-        Ok((self.parse(&version).await?, Standing::Registered(version.used())))
+        let version = found.map_err(|refusal| refusal.into_api_error(self.part))?;
+        choice.check_version(self.part, &version)?;
+        Ok((self.parse(&version).await?, Standing::Registered(version.to_used_schema())))
     }
 
-    async fn subject(&self) -> Result<String, Problem> {
+    async fn subject(&self) -> Result<String, RestApiError> {
         if !self.choice.needs_record_name() {
             return self.choice.subject_for(self.topic, self.part, None);
         }
         let schema = match self.choice.id {
             Some(id) => {
-                let found = self.registry.ask(Question::by_id(SchemaId::Id(id), "")).await;
-                self.parse(&found.map_err(|refusal| refusal.into_problem(self.part))?).await?
+                let found = self.registry.ask(VersionRequest::by_id(SchemaId::Id(id), "")).await;
+                self.parse(&found.map_err(|refusal| refusal.into_api_error(self.part))?).await?
             }
             None => self.parse_text().await?,
         };
@@ -203,27 +210,27 @@ impl Search<'_> {
     }
 
     /// As with Confluent, the id must be one of the subject's. Any other has not passed its check of compatibility.
-    async fn by_id(&self, id: i32, subject: &str) -> Result<Version, Refusal> {
-        let found = self.registry.ask(Question::by_id(SchemaId::Id(id), subject)).await?;
+    async fn by_id(&self, id: i32, subject: &str) -> Result<SchemaVersion, RegistryFailure> {
+        let found = self.registry.ask(VersionRequest::by_id(SchemaId::Id(id), subject)).await?;
         if found.subject.name == Subject::parse(subject).name && !found.is_deleted {
             return Ok(found);
         }
         // The subject may be an alias, or have the schema again in a later version.
-        match self.registry.ask(Question::by_example(subject, &found)).await {
+        match self.registry.ask(VersionRequest::by_example(subject, &found)).await {
             Ok(version) if version.id == id => Ok(version),
-            Ok(_) | Err(Refusal::Absent(_)) => {
-                Err(Refusal::Absent(format!("Subject '{subject}' has no version with schema {id}.")))
-            }
+            Ok(_) | Err(RegistryFailure::NotFound(_)) => Err(RegistryFailure::NotFound(format!(
+                "Subject '{subject}' has no version with schema {id}."
+            ))),
             Err(refusal) => Err(refusal),
         }
     }
 
-    async fn parse(&self, version: &Version) -> Result<Arc<Schema>, Problem> {
+    async fn parse(&self, version: &SchemaVersion) -> Result<Arc<Schema>, RestApiError> {
         let parsed = self.registry.parse(version).await;
-        Ok(parsed.map_err(|refusal| refusal.into_problem(self.part))?.schema)
+        Ok(parsed.map_err(|refusal| refusal.into_api_error(self.part))?.schema)
     }
 
-    async fn parse_text(&self) -> Result<Arc<Schema>, Problem> {
+    async fn parse_text(&self) -> Result<Arc<Schema>, RestApiError> {
         let choice = self.choice.clone();
         let part = self.part;
         self.registry

@@ -11,8 +11,10 @@ use super::caller::Caller;
 use highwater_broker::config::HTTP_LISTENER;
 use highwater_broker::schemas::SchemaCall;
 use highwater_core::sync::Mutex;
-use highwater_rest::Problem;
-use highwater_rest::formats::{Cache, Question, Refusal, Sources, Version};
+use highwater_rest::RestApiError;
+use highwater_rest::formats::{
+    GenerationalCache, ReferenceResolver, RegistryFailure, SchemaVersion, VersionRequest,
+};
 use highwater_schema::Schema;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,14 +28,17 @@ const QUICK_RESPONSE_BYTES_MAX: usize = 64 << 10;
 /// What a node remembers of schemas.
 #[derive(Debug)]
 pub(crate) struct Formats {
-    /// By [`Version::fingerprint`], which only those know to whom the registry has shown the version.
-    parsed: Mutex<Cache<Parsed>>,
+    /// By [`SchemaVersion::fingerprint`], which only those know to whom the registry has shown the version.
+    parsed: Mutex<GenerationalCache<Parsed>>,
     meanings: decode::Meanings,
 }
 
 impl Default for Formats {
     fn default() -> Self {
-        Self { parsed: Mutex::new(Cache::new(CACHE_BYTES_MAX)), meanings: decode::Meanings::default() }
+        Self {
+            parsed: Mutex::new(GenerationalCache::new(CACHE_BYTES_MAX)),
+            meanings: decode::Meanings::default(),
+        }
     }
 }
 
@@ -54,7 +59,7 @@ struct Registry<'a> {
 }
 
 impl Registry<'_> {
-    async fn ask(self, question: Question) -> Result<Version, Refusal> {
+    async fn ask(self, question: VersionRequest) -> Result<SchemaVersion, RegistryFailure> {
         let call = SchemaCall {
             method: question.method.to_owned(),
             target: question.target.clone(),
@@ -67,20 +72,23 @@ impl Registry<'_> {
             self.gateway.node_runtime.spawn(async move { schemas.call_via(HTTP_LISTENER, call).await });
         let Ok(Ok(response)) = timeout(self.patience, called).await else { return Err(no_answer()) };
         if response.body.len() <= QUICK_RESPONSE_BYTES_MAX {
-            return question.answer(&response);
+            return question.parse_response(&response);
         }
-        self.gateway.apart_for(self.caller, move || question.answer(&response)).await.map_err(no_worker)?
+        self.gateway
+            .apart_for(self.caller, move || question.parse_response(&response))
+            .await
+            .map_err(no_worker)?
     }
 
     /// The schema of a version, with all that it refers to.
-    async fn parse(self, version: &Version) -> Result<Parsed, Refusal> {
+    async fn parse(self, version: &SchemaVersion) -> Result<Parsed, RegistryFailure> {
         let cache = &self.gateway.formats.parsed;
         let fingerprint = version.fingerprint();
         if let Some(parsed) = cache.lock().find(&fingerprint) {
             return Ok(parsed.clone());
         }
-        let mut sources = Sources::of(version.clone());
-        while let Some(question) = sources.next_question() {
+        let mut sources = ReferenceResolver::new(version.clone());
+        while let Some(question) = sources.next_request() {
             sources.add(self.ask(question).await?)?;
         }
         let text_bytes = sources.text_bytes();
@@ -90,18 +98,22 @@ impl Registry<'_> {
             .await
             .map_err(no_worker)??;
         let parsed = Parsed { schema, text_bytes };
-        cache.lock().keep(fingerprint, parsed.clone(), text_bytes);
+        cache.lock().insert(fingerprint, parsed.clone(), text_bytes);
         Ok(parsed)
     }
 }
 
-fn no_answer() -> Refusal {
-    Refusal::Away(
+fn no_answer() -> RegistryFailure {
+    RegistryFailure::Unavailable(
         "The schema registry does not answer: try again when the topic __schemas has a leader.".to_owned(),
     )
 }
 
 /// The workers are busy, or the work has panicked.
-fn no_worker(problem: Problem) -> Refusal {
-    if problem.status == 503 { Refusal::Away(problem.message) } else { Refusal::Other(problem.message) }
+fn no_worker(problem: RestApiError) -> RegistryFailure {
+    if problem.status == 503 {
+        RegistryFailure::Unavailable(problem.message)
+    } else {
+        RegistryFailure::Other(problem.message)
+    }
 }

@@ -3,7 +3,7 @@
 use super::messages::InstanceId;
 use super::{ANSWER_MAX, unavailable};
 use crate::records::Gateway;
-use highwater_broker::security::{Identity, Person};
+use highwater_broker::security::{UiIdentity, UiUser};
 use highwater_client::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, OffsetCommitRequest,
     OffsetCommitRequestPartition, OffsetCommitRequestTopic, OffsetFetchRequest, OffsetFetchRequestGroup,
@@ -14,7 +14,7 @@ use highwater_core::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
 use highwater_core::random::mix;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::time::millis_i32;
-use highwater_rest::{Code, Problem};
+use highwater_rest::{RestApiError, RestErrorCode};
 use std::net::IpAddr;
 use std::sync::Arc;
 use tokio::time::{Instant, timeout};
@@ -31,7 +31,7 @@ pub(super) struct Coordinator {
     gateway: Arc<Gateway>,
     group: String,
     /// Who has created the instance, and from where.
-    owner: Person,
+    owner: UiUser,
     connection: Option<Connection>,
     /// Requests fail at once for a while after a slow failure, so that polls go on without the coordinator.
     avoided_until: Instant,
@@ -52,7 +52,7 @@ impl Coordinator {
         let prefix = format!("{name:.48}-{hash:016x}-");
         Self {
             group: group.clone(),
-            owner: Person { identity: Identity::OverHttp(principal.clone()), host },
+            owner: UiUser { identity: UiIdentity::OverHttp(principal.clone()), host },
             connection: None,
             avoided_until: Instant::now(),
             member_id: format!("{prefix}{}", Uuid(gateway.node.uuid())),
@@ -73,7 +73,7 @@ impl Coordinator {
         &mut self,
         topics: Vec<String>,
         owned: &[TopicPartition],
-    ) -> Result<Option<SortedSet<TopicPartition>>, Problem> {
+    ) -> Result<Option<SortedSet<TopicPartition>>, RestApiError> {
         Box::pin(self.remove_predecessors()).await?;
         self.epoch = self.epoch.max(JOINING);
         let of_topic = |(topic_id, partitions)| TopicPartitions { topic_id, partitions };
@@ -101,7 +101,7 @@ impl Coordinator {
     }
 
     /// Afterwards the group refuses their commits, and does not keep their partitions until a session times out.
-    async fn remove_predecessors(&mut self) -> Result<(), Problem> {
+    async fn remove_predecessors(&mut self) -> Result<(), RestApiError> {
         let Some(prefix) = self.predecessors.clone() else { return Ok(()) };
         let request = ConsumerGroupDescribeRequest {
             group_ids: vec![self.group.clone()],
@@ -121,7 +121,7 @@ impl Coordinator {
         Ok(())
     }
 
-    pub(super) async fn leave(&mut self) -> Result<(), Problem> {
+    pub(super) async fn leave(&mut self) -> Result<(), RestApiError> {
         if self.epoch == OUTSIDE {
             return Ok(());
         }
@@ -130,7 +130,7 @@ impl Coordinator {
         Ok(())
     }
 
-    async fn remove(&mut self, member_id: String) -> Result<(), Problem> {
+    async fn remove(&mut self, member_id: String) -> Result<(), RestApiError> {
         let answer =
             self.send(&ConsumerGroupHeartbeatRequest { member_id, ..self.heartbeat_of(OUTSIDE) }).await?;
         // Any other refusal shows that the group does not have this member.
@@ -149,7 +149,7 @@ impl Coordinator {
         }
     }
 
-    pub(super) async fn commit(&mut self, offsets: &Offsets) -> Result<(), Problem> {
+    pub(super) async fn commit(&mut self, offsets: &Offsets) -> Result<(), RestApiError> {
         let mut topics: Vec<OffsetCommitRequestTopic> = Vec::new();
         for (at, (position, metadata)) in offsets {
             let partition = OffsetCommitRequestPartition {
@@ -184,7 +184,7 @@ impl Coordinator {
     }
 
     /// Leaves out the partitions that have no committed offset.
-    pub(super) async fn committed(&mut self, partitions: &[TopicPartition]) -> Result<Offsets, Problem> {
+    pub(super) async fn committed(&mut self, partitions: &[TopicPartition]) -> Result<Offsets, RestApiError> {
         let mut offsets = Offsets::new();
         if partitions.is_empty() {
             return Ok(offsets);
@@ -221,7 +221,7 @@ impl Coordinator {
     }
 
     /// Keeps the connection only if it has answered.
-    async fn send<R: Request + Sync>(&mut self, request: &R) -> Result<R::Response, Problem> {
+    async fn send<R: Request + Sync>(&mut self, request: &R) -> Result<R::Response, RestApiError> {
         let began = Instant::now();
         if began < self.avoided_until {
             return Err(unavailable("The group's coordinator does not answer"));
@@ -253,35 +253,35 @@ impl Coordinator {
         }
     }
 
-    fn heed(&mut self, code: ErrorCode, message: Option<String>) -> Result<(), Problem> {
+    fn heed(&mut self, code: ErrorCode, message: Option<String>) -> Result<(), RestApiError> {
         if matches!(code, ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable) {
             self.connection = None;
         }
         let error = ClientError::Kafka(code, message.map(|text| text.trim_end_matches('.').to_owned()));
         Err(match code {
             ErrorCode::None => return Ok(()),
-            ErrorCode::UnknownMemberId if self.epoch == OUTSIDE => Problem::new(
-                Code::IllegalState,
+            ErrorCode::UnknownMemberId if self.epoch == OUTSIDE => RestApiError::new(
+                RestErrorCode::IllegalState,
                 "Nothing was committed, since the group has members and this instance is none. Subscribe, or use another group.",
             ),
             ErrorCode::UnknownMemberId | ErrorCode::StaleMemberEpoch => partitions_lost(),
-            ErrorCode::OffsetMetadataTooLarge => Problem::new(
-                Code::Invalid,
+            ErrorCode::OffsetMetadataTooLarge => RestApiError::new(
+                RestErrorCode::Invalid,
                 "The metadata of an offset is longer than offset.metadata.max.bytes. Shorten it.",
             ),
             _ if code.is_retriable() => unavailable(format!("The group's coordinator is not ready: {error}")),
-            _ => Problem::new(
-                Code::IllegalState,
+            _ => RestApiError::new(
+                RestErrorCode::IllegalState,
                 format!("The group refuses this instance: {error}. Change that, or use another group."),
             ),
         })
     }
 }
 
-pub(super) fn partitions_lost() -> Problem {
+pub(super) fn partitions_lost() -> RestApiError {
     let message = "Nothing was committed, since the group has taken this instance's partitions away. Poll again: the records since \
                    the last commit are delivered again.";
-    Problem::new(Code::IllegalState, message)
+    RestApiError::new(RestErrorCode::IllegalState, message)
 }
 
 pub(super) const fn partition_of(topic: Uuid, index: i32) -> TopicPartition {

@@ -5,12 +5,12 @@ use crate::records::caller::Caller;
 use crate::records::{Gateway, formats};
 use highwater_client::Position;
 use highwater_client::messages::PartitionData;
-use highwater_core::batch::{BatchError, Codec, Record, whole_batches};
-use highwater_core::client::consumer::{Fetched, memory_of, read_committed_within};
+use highwater_core::batch::{BatchError, Codec, Record, complete_batches};
+use highwater_core::client::consumer::{FetchedRecords, memory_size, read_committed_within};
 use highwater_core::ids::{Offset, ProducerId};
-use highwater_rest::formats::{DecodedRecord, Showing, StoredRecord};
+use highwater_rest::formats::{DecodedRecord, RenderMode, StoredRecord};
 use highwater_rest::instances::NamedPartition;
-use highwater_rest::{Code, Problem};
+use highwater_rest::{RestApiError, RestErrorCode};
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -35,7 +35,7 @@ pub(super) enum Undecoded {
     /// There is a huge record, and another poll has the turn.
     NoTurn,
     Malformed(BatchError),
-    Failed(Problem),
+    Failed(RestApiError),
 }
 
 /// `is_huge` if an earlier attempt from this position got no turn. Then nothing is decompressed in vain again.
@@ -51,7 +51,7 @@ pub(super) async fn decode(
     let take_turn = || try_turn(&instances.huge_reading).ok_or(Undecoded::NoTurn);
     let mut turn = is_huge.then(take_turn).transpose()?;
     let batches = data.records.unwrap_or_default();
-    let headers = Vec::from_iter(whole_batches(batches.clone()).map(|(header, _)| header));
+    let headers = Vec::from_iter(complete_batches(batches.clone()).map(|(header, _)| header));
     let aborted = data.aborted_transactions.unwrap_or_default();
     let aborted = aborted.iter().map(|it| (Offset(it.first_offset), ProducerId(it.producer_id))).collect();
 
@@ -59,9 +59,9 @@ pub(super) async fn decode(
     let _decompression = if is_compressed { instances.decompressions.acquire().await.ok() } else { None };
     let fetched =
         gateway.apart_for(caller, move || read_committed_within(batches, from, aborted, bytes_max)).await;
-    let Fetched { records, position: end } =
+    let FetchedRecords { records, position: end } =
         fetched.map_err(Undecoded::Failed)?.map_err(Undecoded::Malformed)?;
-    if turn.is_none() && records.iter().any(|record| memory_of(record) > USUAL_BYTES_MAX) {
+    if turn.is_none() && records.iter().any(|record| memory_size(record) > USUAL_BYTES_MAX) {
         turn = Some(take_turn()?);
     }
     let with_position = |record: Record| {
@@ -77,11 +77,11 @@ pub(super) async fn decode(
 pub(super) async fn show(
     gateway: &Gateway,
     caller: &Caller,
-    showing: Showing,
+    showing: RenderMode,
     named: &NamedPartition,
     record: &Record,
     out: &mut Vec<u8>,
-) -> Result<(), Problem> {
+) -> Result<(), RestApiError> {
     let too_large = || {
         unreadable(
             named,
@@ -93,7 +93,7 @@ pub(super) async fn show(
         )
     };
     let before = out.len();
-    let size = memory_of(record);
+    let size = memory_size(record);
     if size > JSON_BYTES_MAX {
         return Err(too_large());
     }
@@ -117,18 +117,18 @@ pub(super) async fn show(
     if out.len() - before > JSON_BYTES_MAX { Err(too_large()) } else { Ok(()) }
 }
 
-pub(super) fn unreadable(named: &NamedPartition, offset: Offset, why: &str) -> Problem {
+pub(super) fn unreadable(named: &NamedPartition, offset: Offset, why: &str) -> RestApiError {
     let message = format!(
         "The records of {named} from offset {offset} on cannot be read: {why}. To skip them, POST to the instance's /positions."
     );
-    Problem::new(Code::Kafka, message)
+    RestApiError::new(RestErrorCode::Kafka, message)
 }
 
 pub(super) fn try_turn(turns: &Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
     turns.clone().try_acquire_owned().ok()
 }
 
-pub(super) fn no_turn() -> Problem {
+pub(super) fn no_turn() -> RestApiError {
     unavailable(format!(
         "A record has more than {} MiB, and the node is busy with another such record",
         USUAL_BYTES_MAX >> 20

@@ -5,8 +5,8 @@ use super::decoding::{no_turn, try_turn};
 use crate::records::caller::{Caller, counted};
 use crate::records::{Chunks, Gateway, Response};
 use bytes::Bytes;
-use highwater_broker::peers::calls::Receipt;
-use highwater_rest::Problem;
+use highwater_broker::peers::calls::CallReceipt;
+use highwater_rest::RestApiError;
 use std::task::{Context, Poll};
 
 /// A connection takes an answer of this size at once.
@@ -17,8 +17,8 @@ pub(super) fn deliver(
     caller: &Caller,
     media: &'static str,
     body: Bytes,
-    receipt: Receipt,
-) -> Result<Response, Problem> {
+    receipt: CallReceipt,
+) -> Result<Response, RestApiError> {
     caller.check_login()?;
     let share = gateway.instances.sending.take(caller, body.len().min(CHARGE_BYTES_MAX))?;
     let is_huge = body.len() > CHARGE_BYTES_MAX;
@@ -30,14 +30,14 @@ pub(super) fn deliver(
             Box::new(LargeAnswer { body: Some(body), receipt: Some(receipt) }),
         ));
     }
-    receipt.give();
+    receipt.confirm();
     Ok(Response::json(media, body))
 }
 
 /// One chunk. The connection asks for another only when it has room again, and drops this if the client leaves first.
 struct LargeAnswer {
     body: Option<Bytes>,
-    receipt: Option<Receipt>,
+    receipt: Option<CallReceipt>,
 }
 
 impl Chunks for LargeAnswer {
@@ -45,7 +45,7 @@ impl Chunks for LargeAnswer {
         if self.body.is_none()
             && let Some(receipt) = self.receipt.take()
         {
-            receipt.give();
+            receipt.confirm();
         }
         Poll::Ready(self.body.take())
     }

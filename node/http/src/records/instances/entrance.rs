@@ -9,12 +9,12 @@ use super::{POLL_WAIT_MAX, tenure, unavailable};
 use crate::records::caller::Caller;
 use crate::records::{Call, Gateway, Response};
 use bytes::Bytes;
-use highwater_broker::peers::calls::{Receipt, Unanswered};
+use highwater_broker::peers::calls::{CallReceipt, PeerCallError};
 use highwater_client::{BrokerId, Uuid};
 use highwater_core::metadata::BrokerState;
-use highwater_net_tcp::contained;
-use highwater_rest::instances::{Settings, check_body_size, check_name, created_json};
-use highwater_rest::{Code, ConsumerRoute, Format, Problem, media};
+use highwater_net_tcp::contain_task;
+use highwater_rest::instances::{InstanceSettings, check_body_size, check_name, created_json};
+use highwater_rest::{ConsumerRoute, EmbeddedFormat, RestApiError, RestErrorCode, media};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +34,7 @@ pub(crate) async fn answer(
     mut call: Call,
     group: String,
     route: ConsumerRoute,
-) -> Result<Response, Problem> {
+) -> Result<Response, RestApiError> {
     check_name("a group", &group)?;
     let body = call.body.whole().await?;
     check_body_size(&body)?;
@@ -43,7 +43,7 @@ pub(crate) async fn answer(
     }
     let ConsumerRoute::Instance { name, .. } = route else {
         check_group(&call.caller, &group)?;
-        let name = create(gateway, &call.caller, &group, Settings::parse(&body)?).await?;
+        let name = create(gateway, &call.caller, &group, InstanceSettings::parse(&body)?).await?;
         return Ok(Response::json(media::V2, created_json(&call.base_url(), &group, &name)));
     };
     let id = InstanceId { principal: call.caller.principal().to_string(), group, name };
@@ -68,15 +68,15 @@ async fn create(
     gateway: &Arc<Gateway>,
     caller: &Caller,
     group: &str,
-    settings: Settings,
-) -> Result<String, Problem> {
+    settings: InstanceSettings,
+) -> Result<String, RestApiError> {
     let name =
         settings.name.clone().unwrap_or_else(|| format!("rest-consumer-{}", Uuid(gateway.node.uuid())));
     let id =
         InstanceId { principal: caller.principal().to_string(), group: group.to_owned(), name: name.clone() };
     let exists = || {
         let message = "A consumer instance of this name already exists in the group. Use it, delete it, or choose another name.";
-        Problem::new(Code::InstanceExists, message)
+        RestApiError::new(RestErrorCode::InstanceExists, message)
     };
     // The instance outlives the token of this request. Each later request brings its own.
     let owner = Caller::passed_on(gateway, caller.principal().clone(), caller.host())?;
@@ -90,7 +90,7 @@ async fn create(
     if !seat.occupy(gateway.instances.count.take(caller, 1)?) {
         return Err(exists());
     }
-    tokio::spawn(contained(
+    tokio::spawn(contain_task(
         "a consumer instance",
         Instance::new(gateway.clone(), owner, settings, seat).run(),
     ));
@@ -104,7 +104,7 @@ fn known_home(gateway: &Gateway, id: &InstanceId) -> Option<BrokerId> {
     gateway.instances.elsewhere.lock().get(id).copied().filter(|home| is_present(gateway, *home))
 }
 
-async fn find_home(gateway: &Arc<Gateway>, id: &InstanceId) -> Result<BrokerId, Problem> {
+async fn find_home(gateway: &Arc<Gateway>, id: &InstanceId) -> Result<BrokerId, RestApiError> {
     let found = survey(gateway, other_brokers(gateway), Question::Find.encode(id, &[])).await;
     let mut homes = gateway.instances.elsewhere.lock();
     homes.remove(id);
@@ -117,13 +117,13 @@ async fn find_home(gateway: &Arc<Gateway>, id: &InstanceId) -> Result<BrokerId, 
     Ok(home)
 }
 
-fn not_found(gateway: &Gateway) -> Problem {
+fn not_found(gateway: &Gateway) -> RestApiError {
     let message = format!(
         "Consumer instance not found. An instance belongs to the user who created it, and ends with its node or after {:?} \
          without a request. Create it again with POST /consumers/GROUP.",
         gateway.settings.instance_idle_max
     );
-    Problem::new(Code::InstanceNotFound, message)
+    RestApiError::new(RestErrorCode::InstanceNotFound, message)
 }
 
 /// `None` if that node does not have the instance.
@@ -132,24 +132,24 @@ async fn pass_on(
     caller: &Caller,
     home: BrokerId,
     question: Bytes,
-) -> Result<Option<Response>, Problem> {
+) -> Result<Option<Response>, RestApiError> {
     let patience = POLL_WAIT_MAX + 2 * gateway.settings.request_timeout;
     let (answer, body, receipt) = match ask(gateway, home, question, patience).await {
         Ok(answered) => answered,
-        Err(Unanswered::Unserved) => return Ok(None),
-        Err(Unanswered::Unreached) => {
+        Err(PeerCallError::NotServed) => return Ok(None),
+        Err(PeerCallError::Unreachable) => {
             return Err(unavailable(format!("Node {home} has this consumer instance, and does not answer")));
         }
     };
     let response = match answer {
         Answer::Absent | Answer::Present | Answer::WrittenOff { .. } => return Ok(None),
         Answer::Refused { status, error_code, message } => {
-            return Err(Problem::with_code(status, error_code, message));
+            return Err(RestApiError::with_code(status, error_code, message));
         }
         Answer::Done { .. } if body.is_empty() => Response::no_content(),
         Answer::Done { format: None } => Response::json(media::V2, body),
         Answer::Done { format: Some(format) } => {
-            let media = Format::named(&format).map_or(media::V2, Format::media_type);
+            let media = EmbeddedFormat::from_name(&format).map_or(media::V2, EmbeddedFormat::media_type);
             deliver(gateway, caller, media, body, receipt)?
         }
     };
@@ -160,7 +160,7 @@ pub(super) fn other_brokers(gateway: &Gateway) -> Vec<BrokerId> {
     let image = gateway.node.image();
     image
         .brokers()
-        .filter(|(id, broker)| *id != gateway.node.id() && broker.takes_calls())
+        .filter(|(id, broker)| *id != gateway.node.id() && broker.supports_calls())
         .map(|(id, _)| id)
         .collect()
 }
@@ -171,7 +171,7 @@ pub(super) fn is_present(gateway: &Gateway, node: BrokerId) -> bool {
     node == gateway.node.id()
         || image
             .broker(node)
-            .is_some_and(|broker| broker.state != BrokerState::Fenced && broker.takes_calls())
+            .is_some_and(|broker| broker.state != BrokerState::Fenced && broker.supports_calls())
 }
 
 /// Asks all of `nodes` at once. Returns the first that has the instance, or else those that have not answered.
@@ -196,8 +196,8 @@ async fn survey(
     while let Some((node, answer)) = answers.recv().await {
         match answer {
             Ok(Answer::Present) => return Ok(node),
-            Ok(Answer::Absent) | Err(Unanswered::Unserved) => {}
-            Ok(_) | Err(Unanswered::Unreached) => silent.push(node),
+            Ok(Answer::Absent) | Err(PeerCallError::NotServed) => {}
+            Ok(_) | Err(PeerCallError::Unreachable) => silent.push(node),
         }
     }
     Err(silent)
@@ -208,15 +208,15 @@ pub(super) async fn ask(
     node: BrokerId,
     question: Bytes,
     patience: Duration,
-) -> Result<(Answer, Bytes, Receipt), Unanswered> {
+) -> Result<(Answer, Bytes, CallReceipt), PeerCallError> {
     let deadline = Instant::now() + patience;
-    let mut asked = pin!(gateway.node.calls().clone().ask(node, question));
+    let mut asked = pin!(gateway.node.calls().clone().call(node, question));
     while is_present(gateway, node) && Instant::now() < deadline {
         if let Ok(answered) = timeout(LOOK_INTERVAL, &mut asked).await {
             let (parts, receipt) = answered?;
-            let (answer, body) = Answer::decode(&parts).ok_or(Unanswered::Unreached)?;
+            let (answer, body) = Answer::decode(&parts).ok_or(PeerCallError::Unreachable)?;
             return Ok((answer, body, receipt));
         }
     }
-    Err(Unanswered::Unreached)
+    Err(PeerCallError::Unreachable)
 }

@@ -10,7 +10,7 @@ use highwater_client::messages::{FetchPartition, FetchRequest, FetchResponse, Fe
 use highwater_client::{BrokerId, ClientError, Connection, Isolation, LeaderEpoch, Position, Uuid};
 use highwater_core::ids::TopicPartition;
 use highwater_core::sorted::SortedMap;
-use highwater_rest::Problem;
+use highwater_rest::RestApiError;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -36,7 +36,7 @@ pub(super) struct Order {
 /// What has arrived for each partition, with the position that was asked for.
 #[derive(Default)]
 pub(super) struct Arrived {
-    pub(super) partitions: SortedMap<TopicPartition, (Position, Result<PartitionData, Problem>)>,
+    pub(super) partitions: SortedMap<TopicPartition, (Position, Result<PartitionData, RestApiError>)>,
     memory: Vec<Share>,
 }
 

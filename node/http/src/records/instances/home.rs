@@ -8,8 +8,8 @@ use super::{tenure, unavailable};
 use crate::records::Gateway;
 use crate::records::caller::Share;
 use bytes::Bytes;
-use highwater_broker::peers::calls::Reply;
-use highwater_rest::{Code, Problem};
+use highwater_broker::peers::calls::CallResponder;
+use highwater_rest::{RestApiError, RestErrorCode};
 use std::net::IpAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
@@ -22,7 +22,7 @@ const QUEUE_MAX: usize = 64;
 /// An entry in the node's table. Removing it closes the queue, which ends the instance.
 #[derive(Debug)]
 pub(super) struct Resident {
-    queue: mpsc::Sender<(Request, Reply)>,
+    queue: mpsc::Sender<(Request, CallResponder)>,
     pub(super) reserved_at: Instant,
     /// False while the name is only reserved.
     is_occupied: bool,
@@ -41,7 +41,7 @@ pub(super) struct Request {
 pub(super) struct Seat {
     gateway: Arc<Gateway>,
     pub(super) id: InstanceId,
-    pub(super) requests: mpsc::Receiver<(Request, Reply)>,
+    pub(super) requests: mpsc::Receiver<(Request, CallResponder)>,
     share: Option<Share>,
 }
 
@@ -74,7 +74,7 @@ impl Seat {
     }
 
     /// Fails unless the instance may still act. It is asked before each request, commit and answer with records.
-    pub(super) async fn require_tenure(&self) -> Result<(), Problem> {
+    pub(super) async fn require_tenure(&self) -> Result<(), RestApiError> {
         tenure::require(&self.gateway).await?;
         if self.is_lost() { Err(unavailable("The consumer instance has just ended")) } else { Ok(()) }
     }
@@ -93,7 +93,10 @@ impl Drop for Seat {
 }
 
 /// Answers the questions of all entrances, this node's included.
-pub(super) async fn serve(gateway: Weak<Gateway>, mut questions: mpsc::UnboundedReceiver<(Bytes, Reply)>) {
+pub(super) async fn serve(
+    gateway: Weak<Gateway>,
+    mut questions: mpsc::UnboundedReceiver<(Bytes, CallResponder)>,
+) {
     while let Some((question, reply)) = questions.recv().await {
         if let Some(gateway) = gateway.upgrade() {
             handle(&gateway, &question, reply);
@@ -101,7 +104,7 @@ pub(super) async fn serve(gateway: Weak<Gateway>, mut questions: mpsc::Unbounded
     }
 }
 
-fn handle(gateway: &Gateway, question: &Bytes, reply: Reply) {
+fn handle(gateway: &Gateway, question: &Bytes, reply: CallResponder) {
     let Some((id, question, body)) = Question::decode(question) else {
         let why = format!("Node {} must be upgraded before it understands this request", gateway.node.id());
         return Answer::from(unavailable(why)).post(reply, Bytes::new());
@@ -128,11 +131,12 @@ fn handle(gateway: &Gateway, question: &Bytes, reply: Reply) {
 }
 
 impl Resident {
-    fn enqueue(&self, request: Request, reply: Reply) {
+    fn enqueue(&self, request: Request, reply: CallResponder) {
         if let Err(TrySendError::Full((_, reply))) = self.queue.try_send((request, reply)) {
             let message =
                 format!("{QUEUE_MAX} requests already wait for this consumer instance. Send one at a time.");
-            Answer::from(Problem::new(Code::TooMany, message)).post(reply, Bytes::new());
+            Answer::from(RestApiError::new(RestErrorCode::TooManyRequests, message))
+                .post(reply, Bytes::new());
         }
     }
 }

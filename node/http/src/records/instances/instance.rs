@@ -13,10 +13,10 @@ use highwater_core::metadata::MetadataImage;
 use highwater_core::security::{Operation, Resource};
 use highwater_host::datetime;
 use highwater_rest::instances::{
-    Command, NamedOffset, NamedPartition, Progress, Settings, assignment_json, offsets_json,
-    subscription_json,
+    InstanceCommand, InstanceProgress, InstanceSettings, NamedOffset, NamedPartition, assignment_json,
+    offsets_json, subscription_json,
 };
-use highwater_rest::{Code, ConsumerRoute, Problem, Query, Route, media};
+use highwater_rest::{ConsumerRoute, QueryParameters, RestApiError, RestErrorCode, Route, media};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,18 +29,18 @@ const UPKEEP_INTERVAL: Duration = Duration::from_millis(500);
 const METADATA_LAG_MAX: Duration = Duration::from_millis(300);
 
 /// Work that is awaited in several places. Boxing keeps it out of each caller's future.
-pub(super) type Step<'a, T = ()> = Pin<Box<dyn Future<Output = Result<T, Problem>> + Send + 'a>>;
+pub(super) type Step<'a, T = ()> = Pin<Box<dyn Future<Output = Result<T, RestApiError>> + Send + 'a>>;
 
 pub(super) struct Instance {
     pub(super) gateway: Arc<Gateway>,
     /// The owner, at the host of its last request that was let in.
     pub(super) caller: Caller,
-    pub(super) settings: Settings,
+    pub(super) settings: InstanceSettings,
     pub(super) seat: Seat,
     pub(super) source: Source,
     /// The metadata of the time when the source was chosen.
     pub(super) image_at_start: Arc<MetadataImage>,
-    pub(super) progress: Progress,
+    pub(super) progress: InstanceProgress,
     pub(super) origins: Origins,
     pub(super) coordinator: Coordinator,
     pub(super) fetches: Fetches,
@@ -52,12 +52,12 @@ pub(super) struct Instance {
 }
 
 impl Instance {
-    pub(super) fn new(gateway: Arc<Gateway>, caller: Caller, settings: Settings, seat: Seat) -> Self {
+    pub(super) fn new(gateway: Arc<Gateway>, caller: Caller, settings: InstanceSettings, seat: Seat) -> Self {
         Self {
             coordinator: Coordinator::new(gateway.clone(), &seat.id, caller.host()),
             source: Source::Nothing,
             image_at_start: gateway.node.image(),
-            progress: Progress::default(),
+            progress: InstanceProgress::default(),
             fetches: Fetches::default(),
             heartbeat_due: Instant::now(),
             origins: Origins::default(),
@@ -97,9 +97,9 @@ impl Instance {
                 // The entrance looks for a successor.
                 Err(_) if self.seat.is_lost() => Answer::Absent.post(reply, Bytes::new()),
                 Err(problem) => Answer::from(problem).post(reply, Bytes::new()),
-                Ok(Command::Poll(limits)) => Box::pin(self.poll(limits, reply)).await,
+                Ok(InstanceCommand::Poll(limits)) => Box::pin(self.poll(limits, reply)).await,
                 Ok(command) => match self.carry_out(&command).await {
-                    Ok(_) if matches!(command, Command::Delete) => {
+                    Ok(_) if matches!(command, InstanceCommand::Delete) => {
                         // The name is free before the client hears of it.
                         drop(self);
                         return Answer::Done { format: None }.post(reply, Bytes::new());
@@ -115,15 +115,20 @@ impl Instance {
     }
 
     /// Reads a request, and checks the permission on the group.
-    fn admit(&mut self, request: &Request) -> Result<Command, Problem> {
+    fn admit(&mut self, request: &Request) -> Result<InstanceCommand, RestApiError> {
         let (path, query) = request.target.split_once('?').unwrap_or((&request.target, ""));
         let Route::Consumers { call: ConsumerRoute::Instance { action, .. }, .. } =
             Route::parse(&request.method, path)?
         else {
-            return Err(Problem::new(Code::NotFound, "This is not a route of a consumer instance."));
+            return Err(RestApiError::new(
+                RestErrorCode::NotFound,
+                "This is not a route of a consumer instance.",
+            ));
         };
         let command =
-            Command::parse(action, &Query::parse(query), &request.body, |text| datetime::parse(text).ok())?;
+            InstanceCommand::parse(action, &QueryParameters::parse(query), &request.body, |text| {
+                datetime::parse(text).ok()
+            })?;
         let caller = match request.host == self.caller.host() {
             true => self.caller.clone(),
             false => Caller::passed_on(&self.gateway, self.caller.principal().clone(), request.host)?,
@@ -131,25 +136,27 @@ impl Instance {
         let group = &self.seat.id.group;
         match command {
             // Whoever has lost its permissions can still clean up.
-            Command::Delete => {}
-            Command::Committed(_) => caller.check(Operation::Describe, Resource::group(group))?,
+            InstanceCommand::Delete => {}
+            InstanceCommand::Committed(_) => caller.check(Operation::Describe, Resource::group(group))?,
             _ => check_group(&caller, group)?,
         }
         let format = self.settings.format;
-        if matches!(command, Command::Poll(_)) && !media::accepts_records(request.accept.as_deref(), format) {
+        if matches!(command, InstanceCommand::Poll(_))
+            && !media::accepts_records(request.accept.as_deref(), format)
+        {
             let message = format!(
                 "This instance has the format {}. Send Accept: {}.",
                 format.name(),
                 format.media_type()
             );
-            return Err(Problem::new(Code::FormatMismatch, message));
+            return Err(RestApiError::new(RestErrorCode::FormatMismatch, message));
         }
         self.caller = caller;
         Ok(command)
     }
 
     /// Tries until the request's time is over. Returns the body of the answer, which may be empty.
-    async fn carry_out(&mut self, command: &Command) -> Result<String, Problem> {
+    async fn carry_out(&mut self, command: &InstanceCommand) -> Result<String, RestApiError> {
         let began = Instant::now();
         let patience = self.gateway.settings.request_timeout;
         let mut last =
@@ -170,49 +177,49 @@ impl Instance {
         outcome.unwrap_or(Err(last))
     }
 
-    async fn attempt(&mut self, command: &Command) -> Result<String, Problem> {
+    async fn attempt(&mut self, command: &InstanceCommand) -> Result<String, RestApiError> {
         match command {
-            Command::Delete => {
+            InstanceCommand::Delete => {
                 self.progress.finish_records();
                 self.commit_automatically().await?;
                 self.seat.require_tenure().await?;
                 self.leave_if_possible().await;
             }
-            Command::Unsubscribe => {
+            InstanceCommand::Unsubscribe => {
                 self.progress.finish_records();
                 self.leave().await?;
                 self.source = Source::Nothing;
             }
-            Command::Subscribe(topics) => self.choose(Source::of(topics)).await?,
-            Command::Assign(named) => self.choose(Source::Partitions(named.clone())).await?,
-            Command::Seek(targets) => self.seek(targets).await?,
-            Command::SeekAll(target) => {
+            InstanceCommand::Subscribe(topics) => self.choose(Source::of(topics)).await?,
+            InstanceCommand::Assign(named) => self.choose(Source::Partitions(named.clone())).await?,
+            InstanceCommand::Seek(targets) => self.seek(targets).await?,
+            InstanceCommand::SeekAll(target) => {
                 let targets = Vec::from_iter(self.assignment().into_iter().map(|named| (named, *target)));
                 self.seek(&targets).await?;
             }
-            Command::Commit(named) => {
+            InstanceCommand::Commit(named) => {
                 return self.commit_by_request(named.as_deref()).await.map(|()| "[]".to_owned());
             }
-            Command::Committed(named) => {
+            InstanceCommand::Committed(named) => {
                 return self.show_committed(named.clone().unwrap_or_else(|| self.assignment())).await;
             }
-            Command::Subscription => {
+            InstanceCommand::Subscription => {
                 return Ok(subscription_json(&self.source.topics(&self.gateway, &self.caller).await?));
             }
-            Command::Assignment => return Ok(assignment_json(&self.assignment())),
-            Command::Poll(_) => unreachable!("a poll sends its own answer"),
+            InstanceCommand::Assignment => return Ok(assignment_json(&self.assignment())),
+            InstanceCommand::Poll(_) => unreachable!("a poll sends its own answer"),
         }
         Ok(String::new())
     }
 
     /// Joins and finds the positions at once. So the first poll has records, and `latest` means the time of this request.
-    async fn choose(&mut self, mut source: Source) -> Result<(), Problem> {
+    async fn choose(&mut self, mut source: Source) -> Result<(), RestApiError> {
         source.check(&self.caller)?;
         if !matches!(self.source, Source::Nothing)
             && self.source.is_subscription() != source.is_subscription()
         {
             let message = "An instance has either a subscription or assigned partitions. DELETE its /subscription first, which ends both.";
-            return Err(Problem::new(Code::IllegalState, message));
+            return Err(RestApiError::new(RestErrorCode::IllegalState, message));
         }
         let image = self.gateway.node.image();
         if let Source::Partitions(named) = &source {
@@ -237,13 +244,13 @@ impl Instance {
         kept.filter_map(|(at, _)| name_of(&image, *at)).collect()
     }
 
-    async fn commit_by_request(&mut self, named: Option<&[NamedOffset]>) -> Result<(), Problem> {
-        if self.progress.has_lost_records_in_hand() {
+    async fn commit_by_request(&mut self, named: Option<&[NamedOffset]>) -> Result<(), RestApiError> {
+        if self.progress.has_lost_unfinished_records() {
             return Err(partitions_lost());
         }
         let Some(named) = named else {
             self.source.check(&self.caller)?;
-            self.commit(self.readable(self.progress.handed_out())).await?;
+            self.commit(self.readable(self.progress.delivered_offsets())).await?;
             self.progress.finish_records();
             return Ok(());
         };
@@ -265,10 +272,10 @@ impl Instance {
             "The offset for {partition} was not committed: the topic was deleted and created again since this instance read it. \
              Forget the offsets of the old topic, and poll again. Those of other topics were committed."
         );
-        Err(Problem::new(Code::IllegalState, message))
+        Err(RestApiError::new(RestErrorCode::IllegalState, message))
     }
 
-    async fn show_committed(&mut self, named: Vec<NamedPartition>) -> Result<String, Problem> {
+    async fn show_committed(&mut self, named: Vec<NamedPartition>) -> Result<String, RestApiError> {
         named.iter().try_for_each(|it| self.caller.check(Operation::Describe, Resource::topic(&it.topic)))?;
         let image = self.gateway.node.image();
         let partitions = Vec::from_iter(named.iter().filter_map(|it| resolve(&image, it).ok()));

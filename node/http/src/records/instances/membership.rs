@@ -10,7 +10,7 @@ use super::{BACKOFF, LEAVE_MAX, unavailable};
 use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::security::Resource;
 use highwater_core::sorted::SortedSet;
-use highwater_rest::Problem;
+use highwater_rest::RestApiError;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -21,7 +21,7 @@ const ASSIGNMENT_WAIT_MAX: Duration = Duration::from_millis(1500);
 
 impl Instance {
     /// Takes up a new source, and waits a while for a partition of each of `topics` that exists.
-    pub(super) async fn join(&mut self, topics: &[String]) -> Result<(), Problem> {
+    pub(super) async fn join(&mut self, topics: &[String]) -> Result<(), RestApiError> {
         let deadline = Instant::now() + ASSIGNMENT_WAIT_MAX.min(self.gateway.settings.request_timeout / 2);
         let wanted: SortedSet<_> =
             topics.iter().filter_map(|name| Some(self.image_at_start.topic(name)?.id)).collect();
@@ -30,7 +30,7 @@ impl Instance {
             self.keep_up().await?;
             let held = self.progress.cursors().keys().map(|at| at.topic_id).collect();
             let is_ready =
-                wanted.is_subset(&held) && !self.progress.problem().is_some_and(Problem::is_retriable);
+                wanted.is_subset(&held) && !self.progress.error().is_some_and(RestApiError::is_retriable);
             if is_ready || Instant::now() >= deadline {
                 return Ok(());
             }
@@ -56,7 +56,7 @@ impl Instance {
         })
     }
 
-    async fn update_partitions(&mut self) -> Result<(), Problem> {
+    async fn update_partitions(&mut self) -> Result<(), RestApiError> {
         // The second round tells the group what the first has released.
         loop {
             if let Source::Partitions(named) = &self.source {
@@ -73,7 +73,7 @@ impl Instance {
         }
     }
 
-    async fn heartbeat(&mut self) -> Result<(), Problem> {
+    async fn heartbeat(&mut self) -> Result<(), RestApiError> {
         let topics = self.source.topics(&self.gateway, &self.caller).await?;
         let owned = Vec::from_iter(self.progress.cursors().keys().copied());
         let Some(assigned) = self.coordinator.heartbeat(topics, &owned).await? else {
@@ -111,8 +111,8 @@ impl Instance {
     }
 
     /// Fails only if another attempt can succeed. As with Kafka's consumers, a refusal stops no reading.
-    pub(super) async fn commit_automatically(&mut self) -> Result<(), Problem> {
-        if !self.settings.commits_automatically || !self.may_use_group() || self.seat.is_lost() {
+    pub(super) async fn commit_automatically(&mut self) -> Result<(), RestApiError> {
+        if !self.settings.auto_commit || !self.may_use_group() || self.seat.is_lost() {
             return Ok(());
         }
         match self.commit(self.readable(self.progress.done_and_uncommitted())).await {
@@ -152,7 +152,7 @@ impl Instance {
             self.coordinator.commit(&offsets).await?;
             for (at, (position, _)) in offsets {
                 if let Some(cursor) = self.progress.cursor(at) {
-                    cursor.note_commit(position.offset);
+                    cursor.record_commit(position.offset);
                 }
             }
             Ok(())

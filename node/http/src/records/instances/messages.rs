@@ -1,8 +1,8 @@
 //! What nodes say to each other about instances, as postcard. Variants are only added at the end.
 
 use bytes::Bytes;
-use highwater_broker::peers::calls::Reply;
-use highwater_rest::{Format, Problem};
+use highwater_broker::peers::calls::CallResponder;
+use highwater_rest::{EmbeddedFormat, RestApiError};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 
@@ -61,18 +61,18 @@ impl Question {
 }
 
 impl Answer {
-    pub(super) fn records(format: Format) -> Self {
+    pub(super) fn records(format: EmbeddedFormat) -> Self {
         Self::Done { format: Some(format.name().to_owned()) }
     }
 
     /// Returns whether the entrance has taken the answer for its client.
-    pub(super) async fn send(self, reply: Reply, body: Bytes) -> bool {
+    pub(super) async fn send(self, reply: CallResponder, body: Bytes) -> bool {
         let head = postcard::to_allocvec(&self).expect("nothing that postcard cannot write");
         reply.send(vec![head.into(), body]).await
     }
 
     /// Sends an answer whose loss changes nothing.
-    pub(super) fn post(self, reply: Reply, body: Bytes) {
+    pub(super) fn post(self, reply: CallResponder, body: Bytes) {
         tokio::spawn(self.send(reply, body));
     }
 
@@ -82,8 +82,8 @@ impl Answer {
     }
 }
 
-impl From<Problem> for Answer {
-    fn from(Problem { status, error_code, message, .. }: Problem) -> Self {
+impl From<RestApiError> for Answer {
+    fn from(RestApiError { status, error_code, message, .. }: RestApiError) -> Self {
         Self::Refused { status, error_code, message }
     }
 }

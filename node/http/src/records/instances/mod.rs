@@ -28,7 +28,7 @@ use super::{Client, Setup};
 use highwater_client::{BrokerId, ClientError, ClientOptions, ClusterOptions, Connection};
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
-use highwater_rest::{Code, Problem};
+use highwater_rest::{RestApiError, RestErrorCode};
 use messages::InstanceId;
 use std::sync::Arc;
 use std::time::Duration;
@@ -122,6 +122,6 @@ fn client_options() -> ClusterOptions {
     ClusterOptions { client, call_max: ANSWER_MAX, retry_backoff: BACKOFF, ..Default::default() }
 }
 
-fn unavailable(why: impl std::fmt::Display) -> Problem {
-    Problem::new(Code::Unavailable, format!("{why}. Try again."))
+fn unavailable(why: impl std::fmt::Display) -> RestApiError {
+    RestApiError::new(RestErrorCode::Unavailable, format!("{why}. Try again."))
 }

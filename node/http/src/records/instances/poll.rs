@@ -8,14 +8,14 @@ use super::source::{Source, check_group, may_read, name_of, resolve};
 use super::{BACKOFF, CHARGE_BYTES_MAX, POLL_WAIT_MAX, unavailable};
 use crate::records::caller::Share;
 use bytes::Bytes;
-use highwater_broker::peers::calls::Reply;
+use highwater_broker::peers::calls::CallResponder;
 use highwater_client::messages::PartitionData;
 use highwater_client::{ErrorCode, LeaderEpoch, Position};
-use highwater_core::client::consumer::memory_of;
+use highwater_core::client::consumer::memory_size;
 use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::sorted::SortedMap;
 use highwater_rest::instances::{NamedPartition, PollLimits};
-use highwater_rest::{Code, Problem};
+use highwater_rest::{RestApiError, RestErrorCode};
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, timeout};
@@ -50,7 +50,7 @@ struct Draft {
 }
 
 impl Instance {
-    pub(super) async fn poll(&mut self, limits: PollLimits, reply: Reply) {
+    pub(super) async fn poll(&mut self, limits: PollLimits, reply: CallResponder) {
         if !reply.is_awaited() {
             return;
         }
@@ -69,7 +69,7 @@ impl Instance {
                 }));
             }
             Err(problem) => {
-                self.progress.take_back();
+                self.progress.discard_staged();
                 Answer::from(problem).post(reply, Bytes::new());
             }
         }
@@ -79,14 +79,14 @@ impl Instance {
     pub(super) async fn settle_delivery(&mut self) {
         let Some(mut delivery) = self.delivery.take() else { return };
         if matches!(timeout(RECEIPT_LAG_MAX, &mut delivery).await, Ok(Ok(true))) {
-            self.progress.hand_out();
+            self.progress.mark_delivered();
         } else {
             delivery.abort();
-            self.progress.take_back();
+            self.progress.discard_staged();
         }
     }
 
-    async fn gather(&mut self, limits: PollLimits, reply: &Reply) -> Result<Draft, Problem> {
+    async fn gather(&mut self, limits: PollLimits, reply: &CallResponder) -> Result<Draft, RestApiError> {
         let began = Instant::now();
         let wait = limits.wait.unwrap_or(self.settings.poll_wait).min(POLL_WAIT_MAX);
         self.begin_poll().await?;
@@ -104,7 +104,7 @@ impl Instance {
         let mut waits = false;
         loop {
             group_problem = self.keep_up().await.err().or(group_problem);
-            if self.progress.has_lost_records_in_hand() {
+            if self.progress.has_lost_unfinished_records() {
                 return Err(unavailable(
                     "The group has taken this instance's partitions away during the poll",
                 ));
@@ -133,7 +133,7 @@ impl Instance {
             {
                 break;
             }
-            match self.progress.problem() {
+            match self.progress.error() {
                 Some(problem) if !problem.is_retriable() && !is_busy => break,
                 Some(_) => sleep(BACKOFF).await,
                 None => {}
@@ -142,24 +142,24 @@ impl Instance {
         self.seat.require_tenure().await?;
         // An empty list would say that there is nothing to read.
         let is_outside = self.source.is_subscription() && !self.coordinator.has_joined();
-        let problem = if is_outside { group_problem } else { self.progress.problem().cloned() };
+        let problem = if is_outside { group_problem } else { self.progress.error().cloned() };
         match problem {
             Some(problem) if draft.records == 0 => {
                 // No record is staged, and aborted ones need not be read again.
-                self.progress.hand_out();
-                self.progress.take_lasting_problem();
+                self.progress.mark_delivered();
+                self.progress.take_non_retriable_error();
                 Err(problem)
             }
             _ => Ok(draft),
         }
     }
 
-    async fn begin_poll(&mut self) -> Result<(), Problem> {
+    async fn begin_poll(&mut self) -> Result<(), RestApiError> {
         self.check_permissions()?;
         if matches!(self.source, Source::Nothing) {
             let message =
                 "This instance reads nothing yet. POST to its /subscription or its /assignments first.";
-            return Err(Problem::new(Code::IllegalState, message));
+            return Err(RestApiError::new(RestErrorCode::IllegalState, message));
         }
         if let Source::Partitions(named) = &self.source {
             let image = self.gateway.node.image();
@@ -170,7 +170,7 @@ impl Instance {
             tracing::debug!(%problem, "the next poll repeats an automatic commit");
         }
         // The records of other partitions must not hide it for ever.
-        if let Some(problem) = self.progress.take_lasting_problem() {
+        if let Some(problem) = self.progress.take_non_retriable_error() {
             return Err(problem);
         }
         if !self.progress.is_ready() {
@@ -187,7 +187,7 @@ impl Instance {
         for_records.min(draft.bytes_max.saturating_mul(2)).clamp(RECORD_BYTES_USUAL, DECODED_BYTES_MAX)
     }
 
-    fn check_permissions(&self) -> Result<(), Problem> {
+    fn check_permissions(&self) -> Result<(), RestApiError> {
         check_group(&self.caller, &self.seat.id.group)?;
         self.source.check(&self.caller)
     }
@@ -195,12 +195,12 @@ impl Instance {
     fn begin_fetches(&mut self, bytes_max: usize, waits: bool) {
         let image = self.gateway.node.image();
         let mut by_leader = SortedMap::<_, Vec<_>>::new();
-        for (at, position) in self.progress.in_turn() {
+        for (at, position) in self.progress.fetch_order() {
             let Some((state, named)) = image.partition(at).zip(name_of(&image, at)) else { continue };
             match state.leader {
                 _ if !may_read(&self.caller, &named.topic) => {}
                 Some(leader) => by_leader.entry(leader).or_default().push((at, state.leader_epoch, position)),
-                None => self.progress.note_problem(at, Some(unavailable(format!("No broker leads {named}")))),
+                None => self.progress.set_error(at, Some(unavailable(format!("No broker leads {named}")))),
             }
         }
         for (leader, partitions) in by_leader {
@@ -213,7 +213,7 @@ impl Instance {
     async fn take_arrived(&mut self, mut arrived: Arrived, draft: &mut Draft) -> bool {
         let image = self.gateway.node.image();
         let mut has_advanced = false;
-        for (at, position) in self.progress.in_turn() {
+        for (at, position) in self.progress.fetch_order() {
             let Some((asked, data)) = arrived.partitions.remove(&at) else { continue };
             let Some(named) = name_of(&image, at).filter(|named| may_read(&self.caller, &named.topic)) else {
                 continue;
@@ -229,8 +229,8 @@ impl Instance {
             if draft.records > records_before {
                 self.origins.note(&image, &named, at.topic_id);
             }
-            self.progress.note_problem(at, taken.err());
-            has_advanced |= self.progress.cursors()[&at].next() != Some(position);
+            self.progress.set_error(at, taken.err());
+            has_advanced |= self.progress.cursors()[&at].fetch_position() != Some(position);
         }
         // The decoded records are gone, so this gives memory back as a rule.
         draft.is_full |= draft.count_memory(0).is_err() && draft.records > 0;
@@ -244,7 +244,7 @@ impl Instance {
         position: Position,
         data: PartitionData,
         draft: &mut Draft,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), RestApiError> {
         match data.error_code {
             ErrorCode::None => {}
             // This is also the answer to an epoch that the leader does not know, such as one of another cluster.
@@ -253,7 +253,7 @@ impl Instance {
                 return Ok(());
             }
             ErrorCode::OffsetOutOfRange => {
-                self.progress.note_out_of_range(at);
+                self.progress.mark_out_of_range(at);
                 self.heartbeat_due = Instant::now();
                 return Ok(());
             }
@@ -282,11 +282,11 @@ impl Instance {
         let bytes_max = self.bytes_to_read(draft);
         draft.count_memory(bytes_max)?;
         let Some(cursor) = self.progress.cursor(at) else { return Ok(()) };
-        let is_huge = cursor.huge_after == Some(position.offset);
+        let is_huge = cursor.huge_fetch_offset == Some(position.offset);
         match decode(&self.gateway, &self.caller, data, position, bytes_max, is_huge).await {
             Ok(decoded) => self.take_records(at, named, decoded, draft).await,
             Err(Undecoded::NoTurn) => {
-                cursor.huge_after = Some(position.offset);
+                cursor.huge_fetch_offset = Some(position.offset);
                 Err(no_turn())
             }
             Err(Undecoded::Malformed(error)) => Err(unreadable(named, position.offset, &error.to_string())),
@@ -300,10 +300,10 @@ impl Instance {
         named: &NamedPartition,
         decoded: Decoded,
         draft: &mut Draft,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), RestApiError> {
         draft.turn = draft.turn.take().or(decoded.turn);
         // The records, and their JSON.
-        let needed = 3 * decoded.records.iter().map(|(record, _)| memory_of(record)).sum::<usize>();
+        let needed = 3 * decoded.records.iter().map(|(record, _)| memory_size(record)).sum::<usize>();
         draft.count_memory(needed)?;
         for (record, next) in &decoded.records {
             let bytes =
@@ -342,7 +342,7 @@ impl Instance {
 }
 
 impl Draft {
-    fn count_memory(&mut self, decoded_bytes: usize) -> Result<(), Problem> {
+    fn count_memory(&mut self, decoded_bytes: usize) -> Result<(), RestApiError> {
         self.memory.resize((self.json.len() + decoded_bytes).min(CHARGE_BYTES_MAX))
     }
 }

@@ -11,40 +11,40 @@ use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 use highwater_rest::instances::{NamedPartition, OffsetReset, SeekTarget};
-use highwater_rest::{Code, Problem};
+use highwater_rest::{RestApiError, RestErrorCode};
 use tokio::time::Instant;
 
 /// Partitions, by the time that ListOffsets is asked for.
 type Lookups = SortedMap<Timestamp, Vec<TopicPartition>>;
 /// What it has answered for each.
-type Listed = SortedMap<TopicPartition, Result<Position, Problem>>;
+type Listed = SortedMap<TopicPartition, Result<Position, RestApiError>>;
 
 impl Instance {
     /// A partition whose position cannot be found keeps the reason, and the others are read meanwhile.
-    pub(super) async fn find_positions(&mut self) -> Result<(), Problem> {
+    pub(super) async fn find_positions(&mut self) -> Result<(), RestApiError> {
         let image = self.gateway.node.image();
         let mut lacking = Vec::from_iter(self.progress.cursors().keys().copied());
-        lacking.retain(|at| self.progress.cursors()[at].lacks_position() && image.partition(*at).is_some());
+        lacking.retain(|at| self.progress.cursors()[at].needs_position() && image.partition(*at).is_some());
         let now = self.gateway.node.clock().timestamp();
         let mut overdue = SortedMap::new();
         let committed = self.coordinator.committed(&lacking).await;
         let mut lookups = Lookups::new();
         for at in lacking {
             let Some((cursor, named)) = self.progress.cursor(at).zip(name_of(&image, at)) else { continue };
-            if let Some(since) = cursor.sought_since {
+            if let Some(since) = cursor.lookup_started_at {
                 overdue.insert(at, since);
             } else if !cursor.is_out_of_range {
-                cursor.sought_since = Some(now);
+                cursor.lookup_started_at = Some(now);
             }
             // All records of a partition that was created later are newer than the subscription.
             let is_new = !cursor.is_out_of_range && self.image_at_start.partition(at).is_none();
             match (committed.as_ref().map(|offsets| offsets.get(&at)), self.settings.reset) {
-                (Err(problem), _) => cursor.problem = Some(problem.clone()),
+                (Err(problem), _) => cursor.error = Some(problem.clone()),
                 (Ok(Some((position, _))), _) if !cursor.is_out_of_range => {
                     cursor.seek(*position);
-                    cursor.note_commit(position.offset);
+                    cursor.record_commit(position.offset);
                 }
-                (_, OffsetReset::None) => cursor.problem = Some(no_position(&named, cursor.is_out_of_range)),
+                (_, OffsetReset::None) => cursor.error = Some(no_position(&named, cursor.is_out_of_range)),
                 (_, OffsetReset::Latest) if !is_new => lookups.entry(offsets::LATEST).or_default().push(at),
                 _ => lookups.entry(offsets::EARLIEST).or_default().push(at),
             }
@@ -68,7 +68,7 @@ impl Instance {
                 }
                 match found {
                     Ok(position) => cursor.seek(position),
-                    Err(problem) => cursor.problem = Some(problem),
+                    Err(problem) => cursor.error = Some(problem),
                 }
             }
         }
@@ -85,7 +85,7 @@ impl Instance {
         &self,
         ends: &mut Listed,
         overdue: &SortedMap<TopicPartition, Timestamp>,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), RestApiError> {
         let mut lookups = Lookups::new();
         for (at, since) in overdue.iter().filter(|(at, _)| ends.get(*at).is_some_and(Result::is_ok)) {
             lookups.entry(*since).or_default().push(*at);
@@ -100,7 +100,10 @@ impl Instance {
     }
 
     /// Moves in all of these partitions, or in none.
-    pub(super) async fn seek(&mut self, targets: &[(NamedPartition, SeekTarget)]) -> Result<(), Problem> {
+    pub(super) async fn seek(
+        &mut self,
+        targets: &[(NamedPartition, SeekTarget)],
+    ) -> Result<(), RestApiError> {
         let mut found = Vec::new();
         let mut lookups = Lookups::new();
         for (named, target) in targets {
@@ -134,7 +137,7 @@ impl Instance {
         Ok(())
     }
 
-    async fn require_assigned(&mut self, named: &NamedPartition) -> Result<TopicPartition, Problem> {
+    async fn require_assigned(&mut self, named: &NamedPartition) -> Result<TopicPartition, RestApiError> {
         self.caller.check_read(&named.topic)?;
         let at = resolve(&self.gateway.node.image(), named)?;
         if self.progress.cursor(at).is_none() {
@@ -146,7 +149,7 @@ impl Instance {
         }
         let message =
             format!("This instance does not read {named}. GET its /assignments to see what it reads.");
-        Err(Problem::new(Code::IllegalState, message))
+        Err(RestApiError::new(RestErrorCode::IllegalState, message))
     }
 
     fn list_offsets<'a>(
@@ -181,10 +184,10 @@ impl Instance {
     }
 }
 
-fn no_position(named: &NamedPartition, is_out_of_range: bool) -> Problem {
+fn no_position(named: &NamedPartition, is_out_of_range: bool) -> RestApiError {
     let why = if is_out_of_range { "The position is outside of" } else { "The group has no offset for" };
     let message = format!(
         "{why} {named}, and auto.offset.reset is none. POST to the instance's /positions to set one."
     );
-    Problem::new(Code::IllegalState, message)
+    RestApiError::new(RestErrorCode::IllegalState, message)
 }

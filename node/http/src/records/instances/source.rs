@@ -7,8 +7,8 @@ use highwater_core::metadata::MetadataImage;
 use highwater_core::pattern::{Pattern, PatternLimits};
 use highwater_core::security::{Operation, Resource};
 use highwater_core::sorted::{SortedMap, SortedSet};
-use highwater_rest::instances::{NamedPartition, Topics};
-use highwater_rest::{Code, Problem};
+use highwater_rest::instances::{NamedPartition, TopicSubscription};
+use highwater_rest::{RestApiError, RestErrorCode};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -34,10 +34,10 @@ pub(super) struct Matches {
 }
 
 impl Source {
-    pub(super) fn of(topics: &Topics) -> Self {
+    pub(super) fn of(topics: &TopicSubscription) -> Self {
         match topics {
-            Topics::Named(names) => Self::Topics(names.iter().cloned().collect()),
-            Topics::Matching(pattern) => {
+            TopicSubscription::Named(names) => Self::Topics(names.iter().cloned().collect()),
+            TopicSubscription::Matching(pattern) => {
                 Self::Pattern(Matches { pattern: pattern.clone(), topics: SortedSet::new(), seen: None })
             }
         }
@@ -48,7 +48,7 @@ impl Source {
     }
 
     /// Refuses a caller who may not read a topic that it has named.
-    pub(super) fn check(&self, caller: &Caller) -> Result<(), Problem> {
+    pub(super) fn check(&self, caller: &Caller) -> Result<(), RestApiError> {
         match self {
             Self::Nothing | Self::Pattern(_) => Ok(()),
             Self::Partitions(named) => named.iter().try_for_each(|it| caller.check_read(&it.topic)),
@@ -61,7 +61,7 @@ impl Source {
         &mut self,
         gateway: &Gateway,
         caller: &Caller,
-    ) -> Result<Vec<String>, Problem> {
+    ) -> Result<Vec<String>, RestApiError> {
         let topics = match self {
             Self::Nothing | Self::Partitions(_) => return Ok(Vec::new()),
             Self::Topics(names) => &*names,
@@ -76,7 +76,7 @@ impl Source {
 
 impl Matches {
     /// Looks at the topics that are new. A compiled pattern may take a megabyte, so it is not kept.
-    async fn update(&mut self, gateway: &Gateway, caller: &Caller) -> Result<(), Problem> {
+    async fn update(&mut self, gateway: &Gateway, caller: &Caller) -> Result<(), RestApiError> {
         let image = gateway.node.image();
         if self.seen.as_ref().is_some_and(|seen| seen.offset() == image.offset()) {
             return Ok(());
@@ -93,8 +93,8 @@ impl Matches {
             let compiled =
                 gateway.apart_for(caller, move || Pattern::compile(&text, PatternLimits::FILTER)).await?;
             let invalid = |error| {
-                Problem::new(
-                    Code::Invalid,
+                RestApiError::new(
+                    RestErrorCode::Invalid,
                     format!("topic_pattern is not a usable regular expression: {error}"),
                 )
             };
@@ -146,7 +146,7 @@ fn match_some(pattern: &Pattern, names: &mut Vec<Arc<str>>) -> Vec<String> {
     found
 }
 
-pub(super) fn check_group(caller: &Caller, group: &str) -> Result<(), Problem> {
+pub(super) fn check_group(caller: &Caller, group: &str) -> Result<(), RestApiError> {
     READING.into_iter().try_for_each(|operation| caller.check(operation, Resource::group(group)))
 }
 
@@ -155,11 +155,11 @@ pub(super) fn may_read(caller: &Caller, topic: &str) -> bool {
     READING.into_iter().all(|operation| caller.allows(operation, Resource::topic(topic)))
 }
 
-pub(super) fn resolve(image: &MetadataImage, named: &NamedPartition) -> Result<TopicPartition, Problem> {
+pub(super) fn resolve(image: &MetadataImage, named: &NamedPartition) -> Result<TopicPartition, RestApiError> {
     let NamedPartition { topic: name, index } = named;
     let Some(topic) = image.topic(name) else {
-        return Err(Problem::new(
-            Code::TopicNotFound,
+        return Err(RestApiError::new(
+            RestErrorCode::TopicNotFound,
             format!("There is no topic {name}. GET /topics lists them."),
         ));
     };
@@ -168,7 +168,7 @@ pub(super) fn resolve(image: &MetadataImage, named: &NamedPartition) -> Result<T
             "The topic {name} has no partition {index}. Its last one is {}.",
             topic.partition_count() - 1
         );
-        return Err(Problem::new(Code::PartitionNotFound, message));
+        return Err(RestApiError::new(RestErrorCode::PartitionNotFound, message));
     }
     Ok(TopicPartition { topic_id: topic.id, partition: *index })
 }

@@ -8,11 +8,11 @@ use super::entrance::{SURVEY_MAX, ask, is_present, other_brokers};
 use super::messages::{Answer, InstanceId, Question};
 use super::{BACKOFF, unavailable};
 use crate::records::Gateway;
-use highwater_broker::peers::calls::Unanswered;
+use highwater_broker::peers::calls::PeerCallError;
 use highwater_client::BrokerId;
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
-use highwater_rest::Problem;
+use highwater_rest::RestApiError;
 use std::sync::Weak;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -33,10 +33,10 @@ pub(super) struct Tenure {
 
 pub(super) fn holds(gateway: &Gateway) -> bool {
     let confirmed_at = *gateway.instances.tenure.confirmed_at.lock();
-    confirmed_at.is_some_and(|at| at.elapsed() < UNWATCHED_MAX) && gateway.node.membership().holds_lease()
+    confirmed_at.is_some_and(|at| at.elapsed() < UNWATCHED_MAX) && gateway.node.membership().has_lease()
 }
 
-pub(super) async fn require(gateway: &Gateway) -> Result<(), Problem> {
+pub(super) async fn require(gateway: &Gateway) -> Result<(), RestApiError> {
     let deadline = Instant::now() + WAIT_MAX;
     while !holds(gateway) {
         if Instant::now() >= deadline {
@@ -51,7 +51,7 @@ pub(super) async fn require(gateway: &Gateway) -> Result<(), Problem> {
 }
 
 /// Gives up the instances of nodes that have not answered. Fails unless all of them are fenced.
-pub(super) fn write_off(gateway: &Gateway, silent: &[BrokerId]) -> Result<(), Problem> {
+pub(super) fn write_off(gateway: &Gateway, silent: &[BrokerId]) -> Result<(), RestApiError> {
     let mut written_off = gateway.instances.tenure.written_off.lock();
     if let Some(node) = silent.iter().find(|node| is_present(gateway, **node)) {
         return Err(unavailable(format!("Node {node} may have this consumer instance, and does not answer")));
@@ -79,7 +79,7 @@ pub(super) async fn watch(gateway: Weak<Gateway>) {
         let Some(gateway) = gateway.upgrade() else { continue };
         let now = Instant::now();
         let is_confirmed =
-            holds(&gateway) || (gateway.node.membership().holds_lease() && end_written_off(&gateway).await);
+            holds(&gateway) || (gateway.node.membership().has_lease() && end_written_off(&gateway).await);
         *gateway.instances.tenure.confirmed_at.lock() = is_confirmed.then_some(now);
     }
 }
@@ -98,7 +98,7 @@ async fn end_written_off(gateway: &Gateway) -> bool {
                     .lock()
                     .retain(|_, resident| resident.reserved_at.elapsed() < Duration::from_millis(ago_ms));
             }
-            Ok((Answer::Absent, ..)) | Err(Unanswered::Unserved) => {}
+            Ok((Answer::Absent, ..)) | Err(PeerCallError::NotServed) => {}
             _ if is_present(gateway, node) => return false,
             _ => {}
         }

@@ -3,8 +3,8 @@
 use crate::records::caller::{Caller, Share};
 use crate::records::{Gateway, RequestBody};
 use bytes::Bytes;
-use highwater_rest::write::Splitter;
-use highwater_rest::{Code, Problem};
+use highwater_rest::write::RecordSplitter;
+use highwater_rest::{RestApiError, RestErrorCode};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -27,7 +27,7 @@ pub(super) struct Input {
     stream: Option<(RequestBody, Share)>,
     /// What has arrived, and is not split yet.
     piece: Bytes,
-    splitter: Splitter,
+    splitter: RecordSplitter,
     records: Vec<Vec<u8>>,
     records_bytes: usize,
     /// Of the group that is being written.
@@ -35,7 +35,7 @@ pub(super) struct Input {
     /// When the unfinished record last made progress, and its size then.
     progress: (Instant, usize),
     /// Why no record follows `records`.
-    end: Option<Result<(), Problem>>,
+    end: Option<Result<(), RestApiError>>,
 }
 
 impl Input {
@@ -43,7 +43,7 @@ impl Input {
         Self {
             stream: None,
             piece: body,
-            splitter: Splitter::new(gateway.settings.request_bytes_max),
+            splitter: RecordSplitter::new(gateway.settings.request_bytes_max),
             records: Vec::new(),
             records_bytes: 0,
             taken_bytes: 0,
@@ -52,7 +52,11 @@ impl Input {
         }
     }
 
-    pub(super) fn stream(gateway: &Gateway, caller: &Caller, body: RequestBody) -> Result<Self, Problem> {
+    pub(super) fn stream(
+        gateway: &Gateway,
+        caller: &Caller,
+        body: RequestBody,
+    ) -> Result<Self, RestApiError> {
         let share = gateway.writer.arriving_records.take(caller, 0)?;
         Ok(Self { stream: Some((body, share)), ..Self::whole(gateway, Bytes::new()) })
     }
@@ -96,7 +100,7 @@ impl Input {
         }
     }
 
-    fn split(&mut self) -> Result<(), Problem> {
+    fn split(&mut self) -> Result<(), RestApiError> {
         let turn_bytes = self.piece.len().min(TURN_BYTES);
         let mut turn = self.piece.slice(..turn_bytes);
         while !turn.is_empty() && self.takes_more() {
@@ -116,7 +120,7 @@ impl Input {
         self.count_memory()
     }
 
-    fn count_memory(&mut self) -> Result<(), Problem> {
+    fn count_memory(&mut self) -> Result<(), RestApiError> {
         let Some((_, share)) = &mut self.stream else { return Ok(()) };
         let bytes = self.taken_bytes + self.records_bytes + self.splitter.partial_bytes();
         share.resize(bytes.saturating_sub(FREE_BYTES))
@@ -128,12 +132,12 @@ impl Input {
     }
 
     /// Refuses a record that arrives too slowly. Between records a stream may pause.
-    pub(super) fn check_progress(&self) -> Result<(), Problem> {
+    pub(super) fn check_progress(&self) -> Result<(), RestApiError> {
         if self.splitter.partial_bytes() == 0 || self.progress.0.elapsed() < PROGRESS_TIME_MAX {
             return Ok(());
         }
         let why = format!("its closing brace has not come within {} s", PROGRESS_TIME_MAX.as_secs());
-        Err(Problem::new(Code::SlowBody, self.splitter.broken(&why).message))
+        Err(RestApiError::new(RestErrorCode::RequestTimeout, self.splitter.fatal_error(&why).message))
     }
 
     /// The records that wait. Their memory counts until [`Self::release`].
@@ -158,7 +162,7 @@ impl Input {
     }
 
     /// How the body has ended, once all its records are taken.
-    pub(super) const fn end(&self) -> Option<&Result<(), Problem>> {
+    pub(super) const fn end(&self) -> Option<&Result<(), RestApiError>> {
         if self.records.is_empty() { self.end.as_ref() } else { None }
     }
 }

@@ -19,10 +19,10 @@ use highwater_core::client::partitioner::Partitioner;
 use highwater_core::ids::{Offset, TopicId};
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
-use highwater_rest::formats::Part;
+use highwater_rest::formats::RecordPart;
 use highwater_rest::topics::find_topic;
-use highwater_rest::write::{Draft, Outcome, STALLED_BYTES_MAX, Target};
-use highwater_rest::{Code, Problem};
+use highwater_rest::write::{ProduceTarget, RecordDraft, RecordOutcome, STALLED_BYTES_MAX};
+use highwater_rest::{RestApiError, RestErrorCode};
 use producer::Producer;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -48,7 +48,7 @@ const STREAMS_MIN: usize = 16;
 const STICKY_BYTES: usize = 16 << 10;
 
 /// In the order of the pairs in parsed requests.
-const PARTS: [Part; 2] = [Part::Key, Part::Value];
+const PARTS: [RecordPart; 2] = [RecordPart::Key, RecordPart::Value];
 
 /// A request's share of the memory. Whoever works on its records holds it too, because the caller may hang up.
 type Room = Arc<OwnedSemaphorePermit>;
@@ -75,7 +75,7 @@ struct Destinations {
 
 #[derive(Debug)]
 struct Destination {
-    target: Target,
+    target: ProduceTarget,
     partitioner: Mutex<Partitioner>,
 }
 
@@ -104,11 +104,11 @@ impl Writer {
     }
 
     /// An answer can be far longer than its request, and its client can read slowly. So it is counted before anything is written.
-    fn reserve_answer(&self, caller: &Caller, bytes: usize) -> Result<Option<Share>, Problem> {
+    fn reserve_answer(&self, caller: &Caller, bytes: usize) -> Result<Option<Share>, RestApiError> {
         if bytes <= SMALL_BYTES_MAX { Ok(None) } else { self.large_answers.take(caller, bytes).map(Some) }
     }
 
-    fn look_up(&self, node: &Node, name: &str) -> Result<Arc<Destination>, Problem> {
+    fn look_up(&self, node: &Node, name: &str) -> Result<Arc<Destination>, RestApiError> {
         let image = node.image();
         let topic = find_topic(&image, name)?;
         let mut known = self.destinations.lock();
@@ -118,7 +118,10 @@ impl Writer {
         if let Some(destination) = known.topics.get(&topic.id) {
             return Ok(destination.clone());
         }
-        let target = Target::new(topic.clone(), &image.topic_config(node.id(), node.fixed(), topic.id))?;
+        let target = ProduceTarget::new(
+            topic.clone(),
+            &image.topic_config(node.id(), node.static_config(), topic.id),
+        )?;
         let partitioner = Mutex::new(Partitioner::new(STICKY_BYTES, node.clock().mono().as_nanos()));
         let destination = Arc::new(Destination { target, partitioner });
         known.topics.insert(topic.id, destination.clone());
@@ -126,20 +129,29 @@ impl Writer {
     }
 
     /// Writes checked records, and gives the outcome of each.
-    async fn write(&self, destination: &Destination, drafts: Vec<Draft>, room: &Room) -> Vec<Outcome> {
+    async fn write(
+        &self,
+        destination: &Destination,
+        drafts: Vec<RecordDraft>,
+        room: &Room,
+    ) -> Vec<RecordOutcome> {
         if drafts.is_empty() {
             return Vec::new();
         }
         let Destination { target, partitioner } = destination;
-        let chosen = target.choose(&mut partitioner.lock(), bytes_of(&drafts));
+        let chosen = target.choose_keyless_partition(&mut partitioner.lock(), bytes_of(&drafts));
         self.producer.send(target.assign(drafts, chosen, room.num_permits()), room.clone()).await
     }
 }
 
 /// The topic, which is created if the settings and the caller's permissions allow that.
-async fn destination(gateway: &Gateway, caller: &Caller, topic: &str) -> Result<Arc<Destination>, Problem> {
+async fn destination(
+    gateway: &Gateway,
+    caller: &Caller,
+    topic: &str,
+) -> Result<Arc<Destination>, RestApiError> {
     match gateway.writer.look_up(&gateway.node, topic) {
-        Err(problem) if problem.is(Code::TopicNotFound) => {
+        Err(problem) if problem.has_code(RestErrorCode::TopicNotFound) => {
             Box::pin(caller.create_topic(topic)).await?;
             gateway.writer.look_up(&gateway.node, topic)
         }
@@ -148,7 +160,7 @@ async fn destination(gateway: &Gateway, caller: &Caller, topic: &str) -> Result<
 }
 
 /// Waits for memory. Requests get it in the order of their arrival.
-async fn reserve(gateway: &Gateway, bytes: usize) -> Result<Room, Problem> {
+async fn reserve(gateway: &Gateway, bytes: usize) -> Result<Room, RestApiError> {
     let (memory, permits) = gateway.writer.memory_for(bytes);
     match timeout(gateway.settings.request_timeout, memory.acquire_many_owned(permits)).await {
         Ok(Ok(room)) => Ok(Arc::new(room)),
@@ -158,7 +170,7 @@ async fn reserve(gateway: &Gateway, bytes: usize) -> Result<Room, Problem> {
 
 /// A schema's defaults can make records larger than their JSON. It does not wait, since requests that hold memory would wait for
 /// each other.
-fn enlarge(gateway: &Gateway, room: &mut Room, bytes: usize) -> Result<(), Problem> {
+fn enlarge(gateway: &Gateway, room: &mut Room, bytes: usize) -> Result<(), RestApiError> {
     if bytes > room.num_permits() {
         let (memory, permits) = gateway.writer.memory_for(bytes);
         *room = Arc::new(memory.try_acquire_many_owned(permits).map_err(|_| overloaded())?);
@@ -166,9 +178,9 @@ fn enlarge(gateway: &Gateway, room: &mut Room, bytes: usize) -> Result<(), Probl
     Ok(())
 }
 
-fn overloaded() -> Problem {
+fn overloaded() -> RestApiError {
     let message = "This node gets records faster than it can store them. Try again, or at another node.";
-    Problem::new(Code::Unavailable, message)
+    RestApiError::new(RestErrorCode::Unavailable, message)
 }
 
 /// Does the work of a small request at once, and that of a large one on a worker.
@@ -176,8 +188,8 @@ async fn compute<T: Send + 'static>(
     gateway: &Gateway,
     caller: &Caller,
     room: &Room,
-    work: impl FnOnce() -> Result<T, Problem> + Send + 'static,
-) -> Result<T, Problem> {
+    work: impl FnOnce() -> Result<T, RestApiError> + Send + 'static,
+) -> Result<T, RestApiError> {
     if room.num_permits() <= SMALL_BYTES_MAX {
         return work();
     }
@@ -185,13 +197,13 @@ async fn compute<T: Send + 'static>(
     gateway.apart_for(caller, move || (work(), room).0).await?
 }
 
-fn bytes_of(drafts: &[Draft]) -> usize {
+fn bytes_of(drafts: &[RecordDraft]) -> usize {
     drafts.iter().map(|draft| draft.record.size_bytes()).sum()
 }
 
-const fn data_of(draft: &mut Draft, part: Part) -> &mut Option<Bytes> {
+const fn data_of(draft: &mut RecordDraft, part: RecordPart) -> &mut Option<Bytes> {
     match part {
-        Part::Key => &mut draft.record.key,
-        Part::Value => &mut draft.record.value,
+        RecordPart::Key => &mut draft.record.key,
+        RecordPart::Value => &mut draft.record.value,
     }
 }

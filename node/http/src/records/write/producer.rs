@@ -1,9 +1,9 @@
-//! The node's producer: one task that drives the [`Queues`], and a short one for each request to a broker.
+//! The node's producer: one task that drives the [`ProduceQueues`], and a short one for each request to a broker.
 
 use super::Room;
 use crate::records::{Client, Setup};
 use highwater_broker::runtime::counters::HttpCounters;
-use highwater_broker::view::View;
+use highwater_broker::view::NodeView;
 use highwater_client::{ClientError, ClientOptions, ClusterOptions};
 use highwater_core::ids::{Offset, ProducerId, Token, TopicPartition};
 use highwater_core::sorted::SortedMap;
@@ -12,7 +12,9 @@ use highwater_protocol::messages::{
     InitProducerIdRequest, PartitionProduceData, PartitionProduceResponse, ProduceRequest, TopicProduceData,
 };
 use highwater_protocol::{ErrorCode, Uuid};
-use highwater_rest::write::{Leadership, Outcome, Queues, Reply, Shipment, Submission, TICK};
+use highwater_rest::write::{
+    BatchReply, LeaderStatus, OutgoingProduce, ProduceQueues, ProduceSubmission, RecordOutcome, TICK_INTERVAL,
+};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -33,13 +35,13 @@ pub(super) struct Producer {
 }
 
 enum Event {
-    Submitted(Submission, Waiter),
-    Replied(Shipment, Vec<Reply>),
+    Submitted(ProduceSubmission, Waiter),
+    Replied(OutgoingProduce, Vec<BatchReply>),
     Identified(Option<ProducerId>),
 }
 
 struct Waiter {
-    tell: oneshot::Sender<Vec<Outcome>>,
+    tell: oneshot::Sender<Vec<RecordOutcome>>,
     _room: Room,
 }
 
@@ -60,7 +62,7 @@ impl Producer {
             client: setup.new_client(options.clone()),
             client_for_retries: setup.new_client(options),
             events: events.downgrade(),
-            queues: Queues::default(),
+            queues: ProduceQueues::default(),
             waiters: SortedMap::new(),
             awaits_id: false,
         };
@@ -69,23 +71,23 @@ impl Producer {
     }
 
     /// Gives an outcome for each record. They are written even if the caller stops waiting.
-    pub(super) async fn send(&self, submission: Submission, room: Room) -> Vec<Outcome> {
+    pub(super) async fn send(&self, submission: ProduceSubmission, room: Room) -> Vec<RecordOutcome> {
         let count = submission.records.len();
         let (tell, told) = oneshot::channel();
         // If the task has ended, `told` says so.
         let _ = self.events.send(Event::Submitted(submission, Waiter { tell, _room: room }));
-        told.await.unwrap_or_else(|_| vec![Outcome::Unknown("this node is stopping".into()); count])
+        told.await.unwrap_or_else(|_| vec![RecordOutcome::Unknown("this node is stopping".into()); count])
     }
 }
 
 struct Driver {
-    view: Arc<View>,
+    view: Arc<NodeView>,
     counters: Arc<HttpCounters>,
     request_timeout: Duration,
     client: Client,
     client_for_retries: Client,
     events: mpsc::WeakUnboundedSender<Event>,
-    queues: Queues,
+    queues: ProduceQueues,
     waiters: SortedMap<Token, Waiter>,
     awaits_id: bool,
 }
@@ -94,7 +96,7 @@ impl Driver {
     async fn run(mut self, mut inbox: mpsc::UnboundedReceiver<Event>) {
         // The machine's time: a test that advances the node's clock must not time requests out.
         let started = tokio::time::Instant::now();
-        let mut tick = pin!(sleep(TICK));
+        let mut tick = pin!(sleep(TICK_INTERVAL));
         loop {
             let event = tokio::select! {
                 biased;
@@ -112,15 +114,15 @@ impl Driver {
             // Read after the requests, so that it has their topics.
             let image = self.view.image();
             let leaders = |partition: TopicPartition| match image.partition(partition) {
-                Some(state) => state.leader.map_or(Leadership::Leaderless, Leadership::Led),
-                None => Leadership::Deleted,
+                Some(state) => state.leader.map_or(LeaderStatus::Leaderless, LeaderStatus::Led),
+                None => LeaderStatus::Deleted,
             };
             if is_tick {
                 self.queues.tick(now, &leaders);
-                tick.as_mut().reset(tokio::time::Instant::now() + TICK);
+                tick.as_mut().reset(tokio::time::Instant::now() + TICK_INTERVAL);
             }
             self.answer();
-            let shipments = self.queues.ship(&leaders);
+            let shipments = self.queues.take_sendable(&leaders);
             self.send(shipments);
         }
     }
@@ -131,19 +133,20 @@ impl Driver {
                 let token = self.queues.submit(submission, now, now + self.request_timeout);
                 self.waiters.insert(token, waiter);
             }
-            Event::Replied(shipment, replies) => self.queues.settle(shipment, replies, now),
+            Event::Replied(shipment, replies) => self.queues.handle_replies(shipment, replies, now),
             Event::Identified(id) => {
                 self.awaits_id = false;
                 if let Some(id) = id {
-                    self.queues.identify(id);
+                    self.queues.set_producer_id(id);
                 }
             }
         }
     }
 
     fn answer(&mut self) {
-        for (token, outcomes) in self.queues.take_ended() {
-            let stored = outcomes.iter().filter(|outcome| matches!(outcome, Outcome::Stored(_))).count();
+        for (token, outcomes) in self.queues.take_completed() {
+            let stored =
+                outcomes.iter().filter(|outcome| matches!(outcome, RecordOutcome::Stored(_))).count();
             self.counters.records_written.fetch_add(stored as u64, Relaxed);
             if let Some(tell) = self.waiters.remove(&token).map(|waiter| waiter.tell) {
                 // The caller may have hung up.
@@ -152,13 +155,13 @@ impl Driver {
         }
     }
 
-    fn send(&mut self, shipments: Vec<Shipment>) {
+    fn send(&mut self, shipments: Vec<OutgoingProduce>) {
         let Some(events) = self.events.upgrade() else { return };
         for shipment in shipments {
             let client = if shipment.link.is_for_retries { &self.client_for_retries } else { &self.client };
             tokio::spawn(produce(client.clone(), shipment, events.clone()));
         }
-        if self.queues.wants_producer_id() && !self.awaits_id {
+        if self.queues.needs_producer_id() && !self.awaits_id {
             self.awaits_id = true;
             tokio::spawn(identify(self.client_for_retries.clone(), events));
         }
@@ -169,18 +172,18 @@ async fn identify(client: Client, events: mpsc::UnboundedSender<Event>) {
     let request = InitProducerIdRequest { transaction_timeout_ms: i32::MAX, ..Default::default() };
     let answer = client.send_once(&request).await.ok().filter(|answer| !answer.error_code.is_error());
     if answer.is_none() {
-        sleep(TICK).await;
+        sleep(TICK_INTERVAL).await;
     }
     let _ = events.send(Event::Identified(answer.map(|answer| ProducerId(answer.producer_id))));
 }
 
-async fn produce(client: Client, shipment: Shipment, events: mpsc::UnboundedSender<Event>) {
+async fn produce(client: Client, shipment: OutgoingProduce, events: mpsc::UnboundedSender<Event>) {
     let answered = exchange(&client, &shipment).await;
     let replies = answered.unwrap_or_else(|error| {
         let why = format!("its leader, broker {}, does not answer ({error})", shipment.link.broker);
-        vec![Reply::Failed(ErrorCode::NetworkException, why); shipment.attempts.len()]
+        vec![BatchReply::Failed(ErrorCode::NetworkException, why); shipment.attempts.len()]
     });
-    let is_all_failed = replies.iter().all(|reply| matches!(reply, Reply::Failed(..)));
+    let is_all_failed = replies.iter().all(|reply| matches!(reply, BatchReply::Failed(..)));
     let _ = events.send(Event::Replied(shipment, replies));
     if is_all_failed {
         // The broker may have a new address, and another broker its old one. If this fails too, the next attempt asks again.
@@ -190,8 +193,8 @@ async fn produce(client: Client, shipment: Shipment, events: mpsc::UnboundedSend
 
 async fn exchange(
     client: &Client,
-    Shipment { link, attempts, .. }: &Shipment,
-) -> Result<Vec<Reply>, ClientError> {
+    OutgoingProduce { link, attempts, .. }: &OutgoingProduce,
+) -> Result<Vec<BatchReply>, ClientError> {
     let topics = attempts.chunk_by(|one, next| one.partition.topic_id == next.partition.topic_id);
     let topic_data = Vec::from_iter(topics.map(|attempts| TopicProduceData {
         name: attempts[0].topic.to_string(),
@@ -214,16 +217,16 @@ async fn exchange(
     Ok(answers.map(reply).collect())
 }
 
-fn reply(answer: &PartitionProduceResponse) -> Reply {
+fn reply(answer: &PartitionProduceResponse) -> BatchReply {
     let of_record = answer.record_errors.first().and_then(|error| error.batch_index_error_message.as_ref());
     let why = match (answer.error_code, of_record.or(answer.error_message.as_ref())) {
         (ErrorCode::None, _) => {
             let append_time = Timestamp(answer.log_append_time_ms);
-            return Reply::Appended { offset: Offset(answer.base_offset), append_time };
+            return BatchReply::Appended { offset: Offset(answer.base_offset), append_time };
         }
         (ErrorCode::RequestTimedOut, _) => "its leader waits for a follower or for its disk".to_owned(),
         (code, Some(message)) => format!("{message} ({})", code.name()),
         (code, None) => format!("its leader answers {}", code.name()),
     };
-    Reply::Failed(answer.error_code, why)
+    BatchReply::Failed(answer.error_code, why)
 }

@@ -8,7 +8,7 @@ use crate::records::caller::{Allowance, Caller, Share};
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::bufread::{DeflateDecoder, DeflateEncoder};
-use highwater_rest::{Code, Problem};
+use highwater_rest::{RestApiError, RestErrorCode};
 use std::io::Read;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -71,11 +71,11 @@ impl Sender {
     }
 
     /// Waits until more records may be written.
-    pub(super) async fn until_room(&mut self) -> Result<(), Problem> {
+    pub(super) async fn until_room(&mut self) -> Result<(), RestApiError> {
         while self.is_over_limit && self.has_unread() {
             if timeout(PATIENCE, self.taken.changed()).await.is_err() {
                 let message = "Too many reports are unread. Read them while you send, or send the rest in a new request.";
-                return Err(Problem::new(Code::TooMany, message));
+                return Err(RestApiError::new(RestErrorCode::TooManyRequests, message));
             }
         }
         Ok(())

@@ -5,10 +5,10 @@ use crate::records::caller::{Caller, counted};
 use crate::records::formats::{self, Encoded};
 use crate::records::{Call, Gateway, Response};
 use bytes::Bytes;
-use highwater_rest::formats::{Part, SchemaChoice, schema_missing};
-use highwater_rest::write::v2::{self, Request, in_record};
-use highwater_rest::write::{Draft, memory_bytes_of};
-use highwater_rest::{Code, Problem, media};
+use highwater_rest::formats::{RecordPart, SchemaChoice, schema_missing};
+use highwater_rest::write::v2::{self, ProduceBody, with_record_index};
+use highwater_rest::write::{RecordDraft, estimate_memory_bytes};
+use highwater_rest::{RestApiError, RestErrorCode, media};
 use std::sync::Arc;
 
 pub(crate) async fn answer(
@@ -16,25 +16,25 @@ pub(crate) async fn answer(
     mut call: Call,
     topic: String,
     partition: Option<i32>,
-) -> Result<Response, Problem> {
+) -> Result<Response, RestApiError> {
     let caller = call.caller.clone();
     caller.check_write(&topic)?;
     let format = media::format_of_records(call.header("content-type"))?;
     let body = call.body.whole().await?;
-    let mut room = reserve(gateway, memory_bytes_of(&body)).await?;
+    let mut room = reserve(gateway, estimate_memory_bytes(&body)).await?;
     let now = gateway.node.clock().timestamp();
     let sender = caller.clone();
     let parse = move || {
         let request = v2::parse(&body, format, partition, now)?;
         for (index, draft) in request.drafts.iter().enumerate() {
-            sender.check_sent(draft).map_err(|problem| in_record(index, problem))?;
+            sender.check_sent(draft).map_err(|problem| with_record_index(index, problem))?;
         }
         Ok(request)
     };
-    let Request { mut drafts, schemas } = compute(gateway, &caller, &room, parse).await?;
+    let ProduceBody { mut drafts, schemas } = compute(gateway, &caller, &room, parse).await?;
 
     let mut encoded = [None, None];
-    if v2::kind_of(format).is_some() {
+    if v2::schema_kind(format).is_some() {
         encoded = Box::pin(encode(gateway, &caller, &topic, &schemas, &mut drafts)).await?;
         enlarge(gateway, &mut room, bytes_of(&drafts))?;
     } else if schemas != [None, None] {
@@ -52,7 +52,7 @@ pub(crate) async fn answer(
                 let checked = caller.check_key(draft.record.key.as_deref());
                 checked
                     .and_then(|()| destination.target.check(draft, now))
-                    .map_err(|problem| in_record(index, problem))?;
+                    .map_err(|problem| with_record_index(index, problem))?;
             }
             Ok(drafts)
         }
@@ -72,7 +72,7 @@ pub(crate) async fn answer(
 
     let outcomes = gateway.writer.write(&destination, drafts, &room).await;
     let (status, text) =
-        compute(gateway, &caller, &room, move || Ok(v2::answer(&outcomes, schema_ids))).await?;
+        compute(gateway, &caller, &room, move || Ok(v2::build_response(&outcomes, schema_ids))).await?;
     Ok(Response::json(media::V2, counted(text.into_bytes(), share)).with_status(status))
 }
 
@@ -82,9 +82,9 @@ async fn encode(
     caller: &Caller,
     topic: &str,
     schemas: &[Option<SchemaChoice>; 2],
-    drafts: &mut [Draft],
-) -> Result<[Option<Encoded>; 2], Problem> {
-    let place = |index, part: Part| format!("records[{index}].{}", part.name());
+    drafts: &mut [RecordDraft],
+) -> Result<[Option<Encoded>; 2], RestApiError> {
+    let place = |index, part: RecordPart| format!("records[{index}].{}", part.name());
     let mut parts = [None, None];
     for ((part, choice), slot) in PARTS.into_iter().zip(schemas).zip(&mut parts) {
         let data = Vec::from_iter(drafts.iter_mut().map(|draft| data_of(draft, part).take()));
@@ -104,11 +104,11 @@ async fn encode(
 }
 
 /// Confluent ignores a schema if the media type asks for JSON or binary data. `application/json` does not say that much.
-fn refuse_unused_schema(content_type: Option<&str>) -> Result<(), Problem> {
+fn refuse_unused_schema(content_type: Option<&str>) -> Result<(), RestApiError> {
     if content_type.is_some_and(|media| media.to_ascii_lowercase().contains("vnd.kafka.")) {
         return Ok(());
     }
     let message = "The body names a schema. Send it as application/vnd.kafka.avro.v2+json, or with protobuf or jsonschema \
                    in place of avro.";
-    Err(Problem::new(Code::WrongMediaType, message))
+    Err(RestApiError::new(RestErrorCode::UnsupportedMediaType, message))
 }

@@ -9,11 +9,11 @@ use crate::records::formats::{Encoded, Encoder};
 use crate::records::{Call, Gateway, RequestBody, Response, node_stops};
 use bytes::Bytes;
 use highwater_core::time::Timestamp;
-use highwater_rest::formats::Part;
+use highwater_rest::formats::RecordPart;
 use highwater_rest::topics::check_cluster;
-use highwater_rest::write::v3::{self, Encoding, Reporter, Request};
-use highwater_rest::write::{Draft, Outcome, memory_bytes_of};
-use highwater_rest::{Code, Problem, media};
+use highwater_rest::write::v3::{self, ParsedRecord, PartEncoding, ReportWriter};
+use highwater_rest::write::{RecordDraft, RecordOutcome, estimate_memory_bytes};
+use highwater_rest::{RestApiError, RestErrorCode, media};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,13 +36,13 @@ pub(crate) async fn answer(
     mut call: Call,
     cluster: String,
     topic: String,
-) -> Result<Response, Problem> {
+) -> Result<Response, RestApiError> {
     let caller = call.caller.clone();
     caller.check_write(&topic)?;
     check_cluster(&gateway.node.image(), &cluster)?;
     media::expect_json(call.header("content-type"))?;
     let is_stream = call.body.is_chunked();
-    let reporter = Reporter::new(&cluster, &topic);
+    let reporter = ReportWriter::new(&cluster, &topic);
     let session = Session {
         gateway: gateway.clone(),
         caller,
@@ -69,23 +69,23 @@ struct Session {
     began: Instant,
     /// Its place among the open streams. Many libraries send every request in chunks, so only one that lasts needs it.
     place: Option<Share>,
-    reporter: Reporter,
+    reporter: ReportWriter,
     /// What a record has waited for in vain. The rest of its group, or of a whole body, does not wait again.
-    outage: Option<Problem>,
+    outage: Option<RestApiError>,
 }
 
 /// Records that are checked.
 #[derive(Default)]
 struct Checked {
-    drafts: Vec<Draft>,
+    drafts: Vec<RecordDraft>,
     bytes: usize,
     /// For each record in its order: how its report describes it, or why it is not among the drafts.
-    verdicts: Vec<Result<String, Problem>>,
+    verdicts: Vec<Result<String, RestApiError>>,
 }
 
 impl Session {
     /// A body with a length is answered when all its records are done.
-    async fn answer_whole(mut self, body: Bytes) -> Result<Response, Problem> {
+    async fn answer_whole(mut self, body: Bytes) -> Result<Response, RestApiError> {
         let room = reserve(&self.gateway, body.len()).await?;
         let text = body.clone();
         let records = compute(&self.gateway, &self.caller, &room, move || v3::count_records(&text)).await?;
@@ -98,7 +98,7 @@ impl Session {
         Ok(self.into_response(share))
     }
 
-    async fn answer_stream(mut self, body: RequestBody) -> Result<Response, Problem> {
+    async fn answer_stream(mut self, body: RequestBody) -> Result<Response, RestApiError> {
         let mut input = Input::stream(&self.gateway, &self.caller, body)?;
         self.write_next(&mut input).await?;
         if self.reporter.status() != 200 {
@@ -149,18 +149,18 @@ impl Session {
     }
 
     /// The response may have the status 200, so the metrics count the failure by itself.
-    fn report_failure(&mut self, problem: &Problem) {
+    fn report_failure(&mut self, problem: &RestApiError) {
         self.gateway.counters.count_response("failed_record", problem.status);
         self.reporter.add_failure(problem);
     }
 
-    fn end_with(&mut self, problem: Problem) {
+    fn end_with(&mut self, problem: RestApiError) {
         let message = format!("nothing is stored from this record on: {}", problem.message);
-        self.report_failure(&Problem { message, ..problem });
+        self.report_failure(&RestApiError { message, ..problem });
     }
 
     /// Writes the next group of records, and reports them. After an error none of them is written or reported.
-    async fn write_next(&mut self, input: &mut Input) -> Result<(), Problem> {
+    async fn write_next(&mut self, input: &mut Input) -> Result<(), RestApiError> {
         if self.is_stream {
             self.outage = None;
         }
@@ -183,7 +183,7 @@ impl Session {
         written
     }
 
-    fn check_running(&mut self) -> Result<(), Problem> {
+    fn check_running(&mut self) -> Result<(), RestApiError> {
         if self.is_stream && self.place.is_none() && self.began.elapsed() >= LASTING_AFTER {
             self.place = Some(self.gateway.writer.open_streams.take(&self.caller, 1)?);
         }
@@ -193,14 +193,14 @@ impl Session {
         self.caller.check_write(&self.topic)
     }
 
-    async fn write_group(&mut self, texts: Vec<Vec<u8>>) -> Result<(), Problem> {
+    async fn write_group(&mut self, texts: Vec<Vec<u8>>) -> Result<(), RestApiError> {
         self.check_running()?;
         // A quota slows a stream down. A whole body was charged at once.
         while self.is_stream && self.caller.admit_write(texts.iter().map(Vec::len).sum()).await.is_err() {
             sleep(CHECK_INTERVAL).await;
             self.check_running()?;
         }
-        let room = reserve(&self.gateway, texts.iter().map(|text| memory_bytes_of(text)).sum()).await?;
+        let room = reserve(&self.gateway, texts.iter().map(|text| estimate_memory_bytes(text)).sum()).await?;
         let now = self.gateway.node.clock().timestamp();
         let sender = self.caller.clone();
         let read = move |text: Vec<u8>| {
@@ -214,10 +214,10 @@ impl Session {
 
     async fn write_parsed(
         &mut self,
-        requests: Vec<Result<Request, Problem>>,
+        requests: Vec<Result<ParsedRecord, RestApiError>>,
         room: &Room,
         now: Timestamp,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), RestApiError> {
         let gateway = self.gateway.clone();
         let caller = self.caller.clone();
         let topic = self.topic.clone();
@@ -238,7 +238,7 @@ impl Session {
                     self.admit(encoded, known, now).await
                 }
             };
-            if let Err(problem @ Problem { status: 503, .. }) = &admitted {
+            if let Err(problem @ RestApiError { status: 503, .. }) = &admitted {
                 self.outage = Some(problem.clone());
             }
             checked.verdicts.push(admitted.map(|request| {
@@ -263,13 +263,13 @@ impl Session {
         (mut request, parts): Unregistered,
         destination: &Destination,
         now: Timestamp,
-    ) -> Result<Request, Problem> {
+    ) -> Result<ParsedRecord, RestApiError> {
         self.caller.check_key(request.draft.record.key.as_deref())?;
         destination.target.check(&request.draft, now)?;
         for (part, encoded) in parts.into_iter().rev() {
             let (mut data, used) = Box::pin(encoded.register(&self.gateway, &self.caller)).await?;
             *data_of(&mut request.draft, part) = data.pop().flatten();
-            request.encodings[part as usize] = Encoding::Used(used);
+            request.encodings[part as usize] = PartEncoding::Encoded(used);
         }
         Ok(request)
     }
@@ -280,15 +280,16 @@ impl Session {
             (Some(destination), Ok(())) => {
                 self.gateway.writer.write(destination, checked.drafts, &room).await
             }
-            (_, Err(problem)) => vec![Outcome::Refused(Arc::new(problem)); checked.drafts.len()],
+            (_, Err(problem)) => vec![RecordOutcome::Rejected(Arc::new(problem)); checked.drafts.len()],
             (None, _) => Vec::new(),
         };
         let mut outcomes = outcomes.into_iter();
         for verdict in checked.verdicts {
             let stored = verdict.and_then(|description| {
                 let outcome = outcomes.next().expect("each draft has an outcome");
-                if let Outcome::Unknown(why) = &outcome {
-                    self.outage = Some(Problem::new(Code::Unavailable, format!("{why}; try again")));
+                if let RecordOutcome::Unknown(why) = &outcome {
+                    self.outage =
+                        Some(RestApiError::new(RestErrorCode::Unavailable, format!("{why}; try again")));
                 }
                 Ok((outcome.result()?, description))
             });
@@ -301,14 +302,14 @@ impl Session {
 }
 
 /// A record, and those of its parts that a schema has encoded.
-type Unregistered = (Request, Vec<(Part, Encoded)>);
+type Unregistered = (ParsedRecord, Vec<(RecordPart, Encoded)>);
 
-async fn encode(encoder: &mut Encoder<'_>, mut request: Request) -> Result<Unregistered, Problem> {
+async fn encode(encoder: &mut Encoder<'_>, mut request: ParsedRecord) -> Result<Unregistered, RestApiError> {
     let mut parts = Vec::new();
     for (part, encoding) in PARTS.into_iter().zip(&request.encodings) {
-        let Encoding::Chosen(choice) = encoding else { continue };
+        let PartEncoding::Pending(choice) = encoding else { continue };
         let data = data_of(&mut request.draft, part);
-        let place = |_, part: Part| format!("{}.data", part.name());
+        let place = |_, part: RecordPart| format!("{}.data", part.name());
         let encoded = Box::pin(encoder.encode(part, choice, vec![data.take()], place)).await;
         let encoded = encoded.map_err(|problem| v3::suggest_type(choice, problem))?;
         *data = encoded.bytes_of(0).map(Bytes::copy_from_slice);

@@ -11,7 +11,7 @@ use highwater_core::sorted::SortedMap;
 use highwater_mirror::catalog::SourceTopic;
 use highwater_mirror::copy::BATCH_BYTES_MAX;
 use highwater_mirror::error::SourceError;
-use highwater_mirror_link::source::Source;
+use highwater_mirror_link::source::SourceClient;
 use highwater_protocol::messages::DescribeLogDirsRequest;
 use serde::Serialize;
 use std::cmp::Reverse;
@@ -72,7 +72,7 @@ fn lanes_of(topic: &SourceTopic) -> impl Iterator<Item = Lane> {
     reading::partitions(&topic.name, usize::try_from(topic.partitions).unwrap_or_default())
 }
 
-pub(super) async fn measure(source: &Source, topics: &[SourceTopic]) -> Result<Measured, SourceError> {
+pub(super) async fn measure(source: &SourceClient, topics: &[SourceTopic]) -> Result<Measured, SourceError> {
     let lanes = Vec::from_iter(topics.iter().flat_map(lanes_of));
     let logs = reading::logs(source, &lanes).await?;
     let silent = lanes.iter().filter(|lane| !logs.contains_key(*lane));
@@ -103,7 +103,7 @@ pub(super) async fn measure(source: &Source, topics: &[SourceTopic]) -> Result<M
 
 /// Fetches once. `None` if retention has just deleted that offset.
 async fn sample(
-    source: &Source,
+    source: &SourceClient,
     lane: &Lane,
     from: Offset,
     bytes_max: i32,
@@ -112,9 +112,9 @@ async fn sample(
     else {
         return Ok(None);
     };
-    let found = batch::foreign(&bytes, LeaderEpoch::NONE, BATCH_BYTES_MAX);
+    let found = batch::parse_foreign_batches(&bytes, LeaderEpoch::NONE, BATCH_BYTES_MAX);
     let next = found.batches.last().map_or(from, |last| last.header.next_offset());
-    if let Some(fault) = found.fault {
+    if let Some(fault) = found.error {
         return Err(format!("the batch at offset {next} cannot be copied: {fault}"));
     }
     let bytes = found.batches.iter().map(|batch| batch.size_bytes() as u64).sum();
@@ -122,7 +122,7 @@ async fn sample(
 }
 
 /// Reads the first batches of each partition, and projects its size from them.
-async fn estimates(source: &Source, logs: &Logs, problems: &mut Vec<String>) -> SortedMap<Lane, u64> {
+async fn estimates(source: &SourceClient, logs: &Logs, problems: &mut Vec<String>) -> SortedMap<Lane, u64> {
     let bar = progress(Some(logs.len() as u64), "{wide_bar} {pos} of {len} partitions");
     if bar.is_hidden() && logs.len() > QUIET_PARTITIONS_MAX {
         note(format!("reading the first batches of {} partitions", logs.len()));
@@ -142,7 +142,7 @@ async fn estimates(source: &Source, logs: &Logs, problems: &mut Vec<String>) -> 
     estimates
 }
 
-async fn estimate(source: &Source, lane: &Lane, log: &Range<Offset>) -> Result<Option<u64>, String> {
+async fn estimate(source: &SourceClient, lane: &Lane, log: &Range<Offset>) -> Result<Option<u64>, String> {
     if log.is_empty() {
         return Ok(Some(0));
     }
@@ -155,7 +155,7 @@ async fn estimate(source: &Source, lane: &Lane, log: &Range<Offset>) -> Result<O
 }
 
 /// The size of the largest replica of each partition. It is empty without the right describe on the cluster.
-async fn sizes_on_disk(source: &Source) -> SortedMap<Lane, u64> {
+async fn sizes_on_disk(source: &SourceClient) -> SortedMap<Lane, u64> {
     let request = DescribeLogDirsRequest { topics: None, ..DescribeLogDirsRequest::default() };
     let mut sizes = SortedMap::new();
     let brokers = source.cluster().brokers().into_keys();
@@ -177,7 +177,7 @@ async fn sizes_on_disk(source: &Source) -> SortedMap<Lane, u64> {
 }
 
 /// Reads the largest partitions side by side for a moment. Returns the bytes a second.
-async fn speed(source: &Source, logs: &Logs, sizes: &SortedMap<Lane, u64>) -> Option<u64> {
+async fn speed(source: &SourceClient, logs: &Logs, sizes: &SortedMap<Lane, u64>) -> Option<u64> {
     let mut largest = Vec::from_iter(sizes.iter().filter(|(_, bytes)| **bytes > 0));
     largest.sort_by_key(|(_, bytes)| Reverse(**bytes));
     let largest = largest.into_iter().filter_map(|(lane, _)| Some((lane, logs.get(lane)?.clone())));
@@ -189,7 +189,7 @@ async fn speed(source: &Source, logs: &Logs, sizes: &SortedMap<Lane, u64>) -> Op
 }
 
 /// Returns how many bytes have come.
-async fn read_until(source: &Source, lane: &Lane, mut log: Range<Offset>, deadline: Instant) -> u64 {
+async fn read_until(source: &SourceClient, lane: &Lane, mut log: Range<Offset>, deadline: Instant) -> u64 {
     let mut bytes = 0;
     while !log.is_empty() && Instant::now() < deadline {
         let fetched = timeout_at(deadline, sample(source, lane, log.start, TIMED_FETCH_BYTES)).await;

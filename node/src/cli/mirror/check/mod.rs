@@ -15,10 +15,10 @@ use highwater_cli_common::output::{self, bytes, count};
 use highwater_cli_common::waiting::Rarely;
 use highwater_core::metadata::MirrorOptions;
 use highwater_core::sorted::SortedSet;
-use highwater_mirror::catalog::Catalog;
-use highwater_mirror::finding::{Finding, Verdict, merged, sentences};
+use highwater_mirror::catalog::SourceCatalog;
+use highwater_mirror::finding::{FindingVerdict, MirrorFinding, format_findings, merge_findings};
 use highwater_mirror::offsets::SourceGroup;
-use highwater_mirror_link::source::{DefaultAccess, Source};
+use highwater_mirror_link::source::{DefaultAccess, SourceClient};
 use highwater_protocol::messages::DescribeUserScramCredentialsRequest;
 use highwater_report::CliError;
 use measure::TopicSize;
@@ -106,23 +106,26 @@ async fn check(args: &CheckArgs) -> Result<Checked, CliError> {
     let (measured, target) = tokio::join!(biased; measure::measure(&source, &catalog.topics), Target::reach(&args.connect, &catalog.cluster_id));
     let mut measured = measured.map_err(unreadable)?;
 
-    let mut findings = [catalog.missing_rights.clone(), catalog.findings.clone(), groups.findings].concat();
-    findings.extend(groups.groups.iter().flat_map(SourceGroup::repeats));
-    findings.extend(measured.problems.iter().map(|problem| Finding::new(Verdict::Differs, problem)));
+    let mut findings =
+        [catalog.missing_permissions.clone(), catalog.findings.clone(), groups.findings].concat();
+    findings.extend(groups.groups.iter().flat_map(SourceGroup::redelivery_findings));
+    findings
+        .extend(measured.problems.iter().map(|problem| MirrorFinding::new(FindingVerdict::Differs, problem)));
     findings
         .extend(measured.copy_ms().into_iter().flat_map(|copy_ms| short_lived_tombstones(&catalog, copy_ms)));
-    if catalog.topics.is_empty() && catalog.missing_rights.is_empty() {
+    if catalog.topics.is_empty() && catalog.missing_permissions.is_empty() {
         let sentence = format!(
             "No topic matches {}, or the mirror's user lacks the describe permission on those that do.",
             mirror.topics
         );
-        findings.push(Finding::new(Verdict::Differs, sentence));
+        findings.push(MirrorFinding::new(FindingVerdict::Differs, sentence));
     }
     let (mut users_to_create, mut our_access) = (scram_users(&source).await, DefaultAccess::Unknown);
     match &target {
         Ok(target) => {
-            let is_tiered =
-                |name: &str| options.tiers && catalog.topic(name).is_some_and(|topic| !topic.is_compacted());
+            let is_tiered = |name: &str| {
+                options.is_tiered && catalog.topic(name).is_some_and(|topic| !topic.is_compacted())
+            };
             findings.extend(target.preview(&mirror, &options, &catalog).await);
             let taken = of_other_mirrors(&target.reader, &findings).await;
             measured.topics.retain(|topic| !taken.contains(&topic.name));
@@ -137,7 +140,7 @@ async fn check(args: &CheckArgs) -> Result<Checked, CliError> {
         Err(why) => findings.extend(target::without_target(why, &catalog, &options)),
     }
     findings.extend(target::access_findings(their_access, our_access));
-    let findings = merged(findings);
+    let findings = merge_findings(findings);
     Ok(Checked {
         source: bootstrap,
         source_cluster_id: catalog.cluster_id.clone(),
@@ -148,22 +151,24 @@ async fn check(args: &CheckArgs) -> Result<Checked, CliError> {
         bytes_per_second: measured.bytes_per_second,
         copy_ms: measured.copy_ms(),
         topics: measured.topics,
-        problems: sentences(&findings, |verdict| verdict >= Verdict::Unknown),
-        notes: sentences(&findings, |verdict| matches!(verdict, Verdict::Note | Verdict::Pending)),
-        excluded: sentences(&findings, |verdict| verdict == Verdict::Excluded),
+        problems: format_findings(&findings, |verdict| verdict >= FindingVerdict::Unknown),
+        notes: format_findings(&findings, |verdict| {
+            matches!(verdict, FindingVerdict::Note | FindingVerdict::Pending)
+        }),
+        excluded: format_findings(&findings, |verdict| verdict == FindingVerdict::Excluded),
     })
 }
 
 /// The topics that are left out and exist here. Of a topic that is not here yet, a finding may leave out merely a setting.
-async fn of_other_mirrors(ours: &Source, findings: &[Finding]) -> SortedSet<String> {
-    let excluded = findings.iter().filter(|finding| finding.verdict == Verdict::Excluded);
+async fn of_other_mirrors(ours: &SourceClient, findings: &[MirrorFinding]) -> SortedSet<String> {
+    let excluded = findings.iter().filter(|finding| finding.verdict == FindingVerdict::Excluded);
     let excluded = SortedSet::from_iter(excluded.flat_map(|finding| finding.topics.iter().cloned()));
     let here = ours.metadata(None, false).await.map(|metadata| metadata.topics).unwrap_or_default();
     here.into_iter().filter_map(|topic| topic.name).filter(|name| excluded.contains(name)).collect()
 }
 
 /// `None` if the cluster does not tell.
-async fn scram_users(cluster: &Source) -> Option<Vec<String>> {
+async fn scram_users(cluster: &SourceClient) -> Option<Vec<String>> {
     let answer = cluster.send(&DescribeUserScramCredentialsRequest { users: None }).await.ok()?;
     if answer.error_code.is_error() {
         return None;
@@ -174,7 +179,7 @@ async fn scram_users(cluster: &Source) -> Option<Vec<String>> {
 }
 
 /// The compacted topics whose tombstones may come and go while the first copy runs.
-fn short_lived_tombstones(catalog: &Catalog, copy_ms: i64) -> Vec<Finding> {
+fn short_lived_tombstones(catalog: &SourceCatalog, copy_ms: i64) -> Vec<MirrorFinding> {
     let mut findings = Vec::new();
     for topic in catalog.topics.iter().filter(|topic| topic.is_compacted()) {
         let tombstone_ms = topic.setting("delete.retention.ms").and_then(|ms| ms.parse::<i64>().ok());
@@ -184,7 +189,7 @@ fn short_lived_tombstones(catalog: &Catalog, copy_ms: i64) -> Vec<Finding> {
                  the copy may stop because it could miss tombstones.",
                 span(copy_ms)
             );
-            findings.push(Finding::of_topic(Verdict::Note, &topic.name, text));
+            findings.push(MirrorFinding::for_topic(FindingVerdict::Note, &topic.name, text));
         }
     }
     findings

@@ -4,14 +4,14 @@ use super::measure::TopicSize;
 use crate::cli::mirror::{controller, reading};
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::bytes;
-use highwater_core::config::{ConfigMap, Layers};
+use highwater_core::config::{ConfigLayers, ConfigMap};
 use highwater_core::metadata::{Mirror, MirrorOptions};
 use highwater_core::sorted::SortedSet;
-use highwater_mirror::catalog::Catalog;
-use highwater_mirror::finding::{Finding, Verdict};
-use highwater_mirror::message::{Answer, Command};
-use highwater_mirror::settings::TopicCopy;
-use highwater_mirror_link::source::{DefaultAccess, Source};
+use highwater_mirror::catalog::SourceCatalog;
+use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
+use highwater_mirror::message::{MirrorControlReply, MirrorControlRequest};
+use highwater_mirror::settings::TargetTopic;
+use highwater_mirror_link::source::{DefaultAccess, SourceClient};
 use highwater_protocol::messages::DescribeLogDirsRequest;
 use highwater_report::CliError;
 use highwater_report::client::Client;
@@ -32,7 +32,7 @@ const NOTICED_SETTINGS: [&str; 4] = [
 /// The cluster that would get the copy.
 pub(super) struct Target {
     client: Client,
-    pub(super) reader: Source,
+    pub(super) reader: SourceClient,
     topics: SortedSet<String>,
     brokers: usize,
 }
@@ -59,22 +59,23 @@ impl Target {
         &self,
         mirror: &Mirror,
         options: &MirrorOptions,
-        catalog: &Catalog,
-    ) -> Vec<Finding> {
+        catalog: &SourceCatalog,
+    ) -> Vec<MirrorFinding> {
         let mut findings = Vec::new();
         for topics in catalog.topics.chunks(PREVIEWED_MAX) {
-            let part = Catalog {
+            let part = SourceCatalog {
                 cluster_id: catalog.cluster_id.clone(),
                 topics: topics.to_vec(),
                 acls: catalog.acls.clone(),
                 quotas: catalog.quotas.clone(),
                 group_settings: catalog.group_settings.clone(),
-                ..Catalog::default()
+                ..SourceCatalog::default()
             };
             let (mirror, its_options) = (Box::new(mirror.clone()), Box::new(options.clone()));
-            let command = Command::Preview { mirror, options: its_options, catalog: Box::new(part) };
+            let command =
+                MirrorControlRequest::Preview { mirror, options: its_options, catalog: Box::new(part) };
             match controller::ask(&self.client, &command).await {
-                Ok(Answer::Found(found)) => findings.extend(found),
+                Ok(MirrorControlReply::Findings(found)) => findings.extend(found),
                 answer => {
                     return self
                         .without_preview(
@@ -94,8 +95,8 @@ impl Target {
         &self,
         error: &CliError,
         options: &MirrorOptions,
-        catalog: &Catalog,
-    ) -> Vec<Finding> {
+        catalog: &SourceCatalog,
+    ) -> Vec<MirrorFinding> {
         let mirrors = controller::all(&self.client).await.unwrap_or_default();
         let mirrors = mirrors.iter().filter(|status| status.mirror.cluster_id == catalog.cluster_id);
         let copies = SortedSet::from_iter(mirrors.flat_map(|status| &status.topics).map(|topic| &topic.name));
@@ -104,16 +105,17 @@ impl Target {
             .iter()
             .filter(|topic| self.topics.contains(&topic.name) && !copies.contains(&topic.name));
         let text = "a topic of that name exists here already. Delete it here, or leave it out by --topics.";
-        let mut findings =
-            Vec::from_iter(taken.map(|topic| Finding::of_topic(Verdict::Differs, &topic.name, text)));
+        let mut findings = Vec::from_iter(
+            taken.map(|topic| MirrorFinding::for_topic(FindingVerdict::Differs, &topic.name, text)),
+        );
         findings.extend(by_usual_defaults(catalog, options, self.brokers.min(USUAL_REPLICAS)));
         let sentence = format!("Settings and ACLs are not compared with this cluster: {}", first_line(error));
-        findings.push(Finding::new(Verdict::Note, sentence));
+        findings.push(MirrorFinding::new(FindingVerdict::Note, sentence));
         findings
     }
 
     /// The settings of brokers that would change for the clients.
-    pub(super) async fn other_settings(&self, source: &Source) -> Vec<Finding> {
+    pub(super) async fn other_settings(&self, source: &SourceClient) -> Vec<MirrorFinding> {
         let mut findings = Vec::new();
         for name in NOTICED_SETTINGS {
             if let Some(theirs) = source.broker_setting(name).await
@@ -123,7 +125,7 @@ impl Target {
                 let sentence = format!(
                     "The brokers' {name} is {ours} here, and {theirs} at the source. It is not copied."
                 );
-                findings.push(Finding::new(Verdict::Note, sentence));
+                findings.push(MirrorFinding::new(FindingVerdict::Note, sentence));
             }
         }
         findings
@@ -134,14 +136,14 @@ impl Target {
         &self,
         topics: &[TopicSize],
         is_tiered: impl Fn(&str) -> bool,
-    ) -> Option<Finding> {
+    ) -> Option<MirrorFinding> {
         let new = topics.iter().filter(|topic| !self.topics.contains(&topic.name) && !is_tiered(&topic.name));
         let replicas = self.replication_factor().await.unwrap_or(self.brokers.min(USUAL_REPLICAS) as u64);
         let needed =
             new.filter_map(|topic| topic.bytes).fold(0, u64::saturating_add).saturating_mul(replicas);
         let Some(free) = self.free_bytes().await else {
-            return Some(Finding::new(
-                Verdict::Note,
+            return Some(MirrorFinding::new(
+                FindingVerdict::Note,
                 "It is unknown how much room the disks of this cluster have.",
             ));
         };
@@ -151,7 +153,7 @@ impl Target {
             bytes(needed),
             bytes(free)
         );
-        (needed > free).then(|| Finding::new(Verdict::Differs, sentence))
+        (needed > free).then(|| MirrorFinding::new(FindingVerdict::Differs, sentence))
     }
 
     /// How many replicas a copy gets. `None` if this user may not read the settings of brokers.
@@ -173,25 +175,33 @@ impl Target {
 }
 
 /// What becomes of the topics' settings in a cluster of so many replicas that has changed no default.
-pub(super) fn by_usual_defaults(catalog: &Catalog, options: &MirrorOptions, replicas: usize) -> Vec<Finding> {
+pub(super) fn by_usual_defaults(
+    catalog: &SourceCatalog,
+    options: &MirrorOptions,
+    replicas: usize,
+) -> Vec<MirrorFinding> {
     let nothing = &ConfigMap::new();
-    let layers = &Layers { dynamic: nothing, dynamic_default: nothing, fixed: nothing };
-    let copy = TopicCopy { layers, present: None, replicas, keeps_longer: false, options };
+    let layers = &ConfigLayers { dynamic: nothing, dynamic_default: nothing, static_config: nothing };
+    let copy = TargetTopic { layers, current: None, replicas, has_local_retention: false, options };
     catalog.topics.iter().flat_map(|topic| copy.translate(topic).findings).collect()
 }
 
 /// The same where our cluster cannot be asked.
-pub(super) fn without_target(why: &str, catalog: &Catalog, options: &MirrorOptions) -> Vec<Finding> {
+pub(super) fn without_target(
+    why: &str,
+    catalog: &SourceCatalog,
+    options: &MirrorOptions,
+) -> Vec<MirrorFinding> {
     let sentence = format!(
         "It is unknown which of these topics exist here already, and whether they fit ({why}); -b HOST:PORT names your Highwater."
     );
     let mut findings = by_usual_defaults(catalog, options, USUAL_REPLICAS);
-    findings.push(Finding::new(Verdict::Note, sentence));
+    findings.push(MirrorFinding::new(FindingVerdict::Note, sentence));
     findings
 }
 
 /// What is to be said of who may use a resource without an ACL, there and here.
-pub(super) fn access_findings(theirs: DefaultAccess, ours: DefaultAccess) -> Vec<Finding> {
+pub(super) fn access_findings(theirs: DefaultAccess, ours: DefaultAccess) -> Vec<MirrorFinding> {
     const SETTING: &str = "allow.everyone.if.no.acl.found";
     const WARNING: &str = "The first ACL on a topic or a group locks all its other clients out, so add none for the mirror's user there";
     let of_source = match theirs {
@@ -216,5 +226,9 @@ pub(super) fn access_findings(theirs: DefaultAccess, ours: DefaultAccess) -> Vec
         }
         _ => None,
     };
-    of_source.into_iter().chain(of_move).map(|sentence| Finding::new(Verdict::Note, sentence)).collect()
+    of_source
+        .into_iter()
+        .chain(of_move)
+        .map(|sentence| MirrorFinding::new(FindingVerdict::Note, sentence))
+        .collect()
 }

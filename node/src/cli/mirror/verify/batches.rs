@@ -8,7 +8,7 @@ use highwater_core::batch::{self, BatchHeader, HEADER_BYTES};
 use highwater_core::client::producer::Lane;
 use highwater_core::ids::{LeaderEpoch, Offset};
 use highwater_core::replica::PROMOTED_EPOCH_MIN;
-use highwater_mirror_link::source::Source;
+use highwater_mirror_link::source::SourceClient;
 use indicatif::ProgressBar;
 use serde::Serialize;
 use std::collections::VecDeque;
@@ -75,7 +75,7 @@ struct Batch {
 
 /// The batches of one cluster, in order.
 struct Reader<'a> {
-    cluster: &'a Source,
+    cluster: &'a SourceClient,
     lane: &'a Lane,
     /// Which cluster it is, for messages.
     side: &'static str,
@@ -131,7 +131,7 @@ impl Reader<'_> {
             *floor = start.ok_or("the log has lost that offset meanwhile")?;
             return Ok(());
         };
-        self.fetched.extend(batch::whole_batches(bytes).map(|(header, bytes)| Batch { header, bytes }));
+        self.fetched.extend(batch::complete_batches(bytes).map(|(header, bytes)| Batch { header, bytes }));
         let next = self.fetched.back().map(|last| last.header.next_offset()).filter(|next| *next > self.next);
         self.next = next.ok_or("the batch is damaged, or has an old record format")?;
         Ok(())
@@ -290,7 +290,7 @@ fn shared_records(
     mut take: impl FnMut(&batch::Record, Side) -> Result<(), Unreadable>,
 ) -> Result<Option<Counts>, Unreadable> {
     let open = |it: &Batch| batch::records(&it.bytes).map_err(|_| Unreadable::Damaged);
-    let next = |records: &mut batch::Records| records.next().transpose().map_err(|_| Unreadable::Damaged);
+    let next = |records: &mut batch::RecordIter| records.next().transpose().map_err(|_| Unreadable::Damaged);
     let (mut ours, mut theirs) = (open(ours)?, open(theirs)?);
     let (mut our, mut their) = (next(&mut ours)?, next(&mut theirs)?);
     let mut counts = Counts { batches: 1, ..Counts::default() };
@@ -321,12 +321,12 @@ fn shared_records(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use highwater_core::batch::{Builder, Codec, stamp};
+    use highwater_core::batch::{BatchBuilder, Codec, stamp};
     use highwater_core::time::Timestamp;
 
     /// A batch of two offsets. With one value, a cleaner has removed its second record.
     fn stored(base: i64, epoch: i32, values: &[&str]) -> Batch {
-        let mut builder = Builder::new(Codec::None);
+        let mut builder = BatchBuilder::new(Codec::None);
         for value in values {
             builder.push(Timestamp(1), None, Some(value.as_bytes()), &[]);
         }

@@ -4,7 +4,7 @@
 //! one if it is that side's last of its key, and no tombstone. Only keys with such a record are remembered.
 
 use bytes::Bytes;
-use highwater_core::batch::{self, BatchHeader, Content, Marker};
+use highwater_core::batch::{self, BatchContent, BatchHeader, TransactionMarker};
 use highwater_core::ids::{Offset, ProducerId};
 use highwater_core::sorted::SortedMap;
 
@@ -96,10 +96,10 @@ impl Keys {
     }
 
     fn take_marker(&mut self, header: &BatchHeader, bytes: &Bytes) {
-        let Content::Marker(marker, _) = Content::of(header, bytes) else { return };
+        let BatchContent::Marker(marker, _) = BatchContent::from_batch(header, bytes) else { return };
         for (key, version) in self.open.remove(&header.producer_id).unwrap_or_default() {
             self.bytes -= KEY_BYTES + key.len();
-            if marker == Marker::Commit {
+            if marker == TransactionMarker::Commit {
                 self.commit(&key, version);
             }
             self.open_one_sided -= usize::from(version.side != Side::Both);
@@ -170,7 +170,7 @@ fn differs([ours, theirs]: &Last) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use highwater_core::batch::{Builder, Codec, TransactionNumber, stamp};
+    use highwater_core::batch::{BatchBuilder, Codec, TransactionNumber, stamp};
     use highwater_core::ids::{LeaderEpoch, ProducerEpoch, Sequence};
     use highwater_core::time::Timestamp;
 
@@ -184,14 +184,14 @@ mod tests {
                 coordinator_epoch: LeaderEpoch(0),
                 number: TransactionNumber::UNNUMBERED,
             };
-            let mut builder = Builder::new(Codec::None);
+            let mut builder = BatchBuilder::new(Codec::None);
             if kind == "x" {
                 builder = builder.idempotent(producer.0, producer.1, Sequence(0)).transactional();
             }
             builder.push(Timestamp(1), Some(b"ada"), (kind != "t").then_some(b"London"), &[]);
             let valid = match kind {
-                "C" => Marker::Commit.batch(producer, number, Timestamp(1)),
-                "A" => Marker::Abort.batch(producer, number, Timestamp(1)),
+                "C" => TransactionMarker::Commit.batch(producer, number, Timestamp(1)),
+                "A" => TransactionMarker::Abort.batch(producer, number, Timestamp(1)),
                 _ => builder.build(),
             };
             let stamped = stamp(&valid, Offset(offset), LeaderEpoch(0), None);

@@ -16,19 +16,19 @@ use highwater_cli_common::output::{self, count, note, progress};
 use highwater_cli_common::waiting::Rarely;
 use highwater_core::client::producer::Lane;
 use highwater_core::ids::Offset;
-use highwater_core::metadata::{MirrorPhase, keeps_less};
+use highwater_core::metadata::{MirrorPhase, is_lower_limit};
 use highwater_core::sorted::SortedSet;
 use highwater_core::time::Timestamp;
-use highwater_mirror::catalog::{Catalog, SourceTopic};
+use highwater_mirror::catalog::{SourceCatalog, SourceTopic};
 use highwater_mirror::copy::check_cluster;
 use highwater_mirror::error::SourceError;
-use highwater_mirror::finding::{Finding, Verdict, merged};
-use highwater_mirror::message::Scope;
+use highwater_mirror::finding::{FindingVerdict, MirrorFinding, merge_findings};
+use highwater_mirror::message::MirrorScope;
 use highwater_mirror::offsets::SourceGroup;
-use highwater_mirror::plan::listed;
-use highwater_mirror::selection::Selection;
+use highwater_mirror::plan::format_name_list;
+use highwater_mirror::selection::MirrorSelection;
 use highwater_mirror::status::{CopyState, MirrorStatus, TopicStatus};
-use highwater_mirror_link::source::Source;
+use highwater_mirror_link::source::SourceClient;
 use highwater_report::CliError;
 use highwater_report::client::Client;
 use highwater_report::mirrors::promoted_end;
@@ -102,8 +102,8 @@ enum TopicResult {
 
 /// The two clusters.
 struct Both {
-    ours: Source,
-    theirs: Source,
+    ours: SourceClient,
+    theirs: SourceClient,
 }
 
 /// Compares both clusters.
@@ -147,14 +147,15 @@ fn unreadable(why: SourceError) -> CliError {
 async fn settled_comparison(
     client: &Client,
     both: &Both,
-    scope: &Scope,
-) -> Result<(MirrorStatus, Catalog, Vec<Finding>), CliError> {
+    scope: &MirrorScope,
+) -> Result<(MirrorStatus, SourceCatalog, Vec<MirrorFinding>), CliError> {
     let (begun, mut rarely) = (Instant::now(), Rarely::new());
     let mut unseen_before = Vec::new();
     loop {
         let status = controller::compared(client, "verify", scope).await?;
-        let mut selection = Selection::of(&status.mirror, &status.details.options).map_err(CliError::new)?;
-        selection.copies_rules = false;
+        let mut selection =
+            MirrorSelection::compile(&status.mirror, &status.details.options).map_err(CliError::new)?;
+        selection.copy_acls_and_quotas = false;
         let copies = SortedSet::from_iter(status.topics.iter().map(|topic| topic.name.clone()));
         let catalog = both.theirs.catalog(&selection, &copies).await.map_err(unreadable)?;
         let mut findings = findings::within(&status.findings(), &scope.topics);
@@ -163,13 +164,13 @@ async fn settled_comparison(
         let groups = both.theirs.groups(&selection, &[], false).await.map_err(unreadable)?.groups;
         let unseen = unseen(&status, &findings, scope, &catalog, &groups);
         let is_settled = (unseen.is_empty() || unseen == unseen_before)
-            && findings.iter().all(|finding| finding.verdict != Verdict::Pending);
+            && findings.iter().all(|finding| finding.verdict != FindingVerdict::Pending);
         if is_settled || begun.elapsed() >= PATIENCE {
             findings.extend(unseen);
             return Ok((status, catalog, findings));
         }
         if let Some(pending) =
-            findings.iter().find(|it| it.verdict == Verdict::Pending && rarely.is_due(begun.elapsed()))
+            findings.iter().find(|it| it.verdict == FindingVerdict::Pending && rarely.is_due(begun.elapsed()))
         {
             note(format!("waiting up to {} s: {pending}", PATIENCE.as_secs()));
         }
@@ -181,11 +182,11 @@ async fn settled_comparison(
 /// The topics and groups that this user sees at the source, and of which the controller says nothing. Its user may see less.
 fn unseen(
     status: &MirrorStatus,
-    findings: &[Finding],
-    scope: &Scope,
-    catalog: &Catalog,
+    findings: &[MirrorFinding],
+    scope: &MirrorScope,
+    catalog: &SourceCatalog,
     groups: &[SourceGroup],
-) -> Vec<Finding> {
+) -> Vec<MirrorFinding> {
     // The status adds a finding to the controller's if its comparison has failed as a whole.
     if status.details.findings.as_ref() != Some(&status.findings()) {
         return Vec::new();
@@ -195,9 +196,12 @@ fn unseen(
     let topics =
         catalog.topics.iter().filter(|topic| scope.topics.is_empty() && !named.contains(&topic.name));
     let text = "not copied. The mirror's user may lack the describe permission on it at the source.";
-    let mut unseen = merged(topics.map(|topic| Finding::of_topic(Verdict::Differs, &topic.name, text)));
+    let mut unseen = merge_findings(
+        topics.map(|topic| MirrorFinding::for_topic(FindingVerdict::Differs, &topic.name, text)),
+    );
     // Then the controller may not have read all groups, and says so.
-    if findings.iter().any(|finding| finding.verdict == Verdict::Unknown && finding.topics.is_empty()) {
+    if findings.iter().any(|finding| finding.verdict == FindingVerdict::Unknown && finding.topics.is_empty())
+    {
         return unseen;
     }
 
@@ -214,9 +218,9 @@ fn unseen(
     if !ids.is_empty() {
         let sentence = format!(
             "The mirror does not see these groups: {}. Give its user the describe permission on them, or use --exclude-groups.",
-            listed(&ids)
+            format_name_list(&ids)
         );
-        unseen.push(Finding::new(Verdict::Differs, sentence));
+        unseen.push(MirrorFinding::new(FindingVerdict::Differs, sentence));
     }
     unseen
 }
@@ -227,12 +231,12 @@ impl Verified {
         &mut self.topics[place.expect("a status has its topics by name, and all are listed first")]
     }
 
-    fn of(status: &MirrorStatus, findings: &[Finding]) -> Self {
+    fn of(status: &MirrorStatus, findings: &[MirrorFinding]) -> Self {
         let counts = |topic: &TopicStatus| {
             let verdicts = findings.iter().filter(|it| it.topics.contains(&topic.name)).map(|it| it.verdict);
             let result = match verdicts.max() {
-                Some(Verdict::Differs | Verdict::Pending) => TopicResult::Differs,
-                Some(Verdict::Unknown) => TopicResult::NotCompared,
+                Some(FindingVerdict::Differs | FindingVerdict::Pending) => TopicResult::Differs,
+                Some(FindingVerdict::Unknown) => TopicResult::NotCompared,
                 _ => TopicResult::Equal,
             };
             let is_equal = result == TopicResult::Equal;
@@ -264,15 +268,15 @@ impl Verified {
     }
 
     /// The source does not show a topic. People delete those of an earlier wave there, and then exclude them.
-    fn note_unlisted(&mut self, topic: &TopicStatus, selection: &Selection) {
+    fn note_unlisted(&mut self, topic: &TopicStatus, selection: &MirrorSelection) {
         let name = &topic.name;
         let mut why = "the source has no such topic, or this user may not read it".to_owned();
-        if topic.phase.is_own() && selection.excludes_topic(name) {
+        if topic.phase.is_writable() && selection.is_topic_excluded(name) {
             self.found.excluded.push(format!("{name}: {why}"));
             self.topic(name).worsen(TopicResult::NotCompared);
             return;
         }
-        if topic.phase.is_own() {
+        if topic.phase.is_writable() {
             why +=
                 &format!("; `highwater mirror create {} --exclude-topics {name}` leaves it out", self.mirror);
         }
@@ -292,9 +296,10 @@ impl Verified {
         &mut self,
         both: &Both,
         status: &MirrorStatus,
-        catalog: &Catalog,
+        catalog: &SourceCatalog,
     ) -> Result<Vec<Pair>, CliError> {
-        let selection = Selection::of(&status.mirror, &status.details.options).map_err(CliError::new)?;
+        let selection =
+            MirrorSelection::compile(&status.mirror, &status.details.options).map_err(CliError::new)?;
         let mut shared = Vec::new();
         for topic in &status.topics {
             let name = &topic.name;
@@ -304,7 +309,7 @@ impl Verified {
             };
             let ours = topic.partitions.len();
             let theirs = usize::try_from(source.partitions).unwrap_or_default();
-            if ours != theirs && !topic.phase.is_own() {
+            if ours != theirs && !topic.phase.is_writable() {
                 self.note(
                     name,
                     name,
@@ -376,7 +381,7 @@ impl Verified {
         // The controller also counts the partitions that the source has added since the promotion.
         for topic in &status.topics {
             let counts = self.topic(&topic.name);
-            counts.not_copied = counts.not_copied.max(topic.grown);
+            counts.not_copied = counts.not_copied.max(topic.source_growth);
         }
     }
 }
@@ -386,10 +391,10 @@ fn standstill(status: &MirrorStatus, lane: &Lane) -> Option<String> {
     let topic = status.topics.iter().find(|topic| *topic.name == *lane.topic)?;
     let report = topic.partitions.iter().find(|it| it.index == lane.partition)?.report.as_ref();
     match report.map(|report| &report.state) {
-        _ if topic.phase.is_own() => Some("the topic takes writes here".to_owned()),
+        _ if topic.phase.is_writable() => Some("the topic takes writes here".to_owned()),
         Some(CopyState::Stopped(stop)) => Some(format!("the copy has stopped: {stop}")),
         _ if topic.is_paused => Some("the copy is paused; `highwater mirror resume` goes on".to_owned()),
-        Some(CopyState::Waiting(trouble)) => Some(format!("the copy waits: {}", trouble.why)),
+        Some(CopyState::Waiting(trouble)) => Some(format!("the copy waits: {}", trouble.reason)),
         _ => None,
     }
 }
@@ -417,7 +422,7 @@ fn pair(
     let ours = ours.get(lane).ok_or_else(|| silent("here"))?;
     let theirs = theirs.get(lane).ok_or_else(|| silent("at the source"))?;
     let is_compacted = source.is_compacted();
-    let has_own_retention = topic.phase.is_own() || status.mirror.keeps_longer;
+    let has_own_retention = topic.phase.is_writable() || status.mirror.has_local_retention;
     if ours.start > theirs.start && !has_own_retention && !is_compacted {
         return Err(Mismatch::Differs(format!(
             "the copy starts at offset {}, and the source at {}",
@@ -440,7 +445,7 @@ fn pair(
         source_end: theirs.end,
         is_compacted,
         ends_at_promotion: recorded.is_none(),
-        takes_writes: topic.phase.is_own(),
+        takes_writes: topic.phase.is_writable(),
     })
 }
 
@@ -454,8 +459,8 @@ fn deleted_here(pair: &Pair, first: Offset) -> String {
 async fn shortened_topics(
     both: &Both,
     status: &MirrorStatus,
-    selection: &Selection,
-    theirs: &Catalog,
+    selection: &MirrorSelection,
+    theirs: &SourceCatalog,
 ) -> Result<SortedSet<String>, CliError> {
     let excluded = status.details.options.excluded_settings.iter();
     let limits = Vec::from_iter(excluded.filter(|name| name.starts_with("retention.")));
@@ -463,13 +468,13 @@ async fn shortened_topics(
         return Ok(SortedSet::new());
     }
     let mut selection = selection.clone();
-    selection.copies_rules = false;
+    selection.copy_acls_and_quotas = false;
     let copies = SortedSet::from_iter(status.topics.iter().map(|topic| topic.name.clone()));
     let ours = both.ours.catalog(&selection, &copies).await;
     let ours = ours.map_err(|why| CliError::new(format!("this cluster cannot be read: {why}")))?;
     let is_shorter = |copy: &SourceTopic, limit: &str| {
         let at_source = theirs.topic(&copy.name).and_then(|topic| topic.setting(limit));
-        copy.setting(limit).zip(at_source).is_some_and(|(here, there)| keeps_less(here, there))
+        copy.setting(limit).zip(at_source).is_some_and(|(here, there)| is_lower_limit(here, there))
     };
     let shortened = ours.topics.iter().filter(|copy| limits.iter().any(|limit| is_shorter(copy, limit)));
     Ok(shortened.map(|copy| copy.name.clone()).collect())
@@ -524,7 +529,7 @@ fn human(verified: &Verified) -> String {
     let groups = count(verified.groups.len() as u64, "group", "groups");
     let mut text = format!("{}\nthe offsets of {groups} were compared\n", output::text(&table));
     if !verified.moved_groups.is_empty() {
-        let moved = listed(&verified.moved_groups);
+        let moved = format_name_list(&verified.moved_groups);
         text += &format!("groups that work here: {moved}\n");
     }
     text += &verified.found.human();

@@ -1,7 +1,7 @@
 //! Random ACLs, for tests that compare another port with Kafka's protocol.
 
 use highwater_core::random::SplitMix64;
-use highwater_core::security::{Acl, CLUSTER_NAME, Operation, Pattern, Permission, ResourceType};
+use highwater_core::security::{Acl, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
 use highwater_protocol::ErrorCode;
 
 /// Most are about the user `ada`, and the resources `a1` and `b1`.
@@ -21,7 +21,7 @@ fn random_acl(random: &mut SplitMix64) -> Acl {
     let name = if resource_type == Cluster { CLUSTER_NAME } else { pick(random, &["a1", "b1", "a", "*"]) };
     Acl {
         resource_type,
-        pattern: if name == "a" { Pattern::Prefixed } else { Pattern::Literal },
+        pattern: if name == "a" { PatternType::Prefixed } else { PatternType::Literal },
         name: name.to_owned(),
         principal: pick(random, &["User:ada", "User:ada", "User:ada", "User:*", "User:bob"]).to_owned(),
         host: pick(random, &["*", "*", "*", "127.0.0.1", "127.0.0.2"]).to_owned(),

@@ -11,7 +11,7 @@ mod shown;
 use super::client::{Client, accept, patiently, produce_request};
 use super::harness::{Broker, PATIENCE, Serve};
 use highwater_broker::runtime::clock::Clock;
-use highwater_core::batch::{Builder, Codec};
+use highwater_core::batch::{BatchBuilder, Codec};
 use highwater_core::ids::{ProducerEpoch, ProducerId, Sequence};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
@@ -131,7 +131,7 @@ impl Writer {
 
     /// Writes a word under its first letter.
     async fn write(&mut self, word: &str) -> ErrorCode {
-        let mut batch = Builder::new(Codec::None)
+        let mut batch = BatchBuilder::new(Codec::None)
             .idempotent(ProducerId(self.producer_id), ProducerEpoch(self.epoch), Sequence(self.sequence))
             .transactional();
         batch.push(Clock::wall(), Some(&word.as_bytes()[..1]), Some(word.as_bytes()), &[]);

@@ -42,16 +42,19 @@ async fn a_client_that_does_not_read_delays_nobody_and_misses_nothing() {
 #[test]
 fn large_events_of_clients_that_do_not_read_give_way() {
     use highwater_core::ids::TopicId;
-    use highwater_rest::events::{Outgoing, PIECE_BYTES, StreamId};
+    use highwater_rest::events::{FRAGMENT_BYTES, OutgoingEvents, StreamId};
     let at = |seconds| highwater_core::time::Instant::ZERO + Duration::from_secs(seconds);
     let [slow, stalled, new] = [1, 2, 3].map(|serial| StreamId { serial, topic: TopicId::ZERO });
-    let event = || vec![0; 2 * PIECE_BYTES];
-    let mut outgoing = Outgoing::new(4 * PIECE_BYTES);
-    assert!(outgoing.reserve(slow, 3 * PIECE_BYTES, at(0)));
-    assert!(!outgoing.reserve(new, 2 * PIECE_BYTES, at(0)));
+    let event = || vec![0; 2 * FRAGMENT_BYTES];
+    let mut outgoing = OutgoingEvents::new(4 * FRAGMENT_BYTES);
+    assert!(outgoing.reserve(slow, 3 * FRAGMENT_BYTES, at(0)));
+    assert!(!outgoing.reserve(new, 2 * FRAGMENT_BYTES, at(0)));
     assert!(outgoing.store(slow, event(), at(0)) && outgoing.store(stalled, event(), at(0)));
     assert!(!outgoing.store(new, event(), at(0)));
-    assert!(outgoing.next_piece(slow, at(1)).is_some());
+    assert!(outgoing.next_fragment(slow, at(1)).is_some());
     assert!(outgoing.store(new, event(), at(2)));
-    assert_eq!([slow, stalled, new].map(|id| outgoing.next_piece(id, at(2)).is_some()), [true, false, true]);
+    assert_eq!(
+        [slow, stalled, new].map(|id| outgoing.next_fragment(id, at(2)).is_some()),
+        [true, false, true]
+    );
 }

@@ -22,15 +22,15 @@ struct Log {
 }
 
 impl Log {
-    fn leadership(&self) -> Leadership {
+    fn leadership(&self) -> LeaderAndEpoch {
         let epoch = self.epoch_ends.len() as i32;
-        Leadership { leader: Some(BrokerId(epoch % 2)), epoch: LeaderEpoch(epoch) }
+        LeaderAndEpoch { leader: Some(BrokerId(epoch % 2)), epoch: LeaderEpoch(epoch) }
     }
 
-    fn page(&self, from: Offset, count: usize) -> Option<Page> {
+    fn page(&self, from: Offset, count: usize) -> Option<RecordPage> {
         let records = Vec::from_iter(self.records[from.0 as usize..].iter().take(count).cloned());
         (from >= offset(self.start))
-            .then(|| Page::new(from, from.plus(records.len() as i64), records, PAGE_BYTES))
+            .then(|| RecordPage::new(from, from.plus(records.len() as i64), records, PAGE_BYTES))
     }
 
     /// The new leader lacks the last `lost` records.
@@ -50,7 +50,7 @@ fn offset(index: usize) -> Offset {
 struct Follower {
     id: StreamId,
     key: Option<usize>,
-    last_id: Cursor,
+    last_id: StreamCursor,
     /// By partition and offset. `None` is an offset of a gap.
     seen: BTreeMap<(i32, i64), Option<Timestamp>>,
     /// It does nothing until it is woken.
@@ -59,9 +59,9 @@ struct Follower {
 
 impl Follower {
     /// Returns false if the connection broke after `events_max` records.
-    fn step(&mut self, hub: &mut Hub, events_max: usize) -> bool {
+    fn step(&mut self, hub: &mut StreamHub, events_max: usize) -> bool {
         match hub.next_step(self.id, 400).unwrap() {
-            Step::Records { partition, records, mut cursor } => {
+            StreamStep::Records { partition, records, mut cursor } => {
                 for record in records.iter().take(events_max) {
                     let place = (partition.0, record.offset.0);
                     assert_eq!(
@@ -75,14 +75,14 @@ impl Follower {
                 }
                 return records.len() <= events_max;
             }
-            Step::Gap(Gap { partition, to, cause: GapCause::Truncated, .. }) => {
+            StreamStep::Gap(OffsetGap { partition, to, cause: GapCause::Truncated, .. }) => {
                 self.seen.retain(|place, _| place.0 != partition.0 || place.1 < to.0);
             }
-            Step::Gap(gap) => {
+            StreamStep::Gap(gap) => {
                 self.seen.extend((gap.from.0..gap.to.0).map(|at| ((gap.partition.0, at), None)));
             }
-            Step::CaughtUp | Step::Waiting => self.sleeps = true,
-            Step::Scanned | Step::Blocked => return true,
+            StreamStep::CaughtUp | StreamStep::Waiting => self.sleeps = true,
+            StreamStep::Scanned | StreamStep::Blocked => return true,
         }
         self.last_id = hub.cursor(self.id).unwrap();
         true
@@ -106,14 +106,14 @@ impl Follower {
 }
 
 /// An answer on its way.
-type Delivery = Box<dyn FnOnce(&mut Hub)>;
+type Delivery = Box<dyn FnOnce(&mut StreamHub)>;
 
 struct World {
-    hub: Hub,
+    hub: StreamHub,
     logs: Vec<Log>,
     followers: Vec<Follower>,
     /// Readers and workers, by the effects that started them.
-    tasks: Vec<(Effect, Vec<Delivery>)>,
+    tasks: Vec<(HubEffect, Vec<Delivery>)>,
     random: SplitMix64,
     now: Instant,
     page_records: usize,
@@ -123,7 +123,7 @@ struct World {
 impl World {
     fn new(seed: u64, memory: usize, page_records: usize) -> Self {
         Self {
-            hub: Hub::new(MemoryLimits { live_bytes: memory, backlog_bytes: memory }),
+            hub: StreamHub::new(PageCacheLimits { live_bytes: memory, backlog_bytes: memory }),
             logs: vec![Log::default(), Log::default()],
             followers: Vec::new(),
             tasks: Vec::new(),
@@ -156,18 +156,18 @@ impl World {
         });
     }
 
-    fn open(&mut self, key: Option<usize>, cursor: &Cursor) -> StreamId {
+    fn open(&mut self, key: Option<usize>, cursor: &StreamCursor) -> StreamId {
         let keys = Vec::from_iter(key.map(|key| key.to_string().into_bytes()));
         let client = self.below(3).to_string().into();
         self.hub
             .open(
                 TOPIC,
-                Subscription {
+                StreamSubscription {
                     keys,
-                    selection: Selection::default(),
+                    selection: PartitionSelection::default(),
                     client,
                     is_replay: cursor.0.is_empty(),
-                    pays_for_search: cursor.0.is_empty(),
+                    is_charged_for_search: cursor.0.is_empty(),
                 },
                 cursor,
             )
@@ -175,11 +175,11 @@ impl World {
     }
 
     fn follow(&mut self, key: Option<usize>) {
-        let id = self.open(key, &Cursor::default());
+        let id = self.open(key, &StreamCursor::default());
         self.followers.push(Follower {
             id,
             key,
-            last_id: Cursor::default(),
+            last_id: StreamCursor::default(),
             seen: BTreeMap::new(),
             sleeps: false,
         });
@@ -199,7 +199,7 @@ impl World {
         let mut woken = std::collections::BTreeSet::new();
         for effect in self.hub.take_effects() {
             match effect {
-                Effect::Wake(serial) => woken.extend([serial]),
+                HubEffect::Wake(serial) => woken.extend([serial]),
                 task => self.tasks.push((task, Vec::new())),
             }
         }
@@ -216,48 +216,50 @@ impl World {
                 deliver(&mut self.hub);
                 Some(answers)
             }
-            (None, Effect::StartReader(id)) => self
+            (None, HubEffect::StartReader(id)) => self
                 .hub
                 .assignment(id)
                 .map(|all| all.into_iter().map(|(source, head)| self.read(source, head)).collect()),
-            (None, Effect::StartWorker(queue)) => self.hub.next_job(queue).map(|job| vec![self.answer(job)]),
-            (None, Effect::Wake(_)) => unreachable!("it is no task"),
+            (None, HubEffect::StartWorker(queue)) => {
+                self.hub.next_job(queue).map(|job| vec![self.answer(job)])
+            }
+            (None, HubEffect::Wake(_)) => unreachable!("it is no task"),
         };
         self.tasks.extend(answers.map(|answers| (task, answers)));
     }
 
-    fn log(&self, source: &Source) -> Option<&Log> {
+    fn log(&self, source: &PartitionSource) -> Option<&Log> {
         Some(&self.logs[source.partition.partition.0 as usize])
             .filter(|log| log.leadership().epoch == source.epoch)
     }
 
-    fn read(&self, source: Source, head: Option<Offset>) -> Delivery {
-        let Some(log) = self.log(&source) else { return Box::new(move |hub| hub.refused(&source)) };
+    fn read(&self, source: PartitionSource, head: Option<Offset>) -> Delivery {
+        let Some(log) = self.log(&source) else { return Box::new(move |hub| hub.on_fetch_failed(&source)) };
         let [start, end] = [log.start, log.records.len()].map(offset);
         let page = head.map(|head| log.page(head, self.page_records));
         Box::new(move |hub| match page {
-            None => hub.found_head(&source, end),
-            Some(None) => hub.lost_head(&source),
-            Some(Some(page)) => hub.fetched(&source, page, start, false),
+            None => hub.init_head(&source, end),
+            Some(None) => hub.on_head_lost(&source),
+            Some(Some(page)) => hub.on_fetched(&source, page, start, false),
         })
     }
 
-    fn answer(&mut self, job: Job) -> Delivery {
+    fn answer(&mut self, job: LeaderJob) -> Delivery {
         self.jobs += 1;
         let count = self.page_records + self.below(self.page_records);
-        let answer = match (self.log(&job.source), job.question) {
-            (None, _) => Answer::Failed(ErrorCode::FencedLeaderEpoch),
-            (Some(log), Question::Records(from)) => {
-                log.page(from, count).map_or(Answer::Offset(offset(log.start)), Answer::Page)
+        let answer = match (self.log(&job.source), job.query) {
+            (None, _) => LeaderReply::Failed(ErrorCode::FencedLeaderEpoch),
+            (Some(log), LeaderQuery::Records(from)) => {
+                log.page(from, count).map_or(LeaderReply::Offset(offset(log.start)), LeaderReply::Page)
             }
-            (Some(log), Question::EpochEnd(epoch)) => {
-                Answer::Offset(offset(log.epoch_ends[epoch.0 as usize]))
+            (Some(log), LeaderQuery::EpochEnd(epoch)) => {
+                LeaderReply::Offset(offset(log.epoch_ends[epoch.0 as usize]))
             }
-            (Some(log), Question::Verify(_, epoch)) if epoch > job.source.epoch => {
-                Answer::Offset(offset(log.epoch_ends.last().copied().unwrap_or(0)))
+            (Some(log), LeaderQuery::Verify(_, epoch)) if epoch > job.source.epoch => {
+                LeaderReply::Offset(offset(log.epoch_ends.last().copied().unwrap_or(0)))
             }
-            (Some(log), Question::Verify(..)) => Answer::Offset(offset(log.records.len())),
-            (Some(_), Question::Offset { .. }) => unreachable!("all streams begin at an offset"),
+            (Some(log), LeaderQuery::Verify(..)) => LeaderReply::Offset(offset(log.records.len())),
+            (Some(_), LeaderQuery::Offset { .. }) => unreachable!("all streams begin at an offset"),
         };
         Box::new(move |hub| hub.finish_job(&job, answer))
     }
@@ -301,13 +303,13 @@ impl World {
     fn settle(&mut self) {
         self.publish_metadata();
         let ends = Vec::from_iter(
-            self.logs.iter().map(|log| Place::At(offset(log.records.len()), log.leadership().epoch)),
+            self.logs.iter().map(|log| StreamPosition::At(offset(log.records.len()), log.leadership().epoch)),
         );
         for _ in 0..10_000 {
             self.pass(Duration::from_millis(5));
             let is_at_end =
                 |it: &Follower| self.hub.cursor(it.id).unwrap().0.iter().map(|(_, place)| place).eq(&ends);
-            let has_workers = self.tasks.iter().any(|(task, _)| matches!(task, Effect::StartWorker(_)));
+            let has_workers = self.tasks.iter().any(|(task, _)| matches!(task, HubEffect::StartWorker(_)));
             if !has_workers
                 && self.followers.iter().all(|it| it.sleeps)
                 && self.followers.iter().all(is_at_end)
@@ -370,8 +372,8 @@ fn a_search_for_a_key_is_charged_and_its_stuck_workers_hold_up_no_live_stream() 
     world.logs[0].elect(0);
     world.pass(Duration::from_secs(60));
     for _ in 0..10 {
-        let replay = world.open(None, &Cursor::default());
-        assert!(matches!(world.hub.next_step(replay, 1), Ok(Step::Blocked)));
+        let replay = world.open(None, &StreamCursor::default());
+        assert!(matches!(world.hub.next_step(replay, 1), Ok(StreamStep::Blocked)));
     }
     // Their workers never answer.
     world.hub.take_effects();
@@ -388,10 +390,11 @@ fn only_a_node_in_contact_with_its_cluster_doubts_an_id_of_an_unknown_epoch() {
     (0..5).for_each(|key| world.write(key));
     world.publish_metadata();
     world.follow(None);
-    world.followers[0].last_id = Cursor(vec![(PartitionIndex(0), Place::At(Offset(3), LeaderEpoch(9)))]);
+    world.followers[0].last_id =
+        StreamCursor(vec![(PartitionIndex(0), StreamPosition::At(Offset(3), LeaderEpoch(9)))]);
     world.reconnect(0);
     for _ in 0..20 {
-        world.hub.note_cut_off();
+        world.hub.mark_disconnected();
         world.pass(Duration::from_secs(1));
         world.work(0);
         world.followers[0].step(&mut world.hub, 1);

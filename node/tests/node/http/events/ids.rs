@@ -3,35 +3,38 @@
 use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use highwater_core::random::SplitMix64;
 use highwater_core::time::Timestamp;
-use highwater_rest::Query;
-use highwater_rest::events::{Cursor, IdScope, PARTITIONS_MAX, Place, Selection, StreamRequest};
+use highwater_rest::QueryParameters;
+use highwater_rest::events::{
+    IdScope, PARTITIONS_MAX, PartitionSelection, StreamCursor, StreamPosition, StreamRequest,
+};
 
 fn scope(cluster: &str, topic: &str, incarnation: u8) -> IdScope {
-    IdScope::new(cluster, topic, TopicId([incarnation; 16]), &Selection::default())
+    IdScope::new(cluster, topic, TopicId([incarnation; 16]), &PartitionSelection::default())
 }
 
 fn partitions(count: usize) -> Vec<PartitionIndex> {
-    Selection::default().partitions(count).collect()
+    PartitionSelection::default().partitions(count).collect()
 }
 
-fn cursor(places: impl IntoIterator<Item = Place>) -> Cursor {
-    Cursor((0..).map(PartitionIndex).zip(places).collect())
+fn cursor(places: impl IntoIterator<Item = StreamPosition>) -> StreamCursor {
+    StreamCursor((0..).map(PartitionIndex).zip(places).collect())
 }
 
 #[test]
 fn an_id_keeps_its_form_and_is_only_valid_whole_and_where_it_was_made() {
     // Clients keep ids across upgrades.
     const ID: &str = "AUWc_8IEAAEDA_3__________wEO8___________AQP3YgwV";
-    let far = Place::At(Offset(i64::MAX), LeaderEpoch(7));
-    let cursor = cursor([Place::ZERO, Place::EARLIEST, far, Place::Lookup(Timestamp(5))]);
+    let far = StreamPosition::At(Offset(i64::MAX), LeaderEpoch(7));
+    let cursor =
+        cursor([StreamPosition::ZERO, StreamPosition::EARLIEST, far, StreamPosition::Lookup(Timestamp(5))]);
     let own = scope("c", "t", 1);
-    assert_eq!(own.id(&cursor), ID);
-    assert_eq!(own.cursor(ID, &partitions(5)), Ok(Some(cursor)));
-    assert_eq!(own.cursor(ID, &partitions(3)).unwrap_err().status, 503);
-    assert_eq!(scope("c", "t", 2).cursor(ID, &partitions(1)), Ok(None));
+    assert_eq!(own.encode_id(&cursor), ID);
+    assert_eq!(own.decode_id(ID, &partitions(5)), Ok(Some(cursor)));
+    assert_eq!(own.decode_id(ID, &partitions(3)).unwrap_err().status, 503);
+    assert_eq!(scope("c", "t", 2).decode_id(ID, &partitions(1)), Ok(None));
 
     let is_refused =
-        |scope: IdScope, id: &str| scope.cursor(id, &partitions(4)).is_err_and(|it| it.status == 400);
+        |scope: IdScope, id: &str| scope.decode_id(id, &partitions(4)).is_err_and(|it| it.status == 400);
     assert!(is_refused(scope("d", "t", 1), ID) && is_refused(scope("c", "u", 1), ID));
     for at in 0..ID.len() {
         let other = if ID[at..].starts_with('A') { 'B' } else { 'A' };
@@ -39,24 +42,26 @@ fn an_id_keeps_its_form_and_is_only_valid_whole_and_where_it_was_made() {
             is_refused(own, &ID[..at]) && is_refused(own, &format!("{}{other}{}", &ID[..at], &ID[at + 1..]))
         );
     }
-    assert!(is_refused(own, &own.id(&self::cursor([Place::At(Offset(-1), LeaderEpoch(0))]))));
+    assert!(is_refused(own, &own.encode_id(&self::cursor([StreamPosition::At(Offset(-1), LeaderEpoch(0))]))));
 }
 
 #[test]
 fn the_id_of_the_largest_stream_fits_into_a_header() {
     let mut random = SplitMix64::new(1);
     let offsets = (0..PARTITIONS_MAX).map(|_| Offset((random.next_u64() % 1_000_000_000) as i64));
-    let cursor = cursor(offsets.map(|offset| Place::At(offset, LeaderEpoch(20))));
-    let id = scope("c", "t", 1).id(&cursor);
+    let cursor = cursor(offsets.map(|offset| StreamPosition::At(offset, LeaderEpoch(20))));
+    let id = scope("c", "t", 1).encode_id(&cursor);
     assert!(id.len() < 8000, "{} bytes", id.len());
-    assert_eq!(scope("c", "t", 1).cursor(&id, &partitions(PARTITIONS_MAX)), Ok(Some(cursor)));
+    assert_eq!(scope("c", "t", 1).decode_id(&id, &partitions(PARTITIONS_MAX)), Ok(Some(cursor)));
 }
 
 #[test]
 fn a_stream_that_resumes_or_begins_in_the_recent_past_is_no_search_of_history() {
     let searches = |query: &str, id| {
         let at = |text: &str| text.strip_prefix('@')?.parse().ok().map(Timestamp);
-        StreamRequest::parse(&Query::parse(query), id, at).unwrap().searches_history(Timestamp(1_000_000))
+        StreamRequest::parse(&QueryParameters::parse(query), id, at)
+            .unwrap()
+            .is_history_search(Timestamp(1_000_000))
     };
     for query in ["from=earliest", "from=7", "from=-10001", "from=@1"] {
         assert!(searches(query, None) && !searches(query, Some("id")), "{query}");

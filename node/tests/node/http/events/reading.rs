@@ -5,11 +5,11 @@ use highwater_client::{
     Cluster, ClusterOptions, NewRecord, PartitionIndex, ProducerOptions, TcpDial, Timestamp,
     TransactionOptions, TransactionalProducer,
 };
-use highwater_core::batch::{Builder, Codec};
+use highwater_core::batch::{BatchBuilder, Codec};
 use highwater_protocol::messages::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
 
 async fn produce(node: &Node, partition: i32, records: &[(i64, &str, &[u8])]) {
-    let mut batch = Builder::new(Codec::Zstd);
+    let mut batch = BatchBuilder::new(Codec::Zstd);
     for (time, key, value) in records {
         batch.push(Timestamp(*time), Some(key.as_bytes()), Some(value), &[]);
     }

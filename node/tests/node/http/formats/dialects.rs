@@ -1,12 +1,12 @@
 //! The JSON of Avro's and Protobuf's specifications, which programs for Confluent's proxy speak.
 
-use highwater_schema::{Kind, Schema};
+use highwater_schema::{Schema, SchemaType};
 
 const DECIMAL: &str = r#"{"type":"bytes","logicalType":"decimal","precision":20,"scale":2}"#;
 
 fn record_of(field_type: &str) -> Schema {
     let text = format!(r#"{{"type":"record","name":"R","fields":[{{"name":"f","type":{field_type}}}]}}"#);
-    Schema::parse(Kind::Avro, &text, &[]).unwrap()
+    Schema::parse(SchemaType::Avro, &text, &[]).unwrap()
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn a_time_that_is_too_exact_is_told_so() {
 fn protobuf_has_its_json_names_and_its_empty_fields() {
     let text = r#"syntax = "proto3"; package p;
         message M { int64 rider_id = 1; double lat = 2; repeated M stops = 3; map<string, int32> tags = 4; optional bool late = 5; M next = 6; }"#;
-    let schema = Schema::parse(Kind::Protobuf, text, &[]).unwrap();
+    let schema = Schema::parse(SchemaType::Protobuf, text, &[]).unwrap();
     let standard = r#"{"riderId":"7","lat":0.0,"stops":[],"tags":{}}"#;
     assert_eq!(schema.decode_standard(b"\0\x08\x07").unwrap(), standard);
     assert_eq!(schema.encode_standard(standard).unwrap(), b"\0\x08\x07");

@@ -5,12 +5,13 @@ use base64::engine::general_purpose::STANDARD;
 use highwater_core::batch::Header;
 use highwater_core::random::SplitMix64;
 use highwater_rest::formats::{
-    Cache, DecodedRecord, Encoding, Kind, Part, Showing, StoredRecord, framed_string,
+    DecodedRecord, GenerationalCache, PartEncoder, RecordPart, RenderMode, SchemaType, StoredRecord,
+    framed_string,
 };
 use highwater_schema::Schema;
 use serde_json::{Value, json};
 
-fn shown(value: &[u8], headers: &[Header], showing: Showing) -> String {
+fn shown(value: &[u8], headers: &[Header], showing: RenderMode) -> String {
     let record = StoredRecord {
         topic: "t",
         partition: 1,
@@ -34,7 +35,7 @@ fn a_record_keeps_its_digits_and_its_headers() {
         r#""headers":[{"name":"a","value":"Yg=="},{"name":"/w==","name_encoding":"base64","value":null}]}"#
     );
     assert_eq!(
-        shown(b" [0.10000000000000000001,\r\n 1e999, \"a \\\" b\"]\n", &headers, Showing::Json),
+        shown(b" [0.10000000000000000001,\r\n 1e999, \"a \\\" b\"]\n", &headers, RenderMode::Json),
         expected
     );
 }
@@ -63,14 +64,14 @@ fn any_bytes_give_one_line_from_which_they_can_be_told() {
     let deep: Vec<u8> = ["[".repeat(50_000), "]".repeat(50_000)].concat().into();
     for bytes in drawn.chain([deep]) {
         let as_json = serde_json::from_slice::<Value>(&bytes).ok();
-        for showing in [Showing::Automatic, Showing::Json] {
+        for showing in [RenderMode::Automatic, RenderMode::Json] {
             let line = shown(&bytes, &[], showing);
             assert!(!line.contains(['\r', '\n']), "{line}");
             let record: Value = serde_json::from_str(&line).unwrap();
             let expected = match (record["value_encoding"].as_str(), &as_json) {
                 (None, Some(json)) => json.clone(),
                 (Some("base64"), None) => json!(STANDARD.encode(&bytes)),
-                (Some("text"), None) if showing == Showing::Automatic => {
+                (Some("text"), None) if showing == RenderMode::Automatic => {
                     json!(str::from_utf8(&bytes).unwrap())
                 }
                 _ => panic!("{bytes:?} is shown as {line}"),
@@ -80,14 +81,16 @@ fn any_bytes_give_one_line_from_which_they_can_be_told() {
     }
 }
 
-fn encoding(kind: Kind, schema: &str, json: String, count: usize) -> Encoding {
+fn encoding(kind: SchemaType, schema: &str, json: String, count: usize) -> PartEncoder {
     let schema = Schema::parse(kind, schema, &[]).unwrap();
-    Encoding::new(schema.into(), Part::Key, vec![Some(json.into()); count], |index, _| index.to_string())
+    PartEncoder::new(schema.into(), RecordPart::Key, vec![Some(json.into()); count], |index, _| {
+        index.to_string()
+    })
 }
 
 #[test]
 fn a_string_with_a_schema_is_known_by_its_text() {
-    for (kind, schema) in [(Kind::Avro, r#""string""#), (Kind::Json, "{}")] {
+    for (kind, schema) in [(SchemaType::Avro, r#""string""#), (SchemaType::Json, "{}")] {
         for text in (1..300).map(|length| "k".repeat(length)) {
             let mut encoding = encoding(kind, schema, format!("\"{text}\""), 1);
             encoding.step().unwrap();
@@ -102,18 +105,18 @@ fn a_string_with_a_schema_is_known_by_its_text() {
 #[test]
 fn a_short_request_cannot_take_much_memory() {
     let padded = json!({"type": "record", "name": "R", "fields": [{"name": "f", "type": "string", "default": "x".repeat(100_000)}]});
-    let mut defaults = encoding(Kind::Avro, &padded.to_string(), "{}".to_owned(), 20);
+    let mut defaults = encoding(SchemaType::Avro, &padded.to_string(), "{}".to_owned(), 20);
     assert_eq!((0..20).try_for_each(|_| defaults.step()).unwrap_err().status, 413);
 
-    let mut zeros = encoding(Kind::Json, "{}", format!("[{}0]", "0,".repeat(500_000)), 1);
+    let mut zeros = encoding(SchemaType::Json, "{}", format!("[{}0]", "0,".repeat(500_000)), 1);
     assert_eq!(zeros.step().unwrap_err().status, 413);
 }
 
 #[test]
 fn the_cache_is_bounded_and_keeps_what_is_used() {
-    let mut cache = Cache::new(1 << 20);
+    let mut cache = GenerationalCache::new(1 << 20);
     for number in 0..100 {
-        cache.keep(number.to_string(), number, 100 << 10);
+        cache.insert(number.to_string(), number, 100 << 10);
         assert_eq!(cache.find("0"), Some(&mut 0));
     }
     assert!((1..90).all(|number| cache.find(&number.to_string()).is_none()));

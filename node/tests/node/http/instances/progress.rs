@@ -1,12 +1,12 @@
 //! What an instance decides, without a node.
 
-use highwater_core::batch::{Builder, Codec};
+use highwater_core::batch::{BatchBuilder, Codec};
 use highwater_core::client::consumer::{Position, read_committed_within};
 use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use highwater_core::random::mix;
 use highwater_core::sorted::SortedSet;
 use highwater_core::time::Timestamp;
-use highwater_rest::instances::Progress;
+use highwater_rest::instances::InstanceProgress;
 
 const PARTITION: TopicPartition = TopicPartition { topic_id: TopicId([1; 16]), partition: PartitionIndex(0) };
 
@@ -16,7 +16,7 @@ const fn position(offset: Offset) -> Position {
 
 #[test]
 fn lost_answers_and_rebalances_neither_skip_nor_repeat_a_record() {
-    let mut progress = Progress::default();
+    let mut progress = InstanceProgress::default();
     let [mut received, mut done, mut committed] = [Offset(0); 3];
     for step in 0..10_000 {
         match mix(step) % 4 {
@@ -25,13 +25,13 @@ fn lost_answers_and_rebalances_neither_skip_nor_repeat_a_record() {
             poll => {
                 progress.finish_records();
                 done = received;
-                let Some((_, from)) = progress.in_turn().pop() else { continue };
+                let Some((_, from)) = progress.fetch_order().pop() else { continue };
                 assert_eq!(from.offset, received, "step {step}");
                 progress.stage(PARTITION, Some(received), position(received.plus(1)));
                 if poll == 2 {
-                    progress.take_back();
+                    progress.discard_staged();
                 } else {
-                    progress.hand_out();
+                    progress.mark_delivered();
                     received = received.plus(1);
                 }
             }
@@ -39,10 +39,10 @@ fn lost_answers_and_rebalances_neither_skip_nor_repeat_a_record() {
         if let Some((_, offset)) = progress.done_and_uncommitted().pop() {
             assert!(offset <= done, "step {step} commits a record in hand");
             committed = offset;
-            progress.cursor(PARTITION).unwrap().note_commit(offset);
+            progress.cursor(PARTITION).unwrap().record_commit(offset);
         }
         progress.release();
-        if let Some(cursor) = progress.cursor(PARTITION).filter(|cursor| cursor.lacks_position()) {
+        if let Some(cursor) = progress.cursor(PARTITION).filter(|cursor| cursor.needs_position()) {
             cursor.seek(position(committed));
         }
     }
@@ -51,7 +51,7 @@ fn lost_answers_and_rebalances_neither_skip_nor_repeat_a_record() {
 
 #[test]
 fn a_compressed_batch_is_read_in_parts() {
-    let mut builder = Builder::new(Codec::Lz4);
+    let mut builder = BatchBuilder::new(Codec::Lz4);
     for _ in 0..5 {
         builder.push(Timestamp(1), None, Some(&[0; 10_000][..]), &[]);
     }

@@ -2,7 +2,7 @@
 
 use super::{serve, start};
 use crate::http::client::{AVRO, BINARY, JSON, V2};
-use highwater_rest::{ConsumerRoute, Format, InstanceAction, Query, Route, media};
+use highwater_rest::{ConsumerRoute, EmbeddedFormat, InstanceAction, QueryParameters, Route, media};
 
 #[test]
 fn paths_are_read_as_tools_write_them() {
@@ -31,7 +31,7 @@ fn paths_are_read_as_tools_write_them() {
 
 #[test]
 fn a_query_holds_bytes_and_is_never_shown() {
-    let query = Query::parse("key=a+b%2B%ff=&&n=-7&key&access%5Ftoken=secret");
+    let query = QueryParameters::parse("key=a+b%2B%ff=&&n=-7&key&access%5Ftoken=secret");
     assert_eq!(Vec::from_iter(query.all("key")), [&b"a b+\xff="[..], b""]);
     assert_eq!([query.number("n"), query.number("absent")], [Ok(Some(-7)), Ok(None)]);
     assert_eq!(query.text("key").unwrap_err().status, 400);
@@ -41,11 +41,11 @@ fn a_query_holds_bytes_and_is_never_shown() {
 #[test]
 fn media_types_may_have_parameters_and_any_case() {
     let format = |given| media::format_of_records(given).map_err(|problem| problem.status);
-    assert_eq!(format(Some("Application/JSON ; charset=UTF-8")), Ok(Format::Json));
-    assert_eq!(format(Some(BINARY)), Ok(Format::Binary));
+    assert_eq!(format(Some("Application/JSON ; charset=UTF-8")), Ok(EmbeddedFormat::Json));
+    assert_eq!(format(Some(BINARY)), Ok(EmbeddedFormat::Binary));
     assert_eq!([None, Some(V2), Some("text/plain; application/json")].map(format), [Err(415); 3]);
 
-    let takes_json = |accept: &str| media::accepts_records(Some(accept), Format::Json);
+    let takes_json = |accept: &str| media::accepts_records(Some(accept), EmbeddedFormat::Json);
     assert!(takes_json("text/html, *; q=.2, */*; q=.2") && takes_json(&format!("{AVRO}, {JSON};q=0.1")));
     assert!(!takes_json(&format!("{AVRO}, {JSON}; q=0.0")));
 }

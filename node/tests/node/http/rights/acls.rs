@@ -166,7 +166,7 @@ async fn for_random_acls_http_allows_what_the_protocol_does() {
     };
     for seed in 0..std::env::var("HIGHWATER_ACL_SEEDS").map_or(SEEDS, |count| count.parse().unwrap()) {
         let acls = random_acls(seed);
-        ask(&root, CreateAclsRequest { creations: acls.iter().map(Acl::creation).collect() }).await;
+        ask(&root, CreateAclsRequest { creations: acls.iter().map(Acl::to_creation).collect() }).await;
         both.seed = seed;
         for name in NAMES {
             both.topic(name).await;
@@ -175,7 +175,7 @@ async fn for_random_acls_http_allows_what_the_protocol_does() {
                 both.group(name, topic).await;
             }
         }
-        ask(&root, DeleteAclsRequest { filters: acls.iter().map(AclFilter::only).collect() }).await;
+        ask(&root, DeleteAclsRequest { filters: acls.iter().map(AclFilter::delete_exactly).collect() }).await;
     }
     assert!(both.differences.is_empty(), "{}", both.differences.join("\n"));
     both.verdicts.retain(|_, verdicts| verdicts.len() < 2);

@@ -6,19 +6,21 @@ use highwater_core::ids::{BrokerId, Offset, PartitionIndex, TopicId};
 use highwater_core::metadata::{MetadataImage, MirrorRole, Topic};
 use highwater_core::random::SplitMix64;
 use highwater_core::time::Timestamp;
-use highwater_rest::write::{Draft, Outcome, RECORDS_MAX, Splitter, Stored, Target, v2, v3};
-use highwater_rest::{Code, Format, Problem};
+use highwater_rest::write::{
+    ProduceTarget, ProducedRecord, RECORDS_MAX, RecordDraft, RecordOutcome, RecordSplitter, v2, v3,
+};
+use highwater_rest::{EmbeddedFormat, RestApiError, RestErrorCode};
 use serde_json::Value;
 use std::sync::Arc;
 
 const NOW: Timestamp = Timestamp(1_800_000_000_000);
 
-fn draft(format: Format, record: &str) -> Result<Draft, Problem> {
+fn draft(format: EmbeddedFormat, record: &str) -> Result<RecordDraft, RestApiError> {
     let body = format!(r#"{{"records":[{record}]}}"#);
     Ok(v2::parse(body.as_bytes(), format, None, NOW)?.drafts.remove(0))
 }
 
-fn stored_value(format: Format, json: &str) -> Result<Bytes, Problem> {
+fn stored_value(format: EmbeddedFormat, json: &str) -> Result<Bytes, RestApiError> {
     Ok(draft(format, &format!(r#"{{"value":{json}}}"#))?.record.value.unwrap_or("null".into()))
 }
 
@@ -30,7 +32,7 @@ fn json_is_stored_as_jackson_writes_it_but_with_every_digit() {
         (r#"["🛵", "\ud83d\udef5", "\ud83d"]"#, r#"["\uD83D\uDEF5","\uD83D\uDEF5","\uD83D"]"#),
         ("[0.10000000000000000000001, -1E+400, 1.50]", "[0.10000000000000000000001,-1E+400,1.50]"),
     ] {
-        assert_eq!(stored_value(Format::Json, sent).unwrap(), stored);
+        assert_eq!(stored_value(EmbeddedFormat::Json, sent).unwrap(), stored);
     }
 }
 
@@ -52,8 +54,9 @@ fn damaged_json_is_taken_exactly_if_a_second_parser_takes_it() {
             }
         }
         let text = String::from_iter(text);
-        let ours =
-            stored_value(Format::Json, &text).ok().map(|bytes| serde_json::from_slice::<Value>(&bytes).ok());
+        let ours = stored_value(EmbeddedFormat::Json, &text)
+            .ok()
+            .map(|bytes| serde_json::from_slice::<Value>(&bytes).ok());
         let theirs =
             serde_json::from_str::<serde::de::IgnoredAny>(&text).map(|_| serde_json::from_str(&text).ok());
         assert_eq!(ours, theirs.ok(), "{text}");
@@ -66,9 +69,12 @@ fn damaged_json_is_taken_exactly_if_a_second_parser_takes_it() {
 fn a_body_that_is_cut_off_anywhere_is_refused() {
     let body = "\u{feff}{\"records\": [{\"key\": \"\\u00e9é\", \"value\": [1.5, null], \"partition\": 1}]}"
         .as_bytes();
-    assert!(v2::parse(body, Format::Json, None, NOW).is_ok());
+    assert!(v2::parse(body, EmbeddedFormat::Json, None, NOW).is_ok());
     for end in 0..body.len() {
-        assert!(matches!(v2::parse(&body[..end], Format::Json, None, NOW).unwrap_err().status, 400 | 422));
+        assert!(matches!(
+            v2::parse(&body[..end], EmbeddedFormat::Json, None, NOW).unwrap_err().status,
+            400 | 422
+        ));
     }
 }
 
@@ -91,7 +97,7 @@ fn a_refusal_names_the_place() {
         (&deep, 400, "records[0].value (line 1, column 534): the JSON nests"),
         (&many, 413, "records[100000]"),
     ] {
-        let problem = draft(Format::Json, record).unwrap_err();
+        let problem = draft(EmbeddedFormat::Json, record).unwrap_err();
         assert!(problem.status == status && problem.message.starts_with(beginning), "{problem:?}");
     }
 }
@@ -99,11 +105,11 @@ fn a_refusal_names_the_place() {
 #[test]
 fn fields_are_taken_as_libraries_write_them() {
     for base64 in [r#""/+8=""#, r#""/+8""#, r#""\/+8\u003d\n""#] {
-        assert_eq!(stored_value(Format::Binary, base64).unwrap(), &b"\xff\xef"[..]);
+        assert_eq!(stored_value(EmbeddedFormat::Binary, base64).unwrap(), &b"\xff\xef"[..]);
     }
     for time in [r#""2027-01-15T09:00:00.25+01:00""#, "1800000000.25", "1800000000250"] {
         let record = format!(r#"{{"timestamp":{time},"partition":"2","key":null,"headers":null}}"#);
-        let Draft { partition, record } = draft(Format::Json, &record).unwrap();
+        let RecordDraft { partition, record } = draft(EmbeddedFormat::Json, &record).unwrap();
         assert_eq!((partition, record.timestamp.ms_since(NOW)), (Some(PartitionIndex(2)), 250));
     }
     let request = v3::parse(r#"{"value":{"data":"🛵\n","type":"string"}}"#.as_bytes(), NOW).unwrap();
@@ -115,7 +121,7 @@ fn a_stream_has_the_same_records_however_it_is_cut_into_pieces() {
     let records = [r#"{"a":"}\"{\\"}"#, "{\n\"b\": {}\n}", "{not json}", "{}"];
     let stream = format!("\u{feff}{}{}\r\n {}\n{}\n", records[0], records[1], records[2], records[3]);
     for size in 1..=stream.len() {
-        let mut splitter = Splitter::new(20);
+        let mut splitter = RecordSplitter::new(20);
         let mut found = Vec::new();
         for mut piece in stream.as_bytes().chunks(size).map(Bytes::copy_from_slice) {
             while let Some(record) = splitter.split(&mut piece).unwrap() {
@@ -130,17 +136,21 @@ fn a_stream_has_the_same_records_however_it_is_cut_into_pieces() {
 
 #[test]
 fn the_status_is_a_4xx_only_if_no_record_can_be_stored() {
-    let stored = Outcome::Stored(Stored { partition: PartitionIndex(0), offset: Offset(7), timestamp: NOW });
-    let refused = Outcome::Refused(Arc::new(Problem::new(Code::TooLarge, "large")));
-    let unknown = Outcome::Unknown("no leader".into());
+    let stored = RecordOutcome::Stored(ProducedRecord {
+        partition: PartitionIndex(0),
+        offset: Offset(7),
+        timestamp: NOW,
+    });
+    let refused = RecordOutcome::Rejected(Arc::new(RestApiError::new(RestErrorCode::TooLarge, "large")));
+    let unknown = RecordOutcome::Unknown("no leader".into());
     for (outcomes, expected) in [
         ([&stored, &stored], 200),
-        ([&refused, &Outcome::Skipped], 413),
+        ([&refused, &RecordOutcome::Skipped], 413),
         ([&stored, &refused], 500),
         ([&refused, &unknown], 500),
         ([&stored, &unknown], 503),
     ] {
-        let (status, body) = v2::answer(&outcomes.map(Outcome::clone), [None, None]);
+        let (status, body) = v2::build_response(&outcomes.map(RecordOutcome::clone), [None, None]);
         let body: Value = serde_json::from_str(&body).unwrap();
         assert_eq!((status, body["message"].is_string()), (expected, expected != 200));
         assert_eq!(body["offsets"][0]["offset"] == 7, *outcomes[0] == stored);
@@ -152,8 +162,8 @@ fn a_mirror_topic_is_refused_until_its_promotion_begins() {
     let topic = Arc::new(Topic { id: TopicId([1; 16]), name: "t".into(), partitions: Default::default() });
     let mut config = MetadataImage::default().topic_config(BrokerId(1), &Default::default(), topic.id);
     for (is_opening, status) in [(false, Some(409)), (true, None)] {
-        config.mirror = Some(MirrorRole { name: "old".into(), is_opening, keeps_longer: false });
-        assert_eq!(Target::new(topic.clone(), &config).err().map(|problem| problem.status), status);
+        config.mirror = Some(MirrorRole { name: "old".into(), is_opening, has_local_retention: false });
+        assert_eq!(ProduceTarget::new(topic.clone(), &config).err().map(|problem| problem.status), status);
     }
 }
 

@@ -3,15 +3,16 @@
 use super::below;
 use bytes::Bytes;
 use highwater_client::NewRecord;
-use highwater_core::batch::{self, BatchHeader, Content, TimestampType};
+use highwater_core::batch::{self, BatchContent, BatchHeader, TimestampType};
 use highwater_core::ids::{BrokerId, Offset, PartitionIndex, ProducerId, Token, TopicId, TopicPartition};
 use highwater_core::random::SplitMix64;
-use highwater_core::replica::producers::Verdict;
+use highwater_core::replica::producers::BatchCheckResult;
 use highwater_core::replica::{ProduceError, Producers};
 use highwater_core::time::{Instant, Timestamp};
 use highwater_protocol::ErrorCode;
 use highwater_rest::write::{
-    Attempt, Leadership, Outcome, Queues, Reply, STALLED_BYTES_MAX, Shipment, Submission, TICK,
+    BatchAttempt, BatchReply, LeaderStatus, OutgoingProduce, ProduceQueues, ProduceSubmission, RecordOutcome,
+    STALLED_BYTES_MAX, TICK_INTERVAL,
 };
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,38 +27,38 @@ struct Log {
 
 impl Log {
     /// Refuses a batch in which a value ends with `!`.
-    fn append(&mut self, bytes: &Bytes) -> Reply {
+    fn append(&mut self, bytes: &Bytes) -> BatchReply {
         let values =
             Vec::from_iter(batch::records(bytes).unwrap().map(|record| record.unwrap().value.unwrap()));
         if values.iter().any(|value| value.ends_with(b"!")) {
-            return Reply::Failed(ErrorCode::InvalidRecord, "bad".into());
+            return BatchReply::Failed(ErrorCode::InvalidRecord, "bad".into());
         }
         let end = Offset(self.values.len() as i64);
         let header = BatchHeader { base_offset: end, ..BatchHeader::parse(bytes).unwrap() };
         let offset = match self.producers.check(&header) {
-            Ok(Verdict::Duplicate(first)) => first.base_offset,
-            Ok(Verdict::Append) => {
-                self.producers.observe(&header, Content::Records);
+            Ok(BatchCheckResult::Duplicate(first)) => first.base_offset,
+            Ok(BatchCheckResult::Append) => {
+                self.producers.observe(&header, BatchContent::Records);
                 self.values.extend(values);
                 end
             }
-            Err(error) => return Reply::Failed(ProduceError::from(error).code, "sequence".into()),
+            Err(error) => return BatchReply::Failed(ProduceError::from(error).code, "sequence".into()),
         };
-        Reply::Appended { offset, append_time: Timestamp::NONE }
+        BatchReply::Appended { offset, append_time: Timestamp::NONE }
     }
 }
 
 /// A topic with three partitions.
 #[derive(Default)]
 struct World {
-    queues: Queues,
+    queues: ProduceQueues,
     now: Instant,
     logs: [Log; 3],
     /// −1 is none.
     leaders: [i32; 3],
     producer_ids: i64,
-    under_way: Vec<Shipment>,
-    answers: BTreeMap<Token, Vec<Outcome>>,
+    under_way: Vec<OutgoingProduce>,
+    answers: BTreeMap<Token, Vec<RecordOutcome>>,
 }
 
 impl World {
@@ -66,7 +67,7 @@ impl World {
             let value = Some(Bytes::copy_from_slice(value.as_ref()));
             (PartitionIndex(*partition as i32), NewRecord { value, ..NewRecord::default() })
         }));
-        let submission = Submission {
+        let submission = ProduceSubmission {
             topic: "t".into(),
             topic_id: TopicId([1; 16]),
             batch_bytes_max: 450,
@@ -79,39 +80,39 @@ impl World {
 
     fn pass(&mut self, time: Duration) {
         let leaders = |partition: TopicPartition| match self.leaders[partition.partition.0 as usize] {
-            -1 => Leadership::Leaderless,
-            id => Leadership::Led(BrokerId(id)),
+            -1 => LeaderStatus::Leaderless,
+            id => LeaderStatus::Led(BrokerId(id)),
         };
         if !time.is_zero() {
             self.now = self.now + time;
             self.queues.tick(self.now, &leaders);
         }
-        if self.queues.wants_producer_id() {
+        if self.queues.needs_producer_id() {
             self.producer_ids += 1;
-            self.queues.identify(ProducerId(self.producer_ids));
+            self.queues.set_producer_id(ProducerId(self.producer_ids));
         }
-        self.under_way.extend(self.queues.ship(&leaders));
-        self.answers.extend(self.queues.take_ended());
+        self.under_way.extend(self.queues.take_sendable(&leaders));
+        self.answers.extend(self.queues.take_completed());
     }
 
-    fn append(&mut self, attempt: &Attempt) -> Reply {
+    fn append(&mut self, attempt: &BatchAttempt) -> BatchReply {
         self.logs[attempt.partition.partition.0 as usize].append(&attempt.bytes)
     }
 
-    fn deliver(&mut self, shipment: Shipment) {
+    fn deliver(&mut self, shipment: OutgoingProduce) {
         let replies = shipment.attempts.iter().map(|attempt| self.append(attempt)).collect();
-        self.queues.settle(shipment, replies, self.now);
+        self.queues.handle_replies(shipment, replies, self.now);
     }
 
-    fn break_connection(&mut self, shipment: Shipment) {
+    fn break_connection(&mut self, shipment: OutgoingProduce) {
         let replies =
-            vec![Reply::Failed(ErrorCode::NetworkException, "lost".into()); shipment.attempts.len()];
-        self.queues.settle(shipment, replies, self.now);
+            vec![BatchReply::Failed(ErrorCode::NetworkException, "lost".into()); shipment.attempts.len()];
+        self.queues.handle_replies(shipment, replies, self.now);
     }
 
     /// Delivers all that can be sent after one tick.
     fn drive(&mut self) {
-        self.pass(TICK);
+        self.pass(TICK_INTERVAL);
         while let Some(shipment) = self.under_way.pop() {
             self.deliver(shipment);
             self.pass(Duration::ZERO);
@@ -161,10 +162,10 @@ fn outcomes_tell_the_truth_through_lost_late_and_refused_batches() {
             for ((partition, value), outcome) in records.iter().zip(&world.answers[&token]) {
                 let found = world.logs[*partition].values.iter().position(|stored| stored == value);
                 let (kind, is_true) = match outcome {
-                    Outcome::Stored(stored) => (0, found == Some(stored.offset.0 as usize)),
-                    Outcome::Refused(_) => (1, value.ends_with(b"!")),
-                    Outcome::Skipped => (2, found.is_none()),
-                    Outcome::Unknown(_) => continue,
+                    RecordOutcome::Stored(stored) => (0, found == Some(stored.offset.0 as usize)),
+                    RecordOutcome::Rejected(_) => (1, value.ends_with(b"!")),
+                    RecordOutcome::Skipped => (2, found.is_none()),
+                    RecordOutcome::Unknown(_) => continue,
                 };
                 assert!(is_true, "seed {seed}: {value:?} is at {found:?}, and got {outcome:?}");
                 seen[kind] += 1;
@@ -182,7 +183,7 @@ fn a_record_that_the_leader_refuses_harms_no_other_caller_in_its_batch() {
     world.submit(&[(0, "d")], 0);
     world.drive();
     assert_eq!(world.logs[0].values, ["a", "d"]);
-    assert!(matches!(world.answers[&bad][..], [Outcome::Refused(_), Outcome::Skipped]));
+    assert!(matches!(world.answers[&bad][..], [RecordOutcome::Rejected(_), RecordOutcome::Skipped]));
 }
 
 #[test]
@@ -196,7 +197,7 @@ fn a_partition_without_a_leader_keeps_a_bounded_share_and_delays_no_other() {
     world.pass(Duration::from_secs(2));
     assert_eq!(
         world.answers[&tokens[0]],
-        [Outcome::Unknown("partition 0 of topic t: it has no leader".into())]
+        [RecordOutcome::Unknown("partition 0 of topic t: it has no leader".into())]
     );
     world.leaders[0] = 1;
     world.drive();
@@ -207,7 +208,7 @@ fn a_partition_without_a_leader_keeps_a_bounded_share_and_delays_no_other() {
 fn a_batch_goes_to_the_new_leader_although_the_old_one_never_answers() {
     let mut world = World::default();
     world.submit(&[(0, "a")], 0);
-    world.pass(TICK);
+    world.pass(TICK_INTERVAL);
     world.under_way.clear();
     world.leaders[0] = 1;
     world.drive();
@@ -218,11 +219,11 @@ fn a_batch_goes_to_the_new_leader_although_the_old_one_never_answers() {
 fn a_batch_that_failed_is_retried_apart_from_healthy_partitions() {
     let mut world = World::default();
     world.submit(&[(0, "a")], 0);
-    world.pass(TICK);
+    world.pass(TICK_INTERVAL);
     let first = world.under_way.remove(0);
     world.break_connection(first);
     world.submit(&[(1, "b")], 0);
-    world.pass(TICK);
+    world.pass(TICK_INTERVAL);
     assert_ne!(world.under_way[0].link, world.under_way[1].link);
 }
 

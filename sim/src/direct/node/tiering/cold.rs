@@ -1,105 +1,124 @@
 //! Cold reads on a simulated node: reads of records that are only in the object store.
 
-use super::{Outcome, TierDue};
-use crate::direct::env::Env;
-use crate::direct::message::{Due, Fetched};
-use crate::direct::node::cell::{Cell, Waiter};
-use crate::direct::node::process::Process;
-use crate::direct::node::store::{Stored, chain};
+use super::{StoreTaskOutcome, TieringTimer};
+use crate::direct::env::SimEnv;
+use crate::direct::message::{FetchedPartition, NodeTimer};
+use crate::direct::node::cell::{SimPartitionCell, SimPartitionWaiter};
+use crate::direct::node::process::SimProcess;
+use crate::direct::node::store::{LogEntry, prefix_hash};
 use highwater_core::batch::{self, StampedBatch};
-use highwater_core::cell::{Origin, PartitionRead};
+use highwater_core::cell::{PartitionRead, RecordSource};
 use highwater_core::error_code::ErrorCode;
 use highwater_core::fetch::ReadLimit;
 use highwater_core::ids::{Offset, Token};
-use highwater_core::replica::{Aborted, FetchFrom, Input, Isolation};
-use highwater_tier::cold::{ColdLog, ColdReads, Effect, Goal, ReaderId};
+use highwater_core::replica::{AbortedTxn, ConsumerFetchParams, Isolation, ReplicaInput};
+use highwater_tier::cold::{ColdLog, ColdReadEffect, ColdReadGoal, ColdReads, ReaderId};
 use std::cell::RefCell;
 use std::rc::Rc;
 
 /// A handle to the cold-read state machine of a process, which all its partition cells share.
-pub(crate) type SharedCold = Rc<RefCell<ColdReads>>;
+pub(crate) type SharedColdReads = Rc<RefCell<ColdReads>>;
 
-impl Cell {
+impl SimPartitionCell {
     /// Reads batches for a consumer from the object store, with the aborted transactions among them. Returns
     /// `None` if the caller should read the local log instead.
     pub(crate) fn fetch_cold(
         &self,
-        env: &mut Env,
-        from: FetchFrom,
+        env: &mut SimEnv,
+        from: ConsumerFetchParams,
         limit: ReadLimit,
-    ) -> Option<Result<(Fetched, Vec<Aborted>), ErrorCode>> {
+    ) -> Option<Result<(FetchedPartition, Vec<AbortedTxn>), ErrorCode>> {
         let replica = self.replica();
         replica.cold_pointer(from.offset)?;
         let bounds = replica.fetch_bounds(from).ok().filter(|bounds| bounds.diverging.is_none())?;
-        let (log, tier) = (ColdLog::of(replica)?, self.tier.as_ref()?);
+        let (log, tier) = (ColdLog::from_replica(replica)?, self.tier.as_ref()?);
         // The cell does not know which client is reading. Use one reader id for each isolation level, so that
         // two readers compete for the partitions as clients do.
         let reader = ReaderId::Client(u64::from(from.isolation == Isolation::ReadCommitted));
         let read = tier.cold.borrow_mut().fetch(env.clock().mono, reader, &log, (from, bounds), limit);
-        let PartitionRead { bounds, records: read, bytes, bytes_there, preferred, origin } = match read {
-            Ok(read) => read,
-            Err(code) => return Some(Err(code)),
-        };
-        env.totals.tier.cold_reads += u64::from(origin == Origin::Store && bytes > 0);
-        let batches = batch::replicated(&read.bytes).unwrap_or_else(|error| {
-            env.truth.complain("O41", format_args!("a cold read returns damaged bytes: {error}"));
+        let PartitionRead { bounds, records: read, bytes, bytes_available, preferred_replica, source } =
+            match read {
+                Ok(read) => read,
+                Err(code) => return Some(Err(code)),
+            };
+        env.totals.tier.cold_reads += u64::from(source == RecordSource::Store && bytes > 0);
+        let batches = batch::parse_replicated_batches(&read.bytes).unwrap_or_else(|error| {
+            env.ground_truth
+                .report_violation("O41", format_args!("a cold read returns damaged bytes: {error}"));
             Vec::new()
         });
         // Extend the committed prefix hash, so that a batch that differs from the committed batch gets a
         // different hash.
-        let known = env.truth.partition(self.id());
+        let truth = env.ground_truth.partition(self.id());
         let stored = |batch: StampedBatch| {
-            let before = known.and_then(|known| known.chain_at(batch.header.base_offset));
-            Stored { chain: chain(before.unwrap_or_default(), &batch.header), batch, is_damaged: false }
+            let before = truth.and_then(|truth| truth.prefix_hash_at(batch.header.base_offset));
+            LogEntry {
+                prefix_hash: prefix_hash(before.unwrap_or_default(), &batch.header),
+                batch,
+                is_damaged: false,
+            }
         };
         let records = batches.into_iter().map(stored).collect();
-        Some(Ok((Fetched { bounds, records, bytes, bytes_there, preferred, origin }, read.aborted)))
+        Some(Ok((
+            FetchedPartition { bounds, records, bytes, bytes_available, preferred_replica, source },
+            read.aborted,
+        )))
     }
 
     /// Registers a watch that wakes `waiter` when the object store has responded to the read at `offset`, or at
     /// once if no such read is pending. Returns the watch's token.
-    pub(crate) fn watch_store(&mut self, env: &mut Env, waiter: Waiter, offset: Offset) -> Token {
-        let token = self.wait(waiter);
-        self.input(env, Input::WatchStore { token });
+    pub(crate) fn watch_store(
+        &mut self,
+        env: &mut SimEnv,
+        waiter: SimPartitionWaiter,
+        offset: Offset,
+    ) -> Token {
+        let token = self.add_waiter(waiter);
+        self.input(env, ReplicaInput::WatchStore { token });
         let tier = self.tier.as_ref().expect("only a cell with tiered storage waits for the object store");
-        let is_waiting = tier.cold.borrow().is_waiting(self.id(), Goal::Offset(offset));
+        let is_waiting = tier.cold.borrow().is_waiting(self.id(), ColdReadGoal::Offset(offset));
         if !is_waiting {
-            self.input(env, Input::StoreAnswered);
+            self.input(env, ReplicaInput::ColdReadReady);
         }
         token
     }
 }
 
-impl Process {
+impl SimProcess {
     /// Carries out the pending effects of the cold-read state machine. Returns whether there were any.
-    pub(crate) fn run_cold_reads(&mut self, env: &mut Env) -> bool {
+    pub(crate) fn run_cold_reads(&mut self, env: &mut SimEnv) -> bool {
         let Some(tiering) = &mut self.tiering else { return false };
         let mut cold = tiering.cold.borrow_mut();
         let effects = cold.take_effects();
-        if env.truth.is_checking && !effects.is_empty() {
+        if env.ground_truth.is_checking && !effects.is_empty() {
             cold.assert_invariants();
         }
-        if !cold.keeps_memory_limit() {
-            env.truth.complain("O76", format_args!("cold reads exceed their memory limit: {:?}", cold.figures()));
+        if !cold.is_within_memory_limit() {
+            env.ground_truth.report_violation(
+                "O76",
+                format_args!("cold reads exceed their memory limit: {:?}", cold.stats()),
+            );
         }
-        tiering.cold_alarm.set(env, cold.next_timeout(), Due::Tier(TierDue::Cold));
+        tiering.cold_alarm.set(env, cold.next_timeout(), NodeTimer::Tier(TieringTimer::ColdReadTimeout));
         drop(cold);
-        let is_something = !effects.is_empty();
+        let has_effects = !effects.is_empty();
         for effect in effects {
             match effect {
-                Effect::Get(get) => {
-                    let answer = tiering.store.get(&get.object().to_string(), get.range());
-                    tiering.tasks.spawn(env, 0, async move { Outcome::Cold(get.check(answer.await)) });
+                ColdReadEffect::Get(get) => {
+                    let response = tiering.store.get(&get.object().to_string(), get.range());
+                    tiering.tasks.spawn(env, 0, async move {
+                        StoreTaskOutcome::ColdRead(get.decode_response(response.await))
+                    });
                 }
-                Effect::Answered(partition) => {
+                ColdReadEffect::ReadsCompleted(partition) => {
                     if let Some(cell) = self.partitions.cells.get_mut(&partition) {
-                        cell.input(env, Input::StoreAnswered);
-                        tiering.probes.go_on(env, cell);
+                        cell.input(env, ReplicaInput::ColdReadReady);
+                        tiering.probes.resume(env, cell);
                     }
                 }
-                Effect::Damaged(damage) => env.tell(format_args!("{damage:?}")),
+                ColdReadEffect::Damaged(damage) => env.record_key_event(format_args!("{damage:?}")),
             }
         }
-        is_something
+        has_effects
     }
 }

@@ -6,122 +6,122 @@
 //! - `tasks` polls the futures of all three.
 
 mod cold;
-mod duties;
+mod store_maintenance;
 mod tasks;
 mod uploads;
 
-pub(crate) use cold::SharedCold;
-pub(crate) use uploads::CellTier;
+pub(crate) use cold::SharedColdReads;
+pub(crate) use uploads::ReplicaTiering;
 
 use super::config::NodeConfig;
-use super::here::Alarm;
-use super::process::Process;
-use crate::direct::env::Env;
-use crate::direct::message::Due;
-use crate::direct::oracles::probes::Probes;
-use crate::direct::queue::{MILLI, Time};
-use duties::{Duties, DutyOutcome};
+use super::process::SimProcess;
+use super::step_context::WakeupTimer;
+use crate::direct::env::SimEnv;
+use crate::direct::message::NodeTimer;
+use crate::direct::oracles::probes::PendingProbes;
+use crate::direct::queue::{MILLI, SimTime};
 use highwater_core::ids::TopicPartition;
-use highwater_tier::cold::{ColdReads, ColdSettings, Loaded};
+use highwater_tier::cold::{ColdGetResponse, ColdReads, ColdSettings};
 use highwater_tier::store::Store;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
-use tasks::Tasks;
+use store_maintenance::{MaintenanceOutcome, StoreMaintenance};
+use tasks::StoreTasks;
 use uploads::UploadOutcome;
 
 /// The interval at which a process checks for due store maintenance and may start a probe.
-const TICK: Time = 100 * MILLI;
+const TICK_INTERVAL: SimTime = 100 * MILLI;
 
 /// A timer event of a node's tiered storage.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum TierDue {
+pub(crate) enum TieringTimer {
     Tick,
     /// The background task with this number is ready to be polled.
     Task(u64),
     /// The uploader of this partition is scheduled to run.
-    Turn(TopicPartition),
+    UploaderRun(TopicPartition),
     /// A deadline of the node's cold reads has passed.
-    Cold,
+    ColdReadTimeout,
 }
 
 /// The result of a background task of tiered storage.
 #[derive(Debug)]
-enum Outcome {
+enum StoreTaskOutcome {
     /// A result for an uploader, which is identified by its partition and the instance id of the partition's
     /// cell.
     Upload(TopicPartition, u64, UploadOutcome),
-    Cold(Loaded),
-    Duty(DutyOutcome),
+    ColdRead(ColdGetResponse),
+    Maintenance(MaintenanceOutcome),
 }
 
 /// The tiered-storage state of a process, which exists only in a run with an object store.
 #[derive(Debug)]
-pub(crate) struct Tiering {
+pub(crate) struct NodeTiering {
     store: Arc<dyn Store>,
-    tasks: Tasks<Outcome>,
-    pub(super) cold: SharedCold,
-    cold_alarm: Alarm,
-    duties: Duties,
-    probes: Probes,
+    tasks: StoreTasks<StoreTaskOutcome>,
+    pub(super) cold: SharedColdReads,
+    cold_alarm: WakeupTimer,
+    maintenance: StoreMaintenance,
+    probes: PendingProbes,
     /// The time of the next periodic wake-up of all uploaders.
-    turns_at: Time,
+    wake_uploaders_at: SimTime,
 }
 
-impl Tiering {
+impl NodeTiering {
     /// Creates the tiered-storage state of a starting process, and schedules its first tick. Returns `None` if
     /// the run has no object store.
-    pub(super) fn start(env: &mut Env, config: &NodeConfig) -> Option<Self> {
-        let store = Arc::new(env.bucket.as_ref()?.client(env.here.node));
-        env.plan(env.now + TICK, Due::Tier(TierDue::Tick));
+    pub(super) fn start(env: &mut SimEnv, config: &NodeConfig) -> Option<Self> {
+        let store = Arc::new(env.bucket.as_ref()?.client(env.current_node.node));
+        env.schedule(env.now + TICK_INTERVAL, NodeTimer::Tier(TieringTimer::Tick));
         Some(Self {
             store,
-            tasks: Tasks::new(),
-            cold: Rc::new(RefCell::new(ColdReads::new(ColdSettings::of(&config.broker.tiering)))),
-            cold_alarm: Alarm::default(),
-            duties: Duties::default(),
-            probes: Probes::default(),
-            turns_at: 0,
+            tasks: StoreTasks::new(),
+            cold: Rc::new(RefCell::new(ColdReads::new(ColdSettings::from_config(&config.broker.tiering)))),
+            cold_alarm: WakeupTimer::default(),
+            maintenance: StoreMaintenance::default(),
+            probes: PendingProbes::default(),
+            wake_uploaders_at: 0,
         })
     }
 }
 
-impl Process {
-    fn tiering(&mut self) -> &mut Tiering {
+impl SimProcess {
+    fn tiering(&mut self) -> &mut NodeTiering {
         self.tiering.as_mut().expect("tiering events occur only in a run with an object store")
     }
 
     /// Handles a timer event of tiered storage.
-    pub(super) fn tier_due(&mut self, env: &mut Env, due: TierDue) {
+    pub(super) fn handle_tiering_timer(&mut self, env: &mut SimEnv, due: TieringTimer) {
         match due {
-            TierDue::Tick => self.tick(env),
-            TierDue::Turn(partition) => self.turn_due(env, partition),
-            TierDue::Cold => {
+            TieringTimer::Tick => self.tick(env),
+            TieringTimer::UploaderRun(partition) => self.handle_uploader_timer(env, partition),
+            TieringTimer::ColdReadTimeout => {
                 let tiering = self.tiering();
-                tiering.cold_alarm = Alarm::default();
+                tiering.cold_alarm = WakeupTimer::default();
                 tiering.cold.borrow_mut().handle_timeout(env.clock().mono);
             }
-            TierDue::Task(number) => match self.tiering().tasks.poll(env, number) {
-                Some(Outcome::Upload(partition, cell, outcome)) => {
-                    self.upload_done(env, partition, cell, outcome);
+            TieringTimer::Task(number) => match self.tiering().tasks.poll(env, number) {
+                Some(StoreTaskOutcome::Upload(partition, cell, outcome)) => {
+                    self.finish_upload_work(env, partition, cell, outcome);
                 }
-                Some(Outcome::Cold(loaded)) => {
-                    self.tiering().cold.borrow_mut().loaded(env.clock().mono, loaded);
+                Some(StoreTaskOutcome::ColdRead(loaded)) => {
+                    self.tiering().cold.borrow_mut().handle_response(env.clock().mono, loaded);
                 }
-                Some(Outcome::Duty(outcome)) => self.duty_done(env, outcome),
+                Some(StoreTaskOutcome::Maintenance(outcome)) => self.finish_maintenance(env, outcome),
                 None => {}
             },
         }
     }
 
-    fn tick(&mut self, env: &mut Env) {
-        env.plan(env.now + TICK, Due::Tier(TierDue::Tick));
-        self.look_at_duties(env);
-        let interval = self.meta.disk.config.broker.tiering.task_interval.as_nanos() as Time;
+    fn tick(&mut self, env: &mut SimEnv) {
+        env.schedule(env.now + TICK_INTERVAL, NodeTimer::Tier(TieringTimer::Tick));
+        self.start_due_maintenance(env);
+        let interval = self.meta.disk.config.broker.tiering.task_interval.as_nanos() as SimTime;
         let Some(tiering) = &mut self.tiering else { return };
-        tiering.probes.begin(env, &mut self.partitions.cells);
-        if env.now >= tiering.turns_at {
-            tiering.turns_at = env.now + interval;
+        tiering.probes.maybe_start(env, &mut self.partitions.cells);
+        if env.now >= tiering.wake_uploaders_at {
+            tiering.wake_uploaders_at = env.now + interval;
             self.wake_uploaders(env);
         }
     }

@@ -18,8 +18,8 @@ fn read(disk: &SimDisk, path: &str) -> Option<Vec<u8>> {
 }
 
 #[test]
-fn what_is_synced_survives_and_what_is_not_may_do_anything() {
-    let (mut lost, mut torn, mut kept, mut nameless) = (0, 0, 0, 0);
+fn power_loss_keeps_synced_data_and_may_lose_or_tear_the_rest() {
+    let (mut lost, mut torn, mut survived, mut entry_lost) = (0, 0, 0, 0);
     for seed in 0..1000 {
         let disk = SimDisk::new(seed);
         write(&disk, "/f", 0, &[1; 600]);
@@ -31,12 +31,15 @@ fn what_is_synced_survives_and_what_is_not_may_do_anything() {
         assert_eq!(f[..600], [1; 600]);
         match f[600..].iter().filter(|b| **b == 2).count() {
             0 => lost += 1,
-            2000 => kept += 1,
+            2000 => survived += 1,
             _ => torn += 1,
         }
-        nameless += usize::from(read(&disk, "/g").is_none());
+        entry_lost += usize::from(read(&disk, "/g").is_none());
     }
-    assert!(lost > 100 && torn > 100 && kept > 100 && nameless > 300, "{lost} {torn} {kept} {nameless}");
+    assert!(
+        lost > 100 && torn > 100 && survived > 100 && entry_lost > 300,
+        "{lost} {torn} {survived} {entry_lost}"
+    );
 }
 
 #[test]
@@ -52,7 +55,7 @@ fn a_kill_loses_nothing() {
 }
 
 #[test]
-fn a_failed_sync_drops_the_writes_for_good() {
+fn failed_sync_drops_writes_permanently() {
     let disk = SimDisk::new(1);
     write(&disk, "/f", 0, b"first");
     sync(&disk, "/f");
@@ -66,7 +69,7 @@ fn a_failed_sync_drops_the_writes_for_good() {
 }
 
 #[test]
-fn a_frozen_disk_answers_but_keeps_nothing() {
+fn frozen_disk_accepts_writes_but_does_not_persist_them() {
     let disk = SimDisk::new(1);
     write(&disk, "/f", 0, b"aa");
     disk.freeze_after(1);
@@ -80,7 +83,7 @@ fn a_frozen_disk_answers_but_keeps_nothing() {
 }
 
 #[test]
-fn a_rename_is_never_half_done() {
+fn rename_is_atomic() {
     for seed in 0..200 {
         let disk = SimDisk::new(seed);
         write(&disk, "/f", 0, b"old");
@@ -88,13 +91,13 @@ fn a_rename_is_never_half_done() {
         write(&disk, "/new", 0, b"new");
         disk.open(Path::new("/new"), OpenMode::Read).unwrap().sync().now().unwrap();
         disk.rename(Path::new("/new"), Path::new("/f")).unwrap();
-        let found = read(&disk.power_cut(), "/f").unwrap();
-        assert!(found == b"old" || found == b"new");
+        let contents = read(&disk.power_cut(), "/f").unwrap();
+        assert!(contents == b"old" || contents == b"new");
     }
 }
 
 #[test]
-fn a_full_disk_takes_what_fits_and_says_so() {
+fn full_disk_writes_what_fits_and_returns_an_error() {
     let disk = SimDisk::new(1);
     disk.inject(DiskFaults { capacity_bytes: Some(10), ..DiskFaults::default() });
     let file = disk.open(Path::new("/f"), OpenMode::CreateNew).unwrap();
@@ -106,12 +109,14 @@ fn a_full_disk_takes_what_fits_and_says_so() {
 }
 
 #[test]
-fn slow_operations_end_when_the_stall_is_over() {
+fn slow_operations_complete_after_the_stall_ends() {
     let disk = SimDisk::new(1);
     let slow = DiskFaults { slow_permille: 1000, is_stalled: true, ..DiskFaults::default() };
     disk.inject(slow.clone());
     let file = disk.open(Path::new("/f"), OpenMode::CreateNew).unwrap();
-    let Submitted::Pending(id) = file.append(0, &[IoSlice::new(b"x")]) else { panic!("the append must be pending") };
+    let Submitted::Pending(id) = file.append(0, &[IoSlice::new(b"x")]) else {
+        panic!("the append must be pending")
+    };
     let mut done = Vec::new();
     disk.completions(&mut done);
     assert!(done.is_empty());

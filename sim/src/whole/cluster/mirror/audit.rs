@@ -1,110 +1,127 @@
 //! The last phase of a mirror run: all target nodes restart, and each replica must contain every acknowledged
 //! record (O79, O80, O81).
 
-use super::ledger::{Place, Side, Stage};
+use super::history::{ClusterSide, MigrationStage, MirrorPartition};
 use super::operator::MIRROR;
 use super::readers::LATE;
 use super::settling::check_same_keys;
-use super::{NODES, PLACES, Pair, RETAINED};
+use super::{ClusterPair, NODES, PLACES, RETAINED};
 use crate::shared::check::dump::LogDump;
-use crate::whole::machine::End;
-use highwater_core::batch::Content;
+use crate::whole::machine::CrashKind;
+use highwater_core::batch::BatchContent;
 use highwater_core::replica::{FAILOVER_COORDINATOR, is_promoted};
 use highwater_core::sorted::{SortedMap, SortedSet};
-use highwater_mirror::message::Command;
+use highwater_mirror::message::MirrorControlRequest;
 
-impl Pair {
+impl ClusterPair {
     pub(super) async fn audit(&mut self) -> Option<()> {
-        self.await_that("L13", &Self::check_clients_work).await?;
-        self.enter(Stage::Over).await?;
+        self.await_condition("L13", &Self::check_clients_progress).await?;
+        self.enter_stage(MigrationStage::Finished).await?;
         if self.rng.happens(500) {
-            self.command(Command::Delete { name: MIRROR.to_owned(), deletes_topics: false }).await?;
+            self.run_command(MirrorControlRequest::Delete { name: MIRROR.to_owned(), delete_topics: false })
+                .await?;
         }
-        self.await_that("O81", &Self::check_no_transaction_is_open).await?;
-        self.ours.compare();
-        (0..NODES).for_each(|at| self.ours.end_if_running(at, End::Kill));
-        self.heal_ours().await?;
-        self.await_that("O81", &Self::check_no_transaction_is_open).await?;
-        self.ours.await_equality().await;
-        self.ours.compare();
-        for place in self.ours.places() {
-            self.audit_partition(place);
+        self.await_condition("O81", &Self::check_no_transaction_is_open).await?;
+        self.target.compare_logs();
+        (0..NODES).for_each(|index| self.target.crash_if_running(index, CrashKind::Kill));
+        self.heal_target().await?;
+        self.await_condition("O81", &Self::check_no_transaction_is_open).await?;
+        self.target.await_convergence().await;
+        self.target.compare_logs();
+        for partition in self.target.mirror_partitions() {
+            self.audit_partition(partition);
         }
-        self.check_sound()
+        self.check_no_violation()
     }
 
     /// Checks that each target partition has acknowledged a new record, and that the `LATE` group has committed
     /// an offset at the target.
-    fn check_clients_work(&self) -> Result<(), String> {
-        let ledger = self.migration.ledger();
-        if let Some(place) =
-            self.ours.places().into_iter().find(|it| !ledger.acked.contains_key(&(Side::Ours, *it)))
+    fn check_clients_progress(&self) -> Result<(), String> {
+        let history = self.migration.history();
+        if let Some(partition) = self
+            .target
+            .mirror_partitions()
+            .into_iter()
+            .find(|it| !history.acked.contains_key(&(ClusterSide::Target, *it)))
         {
-            return Err(format!("{place:?} has acknowledged no record since its promotion"));
+            return Err(format!("{partition:?} has acknowledged no record since its promotion"));
         }
-        match ledger.commits.get(&(Side::Ours, LATE, 0)).and_then(|register| register.acked) {
+        match history.commits.get(&(ClusterSide::Target, LATE, 0)).and_then(|register| register.acked) {
             Some(_) => Ok(()),
             None => Err(format!("the group {LATE} has committed nothing at the target")),
         }
     }
 
     fn check_no_transaction_is_open(&self) -> Result<(), String> {
-        for place in self.ours.places() {
-            let (_, partition) =
-                self.ours.leader_of(place).ok_or_else(|| format!("{place:?} has no leader"))?;
+        for topic_partition in self.target.mirror_partitions() {
+            let (_, partition) = self
+                .target
+                .leader_of(topic_partition)
+                .ok_or_else(|| format!("{topic_partition:?} has no leader"))?;
             let ends = partition.inspect(|replica, _| (replica.last_stable_offset(), replica.log_end()));
-            let (stable, end) = ends.map_err(|broken| broken.to_string())?;
+            let (stable, end) = ends.map_err(|error| error.to_string())?;
             if stable < end {
-                return Err(format!("{place:?} is stable up to {stable}, and ends at {end}"));
+                return Err(format!("{topic_partition:?} is stable up to {stable}, and ends at {end}"));
             }
         }
         Ok(())
     }
 
-    fn audit_partition(&self, place: Place) {
-        let replicas = match self.ours.replicas_of(place) {
+    fn audit_partition(&self, partition: MirrorPartition) {
+        let replicas = match self.target.replicas_of(partition) {
             Ok(replicas) => replicas,
-            Err(why) => return self.migration.complain("O80", why),
+            Err(reason) => return self.migration.report_violation("O80", reason),
         };
-        let was_promoted = !self.migration.ledger().fails_over;
+        let was_promoted = !self.migration.history().is_failover;
         for replica in &replicas {
-            let judge = |oracle, verdict: Result<(), String>| {
-                self.migration.judge(
+            let check_oracle = |oracle, verdict: Result<(), String>| {
+                self.migration.record_verdict(
                     oracle,
-                    verdict.map_err(|why| format!("{place:?} on node {}: {why}", replica.node)),
+                    verdict.map_err(|reason| format!("{partition:?} on node {}: {reason}", replica.node)),
                 );
             };
-            judge("O80", self.check_acked(Side::Ours, place, &replica.log));
-            judge("O80", check_written_once(&replica.log));
-            judge("O81", check_copied_transactions_end(&replica.log));
+            check_oracle("O80", self.check_acked(ClusterSide::Target, partition, &replica.log));
+            check_oracle("O80", check_written_once(&replica.log));
+            check_oracle("O81", check_copied_transactions_end(&replica.log));
             if was_promoted {
-                judge("O79", self.check_acked(Side::Source, place, &replica.log));
+                check_oracle("O79", self.check_acked(ClusterSide::Source, partition, &replica.log));
             }
-            if was_promoted && place.0 == PLACES {
-                judge(
+            if was_promoted && partition.0 == PLACES {
+                check_oracle(
                     "O79",
-                    self.source.leaders_log(place).and_then(|theirs| check_same_keys(&replica.log, &theirs)),
+                    self.source
+                        .leader_log(partition)
+                        .and_then(|source_log| check_same_keys(&replica.log, &source_log)),
                 );
             }
         }
-        self.count_traps(&replicas[0].log);
+        self.count_edge_cases(&replicas[0].log);
     }
 
     /// Checks that `log` contains every record that the cluster `side` acknowledged, except for those that
     /// retention or DeleteRecords removed.
-    fn check_acked(&self, side: Side, place: Place, log: &LogDump) -> Result<(), String> {
-        let deleted_there = if side == Side::Source { self.migration.watch().source_start(place) } else { 0 };
-        let deleted_here = if place.0 == RETAINED { log.start } else { 0 };
+    fn check_acked(
+        &self,
+        side: ClusterSide,
+        partition: MirrorPartition,
+        log: &LogDump,
+    ) -> Result<(), String> {
+        let source_start = if side == ClusterSide::Source {
+            self.migration.copy_oracle().source_start(partition)
+        } else {
+            0
+        };
+        let retention_start = if partition.0 == RETAINED { log.start } else { 0 };
         let records = SortedMap::from_iter(log.records().cloned());
-        let ledger = self.migration.ledger();
-        let Some(acked) = ledger.acked.get(&(side, place)) else { return Ok(()) };
+        let history = self.migration.history();
+        let Some(acked) = history.acked.get(&(side, partition)) else { return Ok(()) };
         match acked
-            .range(deleted_there.max(deleted_here)..)
-            .find(|(at, value)| records.get(*at) != Some(*value))
+            .range(source_start.max(retention_start)..)
+            .find(|(offset, value)| records.get(*offset) != Some(*value))
         {
-            Some((at, value)) => Err(format!(
-                "{side:?} has acknowledged {value:?} at offset {at}, and the log has {:?}",
-                records.get(at)
+            Some((offset, value)) => Err(format!(
+                "{side:?} has acknowledged {value:?} at offset {offset}, and the log has {:?}",
+                records.get(offset)
             )),
             None => Ok(()),
         }
@@ -112,20 +129,23 @@ impl Pair {
 
     /// Counts producer id collisions and the abort markers of a failover in `log`, so that a seed sweep shows
     /// whether its runs cover these cases.
-    fn count_traps(&self, log: &LogDump) {
-        let producers = |are_own: bool| {
+    fn count_edge_cases(&self, log: &LogDump) {
+        let producers = |is_after_promotion: bool| {
             let headers =
                 log.batches.iter().map(|batch| &batch.header).filter(|it| !it.attributes.is_control());
             SortedSet::from_iter(
-                headers.filter(|it| is_promoted(it.leader_epoch) == are_own).map(|it| it.producer_id),
+                headers
+                    .filter(|it| is_promoted(it.leader_epoch) == is_after_promotion)
+                    .map(|it| it.producer_id),
             )
         };
-        let (copied, own) = (producers(false), producers(true));
-        let contents = log.batches.iter().map(|batch| Content::of(&batch.header, &batch.bytes));
-        let aborted =
-            contents.filter(|content| matches!(content, Content::Marker(_, FAILOVER_COORDINATOR))).count();
-        self.migration.count(|totals| {
-            totals.collisions += u64::from(own.iter().any(|id| copied.contains(id)));
+        let (copied, target_producers) = (producers(false), producers(true));
+        let contents = log.batches.iter().map(|batch| BatchContent::from_batch(&batch.header, &batch.bytes));
+        let aborted = contents
+            .filter(|content| matches!(content, BatchContent::Marker(_, FAILOVER_COORDINATOR)))
+            .count();
+        self.migration.update_totals(|totals| {
+            totals.collisions += u64::from(target_producers.iter().any(|id| copied.contains(id)));
             totals.aborted += aborted as u64;
         });
     }
@@ -135,11 +155,11 @@ impl Pair {
 /// batch.
 fn check_written_once(log: &LogDump) -> Result<(), String> {
     let mut seen = SortedMap::new();
-    let own = log
+    let target_batches = log
         .batches
         .iter()
         .filter(|it| is_promoted(it.header.leader_epoch) && !it.header.attributes.is_control());
-    for (offset, value) in own.flat_map(|batch| &batch.records) {
+    for (offset, value) in target_batches.flat_map(|batch| &batch.records) {
         if let Some(first) = seen.insert(value, offset) {
             return Err(format!("{value:?} is at the offsets {first} and {offset}"));
         }
@@ -162,9 +182,9 @@ fn check_copied_transactions_end(log: &LogDump) -> Result<(), String> {
         }
     }
     match open.first_key_value() {
-        Some((producer, offset)) => {
-            Err(format!("the copied transaction of producer {producer} that starts at offset {offset} has no marker"))
-        }
+        Some((producer, offset)) => Err(format!(
+            "the copied transaction of producer {producer} that starts at offset {offset} has no marker"
+        )),
         None => Ok(()),
     }
 }

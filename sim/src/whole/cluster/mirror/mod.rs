@@ -14,28 +14,28 @@
 //! the copied batches.
 
 mod audit;
+mod copy_oracle;
+mod cutover;
 mod faults;
-mod ledger;
-mod moving;
+mod history;
 mod operator;
 mod readers;
 mod settling;
 mod source_operator;
-mod watch;
 mod writers;
 
-pub(super) use ledger::{Migration, Side};
+pub(super) use history::{ClusterSide, MigrationContext};
 
-use super::Cluster;
-use super::run::{TRANSACTION_CONFIG, config};
+use super::SimCluster;
+use super::run::{TRANSACTION_CONFIG, random_cluster_config};
 use crate::shared::rng::Rng;
-use crate::whole::client::{CLIENTS_HOST, Client, World};
-use crate::whole::machine::End;
+use crate::whole::client::{CLIENTS_HOST, SimClient, SimWorld};
+use crate::whole::machine::CrashKind;
 use crate::whole::network::NetFaults;
-use crate::whole::run::{RunResult, Shared, on_a_thread};
+use crate::whole::run::{RunResult, WorldSlot, run_on_new_thread};
 use highwater_core::guard::Guard;
-use highwater_mirror::message::{Answer, Command};
-use ledger::Stage;
+use highwater_mirror::message::{MirrorControlReply, MirrorControlRequest};
+use history::MigrationStage;
 use madsim::runtime::{Handle, NodeHandle};
 use madsim::task::JoinHandle;
 use std::sync::Arc;
@@ -53,14 +53,14 @@ const PLACES: &str = crate::whole::workload::PLACES;
 /// A topic that transactional producers write to, and whose size limit retains only about a second of records.
 const RETAINED: &str = "retained";
 /// A topic that loses records in unclean leader elections at the source.
-const LOOSE: &str = "loose";
+const LOSSY: &str = "loose";
 /// A topic that the source's operator deletes and recreates.
-const RENEWED: &str = "renewed";
+const RECREATED: &str = "renewed";
 
-const TOPICS: [&str; 5] = [ORDERS, PLACES, RETAINED, LOOSE, RENEWED];
+const TOPICS: [&str; 5] = [ORDERS, PLACES, RETAINED, LOSSY, RECREATED];
 
 /// The longest that a run waits for a condition or a client before it reports a liveness violation.
-const PATIENCE: Duration = Duration::from_secs(60);
+const LIVENESS_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The parameters of a mirror simulation. Together with the build, they determine the run completely.
 #[derive(Clone, Debug, Default)]
@@ -68,153 +68,163 @@ pub struct MirrorPlan {
     /// The seed from which all random choices of the run derive.
     pub seed: u64,
     /// The guards (safety checks) that are disabled in this run.
-    pub off: Vec<Guard>,
+    pub disabled_guards: Vec<Guard>,
     /// Whether to print the trace during the run.
-    pub is_printing: bool,
+    pub should_print_trace: bool,
 }
 
 /// Runs the mirror simulation that `plan` describes on a dedicated thread.
 pub fn run(plan: &MirrorPlan) -> RunResult {
-    let own = plan.clone();
-    let variables = crate::whole::run::variables("HIGHWATER_MIRROR_SEED", plan.seed, &plan.off);
-    let again = format!("{variables} cargo sim --test mirror no_oracle");
-    RunResult { again, ..on_a_thread(plan.seed, &plan.off, move |shared| whole_run(own, shared)) }
+    let owned_plan = plan.clone();
+    let variables =
+        crate::whole::run::repro_env_vars("HIGHWATER_MIRROR_SEED", plan.seed, &plan.disabled_guards);
+    let replay_command = format!("{variables} cargo sim --test mirror no_oracle");
+    RunResult {
+        repro_command: replay_command,
+        ..run_on_new_thread(plan.seed, &plan.disabled_guards, move |shared| {
+            run_simulation(owned_plan, shared)
+        })
+    }
 }
 
-async fn whole_run(plan: MirrorPlan, shared: Shared) {
+async fn run_simulation(plan: MirrorPlan, shared: WorldSlot) {
     let mut rng = Rng::new(plan.seed);
     let is_durable = rng.happens(300);
     let reset_permille = *rng.pick(&[0, 0, 2, 10]);
-    let world = World::new(NODES, NetFaults::new(rng.fork(), reset_permille), is_durable, plan.is_printing);
+    let world =
+        SimWorld::new(NODES, NetFaults::new(rng.fork(), reset_permille), is_durable, plan.should_print_trace);
     *shared.lock() = Some(world.clone());
-    world.note(format_args!("seed {}, durable {is_durable}, resets {reset_permille}", plan.seed));
+    world.record_key_event(format_args!("seed {}, durable {is_durable}, resets {reset_permille}", plan.seed));
 
-    let mut pair = Pair::new(&world, rng);
+    let mut pair = ClusterPair::new(&world, rng);
     // A stage returns early at the first violation, which the history has recorded.
-    let _ = pair.live().await;
+    let _ = pair.run_stages().await;
 
     // Tasks that are still alive leak when the runtime is dropped. Kill them, and give madsim time to clean up.
     Handle::current().kill(pair.clients.id());
-    for at in 0..NODES {
-        pair.ours.end_if_running(at, End::Kill);
-        pair.source.end_if_running(at, End::Kill);
+    for index in 0..NODES {
+        pair.target.crash_if_running(index, CrashKind::Kill);
+        pair.source.crash_if_running(index, CrashKind::Kill);
     }
     sleep(Duration::from_millis(5)).await;
 }
 
 /// The source and target clusters of a mirror run, and the simulated machine that hosts all clients.
-struct Pair {
-    ours: Cluster,
-    source: Cluster,
+struct ClusterPair {
+    target: SimCluster,
+    source: SimCluster,
     clients: NodeHandle,
-    migration: Arc<Migration>,
+    migration: Arc<MigrationContext>,
     rng: Rng,
     /// The client tasks that have not been awaited yet, each with the stage at which it exits.
-    tasks: Vec<(Stage, JoinHandle<()>)>,
+    tasks: Vec<(MigrationStage, JoinHandle<()>)>,
 }
 
-impl Pair {
-    fn new(world: &Arc<World>, mut rng: Rng) -> Self {
-        let migration = Arc::new(Migration::draw(world, world.of_source(NODES), &mut rng));
-        let [ours, source] = [Side::Ours, Side::Source].map(|side| {
+impl ClusterPair {
+    fn new(world: &Arc<SimWorld>, mut rng: Rng) -> Self {
+        let migration = Arc::new(MigrationContext::random(world, world.for_source_cluster(NODES), &mut rng));
+        let [target, source] = [ClusterSide::Target, ClusterSide::Source].map(|side| {
             let world = migration.world(side);
-            let mut config = config(&mut rng, NODES, world.is_durable);
+            let mut config = random_cluster_config(&mut rng, NODES, world.is_durable);
             config.extend(TRANSACTION_CONFIG.map(|(name, value)| (name.to_owned(), value.to_owned())));
-            world.note(format_args!("{config:?}"));
-            let cluster = Cluster::new(world, &mut rng, NODES, &config);
-            Cluster { migration: Some((side, migration.clone())), ..cluster }
+            world.record_key_event(format_args!("{config:?}"));
+            let cluster = SimCluster::new(world, &mut rng, NODES, &config);
+            SimCluster { migration: Some((side, migration.clone())), ..cluster }
         });
         let ip = CLIENTS_HOST.parse().expect("an address");
         let clients = Handle::current().create_node().name("clients").ip(ip).build();
-        Self { ours, source, clients, migration, rng, tasks: Vec::new() }
+        Self { target, source, clients, migration, rng, tasks: Vec::new() }
     }
 
-    async fn live(&mut self) -> Option<()> {
-        self.begin().await?;
-        self.make_trouble().await?;
+    async fn run_stages(&mut self) -> Option<()> {
+        self.set_up().await?;
+        self.inject_faults().await?;
         self.settle().await?;
-        self.move_over().await?;
+        self.cut_over().await?;
         self.audit().await
     }
 
-    fn client(&mut self, side: Side, name: &str) -> Client {
-        Client::new(self.migration.world(side), self.rng.fork(), name)
+    fn client(&mut self, side: ClusterSide, name: &str) -> SimClient {
+        SimClient::new(self.migration.world(side), self.rng.fork(), name)
     }
 
     /// Spawns a client task. The client must exit on its own once the run reaches the stage `until`.
-    fn spawn(&mut self, until: Stage, client: impl Future<Output = ()> + Send + 'static) {
+    fn spawn(&mut self, until: MigrationStage, client: impl Future<Output = ()> + Send + 'static) {
         self.tasks.push((until, self.clients.spawn(client)));
     }
 
     /// Returns `None` if an oracle of either cluster has reported a violation, so that `?` ends the run.
-    fn check_sound(&self) -> Option<()> {
-        self.migration.share_complaints();
-        (!self.ours.world.is_stopping()).then_some(())
+    fn check_no_violation(&self) -> Option<()> {
+        self.migration.propagate_violations();
+        (!self.target.world.is_stopping()).then_some(())
     }
 
     /// Advances simulated time by `ms` milliseconds, and runs the oracles of both clusters every 25 ms. Returns
     /// `None` after a violation.
-    async fn pass(&mut self, ms: u64) -> Option<()> {
+    async fn advance(&mut self, ms: u64) -> Option<()> {
         for _ in 0..ms.div_ceil(25) {
             sleep(Duration::from_millis(25)).await;
-            self.source.observe();
-            self.ours.observe();
-            self.check_sound()?;
+            self.source.poll_nodes();
+            self.target.poll_nodes();
+            self.check_no_violation()?;
         }
         Some(())
     }
 
-    async fn pass_within(&mut self, ms_from: u64, ms_to: u64) -> Option<()> {
-        let ms = self.rng.within(ms_from, ms_to);
-        self.pass(ms).await
+    async fn advance_random(&mut self, min_ms: u64, max_ms: u64) -> Option<()> {
+        let ms = self.rng.within(min_ms, max_ms);
+        self.advance(ms).await
     }
 
     /// Waits until `check` passes. After `LIVENESS_TIMEOUT`, reports the last error of `check` as a violation
     /// of `oracle` and returns `None`.
-    async fn await_that(
+    async fn await_condition(
         &mut self,
         oracle: &'static str,
         check: &dyn Fn(&Self) -> Result<(), String>,
     ) -> Option<()> {
-        let deadline = Instant::now() + PATIENCE;
-        while let Err(why) = check(self) {
+        let deadline = Instant::now() + LIVENESS_TIMEOUT;
+        while let Err(reason) = check(self) {
             if Instant::now() > deadline {
-                self.migration.complain(oracle, format_args!("after {PATIENCE:?}: {why}"));
+                self.migration.report_violation(oracle, format_args!("after {LIVENESS_TIMEOUT:?}: {reason}"));
             }
-            self.pass(25).await?;
+            self.advance(25).await?;
         }
         Some(())
     }
 
     /// Waits for a client task and returns its result. Reports an L13 violation that names `description` if the
     /// task does not finish in time.
-    async fn finish<T>(&mut self, what: &str, task: JoinHandle<T>) -> Option<T> {
-        let has_ended =
-            |_: &Self| if task.is_finished() { Ok(()) } else { Err(format!("{what} does not finish")) };
-        self.await_that("L13", &has_ended).await?;
+    async fn await_task<T>(&mut self, description: &str, task: JoinHandle<T>) -> Option<T> {
+        let has_ended = |_: &Self| {
+            if task.is_finished() { Ok(()) } else { Err(format!("{description} does not finish")) }
+        };
+        self.await_condition("L13", &has_ended).await?;
         Some(task.await.expect("client tasks are never cancelled, and a panic in one ends the run"))
     }
 
     /// Advances the run to `stage`, and waits for the clients that exit at that stage.
-    async fn enter(&mut self, stage: Stage) -> Option<()> {
-        self.migration.enter(stage);
+    async fn enter_stage(&mut self, stage: MigrationStage) -> Option<()> {
+        self.migration.enter_stage(stage);
         let ending = Vec::from_iter(self.tasks.extract_if(.., |(until, _)| *until <= stage));
         for (_, task) in ending {
-            self.finish("a client", task).await?;
+            self.await_task("a client", task).await?;
         }
         Some(())
     }
 
     /// Sends a mirror command to the target cluster, retries until it succeeds, and returns the reply.
-    async fn command(&mut self, command: Command) -> Option<Answer> {
-        let (what, client) = (format!("{command:?}"), self.client(Side::Ours, "operator"));
-        self.finish(&what, self.clients.spawn(operator::insist(client, command))).await
+    async fn run_command(&mut self, run_command: MirrorControlRequest) -> Option<MirrorControlReply> {
+        let (description, client) =
+            (format!("{run_command:?}"), self.client(ClusterSide::Target, "operator"));
+        self.await_task(&description, self.clients.spawn(operator::send_until_done(client, run_command)))
+            .await
     }
 
     /// Ends all faults in the target cluster, and waits until that cluster is healthy.
-    async fn heal_ours(&mut self) -> Option<()> {
-        self.ours.heal().await;
-        self.ours.await_health().await;
-        self.check_sound()
+    async fn heal_target(&mut self) -> Option<()> {
+        self.target.heal().await;
+        self.target.await_health().await;
+        self.check_no_violation()
     }
 }

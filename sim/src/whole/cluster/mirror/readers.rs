@@ -1,11 +1,11 @@
 //! The consumers of a mirror run: a `read_committed` consumer (O78), and two groups that move from the source
 //! to the target (O79, O82).
 
-use super::ledger::{Migration, Place, Side, Stage};
-use super::{ORDERS, Pair, TOPICS};
-use crate::whole::client::{Client, To, TopicInfo};
-use crate::whole::history::Register;
-use crate::whole::workload::commons::committed_records;
+use super::history::{ClusterSide, MigrationContext, MigrationStage, MirrorPartition};
+use super::{ClusterPair, ORDERS, TOPICS};
+use crate::whole::client::{RequestTarget, SimClient, TopicInfo};
+use crate::whole::history::OffsetRegister;
+use crate::whole::workload::mixed_topic::committed_records;
 use crate::whole::workload::reading::{EARLIEST, list_offset};
 use crate::whole::workload::{admin, group};
 use bytes::Bytes;
@@ -24,59 +24,75 @@ const NO_OFFSET: i64 = -1;
 
 /// A `read_committed` consumer of one cluster. It either reads all topics without a group, or reads and commits
 /// offsets for a group.
-struct Reader {
-    client: Client,
-    migration: Arc<Migration>,
-    side: Side,
+struct MirrorReader {
+    client: SimClient,
+    migration: Arc<MigrationContext>,
+    side: ClusterSide,
 }
 
-impl Pair {
+impl ClusterPair {
     pub(super) fn start_readers(&mut self) {
-        let mut reader =
-            |side, name| Reader { client: self.client(side, name), migration: self.migration.clone(), side };
-        let consumer = reader(Side::Ours, "consumer");
-        let (mut early_there, early_here) = (reader(Side::Source, EARLY), reader(Side::Ours, EARLY));
-        let (late_there, late_here) = (reader(Side::Source, LATE), reader(Side::Ours, LATE));
-        let rounds_there = self.rng.within(3, 30);
-        self.spawn(Stage::Over, consumer.consume());
-        self.spawn(Stage::Closing, late_there.work(LATE, Stage::Faults, Stage::Closing));
-        self.spawn(Stage::Over, late_here.work(LATE, Stage::Moved, Stage::Over));
-        self.spawn(Stage::Over, async move {
-            for _ in 0..rounds_there {
-                early_there.take_turn(EARLY, true).await;
+        let mut reader = |side, name| MirrorReader {
+            client: self.client(side, name),
+            migration: self.migration.clone(),
+            side,
+        };
+        let consumer = reader(ClusterSide::Target, "consumer");
+        let (mut early_at_source, early_at_target) =
+            (reader(ClusterSide::Source, EARLY), reader(ClusterSide::Target, EARLY));
+        let (late_at_source, late_at_target) =
+            (reader(ClusterSide::Source, LATE), reader(ClusterSide::Target, LATE));
+        let rounds_at_source = self.rng.within(3, 30);
+        self.spawn(MigrationStage::Finished, consumer.consume());
+        self.spawn(
+            MigrationStage::CuttingOver,
+            late_at_source.run_group(LATE, MigrationStage::Faults, MigrationStage::CuttingOver),
+        );
+        self.spawn(
+            MigrationStage::Finished,
+            late_at_target.run_group(LATE, MigrationStage::CutOver, MigrationStage::Finished),
+        );
+        self.spawn(MigrationStage::Finished, async move {
+            for _ in 0..rounds_at_source {
+                early_at_source.run_round(EARLY, true).await;
             }
-            early_here.work(EARLY, Stage::Faults, Stage::Over).await;
+            early_at_target.run_group(EARLY, MigrationStage::Faults, MigrationStage::Finished).await;
         });
     }
 }
 
-impl Reader {
+impl MirrorReader {
     /// Fetches from random partitions until the run finishes, and occasionally rereads a partition from its
     /// start.
     async fn consume(mut self) {
         let mut positions = SortedMap::new();
-        while self.migration.is_before(Stage::Over) {
-            self.client.rest(20, 120).await;
+        while self.migration.is_before(MigrationStage::Finished) {
+            self.client.sleep_between(20, 120).await;
             let name = *self.client.rng.pick(&TOPICS);
-            let Some(topic) = admin::look_up(&mut self.client, name).await else { continue };
-            let place = (name, self.client.rng.below(topic.partitions as u64) as i32);
-            let position = positions.remove(&place).filter(|_| self.client.rng.happens(900));
-            if let Some(next) = self.read(&topic, place, position).await {
-                positions.insert(place, next);
+            let Some(topic) = admin::find_topic(&mut self.client, name).await else { continue };
+            let partition = (name, self.client.rng.below(topic.partitions as u64) as i32);
+            let position = positions.remove(&partition).filter(|_| self.client.rng.happens(900));
+            if let Some(next) = self.read(&topic, partition, position).await {
+                positions.insert(partition, next);
             }
         }
     }
 
     /// Fetches once from `position`, or from the log start if that is `None`, and checks the records if they
     /// come from the target (O78). Returns the next position.
-    async fn read(&mut self, topic: &TopicInfo, place: Place, position: Option<i64>) -> Option<i64> {
+    async fn read(
+        &mut self,
+        topic: &TopicInfo,
+        partition: MirrorPartition,
+        position: Option<i64>,
+    ) -> Option<i64> {
         let fetch_offset = match position {
             Some(position) => position,
-            None => list_offset(&mut self.client, topic, place.1, EARLIEST).await?.offset,
+            None => list_offset(&mut self.client, topic, partition.1, EARLIEST).await?.offset,
         };
         let partition_max_bytes = *self.client.rng.pick(&[2000, 1 << 20]);
         let partitions = vec![wire::FetchPartition {
-            partition: place.1,
+            partition: partition.1,
             fetch_offset,
             partition_max_bytes,
             ..Default::default()
@@ -84,45 +100,53 @@ impl Reader {
         let topics = vec![wire::FetchTopic { topic: topic.name.clone(), topic_id: topic.id, partitions }];
         let request =
             wire::FetchRequest { isolation_level: 1, session_epoch: -1, topics, ..Default::default() };
-        let mut answer = self.client.ask(To::Leader(topic.key(place.1)), &request).await?;
-        let data = answer.responses.pop()?.partitions.pop()?;
+        let mut response = self.client.send(RequestTarget::Leader(topic.key(partition.1)), &request).await?;
+        let data = response.responses.pop()?.partitions.pop()?;
         if data.error_code == ErrorCode::OffsetOutOfRange {
-            let start = list_offset(&mut self.client, topic, place.1, EARLIEST).await?.offset;
+            let start = list_offset(&mut self.client, topic, partition.1, EARLIEST).await?.offset;
             return Some(start);
         }
-        self.client.succeeded(data.error_code)?;
+        self.client.check_success(data.error_code)?;
         let (seen, next) = committed_records(&data, fetch_offset);
-        if self.side == Side::Ours {
-            self.migration.world(Side::Ours).history().totals.seen += seen.len() as u64;
-            let verdict = self.check_read(place, (fetch_offset, next), &seen);
-            self.migration.judge("O78", verdict.map_err(|why| format!("a reader of {place:?} {why}")));
+        if self.side == ClusterSide::Target {
+            self.migration.world(ClusterSide::Target).history().totals.seen += seen.len() as u64;
+            let verdict = self.check_read(partition, (fetch_offset, next), &seen);
+            self.migration.record_verdict(
+                "O78",
+                verdict.map_err(|reason| format!("a reader of {partition:?} {reason}")),
+            );
         }
         Some(next)
     }
 
     fn check_read(
         &self,
-        place: Place,
+        partition: MirrorPartition,
         (from, to): (i64, i64),
         seen: &SortedMap<i64, Bytes>,
     ) -> Result<(), String> {
-        let deleted_before =
-            if self.migration.keeps_longer { self.migration.watch().source_start(place) } else { 0 };
-        let ledger = self.migration.ledger();
+        let deleted_before = if self.migration.is_keep_longer {
+            self.migration.copy_oracle().source_start(partition)
+        } else {
+            0
+        };
+        let history = self.migration.history();
         if let Some((offset, value)) =
-            seen.range(from..).find(|(_, value)| ledger.uncommitted.contains(*value))
+            seen.range(from..).find(|(_, value)| history.uncommitted.contains(*value))
         {
             return Err(format!("receives {value:?} at offset {offset}, which was never committed"));
         }
-        for (side, from) in [(Side::Source, from.max(deleted_before).min(to)), (Side::Ours, from)] {
+        for (side, from) in
+            [(ClusterSide::Source, from.max(deleted_before).min(to)), (ClusterSide::Target, from)]
+        {
             // A failover aborts transactions that the source may still commit, and reuses the source's last
             // offsets for other records.
-            if side == Side::Source && ledger.fails_over {
+            if side == ClusterSide::Source && history.is_failover {
                 continue;
             }
-            let Some(acked) = ledger.acked.get(&(side, place)) else { continue };
+            let Some(acked) = history.acked.get(&(side, partition)) else { continue };
             if let Some((offset, value)) =
-                acked.range(from..to).find(|(at, value)| seen.get(*at) != Some(*value))
+                acked.range(from..to).find(|(acked_offset, value)| seen.get(*acked_offset) != Some(*value))
             {
                 return Err(format!(
                     "misses {value:?} of {side:?} at offset {offset}, and receives {:?}",
@@ -135,29 +159,34 @@ impl Reader {
 
     /// Reads and commits for `group` from the stage `from` until the stage `until`. Before `from`, only fetches
     /// and checks the group's offsets.
-    async fn work(mut self, group: &'static str, from: Stage, until: Stage) {
+    async fn run_group(mut self, group: &'static str, from: MigrationStage, until: MigrationStage) {
         while self.migration.is_before(until) {
-            let works = !self.migration.is_before(from);
-            self.take_turn(group, works).await;
+            let is_active = !self.migration.is_before(from);
+            self.run_round(group, is_active).await;
         }
     }
 
-    async fn take_turn(&mut self, group: &'static str, works: bool) {
-        self.client.rest(50, 300).await;
+    async fn run_round(&mut self, group: &'static str, is_active: bool) {
+        self.client.sleep_between(50, 300).await;
         // After an error, the next round starts again from the group's committed offsets.
-        let _ = self.read_and_commit(group, works).await;
+        let _ = self.read_and_commit(group, is_active).await;
     }
 
-    async fn read_and_commit(&mut self, group: &'static str, works: bool) -> Option<()> {
-        let topic = admin::look_up(&mut self.client, ORDERS).await?;
+    async fn read_and_commit(&mut self, group: &'static str, is_active: bool) -> Option<()> {
+        let topic = admin::find_topic(&mut self.client, ORDERS).await?;
         let partitions = Vec::from_iter(0..topic.partitions);
-        let found =
-            group::committed(&mut self.client, group, std::slice::from_ref(&topic), &partitions).await?;
-        for (partition, offset) in found {
-            if self.side == Side::Ours {
-                self.judge_offset(group, partition, offset, works);
+        let offsets = group::fetch_committed_offsets(
+            &mut self.client,
+            group,
+            std::slice::from_ref(&topic),
+            &partitions,
+        )
+        .await?;
+        for (partition, offset) in offsets {
+            if self.side == ClusterSide::Target {
+                self.check_fetched_offset(group, partition, offset, is_active);
             }
-            if works {
+            if is_active {
                 let next =
                     self.read(&topic, (ORDERS, partition), (offset != NO_OFFSET).then_some(offset)).await?;
                 self.commit(group, &topic, partition, next).await?;
@@ -174,15 +203,15 @@ impl Reader {
         offset: i64,
     ) -> Option<()> {
         let key = (self.side, group, partition);
-        let was_unknown = !self.migration.ledger().commits.entry(key).or_default().unknown.insert(offset);
-        let request = group::commit(group, topic, &[(partition, offset)], -1, "");
-        let mut answer = self.client.ask(To::Coordinator(group), &request).await?;
-        let code = answer.topics.pop()?.partitions.pop()?.error_code;
-        self.client.note(format_args!("commits {offset} in partition {partition}: {code}"));
-        self.client.succeeded(code)?;
-        self.migration.world(Side::Ours).history().totals.commits += 1;
-        let mut ledger = self.migration.ledger();
-        let register = ledger.commits.entry(key).or_default();
+        let was_unknown = !self.migration.history().commits.entry(key).or_default().unknown.insert(offset);
+        let request = group::commit_request(group, topic, &[(partition, offset)], -1, "");
+        let mut response = self.client.send(RequestTarget::Coordinator(group), &request).await?;
+        let code = response.topics.pop()?.partitions.pop()?.error_code;
+        self.client.record(format_args!("commits {offset} in partition {partition}: {code}"));
+        self.client.check_success(code)?;
+        self.migration.world(ClusterSide::Target).history().totals.commits += 1;
+        let mut history = self.migration.history();
+        let register = history.commits.entry(key).or_default();
         register.acked = Some(offset);
         if !was_unknown {
             register.unknown.remove(&offset);
@@ -192,29 +221,31 @@ impl Reader {
 
     /// Checks a committed offset that the target's coordinator returned against the group's commits in both
     /// clusters and the end of the copy (O79, O82).
-    fn judge_offset(&self, group: &'static str, partition: i32, offset: i64, works: bool) {
+    fn check_fetched_offset(&self, group: &'static str, partition: i32, offset: i64, is_active: bool) {
         let end = {
-            let mut watch = self.migration.watch();
-            watch.look(&self.migration);
-            watch.our_end((ORDERS, partition))
+            let mut copy_oracle = self.migration.copy_oracle();
+            copy_oracle.poll(&self.migration);
+            copy_oracle.target_end((ORDERS, partition))
         };
-        let (ledger, nothing) = (self.migration.ledger(), Register::default());
-        let [there, here] = [Side::Source, Side::Ours]
-            .map(|side| ledger.commits.get(&(side, group, partition)).unwrap_or(&nothing));
-        let allows = |it: &Register| offset == it.acked.unwrap_or(NO_OFFSET) || it.unknown.contains(&offset);
-        let starts_after_promotion = group == LATE && works && !ledger.fails_over;
-        let (oracle, why) = if allows(here) && offset != NO_OFFSET {
+        let (history, no_commits) = (self.migration.history(), OffsetRegister::default());
+        let [source_commits, target_commits] = [ClusterSide::Source, ClusterSide::Target]
+            .map(|side| history.commits.get(&(side, group, partition)).unwrap_or(&no_commits));
+        let is_allowed_by =
+            |it: &OffsetRegister| offset == it.acked.unwrap_or(NO_OFFSET) || it.unknown.contains(&offset);
+        let starts_after_promotion = group == LATE && is_active && !history.is_failover;
+        let (oracle, reason) = if is_allowed_by(target_commits) && offset != NO_OFFSET {
             return;
-        } else if here.acked.is_some() {
-            ("O82", format!("it has committed {here:?} at the target"))
+        } else if target_commits.acked.is_some() {
+            ("O82", format!("it has committed {target_commits:?} at the target"))
         } else if offset > end {
             ("O82", format!("the copy ends at {end}"))
-        } else if starts_after_promotion && !allows(there) {
-            ("O79", format!("it stopped with {there:?} at the source"))
+        } else if starts_after_promotion && !is_allowed_by(source_commits) {
+            ("O79", format!("it stopped with {source_commits:?} at the source"))
         } else {
             return;
         };
-        let what = format_args!("the group {group} has offset {offset} in partition {partition}, but {why}");
-        self.migration.complain(oracle, what);
+        let description =
+            format_args!("the group {group} has offset {offset} in partition {partition}, but {reason}");
+        self.migration.report_violation(oracle, description);
     }
 }

@@ -1,153 +1,171 @@
 //! The settling phase of a mirror run. After the faults, each partition must catch up or have stopped for a
 //! valid reason (L13). The copy must then equal its source (O77).
 
-use super::ledger::{Migration, Place, Side, Stage};
+use super::history::{ClusterSide, MigrationContext, MigrationStage, MirrorPartition};
 use super::source_operator::{self, MIN_ISR};
-use super::writers::OWN_KEY;
-use super::{LOOSE, PATIENCE, PLACES, Pair, TOPICS, operator};
+use super::writers::TARGET_KEY_PREFIX;
+use super::{ClusterPair, LIVENESS_TIMEOUT, LOSSY, PLACES, TOPICS, operator};
 use crate::shared::check::dump::{DumpedBatch, LogDump};
 use bytes::Bytes;
-use highwater_core::batch::{Content, Marker};
+use highwater_core::batch::{BatchContent, TransactionMarker};
 use highwater_core::ids::ProducerId;
 use highwater_core::metadata::ConfigResource;
 use highwater_core::sorted::SortedMap;
-use highwater_mirror::message::{Answer, Command};
+use highwater_mirror::message::{MirrorControlReply, MirrorControlRequest};
 use highwater_mirror::status::{CopyState, MirrorStatus, PartitionReport, Stop};
 use std::sync::Arc;
 use tokio::time::Instant;
 
-impl Pair {
+impl ClusterPair {
     pub(super) async fn settle(&mut self) -> Option<()> {
         self.source.heal().await;
-        self.ours.heal().await;
-        self.enter(Stage::Settling).await?;
+        self.target.heal().await;
+        self.enter_stage(MigrationStage::Settling).await?;
         // The copy of the `LOSSY` topic also requires only one in-sync replica. If that replica has lost its
         // disk, only an unclean election restores a leader.
-        if self.ours.budget.has_lost_disk() {
-            let client = self.client(Side::Ours, "elector");
+        if self.target.budget.has_lost_disk() {
+            let client = self.client(ClusterSide::Target, "elector");
             self.spawn(
-                Stage::Moving,
-                source_operator::elect_unclean(client, self.migration.clone(), Stage::Moving),
+                MigrationStage::PreparingCutover,
+                source_operator::elect_unclean(
+                    client,
+                    self.migration.clone(),
+                    MigrationStage::PreparingCutover,
+                ),
             );
         }
         self.source.await_health().await;
-        self.heal_ours().await?;
-        let tighten = source_operator::tighten(self.client(Side::Source, "operator"));
-        self.finish("the change of min.insync.replicas", self.clients.spawn(tighten)).await?;
-        self.await_catching_up().await?;
-        self.ours.await_equality().await;
-        self.ours.compare();
-        for place in self.source.places() {
-            self.migration.judge("O77", self.check_equal(place).map_err(|why| format!("{place:?}: {why}")));
+        self.heal_target().await?;
+        let raise_min_isr = source_operator::raise_min_isr(self.client(ClusterSide::Source, "operator"));
+        self.await_task("the change of min.insync.replicas", self.clients.spawn(raise_min_isr)).await?;
+        self.await_catch_up().await?;
+        self.target.await_convergence().await;
+        self.target.compare_logs();
+        for topic_partition in self.source.mirror_partitions() {
+            self.migration.record_verdict(
+                "O77",
+                self.check_equal(topic_partition).map_err(|reason| format!("{topic_partition:?}: {reason}")),
+            );
         }
-        self.check_sound()
+        self.check_no_violation()
     }
 
     /// Waits until the target has copied everything from the source (L13). Sends `resume --truncate` for
     /// stopped partitions once all other partitions have caught up.
-    async fn await_catching_up(&mut self) -> Option<()> {
-        let deadline = Instant::now() + PATIENCE;
+    async fn await_catch_up(&mut self) -> Option<()> {
+        let deadline = Instant::now() + LIVENESS_TIMEOUT;
         loop {
-            let answer = self.command(Command::Status { name: None }).await?;
-            let Answer::Status(statuses) = answer else { panic!("unexpected reply to `status`: {answer:?}") };
+            let reply = self.run_command(MirrorControlRequest::Status { name: None }).await?;
+            let MirrorControlReply::Status(statuses) = reply else {
+                panic!("unexpected reply to `status`: {reply:?}")
+            };
             let status = statuses.first().expect("the mirror has not been deleted");
-            let why = match self.stops(status) {
+            let reason = match self.stopped_partitions(status) {
                 Ok(stops) if stops.is_empty() => {
                     let reports =
                         status.topics.iter().flat_map(|it| &it.partitions).flat_map(|it| &it.report);
                     let missed = reports.filter(|report| report.missed > 0).count() as u64;
-                    self.migration.count(|totals| totals.missed += missed);
+                    self.migration.update_totals(|totals| totals.missed += missed);
                     return Some(());
                 }
                 Ok(stops) => {
                     stops.iter().for_each(|(_, stop)| count_stop(&self.migration, stop));
-                    self.command(operator::truncate()).await?;
+                    self.run_command(operator::truncate_command()).await?;
                     format!("`resume --truncate` does not help: {stops:?}")
                 }
                 Err(_) if status.topics.iter().any(|topic| topic.is_paused) => {
-                    self.command(operator::truncate()).await?;
+                    self.run_command(operator::truncate_command()).await?;
                     "the mirror stays paused".to_owned()
                 }
-                Err(why) => why,
+                Err(reason) => reason,
             };
             if Instant::now() > deadline {
-                self.migration.complain("L13", format_args!("{PATIENCE:?} after the faults: {why}"));
+                self.migration
+                    .report_violation("L13", format_args!("{LIVENESS_TIMEOUT:?} after the faults: {reason}"));
             }
-            self.pass(250).await?;
+            self.advance(250).await?;
         }
     }
 
     /// Returns the partitions whose copying has stopped for a valid reason. Returns an error if any other
     /// partition has not caught up.
-    fn stops(&self, status: &MirrorStatus) -> Result<Vec<(Place, Stop)>, String> {
+    fn stopped_partitions(&self, status: &MirrorStatus) -> Result<Vec<(MirrorPartition, Stop)>, String> {
         let mut stops = Vec::new();
-        for place in self.source.places() {
-            let topic = status.topics.iter().find(|topic| topic.name == place.0);
-            let partition = topic.and_then(|topic| topic.partitions.get(place.1 as usize));
+        for topic_partition in self.source.mirror_partitions() {
+            let topic = status.topics.iter().find(|topic| topic.name == topic_partition.0);
+            let partition = topic.and_then(|topic| topic.partitions.get(topic_partition.1 as usize));
             let report = partition.and_then(|partition| partition.report.as_ref());
-            let report =
-                report.ok_or_else(|| format!("no broker reports on {place:?}; {:?}", status.trouble))?;
+            let report = report.ok_or_else(|| {
+                format!("no broker reports on {topic_partition:?}; {:?}", status.sync_failure)
+            })?;
             match &report.state {
-                CopyState::Stopped(stop) if self.is_true(place, report, stop)? => {
-                    stops.push((place, stop.clone()));
+                CopyState::Stopped(stop) if self.is_valid_stop(topic_partition, report, stop)? => {
+                    stops.push((topic_partition, stop.clone()));
                 }
-                CopyState::Copying if self.has_caught_up(place, report) => {}
+                CopyState::Copying if self.has_caught_up(topic_partition, report) => {}
                 _ => {
-                    let LogDump { start, end, .. } = self.source.leaders_log(place)?;
+                    let LogDump { start, end, .. } = self.source.leader_log(topic_partition)?;
                     return Err(format!(
-                        "{place:?} spans {start} to {end} at the source, and its report is {report:?}"
+                        "{topic_partition:?} spans {start} to {end} at the source, and its report is {report:?}"
                     ));
                 }
             }
         }
         if stops.is_empty() {
-            self.check_metadata_follow()?;
+            self.check_metadata_copied()?;
         }
         Ok(stops)
     }
 
-    fn has_caught_up(&self, place: Place, report: &PartitionReport) -> bool {
-        let Some((_, partition)) = self.source.leader_of(place) else { return false };
-        let has_all = partition.inspect(|source, _| {
-            let is_at_rest = source.last_stable_offset() == source.log_end();
-            let follows_start = self.migration.keeps_longer || report.start >= source.log_start();
-            is_at_rest && follows_start && report.committed == Some(source.log_end())
+    fn has_caught_up(&self, topic_partition: MirrorPartition, report: &PartitionReport) -> bool {
+        let Some((_, partition)) = self.source.leader_of(topic_partition) else { return false };
+        let is_caught_up = partition.inspect(|source, _| {
+            let has_no_open_transaction = source.last_stable_offset() == source.log_end();
+            let follows_start = self.migration.is_keep_longer || report.start >= source.log_start();
+            has_no_open_transaction && follows_start && report.committed == Some(source.log_end())
         });
-        has_all.unwrap_or(false)
+        is_caught_up.unwrap_or(false)
     }
 
-    fn check_metadata_follow(&self) -> Result<(), String> {
-        if let Some(name) = TOPICS.into_iter().find(|name| self.is_of_another_topic(name)) {
+    fn check_metadata_copied(&self) -> Result<(), String> {
+        if let Some(name) = TOPICS.into_iter().find(|name| self.has_source_id_mismatch(name)) {
             return Err(format!("{name} is not the copy of the source's current topic, and has not stopped"));
         }
-        let image = self.ours.newest_image().unwrap_or_default();
-        let loose = image.topic(LOOSE).map(|topic| image.config(&ConfigResource::Topic(topic.id)));
-        match loose.and_then(|settings| settings.get(MIN_ISR)) {
+        let image = self.target.newest_image().unwrap_or_default();
+        let lossy_config = image.topic(LOSSY).map(|topic| image.config(&ConfigResource::Topic(topic.id)));
+        match lossy_config.and_then(|settings| settings.get(MIN_ISR)) {
             Some(value) if value == "2" => Ok(()),
-            other => Err(format!("{MIN_ISR} of {LOOSE} is 2 at the source, and {other:?} at the target")),
+            other => Err(format!("{MIN_ISR} of {LOSSY} is 2 at the source, and {other:?} at the target")),
         }
     }
 
-    fn is_of_another_topic(&self, name: &str) -> bool {
-        let [ours, source] = [&self.ours, &self.source].map(|it| it.newest_image().unwrap_or_default());
-        let copy = ours.topic(name).and_then(|topic| ours.mirrors().topic(topic.id));
+    fn has_source_id_mismatch(&self, name: &str) -> bool {
+        let [target, source] = [&self.target, &self.source].map(|it| it.newest_image().unwrap_or_default());
+        let copy = target.topic(name).and_then(|topic| target.mirrors().topic(topic.id));
         copy.map(|copy| copy.source_id) != source.topic(name).map(|topic| topic.id)
     }
 
-    fn is_true(&self, place: Place, report: &PartitionReport, stop: &Stop) -> Result<bool, String> {
+    fn is_valid_stop(
+        &self,
+        topic_partition: MirrorPartition,
+        report: &PartitionReport,
+        stop: &Stop,
+    ) -> Result<bool, String> {
         Ok(match stop {
-            Stop::Diverged(at) => {
-                let (ours, theirs) = (self.ours.leaders_log(place)?, self.source.leaders_log(place)?);
-                let first = ours.batches.iter().find(|batch| batch.header.next_offset() > *at);
-                place.0 == LOOSE && first.is_none_or(|batch| !has_batch(&theirs, batch))
+            Stop::Diverged(offset) => {
+                let (target_log, source_log) =
+                    (self.target.leader_log(topic_partition)?, self.source.leader_log(topic_partition)?);
+                let first = target_log.batches.iter().find(|batch| batch.header.next_offset() > *offset);
+                topic_partition.0 == LOSSY && first.is_none_or(|batch| !has_batch(&source_log, batch))
             }
-            Stop::Recreated => self.is_of_another_topic(place.0),
+            Stop::Recreated => self.has_source_id_mismatch(topic_partition.0),
             Stop::Outdated(_) => {
-                place.0 == PLACES && self.migration.tombstone_ms == Migration::SHORT_TOMBSTONE_MS
+                topic_partition.0 == PLACES
+                    && self.migration.tombstone_retention_ms == MigrationContext::SHORT_TOMBSTONE_RETENTION_MS
             }
-            Stop::Overtaken(at) => {
-                let was_deleted = at.0 < self.migration.watch().source_start(place);
-                self.migration.keeps_longer && was_deleted && !report.open_transactions.is_empty()
+            Stop::Overtaken(offset) => {
+                let was_deleted = offset.0 < self.migration.copy_oracle().source_start(topic_partition);
+                self.migration.is_keep_longer && was_deleted && !report.open_transactions.is_empty()
             }
             // By now all source topics exist again, and the source has no corrupt batch.
             Stop::Deleted | Stop::Unreadable(..) => false,
@@ -155,22 +173,22 @@ impl Pair {
     }
 
     /// Checks that each target replica of a partition matches the log of the source's leader.
-    fn check_equal(&self, place: Place) -> Result<(), String> {
-        let theirs = self.source.leaders_log(place)?;
-        for ours in self.ours.replicas_of(place)? {
-            let verdict = if place.0 == PLACES {
-                check_same_keys(&ours.log, &theirs)
+    fn check_equal(&self, topic_partition: MirrorPartition) -> Result<(), String> {
+        let source_log = self.source.leader_log(topic_partition)?;
+        for replica in self.target.replicas_of(topic_partition)? {
+            let verdict = if topic_partition.0 == PLACES {
+                check_same_keys(&replica.log, &source_log)
             } else {
-                check_same_batches(&ours.log, &theirs)
+                check_same_batches(&replica.log, &source_log)
             };
-            verdict.map_err(|why| format!("node {}: {why}", ours.node))?;
+            verdict.map_err(|reason| format!("node {}: {reason}", replica.node))?;
         }
         Ok(())
     }
 }
 
-fn count_stop(migration: &Migration, stop: &Stop) {
-    migration.count(|totals| match stop {
+fn count_stop(migration: &MigrationContext, stop: &Stop) {
+    migration.update_totals(|totals| match stop {
         Stop::Diverged(_) => totals.diverged += 1,
         Stop::Recreated => totals.recreated += 1,
         Stop::Outdated(_) => totals.outdated += 1,
@@ -185,10 +203,11 @@ fn has_batch(log: &LogDump, batch: &DumpedBatch) -> bool {
 }
 
 /// Checks that two logs contain the same batches, starting at the larger of their start offsets.
-fn check_same_batches(ours: &LogDump, theirs: &LogDump) -> Result<(), String> {
-    let shared = ours.start.max(theirs.start)..i64::MAX;
-    for (one, other, name) in [(ours, theirs, "the source"), (theirs, ours, "the copy")] {
-        if let Some(batch) = one.batches_within(shared.clone()).iter().find(|batch| !has_batch(other, batch))
+fn check_same_batches(target: &LogDump, source: &LogDump) -> Result<(), String> {
+    let common_range = target.start.max(source.start)..i64::MAX;
+    for (log, other, name) in [(target, source, "the source"), (source, target, "the copy")] {
+        if let Some(batch) =
+            log.batches_within(common_range.clone()).iter().find(|batch| !has_batch(other, batch))
         {
             return Err(format!("{name} lacks {:?}, and the partition has not stopped", batch.header));
         }
@@ -198,12 +217,18 @@ fn check_same_batches(ours: &LogDump, theirs: &LogDump) -> Result<(), String> {
 
 /// Checks that each key written at the source has the same last committed record in both compacted logs. The
 /// batches may differ, because each cluster compacts independently.
-pub(super) fn check_same_keys(ours: &LogDump, theirs: &LogDump) -> Result<(), String> {
-    let (here, there) = (live_keys(ours), live_keys(theirs));
-    match here.keys().chain(there.keys()).find(|key| here.get(*key) != there.get(*key)) {
-        Some(key) => {
-            Err(format!("{key:?} is at {:?} at the target, and at {:?} at the source", here.get(key), there.get(key)))
-        }
+pub(super) fn check_same_keys(target: &LogDump, source: &LogDump) -> Result<(), String> {
+    let (target_keys, source_keys) = (live_keys(target), live_keys(source));
+    match target_keys
+        .keys()
+        .chain(source_keys.keys())
+        .find(|key| target_keys.get(*key) != source_keys.get(*key))
+    {
+        Some(key) => Err(format!(
+            "{key:?} is at {:?} at the target, and at {:?} at the source",
+            target_keys.get(key),
+            source_keys.get(key)
+        )),
         None => Ok(()),
     }
 }
@@ -215,15 +240,17 @@ fn live_keys(log: &LogDump) -> SortedMap<Bytes, i64> {
     let mut committed = Vec::new();
     for batch in &log.batches {
         let producer = batch.header.producer_id;
-        match Content::of(&batch.header, &batch.bytes) {
-            Content::Records if batch.header.attributes.is_transactional() => {
+        match BatchContent::from_batch(&batch.header, &batch.bytes) {
+            BatchContent::Records if batch.header.attributes.is_transactional() => {
                 open.entry(producer).or_default().push(batch);
             }
-            Content::Records => committed.push(batch),
-            Content::Marker(Marker::Commit, _) => {
+            BatchContent::Records => committed.push(batch),
+            BatchContent::Marker(TransactionMarker::Commit, _) => {
                 committed.extend(open.remove(&producer).unwrap_or_default());
             }
-            Content::Marker(Marker::Abort, _) | Content::OtherControl => drop(open.remove(&producer)),
+            BatchContent::Marker(TransactionMarker::Abort, _) | BatchContent::OtherControl => {
+                drop(open.remove(&producer))
+            }
         }
     }
     committed.sort_by_key(|batch| batch.header.base_offset);
@@ -231,7 +258,7 @@ fn live_keys(log: &LogDump) -> SortedMap<Bytes, i64> {
     for (key, offset, is_tombstone) in committed.into_iter().flat_map(|batch| &batch.keys) {
         if *is_tombstone {
             live.remove(key);
-        } else if !key.starts_with(OWN_KEY.as_bytes()) {
+        } else if !key.starts_with(TARGET_KEY_PREFIX.as_bytes()) {
             live.insert(key.clone(), *offset);
         }
     }

@@ -1,9 +1,9 @@
 //! The simulated operator of the source cluster, which creates the topics and changes them while the mirror
 //! copies them.
 
-use super::ledger::{Migration, Stage};
-use super::{LOOSE, ORDERS, PLACES, RENEWED, RETAINED};
-use crate::whole::client::{Client, To};
+use super::history::{MigrationContext, MigrationStage};
+use super::{LOSSY, ORDERS, PLACES, RECREATED, RETAINED};
+use crate::whole::client::{RequestTarget, SimClient};
 use crate::whole::workload::admin::{self, TOPIC_RESOURCE};
 use crate::whole::workload::reading::{LATEST, list_offset};
 use highwater_protocol::{ErrorCode, messages as wire};
@@ -16,117 +16,122 @@ const PREFERRED: i8 = 0;
 /// Kafka's `ElectionType` code for an unclean leader election.
 const UNCLEAN: i8 = 1;
 
-pub(super) async fn create_topics(mut client: Client, tombstone_ms: u64) -> Option<()> {
-    let tombstone_ms = tombstone_ms.to_string();
+pub(super) async fn create_topics(mut client: SimClient, tombstone_retention_ms: u64) -> Option<()> {
+    let tombstone_retention_ms = tombstone_retention_ms.to_string();
     let compacted = [
         ("cleanup.policy", "compact"),
         ("segment.bytes", "1024"),
         ("min.cleanable.dirty.ratio", "0.1"),
         // The lag lets the oracles see each batch before the cleaner compacts it.
         ("min.compaction.lag.ms", "200"),
-        ("delete.retention.ms", tombstone_ms.as_str()),
+        ("delete.retention.ms", tombstone_retention_ms.as_str()),
     ];
     admin::create(&mut client, ORDERS, 2, &[]).await?;
     admin::create(&mut client, PLACES, 1, &compacted).await?;
     admin::create(&mut client, RETAINED, 1, &[("retention.bytes", "3000"), ("segment.bytes", "1024")])
         .await?;
-    admin::create(&mut client, RENEWED, 1, &[]).await?;
-    let loose = wire::CreatableTopic {
-        name: LOOSE.to_owned(),
+    admin::create(&mut client, RECREATED, 1, &[]).await?;
+    let lossy_topic = wire::CreatableTopic {
+        name: LOSSY.to_owned(),
         num_partitions: 1,
         replication_factor: 2,
         configs: vec![wire::CreatableTopicConfig { name: MIN_ISR.to_owned(), value: Some("1".to_owned()) }],
         ..Default::default()
     };
-    admin::create_as(&mut client, loose, 1).await.map(drop)
+    admin::create_with(&mut client, lossy_topic, 1).await.map(drop)
 }
 
 /// Raises `min.insync.replicas` of the `LOSSY` topic to 2, so that the topic becomes as durable as the others.
 /// Retries until the change succeeds.
-pub(super) async fn tighten(mut client: Client) {
-    while admin::configure(&mut client, (TOPIC_RESOURCE, LOOSE), &[(MIN_ISR, "2")]).await
+pub(super) async fn raise_min_isr(mut client: SimClient) {
+    while admin::configure(&mut client, (TOPIC_RESOURCE, LOSSY), &[(MIN_ISR, "2")]).await
         != Some(ErrorCode::None)
     {
-        client.pause().await;
+        client.back_off().await;
     }
 }
 
 /// Periodically requests an unclean election for the `LOSSY` topic until the stage `until`, so that any replica
 /// can take over when the partition has no leader.
-pub(super) async fn elect_unclean(mut client: Client, migration: Arc<Migration>, until: Stage) {
+pub(super) async fn elect_unclean(
+    mut client: SimClient,
+    migration: Arc<MigrationContext>,
+    until: MigrationStage,
+) {
     while migration.is_before(until) {
-        client.rest(200, 600).await;
-        let loose = wire::ElectLeadersRequestTopicPartitions { topic: LOOSE.to_owned(), partitions: vec![0] };
-        elect(&mut client, UNCLEAN, Some(vec![loose])).await;
+        client.sleep_between(200, 600).await;
+        let lossy_topic =
+            wire::ElectLeadersRequestTopicPartitions { topic: LOSSY.to_owned(), partitions: vec![0] };
+        elect(&mut client, UNCLEAN, Some(vec![lossy_topic])).await;
     }
 }
 
 /// Makes random administrative changes at the source during the fault stage. Each run enables each kind of
 /// change with a probability of 60 %.
-pub(super) async fn meddle(mut client: Client, migration: Arc<Migration>) {
+pub(super) async fn run_random_changes(mut client: SimClient, migration: Arc<MigrationContext>) {
     let kinds = Vec::from_iter((0..4).filter(|_| client.rng.happens(600)));
-    while migration.is_before(Stage::Settling) && !kinds.is_empty() {
+    while migration.is_before(MigrationStage::Settling) && !kinds.is_empty() {
         // A failed change is not retried.
         let _ = match *client.rng.pick(&kinds) {
             0 => delete_records(&mut client).await,
             1 => elect(&mut client, PREFERRED, None).await,
             2 => add_partition(&mut client).await,
-            _ => renew(&mut client).await,
+            _ => recreate_topic(&mut client).await,
         };
-        client.rest(300, 2500).await;
+        client.sleep_between(300, 2500).await;
     }
 }
 
 async fn elect(
-    client: &mut Client,
+    client: &mut SimClient,
     election_type: i8,
     topic_partitions: Option<Vec<wire::ElectLeadersRequestTopicPartitions>>,
 ) -> Option<()> {
     let request = wire::ElectLeadersRequest { election_type, topic_partitions, timeout_ms: 2000 };
-    let answer = client.ask(To::Controller, &request).await?;
-    let mut results = answer.replica_election_results.iter().flat_map(|topic| &topic.partition_result);
+    let response = client.send(RequestTarget::Controller, &request).await?;
+    let mut results = response.replica_election_results.iter().flat_map(|topic| &topic.partition_result);
     if results.any(|result| result.error_code == ErrorCode::None) {
-        client.world.note(format_args!("election of type {election_type} succeeded"));
+        client.world.record_key_event(format_args!("election of type {election_type} succeeded"));
     }
     Some(())
 }
 
 /// Deletes all records of a random partition, or all but the last few. The new log start offset may fall inside
 /// a batch.
-async fn delete_records(client: &mut Client) -> Option<()> {
-    let name = *client.rng.pick(&[ORDERS, ORDERS, LOOSE]);
-    let topic = admin::look_up(client, name).await?;
+async fn delete_records(client: &mut SimClient) -> Option<()> {
+    let name = *client.rng.pick(&[ORDERS, ORDERS, LOSSY]);
+    let topic = admin::find_topic(client, name).await?;
     let partition_index = client.rng.below(topic.partitions as u64) as i32;
     let end = list_offset(client, &topic, partition_index, LATEST).await?.offset;
     let offset = (end - *client.rng.pick(&[0, 1, 5, 40])).max(0);
     let partitions = vec![wire::DeleteRecordsPartition { partition_index, offset }];
     let topics = vec![wire::DeleteRecordsTopic { name: name.to_owned(), partitions }];
-    client.world.note(format_args!("{name} {partition_index} deletes records before {offset}"));
+    client.world.record_key_event(format_args!("{name} {partition_index} deletes records before {offset}"));
     let request = wire::DeleteRecordsRequest { topics, timeout_ms: 2000 };
-    client.ask(To::Leader(topic.key(partition_index)), &request).await.map(drop)
+    client.send(RequestTarget::Leader(topic.key(partition_index)), &request).await.map(drop)
 }
 
-async fn add_partition(client: &mut Client) -> Option<()> {
+async fn add_partition(client: &mut SimClient) -> Option<()> {
     let topic = wire::CreatePartitionsTopic { name: ORDERS.to_owned(), count: 3, assignments: None };
     let request =
         wire::CreatePartitionsRequest { topics: vec![topic], timeout_ms: 2000, ..Default::default() };
-    client.ask(To::Controller, &request).await.map(drop)
+    client.send(RequestTarget::Controller, &request).await.map(drop)
 }
 
 /// Deletes the `RECREATED` topic, and creates a new topic with the same name.
-async fn renew(client: &mut Client) -> Option<()> {
-    let old = admin::look_up(client, RENEWED).await?;
+async fn recreate_topic(client: &mut SimClient) -> Option<()> {
+    let old = admin::find_topic(client, RECREATED).await?;
     let topics = vec![wire::DeleteTopicState { name: None, topic_id: old.id }];
     let request = wire::DeleteTopicsRequest { topics, timeout_ms: 2000, ..Default::default() };
     loop {
-        let answer = client.ask(To::Controller, &request).await;
-        let code = answer.and_then(|mut answer| answer.responses.pop()).map(|topic| topic.error_code);
+        let response = client.send(RequestTarget::Controller, &request).await;
+        let code = response.and_then(|mut response| response.responses.pop()).map(|topic| topic.error_code);
         if matches!(code, Some(ErrorCode::None | ErrorCode::UnknownTopicId)) {
             break;
         }
-        client.pause().await;
+        client.back_off().await;
     }
-    client.world.note(format_args!("{RENEWED} is deleted"));
-    client.rest(0, 1000).await;
-    admin::create(client, RENEWED, 1, &[]).await.map(drop)
+    client.world.record_key_event(format_args!("{RECREATED} is deleted"));
+    client.sleep_between(0, 1000).await;
+    admin::create(client, RECREATED, 1, &[]).await.map(drop)
 }

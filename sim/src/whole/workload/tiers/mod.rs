@@ -7,12 +7,12 @@ mod operator;
 mod restorer;
 
 pub(crate) use late_reader::LateReader;
-pub(crate) use restorer::Restorer;
+pub(crate) use restorer::RestoreOperator;
 
 use super::producer::Producer;
-use super::{Workload, admin, name_topics};
+use super::{Workload, admin, register_topics};
 use crate::shared::rng::Rng;
-use crate::whole::client::{Client, World};
+use crate::whole::client::{SimClient, SimWorld};
 use madsim::runtime::NodeHandle;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,22 +22,27 @@ use std::time::Duration;
 pub(crate) const ARCHIVE: &str = "archive";
 
 /// The topics that late readers read, if they exist in the run. None of them is compacted.
-pub(crate) const READ_LATE: [&str; 6] = [
+pub(crate) const LATE_READ_TOPICS: [&str; 6] = [
     ARCHIVE,
     "orders",
     "retained",
     crate::shared::transactions::PAYMENTS,
-    super::commons::COMMONS,
+    super::mixed_topic::MIXED_TOPIC,
     "dlq.sharers",
 ];
 
 /// Creates the `ARCHIVE` topic and starts its producer, the late readers and the tiering operator.
-pub(crate) async fn begin(world: &Arc<World>, clients: &NodeHandle, rng: &mut Rng, workload: &mut Workload) {
-    let mut client = |name: &str| Client::new(world, rng.fork(), name);
+pub(crate) async fn start(
+    world: &Arc<SimWorld>,
+    clients: &NodeHandle,
+    rng: &mut Rng,
+    workload: &mut Workload,
+) {
+    let mut client = |name: &str| SimClient::new(world, rng.fork(), name);
     let mut setup = client("setup");
     let created = clients.spawn(async move { admin::create(&mut setup, ARCHIVE, 2, &[]).await });
     let Ok(Some(archive)) = created.await else { return };
-    name_topics(world, &[(&archive, true)]);
+    register_topics(world, &[(&archive, true)]);
     let producer = Producer::new(client("archivist"), archive.clone(), true).paced(Duration::from_millis(30));
     workload.tasks.push(clients.spawn(producer.run()));
     for name in ["late-1", "late-2"] {

@@ -1,9 +1,9 @@
 //! An operator that enables and disables tiering, stops and resumes uploads, and deletes old records through
 //! retention and DeleteRecords (KIP-405, KIP-950).
 
-use super::{ARCHIVE, READ_LATE};
-use crate::whole::client::{Client, To, TopicInfo};
-use crate::whole::store::{Settings, draw_tiering};
+use super::{ARCHIVE, LATE_READ_TOPICS};
+use crate::whole::client::{RequestTarget, SimClient, TopicInfo};
+use crate::whole::store::{TopicSettings, random_tiering_settings};
 use crate::whole::workload::admin::{self, TOPIC_RESOURCE};
 use crate::whole::workload::reading::{LATEST, list_offset};
 use highwater_protocol::messages as wire;
@@ -13,11 +13,11 @@ const COMPACTED: [&str; 2] = [crate::whole::workload::PLACES, crate::shared::tra
 const STOP_UPLOADS: [(&str, &str); 3] =
     [("remote.log.copy.disable", "true"), ("local.retention.bytes", "-2"), ("local.retention.ms", "-2")];
 
-const TURN_OFF: [(&str, &str); 2] =
+const DISABLE_TIERING: [(&str, &str); 2] =
     [("remote.storage.enable", "false"), ("remote.log.delete.on.disable", "true")];
 
 /// Retention, upload lag and segment configs that the operator applies only to the `ARCHIVE` topic.
-const SETTINGS: [(&str, &str); 7] = [
+const ARCHIVE_SETTINGS: [(&str, &str); 7] = [
     ("retention.bytes", "6000"),
     ("retention.bytes", "-1"),
     ("retention.ms", "2500"),
@@ -28,31 +28,31 @@ const SETTINGS: [(&str, &str); 7] = [
 ];
 
 /// Makes random tiering changes until the faults end.
-pub(super) async fn run(mut client: Client, archive: TopicInfo) {
-    while !client.world.is_stopping() && !client.world.is_calm() {
-        act(&mut client, &archive).await;
-        client.rest(100, 800).await;
+pub(super) async fn run(mut client: SimClient, archive: TopicInfo) {
+    while !client.world.is_stopping() && !client.world.have_faults_ended() {
+        apply_random_change(&mut client, &archive).await;
+        client.sleep_between(100, 800).await;
     }
 }
 
-async fn act(client: &mut Client, archive: &TopicInfo) -> Option<()> {
-    let any = *client.rng.pick(&[&READ_LATE[..], &COMPACTED].concat());
-    let (topic, settings): (&str, Settings) = match client.rng.below(10) {
+async fn apply_random_change(client: &mut SimClient, archive: &TopicInfo) -> Option<()> {
+    let random_topic = *client.rng.pick(&[&LATE_READ_TOPICS[..], &COMPACTED].concat());
+    let (topic, settings): (&str, TopicSettings) = match client.rng.below(10) {
         0 => return delete_records(client, archive).await,
-        1 => (ARCHIVE, TURN_OFF.into()),
-        2 => (ARCHIVE, vec![*client.rng.pick(&SETTINGS)]),
-        3 => (any, STOP_UPLOADS.into()),
-        4 if COMPACTED.contains(&any) => (any, TURN_OFF.into()),
-        4 | 5 => (ARCHIVE, draw_tiering(&mut client.rng)),
-        _ => (any, draw_tiering(&mut client.rng)),
+        1 => (ARCHIVE, DISABLE_TIERING.into()),
+        2 => (ARCHIVE, vec![*client.rng.pick(&ARCHIVE_SETTINGS)]),
+        3 => (random_topic, STOP_UPLOADS.into()),
+        4 if COMPACTED.contains(&random_topic) => (random_topic, DISABLE_TIERING.into()),
+        4 | 5 => (ARCHIVE, random_tiering_settings(&mut client.rng)),
+        _ => (random_topic, random_tiering_settings(&mut client.rng)),
     };
     let code = admin::configure(client, (TOPIC_RESOURCE, topic), &settings).await?;
-    client.succeeded(code)
+    client.check_success(code)
 }
 
 /// Deletes the records before a random offset, which may be only in the object store, not uploaded yet, or the
 /// end of the log.
-async fn delete_records(client: &mut Client, topic: &TopicInfo) -> Option<()> {
+async fn delete_records(client: &mut SimClient, topic: &TopicInfo) -> Option<()> {
     let partition_index = client.rng.below(topic.partitions as u64) as i32;
     let end = list_offset(client, topic, partition_index, LATEST).await?.offset;
     let distance = *client.rng.pick(&[1, 20, 200]);
@@ -61,11 +61,11 @@ async fn delete_records(client: &mut Client, topic: &TopicInfo) -> Option<()> {
     let topics = vec![wire::DeleteRecordsTopic { name: topic.name.clone(), partitions }];
     let (key, request) =
         (topic.key(partition_index), wire::DeleteRecordsRequest { topics, timeout_ms: 2000 });
-    let result = client.ask(To::Leader(key), &request).await?.topics.pop()?.partitions.pop()?;
-    client.note(format_args!("deletes before offset {offset} of {ARCHIVE}: {result:?}"));
-    client.succeeded(result.error_code)?;
+    let result = client.send(RequestTarget::Leader(key), &request).await?.topics.pop()?.partitions.pop()?;
+    client.record(format_args!("deletes before offset {offset} of {ARCHIVE}: {result:?}"));
+    client.check_success(result.error_code)?;
     let mut history = client.world.history();
-    let known = history.partition(key);
-    known.removed_before = known.removed_before.max(offset);
+    let partition_history = history.partition(key);
+    partition_history.removed_before = partition_history.removed_before.max(offset);
     Some(())
 }

@@ -4,14 +4,14 @@
 //! Each creates its own topic and deletes it at the end.
 
 use super::configs::{self, DELETE, SET};
-use super::topics::{assigned, deleted};
-use super::{OK, Tool};
-use crate::whole::client::{To, TopicInfo};
+use super::topics::{topic_deletion, topic_with_assignment};
+use super::{AdminTool, OK};
+use crate::whole::client::{RequestTarget, TopicInfo};
 use crate::whole::machine::rack;
 use crate::whole::workload::reading::{LATEST, MAX_TIMESTAMP};
 use bytes::Bytes;
 use highwater_broker::runtime::clock::Clock;
-use highwater_core::batch::{Builder, Codec};
+use highwater_core::batch::{BatchBuilder, Codec};
 use highwater_core::ids::{ProducerEpoch, ProducerId, Sequence};
 use highwater_core::metadata::resource_type::{BROKER, TOPIC};
 use highwater_protocol::{Uuid, messages as wire};
@@ -27,32 +27,32 @@ const LATER_PARTITIONS: Range<i32> = 16..20;
 /// the throttle is served in full, so the first reassignment is fast and the second waits two seconds.
 const PARTITION_BYTES: usize = 32 << 10;
 const BYTES_PER_SECOND: &str = "16384";
-const SECOND_MOVE_TIME: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(10);
+const SECOND_REASSIGNMENT_TIME: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(10);
 
 /// A pause that is long enough for a healthy cluster to act on new metadata.
 const SETTLING_MS: u64 = 400;
 
 /// Commits a transaction over 20 partitions. Checks that the coordinator lists all of them and that each
 /// receives its commit marker.
-pub(super) async fn large_transaction(tool: &mut Tool) -> Option<()> {
+pub(super) async fn large_transaction(tool: &mut AdminTool) -> Option<()> {
     let topic = create(tool, "wide", LATER_PARTITIONS.end).await?;
-    let outcome = transact(tool, &topic).await;
+    let outcome = run_transaction(tool, &topic).await;
     delete(tool, &topic).await.and(outcome)
 }
 
-async fn transact(tool: &mut Tool, topic: &TopicInfo) -> Option<()> {
-    let (id, coordinator) = (&topic.name, To::Transaction(&topic.name));
+async fn run_transaction(tool: &mut AdminTool, topic: &TopicInfo) -> Option<()> {
+    let (id, coordinator) = (&topic.name, RequestTarget::Transaction(&topic.name));
     let request = wire::InitProducerIdRequest {
         transactional_id: Some(id.clone()),
         transaction_timeout_ms: 2000,
         ..Default::default()
     };
-    let producer = tool.client.ask_in(coordinator, &request, 5).await?;
+    let producer = tool.client.send_with_version(coordinator, &request, 5).await?;
     tool.expect_codes("a producer id", [producer.error_code], &[OK])?;
     let (producer_id, producer_epoch) = (producer.producer_id, producer.producer_epoch);
     for partitions in [FIRST_PARTITIONS, LATER_PARTITIONS] {
         let builder = || {
-            let plain = Builder::new(Codec::None);
+            let plain = BatchBuilder::new(Codec::None);
             plain
                 .idempotent(ProducerId(producer_id), ProducerEpoch(producer_epoch), Sequence(0))
                 .transactional()
@@ -61,31 +61,36 @@ async fn transact(tool: &mut Tool, topic: &TopicInfo) -> Option<()> {
     }
 
     let request = wire::DescribeTransactionsRequest { transactional_ids: vec![id.clone()] };
-    let described = tool.client.ask(coordinator, &request).await?.transaction_states.pop()?;
+    let described = tool.client.send(coordinator, &request).await?.transaction_states.pop()?;
     tool.expect_codes("a large transaction", [described.error_code], &[OK])?;
-    let known: usize = described.topics.iter().map(|of| of.partitions.len()).sum();
-    tool.expect("the partitions of a large transaction", known, topic.partitions as usize)?;
+    let partition_count: usize = described.topics.iter().map(|entry| entry.partitions.len()).sum();
+    tool.expect("the partitions of a large transaction", partition_count, topic.partitions as usize)?;
     expect_open_transactions(tool, topic, producer_id).await?;
 
     let request =
         wire::EndTxnRequest { transactional_id: id.clone(), producer_id, producer_epoch, committed: true };
-    let ended = tool.client.ask_in(coordinator, &request, 5).await?;
+    let ended = tool.client.send_with_version(coordinator, &request, 5).await?;
     tool.expect_codes("the end of a large transaction", [ended.error_code], &[OK])?;
-    tool.client.rest(SETTLING_MS, SETTLING_MS).await;
+    tool.client.sleep_between(SETTLING_MS, SETTLING_MS).await;
     expect_offsets(tool, topic, LATEST, 2).await
 }
 
-async fn expect_open_transactions(tool: &mut Tool, topic: &TopicInfo, producer_id: i64) -> Option<()> {
+async fn expect_open_transactions(tool: &mut AdminTool, topic: &TopicInfo, producer_id: i64) -> Option<()> {
     let partition_indexes = (0..topic.partitions).collect();
-    let asked = wire::DescribeProducersRequestTopicRequest { name: topic.name.clone(), partition_indexes };
-    for partition in
-        tool.ask(&wire::DescribeProducersRequest { topics: vec![asked] }).await?.topics.pop()?.partitions
+    let request_topic =
+        wire::DescribeProducersRequestTopicRequest { name: topic.name.clone(), partition_indexes };
+    for partition in tool
+        .send(&wire::DescribeProducersRequest { topics: vec![request_topic] })
+        .await?
+        .topics
+        .pop()?
+        .partitions
     {
         tool.expect_codes("the producers of a partition", [partition.error_code], &[OK])?;
         let open: Vec<_> = partition
             .active_producers
             .iter()
-            .map(|it| (it.producer_id, it.current_txn_start_offset))
+            .map(|producer| (producer.producer_id, producer.current_txn_start_offset))
             .collect();
         tool.expect("the open transactions of a partition", open, [(producer_id, 0)])?;
     }
@@ -94,7 +99,12 @@ async fn expect_open_transactions(tool: &mut Tool, topic: &TopicInfo, producer_i
 
 /// Checks that ListOffsets with `read_committed` returns the `expected` offset for `timestamp` in every
 /// partition.
-async fn expect_offsets(tool: &mut Tool, topic: &TopicInfo, timestamp: i64, expected: i64) -> Option<()> {
+async fn expect_offsets(
+    tool: &mut AdminTool,
+    topic: &TopicInfo,
+    timestamp: i64,
+    expected: i64,
+) -> Option<()> {
     let partitions = (0..topic.partitions).map(|partition_index| wire::ListOffsetsPartition {
         partition_index,
         current_leader_epoch: -1,
@@ -104,36 +114,36 @@ async fn expect_offsets(tool: &mut Tool, topic: &TopicInfo, timestamp: i64, expe
     let topics = vec![wire::ListOffsetsTopic { name: topic.name.clone(), partitions: partitions.collect() }];
     let request =
         wire::ListOffsetsRequest { replica_id: -1, isolation_level: 1, topics, ..Default::default() };
-    for found in tool.ask_in(&request, 7, i16::MAX).await?.topics.pop()?.partitions {
-        tool.expect_codes("an offset", [found.error_code], &[OK])?;
-        tool.expect(&format!("the offset of timestamp {timestamp}"), found.offset, expected)?;
+    for listed in tool.send_in_versions(&request, 7, i16::MAX).await?.topics.pop()?.partitions {
+        tool.expect_codes("an offset", [listed.error_code], &[OK])?;
+        tool.expect(&format!("the offset of timestamp {timestamp}"), listed.offset, expected)?;
     }
     Some(())
 }
 
 /// O64: checks that a new replica copies no faster than the leader's or the follower's throttle allows, and not
 /// much slower.
-pub(super) async fn throttled_move(tool: &mut Tool) -> Option<()> {
+pub(super) async fn throttled_reassignment(tool: &mut AdminTool) -> Option<()> {
     let topic = create(tool, "moved", 2).await?;
-    let target = tool.broker % tool.nodes() + 1;
+    let target = tool.broker % tool.node_count() + 1;
     let (side, broker) = *tool.client.rng.pick(&[("leader", tool.broker), ("follower", target)]);
     let (rate, broker) = (format!("{side}.replication.throttled.rate"), broker.to_string());
     let replicas = format!("{side}.replication.throttled.replicas");
-    configs::change(tool, (TOPIC, &topic.name), &[(SET, &replicas, Some("*"))]).await?;
-    configs::change(tool, (BROKER, &broker), &[(SET, &rate, Some(BYTES_PER_SECOND))]).await?;
-    let outcome = move_both(tool, &topic, target).await;
-    configs::change(tool, (BROKER, &broker), &[(DELETE, &rate, None)]).await?;
+    configs::alter(tool, (TOPIC, &topic.name), &[(SET, &replicas, Some("*"))]).await?;
+    configs::alter(tool, (BROKER, &broker), &[(SET, &rate, Some(BYTES_PER_SECOND))]).await?;
+    let outcome = reassign_both_partitions(tool, &topic, target).await;
+    configs::alter(tool, (BROKER, &broker), &[(DELETE, &rate, None)]).await?;
     delete(tool, &topic).await.and(outcome)
 }
 
-async fn move_both(tool: &mut Tool, topic: &TopicInfo, target: i32) -> Option<()> {
-    write(tool, topic, 0..2, None, || Builder::new(Codec::None), &"x".repeat(PARTITION_BYTES)).await?;
+async fn reassign_both_partitions(tool: &mut AdminTool, topic: &TopicInfo, target: i32) -> Option<()> {
+    write(tool, topic, 0..2, None, || BatchBuilder::new(Codec::None), &"x".repeat(PARTITION_BYTES)).await?;
     expect_offsets(tool, topic, MAX_TIMESTAMP, 0).await?;
     add_replica(tool, topic, 0, target).await?;
-    let took = add_replica(tool, topic, 1, target).await?;
-    if !SECOND_MOVE_TIME.contains(&took) {
-        let what = format_args!("a reassignment that the throttle delays by two seconds took {took:?}");
-        tool.client.world.history().complain("O64", what);
+    let elapsed = add_replica(tool, topic, 1, target).await?;
+    if !SECOND_REASSIGNMENT_TIME.contains(&elapsed) {
+        let message = format_args!("a reassignment that the throttle delays by two seconds took {elapsed:?}");
+        tool.client.world.history().report_violation("O64", message);
     }
     expect_nearest_replica(tool, topic, target).await
 }
@@ -141,64 +151,68 @@ async fn move_both(tool: &mut Tool, topic: &TopicInfo, target: i32) -> Option<()
 /// Adds a replica on broker `target` and waits for the reassignment. Returns the time until it completed or
 /// until the wait timed out.
 async fn add_replica(
-    tool: &mut Tool,
+    tool: &mut AdminTool,
     topic: &TopicInfo,
     partition_index: i32,
     target: i32,
 ) -> Option<Duration> {
-    let asked = wire::ReassignablePartition { partition_index, replicas: Some(vec![tool.broker, target]) };
-    let topics = vec![wire::ReassignableTopic { name: topic.name.clone(), partitions: vec![asked] }];
-    let began = tool.client.world.now();
-    let answer = tool
-        .ask(&wire::AlterPartitionReassignmentsRequest { timeout_ms: 2000, topics, ..Default::default() })
+    let reassignment =
+        wire::ReassignablePartition { partition_index, replicas: Some(vec![tool.broker, target]) };
+    let topics = vec![wire::ReassignableTopic { name: topic.name.clone(), partitions: vec![reassignment] }];
+    let started_at = tool.client.world.now();
+    let response = tool
+        .send(&wire::AlterPartitionReassignmentsRequest { timeout_ms: 2000, topics, ..Default::default() })
         .await?;
-    tool.expect_codes("a reassignment", [answer.error_code], &[OK])?;
+    tool.expect_codes("a reassignment", [response.error_code], &[OK])?;
     loop {
-        let moves = tool.ask(&wire::ListPartitionReassignmentsRequest::default()).await?;
-        tool.expect_codes("the list of reassignments", [moves.error_code], &[OK])?;
-        let took = tool.client.world.now().since(began);
-        if took >= SECOND_MOVE_TIME.end || moves.topics.iter().all(|moving| moving.name != topic.name) {
-            return Some(took);
+        let reassignments = tool.send(&wire::ListPartitionReassignmentsRequest::default()).await?;
+        tool.expect_codes("the list of reassignments", [reassignments.error_code], &[OK])?;
+        let elapsed = tool.client.world.now().since(started_at);
+        if elapsed >= SECOND_REASSIGNMENT_TIME.end
+            || reassignments.topics.iter().all(|reassigned| reassigned.name != topic.name)
+        {
+            return Some(elapsed);
         }
-        tool.client.rest(100, 100).await;
+        tool.client.sleep_between(100, 100).await;
     }
 }
 
 /// Checks that the leader redirects a consumer to the follower in the consumer's rack (KIP-392).
-async fn expect_nearest_replica(tool: &mut Tool, topic: &TopicInfo, follower: i32) -> Option<()> {
+async fn expect_nearest_replica(tool: &mut AdminTool, topic: &TopicInfo, follower: i32) -> Option<()> {
     let partition = wire::FetchPartition { partition_max_bytes: 1, ..Default::default() };
     let topics =
         vec![wire::FetchTopic { topic: topic.name.clone(), topic_id: topic.id, partitions: vec![partition] }];
     let request = wire::FetchRequest { rack_id: rack(follower), topics, ..Default::default() };
-    let data = tool.ask_in(&request, 11, i16::MAX).await?.responses.pop()?.partitions.pop()?;
+    let data = tool.send_in_versions(&request, 11, i16::MAX).await?.responses.pop()?.partitions.pop()?;
     tool.expect_codes("a fetch from a rack", [data.error_code], &[OK])?;
     let expected = if rack(follower) == rack(tool.broker) { -1 } else { follower };
     tool.expect("the nearest replica", data.preferred_read_replica, expected)
 }
 
 /// Creates a topic whose only replicas are on the current round's broker.
-async fn create(tool: &mut Tool, suffix: &str, partitions: i32) -> Option<TopicInfo> {
+async fn create(tool: &mut AdminTool, suffix: &str, partitions: i32) -> Option<TopicInfo> {
     let name = format!("{}-{suffix}", tool.name);
     let brokers = [tool.broker];
     let replicas: Vec<_> = (0..partitions).map(|index| (index, &brokers[..])).collect();
     let configs = [("min.insync.replicas", "1"), ("segment.bytes", "65536")]
         .map(|(name, value)| wire::CreatableTopicConfig { name: name.into(), value: Some(value.into()) });
-    let topic = wire::CreatableTopic { configs: configs.into(), ..assigned(name.clone(), &replicas) };
+    let topic =
+        wire::CreatableTopic { configs: configs.into(), ..topic_with_assignment(name.clone(), &replicas) };
     let request = wire::CreateTopicsRequest { topics: vec![topic], timeout_ms: 2000, validate_only: false };
     // The response contains the topic id from version 7 on.
-    let created = tool.ask_in(&request, 7, i16::MAX).await?.topics.pop()?;
+    let created = tool.send_in_versions(&request, 7, i16::MAX).await?.topics.pop()?;
     tool.expect_codes("a topic on one broker", [created.error_code], &[OK])?;
-    tool.client.rest(SETTLING_MS, SETTLING_MS).await;
+    tool.client.sleep_between(SETTLING_MS, SETTLING_MS).await;
     Some(TopicInfo { name, id: created.topic_id, partitions })
 }
 
 /// Writes one record to each of `partitions`, in a single request.
 async fn write(
-    tool: &mut Tool,
+    tool: &mut AdminTool,
     topic: &TopicInfo,
     partitions: Range<i32>,
     transactional_id: Option<&String>,
-    builder: impl Fn() -> Builder,
+    builder: impl Fn() -> BatchBuilder,
     value: &str,
 ) -> Option<()> {
     let data = |index| {
@@ -220,14 +234,22 @@ async fn write(
         }],
     };
     // From version 12 on, a Produce request implicitly adds its partitions to the transaction.
-    let answers = tool.ask_in(&request, 12, i16::MAX).await?.responses.pop()?.partition_responses;
-    tool.expect_codes("a write", answers.iter().map(|answer| answer.error_code), &vec![OK; partitions.len()])
+    let responses = tool.send_in_versions(&request, 12, i16::MAX).await?.responses.pop()?.partition_responses;
+    tool.expect_codes(
+        "a write",
+        responses.iter().map(|response| response.error_code),
+        &vec![OK; partitions.len()],
+    )
 }
 
-async fn delete(tool: &mut Tool, topic: &TopicInfo) -> Option<()> {
-    let topics = vec![deleted(Some(&topic.name), Uuid::ZERO)];
-    let answer = tool
-        .ask_in(&wire::DeleteTopicsRequest { topics, timeout_ms: 2000, ..Default::default() }, 6, i16::MAX)
+async fn delete(tool: &mut AdminTool, topic: &TopicInfo) -> Option<()> {
+    let topics = vec![topic_deletion(Some(&topic.name), Uuid::ZERO)];
+    let response = tool
+        .send_in_versions(
+            &wire::DeleteTopicsRequest { topics, timeout_ms: 2000, ..Default::default() },
+            6,
+            i16::MAX,
+        )
         .await?;
-    tool.expect_codes("a deletion", answer.responses.iter().map(|of| of.error_code), &[OK])
+    tool.expect_codes("a deletion", response.responses.iter().map(|entry| entry.error_code), &[OK])
 }

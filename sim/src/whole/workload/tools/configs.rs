@@ -1,6 +1,6 @@
 //! Changes the configs of topics, groups, brokers and client metrics subscriptions, and reads them back.
 
-use super::{NO_TOPIC, OK, Tool, split};
+use super::{AdminTool, OK, UNKNOWN_TOPIC, split_cases};
 use highwater_core::metadata::resource_type::{BROKER, CLIENT_METRICS, GROUP, TOPIC};
 use highwater_protocol::ErrorCode::{
     self, BrokerIdNotRegistered, InvalidConfig, InvalidRequest, InvalidTopicException,
@@ -24,14 +24,14 @@ pub(super) const FROM_SUBSCRIPTION: i8 = 7;
 pub(super) const FROM_GROUP: i8 = 8;
 
 /// The type and name of a resource that has configs.
-type Resource<'a> = (i8, &'a str);
+type ConfigResource<'a> = (i8, &'a str);
 
 /// One item of IncrementalAlterConfigs: the operation, the config name and the value.
-type Change<'a> = (i8, &'a str, Option<&'a str>);
+type ConfigChange<'a> = (i8, &'a str, Option<&'a str>);
 
-fn changed(
-    (resource_type, name): Resource<'_>,
-    changes: &[Change<'_>],
+fn incremental_resource(
+    (resource_type, name): ConfigResource<'_>,
+    changes: &[ConfigChange<'_>],
 ) -> wire::IncrementalAlterConfigsRequestResource {
     let configs =
         changes.iter().map(|(operation, name, value)| wire::IncrementalAlterConfigsRequestAlterableConfig {
@@ -46,8 +46,8 @@ fn changed(
     }
 }
 
-fn replaced(
-    (resource_type, name): Resource<'_>,
+fn replacement_resource(
+    (resource_type, name): ConfigResource<'_>,
     settings: &[(&str, Option<&str>)],
 ) -> wire::AlterConfigsResource {
     let configs = settings
@@ -57,50 +57,58 @@ fn replaced(
 }
 
 /// Applies `changes` to one resource with IncrementalAlterConfigs, and expects success.
-pub(super) async fn change(tool: &mut Tool, resource: Resource<'_>, changes: &[Change<'_>]) -> Option<()> {
+pub(super) async fn alter(
+    tool: &mut AdminTool,
+    resource: ConfigResource<'_>,
+    changes: &[ConfigChange<'_>],
+) -> Option<()> {
     let request = wire::IncrementalAlterConfigsRequest {
-        resources: vec![changed(resource, changes)],
+        resources: vec![incremental_resource(resource, changes)],
         validate_only: false,
     };
-    let answer = tool.ask(&request).await?;
-    tool.expect_codes(&format!("{changes:?}"), answer.responses.iter().map(|of| of.error_code), &[OK])
+    let response = tool.send(&request).await?;
+    tool.expect_codes(&format!("{changes:?}"), response.responses.iter().map(|entry| entry.error_code), &[OK])
 }
 
 /// Checks that the resource's configs from `source`, sorted by name, equal `expected`.
 pub(super) async fn expect_settings(
-    tool: &mut Tool,
-    resource: Resource<'_>,
+    tool: &mut AdminTool,
+    resource: ConfigResource<'_>,
     source: i8,
     expected: &[(&str, &str)],
 ) -> Option<()> {
     let keys = expected.iter().map(|(name, _)| (*name).to_owned());
-    let asked = wire::DescribeConfigsResource {
+    let describe_resource = wire::DescribeConfigsResource {
         resource_type: resource.0,
         resource_name: resource.1.into(),
         configuration_keys: tool.client.rng.happens(700).then(|| keys.collect()),
     };
     let request = wire::DescribeConfigsRequest {
-        resources: vec![asked],
+        resources: vec![describe_resource],
         include_synonyms: tool.client.rng.happens(500),
         include_documentation: tool.client.rng.happens(200),
     };
-    let answer = tool.ask(&request).await?;
-    tool.expect_codes("a description of settings", answer.results.iter().map(|of| of.error_code), &[OK])?;
-    let own = || answer.results[0].configs.iter().filter(|config| config.config_source == source);
-    for config in own().filter(|_| request.include_synonyms) {
+    let response = tool.send(&request).await?;
+    tool.expect_codes(
+        "a description of settings",
+        response.results.iter().map(|entry| entry.error_code),
+        &[OK],
+    )?;
+    let from_source = || response.results[0].configs.iter().filter(|config| config.config_source == source);
+    for config in from_source().filter(|_| request.include_synonyms) {
         let first = config.synonyms.first().map(|synonym| (&synonym.value, synonym.source));
         tool.expect("the first synonym", first, Some((&config.value, source)))?;
     }
-    let mut found: Vec<_> =
-        own().map(|config| (&*config.name, config.value.as_deref().unwrap_or_default())).collect();
-    found.sort_unstable();
-    tool.expect(&format!("the settings of {resource:?}"), found, expected)
+    let mut actual: Vec<_> =
+        from_source().map(|config| (&*config.name, config.value.as_deref().unwrap_or_default())).collect();
+    actual.sort_unstable();
+    tool.expect(&format!("the settings of {resource:?}"), actual, expected)
 }
 
 /// Changes the configs of a topic and reads them back. The topic must have no config overrides yet.
-pub(super) async fn of_topic(tool: &mut Tool, name: &str) -> Option<()> {
+pub(super) async fn check_topic_configs(tool: &mut AdminTool, name: &str) -> Option<()> {
     let topic = (TOPIC, name);
-    change(
+    alter(
         tool,
         topic,
         &[(APPEND, "cleanup.policy", Some("compact,delete")), (SET, "segment.ms", Some("9000"))],
@@ -108,7 +116,7 @@ pub(super) async fn of_topic(tool: &mut Tool, name: &str) -> Option<()> {
     .await?;
     expect_settings(tool, topic, FROM_TOPIC, &[("cleanup.policy", "delete,compact"), ("segment.ms", "9000")])
         .await?;
-    change(tool, topic, &[(SUBTRACT, "cleanup.policy", Some("compact")), (DELETE, "segment.ms", None)])
+    alter(tool, topic, &[(SUBTRACT, "cleanup.policy", Some("compact")), (DELETE, "segment.ms", None)])
         .await?;
     expect_settings(tool, topic, FROM_TOPIC, &[("cleanup.policy", "delete")]).await?;
 
@@ -116,12 +124,14 @@ pub(super) async fn of_topic(tool: &mut Tool, name: &str) -> Option<()> {
     // would lose nothing.
     let settings = [("flush.ms", Some("500")), ("unclean.leader.election.enable", Some("false"))];
     let validate_only = tool.client.rng.happens(300);
-    let resources =
-        vec![replaced(topic, &settings), replaced((GROUP, name), &[("share.isolation.level", None)])];
-    let answer = tool.ask(&wire::AlterConfigsRequest { resources, validate_only }).await?;
+    let resources = vec![
+        replacement_resource(topic, &settings),
+        replacement_resource((GROUP, name), &[("share.isolation.level", None)]),
+    ];
+    let response = tool.send(&wire::AlterConfigsRequest { resources, validate_only }).await?;
     tool.expect_codes(
         "AlterConfigs",
-        answer.responses.iter().map(|of| of.error_code),
+        response.responses.iter().map(|entry| entry.error_code),
         &[OK, InvalidRequest],
     )?;
     let expected: &[_] = match validate_only {
@@ -132,73 +142,78 @@ pub(super) async fn of_topic(tool: &mut Tool, name: &str) -> Option<()> {
 }
 
 /// Checks that a group and a client metrics subscription with the same name have separate configs.
-pub(super) async fn of_group_and_subscription(tool: &mut Tool) -> Option<()> {
+pub(super) async fn check_group_and_subscription_configs(tool: &mut AdminTool) -> Option<()> {
     let name = tool.name.clone();
     let (group, subscription) = ((GROUP, &*name), (CLIENT_METRICS, &*name));
-    let resources = vec![changed(group, &[(SET, "share.delivery.count.limit", Some("4"))])];
-    let answer = tool.ask(&wire::IncrementalAlterConfigsRequest { resources, validate_only: true }).await?;
-    tool.expect_codes("a dry run", answer.responses.iter().map(|of| of.error_code), &[OK])?;
+    let resources = vec![incremental_resource(group, &[(SET, "share.delivery.count.limit", Some("4"))])];
+    let response =
+        tool.send(&wire::IncrementalAlterConfigsRequest { resources, validate_only: true }).await?;
+    tool.expect_codes("a dry run", response.responses.iter().map(|entry| entry.error_code), &[OK])?;
     expect_listed(tool, &[]).await?;
 
-    change(tool, group, &[(SET, "streams.num.standby.replicas", Some("1"))]).await?;
-    change(tool, subscription, &[(APPEND, "metrics", Some("a,b")), (SET, "interval.ms", Some("1000"))])
+    alter(tool, group, &[(SET, "streams.num.standby.replicas", Some("1"))]).await?;
+    alter(tool, subscription, &[(APPEND, "metrics", Some("a,b")), (SET, "interval.ms", Some("1000"))])
         .await?;
     expect_settings(tool, group, FROM_GROUP, &[("streams.num.standby.replicas", "1")]).await?;
     expect_settings(tool, subscription, FROM_SUBSCRIPTION, &[("interval.ms", "1000"), ("metrics", "a,b")])
         .await?;
     expect_listed(tool, &[CLIENT_METRICS, GROUP]).await?;
 
-    let resources = vec![replaced(group, &[]), replaced(subscription, &[])];
-    let answer = tool.ask(&wire::AlterConfigsRequest { resources, validate_only: false }).await?;
-    tool.expect_codes("no settings", answer.responses.iter().map(|of| of.error_code), &[OK, OK])?;
+    let resources = vec![replacement_resource(group, &[]), replacement_resource(subscription, &[])];
+    let response = tool.send(&wire::AlterConfigsRequest { resources, validate_only: false }).await?;
+    tool.expect_codes("no settings", response.responses.iter().map(|entry| entry.error_code), &[OK, OK])?;
     expect_listed(tool, &[]).await
 }
 
 /// Checks that ListConfigResources lists the current round's name under exactly the resource types in `types`.
-async fn expect_listed(tool: &mut Tool, types: &[i8]) -> Option<()> {
+async fn expect_listed(tool: &mut AdminTool, types: &[i8]) -> Option<()> {
     let resource_types = tool.client.rng.pick(&[Vec::new(), vec![GROUP, CLIENT_METRICS]]).clone();
     let version = tool.client.rng.within(0, 1) as i16;
-    let answer = tool.ask_in(&wire::ListConfigResourcesRequest { resource_types }, version, version).await?;
-    let named = answer.config_resources.iter().filter(|resource| resource.resource_name == tool.name);
-    let mut found: Vec<i8> = named.map(|resource| resource.resource_type).collect();
-    found.sort_unstable();
+    let response =
+        tool.send_in_versions(&wire::ListConfigResourcesRequest { resource_types }, version, version).await?;
+    let matching = response.config_resources.iter().filter(|resource| resource.resource_name == tool.name);
+    let mut actual: Vec<i8> = matching.map(|resource| resource.resource_type).collect();
+    actual.sort_unstable();
     // Version 0 lists only subscriptions.
     let expected = types.iter().copied().filter(|kind| version > 0 || *kind == CLIENT_METRICS);
-    tool.expect("the listed types", found, expected.collect::<Vec<i8>>())
+    tool.expect("the listed types", actual, expected.collect::<Vec<i8>>())
 }
 
 /// Changes a topic default, either cluster-wide or for one broker, and reads it back. At the end of the run
 /// every replica must use the current default.
-pub(super) async fn of_brokers(tool: &mut Tool) -> Option<()> {
+pub(super) async fn check_broker_configs(tool: &mut AdminTool) -> Option<()> {
     const SETTING: &str = "log.index.interval.bytes";
     let broker = tool.broker.to_string();
     let (resource, source) =
         *tool.client.rng.pick(&[((BROKER, ""), FROM_ALL_BROKERS), ((BROKER, &*broker), FROM_BROKER)]);
     let value = tool.client.rng.within(1, 4000).to_string();
-    let was_open = std::mem::replace(&mut tool.has_open_change, true);
-    change(tool, resource, &[(SET, SETTING, Some(&value))]).await?;
-    tool.has_open_change = was_open;
-    if was_open {
+    let had_unanswered_change = std::mem::replace(&mut tool.has_unanswered_change, true);
+    alter(tool, resource, &[(SET, SETTING, Some(&value))]).await?;
+    tool.has_unanswered_change = had_unanswered_change;
+    if had_unanswered_change {
         return None;
     }
     expect_settings(tool, resource, source, &[(SETTING, &value)]).await
 }
 
-fn bad_changes(tool: &Tool) -> Vec<(wire::IncrementalAlterConfigsRequestResource, ErrorCode)> {
-    let set = |resource, name, value| changed(resource, &[(SET, name, Some(value))]);
+fn invalid_changes(tool: &AdminTool) -> Vec<(wire::IncrementalAlterConfigsRequestResource, ErrorCode)> {
+    let set = |resource, name, value| incremental_resource(resource, &[(SET, name, Some(value))]);
     let (topic, group, metrics) =
         ((TOPIC, &*tool.topic.name), (GROUP, &*tool.name), (CLIENT_METRICS, &*tool.name));
-    let (letters, jaas) =
+    let (dead_letter_setting, jaas) =
         ("errors.deadletterqueue.topic.name", "listener.name.sasl_plaintext.plain.sasl.jaas.config");
     vec![
         (set((TOPIC, ""), "flush.ms", "1"), InvalidRequest),
-        (set((TOPIC, NO_TOPIC), "flush.ms", "1"), UnknownTopicOrPartition),
+        (set((TOPIC, UNKNOWN_TOPIC), "flush.ms", "1"), UnknownTopicOrPartition),
         (set(topic, "flush.ms", "soon"), InvalidConfig),
-        (changed(topic, &[(SET, "flush.ms", None)]), InvalidRequest),
-        (changed(topic, &[(SET, "flush.ms", Some("1")), (DELETE, "flush.ms", None)]), InvalidRequest),
-        (changed(topic, &[(4, "flush.ms", Some("1"))]), InvalidRequest),
-        (changed(topic, &[(APPEND, "flush.ms", Some("1"))]), InvalidConfig),
-        (changed(topic, &[(SUBTRACT, "cleanup.policy", Some(""))]), InvalidConfig),
+        (incremental_resource(topic, &[(SET, "flush.ms", None)]), InvalidRequest),
+        (
+            incremental_resource(topic, &[(SET, "flush.ms", Some("1")), (DELETE, "flush.ms", None)]),
+            InvalidRequest,
+        ),
+        (incremental_resource(topic, &[(4, "flush.ms", Some("1"))]), InvalidRequest),
+        (incremental_resource(topic, &[(APPEND, "flush.ms", Some("1"))]), InvalidConfig),
+        (incremental_resource(topic, &[(SUBTRACT, "cleanup.policy", Some(""))]), InvalidConfig),
         (set((BROKER, "one"), "log.retention.ms", "1"), InvalidRequest),
         (set((BROKER, "-1"), "log.retention.ms", "1"), InvalidRequest),
         (set((BROKER, "99"), "log.retention.ms", "1"), BrokerIdNotRegistered),
@@ -214,9 +229,9 @@ fn bad_changes(tool: &Tool) -> Vec<(wire::IncrementalAlterConfigsRequestResource
         (set(group, "colour", "red"), InvalidConfig),
         (set(group, "consumer.session.timeout.ms", "1"), InvalidConfig),
         (set(group, "streams.num.warmup.replicas", "1000000"), InvalidConfig),
-        (set(group, letters, "__letters"), InvalidConfig),
-        (set(group, letters, "dlq letters"), InvalidConfig),
-        (set(group, letters, "letters"), InvalidConfig),
+        (set(group, dead_letter_setting, "__letters"), InvalidConfig),
+        (set(group, dead_letter_setting, "dlq letters"), InvalidConfig),
+        (set(group, dead_letter_setting, "letters"), InvalidConfig),
         (set((CLIENT_METRICS, ""), "interval.ms", "1000"), InvalidRequest),
         (set(metrics, "colour", "red"), InvalidRequest),
         (set(metrics, "interval.ms", "1"), InvalidRequest),
@@ -226,42 +241,43 @@ fn bad_changes(tool: &Tool) -> Vec<(wire::IncrementalAlterConfigsRequestResource
 
 /// Checks that the controller rejects invalid config changes, and the broker invalid config queries, each with
 /// the expected error.
-pub(super) async fn refused_changes(tool: &mut Tool) -> Option<()> {
+pub(super) async fn check_invalid_changes(tool: &mut AdminTool) -> Option<()> {
     // A request may name each resource once.
-    let twice = changed((GROUP, "twice"), &[]);
-    let table = bad_changes(tool);
+    let duplicate = incremental_resource((GROUP, "twice"), &[]);
+    let table = invalid_changes(tool);
     for _ in 0..10 {
         let (resource, code) = tool.client.rng.pick(&table).clone();
-        let what = format!("{resource:?}");
-        let resources = vec![resource, twice.clone(), twice.clone()];
-        let answer =
-            tool.ask(&wire::IncrementalAlterConfigsRequest { resources, validate_only: false }).await?;
+        let description = format!("{resource:?}");
+        let resources = vec![resource, duplicate.clone(), duplicate.clone()];
+        let response =
+            tool.send(&wire::IncrementalAlterConfigsRequest { resources, validate_only: false }).await?;
         tool.expect_codes(
-            &what,
-            answer.responses.iter().map(|of| of.error_code),
+            &description,
+            response.responses.iter().map(|entry| entry.error_code),
             &[code, InvalidRequest, InvalidRequest],
         )?;
     }
     let broker = tool.broker.to_string();
-    let asked = |resource_type, name: &str| wire::DescribeConfigsResource {
+    let describe_resource = |resource_type, name: &str| wire::DescribeConfigsResource {
         resource_type,
         resource_name: name.into(),
         configuration_keys: None,
     };
-    let (resources, expected) = split([
-        (asked(TOPIC, NO_TOPIC), UnknownTopicOrPartition),
-        (asked(TOPIC, "no spaces"), InvalidTopicException),
-        (asked(GROUP, ""), InvalidRequest),
-        (asked(CLIENT_METRICS, ""), InvalidRequest),
-        (asked(BROKER, "one"), InvalidRequest),
-        (asked(BROKER, "99"), InvalidRequest),
-        (asked(BROKER_LOGGER, ""), InvalidRequest),
-        (asked(BROKER_LOGGER, &broker), OK),
-        (asked(3, "1"), InvalidRequest),
+    let (resources, expected) = split_cases([
+        (describe_resource(TOPIC, UNKNOWN_TOPIC), UnknownTopicOrPartition),
+        (describe_resource(TOPIC, "no spaces"), InvalidTopicException),
+        (describe_resource(GROUP, ""), InvalidRequest),
+        (describe_resource(CLIENT_METRICS, ""), InvalidRequest),
+        (describe_resource(BROKER, "one"), InvalidRequest),
+        (describe_resource(BROKER, "99"), InvalidRequest),
+        (describe_resource(BROKER_LOGGER, ""), InvalidRequest),
+        (describe_resource(BROKER_LOGGER, &broker), OK),
+        (describe_resource(3, "1"), InvalidRequest),
     ]);
-    let answer = tool.ask(&wire::DescribeConfigsRequest { resources, ..Default::default() }).await?;
-    tool.expect_codes("invalid queries", answer.results.iter().map(|of| of.error_code), &expected)?;
-    let answer =
-        tool.ask_in(&wire::ListConfigResourcesRequest { resource_types: vec![3] }, 1, i16::MAX).await?;
-    tool.expect_codes("a list of an unknown type", [answer.error_code], &[UnsupportedVersion])
+    let response = tool.send(&wire::DescribeConfigsRequest { resources, ..Default::default() }).await?;
+    tool.expect_codes("invalid queries", response.results.iter().map(|entry| entry.error_code), &expected)?;
+    let response = tool
+        .send_in_versions(&wire::ListConfigResourcesRequest { resource_types: vec![3] }, 1, i16::MAX)
+        .await?;
+    tool.expect_codes("a list of an unknown type", [response.error_code], &[UnsupportedVersion])
 }

@@ -1,6 +1,6 @@
 //! Requests more producer ids from a broker than one block contains, and checks that no id is assigned twice.
 
-use super::Tool;
+use super::AdminTool;
 use crate::whole::client::{BROKER_PORT, node_host};
 use highwater_core::sorted::SortedSet;
 use highwater_protocol::messages as wire;
@@ -10,7 +10,7 @@ const BURSTS: usize = 11;
 const REQUESTS_PER_BURST: usize = 100;
 
 /// O63: requests more than one block of producer ids from the round's broker, and reports any duplicate.
-pub(super) async fn more_than_a_block(tool: &Tool) -> Option<()> {
+pub(super) async fn check_unique_across_blocks(tool: &AdminTool) -> Option<()> {
     let connection = tool.client.connect(&node_host(tool.broker), BROKER_PORT).await.ok()?;
     let request = wire::InitProducerIdRequest {
         transaction_timeout_ms: 60_000,
@@ -25,11 +25,11 @@ pub(super) async fn more_than_a_block(tool: &Tool) -> Option<()> {
             burst.push(connection.begin(&request).await.ok()?);
         }
         for pending in burst {
-            let answer = pending.answer().await.ok()?;
-            if !answer.error_code.is_error() && !ids.insert(answer.producer_id) {
-                let complaint =
-                    format_args!("broker {} gives producer id {} twice", tool.broker, answer.producer_id);
-                tool.client.world.history().complain("O63", complaint);
+            let response = pending.answer().await.ok()?;
+            if !response.error_code.is_error() && !ids.insert(response.producer_id) {
+                let message =
+                    format_args!("broker {} gives producer id {} twice", tool.broker, response.producer_id);
+                tool.client.world.history().report_violation("O63", message);
             }
         }
     }

@@ -2,7 +2,7 @@
 //! further response.
 
 use super::users::{self, PASSWORD};
-use super::{OK, Tool, tokens};
+use super::{AdminTool, OK, tokens};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use highwater_client::{Connection, Login};
 use highwater_core::security::scram::Hash;
@@ -16,16 +16,16 @@ async fn is_served(connection: &Connection) -> bool {
 
 /// Reports a violation if the round's broker still serves `connection`. That broker must already have
 /// acknowledged the removal of the credential.
-async fn expect_ended(tool: &Tool, connection: &Connection, what: &str) {
+async fn expect_revoked(tool: &AdminTool, connection: &Connection, description: &str) {
     if is_served(connection).await {
-        let complaint = format_args!("broker {} still serves {what} of {}", tool.broker, tool.name);
-        tool.client.world.history().complain("O57", complaint);
+        let message = format_args!("broker {} still serves {description} of {}", tool.broker, tool.name);
+        tool.client.world.history().report_violation("O57", message);
     }
 }
 
 /// Removes the credential with which two connections authenticated, then creates a new credential under the
 /// same user name. Neither connection may be served afterwards.
-pub(super) async fn of_a_user(tool: &mut Tool) -> Option<()> {
+pub(super) async fn revoke_user(tool: &mut AdminTool) -> Option<()> {
     let name = tool.name.clone();
     users::add(tool, users::with_password(&name, Hash::Sha256)).await?;
     if tool.client.rng.happens(500) {
@@ -38,20 +38,20 @@ pub(super) async fn of_a_user(tool: &mut Tool) -> Option<()> {
     is_served(&busy).await.then_some(())?;
 
     users::remove(tool, Hash::Sha256).await?;
-    expect_ended(tool, &busy, "a connection of the removed user").await;
+    expect_revoked(tool, &busy, "a connection of the removed user").await;
     users::add(tool, users::upsertion(&name, Hash::Sha256)).await?;
-    expect_ended(tool, &idle, "a connection of the earlier user with the name").await;
+    expect_revoked(tool, &idle, "a connection of the earlier user with the name").await;
     users::remove(tool, Hash::Sha256).await
 }
 
 /// Sends the same creation request twice, which creates two tokens. Removes one token twice while a connection
 /// uses it, and checks that the other token remains.
-pub(super) async fn of_a_token(tool: &Tool) -> Option<()> {
-    let ada = tokens::Session::begin(tool, &Login::Plain("ada".into(), PASSWORD.into())).await?;
+pub(super) async fn revoke_token(tool: &AdminTool) -> Option<()> {
+    let ada = tokens::UserSession::open(tool, &Login::Plain("ada".into(), PASSWORD.into())).await?;
     let creation = tokens::creation(None, "User");
-    let removed = ada.ask(tool, &creation).await?;
-    let kept = ada.ask(tool, &creation).await?;
-    tool.expect_codes("two tokens", [removed.error_code, kept.error_code], &[OK, OK])?;
+    let removed = ada.send(tool, &creation).await?;
+    let retained = ada.send(tool, &creation).await?;
+    tool.expect_codes("two tokens", [removed.error_code, retained.error_code], &[OK, OK])?;
     let password = BASE64_STANDARD.encode(&removed.hmac);
     let login = Login::DelegationToken(Hash::Sha256, removed.token_id.clone(), password.as_str().into());
     let connection =
@@ -60,16 +60,16 @@ pub(super) async fn of_a_token(tool: &Tool) -> Option<()> {
 
     let removal =
         wire::ExpireDelegationTokenRequest { hmac: removed.hmac.clone(), expiry_time_period_ms: -1 };
-    let sent = tool.client.world.now();
-    let first = ada.ask(tool, &removal).await?.error_code;
-    let second = ada.ask(tool, &removal).await?.error_code;
-    if tool.client.world.now().since(sent) >= super::APPLY_TIME_MAX {
+    let sent_at = tool.client.world.now();
+    let first = ada.send(tool, &removal).await?.error_code;
+    let second = ada.send(tool, &removal).await?.error_code;
+    if tool.client.world.now().since(sent_at) >= super::APPLY_TIME_MAX {
         return None;
     }
     // The broker may have forwarded the first removal twice.
     let expected = if first == DelegationTokenNotFound { first } else { OK };
     tool.expect_codes("two removals of a token", [first, second], &[expected, DelegationTokenNotFound])?;
-    expect_ended(tool, &connection, "a connection of the removed token").await;
+    expect_revoked(tool, &connection, "a connection of the removed token").await;
     tokens::expect_listed(tool, &ada, None, &removed.token_id, false).await?;
-    tokens::expect_listed(tool, &ada, None, &kept.token_id, true).await
+    tokens::expect_listed(tool, &ada, None, &retained.token_id, true).await
 }

@@ -2,7 +2,7 @@
 //! (O63, O64).
 
 use super::users::PASSWORD;
-use super::{OK, REPEAT_AFTER, Tool};
+use super::{AdminTool, FORWARD_RETRY_DELAY, OK};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use highwater_client::{Connection, Login};
 use highwater_core::security::scram::Hash;
@@ -13,36 +13,36 @@ use highwater_protocol::ErrorCode::{
 use highwater_protocol::{Request, messages as wire};
 
 /// The value of `delegation.token.expiry.time.ms` on the simulated nodes.
-const PERIOD_MS: i64 = 60_000;
+const EXPIRY_PERIOD_MS: i64 = 60_000;
 
 const LIFETIME_MS: i64 = 90_000;
 
 /// An authenticated user's connection. Its responses count only as long as no node's wall clock has been
 /// changed.
-pub(super) struct Session {
+pub(super) struct UserSession {
     connection: Connection,
     clock_changes: u64,
 }
 
-impl Session {
-    pub(super) async fn begin(tool: &Tool, login: &Login) -> Option<Self> {
-        let clock_changes = tool.client.world.history().clocks.changes_if_right()?;
+impl UserSession {
+    pub(super) async fn open(tool: &AdminTool, login: &Login) -> Option<Self> {
+        let clock_changes = tool.client.world.history().clocks.changes_if_all_correct()?;
         Some(Self { connection: tool.log_in(login).await?, clock_changes })
     }
 
     /// Returns `None` if a wall clock is wrong or has jumped since the session was opened. Tokens expire by the
     /// wall clock, so responses cannot be checked after a jump.
-    fn has_right_clocks(&self, tool: &Tool) -> Option<()> {
-        (tool.client.world.history().clocks.changes_if_right()? == self.clock_changes).then_some(())
+    fn require_unchanged_clocks(&self, tool: &AdminTool) -> Option<()> {
+        (tool.client.world.history().clocks.changes_if_all_correct()? == self.clock_changes).then_some(())
     }
 
-    pub(super) async fn ask<R: Request<Response: Send> + Sync>(
+    pub(super) async fn send<R: Request<Response: Send> + Sync>(
         &self,
-        tool: &Tool,
+        tool: &AdminTool,
         request: &R,
     ) -> Option<R::Response> {
-        let answer = self.connection.send(request).await.ok()?;
-        self.has_right_clocks(tool).map(|()| answer)
+        let response = self.connection.send(request).await.ok()?;
+        self.require_unchanged_clocks(tool).map(|()| response)
     }
 }
 
@@ -62,8 +62,8 @@ pub(super) fn creation(owner: Option<&str>, renewer_type: &str) -> wire::CreateD
 /// Checks that DescribeDelegationToken, sent by `user` with the filter `owners`, lists the token `id` if and
 /// only if `expected` is true.
 pub(super) async fn expect_listed(
-    tool: &Tool,
-    user: &Session,
+    tool: &AdminTool,
+    user: &UserSession,
     owners: Option<[&str; 2]>,
     id: &str,
     expected: bool,
@@ -74,108 +74,112 @@ pub(super) async fn expect_listed(
     };
     let request =
         wire::DescribeDelegationTokenRequest { owners: owners.map(|names| names.map(owner).into()) };
-    let answer = user.ask(tool, &request).await?;
-    tool.expect_codes("the list of tokens", [answer.error_code], &[OK])?;
+    let response = user.send(tool, &request).await?;
+    tool.expect_codes("the list of tokens", [response.error_code], &[OK])?;
     tool.expect(
         &format!("{owners:?} have the token"),
-        answer.tokens.iter().any(|token| token.token_id == id),
+        response.tokens.iter().any(|token| token.token_id == id),
         expected,
     )
 }
 
 /// Creates, lists, renews, uses and expires a delegation token, and checks that invalid or unauthorized
 /// requests are rejected.
-pub(super) async fn life_of_a_token(tool: &mut Tool) -> Option<()> {
-    refuses_anonymous(tool).await?;
-    let ada = Session::begin(tool, &Login::Plain("ada".into(), PASSWORD.into())).await?;
-    let answer = ada.ask(tool, &creation(None, "Group")).await?;
-    tool.expect_codes("a renewer that is not a user", [answer.error_code], &[InvalidPrincipalType])?;
-    let answer = ada.ask(tool, &creation(Some("carol"), "User")).await?;
+pub(super) async fn token_lifecycle(tool: &mut AdminTool) -> Option<()> {
+    check_anonymous_is_rejected(tool).await?;
+    let ada = UserSession::open(tool, &Login::Plain("ada".into(), PASSWORD.into())).await?;
+    let response = ada.send(tool, &creation(None, "Group")).await?;
+    tool.expect_codes("a renewer that is not a user", [response.error_code], &[InvalidPrincipalType])?;
+    let response = ada.send(tool, &creation(Some("carol"), "User")).await?;
     tool.expect_codes(
         "a token for another user",
-        [answer.error_code],
+        [response.error_code],
         &[DelegationTokenAuthorizationFailed],
     )?;
 
-    let token = ada.ask(tool, &creation(None, "User")).await?;
+    let token = ada.send(tool, &creation(None, "User")).await?;
     tool.expect_codes("a new token", [token.error_code], &[OK])?;
-    let ends = [token.expiry_timestamp_ms, token.max_timestamp_ms].map(|end| end - token.issue_timestamp_ms);
+    let lifetimes =
+        [token.expiry_timestamp_ms, token.max_timestamp_ms].map(|end| end - token.issue_timestamp_ms);
     tool.expect(
         "the owner and the lifetimes of a token",
-        (&*token.principal_name, ends),
-        ("ada", [PERIOD_MS, LIFETIME_MS]),
+        (&*token.principal_name, lifetimes),
+        ("ada", [EXPIRY_PERIOD_MS, LIFETIME_MS]),
     )?;
     expect_listed(tool, &ada, Some(["dora", "nobody"]), &token.token_id, true).await?;
     expect_listed(tool, &ada, Some(["carol", "nobody"]), &token.token_id, false).await?;
 
     let renewal = wire::RenewDelegationTokenRequest { hmac: token.hmac.clone(), renew_period_ms: 70_000 };
-    let renewed = ada.ask(tool, &renewal).await?;
+    let renewed = ada.send(tool, &renewal).await?;
     tool.expect_codes("a renewal", [renewed.error_code], &[OK])?;
     let is_within =
         (token.expiry_timestamp_ms..=token.max_timestamp_ms).contains(&renewed.expiry_timestamp_ms);
     tool.expect("a renewal ends later, and within the lifetime", is_within, true)?;
     if tool.client.rng.happens(300) {
         let carol =
-            Session::begin(tool, &Login::Scram(Hash::Sha256, "carol".into(), PASSWORD.into())).await?;
-        let answer = carol.ask(tool, &renewal).await?;
-        tool.expect_codes("a stranger's renewal", [answer.error_code], &[DelegationTokenOwnerMismatch])?;
+            UserSession::open(tool, &Login::Scram(Hash::Sha256, "carol".into(), PASSWORD.into())).await?;
+        let response = carol.send(tool, &renewal).await?;
+        tool.expect_codes("a stranger's renewal", [response.error_code], &[DelegationTokenOwnerMismatch])?;
         expect_listed(tool, &carol, None, &token.token_id, false).await?;
     }
-    use_and_end(tool, &ada, &token).await
+    use_and_expire(tool, &ada, &token).await
 }
 
-async fn use_and_end(
-    tool: &mut Tool,
-    ada: &Session,
+async fn use_and_expire(
+    tool: &mut AdminTool,
+    ada: &UserSession,
     token: &wire::CreateDelegationTokenResponse,
 ) -> Option<()> {
     let password = BASE64_STANDARD.encode(&token.hmac);
     let login = Login::DelegationToken(Hash::Sha256, token.token_id.clone(), password.as_str().into());
-    let is_let_in = tool.is_let_in(&login).await?;
-    ada.has_right_clocks(tool)?;
-    tool.expect("a valid token authenticates", is_let_in, true)?;
+    let is_authenticated = tool.can_authenticate(&login).await?;
+    ada.require_unchanged_clocks(tool)?;
+    tool.expect("a valid token authenticates", is_authenticated, true)?;
 
     // A negative period removes the token immediately.
     let expiry_time_period_ms = *tool.client.rng.pick(&[-1, 100, 100]);
-    let ending = wire::ExpireDelegationTokenRequest { hmac: token.hmac.clone(), expiry_time_period_ms };
-    let sent = tool.client.world.now();
-    let answer = ada.ask(tool, &ending).await?;
+    let expire_request =
+        wire::ExpireDelegationTokenRequest { hmac: token.hmac.clone(), expiry_time_period_ms };
+    let sent_at = tool.client.world.now();
+    let response = ada.send(tool, &expire_request).await?;
     // If the broker forwards the request twice, the second execution does not find the token.
-    tool.may_be_repeated = tool.client.world.now().since(sent) >= REPEAT_AFTER;
-    tool.expect_codes("the expiry of a token", [answer.error_code], &[OK])?;
-    tool.client.rest(150, 150).await;
-    let is_let_in = tool.is_let_in(&login).await?;
-    ada.has_right_clocks(tool)?;
-    if is_let_in {
+    tool.may_be_retried = tool.client.world.now().since(sent_at) >= FORWARD_RETRY_DELAY;
+    tool.expect_codes("the expiry of a token", [response.error_code], &[OK])?;
+    tool.client.sleep_between(150, 150).await;
+    let is_authenticated = tool.can_authenticate(&login).await?;
+    ada.require_unchanged_clocks(tool)?;
+    if is_authenticated {
         tool.client
             .world
             .history()
-            .complain("O64", "a client logs in with a delegation token that has expired");
+            .report_violation("O64", "a client logs in with a delegation token that has expired");
     }
     expect_listed(tool, ada, None, &token.token_id, false).await?;
-    let answer = ada
-        .ask(tool, &wire::RenewDelegationTokenRequest { hmac: token.hmac.clone(), renew_period_ms: -1 })
+    let response = ada
+        .send(tool, &wire::RenewDelegationTokenRequest { hmac: token.hmac.clone(), renew_period_ms: -1 })
         .await?;
     // Creating any token removes the expired tokens.
-    let is_gone = expiry_time_period_ms < 0 || answer.error_code == DelegationTokenNotFound;
-    let expected = if is_gone { DelegationTokenNotFound } else { DelegationTokenExpired };
-    tool.expect_codes("a late renewal", [answer.error_code], &[expected])
+    let is_removed = expiry_time_period_ms < 0 || response.error_code == DelegationTokenNotFound;
+    let expected = if is_removed { DelegationTokenNotFound } else { DelegationTokenExpired };
+    tool.expect_codes("a late renewal", [response.error_code], &[expected])
 }
 
 /// Checks that every delegation token request from an unauthenticated client is rejected.
-async fn refuses_anonymous(tool: &mut Tool) -> Option<()> {
+async fn check_anonymous_is_rejected(tool: &mut AdminTool) -> Option<()> {
     let hmac = bytes::Bytes::from_static(b"guess");
     let owner =
         wire::DescribeDelegationTokenOwner { principal_type: "User".into(), principal_name: "ada".into() };
     let owners = tool.client.rng.happens(500).then(|| vec![owner; 2]);
     let owner = tool.client.rng.happens(500).then_some("ada");
-    let found = [
-        tool.ask(&creation(owner, "User")).await?.error_code,
-        tool.ask(&wire::RenewDelegationTokenRequest { hmac: hmac.clone(), renew_period_ms: 1000 })
+    let actual = [
+        tool.send(&creation(owner, "User")).await?.error_code,
+        tool.send(&wire::RenewDelegationTokenRequest { hmac: hmac.clone(), renew_period_ms: 1000 })
             .await?
             .error_code,
-        tool.ask(&wire::ExpireDelegationTokenRequest { hmac, expiry_time_period_ms: 1000 }).await?.error_code,
-        tool.ask(&wire::DescribeDelegationTokenRequest { owners }).await?.error_code,
+        tool.send(&wire::ExpireDelegationTokenRequest { hmac, expiry_time_period_ms: 1000 })
+            .await?
+            .error_code,
+        tool.send(&wire::DescribeDelegationTokenRequest { owners }).await?.error_code,
     ];
-    tool.expect_codes("token requests without authentication", found, &[DelegationTokenRequestNotAllowed; 4])
+    tool.expect_codes("token requests without authentication", actual, &[DelegationTokenRequestNotAllowed; 4])
 }

@@ -1,8 +1,8 @@
 //! Creates SCRAM users, authenticates as them, and removes them.
 
-use super::{OK, Tool, codes, repeats};
+use super::{AdminTool, OK, error_codes, repeats};
 use crate::whole::client::node_host;
-use crate::whole::workload::guarded::LISTENER;
+use crate::whole::workload::acl_clients::LISTENER;
 use highwater_client::{Connection, Login};
 use highwater_core::security::scram::Hash;
 use highwater_protocol::ErrorCode::{
@@ -13,7 +13,7 @@ use highwater_protocol::messages as wire;
 pub(super) const PASSWORD: &str = "password";
 const ITERATIONS: i32 = 4096;
 
-impl Tool {
+impl AdminTool {
     /// Authenticates at the current round's broker and returns the connection. A rejection is reported as a
     /// violation.
     pub(super) async fn log_in(&self, login: &Login) -> Option<Connection> {
@@ -24,7 +24,7 @@ impl Tool {
 
     /// Returns whether the current round's broker accepts the credentials in `login`, or `None` if it does not
     /// respond.
-    pub(super) async fn is_let_in(&self, login: &Login) -> Option<bool> {
+    pub(super) async fn can_authenticate(&self, login: &Login) -> Option<bool> {
         Some(self.client.try_login(&node_host(self.broker), login).await?.is_ok())
     }
 }
@@ -47,10 +47,10 @@ pub(super) fn with_password(name: &str, hash: Hash) -> wire::ScramCredentialUpse
     wire::ScramCredentialUpsertion { salted_password, ..upsertion(name, hash) }
 }
 
-pub(super) async fn add(tool: &mut Tool, credential: wire::ScramCredentialUpsertion) -> Option<()> {
+pub(super) async fn add(tool: &mut AdminTool, credential: wire::ScramCredentialUpsertion) -> Option<()> {
     let request =
         wire::AlterUserScramCredentialsRequest { upsertions: vec![credential], deletions: Vec::new() };
-    repeats::once(tool, &request, |answer| answer.results[0].error_code, OK).await
+    repeats::send_expecting_success(tool, &request, |response| response.results[0].error_code, OK).await
 }
 
 pub(super) fn removal(name: &str, hash: Hash) -> wire::AlterUserScramCredentialsRequest {
@@ -58,41 +58,51 @@ pub(super) fn removal(name: &str, hash: Hash) -> wire::AlterUserScramCredentials
 }
 
 /// Removes the credential for `hash` from the user that has the current round's name.
-pub(super) async fn remove(tool: &mut Tool, hash: Hash) -> Option<()> {
+pub(super) async fn remove(tool: &mut AdminTool, hash: Hash) -> Option<()> {
     let request = removal(&tool.name, hash);
-    repeats::once(tool, &request, |answer| answer.results[0].error_code, ResourceNotFound).await
+    repeats::send_expecting_success(
+        tool,
+        &request,
+        |response| response.results[0].error_code,
+        ResourceNotFound,
+    )
+    .await
 }
 
 fn deletion(name: &str, hash: Hash) -> wire::ScramCredentialDeletion {
     wire::ScramCredentialDeletion { name: name.into(), mechanism: hash as i8 }
 }
 
-async fn alter(tool: &mut Tool, request: &wire::AlterUserScramCredentialsRequest) -> Option<()> {
-    let answer = tool.ask(request).await?;
-    tool.expect_codes("a change of credentials", answer.results.iter().map(|of| of.error_code), &[OK])
+async fn alter(tool: &mut AdminTool, request: &wire::AlterUserScramCredentialsRequest) -> Option<()> {
+    let response = tool.send(request).await?;
+    tool.expect_codes(
+        "a change of credentials",
+        response.results.iter().map(|result| result.error_code),
+        &[OK],
+    )
 }
 
 /// Checks that the current round's user has credentials for exactly the SCRAM mechanisms in `hashes`.
-pub(super) async fn expect_mechanisms(tool: &mut Tool, hashes: &[Hash]) -> Option<()> {
+pub(super) async fn expect_mechanisms(tool: &mut AdminTool, hashes: &[Hash]) -> Option<()> {
     let users = Some(vec![wire::UserName { name: tool.name.clone() }]);
-    let answer = tool.ask(&wire::DescribeUserScramCredentialsRequest { users }).await?;
+    let response = tool.send(&wire::DescribeUserScramCredentialsRequest { users }).await?;
     let code = if hashes.is_empty() { ResourceNotFound } else { OK };
     tool.expect_codes(
         "a user",
-        codes(answer.error_code, answer.results.iter().map(|of| of.error_code)),
+        error_codes(response.error_code, response.results.iter().map(|result| result.error_code)),
         &[code],
     )?;
-    let found: Vec<_> =
-        answer.results[0].credential_infos.iter().map(|info| (info.mechanism, info.iterations)).collect();
+    let actual: Vec<_> =
+        response.results[0].credential_infos.iter().map(|info| (info.mechanism, info.iterations)).collect();
     tool.expect(
         "the mechanisms",
-        found,
+        actual,
         hashes.iter().map(|hash| (*hash as i8, ITERATIONS)).collect::<Vec<_>>(),
     )
 }
 
 /// Checks that a user can authenticate only with the right password, and only until the credential is deleted.
-pub(super) async fn life_of_a_user(tool: &mut Tool) -> Option<()> {
+pub(super) async fn user_lifecycle(tool: &mut AdminTool) -> Option<()> {
     let name = tool.name.clone();
     let [known, other] = *tool.client.rng.pick(&[[Hash::Sha256, Hash::Sha512], [Hash::Sha512, Hash::Sha256]]);
     let upsertions = vec![with_password(&name, known), upsertion(&name, other)];
@@ -106,34 +116,35 @@ pub(super) async fn life_of_a_user(tool: &mut Tool) -> Option<()> {
         Login::Plain("ada".into(), "guess".into()),
     ];
     let wrong = tool.client.rng.pick(&wrong);
-    let is_let_in = tool.is_let_in(wrong).await?;
-    tool.expect(&format!("{wrong:?} authenticates"), is_let_in, false)?;
+    let is_authenticated = tool.can_authenticate(wrong).await?;
+    tool.expect(&format!("{wrong:?} authenticates"), is_authenticated, false)?;
 
     let deletions = Hash::ALL.map(|hash| deletion(&name, hash)).into();
     alter(tool, &wire::AlterUserScramCredentialsRequest { upsertions: Vec::new(), deletions }).await?;
     expect_mechanisms(tool, &[]).await?;
-    let is_let_in = tool.is_let_in(&login).await?;
-    tool.expect("a deleted user authenticates", is_let_in, false)
+    let is_authenticated = tool.can_authenticate(&login).await?;
+    tool.expect("a deleted user authenticates", is_authenticated, false)
 }
 
 /// Checks that the controller rejects each of several invalid credential changes with the expected error.
-pub(super) async fn refused_changes(tool: &mut Tool) -> Option<()> {
-    let good = |name| upsertion(name, Hash::Sha256);
+pub(super) async fn check_invalid_credentials(tool: &mut AdminTool) -> Option<()> {
+    let valid = |name| upsertion(name, Hash::Sha256);
     let upsertions = vec![
-        good(""),
-        wire::ScramCredentialUpsertion { mechanism: 3, ..good("a") },
-        wire::ScramCredentialUpsertion { iterations: ITERATIONS - 1, ..good("b") },
-        wire::ScramCredentialUpsertion { salt: "".into(), ..good("c") },
-        wire::ScramCredentialUpsertion { salted_password: "short".into(), ..good("d") },
-        good("e"),
-        good("e"),
-        good("ANONYMOUS"),
-        good("zoë"),
+        valid(""),
+        wire::ScramCredentialUpsertion { mechanism: 3, ..valid("a") },
+        wire::ScramCredentialUpsertion { iterations: ITERATIONS - 1, ..valid("b") },
+        wire::ScramCredentialUpsertion { salt: "".into(), ..valid("c") },
+        wire::ScramCredentialUpsertion { salted_password: "short".into(), ..valid("d") },
+        valid("e"),
+        valid("e"),
+        valid("ANONYMOUS"),
+        valid("zoë"),
     ];
     let request =
         wire::AlterUserScramCredentialsRequest { upsertions, deletions: vec![deletion("f", Hash::Sha256)] };
-    let answer = tool.ask(&request).await?;
-    let mut results: Vec<_> = answer.results.iter().map(|of| (&of.user, of.error_code)).collect();
+    let response = tool.send(&request).await?;
+    let mut results: Vec<_> =
+        response.results.iter().map(|result| (&result.user, result.error_code)).collect();
     results.sort_by_key(|(user, _)| *user);
     let bad = UnacceptableCredential;
     let expected =
@@ -142,14 +153,14 @@ pub(super) async fn refused_changes(tool: &mut Tool) -> Option<()> {
 
     // Carol is created when the cluster is bootstrapped, by `highwater.sasl.first.users`.
     let users = Some(["a", "a", "carol", "e"].map(|name| wire::UserName { name: name.into() }).into());
-    let answer = tool.ask(&wire::DescribeUserScramCredentialsRequest { users }).await?;
-    let found = codes(answer.error_code, answer.results.iter().map(|of| of.error_code));
-    tool.expect_codes("three users", found, &[DuplicateResource, OK, ResourceNotFound])
+    let response = tool.send(&wire::DescribeUserScramCredentialsRequest { users }).await?;
+    let actual = error_codes(response.error_code, response.results.iter().map(|result| result.error_code));
+    tool.expect_codes("three users", actual, &[DuplicateResource, OK, ResourceNotFound])
 }
 
 /// Checks that the broker rejects invalid SASL messages, and accepts a user whose password is escaped in the
 /// JAAS config.
-pub(super) async fn refused_logins(tool: &mut Tool) -> Option<()> {
+pub(super) async fn check_malformed_authentication(tool: &mut AdminTool) -> Option<()> {
     let table: [(&str, &'static [u8]); 7] = [
         ("PLAIN", b"ada"),
         ("PLAIN", b"\0ada\0\xff"),
@@ -162,14 +173,14 @@ pub(super) async fn refused_logins(tool: &mut Tool) -> Option<()> {
     for _ in 0..3 {
         let (mechanism, message) = *tool.client.rng.pick(&table);
         let connection = tool.client.connect(&node_host(tool.broker), LISTENER.1).await.ok()?;
-        let answer =
+        let response =
             connection.send(&wire::SaslHandshakeRequest { mechanism: mechanism.into() }).await.ok()?;
-        tool.expect_codes(mechanism, [answer.error_code], &[OK])?;
-        let answer =
+        tool.expect_codes(mechanism, [response.error_code], &[OK])?;
+        let response =
             connection.send(&wire::SaslAuthenticateRequest { auth_bytes: message.into() }).await.ok()?;
         // OAUTHBEARER reports a rejection in a challenge (RFC 7628).
-        let is_refused = answer.error_code.is_error() || answer.auth_bytes.starts_with(b"{");
-        tool.expect(&format!("{mechanism} rejects {}", message.escape_ascii()), is_refused, true)?;
+        let is_rejected = response.error_code.is_error() || response.auth_bytes.starts_with(b"{");
+        tool.expect(&format!("{mechanism} rejects {}", message.escape_ascii()), is_rejected, true)?;
     }
     tool.log_in(&Login::Plain("fay".into(), "a'b".into())).await.map(drop)
 }

@@ -6,15 +6,15 @@ use highwater_protocol::messages::{
     StreamsAssignment, StreamsEndpoint, StreamsKeyValue, StreamsTaskOffset, StreamsTopicInfo,
 };
 
-use super::super::records::{Kind, PartitionOrTask, Role};
-use super::super::{AssignedGroup, Member};
-use super::{ASSIGNOR, Application};
+use super::super::records::{AssignedGroupKind, PartitionOrTask, TaskRole};
+use super::super::{AssignedGroup, AssignedMember};
+use super::{ASSIGNOR, StreamsApplication};
 use crate::coordinator::group::describe::GROUP_OPERATIONS;
 use crate::sorted::SortedMap;
 
 impl AssignedGroup {
     pub(in crate::coordinator::group) fn as_streams_group(&self) -> Result<DescribedStreamsGroup, ErrorCode> {
-        if self.header.kind != Kind::Streams {
+        if self.header.kind != AssignedGroupKind::Streams {
             return Err(ErrorCode::GroupIdNotFound);
         }
         Ok(DescribedStreamsGroup {
@@ -22,8 +22,12 @@ impl AssignedGroup {
             group_state: self.state().to_owned(),
             group_epoch: self.header.epoch,
             assignment_epoch: self.assignment_epoch(),
-            topology: Some(self.application.described()),
-            members: self.members.iter().map(|(id, member)| self.application.member(id, member)).collect(),
+            topology: Some(self.application.describe_topology()),
+            members: self
+                .members
+                .iter()
+                .map(|(id, member)| self.application.describe_member(id, member))
+                .collect(),
             authorized_operations: GROUP_OPERATIONS,
             assignor_name: Some(ASSIGNOR.to_owned()),
             ..Default::default()
@@ -31,27 +35,35 @@ impl AssignedGroup {
     }
 }
 
-impl Application {
-    fn described(&self) -> DescribedTopology {
-        let sized = |topic: &StreamsTopicInfo| StreamsTopicInfo {
-            partitions: self.layout.partitions.get(&topic.name).copied().unwrap_or(topic.partitions),
+impl StreamsApplication {
+    fn describe_topology(&self) -> DescribedTopology {
+        let with_partition_count = |topic: &StreamsTopicInfo| StreamsTopicInfo {
+            partitions: self.layout.partition_counts.get(&topic.name).copied().unwrap_or(topic.partitions),
             ..topic.clone()
         };
-        let each = self.topology.subtopologies.iter().map(|of| DescribedSubtopology {
-            subtopology_id: of.subtopology_id.clone(),
-            source_topics: of.source_topics.clone(),
-            repartition_sink_topics: of.repartition_sink_topics.clone(),
-            state_changelog_topics: of.state_changelog_topics.iter().map(sized).collect(),
-            repartition_source_topics: of.repartition_source_topics.iter().map(sized).collect(),
+        let subtopologies = self.topology.subtopologies.iter().map(|subtopology| DescribedSubtopology {
+            subtopology_id: subtopology.subtopology_id.clone(),
+            source_topics: subtopology.source_topics.clone(),
+            repartition_sink_topics: subtopology.repartition_sink_topics.clone(),
+            state_changelog_topics: subtopology
+                .state_changelog_topics
+                .iter()
+                .map(with_partition_count)
+                .collect(),
+            repartition_source_topics: subtopology
+                .repartition_source_topics
+                .iter()
+                .map(with_partition_count)
+                .collect(),
         });
-        DescribedTopology { epoch: self.topology.epoch, subtopologies: Some(each.collect()) }
+        DescribedTopology { epoch: self.topology.epoch, subtopologies: Some(subtopologies.collect()) }
     }
 
-    fn member(&self, id: &str, member: &Member) -> DescribedStreamsMember {
+    fn describe_member(&self, id: &str, member: &AssignedMember) -> DescribedStreamsMember {
         let profile = member.profile.clone();
         DescribedStreamsMember {
             member_id: id.to_owned(),
-            member_epoch: member.shown_epoch(),
+            member_epoch: member.reported_epoch(),
             instance_id: profile.instance_id,
             rack_id: profile.rack,
             client_id: profile.client_id,
@@ -64,28 +76,34 @@ impl Application {
                 .into_iter()
                 .map(|(key, value)| StreamsKeyValue { key, value })
                 .collect(),
-            task_offsets: member.progress.offsets.iter().flat_map(|offsets| self.offsets(offsets)).collect(),
-            task_end_offsets: self.offsets(&member.progress.ends),
-            assignment: self.assignment(&member.current.assigned.keys()),
-            target_assignment: self.assignment(&member.target.iter()),
+            task_offsets: member
+                .progress
+                .offsets
+                .iter()
+                .flat_map(|offsets| self.describe_offsets(offsets))
+                .collect(),
+            task_end_offsets: self.describe_offsets(&member.progress.end_offsets),
+            assignment: self.describe_assignment(&member.current.assigned.keys()),
+            target_assignment: self.describe_assignment(&member.target.iter()),
             is_classic: false,
         }
     }
 
-    fn assignment<'a>(
+    fn describe_assignment<'a>(
         &self,
         units: &(impl Iterator<Item = &'a PartitionOrTask> + Clone),
     ) -> StreamsAssignment {
         let [active_tasks, standby_tasks, warmup_tasks] =
-            [Role::Active, Role::Standby, Role::Warmup].map(|role| self.task_ids(units.clone(), role));
+            [TaskRole::Active, TaskRole::Standby, TaskRole::Warmup]
+                .map(|role| self.task_ids(units.clone(), role));
         StreamsAssignment { active_tasks, standby_tasks, warmup_tasks }
     }
 
-    fn offsets(&self, offsets: &SortedMap<PartitionOrTask, i64>) -> Vec<StreamsTaskOffset> {
-        let each = offsets.iter().filter_map(|(task, offset)| {
+    fn describe_offsets(&self, offsets: &SortedMap<PartitionOrTask, i64>) -> Vec<StreamsTaskOffset> {
+        let task_offsets = offsets.iter().filter_map(|(task, offset)| {
             let subtopology_id = self.subtopology(task.source)?.subtopology_id.clone();
             Some(StreamsTaskOffset { subtopology_id, partition: task.partition, offset: *offset })
         });
-        each.collect()
+        task_offsets.collect()
     }
 }

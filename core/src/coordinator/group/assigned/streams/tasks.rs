@@ -2,16 +2,16 @@
 //! together. A stateful task stays with its current owner until the next owner has warmed up a copy of the
 //! state.
 
-use super::super::assignor::{self, Pool, Seats};
-use super::super::records::{PartitionOrTask, Role};
-use super::super::{AssignedGroup, Member, Partitions};
-use super::Progress;
+use super::super::assignor::{self, MemberPlacement, UnitPool};
+use super::super::records::{PartitionOrTask, TaskRole};
+use super::super::{AssignedGroup, AssignedMember, UnitSet};
+use super::ChangelogProgress;
 use crate::config::AssignedGroupConfig;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 use crate::time::from_millis;
 
-impl Progress {
+impl ChangelogProgress {
     /// Returns whether the group still expects the member's first report of changelog offsets.
     const fn may_still_report(&self) -> bool {
         self.offsets.is_none() && !self.is_overdue
@@ -19,7 +19,7 @@ impl Progress {
 
     /// Called for each heartbeat. Marks the member as overdue if it has not reported changelog offsets within
     /// two `task_offset_interval_ms` of its first heartbeat. Returns `true` only for the call that marks it.
-    pub(super) fn becomes_overdue(&mut self, now: Instant, config: &AssignedGroupConfig) -> bool {
+    pub(super) fn check_overdue(&mut self, now: Instant, config: &AssignedGroupConfig) -> bool {
         let since = *self.first_heartbeat_at.get_or_insert(now);
         let is_late =
             self.may_still_report() && now.since(since) > 2 * from_millis(config.task_offset_interval_ms);
@@ -31,140 +31,152 @@ impl Progress {
     /// does not report offsets counts as warm, so that no task waits for it.
     pub(super) fn is_warm(&self, task: PartitionOrTask, lag_max: i64) -> bool {
         let Some(offsets) = &self.offsets else { return true };
-        let read = offsets.get(&task).map_or(0, |offset| (*offset).max(0));
-        self.ends.get(&task).is_some_and(|end| end.saturating_sub(read) <= lag_max)
+        let position = offsets.get(&task).map_or(0, |offset| (*offset).max(0));
+        self.end_offsets.get(&task).is_some_and(|end| end.saturating_sub(position) <= lag_max)
     }
 }
 
 /// The working state for computing the target assignment of a streams group. It identifies members by index.
-struct Draft<'a> {
-    members: Vec<&'a Member>,
+struct TaskAssignmentBuilder<'a> {
+    members: Vec<&'a AssignedMember>,
     /// The role and index of each member that currently has a task, sorted by role.
-    copies: SortedMap<PartitionOrTask, SortedSet<(Role, usize)>>,
-    targets: Vec<Partitions>,
+    copies: SortedMap<PartitionOrTask, SortedSet<(TaskRole, usize)>>,
+    targets: Vec<UnitSet>,
 }
 
 impl AssignedGroup {
-    pub(in super::super) fn assign_tasks(&self, config: &AssignedGroupConfig) -> Vec<Partitions> {
+    pub(in super::super) fn assign_tasks(&self, config: &AssignedGroupConfig) -> Vec<UnitSet> {
         let tasks = self
             .target
             .sources
             .iter()
             .flat_map(|(source, count)| (0..*count).map(|index| PartitionOrTask::active(*source, index)));
         let has_state = |task: &PartitionOrTask| {
-            self.application.subtopology(task.source).is_some_and(|it| !it.state_changelog_topics.is_empty())
+            self.application
+                .subtopology(task.source)
+                .is_some_and(|subtopology| !subtopology.state_changelog_topics.is_empty())
         };
         let (stateful, stateless): (Vec<_>, Vec<_>) = tasks.partition(has_state);
-        let mut draft = Draft::new(self.members.values().collect());
-        draft.spread(stateful);
-        let owners = draft
+        let mut builder = TaskAssignmentBuilder::new(self.members.values().collect());
+        builder.balance(stateful);
+        let owners = builder
             .targets
             .iter()
             .enumerate()
             .flat_map(|(owner, tasks)| tasks.iter().map(move |task| (*task, owner)));
         let mut owners: Vec<_> = owners.collect();
-        draft.spread(stateless);
+        builder.balance(stateless);
         // Sort the warm-ups in progress first, so that they continue within the limit.
-        owners.sort_by_key(|(task, _)| draft.copies_of(*task).all(|(role, _)| role != Role::Warmup));
-        let mut warmups = config.warmups_max;
+        owners.sort_by_key(|(task, _)| builder.copies_of(*task).all(|(role, _)| role != TaskRole::Warmup));
+        let mut warmups = config.warmup_replicas_max;
         for (task, owner) in owners {
-            let mut busy = vec![owner];
-            if let Some(runner) = draft.must_stay_with(task, owner, config) {
-                draft.targets[owner].remove(&task);
-                draft.targets[runner].insert(task);
-                let is_standby = draft.copies_of(task).any(|copy| copy == (Role::Standby, owner));
-                busy = vec![runner];
+            let mut occupied = vec![owner];
+            if let Some(current_owner) = builder.interim_owner(task, owner, config) {
+                builder.targets[owner].remove(&task);
+                builder.targets[current_owner].insert(task);
+                let is_standby = builder.copies_of(task).any(|copy| copy == (TaskRole::Standby, owner));
+                occupied = vec![current_owner];
                 if warmups > 0 {
                     warmups -= 1;
-                    draft.targets[owner].insert(task.with(if is_standby {
-                        Role::Standby
+                    builder.targets[owner].insert(task.with_role(if is_standby {
+                        TaskRole::Standby
                     } else {
-                        Role::Warmup
+                        TaskRole::Warmup
                     }));
-                    busy.push(owner);
+                    occupied.push(owner);
                 }
             }
-            draft.add_standbys(task, busy, config.standbys);
+            builder.add_standbys(task, occupied, config.standby_replicas);
         }
-        draft.targets
+        builder.targets
     }
 }
 
-impl<'a> Draft<'a> {
-    fn new(members: Vec<&'a Member>) -> Self {
+impl<'a> TaskAssignmentBuilder<'a> {
+    fn new(members: Vec<&'a AssignedMember>) -> Self {
         let mut copies = SortedMap::<_, SortedSet<_>>::new();
-        for (place, member) in members.iter().enumerate() {
+        for (index, member) in members.iter().enumerate() {
             for unit in member.current.assigned.keys() {
-                copies.entry(unit.with(Role::Active)).or_default().insert((unit.role, place));
+                copies.entry(unit.with_role(TaskRole::Active)).or_default().insert((unit.role, index));
             }
         }
-        Self { targets: vec![Partitions::new(); members.len()], members, copies }
+        Self { targets: vec![UnitSet::new(); members.len()], members, copies }
     }
 
-    fn process(&self, member: usize) -> Option<&'a str> {
+    fn process_id(&self, member: usize) -> Option<&'a str> {
         self.members[member].profile.process_id.as_deref()
     }
 
-    fn copies_of(&self, task: PartitionOrTask) -> impl Iterator<Item = (Role, usize)> {
+    fn copies_of(&self, task: PartitionOrTask) -> impl Iterator<Item = (TaskRole, usize)> {
         self.copies.get(&task).into_iter().flatten().copied()
     }
 
     /// Distributes `units` evenly over the members, and moves as few tasks as possible. The member that warms a
     /// task up counts as its owner; failing that, the member that runs it, and then a member that has a standby
     /// copy.
-    fn spread(&mut self, units: Vec<PartitionOrTask>) {
+    fn balance(&mut self, units: Vec<PartitionOrTask>) {
         let holder = |task: &PartitionOrTask| {
-            Some((*task, self.copies_of(*task).min_by_key(|(role, _)| *role != Role::Warmup)?.1))
+            Some((*task, self.copies_of(*task).min_by_key(|(role, _)| *role != TaskRole::Warmup)?.1))
         };
         let mut on_disk = SortedMap::<PartitionOrTask, Vec<&str>>::new();
-        for (place, member) in self.members.iter().enumerate() {
+        for (index, member) in self.members.iter().enumerate() {
             let reported = member.progress.offsets.iter().flat_map(SortedMap::keys);
             for unit in member.current.assigned.keys().chain(reported) {
-                on_disk.entry(unit.with(Role::Active)).or_default().extend(self.process(place));
+                on_disk.entry(unit.with_role(TaskRole::Active)).or_default().extend(self.process_id(index));
             }
         }
-        let everybody = 0..self.members.len();
-        let seats = Seats {
-            places: everybody.clone().map(|member| self.process(member)).collect(),
+        let all_members = 0..self.members.len();
+        let placement = MemberPlacement {
+            locations: all_members.clone().map(|member| self.process_id(member)).collect(),
             holders: units.iter().filter_map(holder).collect(),
-            places_of: &|task| on_disk.get(&task).cloned().unwrap_or_default(),
+            data_locations: &|task| on_disk.get(&task).cloned().unwrap_or_default(),
         };
-        assignor::add(&seats, &[Pool { members: everybody.collect(), units }], &mut self.targets);
+        assignor::extend_uniform(
+            &placement,
+            &[UnitPool { members: all_members.collect(), units }],
+            &mut self.targets,
+        );
     }
 
     /// Returns the member that must continue to run `task` because it has the state and the next `owner` has
     /// not caught up. Returns `None` if the task can move now.
-    fn must_stay_with(
+    fn interim_owner(
         &self,
         task: PartitionOrTask,
         owner: usize,
         config: &AssignedGroupConfig,
     ) -> Option<usize> {
         // If the next owner has the only copy, no other member could run the task in the meantime.
-        let (_, runner) = self.copies_of(task).next().filter(|(_, runner)| *runner != owner)?;
-        let is_ready = self.process(runner) == self.process(owner)
+        let (_, current_owner) =
+            self.copies_of(task).next().filter(|(_, current_owner)| *current_owner != owner)?;
+        let is_ready = self.process_id(current_owner) == self.process_id(owner)
             || self.members[owner].progress.is_warm(task, config.recovery_lag_max);
         // After a failover the coordinator has no reports yet. Only members that report are given warm-ups, so
         // wait for this member's report.
-        let is_unheard = self.members[owner].progress.may_still_report()
-            && self.copies_of(task).any(|copy| copy == (Role::Warmup, owner));
-        (config.warmups_max > 0 && (is_unheard || !is_ready)).then_some(runner)
+        let is_awaiting_report = self.members[owner].progress.may_still_report()
+            && self.copies_of(task).any(|copy| copy == (TaskRole::Warmup, owner));
+        (config.warmup_replicas_max > 0 && (is_awaiting_report || !is_ready)).then_some(current_owner)
     }
 
     /// Assigns up to `count` standby copies of `task`, each in a process that none of the `occupied` members
     /// uses. Prefers members that already have a copy, then members in another rack, then the least loaded.
-    fn add_standbys(&mut self, task: PartitionOrTask, mut busy: Vec<usize>, count: usize) {
+    fn add_standbys(&mut self, task: PartitionOrTask, mut occupied: Vec<usize>, count: usize) {
         for _ in 0..count {
             let rack = |member: usize| &self.members[member].profile.rack;
-            let free = (0..self.members.len())
-                .filter(|member| busy.iter().all(|other| self.process(*other) != self.process(*member)));
+            let candidates = (0..self.members.len()).filter(|member| {
+                occupied.iter().all(|other| self.process_id(*other) != self.process_id(*member))
+            });
             let cost = |member: &usize| {
                 let is_cold = self.copies_of(task).all(|(_, holder)| holder != *member);
-                (is_cold, busy.iter().any(|other| rack(*other) == rack(*member)), self.targets[*member].len())
+                (
+                    is_cold,
+                    occupied.iter().any(|other| rack(*other) == rack(*member)),
+                    self.targets[*member].len(),
+                )
             };
-            let Some(member) = free.min_by_key(cost) else { return };
-            self.targets[member].insert(task.with(Role::Standby));
-            busy.push(member);
+            let Some(member) = candidates.min_by_key(cost) else { return };
+            self.targets[member].insert(task.with_role(TaskRole::Standby));
+            occupied.push(member);
         }
     }
 }

@@ -10,24 +10,24 @@ const BLOCK: u64 = BLOCK_BYTES;
 /// A mock copy-on-write disk. It accepts preallocations without reserving anything, stores duplicate and zero
 /// blocks for free, and frees the blocks of a removed file only after a delay.
 #[derive(Debug, Default)]
-struct Copying {
+struct CopyOnWriteDisk {
     blocks_max: u64,
     files: Arc<Mutex<SortedMap<PathBuf, Vec<u8>>>>,
     /// The number of blocks of removed files that are not free yet.
-    dying: Arc<AtomicU64>,
-    moments: AtomicU32,
+    unfreed_blocks: Arc<AtomicU64>,
+    wait_count: AtomicU32,
 }
 
 #[derive(Debug)]
-struct CopiedFile {
+struct CopyOnWriteFile {
     disk: Arc<Mutex<SortedMap<PathBuf, Vec<u8>>>>,
     path: PathBuf,
-    dying: Arc<AtomicU64>,
+    unfreed_blocks: Arc<AtomicU64>,
     blocks_max: u64,
 }
 
 /// Returns the number of blocks that `files` occupy, not counting duplicate and zero blocks.
-fn taken(files: &SortedMap<PathBuf, Vec<u8>>) -> u64 {
+fn used_blocks(files: &SortedMap<PathBuf, Vec<u8>>) -> u64 {
     let blocks = files.values().flat_map(|bytes| bytes.chunks(BLOCK as usize));
     let mut blocks: Vec<_> = blocks.filter(|block| block.iter().any(|byte| *byte != 0)).collect();
     blocks.sort_unstable();
@@ -35,7 +35,7 @@ fn taken(files: &SortedMap<PathBuf, Vec<u8>>) -> u64 {
     blocks.len() as u64
 }
 
-impl DiskFile for CopiedFile {
+impl DiskFile for CopyOnWriteFile {
     fn append(&self, position: u64, parts: &[IoSlice<'_>]) -> Submitted<()> {
         let mut files = self.disk.lock();
         let before = files.clone();
@@ -44,7 +44,7 @@ impl DiskFile for CopiedFile {
         file.resize(end.max(file.len()), 0);
         file.truncate(end);
         parts.iter().for_each(|part| file.extend_from_slice(part));
-        if taken(&files) + self.dying.load(Relaxed) > self.blocks_max {
+        if used_blocks(&files) + self.unfreed_blocks.load(Relaxed) > self.blocks_max {
             *files = before;
             return Submitted::Done(Err(io::ErrorKind::StorageFull.into()));
         }
@@ -80,35 +80,40 @@ impl DiskFile for CopiedFile {
     }
 }
 
-impl Disk for Copying {
+impl Disk for CopyOnWriteDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let mut files = self.files.lock();
         if !files.contains_key(path) && mode != OpenMode::CreateNew {
             return Err(io::ErrorKind::NotFound.into());
         }
         files.entry(path.to_owned()).or_default();
-        let (disk, dying) = (self.files.clone(), self.dying.clone());
-        Ok(Arc::new(CopiedFile { disk, path: path.to_owned(), dying, blocks_max: self.blocks_max }))
+        let (disk, unfreed_blocks) = (self.files.clone(), self.unfreed_blocks.clone());
+        Ok(Arc::new(CopyOnWriteFile {
+            disk,
+            path: path.to_owned(),
+            unfreed_blocks,
+            blocks_max: self.blocks_max,
+        }))
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         let mut files = self.files.lock();
-        let before = taken(&files);
+        let before = used_blocks(&files);
         files.remove(path).ok_or(io::ErrorKind::NotFound)?;
-        self.dying.fetch_add(before - taken(&files), Relaxed);
+        self.unfreed_blocks.fetch_add(before - used_blocks(&files), Relaxed);
         Ok(())
     }
 
-    fn waits_for_room(&self, tries: u32) -> bool {
-        self.moments.fetch_add(1, Relaxed);
-        if tries == 2 {
-            self.dying.store(0, Relaxed);
+    fn waits_for_room(&self, attempts: u32) -> bool {
+        self.wait_count.fetch_add(1, Relaxed);
+        if attempts == 2 {
+            self.unfreed_blocks.store(0, Relaxed);
         }
-        tries < 10
+        attempts < 10
     }
 
     fn space(&self, _path: &Path) -> io::Result<Space> {
-        let available = self.blocks_max - taken(&self.files.lock()) - self.dying.load(Relaxed);
+        let available = self.blocks_max - used_blocks(&self.files.lock()) - self.unfreed_blocks.load(Relaxed);
         Ok(Space { total: self.blocks_max * BLOCK, available: available * BLOCK })
     }
 
@@ -143,47 +148,48 @@ impl Disk for Copying {
 }
 
 #[test]
-fn room_is_kept_where_reservations_hold_nothing() {
+fn spare_space_is_reserved_on_a_copy_on_write_disk() {
     let blocks_max = 128;
-    let disk = Arc::new(Copying { blocks_max, ..Copying::default() });
-    let room = SpareRoom::new(disk.clone(), Path::new("/data"), SpareBytes::default());
-    room.restore();
-    let kept = taken(&disk.files.lock());
-    assert!(kept > 0, "the spare file exists but occupies no space");
-    assert!(room.has_room());
-    room.restore();
-    assert_eq!(taken(&disk.files.lock()), kept, "it is written once");
+    let disk = Arc::new(CopyOnWriteDisk { blocks_max, ..CopyOnWriteDisk::default() });
+    let spare_space = SpareSpace::new(disk.clone(), Path::new("/data"), SpareBytes::default());
+    spare_space.restore();
+    let reserved = used_blocks(&disk.files.lock());
+    assert!(reserved > 0, "the spare file exists but occupies no space");
+    assert!(spare_space.has_free_space());
+    spare_space.restore();
+    assert_eq!(used_blocks(&disk.files.lock()), reserved, "it is written once");
 
-    let log = room.disk().open(Path::new("/data/log"), OpenMode::CreateNew).unwrap();
+    let log = spare_space.disk().open(Path::new("/data/log"), OpenMode::CreateNew).unwrap();
     let block = |n: u64| [n.to_le_bytes(); BLOCK as usize / 8].concat();
-    for n in 0..blocks_max - kept {
+    for n in 0..blocks_max - reserved {
         log.write_now(n * BLOCK, &block(n + 1)).unwrap();
     }
-    assert!(room.has_room() && disk.moments.load(Relaxed) == 0);
-    let last = blocks_max - kept;
+    assert!(spare_space.has_free_space() && disk.wait_count.load(Relaxed) == 0);
+    let last = blocks_max - reserved;
     log.write_now(last * BLOCK, &block(last + 1)).expect("the spare space absorbs this write");
-    assert!(!room.has_room(), "clients are rejected from now on");
-    let waited = disk.moments.load(Relaxed);
+    assert!(!spare_space.has_free_space(), "clients are rejected from now on");
+    let waited = disk.wait_count.load(Relaxed);
     assert!(waited > 0, "the space was freed after a delay");
     let mut written = (last + 1..=blocks_max).map(|n| log.write_now(n * BLOCK, &block(n + 1)));
-    assert!(written.any(|done| done.is_err()), "the spare space runs out");
-    assert_eq!(disk.moments.load(Relaxed), waited, "no writer waits when no release is pending");
+    assert!(written.any(|result| result.is_err()), "the spare space runs out");
+    assert_eq!(disk.wait_count.load(Relaxed), waited, "no writer waits when no release is pending");
 }
 
 #[test]
-fn whoever_writes_while_another_waits_for_the_room_waits_as_well() {
-    let disk = Arc::new(Copying { blocks_max: 64, ..Copying::default() });
-    let room = SpareRoom::new(disk.clone(), Path::new("/data"), SpareBytes::default());
-    let log = room.disk().open(Path::new("/data/log"), OpenMode::CreateNew).unwrap();
-    disk.dying.store(64, Relaxed);
+fn writer_waits_for_space_that_another_writer_released() {
+    let disk = Arc::new(CopyOnWriteDisk { blocks_max: 64, ..CopyOnWriteDisk::default() });
+    let spare_space = SpareSpace::new(disk.clone(), Path::new("/data"), SpareBytes::default());
+    let log = spare_space.disk().open(Path::new("/data/log"), OpenMode::CreateNew).unwrap();
+    disk.unfreed_blocks.store(64, Relaxed);
     assert!(log.write_now(0, &[1]).is_err(), "no space was released");
-    room.awaited.store(1, Relaxed);
+    spare_space.pending_releases.store(1, Relaxed);
     log.write_now(0, &[1]).expect("another log has released the spare space, which is freed after a delay");
 }
 
 #[test]
-fn reads_in_the_background_leave_the_page_cache_alone_here_too() {
-    let room = SpareRoom::new(Arc::new(Copying::default()), Path::new("/data"), SpareBytes::default());
-    let log = room.disk().open(Path::new("/data/log"), OpenMode::CreateNew).unwrap();
+fn uncached_reads_reach_the_wrapped_file() {
+    let spare_space =
+        SpareSpace::new(Arc::new(CopyOnWriteDisk::default()), Path::new("/data"), SpareBytes::default());
+    let log = spare_space.disk().open(Path::new("/data/log"), OpenMode::CreateNew).unwrap();
     assert_eq!(log.read_passing_at(&mut [0; 3], 0).unwrap(), 3);
 }

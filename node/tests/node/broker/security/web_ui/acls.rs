@@ -3,7 +3,7 @@
 use super::super::super::client::produce_request;
 use super::super::random_acls::{passes, random_acls};
 use super::*;
-use highwater_core::batch::{Builder, Codec};
+use highwater_core::batch::{BatchBuilder, Codec};
 use highwater_core::ids::{ProducerEpoch, ProducerId, Sequence};
 use highwater_core::security::{Acl, AclFilter};
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,7 +58,7 @@ async fn fill(root: &Client) {
         })
         .await;
         let (id, epoch) = (ProducerId(producer.producer_id), ProducerEpoch(producer.producer_epoch));
-        let mut batch = Builder::new(Codec::None).idempotent(id, epoch, Sequence(0)).transactional();
+        let mut batch = BatchBuilder::new(Codec::None).idempotent(id, epoch, Sequence(0)).transactional();
         batch.push(highwater_broker::runtime::clock::Clock::wall(), None, Some(b"open"), &[]);
         let request =
             ProduceRequest { transactional_id, ..produce_request(name, 0, batch.build().bytes().clone()) };
@@ -123,7 +123,7 @@ impl Comparison {
             &self.tab.get("doors").1["doors"][0],
         );
         self.viewed("mirrors", self.shows_sizes().await, "mirrors");
-        self.viewed("acls", passes(ask(&self.ada, AclFilter::everything()).await.error_code), "acls");
+        self.viewed("acls", passes(ask(&self.ada, AclFilter::describe_all()).await.error_code), "acls");
         self.viewed(
             "users",
             passes(ask(&self.ada, DescribeUserScramCredentialsRequest::default()).await.error_code),
@@ -335,7 +335,7 @@ async fn for_random_acls_the_ui_shows_and_allows_what_the_protocol_does() {
     };
     for seed in 0..std::env::var("HIGHWATER_ACL_SEEDS").map_or(SEEDS, |count| count.parse().unwrap()) {
         let acls = random_acls(seed);
-        ask(&root, CreateAclsRequest { creations: acls.iter().map(Acl::creation).collect() }).await;
+        ask(&root, CreateAclsRequest { creations: acls.iter().map(Acl::to_creation).collect() }).await;
         both.seed = seed;
         both.cluster().await;
         for name in NAMES {
@@ -345,7 +345,7 @@ async fn for_random_acls_the_ui_shows_and_allows_what_the_protocol_does() {
             both.subject(name).await;
         }
         both.changes().await;
-        ask(&root, DeleteAclsRequest { filters: acls.iter().map(AclFilter::only).collect() }).await;
+        ask(&root, DeleteAclsRequest { filters: acls.iter().map(AclFilter::delete_exactly).collect() }).await;
     }
     broker.stop_cleanly();
     assert!(both.differences.is_empty(), "{}", both.differences.join("\n"));

@@ -2,7 +2,7 @@
 
 use super::*;
 use base64::prelude::{BASE64_STANDARD, Engine};
-use highwater_broker::security::{Identity, Person};
+use highwater_broker::security::{UiIdentity, UiUser};
 use highwater_core::security::scram::Hash;
 
 #[test]
@@ -76,17 +76,17 @@ async fn an_open_stream_follows_the_acls_and_ends_with_its_user() {
 fn only_a_node_can_name_a_person_and_only_once() {
     let broker = Serve::ephemeral().start();
     let names = |stream: &mut TcpStream, identity| {
-        stream.write_all(&Person { identity, host: [127, 0, 0, 1].into() }.introduction()).unwrap();
+        stream.write_all(&UiUser { identity, host: [127, 0, 0, 1].into() }.request_frame()).unwrap();
         let mut length = [0; 4];
         stream.read_exact(&mut length).unwrap();
         let mut answer = vec![0; u32::from_be_bytes(length) as usize];
         stream.read_exact(&mut answer).unwrap();
-        Person::is_accepted(answer)
+        UiUser::is_accepted(answer)
     };
-    assert!(!names(&mut TcpStream::connect(broker.address()).unwrap(), Identity::Admin));
+    assert!(!names(&mut TcpStream::connect(broker.address()).unwrap(), UiIdentity::Admin));
     let mut node = TcpStream::connect(broker.told("peer").unwrap()).unwrap();
     node.write_all(b"KFK1").unwrap();
     node.read_exact(&mut [0; 4]).unwrap();
-    assert!(names(&mut node, Identity::User("User:ada".to_owned())));
-    assert!(!names(&mut node, Identity::Admin));
+    assert!(names(&mut node, UiIdentity::User("User:ada".to_owned())));
+    assert!(!names(&mut node, UiIdentity::Admin));
 }

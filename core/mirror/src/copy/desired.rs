@@ -1,0 +1,70 @@
+//! Derives from the metadata which mirror partitions the local broker must copy.
+
+use highwater_core::config::TopicConfig;
+use highwater_core::ids::{LeaderEpoch, TopicId, TopicPartition};
+use highwater_core::metadata::{MetadataImage, Mirror, MirrorPhase, MirrorTruncation, PlanContext};
+use highwater_core::sorted::SortedMap;
+use highwater_core::time::Timestamp;
+use std::sync::Arc;
+
+/// The desired state of one mirror partition that the local broker leads, according to the metadata.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DesiredCopy {
+    pub(super) id: TopicPartition,
+    pub(super) topic: Arc<str>,
+    pub(super) leader_epoch: LeaderEpoch,
+    pub(super) source_id: TopicId,
+    pub(super) is_active: bool,
+    pub(super) attempt: u32,
+    pub(super) truncation: Option<MirrorTruncation>,
+    pub(super) has_local_retention: bool,
+    pub(super) is_compacted: bool,
+    pub(super) compacted_lag_limit_ms: Option<i64>,
+    pub(super) delete_retention_ms: i64,
+    pub(super) caught_up_at: Option<Timestamp>,
+}
+
+/// Returns how many milliseconds the copy of a compacted topic may lag before it can miss tombstones, or `None`
+/// if the topic is not compacted. The limit is at least ten sync intervals, because the controller needs
+/// several rounds to persist that the copy has caught up.
+pub(crate) fn compacted_lag_limit_ms(mirror: &Mirror, config: &TopicConfig) -> Option<i64> {
+    config.cleanup_policy.compact.then(|| config.delete_retention_ms.max(10 * i64::from(mirror.interval_ms)))
+}
+
+/// Returns the desired state of each partition of the mirror `name` that the local broker leads, except for
+/// promoted and failed-over topics.
+pub fn desired_copies(image: &MetadataImage, context: PlanContext<'_>, name: &str) -> Vec<DesiredCopy> {
+    let Some(mirror) = image.mirrors().get(name) else { return Vec::new() };
+    let mut desired = Vec::new();
+    for (id, mirror_topic) in
+        image.mirrors().topics_of(name).filter(|(_, mirror_topic)| !mirror_topic.phase.is_writable())
+    {
+        let Some(topic) = image.topic_by_id(id) else { continue };
+        let mut led =
+            topic.partitions.iter().filter(|(_, state)| state.leader == Some(context.node)).peekable();
+        if led.peek().is_none() {
+            continue;
+        }
+        let config = image.topic_config(context.node, context.static_config, id);
+        let truncations = SortedMap::from_iter(
+            mirror_topic.truncations.iter().map(|truncation| (truncation.partition, *truncation)),
+        );
+        desired.extend(led.map(|(index, state)| DesiredCopy {
+            id: TopicPartition { topic_id: id, partition: *index },
+            topic: topic.name.clone(),
+            leader_epoch: state.leader_epoch,
+            source_id: mirror_topic.source_id,
+            is_active: !mirror.is_paused
+                && !mirror_topic.is_paused
+                && mirror_topic.phase != MirrorPhase::FailingOver,
+            attempt: mirror_topic.attempt,
+            truncation: truncations.get(index).copied(),
+            has_local_retention: mirror.has_local_retention,
+            is_compacted: config.cleanup_policy.compact,
+            compacted_lag_limit_ms: compacted_lag_limit_ms(mirror, &config),
+            delete_retention_ms: config.delete_retention_ms,
+            caught_up_at: mirror_topic.caught_up_at,
+        }));
+    }
+    desired
+}

@@ -1,0 +1,86 @@
+//! Restores the voting right of a quorum voter whose disk was replaced, without operator action.
+//!
+//! ```text
+//!  new disk caught up, old silent ─▶ mark restore pending ─▶ remove old ─▶ add new ─▶ clear the mark
+//! ```
+//!
+//! The voter set changes by one voter at a time. Swapping the disks in a single record would allow two
+//! majorities without a common voter if the old disk returned. The pending restore is recorded in the metadata,
+//! so a new leader can complete it.
+//!
+//! The active controller checks for the next step whenever a replica fetches. This needs no timer, and adds
+//! only one lookup to a voter's fetch.
+
+use crate::config::ConfigMap;
+use crate::metadata::voting::{clear_pending_voter_record, pending_voter_record};
+use crate::metadata::{MetadataImage, Record};
+use crate::quorum::{Quorum, QuorumRole, ReplicaKey, Voter};
+use crate::time::Instant;
+use crate::transport::PEER_LISTENER;
+use std::time::Duration;
+
+/// How long the replica on the old disk must not have fetched before it is removed from the voter set.
+const OLD_DISK_SILENCE_MIN: Duration = Duration::from_secs(3);
+
+/// How recently the replica on the new disk must have been caught up with the leader's log.
+const CAUGHT_UP_AGE_MAX: Duration = Duration::from_secs(1);
+
+/// The active controller's next action to make a node with a replaced disk a voter again.
+#[derive(Debug, PartialEq)]
+pub(super) enum VoterRestoreStep {
+    /// Append this metadata record, which marks the node's voter restore as pending or as complete.
+    AppendRecord(Record),
+    /// Remove the replica on the lost disk from the voter set.
+    RemoveVoter(ReplicaKey),
+    /// Add the replica on the new disk to the voter set.
+    AddVoter(Voter),
+}
+
+/// Returns the next step to restore the vote of the node whose replica `from` has fetched, or `None` if there
+/// is nothing to do yet. `image` must include all records that the leader has appended.
+pub(super) fn next_step(
+    quorum: &Quorum,
+    image: &MetadataImage,
+    from: ReplicaKey,
+    now: Instant,
+) -> Option<VoterRestoreStep> {
+    let QuorumRole::Leader(leader) = quorum.role() else { return None };
+    let is_owed = image.is_pending_voter(from.id);
+    if quorum.voters().contains(from) {
+        return is_owed.then(|| VoterRestoreStep::AppendRecord(clear_pending_voter_record(from.id)));
+    }
+    let listed = quorum.voters().get(from.id);
+    if listed.is_none() && !is_owed {
+        return None;
+    }
+    let registration = image.broker(from.id);
+    // A controller-only node has no broker registration.
+    let may_vote = registration.is_none_or(|broker| broker.is_active() && broker.can_vote());
+    let caught_up_at = quorum.replica_status(from, now).caught_up_at;
+    let is_caught_up = caught_up_at.is_some_and(|at| now < at + CAUGHT_UP_AGE_MAX);
+    if !may_vote || !is_caught_up {
+        return None;
+    }
+    let Some(listed) = listed else {
+        let endpoint = registration.and_then(|broker| broker.endpoint(PEER_LISTENER));
+        let endpoints = endpoint.cloned().into_iter().collect();
+        return Some(VoterRestoreStep::AddVoter(Voter { directory_id: from.directory_id, endpoints }));
+    };
+    let old = ReplicaKey { id: from.id, directory_id: listed.directory_id };
+    let old_fetched_at = quorum.replica_status(old, now).fetched_at.unwrap_or(leader.elected_at);
+    let mut silence_min = OLD_DISK_SILENCE_MIN;
+    if registration.is_some_and(|broker| broker.directory_id != from.directory_id.0) {
+        // The registration may belong to the lost disk, whose replicas count as in sync until its session
+        // expires. Until then, only the missing voter shows that the node has not recovered.
+        let session_ms = image.broker_config(from.id, &ConfigMap::new()).broker_session_timeout_ms;
+        silence_min += Duration::from_millis(u64::try_from(session_ms).unwrap_or(0));
+    }
+    if now < old_fetched_at + silence_min {
+        return None;
+    }
+    Some(if is_owed {
+        VoterRestoreStep::RemoveVoter(old)
+    } else {
+        VoterRestoreStep::AppendRecord(pending_voter_record(from.id))
+    })
+}

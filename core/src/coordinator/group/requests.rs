@@ -1,0 +1,97 @@
+//! The requests that the group coordinator accepts, and their reply types. A request for several groups may
+//! name only groups of one partition of `__consumer_offsets`.
+
+use std::sync::Arc;
+
+use highwater_protocol::ErrorCode;
+use highwater_protocol::messages::{
+    ConsumerGroupDescribeResponseDescribedGroup, ConsumerGroupHeartbeatRequest, DeleteGroupsResponse,
+    DescribeGroupsRequest, DescribeGroupsResponse, DescribedStreamsGroup, HeartbeatRequest,
+    HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse,
+    ListGroupsRequest, ListGroupsResponse, OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest,
+    OffsetDeleteResponse, OffsetFetchRequestGroup, OffsetFetchResponseGroup, ShareGroupDescribeRequest,
+    ShareGroupDescribeResponse, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
+    StreamsGroupHeartbeatRequest, SyncGroupRequest, SyncGroupResponse,
+};
+
+use super::assigned::{ConsumerHeartbeatReply, HeartbeatContext, StreamsHeartbeatReply};
+use super::share::ShareContext;
+use super::{CopyOffsetsOutcome, DeletedTopic, GroupCoordinator, JoinContext, MirroredGroupStatus};
+use crate::coordinator::ProducerIdAndEpoch;
+use crate::coordinator::request::coordinator_requests;
+use crate::ids::TopicId;
+use crate::metadata::MetadataImage;
+use crate::sorted::SortedMap;
+
+/// The result of describing several groups: each group id with its description, or with the error that
+/// prevented it.
+pub type GroupDescriptions<G> = Vec<(String, Result<G, ErrorCode>)>;
+
+coordinator_requests! {
+    GroupCoordinator: GroupRequest -> GroupReply;
+
+    /// Joins a classic member to a group or to its rebalance.
+    JoinGroup(context: JoinContext, request: JoinGroupRequest) -> JoinGroupResponse;
+    /// Requests a classic member's assignment; the group leader also supplies all assignments. `version` is the
+    /// API version.
+    SyncGroup(version: i16, request: SyncGroupRequest) -> SyncGroupResponse;
+    /// Renews the session of a classic member. In a consumer group no leader watches the subscribed topics, so
+    /// the coordinator needs the metadata `image` to detect changes.
+    Heartbeat(image: Arc<MetadataImage>, request: HeartbeatRequest) -> HeartbeatResponse;
+    /// Removes members from a group. `version` is the API version.
+    LeaveGroup(version: i16, request: LeaveGroupRequest) -> LeaveGroupResponse;
+    /// Commits offsets. `version` is the API version. The caller must set both the name and the id of each
+    /// topic.
+    OffsetCommit(version: i16, request: OffsetCommitRequest) -> OffsetCommitResponse;
+    /// Reads the committed offsets of one group. The caller must set both the name and the id of each topic.
+    OffsetFetch(request: OffsetFetchRequestGroup) -> OffsetFetchResponseGroup;
+    /// Like [`OffsetCommit`], but in a transaction. Only the partition's cell sends this request, after it has
+    /// verified the transaction.
+    TxnOffsetCommit(producer: ProducerIdAndEpoch, version: i16, request: OffsetCommitRequest) -> OffsetCommitResponse;
+    /// Like [`OffsetFetch`], but for a client that waits for the offsets of open transactions
+    /// (`require_stable`).
+    StableOffsetFetch(request: OffsetFetchRequestGroup) -> OffsetFetchResponseGroup;
+    /// Deletes committed offsets of a group.
+    OffsetDelete(request: OffsetDeleteRequest) -> OffsetDeleteResponse;
+    /// Describes groups. `version` is the API version. Groups log their topics by id, so the metadata `image`
+    /// supplies the topic names.
+    DescribeGroups(version: i16, image: Arc<MetadataImage>, request: DescribeGroupsRequest) -> DescribeGroupsResponse;
+    /// Lists the groups of the coordinator's partition.
+    ListGroups(request: ListGroupsRequest) -> ListGroupsResponse;
+    /// Deletes groups with their committed offsets.
+    DeleteGroups(group_ids: Vec<String>) -> DeleteGroupsResponse;
+    /// Notifies the coordinator that topics were deleted, so that it deletes their committed offsets.
+    TopicsDeleted(topics: Vec<DeletedTopic>) -> ();
+    /// The heartbeat with which a member joins a share group, renews its session, or leaves.
+    ShareHeartbeat(context: ShareContext, request: ShareGroupHeartbeatRequest) -> ShareGroupHeartbeatResponse;
+    /// Describes share groups.
+    ShareGroupDescribe(request: ShareGroupDescribeRequest) -> ShareGroupDescribeResponse;
+    /// Returns the number of members of a share group. The broker sends this request before it reads or deletes
+    /// the group's offsets.
+    ShareMembers(group_id: String) -> Result<usize, ErrorCode>;
+    /// Like [`ShareMembers`], but creates the share group if it does not exist. The broker sends this request
+    /// before it sets the group's offsets.
+    ShareCreate(group_id: String) -> Result<usize, ErrorCode>;
+    /// The heartbeat with which a member joins a consumer group, renews its session, or leaves.
+    ConsumerHeartbeat(context: HeartbeatContext, request: ConsumerGroupHeartbeatRequest) -> ConsumerHeartbeatReply;
+    /// Describes consumer groups. The metadata `image` supplies the names of their topics.
+    ConsumerDescribe(image: Arc<MetadataImage>, group_ids: Vec<String>) -> GroupDescriptions<ConsumerGroupDescribeResponseDescribedGroup>;
+    /// The heartbeat with which a member joins a streams group, renews its session, or leaves.
+    StreamsHeartbeat(context: HeartbeatContext, request: Box<StreamsGroupHeartbeatRequest>) -> StreamsHeartbeatReply;
+    /// Describes streams groups.
+    StreamsDescribe(group_ids: Vec<String>) -> GroupDescriptions<DescribedStreamsGroup>;
+    /// For tests: announces that the clock is about to jump forward by `time`. Clients run in real time, so the
+    /// coordinator postpones their timers by the same amount.
+    Skip(time: std::time::Duration) -> ();
+    /// For tests: expires a member's session immediately. The reply is `false` if the group has no such member.
+    Expire(group_id: String, member_id: String) -> bool;
+    /// Stores the offsets that a mirror copied from a group in the source cluster. The caller must set both the
+    /// name and the id of each topic.
+    CopyOffsets(request: OffsetCommitRequest) -> Result<CopyOffsetsOutcome, ErrorCode>;
+    /// Like [`CopyOffsets`], but on an operator's command: the copied offsets also replace those that the group
+    /// committed in this cluster.
+    AttachOffsets(request: OffsetCommitRequest) -> Result<CopyOffsetsOutcome, ErrorCode>;
+    /// Returns to a mirror the offsets that groups have in the mirrored `topics`, which map names to ids. The
+    /// request also prevents the copied offsets from expiring.
+    MirroredOffsets(topics: Arc<SortedMap<String, TopicId>>) -> Result<Vec<MirroredGroupStatus>, ErrorCode>;
+}

@@ -1,0 +1,175 @@
+//! Compares the settings of the backed-up cluster with those of the new cluster during a restore. A backup
+//! restores the dynamic settings, but the nodes' configuration files may differ, and weaker defaults could lose
+//! data.
+
+use super::{ApiError, Controller, PlanContext};
+use crate::config::agreed::AGREED_SETTINGS;
+use crate::config::{ConfigMap, TopicConfig};
+use crate::metadata::records::Record;
+use crate::metadata::restoration::{Restoration, RestoreConditions, RestoredTopic};
+use crate::metadata::{CHECKS_ACLS, topic_name};
+use crate::security::SecurityRecord;
+use crate::tier::ManifestPointer;
+use highwater_protocol::ErrorCode;
+
+/// The settings that decide which records are retained, as pairs of the broker-level name and the topic-level
+/// name.
+const RETENTION_SETTINGS: [(&str, &str); 5] = [
+    ("log.retention.ms", "retention.ms"),
+    ("log.retention.bytes", "retention.bytes"),
+    ("log.cleanup.policy", "cleanup.policy"),
+    ("log.cleaner.delete.retention.ms", "delete.retention.ms"),
+    ("log.cleaner.min.compaction.lag.ms", "min.compaction.lag.ms"),
+];
+
+/// The name of the broker setting for the retention of committed offsets. A lower value in the new cluster
+/// makes restored groups lose their offsets, and no topic setting can override it.
+const OFFSETS_RETENTION: &str = "offsets.retention.minutes";
+
+/// A broker setting whose value in the backed-up cluster was safer than in the new cluster, or selected a
+/// different cleanup policy.
+struct WeakerSetting {
+    name: &'static str,
+    old: String,
+    new: String,
+}
+
+/// The result of comparing the backed-up cluster's broker defaults with the new cluster's: the weaker settings,
+/// and notes for the operator.
+#[derive(Default)]
+pub(super) struct SettingsComparison {
+    weaker: Vec<WeakerSetting>,
+    pub(super) notes: Vec<String>,
+}
+
+impl Controller {
+    /// Compares this cluster's broker defaults with those of the backed-up cluster. Call it after adding the
+    /// backup's dynamic settings.
+    ///
+    /// A full-cluster restore fails if ACLs would not be enforced or committed offsets would expire sooner,
+    /// unless the operator allows that.
+    pub(super) fn compare_with_backup(
+        &self,
+        context: PlanContext<'_>,
+        restoration: &Restoration,
+    ) -> Result<SettingsComparison, ApiError> {
+        let RestoreConditions { old_defaults, allow_weaker_settings, .. } = &restoration.conditions;
+        let static_config = self.latest.with_agreed_values(context.static_config);
+        let layers = self.latest.layers(context.node, &static_config);
+        let mut comparison = SettingsComparison::default();
+        for setting in AGREED_SETTINGS {
+            let Some(old) = old_defaults.get(setting.name).filter(|old| setting.is_valid_value(old)) else {
+                continue;
+            };
+            let (old, new) = (setting.safer_value(old, old), setting.effective_value(&layers));
+            let is_other_policy = setting.name == "log.cleanup.policy" && old != new;
+            if is_other_policy || setting.safer_value(&old, &new) != new {
+                comparison.weaker.push(WeakerSetting { name: setting.name, old, new });
+            }
+        }
+        if restoration.generation.is_none() {
+            return Ok(comparison);
+        }
+        let mut blocking = Vec::from_iter(self.unenforced_acls(restoration));
+        for WeakerSetting { name, old, new } in &comparison.weaker {
+            let difference = format!("The old cluster had {name}={old}, and this one has {new}.");
+            if *name == OFFSETS_RETENTION {
+                blocking.push(format!("{difference} Idle groups would lose their offsets."));
+            } else if RETENTION_SETTINGS.iter().all(|(broker_name, _)| broker_name != name) {
+                comparison.notes.push(difference);
+            }
+        }
+        if !blocking.is_empty() && !allow_weaker_settings {
+            let message = format!(
+                "{} Start the nodes with the old settings, or go on with --allow-weaker-settings.",
+                blocking.join(" ")
+            );
+            return Err(ApiError::new(ErrorCode::PolicyViolation, message));
+        }
+        comparison.notes.extend(blocking);
+        Ok(comparison)
+    }
+
+    /// Returns a warning if the backup contains ACLs and some broker has no authorizer.
+    fn unenforced_acls(&self, restoration: &Restoration) -> Option<String> {
+        let is_acl = |record: &Record| matches!(record, Record::Security(SecurityRecord::Acl(..)));
+        let without_authorizer = self.latest.brokers_announcing(CHECKS_ACLS, false);
+        let first = without_authorizer.first().filter(|_| restoration.records.iter().any(is_acl))?;
+        Some(format!(
+            "The backup has ACLs, but broker {first} has no authorizer.class.name, so it would let everybody do anything."
+        ))
+    }
+}
+
+/// The effect of a restored topic's retention settings on its restored records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RetentionOutcome {
+    /// No restored record expires immediately.
+    NothingExpires,
+    /// Some restored records expire immediately, as they would have in the old cluster.
+    ExpiresAsBefore,
+    /// Some restored records expire immediately because of a default of this cluster, and the old cluster's
+    /// default is unknown.
+    ExpiresByNewDefault,
+}
+
+impl SettingsComparison {
+    /// Adds the old cluster's retention defaults to a topic's `settings`, where the new defaults are weaker and
+    /// the topic has no override. Returns the added settings as `name=value`. Internal topics are left
+    /// unchanged.
+    pub(super) fn pin_old_defaults(&self, topic: &RestoredTopic, settings: &mut ConfigMap) -> Vec<String> {
+        let mut added = Vec::new();
+        for WeakerSetting { name, old, .. } in
+            self.weaker.iter().filter(|_| !topic_name::is_internal(&topic.name))
+        {
+            let Some((_, topic_setting)) =
+                RETENTION_SETTINGS.iter().find(|(broker_name, _)| broker_name == name)
+            else {
+                continue;
+            };
+            if !settings.contains_key(*topic_setting) {
+                settings.insert((*topic_setting).to_owned(), old.clone());
+                added.push(format!("{topic_setting}={old}"));
+            }
+        }
+        added
+    }
+}
+
+/// Determines whether retention would immediately delete restored records of `topic`. `settings` are the
+/// topic's overrides, and `config` is the result of resolving them with this cluster's defaults.
+pub(super) fn retention_outcome(
+    topic: &RestoredTopic,
+    settings: &ConfigMap,
+    config: &TopicConfig,
+    conditions: &RestoreConditions,
+) -> RetentionOutcome {
+    let Some(now) = conditions.now.filter(|_| config.cleanup_policy.delete) else {
+        return RetentionOutcome::NothingExpires;
+    };
+    let any = |expires: &dyn Fn(&ManifestPointer) -> bool| {
+        topic
+            .partitions
+            .iter()
+            .filter_map(|pointer| pointer.pointer)
+            .any(|pointer| pointer.has_records() && expires(&pointer))
+    };
+    let by_age = any(&|pointer| {
+        config.retention_ms.is_some_and(|ms| now.ms_since(pointer.oldest.retention_timestamp) > ms)
+    });
+    let by_size = any(&|pointer| {
+        let remaining_bytes =
+            i64::try_from(pointer.bytes.saturating_sub(pointer.oldest.bytes)).unwrap_or(i64::MAX);
+        config.retention_bytes.is_some_and(|bytes| remaining_bytes >= bytes)
+    });
+    let is_known = |(broker_setting, topic_setting): (&str, &str)| {
+        settings.contains_key(topic_setting) || conditions.old_defaults.contains_key(broker_setting)
+    };
+    if (by_age && !is_known(RETENTION_SETTINGS[0])) || (by_size && !is_known(RETENTION_SETTINGS[1])) {
+        RetentionOutcome::ExpiresByNewDefault
+    } else if by_age || by_size {
+        RetentionOutcome::ExpiresAsBefore
+    } else {
+        RetentionOutcome::NothingExpires
+    }
+}

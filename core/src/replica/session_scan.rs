@@ -1,0 +1,59 @@
+//! The types with which a leader scans the partitions of one follower's fetch session and decides whether to
+//! reply.
+
+use super::message::{FetchPosition, PartitionFetchReply};
+use crate::fetch::FetchSlot;
+use crate::ids::TopicPartition;
+
+/// A partition of a follower's fetch session that may have new data, and that the leader must therefore read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DirtyPartition {
+    /// The partition's slot in the session's fetch set.
+    pub slot: FetchSlot,
+    pub partition: TopicPartition,
+    /// The follower's fetch position in the partition.
+    pub position: FetchPosition,
+    /// Whether the leader replica has yet to record this position. If so, it must receive
+    /// `Input::FollowerFetched` before the read.
+    pub is_new: bool,
+}
+
+/// The result of reading one partition for a follower: batches, new offsets or an error.
+#[derive(Clone, Copy, Debug)]
+pub struct PartitionUpdate<T> {
+    /// The partition's slot in the session's fetch set.
+    pub slot: FetchSlot,
+    pub reply: PartitionFetchReply,
+    /// Whether the partition has batches that did not fit into the byte limit of this scan.
+    pub has_more: bool,
+    /// The handle with which the shell loads and sends the reply's batches.
+    pub batches: T,
+}
+
+/// The updates collected during one scan of a fetch session's dirty partitions; see
+/// [`ReplicaSession::record_update`](super::ReplicaSession::record_update).
+#[derive(Debug)]
+pub struct SessionScan<T> {
+    pub(super) updates: Vec<PartitionUpdate<T>>,
+    /// Whether the scan found batches or errors, which the follower must receive without delay.
+    pub(super) is_urgent: bool,
+    pub(super) has_offsets: bool,
+}
+
+impl<T> Default for SessionScan<T> {
+    fn default() -> Self {
+        Self { updates: Vec::new(), is_urgent: false, has_offsets: false }
+    }
+}
+
+/// The next action for a follower's pending fetch after a scan of the session's dirty partitions.
+#[derive(Debug)]
+pub(crate) enum ScanDecision<T> {
+    /// Leave the fetch pending.
+    Wait,
+    /// A reply is due, but earlier scans also found updates. Scan the dirty partitions once more to collect
+    /// them, then reply.
+    Rescan,
+    /// Reply to the fetch with these updates.
+    Reply(Vec<PartitionUpdate<T>>),
+}

@@ -1,0 +1,55 @@
+//! Control messages between two transports. They travel in [`FrameKind::Link`] frames, which never reach a
+//! handler.
+
+use super::hello::HOST_BYTES_MAX;
+use super::{Frame, FrameError, FrameKind, HandshakeRejection, PeerAddress};
+use crate::ids::BrokerId;
+use serde::{Deserialize, Serialize};
+
+/// The frame version that [`LinkMessage::to_frame`] writes.
+const VERSION: u8 = 0;
+
+/// A control message between two transports. New variants must be appended; receivers ignore variants that they
+/// do not know.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LinkMessage {
+    /// Shows that an otherwise idle connection is still alive.
+    KeepAlive,
+    /// The sending process is shutting down gracefully and closes the connection.
+    Stopping,
+    /// The dialer rejects the reply to its hello, for this reason.
+    Rejected(HandshakeRejection),
+    /// A third node has connected to the sender from a new address. The sender relays this because two nodes
+    /// that move at the same time cannot find each other.
+    Moved {
+        /// The node that has moved.
+        peer: BrokerId,
+        /// The moved node's new listening address.
+        to: PeerAddress,
+    },
+}
+
+impl LinkMessage {
+    /// Encodes the message as a link frame.
+    pub fn to_frame(&self) -> Frame {
+        let header = postcard::to_allocvec(self).expect("serialising to a vector cannot fail");
+        Frame::new(FrameKind::Link, VERSION, header)
+    }
+
+    /// Decodes the message in a [`FrameKind::Link`] frame. Returns `None` for a variant or version that only a
+    /// later build knows.
+    pub fn decode(frame: &Frame) -> Result<Option<Self>, FrameError> {
+        const KINDS: u8 = 4;
+        match frame.header.first() {
+            None => Err(FrameError::MalformedLinkMessage),
+            Some(kind) if *kind >= KINDS || frame.version > VERSION => Ok(None),
+            Some(_) => match postcard::from_bytes(&frame.header) {
+                Ok(Self::Moved { to, .. }) if to.host.len() > HOST_BYTES_MAX => {
+                    Err(FrameError::MalformedLinkMessage)
+                }
+                Ok(message) => Ok(Some(message)),
+                Err(_) => Err(FrameError::MalformedLinkMessage),
+            },
+        }
+    }
+}

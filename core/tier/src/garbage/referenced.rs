@@ -1,0 +1,90 @@
+//! Collects the objects that a partition's pointers reference: manifests, manifest pages and chunks. Garbage
+//! collection and the audit use the set.
+
+use crate::manifest::{Manifest, ManifestPage};
+use crate::names::{ObjectKind, ObjectName};
+use crate::sealed::FormatError;
+use crate::store::{Store, StoreError};
+use bytes::Bytes;
+use highwater_core::ids::TopicPartition;
+use highwater_core::sorted::SortedSet;
+use highwater_core::tier::{ManifestPointer, ObjectId};
+use std::fmt;
+
+/// The set of objects that a partition's pointers reference. It uses about 50 bytes for each chunk.
+#[derive(Debug)]
+pub(super) struct ReferencedObjects(SortedSet<(ObjectId, ObjectKind)>);
+
+/// The reason why a manifest or manifest page cannot be read.
+#[derive(Debug)]
+pub(super) enum ManifestLoadError {
+    Store(ObjectName, StoreError),
+    Format(ObjectName, FormatError),
+}
+
+impl fmt::Display for ManifestLoadError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Store(name, error) => write!(f, "{name} cannot be read: {error}"),
+            Self::Format(name, error) => write!(f, "{name} cannot be read: {error}"),
+        }
+    }
+}
+
+impl ReferencedObjects {
+    /// Reads the manifests of `pointers` and collects all objects that they reference. A page that both
+    /// manifests reference is read once.
+    pub(super) async fn load(
+        store: &dyn Store,
+        partition: TopicPartition,
+        pointers: [Option<&ManifestPointer>; 2],
+    ) -> Result<Self, ManifestLoadError> {
+        let mut referenced = Self(SortedSet::new());
+        for pointer in pointers {
+            if let Some(pointer) = pointer
+                && let Some(id) = pointer.manifest
+            {
+                referenced.add_manifest(store, ObjectName::manifest(partition, id), pointer).await?;
+            }
+        }
+        Ok(referenced)
+    }
+
+    pub(super) fn contains(&self, object: &ObjectName) -> bool {
+        self.0.contains(&(object.id, object.kind))
+    }
+
+    /// Returns the referenced objects that are not in `objects`.
+    pub(super) fn without(mut self, partition: TopicPartition, objects: &[ObjectName]) -> Vec<ObjectName> {
+        for object in objects {
+            self.0.remove(&(object.id, object.kind));
+        }
+        self.0.iter().map(|&(id, kind)| ObjectName { partition, id, kind }).collect()
+    }
+
+    async fn add_manifest(
+        &mut self,
+        store: &dyn Store,
+        root: ObjectName,
+        pointer: &ManifestPointer,
+    ) -> Result<(), ManifestLoadError> {
+        if !self.0.insert((root.id, root.kind)) {
+            return Ok(());
+        }
+        let manifest = Manifest::decode(&get(store, root).await?, pointer);
+        let mut entries = manifest.map_err(|error| ManifestLoadError::Format(root, error))?.entries;
+        while let Some(entry) = entries.pop() {
+            let name = entry.name(root.partition);
+            let is_new = self.0.insert((name.id, name.kind));
+            if is_new && !entry.is_chunk() {
+                let page = ManifestPage::decode(&get(store, name).await?, &entry);
+                entries.extend(page.map_err(|error| ManifestLoadError::Format(name, error))?.entries);
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn get(store: &dyn Store, name: ObjectName) -> Result<Bytes, ManifestLoadError> {
+    store.get(&name.to_string(), None).await.map_err(|error| ManifestLoadError::Store(name, error))
+}

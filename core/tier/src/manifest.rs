@@ -1,0 +1,217 @@
+//! The manifest of a partition's chunks: a tree of immutable objects.
+//!
+//! ```text
+//!  pointer ──▶ manifest { chunk, chunk, page, page, chunk, chunk, producer snapshot }
+//!                                        └──▶ page { chunk, chunk, ... }
+//! ```
+//!
+//! New chunks are appended to the root, and a full run of entries of equal height moves into a manifest page.
+//! Retention removes entries from the front, and moves a page's entries back into the root when it reaches that
+//! page. The root therefore grows logarithmically with the number of chunks, and no page is written twice. The
+//! root's first entry is always a chunk.
+
+use crate::names::{ObjectKind, ObjectName};
+use crate::sealed::{self, EnvelopeTag, FormatError};
+use bytes::Bytes;
+use highwater_core::ids::{Offset, TopicPartition};
+use highwater_core::tier::{ManifestPointer, ObjectId, OldestChunk, PointerKind, ProducerSnapshot};
+use highwater_core::time::Timestamp;
+use serde::{Deserialize, Serialize};
+use std::ops::Range;
+
+const MANIFEST_TAG: EnvelopeTag = *b"HWls";
+const PAGE_TAG: EnvelopeTag = *b"HWpg";
+
+/// An entry of a manifest. It references either a chunk, or a manifest page together with the totals of all
+/// chunks below that page.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ManifestEntry {
+    /// The id of the chunk or page object.
+    pub id: ObjectId,
+    /// The entry's height in the manifest tree: 0 for a chunk. A page is higher than all of its entries.
+    pub height: u8,
+    /// The first offset that the entry covers. It equals the end offset of the preceding entry.
+    pub start: Offset,
+    /// The end offset of the entry (exclusive).
+    pub end: Offset,
+    /// The total size of the record batches that the entry covers, in bytes.
+    pub bytes: u64,
+    /// The size of the chunk's footer in bytes, or 0 for a page.
+    pub footer_bytes: u64,
+    /// The number of chunks that the entry covers: 1 unless the entry is a page.
+    pub chunks: u64,
+    /// The largest record timestamp in the entry's range.
+    pub max_timestamp: Timestamp,
+    /// The timestamp from which time-based retention is measured: `max_timestamp`, or the upload time for a
+    /// chunk whose records have no timestamp.
+    pub retention_timestamp: Timestamp,
+}
+
+impl ManifestEntry {
+    /// Whether the entry references a chunk rather than a manifest page.
+    pub const fn is_chunk(&self) -> bool {
+        self.height == 0
+    }
+
+    /// Returns the name of the chunk or page object that the entry references.
+    pub const fn name(&self, partition: TopicPartition) -> ObjectName {
+        let kind = if self.is_chunk() { ObjectKind::Chunk } else { ObjectKind::ManifestPage };
+        ObjectName { partition, id: self.id, kind }
+    }
+
+    /// Returns the byte range of the footer within the chunk object.
+    pub const fn footer_range(&self) -> Range<u64> {
+        self.bytes..self.bytes.saturating_add(self.footer_bytes)
+    }
+
+    /// Builds the entry for a page `id` that contains `entries`, which must not be empty.
+    fn from_children(id: ObjectId, entries: &[Self]) -> Self {
+        let first = Self { id, height: entries[0].height.saturating_add(1), footer_bytes: 0, ..entries[0] };
+        entries[1..].iter().fold(first, |sum, entry| Self {
+            end: entry.end,
+            bytes: sum.bytes.saturating_add(entry.bytes),
+            chunks: sum.chunks.saturating_add(entry.chunks),
+            max_timestamp: sum.max_timestamp.max(entry.max_timestamp),
+            retention_timestamp: sum.retention_timestamp.max(entry.retention_timestamp),
+            ..sum
+        })
+    }
+}
+
+/// Returns the first entry whose end offset is greater than `offset`.
+pub fn entry_at(entries: &[ManifestEntry], offset: Offset) -> Option<&ManifestEntry> {
+    entries.get(entries.partition_point(|entry| entry.end <= offset))
+}
+
+fn check_order(entries: &[ManifestEntry]) -> Result<(), FormatError> {
+    let are_ranges_valid = entries.iter().all(|entry| Offset::ZERO <= entry.start && entry.start < entry.end);
+    if entries.is_empty() || !are_ranges_valid || !entries.is_sorted_by(|a, b| a.end == b.start) {
+        return Err(FormatError::Malformed("its entries do not follow each other"));
+    }
+    Ok(())
+}
+
+/// An object that holds a run of older entries which were moved out of a manifest's root.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ManifestPage {
+    /// The page's entries, in offset order.
+    pub entries: Vec<ManifestEntry>,
+}
+
+impl ManifestPage {
+    /// Decodes the page that `entry` references, and validates it against `entry`. All children must have a
+    /// lower height than `entry`, which guarantees that every traversal of a manifest terminates.
+    pub fn decode(bytes: &[u8], entry: &ManifestEntry) -> Result<Self, FormatError> {
+        let page: Self = sealed::open(PAGE_TAG, bytes)?;
+        check_order(&page.entries)?;
+        let are_lower = page.entries.iter().all(|child| child.height < entry.height);
+        if !are_lower || ManifestEntry::from_children(entry.id, &page.entries) != *entry {
+            return Err(FormatError::Malformed("it is not the page that the manifest names"));
+        }
+        Ok(page)
+    }
+}
+
+/// The root object of a partition's manifest, which lists the partition's chunks directly or through pages.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Manifest {
+    /// The root's entries, in offset order and without gaps.
+    pub entries: Vec<ManifestEntry>,
+    /// The producer state and leader epochs as of the end offset of the last entry.
+    pub producer_snapshot: ProducerSnapshot,
+}
+
+impl Manifest {
+    /// Creates an empty manifest whose first chunk will start at `start`. An empty manifest is never uploaded.
+    pub fn empty(start: Offset) -> Self {
+        Self { entries: Vec::new(), producer_snapshot: ProducerSnapshot::empty(start) }
+    }
+
+    /// Encodes the manifest as the contents of its object.
+    pub fn encode(&self) -> Bytes {
+        sealed::seal(MANIFEST_TAG, self)
+    }
+
+    /// Decodes the manifest that `pointer` references, and validates it against the pointer's offsets.
+    pub fn decode(bytes: &[u8], pointer: &ManifestPointer) -> Result<Self, FormatError> {
+        let manifest: Self = sealed::open(MANIFEST_TAG, bytes)?;
+        check_order(&manifest.entries)?;
+        let (first, last) = (manifest.entries[0], manifest.entries[manifest.entries.len() - 1]);
+        let covers_pointer = first.start <= pointer.start && last.end == pointer.end;
+        if !first.is_chunk() || !covers_pointer || manifest.producer_snapshot.end != last.end {
+            return Err(FormatError::Malformed("it is not the list that the pointer names"));
+        }
+        Ok(manifest)
+    }
+
+    /// Returns the total size of the record batches in all chunks, in bytes.
+    pub fn bytes(&self) -> u64 {
+        self.entries.iter().fold(0, |sum, entry| sum.saturating_add(entry.bytes))
+    }
+
+    /// Appends a chunk whose batches have already been applied to the producer snapshot. Returns the entry and
+    /// encoded object of each page that this fills. The caller must upload those pages before the manifest.
+    #[must_use]
+    pub fn push(
+        &mut self,
+        chunk: ManifestEntry,
+        page_entries: usize,
+        mut new_id: impl FnMut() -> ObjectId,
+    ) -> Vec<(ManifestEntry, Bytes)> {
+        assert!(page_entries >= 2, "a page must hold at least two entries");
+        assert!(self.entries.last().is_none_or(|last| last.end == chunk.start), "chunks must be contiguous");
+        assert_eq!(self.producer_snapshot.end, chunk.end, "the producer snapshot must end with the chunk");
+        self.entries.push(chunk);
+        let mut pages = Vec::new();
+        loop {
+            let height = self.entries[self.entries.len() - 1].height;
+            let run = self.entries[1..].iter().rev().take_while(|entry| entry.height == height).count();
+            if run < page_entries {
+                return pages;
+            }
+            let page = ManifestPage { entries: self.entries.split_off(self.entries.len() - run) };
+            let entry = ManifestEntry::from_children(new_id(), &page.entries);
+            self.entries.push(entry);
+            pages.push((entry, sealed::seal(PAGE_TAG, &page)));
+        }
+    }
+
+    /// Replaces the first entry, which must reference `page`, with the entries of that page.
+    pub fn expand_first(&mut self, page: ManifestPage) {
+        assert!(!self.entries[0].is_chunk(), "the first entry must be a page");
+        self.entries.splice(..1, page.entries);
+    }
+
+    /// Builds the pointer to this manifest when it is stored as object `id`. The manifest must contain a chunk
+    /// that ends after `start`.
+    pub fn pointer(
+        &self,
+        id: ObjectId,
+        kind: PointerKind,
+        start: Offset,
+        uploaded_at: Timestamp,
+    ) -> ManifestPointer {
+        let (first, sum) = (self.entries[0], ManifestEntry::from_children(id, &self.entries));
+        assert!(
+            first.is_chunk() && start < sum.end,
+            "a manifest must start with a chunk and end after the start offset"
+        );
+        ManifestPointer {
+            version: id.version,
+            kind,
+            start: start.max(first.start),
+            end: sum.end,
+            last_epoch: self.producer_snapshot.last_epoch(),
+            bytes: sum.bytes,
+            chunks: sum.chunks,
+            max_timestamp: sum.max_timestamp,
+            oldest: OldestChunk {
+                end: first.end,
+                bytes: first.bytes,
+                retention_timestamp: first.retention_timestamp,
+            },
+            uploaded_at,
+            manifest: Some(id),
+        }
+    }
+}

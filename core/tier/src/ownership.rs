@@ -1,0 +1,310 @@
+//! Ownership markers, which determine the cluster that may write to a store and delete from it.
+//!
+//! The first cluster writes `claims/0000` with a conditional PUT. Each restore writes the marker of the next
+//! generation, and the newest marker identifies the owner. Highwater never deletes a marker.
+//!
+//! A cluster notices that it has been superseded only when it next checks the markers. Its writes until then
+//! are harmless, because every object name contains the generation. Garbage collection checks the markers
+//! before each batch of deletions.
+
+use crate::backup::{self, BackupError};
+use crate::sealed::{self, EnvelopeTag, FormatError};
+use crate::store::{Store, StoreError, StoreErrorKind};
+use highwater_core::metadata::MetadataImage;
+use highwater_core::tier::{ManifestPointer, PointerKind};
+use highwater_core::time::Timestamp;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// The name prefix of ownership markers in the object store.
+pub const MARKERS_PREFIX: &str = "claims/";
+
+const TAG: EnvelopeTag = *b"HWcl";
+
+/// The identity of a cluster as the owner of a store. It lasts from the cluster's bootstrap until the loss of
+/// its metadata.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoreOwner {
+    /// The Kafka cluster id, as shown to operators.
+    pub cluster_id: String,
+    /// The random number from [`MetadataImage::store_mark`]. It distinguishes clusters with the same id: after
+    /// losing all disks, operators often bootstrap the new cluster with the old id.
+    pub mark: u64,
+}
+
+impl StoreOwner {
+    /// Returns the identity of the cluster with this metadata image, or `None` until its controller has
+    /// generated the store mark.
+    pub fn from_image(image: &MetadataImage) -> Option<Self> {
+        Some(Self { cluster_id: image.cluster_id()?.to_owned(), mark: image.store_mark()? })
+    }
+}
+
+/// The object that records which cluster owns a store in one generation.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OwnershipMarker {
+    /// The ownership generation: 0 for the first cluster, incremented by each restore or reclaim.
+    pub generation: u32,
+    /// The cluster that wrote the marker.
+    pub owner: StoreOwner,
+    /// The wall-clock time at which the marker was written.
+    pub created_at: Timestamp,
+}
+
+/// Whether a store belongs to the local cluster, to another cluster or to none, according to its newest
+/// ownership marker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum OwnershipStatus {
+    /// The newest ownership marker belongs to the local cluster.
+    Owned(OwnershipMarker),
+    /// The newest ownership marker belongs to another cluster.
+    Foreign(OwnershipMarker),
+    /// The store contains no ownership marker.
+    Unowned,
+}
+
+impl OwnershipStatus {
+    /// Classifies a store for the cluster `owner`, given the store's newest ownership marker.
+    pub fn from_newest(newest: Option<OwnershipMarker>, owner: &StoreOwner) -> Self {
+        match newest {
+            Some(marker) if marker.owner == *owner => Self::Owned(marker),
+            Some(marker) => Self::Foreign(marker),
+            None => Self::Unowned,
+        }
+    }
+
+    /// Returns the store's newest ownership marker, regardless of its owner.
+    pub const fn marker(&self) -> Option<&OwnershipMarker> {
+        match self {
+            Self::Owned(marker) | Self::Foreign(marker) => Some(marker),
+            Self::Unowned => None,
+        }
+    }
+
+    /// Returns the generation under which the local cluster writes, or `None` if it does not own the store.
+    pub const fn generation(&self) -> Option<u32> {
+        match self {
+            Self::Owned(marker) => Some(marker.generation),
+            Self::Foreign(_) | Self::Unowned => None,
+        }
+    }
+
+    /// Returns the generation that a restore must acquire: one above the newest marker's, or 0 if there is no
+    /// marker.
+    pub fn next_generation(&self) -> u32 {
+        self.marker().map_or(0, |marker| marker.generation.saturating_add(1))
+    }
+}
+
+/// The reason why a store's ownership cannot be determined or acquired.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum OwnershipError {
+    /// A request to the object store failed.
+    Store(StoreError),
+    /// The newest ownership marker cannot be decoded, so the store's owner is unknown.
+    Unreadable {
+        generation: u32,
+        /// The error from decoding the marker.
+        reason: FormatError,
+    },
+    /// The cluster has uploaded records, but this store contains neither its ownership marker nor its backups.
+    WrongStore,
+    /// The store has no ownership marker, and its newest backup belongs to another cluster, which has this id.
+    ForeignBackup(String),
+    /// An ownership marker is missing, and the backup that would identify the owner cannot be loaded.
+    Backup(BackupError),
+}
+
+impl fmt::Display for OwnershipError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Store(error) => error.fmt(f),
+            Self::Unreadable { generation, reason } => {
+                write!(f, "the ownership marker {} cannot be read: {reason}", marker_name(*generation))
+            }
+            Self::WrongStore => f.write_str(
+                "this cluster has uploaded records, but the store has neither its ownership marker nor its backups. Check \
+                 highwater.tiering.url; all nodes must share a file:// directory, and it must be mounted. If the \
+                 store is lost for good, `highwater backup reclaim` begins anew there",
+            ),
+            Self::ForeignBackup(cluster_id) => write!(
+                f,
+                "the store has no ownership marker, but it has backups of the cluster {cluster_id}. Give this cluster another \
+                 prefix in highwater.tiering.url"
+            ),
+            Self::Backup(error) => write!(f, "an ownership marker is missing in the store, and {error}"),
+        }
+    }
+}
+
+impl std::error::Error for OwnershipError {}
+
+impl From<StoreError> for OwnershipError {
+    fn from(error: StoreError) -> Self {
+        Self::Store(error)
+    }
+}
+
+/// Returns the object name of the ownership marker for `generation`.
+pub fn marker_name(generation: u32) -> String {
+    format!("{MARKERS_PREFIX}{generation:04}")
+}
+
+fn parse_generation(object_name: &str) -> Option<u32> {
+    let generation = object_name.strip_prefix(MARKERS_PREFIX)?.parse().ok()?;
+    (marker_name(generation) == object_name).then_some(generation)
+}
+
+/// Reads the store's newest ownership marker, if any. A caller that already knows a marker passes its
+/// generation to avoid a listing.
+pub async fn newest(
+    store: &dyn Store,
+    known_generation: Option<u32>,
+) -> Result<Option<OwnershipMarker>, OwnershipError> {
+    if let Some(known_generation) = known_generation
+        && let Some(marker) = newest_from(store, known_generation).await?
+    {
+        return Ok(Some(marker));
+    }
+    // A listing may omit the newest markers, and may include a marker that has been deleted.
+    for listed in listed_generations(store).await?.into_iter().rev() {
+        if let Some(marker) = newest_from(store, listed).await? {
+            return Ok(Some(marker));
+        }
+    }
+    newest_from(store, 0).await
+}
+
+/// Reads markers from generation `first` upwards until one is missing, and returns the last one. A missing
+/// marker at `first` itself is skipped, because it may have been deleted externally.
+async fn newest_from(store: &dyn Store, first: u32) -> Result<Option<OwnershipMarker>, OwnershipError> {
+    let mut newest = None;
+    for generation in first..=u32::MAX {
+        match store.get(&marker_name(generation), None).await {
+            Ok(bytes) => newest = Some((generation, bytes)),
+            Err(error) if error.kind != StoreErrorKind::NotFound => return Err(error.into()),
+            Err(_) if generation == first => {}
+            Err(_) => break,
+        }
+    }
+    newest.map(|(generation, bytes)| decode(generation, &bytes)).transpose()
+}
+
+async fn listed_generations(store: &dyn Store) -> Result<Vec<u32>, StoreError> {
+    let mut generations = Vec::new();
+    let mut after: Option<String> = None;
+    loop {
+        let mut page = store.list(MARKERS_PREFIX, after.as_deref()).await?;
+        generations.extend(page.iter().filter_map(|listed| parse_generation(&listed.name)));
+        let Some(last) = page.pop() else { break };
+        after = Some(last.name);
+    }
+    generations.sort_unstable();
+    Ok(generations)
+}
+
+fn decode(generation: u32, bytes: &[u8]) -> Result<OwnershipMarker, OwnershipError> {
+    let unreadable = |reason| OwnershipError::Unreadable { generation, reason };
+    let marker: OwnershipMarker = sealed::open(TAG, bytes).map_err(unreadable)?;
+    if marker.generation != generation {
+        return Err(unreadable(FormatError::Malformed("it is the ownership marker of another generation")));
+    }
+    Ok(marker)
+}
+
+/// Whether the store contains the ownership marker of the generation after `generation`. Costs one request.
+pub async fn is_superseded(store: &dyn Store, generation: u32) -> Result<bool, StoreError> {
+    let Some(next) = generation.checked_add(1) else { return Ok(false) };
+    match store.get(&marker_name(next), None).await {
+        Ok(_) => Ok(true),
+        Err(error) if error.kind == StoreErrorKind::NotFound => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+/// Writes the ownership marker for `generation` unless it exists, and returns the resulting ownership status.
+/// Safe to retry after an error.
+pub async fn acquire(
+    store: &dyn Store,
+    generation: u32,
+    owner: &StoreOwner,
+    now: Timestamp,
+) -> Result<OwnershipStatus, OwnershipError> {
+    let marker = OwnershipMarker { generation, owner: owner.clone(), created_at: now };
+    let put = store.put_new(&marker_name(generation), sealed::seal(TAG, &marker)).await;
+    // A failed PUT may have taken effect, and an existing marker may be from our own earlier attempt. Only a
+    // GET shows the outcome.
+    match (newest_from(store, generation).await?, put) {
+        (Some(newest), _) => Ok(OwnershipStatus::from_newest(Some(newest), owner)),
+        (None, Err(error)) => Err(error.into()),
+        (None, Ok(())) => Err(StoreError::not_found(&marker_name(generation)).into()),
+    }
+}
+
+/// Whether `owner` may reclaim the store: the marker of its own generation is there, or the newest backup is
+/// its own, or there is no backup.
+pub async fn can_reclaim(
+    store: &dyn Store,
+    owner: &StoreOwner,
+    image: &MetadataImage,
+) -> Result<bool, OwnershipError> {
+    let generation = image.restored_generation();
+    match store.get(&marker_name(generation), None).await {
+        Ok(bytes) if decode(generation, &bytes).is_ok_and(|marker| marker.owner == *owner) => {
+            return Ok(true);
+        }
+        Err(error) if error.kind != StoreErrorKind::NotFound => return Err(error.into()),
+        // The cluster's marker may be corrupt or deleted, so check the backups.
+        _ => {}
+    }
+    let Some(newest) = backup::list(store).await?.pop() else { return Ok(true) };
+    let writer = backup::load(store, newest).await.map_err(OwnershipError::Backup)?.image;
+    Ok(StoreOwner::from_image(&writer).as_ref() == Some(owner))
+}
+
+/// Whether a store that the cluster switches to must already contain the objects of `pointer`. If not, the
+/// records are still on local disks, and the brokers upload them again.
+pub fn is_required_in_store(image: &MetadataImage, pointer: &ManifestPointer) -> bool {
+    pointer.has_records() && (pointer.kind != PointerKind::Saved || !image.supports_store_lease())
+}
+
+/// Tries to make the cluster the owner of a store, and returns the resulting status. The active controller
+/// calls this. It acquires an unused store, and rewrites the cluster's own marker if that was deleted. It never
+/// takes a store from another cluster.
+///
+/// Pass `may_be_unmounted` if the store is a directory that the cluster has used before. An empty directory may
+/// then be merely unmounted, and is no evidence that the data are lost.
+pub async fn establish(
+    store: &dyn Store,
+    status: OwnershipStatus,
+    image: &MetadataImage,
+    may_be_unmounted: bool,
+    now: Timestamp,
+) -> Result<OwnershipStatus, OwnershipError> {
+    let Some(owner) = StoreOwner::from_image(image).filter(|_| image.supports_pointers()) else {
+        return Ok(status);
+    };
+    if status.generation().is_some() {
+        return Ok(status);
+    }
+    let newest_backup = backup::list(store).await?.pop();
+    // Only the owner of a generation's marker writes backups of that generation.
+    if let Some(orphan) = newest_backup.filter(|name| name.generation >= status.next_generation()) {
+        let writer = backup::load(store, orphan).await.map_err(OwnershipError::Backup)?.image;
+        if StoreOwner::from_image(&writer).as_ref() == Some(&owner) {
+            return acquire(store, orphan.generation, &owner, now).await;
+        }
+        if status == OwnershipStatus::Unowned {
+            return Err(OwnershipError::ForeignBackup(writer.cluster_id().unwrap_or_default().to_owned()));
+        }
+    }
+    if status != OwnershipStatus::Unowned {
+        return Ok(status);
+    }
+    if image.pointers().any(|(_, pointer)| {
+        is_required_in_store(image, pointer) || (may_be_unmounted && pointer.has_records())
+    }) {
+        return Err(OwnershipError::WrongStore);
+    }
+    acquire(store, image.restored_generation(), &owner, now).await
+}

@@ -1,0 +1,64 @@
+//! The topic and broker settings that control an uploader.
+
+use highwater_core::config::{TieringConfig, TopicConfig};
+use highwater_core::retention::RetentionLimits;
+use std::time::Duration;
+
+/// The topic and broker settings that affect the uploads of one partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UploaderSettings {
+    /// Whether the topic is tiered, so that old records are deleted from the local disk after their upload.
+    pub is_tiered: bool,
+    /// Whether new records are uploaded, for tiering or as a backup.
+    pub is_upload_enabled: bool,
+    /// Whether the topic retains its records in the store. This can be `true` while uploads are paused.
+    pub retain_objects: bool,
+    /// Whether tiering is disabled and the records that exist only in the store may be deleted.
+    pub delete_remote_data: bool,
+    /// The `retention.*` limits, which apply to the local and remote records together.
+    pub retention: RetentionLimits,
+    /// The `local.retention.*` limits; `None` if uploaded segments are not deleted from the local disk.
+    pub local_retention: Option<RetentionLimits>,
+    /// The `remote.copy.lag.*` limits: a closed segment is uploaded only once it exceeds them. `None` if
+    /// uploads are not delayed.
+    pub copy_lag: Option<RetentionLimits>,
+    /// The longest time for which records wait for a chunk to fill (`highwater.tiering.interval.ms`).
+    pub interval: Duration,
+    /// The target size of a chunk (`highwater.tiering.piece.bytes`).
+    pub chunk_bytes: usize,
+    /// The target size of a block within a chunk (`highwater.tiering.block.bytes`).
+    pub block_bytes: usize,
+    /// The number of entries in a manifest page (`highwater.tiering.page.entries`).
+    pub page_entries: usize,
+    /// The backoff after the first failure of a job. It doubles with each consecutive failure.
+    pub backoff: Duration,
+    /// The upper limit of the backoff after failures, before jitter is added.
+    pub backoff_max: Duration,
+}
+
+impl UploaderSettings {
+    /// Derives the upload settings of a topic. Internal topics are always backed up, because a restore is of
+    /// little use without groups and schemas.
+    pub fn new(topic: &TopicConfig, is_internal: bool, broker: &TieringConfig) -> Self {
+        let tiering = topic.tiering;
+        let retain_objects = tiering.is_enabled || is_internal || broker.back_up_all_topics;
+        let retention_bytes = topic.retention_bytes.map(|bytes| u64::try_from(bytes).unwrap_or(0));
+        let is_tiered = topic.is_tiered();
+        Self {
+            is_tiered,
+            is_upload_enabled: retain_objects && !tiering.is_copy_disabled,
+            retain_objects,
+            delete_remote_data: !tiering.is_enabled && tiering.delete_on_disable,
+            retention: RetentionLimits::new(topic.cleanup_policy.delete, topic.retention_ms, retention_bytes),
+            local_retention: (is_tiered && !tiering.is_copy_disabled).then_some(tiering.local_retention),
+            // The copy lag does not apply if the broker backs up all topics.
+            copy_lag: tiering.copy_lag.filter(|_| is_tiered && !broker.back_up_all_topics),
+            interval: broker.upload_interval,
+            chunk_bytes: broker.chunk_bytes,
+            block_bytes: broker.block_bytes,
+            page_entries: broker.manifest_page_entries,
+            backoff: broker.retry_backoff,
+            backoff_max: broker.retry_backoff_max,
+        }
+    }
+}

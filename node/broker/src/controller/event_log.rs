@@ -1,0 +1,215 @@
+//! Logs the quorum's events for operators, without repetitions, and decides which committed records are recent
+//! enough to log.
+
+use highwater_core::ids::{BrokerId, LeaderEpoch, Offset};
+use highwater_core::quorum::QuorumEvent;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+
+/// Logs quorum events, and suppresses those that repeat.
+#[derive(Debug, Default)]
+pub(super) struct QuorumEventLogger {
+    /// The leader and epoch that this node was last logged as following. Cleared when the leader is lost.
+    followed: Option<(BrokerId, LeaderEpoch)>,
+    /// Whether a rejected vote has been logged in this election. Candidates repeat their requests.
+    has_logged_vote_rejection: bool,
+    /// Whether it has been logged that the controller mistakes this node for the replica on its lost disk. The
+    /// controller repeats its announcements to that replica.
+    has_logged_foreign_directory: bool,
+    /// The most recently logged node of a rival quorum.
+    rival: Option<BrokerId>,
+}
+
+impl QuorumEventLogger {
+    /// Logs `event` unless it repeats an earlier event.
+    pub(super) fn log_once(&mut self, event: &QuorumEvent) {
+        if self.should_log(event) {
+            log(event);
+        }
+    }
+
+    /// Records `event` and returns whether it is new. Repetitions are frequent: a controller that has resigned
+    /// redirects an observer, and nodes that do not know of the resignation redirect it back, many times a
+    /// second until the next election.
+    fn should_log(&mut self, event: &QuorumEvent) -> bool {
+        match event {
+            QuorumEvent::Following { leader, epoch } => {
+                self.has_logged_vote_rejection = false;
+                let current = Some((leader.id, *epoch));
+                std::mem::replace(&mut self.followed, current) != current
+            }
+            QuorumEvent::LeaderLost { .. } => {
+                *self = Self::default();
+                true
+            }
+            QuorumEvent::VoteForReplacedDisk(_) => {
+                !std::mem::replace(&mut self.has_logged_vote_rejection, true)
+            }
+            QuorumEvent::RivalQuorum(node) => self.rival.replace(*node) != Some(*node),
+            QuorumEvent::ForeignDirectory(_) => {
+                !std::mem::replace(&mut self.has_logged_foreign_directory, true)
+            }
+            _ => true,
+        }
+    }
+}
+
+/// The way in which a node learned that metadata records are committed.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum CommittedBy {
+    /// This node is the active controller, and committed the records itself.
+    ThisController,
+    /// This node has just become the active controller, which commits the records that its predecessors left.
+    Election,
+    /// This node follows another controller.
+    OtherController,
+    /// This node knows of no controller.
+    NoController,
+}
+
+/// The offset up to which the metadata log is history and is not logged. A starting node applies the end of its
+/// log again, and must not log the elections in it as if they were happening now.
+#[derive(Debug, Default)]
+pub(super) struct HistoryBoundary {
+    end: AtomicI64,
+    /// Whether this process has been up to date with a controller. If so, the records that it inherits at an
+    /// election are recent, and may not have been logged yet.
+    was_up_to_date: AtomicBool,
+}
+
+impl HistoryBoundary {
+    /// Records that the log is committed up to `end`. Called under the quorum's lock, before the records are
+    /// applied.
+    pub(super) fn record_commit(&self, end: Offset, by: CommittedBy) {
+        let is_history = match by {
+            CommittedBy::ThisController => false,
+            CommittedBy::Election => !self.was_up_to_date.load(Ordering::Relaxed),
+            CommittedBy::OtherController | CommittedBy::NoController => true,
+        };
+        if is_history {
+            self.end.store(end.0, Ordering::Release);
+        }
+        if !matches!(by, CommittedBy::NoController) {
+            self.was_up_to_date.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether the records that end at offset `end` are newer than the history boundary, and so should be
+    /// logged.
+    pub(super) fn is_recent(&self, end: Offset) -> bool {
+        end.0 > self.end.load(Ordering::Acquire)
+    }
+}
+
+fn log(event: &QuorumEvent) {
+    match event {
+        QuorumEvent::LeaderLost { leader, is_dead: true } => {
+            tracing::warn!(leader = leader.id.0, "the controller's process has exited: an election follows");
+        }
+        QuorumEvent::LeaderLost { leader, is_dead: false } => {
+            tracing::warn!(
+                leader = leader.id.0,
+                "the controller has not responded within the timeout: an election follows"
+            );
+        }
+        QuorumEvent::Campaign { epoch } => {
+            tracing::info!(epoch = epoch.0, "asking for votes to become the controller");
+        }
+        QuorumEvent::Elected { epoch, granting } => {
+            let votes: Vec<i32> = granting.iter().map(|id| id.0).collect();
+            tracing::info!(epoch = epoch.0, ?votes, "elected as the controller");
+        }
+        QuorumEvent::Following { leader, epoch } => {
+            tracing::info!(leader = leader.id.0, epoch = epoch.0, "following the controller");
+        }
+        QuorumEvent::Resigned { epoch, reason, is_shutdown: true } => {
+            tracing::info!(epoch = epoch.0, why = reason, "no longer the controller");
+        }
+        QuorumEvent::Resigned { epoch, reason, is_shutdown: false } => {
+            tracing::warn!(epoch = epoch.0, why = reason, "no longer the controller");
+        }
+        QuorumEvent::Truncated { from, to } => {
+            tracing::warn!(
+                from = from.0,
+                to = to.0,
+                "truncated metadata that the controller never committed"
+            );
+        }
+        QuorumEvent::Voters(voters) => tracing::info!(%voters, "the controllers that vote have changed"),
+        QuorumEvent::ForeignDirectory(replica) => {
+            tracing::warn!(%replica, "a peer mistakes this node for the replica whose disk it replaced: this node votes again once it has caught up");
+        }
+        QuorumEvent::VoteForReplacedDisk(candidate) => {
+            tracing::warn!(
+                candidate = candidate.id.0,
+                "refused a vote: the request is addressed to the disk that this node has lost"
+            );
+        }
+        QuorumEvent::RivalQuorum(node) => {
+            tracing::error!(
+                node = node.0,
+                "a node belongs to another recovery of the lost quorum, and is ignored. To let it join, stop it, remove \
+                 __cluster_metadata-0 from its data directory, and start it with --initial-controllers"
+            );
+        }
+        QuorumEvent::SecondLeader { known_leader, claimed_leader } => {
+            tracing::error!(
+                known = known_leader.id.0,
+                claims = claimed_leader.id.0,
+                "two nodes claim to be the controller of one epoch"
+            );
+        }
+        QuorumEvent::BadRecords(from) => {
+            tracing::error!(
+                from = from.id.0,
+                "the controller sent metadata that does not continue this log; fetching it again"
+            );
+        }
+        QuorumEvent::FetchingSnapshot(id) => {
+            tracing::info!(
+                end = id.end.0,
+                epoch = id.epoch.0,
+                "too far behind for the metadata log: fetching a snapshot"
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use highwater_core::ids::DirectoryId;
+    use highwater_core::quorum::ReplicaKey;
+
+    #[test]
+    fn new_controller_logs_inherited_records_only_if_they_are_recent() {
+        let recency = |script: &[CommittedBy]| {
+            let boundary = HistoryBoundary::default();
+            let ends = (1..).map(Offset).zip(script);
+            ends.clone().for_each(|(end, by)| boundary.record_commit(end, *by));
+            ends.map(|(end, _)| boundary.is_recent(end)).collect::<Vec<_>>()
+        };
+        let restart = [CommittedBy::NoController, CommittedBy::Election, CommittedBy::ThisController];
+        assert_eq!(recency(&restart), [false, false, true]);
+        let fail_over = [CommittedBy::OtherController, CommittedBy::Election, CommittedBy::ThisController];
+        assert_eq!(recency(&fail_over), [false, true, true]);
+    }
+
+    #[test]
+    fn repeated_following_event_is_logged_once() {
+        let leader = ReplicaKey { id: BrokerId(1), directory_id: DirectoryId::UNKNOWN };
+        let following = |epoch| QuorumEvent::Following { leader, epoch: LeaderEpoch(epoch) };
+        let lost = QuorumEvent::LeaderLost { leader, is_dead: false };
+        let mut logger = QuorumEventLogger::default();
+        let script = [
+            (following(4), true),
+            (following(4), false),
+            (following(4), false),
+            (following(5), true),
+            (lost, true),
+            (following(5), true),
+        ];
+        for (index, (event, expected)) in script.iter().enumerate() {
+            assert_eq!(logger.should_log(event), *expected, "{index}: {event:?}");
+        }
+    }
+}

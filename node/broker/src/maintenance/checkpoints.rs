@@ -1,0 +1,97 @@
+//! Persists the state that partitions derive from their logs, so that the next start need not read the logs in
+//! full.
+
+use crate::partition::{Partition, ReplicaCheckpoint};
+use crate::storage::meta_store::{MetaStore, Put};
+use highwater_core::ids::TopicPartition;
+use highwater_core::time::Timestamp;
+use std::sync::Arc;
+
+/// The maximum number of partition checkpoints in one write to the `MetaStore`.
+const SNAPSHOTS_PER_BATCH: usize = 1000;
+
+/// The `MetaStore` key of the time at which the node was last running.
+pub const TIME_KEY: &[u8] = b"clock/counted";
+
+/// The checkpoints of a node's partitions, stored in the node's `MetaStore`.
+#[derive(Clone, Debug)]
+pub struct Checkpoints {
+    store: Arc<dyn MetaStore>,
+}
+
+impl Checkpoints {
+    /// Creates a handle to the checkpoints in `store`.
+    pub const fn new(store: Arc<dyn MetaStore>) -> Self {
+        Self { store }
+    }
+
+    /// Returns the partition's last checkpoint, or `None` if it is missing or unreadable.
+    pub(crate) fn get(&self, id: TopicPartition) -> Option<ReplicaCheckpoint> {
+        match self.store.get(&snapshot_key(id)) {
+            Ok(bytes) => ReplicaCheckpoint::decode(&bytes?),
+            Err(error) => {
+                tracing::warn!(%error, "a checkpoint is unreadable; the log is read instead");
+                None
+            }
+        }
+    }
+
+    /// Removes a partition's checkpoint, because its log was recreated or deleted.
+    pub(crate) fn remove(&self, id: TopicPartition) {
+        let put: Put = (snapshot_key(id), None);
+        if let Err(error) = self.store.put_batch(&[put]) {
+            tracing::debug!(%error, "a deleted partition's checkpoint stays until it is overwritten");
+        }
+    }
+
+    /// Stores the checkpoints of `partitions`. Writes them in batches, because each write may wait for the
+    /// device.
+    pub(crate) fn put<'a>(&self, partitions: impl Iterator<Item = &'a Arc<Partition>>) {
+        let mut puts = partitions.filter_map(|partition| {
+            let snapshot = partition.checkpoint().ok()??;
+            Some((snapshot_key(partition.id()), Some(snapshot.encode())))
+        });
+        loop {
+            let batch: Vec<Put> = puts.by_ref().take(SNAPSHOTS_PER_BATCH).collect();
+            if batch.is_empty() {
+                return;
+            }
+            if let Err(error) = self.store.put_batch(&batch) {
+                tracing::warn!(%error, "checkpoints were not stored; the next start reads more of the logs");
+            }
+        }
+    }
+
+    /// Returns the time at which the node was last running, if it was stored. Without it, the node trusts its
+    /// wall clock.
+    pub(crate) fn last_run_time(&self) -> Option<Timestamp> {
+        let stored = self.store.get(TIME_KEY);
+        let bytes = stored
+            .inspect_err(|error| tracing::warn!(%error, "the time of the last stop is unreadable"))
+            .ok()??;
+        Some(Timestamp(i64::from_be_bytes(bytes[..].try_into().ok()?)))
+    }
+
+    /// Stores `time` as the time at which the node was last running.
+    pub(crate) fn put_last_run_time(&self, time: Timestamp) {
+        let put: Put = (TIME_KEY.to_vec(), Some(time.0.to_be_bytes().to_vec()));
+        if let Err(error) = self.store.put_batch(&[put]) {
+            tracing::debug!(%error, "failed to store the current time; the next start may overestimate the downtime");
+        }
+    }
+
+    /// Writes the stored checkpoints to the device, and logs a failure.
+    pub(crate) fn flush(&self) {
+        if let Err(error) = self.store.flush() {
+            tracing::warn!(%error, "checkpoints were not stored; the next start reads the logs instead");
+        }
+    }
+}
+
+/// Returns the `MetaStore` key of a partition's checkpoint.
+fn snapshot_key(id: TopicPartition) -> Vec<u8> {
+    let mut key = b"replica/".to_vec();
+    key.extend_from_slice(&id.topic_id.0);
+    key.extend_from_slice(&id.partition.0.to_be_bytes());
+    key
+}

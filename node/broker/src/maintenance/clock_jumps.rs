@@ -1,0 +1,104 @@
+//! Monitors the wall clock for the maintenance worker, and logs when the clock jumps
+//! ([`highwater_core::ageing`]).
+
+use super::worker::MaintenanceContext;
+use crate::partition::Partition;
+use highwater_core::ageing::{ClockEvent, ClockJump};
+use highwater_core::time::Timestamp;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A node that restarts within this time of its last stop trusts its wall clock.
+const TRUSTED_DOWNTIME_MAX: Duration = Duration::from_secs(600);
+
+/// The maintenance worker's state for detecting and logging jumps of the wall clock.
+#[derive(Debug, Default)]
+pub(super) struct ClockJumpMonitor {
+    has_checked_downtime: bool,
+    /// Whether the warning that the current clock jump delays retention has been logged.
+    is_delay_logged: bool,
+}
+
+impl ClockJumpMonitor {
+    /// Checks the wall clock for a jump, and logs any change. The first call also compares the clock with the
+    /// time that the previous process stored, which it did once per `store_interval`.
+    pub(super) fn poll(&mut self, context: &MaintenanceContext, store_interval: Duration) {
+        let clock = &context.shell.clock;
+        let wait = context.view.broker_config().maintenance.clock_jump_wait;
+        let wait_s = wait.as_secs();
+        if !std::mem::replace(&mut self.has_checked_downtime, true) {
+            let last = context.checkpoints.last_run_time();
+            if let Some(jump) =
+                last.and_then(|last| clock.restore(last, store_interval + TRUSTED_DOWNTIME_MAX))
+            {
+                tracing::info!(
+                    ahead_s = seconds(jump),
+                    wait_s,
+                    "the node was stopped for a long time, or its clock has jumped: that time counts for retention only after a wait"
+                );
+            }
+            store_time(context);
+        }
+        let Some(event) = clock.check_for_jump(wait) else { return };
+        self.is_delay_logged = false;
+        match event {
+            ClockEvent::Jumped(jump) => tracing::warn!(
+                ahead_s = seconds(jump),
+                wait_s,
+                "the wall clock has jumped: this node waits before it deletes records, producers or offsets by the new time. \
+                 Correct the clock, or lower highwater.clock.jump.wait.ms if it is right"
+            ),
+            ClockEvent::Reverted => {
+                tracing::info!("the wall clock has returned to the time that this node expects");
+            }
+            ClockEvent::Accepted(jump) => {
+                tracing::info!(
+                    ahead_s = seconds(jump),
+                    "the wall clock has stayed at its new time, which retention now uses"
+                );
+            }
+        }
+    }
+
+    /// Warns, once per clock jump, if records that retention has just retained would have expired according to
+    /// the wall clock.
+    pub(super) fn warn_if_retention_delayed(
+        &mut self,
+        context: &MaintenanceContext,
+        partitions: &[Arc<Partition>],
+    ) {
+        let clock = &context.shell.clock;
+        if self.is_delay_logged || clock.is_wall_clock_trusted() {
+            return;
+        }
+        let wall = clock.timestamp();
+        let delayed = partitions.iter().filter(|partition| would_delete(partition, wall)).count();
+        if delayed > 0 {
+            self.is_delay_logged = true;
+            tracing::warn!(
+                partitions = delayed,
+                wait_s = context.view.broker_config().maintenance.clock_jump_wait.as_secs(),
+                "records have expired only by a jump of the wall clock or a long stop, and retention waits before it deletes \
+                 them. Check the clock; if it is right, highwater.clock.jump.wait.ms=0 ends the wait"
+            );
+        }
+    }
+}
+
+/// Stores the current time for the node's next start. It reaches the device with the next flush of the
+/// checkpoints.
+pub(super) fn store_time(context: &MaintenanceContext) {
+    context.checkpoints.put_last_run_time(context.shell.clock.time_to_persist());
+}
+
+fn would_delete(partition: &Partition, wall: Timestamp) -> bool {
+    let has_expired = partition.with_replica_and_log(|replica, log| {
+        replica.leader_epoch().is_some() && log.retention_log_start(replica.high_watermark(), wall).is_some()
+    });
+    // A failed cell deletes nothing.
+    has_expired.unwrap_or(false)
+}
+
+const fn seconds(jump: ClockJump) -> i64 {
+    jump.ahead_ms / 1000
+}

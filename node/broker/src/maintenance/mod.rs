@@ -1,0 +1,9 @@
+//! Background maintenance of logs: retention, compaction, checkpoints, scrubbing, and monitoring of the disk.
+
+pub mod checkpoints;
+pub(crate) mod cleaning;
+mod clock_jumps;
+pub(crate) mod disk_monitor;
+mod recovery_points;
+pub(crate) mod scrubbing;
+pub mod worker;

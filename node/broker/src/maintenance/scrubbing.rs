@@ -1,0 +1,146 @@
+//! Rereads sealed segments in the background, so that damage is found while another replica still has the
+//! records.
+//!
+//! A pass covers the logs of all partitions in small reads, with a pause after each read that limits the rate
+//! to `highwater.scrub.bytes.per.second`. Passes start `highwater.scrub.interval.ms` apart. The scrubbed bytes
+//! are not cached in memory.
+
+use crate::partition::{Partition, PartitionShell};
+use crate::runtime::background::{Worker, WorkerNotifier};
+use crate::storage::integrity::IntegrityStats;
+use crate::storage::log::{LogError, SegmentScrub};
+use crate::view::NodeView;
+use highwater_core::ids::Offset;
+use highwater_core::sync::Mutex;
+use highwater_core::time::Instant;
+use std::collections::VecDeque;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+/// The longest sleep of an idle scrubber, so that it notices a change of the scrub rate.
+const IDLE_SLEEP_MAX: Duration = Duration::from_secs(30);
+
+/// The minimum size of one scrub read, regardless of the scrub rate and of `highwater.scrub.read.bytes.max`.
+const READ_BYTES_MIN: u64 = 1024;
+
+/// The background worker that rereads the sealed segments of all partitions to detect damage.
+#[derive(Debug)]
+pub(crate) struct Scrubber {
+    shell: Arc<PartitionShell>,
+    view: Arc<NodeView>,
+    state: Mutex<ScrubberState>,
+    notifier: WorkerNotifier,
+}
+
+#[derive(Debug, Default)]
+struct ScrubberState {
+    /// The time at which the next scrub pass starts.
+    next_pass: Option<Instant>,
+    /// The partitions that the current pass has yet to read.
+    pending: VecDeque<Weak<Partition>>,
+    current: Option<(Weak<Partition>, SegmentScrub)>,
+}
+
+impl Scrubber {
+    /// Creates a scrubber for the partitions in `view`.
+    pub(crate) fn new(shell: Arc<PartitionShell>, view: Arc<NodeView>) -> Self {
+        Self { shell, view, state: Mutex::default(), notifier: WorkerNotifier::new() }
+    }
+
+    /// Returns the notifier that wakes the scrubber.
+    pub(crate) const fn notifier(&self) -> &WorkerNotifier {
+        &self.notifier
+    }
+}
+
+impl Worker for Scrubber {
+    fn run_once(&self) -> Option<Duration> {
+        let config = self.view.broker_config();
+        let rate = u64::try_from(config.scrub_bytes_per_second).unwrap_or(0);
+        // With a short scrub interval, a new rate must be noticed well before a pass would be due.
+        let sleep_max = IDLE_SLEEP_MAX.min(config.maintenance.scrub_interval / 5);
+        if rate == 0 {
+            return Some(sleep_max);
+        }
+        let mut state = self.state.lock();
+        let now = self.shell.clock.mono();
+        if !state.is_busy() {
+            let next = *state.next_pass.get_or_insert(now + config.maintenance.scrub_initial_delay);
+            if next > now {
+                return Some(next.since(now).min(sleep_max));
+            }
+            state.start_pass(&self.view, now);
+        }
+        // Aim for eight reads per second, but none so small that the seek costs more than the read.
+        let bytes_max = u64::from(config.maintenance.scrub_read_bytes_max);
+        let read_bytes = (rate / 8).clamp(bytes_max / 16, bytes_max).max(READ_BYTES_MIN);
+        let read = state.step(read_bytes, &self.shell.integrity);
+        if !state.is_busy() {
+            self.shell.integrity.record_scrub_pass(self.shell.clock.now().wall);
+        }
+        // If the rate exceeds the disk's speed there is no pause, and a stopping node waits for at most one
+        // read.
+        let elapsed = self.shell.clock.mono().since(now);
+        let target_duration = Duration::from_micros(read.saturating_mul(1_000_000) / rate);
+        Some(target_duration.saturating_sub(elapsed).max(Duration::from_millis(1)))
+    }
+}
+
+impl ScrubberState {
+    fn is_busy(&self) -> bool {
+        self.current.is_some() || !self.pending.is_empty()
+    }
+
+    /// Starts a scrub pass. The first log varies with the time, so that a node that restarts often eventually
+    /// scrubs all logs.
+    fn start_pass(&mut self, view: &NodeView, now: Instant) {
+        self.next_pass = Some(now + view.broker_config().maintenance.scrub_interval);
+        self.pending = view.partition_table().all().iter().map(Arc::downgrade).collect();
+        if !self.pending.is_empty() {
+            let first = usize::try_from(view.clock().now().wall.0 / 1000).unwrap_or(0) % self.pending.len();
+            self.pending.rotate_left(first);
+        }
+    }
+
+    /// Scrubs about `read_bytes` of the current segment, and moves to the next segment at its end. Returns the
+    /// number of bytes verified.
+    fn step(&mut self, read_bytes: u64, integrity: &IntegrityStats) -> u64 {
+        let Some((partition, mut scrub)) = self.current.take().or_else(|| self.next_log()) else { return 0 };
+        let Some(live_partition) = partition.upgrade() else { return 0 };
+        let read = scrub.step(read_bytes).unwrap_or_else(|error| {
+            match error {
+                LogError::Corrupt(suspect) => live_partition.verify_corruption(&suspect),
+                // The log is being deleted, or the process is out of file descriptors. The next pass retries
+                // the segment.
+                error => {
+                    tracing::debug!(topic = %live_partition.topic(), %error, "failed to scrub a segment")
+                }
+            }
+            0
+        });
+        integrity.scrubbed_bytes.fetch_add(read, Relaxed);
+        self.current = match scrub.is_done() {
+            true => next_segment(&live_partition, scrub.next_base()).map(|next| (partition, next)),
+            false => Some((partition, scrub)),
+        };
+        read
+    }
+
+    fn next_log(&mut self) -> Option<(Weak<Partition>, SegmentScrub)> {
+        while let Some(partition) = self.pending.pop_front() {
+            if let Some(scrub) =
+                partition.upgrade().and_then(|live_partition| next_segment(&live_partition, Offset::ZERO))
+            {
+                return Some((partition, scrub));
+            }
+        }
+        None
+    }
+}
+
+/// Starts a scrub of the partition's first sealed segment at or after `from`. Returns `None` if there is none,
+/// the cell has failed, or the log is deleted.
+fn next_segment(partition: &Partition, from: Offset) -> Option<SegmentScrub> {
+    partition.with_log(|log| if log.is_deleted() { None } else { log.scrub(from) }).ok().flatten()
+}

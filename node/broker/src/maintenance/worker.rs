@@ -1,0 +1,294 @@
+//! The worker for background log maintenance: retention, removal of deleted files, checkpoints, compaction and
+//! disk space.
+//!
+//! A single worker does all of it, off the request path. As in Kafka, retention visits all partitions only once
+//! per `log.retention.check.interval.ms` (five minutes by default). In between, the worker handles the
+//! partitions that have work pending.
+
+use crate::maintenance::checkpoints::Checkpoints;
+use crate::maintenance::cleaning::Cleaner;
+use crate::maintenance::clock_jumps::{ClockJumpMonitor, store_time};
+use crate::maintenance::recovery_points::RecoveryPointAdvancer;
+use crate::partition::{Partition, PartitionShell};
+use crate::registration::BrokerMembership;
+use crate::runtime::background::Worker;
+use crate::storage::log::{DataDir, DeletedLog};
+use crate::view::NodeView;
+use highwater_core::sync::Mutex;
+use highwater_core::time::Instant;
+use std::collections::VecDeque;
+use std::path::PathBuf;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+/// The longest time between two writes of recovery points and checkpoints, regardless of
+/// `log.flush.offset.checkpoint.interval.ms`.
+const CHECKPOINT_INTERVAL_MAX: Duration = Duration::from_secs(3600);
+
+/// The maximum number of deleted log directories that one run of the worker removes, because a stopping node
+/// must wait for the run.
+const DIR_REMOVALS_MAX: usize = 500;
+
+/// The parts of a node that background maintenance operates on.
+#[derive(Debug)]
+pub struct MaintenanceContext {
+    /// The clock, workers and queues that the node's partition cells share.
+    pub shell: Arc<PartitionShell>,
+    /// The node's view of the metadata, settings and partitions.
+    pub view: Arc<NodeView>,
+    /// The node's registration with the controller.
+    pub membership: Arc<BrokerMembership>,
+    /// The node's data directory.
+    pub data_dir: Arc<DataDir>,
+    /// The checkpoints of the node's partitions.
+    pub checkpoints: Checkpoints,
+}
+
+/// The background worker that runs retention, compaction, checkpoints and file removal for all logs of a node.
+#[derive(Debug)]
+pub(crate) struct MaintenanceWorker {
+    context: MaintenanceContext,
+    state: Mutex<MaintenanceState>,
+}
+
+/// The deadlines and pending work of the maintenance worker.
+#[derive(Debug, Default)]
+struct MaintenanceState {
+    retention_at: Option<Instant>,
+    cleaning_at: Option<Instant>,
+    checkpoint_at: Option<Instant>,
+    /// The earliest time for the next checkpoint of partitions that have rolled a segment.
+    rolled_checkpoint_at: Instant,
+    recovery_points: RecoveryPointAdvancer,
+    deleted_logs: DeletedLogQueue,
+    expired_segments: ExpiredSegments,
+    cleaner: Cleaner,
+    clock_jumps: ClockJumpMonitor,
+    is_disk_low: bool,
+    /// Whether the worker's notifier has been registered to fire when the disk becomes full.
+    is_notifier_registered: bool,
+    /// The next time at which to check whether a full disk has free space again.
+    restore_at: Instant,
+}
+
+impl MaintenanceWorker {
+    /// Creates the maintenance worker for the node that `context` describes.
+    pub(crate) fn new(context: MaintenanceContext) -> Self {
+        Self { context, state: Mutex::default() }
+    }
+}
+
+impl Worker for MaintenanceWorker {
+    fn run_once(&self) -> Option<Duration> {
+        let mut state = self.state.lock();
+        Some(state.run_due_tasks(&self.context))
+    }
+}
+
+impl MaintenanceState {
+    fn run_due_tasks(&mut self, context: &MaintenanceContext) -> Duration {
+        let config = context.view.broker_config();
+        let now = context.shell.clock.mono();
+        let checkpoint_interval = interval(i64::from(config.log_flush_checkpoint_interval_ms));
+        let checkpoint_interval = checkpoint_interval.min(CHECKPOINT_INTERVAL_MAX);
+        self.clock_jumps.poll(context, checkpoint_interval);
+        let initial = interval(config.log_initial_task_delay_ms);
+        let retention_interval = interval(config.log_retention_check_interval_ms);
+        if *self.retention_at.get_or_insert(now + initial) <= now {
+            let partitions = context.view.partition_table().all();
+            self.expired_segments.apply_retention(context, &partitions, now);
+            self.clock_jumps.warn_if_retention_delayed(context, &partitions);
+            self.check_free_space(context);
+            self.retention_at = Some(now + retention_interval);
+        }
+        let backoff = interval(config.log_cleaner_backoff_ms);
+        if *self.cleaning_at.get_or_insert(now + initial) <= now {
+            let has_more = config.log_cleaner && self.cleaner.clean(context);
+            let delay = if has_more { Duration::ZERO } else { backoff };
+            self.cleaning_at = Some(context.shell.clock.mono() + delay);
+        }
+        if *self.checkpoint_at.get_or_insert(now + checkpoint_interval) <= now {
+            write_recovery_points(context);
+            store_time(context);
+            checkpoint(context, &context.view.partition_table().all());
+            self.checkpoint_at = Some(now + checkpoint_interval);
+        }
+        let has_rolled = !context.shell.rolled.is_empty();
+        if has_rolled && self.rolled_checkpoint_at <= now {
+            let partitions: Vec<_> = context.shell.rolled.take().iter().filter_map(Weak::upgrade).collect();
+            checkpoint(context, &partitions);
+            self.rolled_checkpoint_at = now + config.maintenance.checkpoint_interval_min;
+        }
+        let flushed = self.recovery_points.run_due_work(context, now);
+        if !flushed.is_empty() {
+            write_recovery_points(context);
+            checkpoint(context, &flushed);
+        }
+        self.deleted_logs.remove_due(context, now);
+        self.expired_segments.remove_due(context, now);
+        let restore_at = self.restore_spare_space(context, now);
+        let next = [self.retention_at, self.cleaning_at, self.checkpoint_at].into_iter().flatten();
+        let next = next
+            .chain(self.deleted_logs.next_deadline())
+            .chain(self.expired_segments.remove_at)
+            .chain(restore_at)
+            .chain(self.recovery_points.next_deadline(now))
+            .chain(has_rolled.then_some(self.rolled_checkpoint_at));
+        next.min()
+            .map_or(checkpoint_interval, |at| at.since(context.shell.clock.mono()))
+            .max(Duration::from_millis(1))
+    }
+
+    /// While the disk is full, periodically tries to restore the spare space. Returns the time of the next
+    /// attempt, or `None` if the disk is not full.
+    fn restore_spare_space(&mut self, context: &MaintenanceContext, now: Instant) -> Option<Instant> {
+        let spare_space = context.data_dir.spare_space();
+        if !std::mem::replace(&mut self.is_notifier_registered, true) {
+            spare_space.set_restore_notifier(context.shell.rolled.notifier());
+        }
+        if !spare_space.has_free_space() && self.restore_at <= now {
+            spare_space.restore();
+            self.restore_at = now + context.view.broker_config().maintenance.full_disk_check_interval;
+        }
+        (!spare_space.has_free_space()).then_some(self.restore_at)
+    }
+
+    /// Logs once when the free space falls below the low-water mark, and once when it rises above the mark
+    /// again.
+    fn check_free_space(&mut self, context: &MaintenanceContext) {
+        match context.data_dir.is_low_on_space() {
+            // A full disk has already been reported more prominently.
+            Ok(true) if !self.is_disk_low && context.data_dir.spare_space().has_free_space() => {
+                let available = context.data_dir.space().map_or(0, |space| space.available);
+                tracing::warn!(dir = %context.data_dir.path().display(), available, "the disk is nearly full: free space, or lower retention");
+                self.is_disk_low = true;
+            }
+            Ok(false) if self.is_disk_low => {
+                tracing::info!(dir = %context.data_dir.path().display(), "the disk is no longer nearly full");
+                self.is_disk_low = false;
+            }
+            Ok(_) => {}
+            Err(error) => tracing::warn!(%error, "cannot determine the disk's free space"),
+        }
+    }
+}
+
+/// Tracks the segments that retention has removed from their logs, whose files remain for a delay so that
+/// readers can finish.
+#[derive(Debug, Default)]
+struct ExpiredSegments {
+    /// The partitions that have expired segments awaiting file removal.
+    partitions: Vec<Arc<Partition>>,
+    /// The time at which the next files are due for removal, or `None` if there are none.
+    remove_at: Option<Instant>,
+}
+
+impl ExpiredSegments {
+    /// Advances the log start of each partition as retention requires, and schedules the removal of the expired
+    /// segments' files.
+    fn apply_retention(&mut self, context: &MaintenanceContext, partitions: &[Arc<Partition>], now: Instant) {
+        let time = context.shell.clock.ageing_time();
+        let mut has_advanced = false;
+        for partition in partitions {
+            // A failed cell retains its files.
+            has_advanced |= partition.apply_retention(time).unwrap_or(false);
+        }
+        let has_expired =
+            |p: &&Arc<Partition>| p.with_log(|log| log.has_segments_to_delete()).unwrap_or(false);
+        let with_expired: Vec<_> = partitions.iter().filter(has_expired).cloned().collect();
+        // Persist the new log starts first. Otherwise a crash could resurrect some of the segments but not
+        // others.
+        if (has_advanced || !with_expired.is_empty()) && write_recovery_points(context) {
+            (self.partitions, self.remove_at) = (with_expired, Some(now));
+        }
+    }
+
+    /// Removes the files of expired segments once the topic's `file.delete.delay.ms` has passed.
+    fn remove_due(&mut self, context: &MaintenanceContext, now: Instant) {
+        if self.remove_at.is_none_or(|at| at > now) {
+            return;
+        }
+        let wall = context.shell.clock.now().wall;
+        let mut next = None;
+        self.partitions.retain(|partition| match partition.with_log(|log| log.delete_due_segments(wall)) {
+            Ok(Ok(Some(due))) => {
+                let at = now + interval(due.ms_since(wall));
+                next = Some(next.map_or(at, |next: Instant| next.min(at)));
+                true
+            }
+            Ok(Err(error)) => {
+                tracing::warn!(topic = %partition.topic(), %error, "failed to remove the files of deleted segments");
+                false
+            }
+            // No expired segment remains, or the cell has failed.
+            Ok(Ok(None)) | Err(_) => false,
+        });
+        self.remove_at = next;
+    }
+}
+
+/// The directories of deleted logs that await removal after their delay.
+#[derive(Debug, Default)]
+struct DeletedLogQueue {
+    /// The directories to remove, in the order in which they were queued.
+    pending: VecDeque<PendingRemoval>,
+}
+
+#[derive(Debug)]
+struct PendingRemoval {
+    /// The time at which the directory is due for removal.
+    remove_at: Instant,
+    dir: PathBuf,
+    has_failed: bool,
+}
+
+impl DeletedLogQueue {
+    /// Queues newly deleted logs, and removes the directories whose delay has passed. The delay lets current
+    /// readers finish. As in Kafka it is the broker's `log.segment.delete.delay.ms`, because the topic's own
+    /// setting may no longer exist.
+    fn remove_due(&mut self, context: &MaintenanceContext, now: Instant) {
+        let later = now + interval(context.view.broker_config().log_delete_delay_ms);
+        for DeletedLog { dir, may_have_readers } in context.data_dir.take_deleted() {
+            self.pending.push_back(PendingRemoval {
+                remove_at: if may_have_readers { later } else { now },
+                dir,
+                has_failed: false,
+            });
+        }
+        for _ in 0..DIR_REMOVALS_MAX {
+            let Some(log) = self.pending.pop_front_if(|log| log.remove_at <= now) else { break };
+            if let Err(error) = context.data_dir.remove_deleted(&log.dir) {
+                if !log.has_failed {
+                    tracing::warn!(dir = %log.dir.display(), %error, "failed to remove the files of a deleted topic; will retry");
+                }
+                self.pending.push_back(PendingRemoval { remove_at: later, has_failed: true, ..log });
+            }
+        }
+    }
+
+    /// Returns the time at which the first queued directory is due for removal.
+    fn next_deadline(&self) -> Option<Instant> {
+        self.pending.front().map(|log| log.remove_at)
+    }
+}
+
+fn interval(ms: i64) -> Duration {
+    Duration::from_millis(u64::try_from(ms).unwrap_or(0).max(1))
+}
+
+fn write_recovery_points(context: &MaintenanceContext) -> bool {
+    match context.data_dir.recovery_points().write() {
+        Ok(()) => true,
+        Err(error) => {
+            tracing::error!(%error, "recovery points were not written");
+            false
+        }
+    }
+}
+
+/// Stores and flushes the checkpoints that are due, which bounds how much the next start must read after a
+/// crash.
+fn checkpoint(context: &MaintenanceContext, partitions: &[Arc<Partition>]) {
+    context.checkpoints.put(partitions.iter().filter(|partition| partition.take_checkpoint_due()));
+    context.checkpoints.flush();
+}

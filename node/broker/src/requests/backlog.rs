@@ -1,0 +1,241 @@
+//! Computes a group's backlog in a partition: the number of unfinished records and the timestamp of the oldest.
+//!
+//! Every lag that this node reports comes from here: in metrics, in the ListOffsets queries of the command line
+//! and the web UI, and in DescribeShareGroupOffsets.
+
+use crate::partition::{Partition, PartitionShell};
+use crate::requests::counting::RecordCounter;
+use crate::requests::response_collector::{CollectedParts, ResponseCollector};
+use crate::runtime::time_slicing::{TaskAborted, TimeSlicedTask};
+use crate::share::ShareStateClient;
+use crate::storage::log::BatchSearchResult;
+use crate::view::NodeView;
+use highwater_core::batch::{BatchHeader, TimestampType};
+use highwater_core::coordinator::share_state::peer::{SharePeerReply, SharePeerRequest};
+use highwater_core::error_code::ErrorCode;
+use highwater_core::ids::{BrokerId, Offset, TopicPartition};
+use highwater_core::share::{BacklogOffsets, PartitionBacklog};
+use highwater_core::sorted::SortedMap;
+use highwater_core::time::Timestamp;
+use highwater_tier::cold::{ColdReadError, ColdReadGoal};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The budget of batch header reads for one backlog query, over all its partitions. Only compacted and
+/// transactional partitions need such reads. The budget limits how long other queries wait; records beyond it
+/// are estimated.
+pub(crate) const HEADER_READS_MAX: usize = 20_000;
+/// One partition may use the query's remaining header reads divided by this number.
+const READ_BUDGET_DIVISOR: usize = 4;
+/// The minimum number of header reads for each partition, so that there is always a sample for an estimate.
+const PARTITION_READS_MIN: usize = 3;
+/// The maximum number of partitions in one backlog query to a leader.
+const PARTITIONS_PER_QUERY_MAX: usize = 10_000;
+/// How long a backlog query waits for the partition leaders. It is short because a user is typically waiting
+/// for the result.
+const LEADER_REPLY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Computes the backlog of the `unfinished` offsets in a partition. Deleted records do not count. May block on
+/// the disk. `read_budget` is the remainder of [`HEADER_READS_MAX`].
+///
+/// The timestamp of a record in tiered storage comes from the manifest. While the manifest is not loaded, the
+/// timestamp is `None`, and the result includes the cold read goal that the caller can wait for.
+///
+/// # Errors
+/// The partition cannot be read on this broker.
+pub(crate) fn partition_backlog(
+    partition: &Partition,
+    unfinished: &BacklogOffsets,
+    read_budget: &mut usize,
+) -> Result<(PartitionBacklog, Option<ColdReadGoal>), ErrorCode> {
+    let (end, log_start) = partition.watermarks()?;
+    let Some((first, _)) = unfinished.within(log_start, end).next() else {
+        return Ok((PartitionBacklog { end, records: 0, oldest_timestamp: None }, None));
+    };
+    let Some(cold) = partition.cold_log()?.filter(|cold| first < cold.end) else {
+        return Ok((local_backlog(partition, unfinished, (first, end), 0, read_budget), None));
+    };
+    let cold_offsets = unfinished.count_within(log_start, cold.end);
+    let backlog = local_backlog(partition, unfinished, (cold.end, end), cold_offsets, read_budget);
+    Ok(match partition.cold_write_time(&cold, first) {
+        Ok(oldest_timestamp) => (PartitionBacklog { oldest_timestamp, ..backlog }, None),
+        Err(ColdReadError::Pending(goal)) => {
+            (PartitionBacklog { oldest_timestamp: None, ..backlog }, Some(goal))
+        }
+        Err(_) => (PartitionBacklog { oldest_timestamp: None, ..backlog }, None),
+    })
+}
+
+/// Computes the backlog from `first` on in the local log. The `cold_offsets` earlier offsets in tiered storage
+/// are not read; they are assumed to have the same density of records as the local ones.
+fn local_backlog(
+    partition: &Partition,
+    unfinished: &BacklogOffsets,
+    (first, end): (Offset, Offset),
+    cold_offsets: i64,
+    read_budget: &mut usize,
+) -> PartitionBacklog {
+    let first_batch = first_batch_from(partition, first);
+    if !has_gaps(partition, first_batch.as_ref()) {
+        let records = cold_offsets + unfinished.count_within(first, end);
+        return PartitionBacklog { end, records, oldest_timestamp: first_batch.map(written_at) };
+    }
+    let partition_budget = (*read_budget / READ_BUDGET_DIVISOR).max(PARTITION_READS_MIN);
+    let (mut count, mut reads) = (RecordCounter::with_unscanned(cold_offsets), partition_budget);
+    for range in unfinished.within(first, end) {
+        count.add_range(partition, range, end, &mut reads);
+    }
+    *read_budget = read_budget.saturating_sub(partition_budget - reads);
+    let records = count.records();
+    let oldest = count.first.or(first_batch).filter(|_| records > 0);
+    PartitionBacklog { end, records, oldest_timestamp: oldest.map(written_at) }
+}
+
+/// A time-sliced task that computes the backlogs of partitions that this broker leads, one partition per step.
+pub(crate) struct LocalBacklogScan<F> {
+    view: Arc<NodeView>,
+    requested: Vec<(TopicPartition, BacklogOffsets)>,
+    /// The backlogs computed so far, in the order of `requested`. `None` if this broker does not lead the
+    /// partition or cannot read it.
+    backlogs: Vec<Option<PartitionBacklog>>,
+    read_budget: usize,
+    on_complete: F,
+}
+
+impl<F: FnOnce(Vec<Option<PartitionBacklog>>) + Send + 'static> LocalBacklogScan<F> {
+    /// Submits the scan to the node's read pool. `on_complete` receives the backlogs in the order of
+    /// `requested`.
+    pub(crate) fn submit(
+        shell: Arc<PartitionShell>,
+        view: Arc<NodeView>,
+        requested: Vec<(TopicPartition, BacklogOffsets)>,
+        on_complete: F,
+    ) {
+        let backlogs = Vec::with_capacity(requested.len());
+        shell.read_pool.submit(Self {
+            view,
+            requested,
+            backlogs,
+            read_budget: HEADER_READS_MAX,
+            on_complete,
+        });
+    }
+
+    fn backlog_at(&mut self, index: usize) -> Option<PartitionBacklog> {
+        let (topic_partition, unfinished) = &self.requested[index];
+        let leader = self.view.image().partition(*topic_partition)?.leader;
+        let partition =
+            self.view.partition_table().get(*topic_partition).filter(|_| leader == Some(self.view.id()))?;
+        partition_backlog(&partition, unfinished, &mut self.read_budget).ok().map(|(backlog, _)| backlog)
+    }
+}
+
+impl<F: FnOnce(Vec<Option<PartitionBacklog>>) + Send + 'static> TimeSlicedTask for LocalBacklogScan<F> {
+    fn step(&mut self) -> bool {
+        let has_more = self.backlogs.len() < self.requested.len();
+        if has_more {
+            let backlog = self.backlog_at(self.backlogs.len());
+            self.backlogs.push(backlog);
+        }
+        has_more
+    }
+
+    fn is_awaited(&self) -> bool {
+        true
+    }
+
+    fn finish(self, outcome: Result<(), TaskAborted>) {
+        assert_eq!(outcome, Ok(()), "the read pool has no limits");
+        (self.on_complete)(self.backlogs);
+    }
+}
+
+/// Queries the leaders of the `requested` partitions, possibly including this broker, for their backlogs.
+/// `on_complete` receives them in the same order, with `None` where there is no leader or the leader did not
+/// reply in time.
+pub fn query_backlogs(
+    states: &ShareStateClient,
+    (view, shell): (&NodeView, &PartitionShell),
+    requested: Vec<(TopicPartition, BacklogOffsets)>,
+    on_complete: impl FnOnce(Vec<Option<PartitionBacklog>>) + Send + 'static,
+) {
+    let image = view.image();
+    let mut by_leader: SortedMap<BrokerId, Vec<usize>> = SortedMap::new();
+    for (index, (topic_partition, _)) in requested.iter().enumerate() {
+        if let Some(leader) = image.partition(*topic_partition).and_then(|state| state.leader) {
+            by_leader.entry(leader).or_default().push(index);
+        }
+    }
+    let collector = ResponseCollector::new();
+    for (leader, indices) in &by_leader {
+        for indices in indices.chunks(PARTITIONS_PER_QUERY_MAX).map(<[usize]>::to_vec) {
+            collector.expect_one();
+            let leader_partitions: Vec<_> = indices.iter().map(|index| requested[*index].clone()).collect();
+            let collector_handle = collector.clone();
+            let request = SharePeerRequest::Backlog(leader_partitions.clone());
+            states.send_to_broker(*leader, request, move |reply| {
+                collector_handle.complete(
+                    indices.into_iter().zip(backlogs_from_reply(&leader_partitions, reply)).collect(),
+                );
+            });
+        }
+    }
+    let count = requested.len();
+    let reply = CollectedParts::new(move |parts: Vec<(usize, Option<PartitionBacklog>)>| {
+        let mut backlogs = vec![None; count];
+        parts.into_iter().for_each(|(index, backlog)| backlogs[index] = backlog);
+        on_complete(backlogs);
+    });
+    collector.start_until(reply, shell.clock.mono() + LEADER_REPLY_TIMEOUT, &shell.timers);
+}
+
+/// Extracts the backlogs from a leader's reply; the list is empty after an error. A leader that runs the first
+/// release with share groups reports only end offsets, from which the backlogs are estimated.
+fn backlogs_from_reply(
+    requested: &[(TopicPartition, BacklogOffsets)],
+    reply: Result<SharePeerReply, ErrorCode>,
+) -> Vec<Option<PartitionBacklog>> {
+    match reply {
+        Ok(SharePeerReply::Backlog(estimate)) => estimate,
+        Ok(SharePeerReply::HighWatermarks(ends)) => {
+            let ends: SortedMap<TopicPartition, Offset> = ends.into_iter().collect();
+            let estimate = |(topic_partition, unfinished): &(TopicPartition, BacklogOffsets)| {
+                let end = *ends.get(topic_partition)?;
+                Some(PartitionBacklog {
+                    end,
+                    records: unfinished.count_within(Offset::ZERO, end),
+                    oldest_timestamp: None,
+                })
+            };
+            requested.iter().map(estimate).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// Whether some offsets may have no consumable record, because of compaction or transactions. A partition
+/// expires idle producers, so the function also checks whether the `first` batch is transactional.
+fn has_gaps(partition: &Partition, first: Option<&BatchHeader>) -> bool {
+    partition.config().cleanup_policy.compact
+        || first.is_some_and(|batch| batch.attributes.is_transactional())
+        || partition.inspect(|replica, _| replica.producers().has_ended_transactions()).unwrap_or(false)
+}
+
+/// Returns the header of the first batch at or after offset `from`. The partition is not locked during the
+/// search.
+pub(crate) fn first_batch_from(partition: &Partition, mut from: Offset) -> Option<BatchHeader> {
+    loop {
+        match partition.with_log(|log| log.search(from)).ok()??.run().ok()? {
+            BatchSearchResult::ContinueAt(next) => from = next,
+            BatchSearchResult::Found(header) => return Some(header),
+        }
+    }
+}
+
+/// Returns the timestamp of the first record of a batch.
+fn written_at(batch: BatchHeader) -> Timestamp {
+    match batch.attributes.timestamp_type() {
+        TimestampType::LogAppendTime => batch.max_timestamp,
+        TimestampType::CreateTime => batch.base_timestamp,
+    }
+}

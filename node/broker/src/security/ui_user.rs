@@ -1,0 +1,134 @@
+//! The identity of a web UI user, on whose behalf a node's internal client connects to the brokers.
+//!
+//! The client connects through the inter-node listener, so it starts with all permissions. It then names the
+//! user in a SaslAuthenticate request, after which the connection has that user's ACLs, quotas and address.
+//! Earlier releases respond with ILLEGAL_SASL_STATE.
+
+use super::{ConnectionPermissions, NodeSecurity};
+use crate::audit::AuditActor;
+use bytes::Bytes;
+use highwater_core::security::{NODE, Operation, Resource};
+use highwater_protocol::messages::SaslAuthenticateRequest;
+use highwater_protocol::{decode_response, request_frame};
+use serde::{Deserialize, Serialize};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// The prefix of a postcard-encoded [`UiUser`] in the bytes of a SaslAuthenticate request.
+const MAGIC: &[u8] = b"HWP1";
+/// The version of the SaslAuthenticate request that names the user.
+const VERSION: i16 = 1;
+
+/// A user on whose behalf a node's internal client connects to the brokers. See the [module](self).
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct UiUser {
+    /// The user's identity and the way in which it was established.
+    pub identity: UiIdentity,
+    /// The IP address of the user's browser or HTTP client.
+    pub host: IpAddr,
+}
+
+/// How a user authenticated to the web UI. Other nodes decode variants by position, so new variants must be
+/// appended.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum UiIdentity {
+    /// The user authenticated as this principal.
+    User(String),
+    /// The user authenticated with `highwater.admin.password`.
+    Admin,
+    /// The user connected from the node's own machine, which requires no password.
+    Local,
+    /// Not a web UI user, but the principal that owns an HTTP consumer instance, named for the audit log. The
+    /// HTTP port has already checked its permissions.
+    OverHttp(String),
+}
+
+impl UiUser {
+    /// Returns the SaslAuthenticate request that makes a connection act as this user.
+    pub fn request(&self) -> SaslAuthenticateRequest {
+        let auth_bytes =
+            [MAGIC, &postcard::to_allocvec(self).expect("postcard can serialize a UI user")].concat().into();
+        SaslAuthenticateRequest { auth_bytes }
+    }
+
+    /// Returns [`Self::request`] as a length-prefixed frame.
+    pub fn request_frame(&self) -> Bytes {
+        request_frame(&self.request(), VERSION, 0, None).expect("a principal fits in a request")
+    }
+
+    /// Whether the response to [`Self::request`], given without its length prefix, confirms that the connection
+    /// now acts as the user.
+    pub fn is_accepted(response_bytes: Vec<u8>) -> bool {
+        decode_response::<SaslAuthenticateRequest>(&response_bytes.into(), VERSION)
+            .is_ok_and(|(_, response)| !response.error_code.is_error())
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        postcard::from_bytes(bytes.strip_prefix(MAGIC)?).ok()
+    }
+
+    /// Returns the principal if this is a user whose ACLs the brokers check.
+    pub fn user(&self) -> Option<&str> {
+        match &self.identity {
+            UiIdentity::User(principal) => Some(principal),
+            UiIdentity::Admin | UiIdentity::Local | UiIdentity::OverHttp(_) => None,
+        }
+    }
+
+    /// Returns the principal whose permissions apply: the user's own, or else the node's.
+    pub(crate) fn principal(&self) -> Arc<str> {
+        self.user().unwrap_or(NODE).into()
+    }
+
+    pub(crate) const fn is_in_web_ui(&self) -> bool {
+        !matches!(self.identity, UiIdentity::OverHttp(_))
+    }
+
+    pub(crate) fn actor(&self) -> AuditActor {
+        let user = match &self.identity {
+            UiIdentity::User(principal) | UiIdentity::OverHttp(principal) => principal,
+            UiIdentity::Admin => "WebUI:admin",
+            UiIdentity::Local => "WebUI:local",
+        };
+        let via = if self.is_in_web_ui() { "web UI" } else { "HTTP" };
+        AuditActor { user: user.into(), address: self.host, via: via.into(), client_id: None }
+    }
+}
+
+/// The permissions of a web UI or HTTP user under the current ACLs. The default allows everything.
+#[derive(Clone, Debug, Default)]
+pub struct UserPermissions(Option<Arc<ConnectionPermissions>>);
+
+impl UserPermissions {
+    /// Returns the permissions of a web UI user on this node.
+    pub fn for_ui_user(ui_user: &UiUser, security: &Arc<NodeSecurity>) -> Self {
+        Self::for_client(&ui_user.principal(), ui_user.host, security)
+    }
+
+    /// Returns the permissions of `principal` when it connects from `host`.
+    pub fn for_client(principal: &Arc<str>, host: IpAddr, security: &Arc<NodeSecurity>) -> Self {
+        Self(security.permissions(principal, host))
+    }
+
+    /// Whether ACLs are checked for this user. `false` for a super user, or if the node has no authorizer.
+    pub const fn is_restricted(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// Whether the ACLs allow the operation, decided in the same way as for a Kafka request.
+    pub fn is_allowed(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.0.as_ref().is_none_or(|permissions| permissions.is_allowed(operation, resource))
+    }
+
+    /// Counts and logs a denial in the web UI.
+    pub fn report_ui_denial(&self, operation: Operation, resource: Resource<'_>) {
+        self.report_denial("WebUI", operation, resource);
+    }
+
+    /// Counts and logs a denial. `request` names the denied request in the log.
+    pub fn report_denial(&self, request: &str, operation: Operation, resource: Resource<'_>) {
+        if let Some(permissions) = &self.0 {
+            permissions.report_denial(request, operation, resource);
+        }
+    }
+}

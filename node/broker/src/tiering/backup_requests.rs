@@ -1,0 +1,520 @@
+//! Runs on-demand backups: for an operator's command, before a node stops, and before a topic is deleted.
+//!
+//! ```text
+//!  broker ── BackUp ──▶ controller ── Upload ──▶ each broker ── Uploaded ──▶ controller: writes the metadata ── BackedUp ──▶
+//! ```
+//!
+//! Frames can be lost, so the requester repeats its request until the peer replies that the work is done.
+
+use super::store_maintenance::StoreMaintenance;
+use super::tasks::StoreTasks;
+use super::{backups, is_uploaded, leasing};
+use crate::partition::Partition;
+use crate::peers::{FrameHandler, Peers};
+use highwater_core::ids::{BrokerId, TopicId, TopicPartition};
+use highwater_core::metadata::{MetadataImage, Topic};
+use highwater_core::random::SplitMix64;
+use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_core::sync::Mutex;
+use highwater_core::tier::ObjectId;
+use highwater_core::time::Instant;
+use highwater_core::transport::{Frame, FrameKind, PeerIdentity, TrafficClass};
+use highwater_tier::control::{BackupControlReply, BackupGaps, BackupRequest, MissingObject};
+use highwater_tier::garbage;
+use highwater_tier::names::ObjectKind;
+use highwater_tier::upload::{UploadRequest, UploadShortfall, UploaderSettings};
+use serde::{Deserialize, Serialize};
+use std::collections::VecDeque;
+use std::sync::{Arc, Weak};
+use std::task::Poll;
+use std::time::Duration;
+
+const VERSION: u8 = 0;
+
+/// How often a node repeats a backup or upload request to a peer while it waits for completion.
+const RESEND_INTERVAL: Duration = Duration::from_millis(25);
+
+/// The time after which the controller abandons an on-demand backup or repair, so that a backup ends even if
+/// its command has exited.
+const BACKUP_TIME_MAX: Duration = Duration::from_secs(600);
+
+/// The longest time for which a topic deletion waits for a backup. It is half of the time after which a
+/// forwarded request is resent.
+const DELETION_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// The number of backups, and of uploads, whose progress a node tracks. A repeated request for an evicted one
+/// starts it again.
+const TRACKED_REQUESTS_MAX: usize = 32;
+
+/// The maximum number of incompletely uploaded partitions that a broker lists in its report.
+const SHORTFALLS_MAX: usize = 100;
+
+/// How long a node that stops tries to release the lease.
+const RELEASE_TIME_MAX: Duration = Duration::from_secs(1);
+
+const OPEN_TRANSACTIONS_WARNING: &str = "the backup lacks the records after open transactions";
+
+/// The active controller's command to all brokers to upload the partitions that they lead.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct UploadCommand {
+    id: u64,
+    /// The topics to upload. Empty means all topics.
+    topics: Vec<TopicId>,
+    /// The manifests that refer to a lost object. The flag says whether the partition abandons the records that
+    /// its disk no longer has.
+    broken_manifests: Vec<(TopicPartition, ObjectId, bool)>,
+    is_full_upload: bool,
+}
+
+/// A peer message about an on-demand backup. Each `u64` is the id of the backup or upload.
+#[derive(Debug, Serialize, Deserialize)]
+enum BackupMessage {
+    Upload(UploadCommand),
+    /// Asks a broker whether the upload with this id, which the broker has already started, is complete.
+    QueryUpload(u64),
+    /// A broker's reply about the upload with this id: `None` while it is in progress, and otherwise the
+    /// incompletely uploaded partitions.
+    UploadStatus(u64, Option<PartitionShortfalls>),
+    /// A stopping node's request to the active controller to start, or report on, the backup with this id.
+    BackUp(u64),
+    /// The controller's reply that the backup with this id is written. The flag is `true` if the backup
+    /// contains all records.
+    BackedUp(u64, bool),
+}
+
+/// The progress of one on-demand backup on the active controller.
+#[derive(Debug)]
+struct BackupJob {
+    reply: BackupControlReply,
+    /// The brokers that have started their upload, each with its report once it has finished.
+    brokers: SortedMap<BrokerId, Option<PartitionShortfalls>>,
+}
+
+/// The partitions that an upload left incomplete, each with the reason.
+type PartitionShortfalls = Vec<(TopicPartition, UploadShortfall)>;
+
+/// The progress of one `UploadCommand` on a broker.
+#[derive(Debug, Default)]
+struct UploadProgress {
+    /// The partitions whose upload request has not completed yet.
+    pending: Vec<(Weak<Partition>, UploadRequest)>,
+    shortfalls: PartitionShortfalls,
+}
+
+/// Coordinates on-demand backups. The active controller has all brokers upload and then backs up the metadata;
+/// each broker runs the uploads for the partitions that it leads.
+#[derive(Debug)]
+pub(crate) struct BackupRequests {
+    pub(super) maintenance: StoreMaintenance,
+    weak_self: Weak<Self>,
+    peers: Arc<Peers>,
+    tasks: Arc<StoreTasks>,
+    runtime: tokio::runtime::Handle,
+    random: Mutex<SplitMix64>,
+    jobs: Mutex<VecDeque<(u64, BackupJob)>>,
+    uploads: Mutex<VecDeque<(u64, UploadProgress)>>,
+    /// The id of the last backup that the controller reported to this node as written, and whether that backup
+    /// contains all records.
+    last_completed: Mutex<Option<(u64, bool)>>,
+    /// The manifest pointers that referred to lost objects in the last audit.
+    broken_pointers: Mutex<Vec<garbage::BrokenPointer>>,
+    pub(super) status_lock: tokio::sync::Mutex<()>,
+}
+
+/// Appends an entry, and evicts the oldest one if there are already `TRACKED_REQUESTS_MAX`.
+fn push_bounded<T>(entries: &mut VecDeque<(u64, T)>, id: u64, value: T) {
+    if entries.len() == TRACKED_REQUESTS_MAX {
+        entries.pop_front();
+    }
+    entries.push_back((id, value));
+}
+
+impl BackupRequests {
+    pub(crate) fn new(
+        maintenance: StoreMaintenance,
+        peers: Arc<Peers>,
+        tasks: Arc<StoreTasks>,
+        seed: u64,
+    ) -> Arc<Self> {
+        let requests = Arc::new_cyclic(|weak_self| Self {
+            maintenance,
+            weak_self: weak_self.clone(),
+            peers,
+            tasks,
+            runtime: tokio::runtime::Handle::current(),
+            random: Mutex::new(SplitMix64::new(seed)),
+            jobs: Mutex::default(),
+            uploads: Mutex::default(),
+            last_completed: Mutex::default(),
+            broken_pointers: Mutex::default(),
+            status_lock: tokio::sync::Mutex::default(),
+        });
+        requests.peers.register_handler(FrameKind::Backup, Arc::<Self>::downgrade(&requests));
+        requests
+    }
+
+    pub(super) fn next_id(&self) -> u64 {
+        self.random.lock().next_u64()
+    }
+
+    /// Starts the node's object store maintenance tasks, if this program can open stores.
+    pub(crate) fn start(self: &Arc<Self>) {
+        if self.maintenance.bucket.can_open() {
+            self.tasks.add(self.maintenance.clone().start(self.clone(), [self.next_id(), self.next_id()]));
+        }
+    }
+
+    /// Whether a backup can succeed soon. Callers do not wait for a store that is failing or that another
+    /// cluster owns.
+    fn can_back_up(&self) -> bool {
+        self.maintenance.view.image().supports_store_lease() && self.maintenance.bucket.is_usable()
+    }
+
+    /// Asks the active controller to bring the backup up to date before this node stops, and waits for at most
+    /// `highwater.tiering.stop.timeout.ms`.
+    pub(crate) async fn back_up_before_stop(&self) {
+        let StoreMaintenance { view, controller, bucket, .. } = &self.maintenance;
+        let (clock, timeout) = (view.clock().steady(), view.broker_config().tiering.stop_timeout);
+        if !bucket.is_configured() || timeout.is_zero() {
+            return;
+        }
+        let (request_id, deadline) = (self.next_id(), clock.mono() + timeout);
+        while self.can_back_up() && clock.mono() < deadline {
+            let Some(active) = controller.active_controller() else { break };
+            self.send(active, BackupMessage::BackUp(request_id));
+            let written = self.last_completed.lock().filter(|(completed_id, _)| *completed_id == request_id);
+            match written {
+                Some((_, true)) => return tracing::info!("the backup is current"),
+                Some((_, false)) => {
+                    return tracing::warn!("the node is stopping, and {OPEN_TRANSACTIONS_WARNING}");
+                }
+                None => {}
+            }
+            clock.sleep(RESEND_INTERVAL).await;
+        }
+        tracing::warn!(
+            "the node is stopping, and the backup may lack the latest changes. To be sure, run `highwater backup now` before a \
+             stop; increase highwater.tiering.stop.timeout.ms to allow more time"
+        );
+    }
+
+    /// Releases the store's lease, with a timeout. This is the last step of a shutdown, after the node's store
+    /// tasks have ended.
+    pub(crate) async fn release_lease(&self) {
+        let clock = self.maintenance.clock().steady();
+        clock.before(Some(clock.mono() + RELEASE_TIME_MAX), leasing::release(&self.maintenance)).await;
+    }
+
+    /// Returns the ids of the topics in `topics` whose records are uploaded to the object store.
+    pub(crate) fn filter_backed_up(&self, topics: &[&Arc<Topic>]) -> Vec<TopicId> {
+        let (view, config) = (&self.maintenance.view, self.maintenance.view.broker_config());
+        let image = view.image();
+        let is_backed_up = |id: &TopicId| {
+            UploaderSettings::new(&view.topic_config(&image, *id), false, &config.tiering).is_upload_enabled
+        };
+        let ids = topics.iter().map(|topic| topic.id);
+        ids.filter(|_| config.tiering.store.is_some() && image.supports_store_lease())
+            .filter(is_backed_up)
+            .collect()
+    }
+
+    /// Brings the backup of `topics` up to date before they are deleted. The upload of their records may use
+    /// half of the time limit, and the metadata backup the rest.
+    pub(crate) async fn back_up_before_deletion(&self, topics: Vec<TopicId>, time_limit: Option<Duration>) {
+        let clock = self.maintenance.clock().steady();
+        let limit = self.maintenance.view.broker_config().tiering.stop_timeout.min(DELETION_WAIT_MAX);
+        let timeout =
+            if self.can_back_up() { time_limit.unwrap_or(limit).min(limit) } else { Duration::ZERO };
+        let upload =
+            UploadCommand { id: self.next_id(), topics, broken_manifests: Vec::new(), is_full_upload: false };
+        self.register_job(upload.id);
+        let started_at = clock.mono();
+        let shortfalls = self.upload_on_all_brokers(&upload, started_at + timeout / 2).await;
+        let is_written =
+            clock.before(Some(started_at + timeout), backups::write_now(&self.maintenance)).await;
+        match shortfalls.filter(|_| is_written == Some(true)) {
+            None => tracing::warn!("deleting topics whose latest records may not be in the backup"),
+            Some(shortfalls) if shortfalls.is_empty() => {}
+            Some(_) => tracing::warn!("deleting topics, although {OPEN_TRANSACTIONS_WARNING}"),
+        }
+    }
+
+    /// Returns the progress of the backup for `request`. The first call for a request starts the backup.
+    pub(super) fn poll_backup(&self, request: BackupRequest) -> BackupControlReply {
+        if let Some(reply) = self.with_job(request.id, |job| job.reply.clone()) {
+            return reply;
+        }
+        let (request_id, this) =
+            (request.id, self.weak_self.upgrade().expect("the caller holds a strong reference"));
+        if self.register_job(request_id) {
+            self.tasks.add([self.runtime.spawn(async move { this.run_backup(request).await })]);
+        }
+        BackupControlReply::InProgress("the backup begins".to_owned())
+    }
+
+    /// Registers a backup job with this id, unless it exists. Returns whether the job is new.
+    fn register_job(&self, id: u64) -> bool {
+        let mut jobs = self.jobs.lock();
+        let is_new = jobs.iter().all(|(job_id, _)| *job_id != id);
+        if is_new {
+            let reply = BackupControlReply::InProgress("the store is checked for lost objects".to_owned());
+            push_bounded(&mut jobs, id, BackupJob { reply, brokers: SortedMap::new() });
+        }
+        is_new
+    }
+
+    fn with_job<T>(&self, id: u64, work: impl FnOnce(&mut BackupJob) -> T) -> Option<T> {
+        self.jobs.lock().iter_mut().find(|(job_id, _)| *job_id == id).map(|(_, job)| work(job))
+    }
+
+    async fn run_backup(&self, request: BackupRequest) {
+        match self.back_up(&request).await {
+            Some(gaps) => {
+                drop(self.with_job(request.id, |job| job.reply = BackupControlReply::BackedUp(gaps)))
+            }
+            None => {
+                // After a delay, forget the failed job, so that the next repeated request starts it again.
+                self.maintenance.clock().steady().sleep(8 * RESEND_INTERVAL).await;
+                self.jobs.lock().retain(|(job_id, _)| *job_id != request.id);
+            }
+        }
+    }
+
+    /// Runs one backup: audits the store if requested, has all brokers upload, and writes the metadata. Returns
+    /// `None` if the store fails, the uploads time out, or this node is no longer the active controller.
+    async fn back_up(&self, request: &BackupRequest) -> Option<BackupGaps> {
+        let deadline = self.maintenance.clock().steady().mono() + BACKUP_TIME_MAX;
+        let image = self.maintenance.view.image();
+        self.maintenance.bucket.generation()?;
+        let topics = Vec::from_iter(request.topics.iter().filter_map(|name| Some(image.topic(name)?.id)));
+        let is_selected = |id: TopicId| request.topics.is_empty() || topics.contains(&id);
+        let mut lost = if request.audit { self.audit(&image).await? } else { Vec::new() };
+        lost.retain(|broken| is_selected(broken.object.partition.topic_id));
+        let broken = lost.iter().filter_map(|entry| {
+            let accepts_loss = request.abandon_lost && entry.object.kind == ObjectKind::Manifest;
+            Some((entry.object.partition, entry.pointer.manifest?, accepts_loss))
+        });
+        let upload = UploadCommand {
+            id: request.id,
+            topics,
+            broken_manifests: broken.collect(),
+            is_full_upload: request.reupload_all,
+        };
+        let shortfalls = self.upload_on_all_brokers(&upload, deadline).await?;
+        if !backups::write_now(&self.maintenance).await {
+            return None;
+        }
+        let image = self.maintenance.view.image();
+        let named = shortfalls
+            .into_iter()
+            .filter_map(|(id, shortfall_reason)| Some((partition_name(&image, id)?, shortfall_reason)));
+        Some(BackupGaps { missing: still_missing(&image, &lost), shortfalls: named.collect() })
+    }
+
+    /// Returns the objects that the last audit found missing and that no upload has replaced since.
+    pub(super) fn missing(&self, image: &MetadataImage) -> Vec<MissingObject> {
+        still_missing(image, &self.broken_pointers.lock())
+    }
+
+    async fn audit(&self, image: &MetadataImage) -> Option<Vec<garbage::BrokenPointer>> {
+        let mut lost = garbage::audit(&*self.maintenance.bucket.store()?, image).await.ok()?;
+        // Garbage collection may have deleted a manifest that was replaced during the audit.
+        let current_image = self.maintenance.view.image();
+        lost.retain(|entry| entry.object.kind != ObjectKind::Manifest || is_current(&current_image, entry));
+        for broken in &mut lost {
+            tracing::error!(object = %broken.object, "the object store has lost an object; a broker that still has its records on disk will upload them again");
+            self.maintenance.bucket.count_damage();
+            // Uploads have continued during the audit, and their manifests also refer to the lost chunk.
+            broken.pointer =
+                current_image.pointer(broken.object.partition).copied().unwrap_or(broken.pointer);
+        }
+        self.broken_pointers.lock().clone_from(&lost);
+        Some(lost)
+    }
+
+    /// Audits the store for lost objects, and has the partition leaders upload the affected records again.
+    pub(super) async fn repair(&self) {
+        let Some(lost) = self.audit(&self.maintenance.view.image()).await.filter(|lost| !lost.is_empty())
+        else {
+            return;
+        };
+        let topics = SortedSet::from_iter(lost.iter().map(|entry| entry.object.partition.topic_id));
+        let broken =
+            lost.iter().filter_map(|entry| Some((entry.object.partition, entry.pointer.manifest?, false)));
+        let (request_id, topics) = (self.next_id(), topics.iter().copied().collect());
+        let upload = UploadCommand {
+            id: request_id,
+            topics,
+            broken_manifests: broken.collect(),
+            is_full_upload: false,
+        };
+        self.register_job(request_id);
+        self.upload_on_all_brokers(&upload, self.maintenance.clock().steady().mono() + BACKUP_TIME_MAX).await;
+    }
+
+    /// Sends `upload` to every active broker and collects the reports. Returns `None` unless all of them finish
+    /// before `deadline`.
+    async fn upload_on_all_brokers(
+        &self,
+        upload: &UploadCommand,
+        deadline: Instant,
+    ) -> Option<PartitionShortfalls> {
+        let clock = self.maintenance.clock().steady();
+        while self.maintenance.controller.is_active() && self.can_back_up() && clock.mono() < deadline {
+            let Some(reports) = self.with_job(upload.id, |job| job.brokers.clone()) else { break };
+            let image = self.maintenance.view.image();
+            let running = image.brokers().filter(|(_, broker)| broker.is_active()).map(|(id, _)| id);
+            let awaited = Vec::from_iter(running.filter(|id| reports.get(id).is_none_or(Option::is_none)));
+            let Some(first) = awaited.first() else {
+                return Some(reports.values().flatten().flatten().copied().collect());
+            };
+            let waiting = BackupControlReply::InProgress(format!("broker {first} uploads records"));
+            self.with_job(upload.id, |job| job.reply = waiting);
+            for id in awaited {
+                let has_started = reports.contains_key(&id);
+                self.send(
+                    id,
+                    if has_started {
+                        BackupMessage::QueryUpload(upload.id)
+                    } else {
+                        BackupMessage::Upload(upload.clone())
+                    },
+                );
+            }
+            clock.sleep(RESEND_INTERVAL).await;
+        }
+        None
+    }
+
+    /// Requests an upload from each selected partition that this broker leads. Does nothing if this upload has
+    /// already started.
+    fn start_upload(&self, upload: &UploadCommand) {
+        if self.uploads.lock().iter().any(|(upload_id, _)| *upload_id == upload.id) {
+            return;
+        }
+        let view = &self.maintenance.view;
+        let (image, config) = (view.image(), view.broker_config());
+        let partitions = match &upload.topics[..] {
+            [] => view.partition_table().all(),
+            topics => topics.iter().flat_map(|id| view.partition_table().topic_partitions(*id)).collect(),
+        };
+        let broken = SortedMap::from_iter(
+            upload
+                .broken_manifests
+                .iter()
+                .map(|(id, manifest, accepts_loss)| (*id, (*manifest, *accepts_loss))),
+        );
+        let mut progress = UploadProgress::default();
+        for partition in partitions.iter().filter(|it| is_uploaded(it, &image, &config.tiering)) {
+            let rewritten_manifest =
+                image.pointer(partition.id()).and_then(|it| it.manifest).filter(|_| upload.is_full_upload);
+            let replaces =
+                broken.get(&partition.id()).copied().or(rewritten_manifest.map(|manifest| (manifest, false)));
+            progress.pending.extend(
+                partition.request_upload(replaces).map(|request| (Arc::downgrade(partition), request)),
+            );
+        }
+        push_bounded(&mut self.uploads.lock(), upload.id, progress);
+    }
+
+    /// Returns the partitions that the upload with this id left incomplete, or `None` while the upload is in
+    /// progress. An evicted upload counts as complete, so a caller that needs certainty must compare the backup
+    /// with the logs.
+    fn poll_upload(&self, id: u64) -> Option<PartitionShortfalls> {
+        let swap = |mut other: UploadProgress| {
+            if let Some((_, known)) = self.uploads.lock().iter_mut().find(|(known, _)| *known == id) {
+                std::mem::swap(known, &mut other);
+            }
+            other
+        };
+        // Swap the progress out, so that no cell is locked under the `uploads` lock. This is safe because only
+        // one controller polls, and its frames are handled sequentially.
+        let mut progress = swap(UploadProgress::default());
+        while let Some((partition, request)) = progress.pending.last() {
+            if let Some(partition) = partition.upgrade() {
+                let Poll::Ready(shortfall) = partition.poll_upload(request) else { break };
+                progress
+                    .shortfalls
+                    .extend(shortfall.map(|shortfall_reason| (partition.id(), shortfall_reason)));
+                progress.shortfalls.truncate(SHORTFALLS_MAX);
+            }
+            progress.pending.pop();
+        }
+        let report = progress.pending.is_empty().then(|| progress.shortfalls.clone());
+        swap(progress);
+        report
+    }
+
+    fn send(&self, to: BrokerId, message: BackupMessage) {
+        if to == self.maintenance.view.id() {
+            return self.handle_message(to, message);
+        }
+        let bytes = postcard::to_allocvec(&message).expect("postcard can encode every backup message");
+        let frame = Frame::with_payload(FrameKind::Backup, VERSION, Vec::new(), vec![bytes.into()]);
+        // Ignore a failed send, because the requester repeats its request.
+        let _ = self.peers.send(to, TrafficClass::Bulk, frame);
+    }
+
+    fn handle_message(&self, from: BrokerId, message: BackupMessage) {
+        match message {
+            BackupMessage::Upload(upload) => {
+                self.start_upload(&upload);
+                self.handle_message(from, BackupMessage::QueryUpload(upload.id));
+            }
+            BackupMessage::QueryUpload(id) => {
+                self.send(from, BackupMessage::UploadStatus(id, self.poll_upload(id)));
+            }
+            BackupMessage::UploadStatus(id, report) => {
+                self.with_job(id, |job| {
+                    let stored = job.brokers.entry(from).or_default();
+                    *stored = stored.take().or(report);
+                });
+            }
+            BackupMessage::BackUp(id) if self.maintenance.controller.is_active() => {
+                if let BackupControlReply::BackedUp(gaps) =
+                    self.poll_backup(BackupRequest { id, ..BackupRequest::default() })
+                {
+                    self.send(from, BackupMessage::BackedUp(id, gaps.shortfalls.is_empty()));
+                }
+            }
+            BackupMessage::BackUp(_) => {}
+            BackupMessage::BackedUp(id, is_complete) => *self.last_completed.lock() = Some((id, is_complete)),
+        }
+    }
+}
+
+fn partition_name(image: &MetadataImage, id: TopicPartition) -> Option<String> {
+    Some(format!("{}-{}", image.topic_by_id(id.topic_id)?.name, id.partition))
+}
+
+fn still_missing(image: &MetadataImage, lost: &[garbage::BrokenPointer]) -> Vec<MissingObject> {
+    let missing = lost.iter().filter(|entry| is_current(image, entry)).filter_map(|entry| {
+        Some(MissingObject {
+            partition: partition_name(image, entry.object.partition)?,
+            object: entry.object.to_string(),
+            is_manifest: entry.object.kind == ObjectKind::Manifest,
+        })
+    });
+    missing.collect()
+}
+
+/// Whether the partition's pointer still names the manifest that refers to a lost object, or a later manifest
+/// that extends it.
+fn is_current(image: &MetadataImage, broken: &garbage::BrokenPointer) -> bool {
+    image.pointer(broken.object.partition).is_some_and(|current| {
+        let is_successor = current.is_tiered()
+            && current.start <= broken.pointer.start
+            && current.chunks > broken.pointer.chunks;
+        current.manifest == broken.pointer.manifest
+            || (broken.object.kind != ObjectKind::Manifest && is_successor)
+    })
+}
+
+impl FrameHandler for BackupRequests {
+    fn received(&self, from: &PeerIdentity, frame: Frame) {
+        match postcard::from_bytes(&frame.payload.concat()) {
+            Ok(message) if frame.version == VERSION => self.handle_message(from.id, message),
+            _ => tracing::warn!(from = from.id.0, "dropping a backup message that cannot be decoded"),
+        }
+    }
+}

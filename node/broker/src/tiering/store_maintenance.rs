@@ -1,0 +1,75 @@
+//! Starts a node's tasks for the object store as a whole. Every node monitors the ownership marker. The active
+//! controller also holds the lease, writes metadata backups, audits the store and collects garbage.
+
+use super::backup_requests::BackupRequests;
+use super::backups::write_backups;
+use super::bucket::{Bucket, monitor_ownership};
+use super::garbage::{run_audits, run_garbage_collection};
+use super::leasing::hold_lease;
+use crate::controller::ControllerCell;
+use crate::partition::PartitionShell;
+use crate::runtime::clock::Clock;
+use crate::runtime::jobs::JobQueue;
+use crate::storage::log::DataDir;
+use crate::view::NodeView;
+use highwater_core::metadata::{Controller, Plan};
+use std::sync::Arc;
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+
+/// The handles that a node's object store maintenance tasks share.
+#[derive(Clone, Debug)]
+pub(crate) struct StoreMaintenance {
+    pub(super) bucket: Arc<Bucket>,
+    pub(super) view: Arc<NodeView>,
+    pub(super) controller: Arc<ControllerCell>,
+    pub(super) jobs: Arc<JobQueue>,
+    /// Whether the kernel confirms that the previous process wrote to these same files, which proves that the
+    /// data directory is not a copy.
+    pub(super) is_original_data_dir: bool,
+}
+
+impl StoreMaintenance {
+    pub(crate) fn new(
+        shell: &PartitionShell,
+        view: &Arc<NodeView>,
+        controller: &Arc<ControllerCell>,
+        data_dir: &DataDir,
+    ) -> Self {
+        Self {
+            bucket: shell.bucket.clone(),
+            view: view.clone(),
+            controller: controller.clone(),
+            jobs: shell.jobs.clone(),
+            is_original_data_dir: data_dir.last_run().is_page_cache_intact
+                && data_dir.last_run().known_epoch.is_some(),
+        }
+    }
+
+    /// Spawns the maintenance tasks. They sleep without a timer while no store is configured. `random` must be
+    /// different in each process.
+    pub(super) fn start(self, requests: Arc<BackupRequests>, random: [u64; 2]) -> [JoinHandle<()>; 5] {
+        [
+            tokio::spawn(monitor_ownership(self.clone(), random[0])),
+            tokio::spawn(hold_lease(self.clone(), random[1])),
+            tokio::spawn(run_audits(requests)),
+            tokio::spawn(write_backups(self.clone())),
+            tokio::spawn(run_garbage_collection(self)),
+        ]
+    }
+
+    /// Submits `plan` to the controller, and returns its reply once it is committed. Returns `None` if this
+    /// node is not the active controller.
+    pub(super) async fn commit<R: Send + 'static>(
+        &self,
+        plan: impl FnOnce(&Controller) -> Plan<R>,
+    ) -> Option<R> {
+        let (sender, committed) = oneshot::channel();
+        self.controller.submit(plan, move |outcome| drop(sender.send(outcome.ok())));
+        committed.await.ok().flatten()
+    }
+
+    pub(super) fn clock(&self) -> &Clock {
+        self.view.clock()
+    }
+}

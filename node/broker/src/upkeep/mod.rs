@@ -1,9 +1,0 @@
-//! Background maintenance of logs: retention, compaction, checkpoints, scrubbing, and monitoring of the disk.
-
-pub mod checkpoints;
-pub(crate) mod cleaning;
-mod clock_jumps;
-pub(crate) mod disk_watch;
-pub mod housekeeping;
-mod recovery_points;
-pub(crate) mod scrubbing;

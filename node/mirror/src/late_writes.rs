@@ -1,0 +1,110 @@
+//! Detects records that producers wrote to the source after a promotion or failover, beyond the offsets at
+//! which the target became writable.
+
+use crate::source::{EndOffsetsError, SourceClient};
+use highwater_core::ids::{Offset, TopicId};
+use highwater_core::metadata::{MetadataImage, MirrorPhase};
+use highwater_core::sorted::SortedMap;
+use highwater_mirror::error::SourceError;
+use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
+use highwater_mirror::plan;
+use highwater_mirror::selection::MirrorSelection;
+
+/// The records that a mirror's source received after their topics became writable on the target. These records
+/// are not copied.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct LateWrites {
+    /// For each topic with late writes, the number of offsets that the source has beyond the end of the copy.
+    late_offsets: SortedMap<TopicId, i64>,
+    /// A finding for each topic that may have late writes, but whose end offsets could not be read from the
+    /// source.
+    unreadable: Vec<MirrorFinding>,
+}
+
+impl LateWrites {
+    /// Reads the source's end offsets of the mirror's writable topics, and counts the late writes. A topic
+    /// whose end offsets cannot be read retains its count from `previous`.
+    pub(crate) async fn read(
+        (source, selection): (&SourceClient, &MirrorSelection),
+        image: &MetadataImage,
+        name: &str,
+        previous: &Self,
+    ) -> Result<Self, SourceError> {
+        let mut writable = plan::mirrored_topics(image, name);
+        writable.retain(|(_, copy)| copy.phase.is_writable());
+        if writable.is_empty() {
+            return Ok(Self::default());
+        }
+        let source_ends = source
+            .end_offsets(&Vec::from_iter(writable.iter().map(|(topic, _)| topic.name.to_string())))
+            .await?;
+        let mut late_offsets = SortedMap::new();
+        let mut unreadable = Vec::new();
+        for (topic, copy) in writable {
+            let ends = source_ends.get(&*topic.name);
+            if let Some(Err(error)) = ends
+                && *error != EndOffsetsError::Deleted
+                && !selection.is_topic_excluded(&topic.name)
+            {
+                unreadable.push(unreadable_topic_finding(name, &topic.name, *error));
+            }
+            let Some(Ok(current)) = ends else {
+                late_offsets.extend(previous.late_offsets.get(&topic.id).map(|offsets| (topic.id, *offsets)));
+                continue;
+            };
+            let copy_end = |index: usize| match &copy.phase {
+                // The source topic has a new id: a producer that was not migrated has recreated it.
+                _ if current.id != copy.source_id && copy.source_id != TopicId::ZERO => Some(Offset::ZERO),
+                MirrorPhase::Promoted(ends) => Some(ends.get(index).copied().unwrap_or(Offset::ZERO)),
+                MirrorPhase::FailedOver(ends) => ends.get(index).copied().unwrap_or(Some(Offset::ZERO)),
+                _ => unreachable!("only writable topics were retained"),
+            };
+            let growth = current
+                .partitions
+                .iter()
+                .enumerate()
+                .filter_map(|(index, current)| Some((current.end.0 - copy_end(index)?.0).max(0)));
+            let offsets = growth.fold(0, i64::saturating_add);
+            if offsets > 0 {
+                if !previous.late_offsets.contains_key(&topic.id) {
+                    let topic = &*topic.name;
+                    tracing::warn!(
+                        mirror = name,
+                        topic,
+                        offsets,
+                        "the source has records that came too late to be copied"
+                    );
+                }
+                late_offsets.insert(topic.id, offsets);
+            }
+        }
+        Ok(Self { late_offsets, unreadable })
+    }
+
+    pub(crate) fn late_offset_count(&self, id: TopicId) -> i64 {
+        self.late_offsets.get(&id).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn findings(&self, image: &MetadataImage, name: &str) -> Vec<MirrorFinding> {
+        let finding = |(id, offsets): (&TopicId, &i64)| {
+            let topic = &image.topic_by_id(*id)?.name;
+            let noun = if *offsets == 1 { "offset" } else { "offsets" };
+            let sentence = format!(
+                "{topic} has {offsets} {noun} at the source that came too late to be copied. Check that no producer still \
+                 writes there. `highwater mirror status {name} --partitions` shows where the copy ended. If the source mirrors \
+                 this cluster now, `highwater mirror delete {name}` ends this."
+            );
+            Some(MirrorFinding::new(FindingVerdict::Differs, sentence).with_topics([topic]))
+        };
+        self.late_offsets.iter().filter_map(finding).chain(self.unreadable.iter().cloned()).collect()
+    }
+}
+
+fn unreadable_topic_finding(mirror: &str, topic: &str, error: EndOffsetsError) -> MirrorFinding {
+    let text = format!(
+        "it is unknown whether a producer still writes at the source, because {}. `highwater mirror create {mirror} \
+         --exclude-topics TOPIC` leaves it out.",
+        error.description()
+    );
+    MirrorFinding::for_topic(FindingVerdict::Unknown, topic, text)
+}

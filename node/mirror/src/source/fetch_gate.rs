@@ -1,0 +1,46 @@
+//! Prevents starvation among fetches that share a quota at a mirror's source cluster.
+//!
+//! Kafka returns no records if a response would exceed the quota. So small fetches that use up the quota can
+//! starve the fetch of a large batch indefinitely.
+
+use std::sync::Arc;
+use tokio::sync::RwLock;
+
+/// A gate that lets fetches run concurrently, but gives a starved fetch exclusive use of the source's quota.
+/// Clones share the gate.
+#[derive(Clone, Debug, Default)]
+pub struct FetchGate(Arc<RwLock<()>>);
+
+impl FetchGate {
+    /// Runs `fetch` concurrently with other fetches. If `has_starved` is true for the result, runs `fetch` once
+    /// more while all other fetches wait.
+    pub async fn run<T, F: Future<Output = T>>(
+        &self,
+        fetch: impl Fn() -> F,
+        has_starved: impl Fn(&T) -> bool,
+    ) -> T {
+        let shared_guard = self.0.read().await;
+        let result = fetch().await;
+        drop(shared_guard);
+        if !has_starved(&result) {
+            return result;
+        }
+        let _exclusive_guard = self.0.write().await;
+        fetch().await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+
+    #[test]
+    fn only_a_starved_fetch_blocks_other_fetches() {
+        let gate = FetchGate::default();
+        let is_exclusive = || async { gate.run(|| async {}, |()| false).now_or_never().is_none() };
+        for has_starved in [false, true] {
+            assert_eq!(gate.run(is_exclusive, |_| has_starved).now_or_never(), Some(has_starved));
+        }
+    }
+}

@@ -1,0 +1,284 @@
+//! A node's TLS certificates, peer account and OAuth keys. They are loaded at startup, and certificates and
+//! OAuth keys are reloaded when they change.
+
+use crate::handshakes::HandshakeThreads;
+use crate::peer_auth::PeerAuthenticator;
+use highwater_broker::config::{
+    ADMIN_LISTENER, EnforcementLevel, HostPort, HttpAccess, NodeConfig, PortKind,
+};
+use highwater_broker::controller::InitialController;
+use highwater_broker::node::Node;
+use highwater_broker::view::NodeView;
+use highwater_core::security::sasl::Mechanism;
+use highwater_core::security::{Authorizer, ListenerSettings, SecurityProtocol};
+use highwater_core::sorted::SortedMap;
+use highwater_net_tcp::{Listen, TcpListen};
+use highwater_security::{JwksValidator, MaybeTlsStream, NodeTrustPolicy, ReloadableTls, TlsRole};
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+
+/// How often the node checks its certificates and OAuth keys for changes.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The reloadable TLS configuration of one listener or port.
+#[derive(Debug)]
+pub struct ListenerTls {
+    /// The name of the listener or port in log messages, such as "the admin port".
+    title: String,
+    /// The name of the listener whose `ssl.*` settings apply.
+    listener: String,
+    /// The most recently loaded certificate and trusted certificate authorities.
+    pub tls: ReloadableTls,
+}
+
+impl ListenerTls {
+    fn load(config: &NodeConfig, title: &str, listener: &str, role: TlsRole) -> Result<Arc<Self>, String> {
+        let tls = ReloadableTls::load(ListenerSettings::fixed(&config.fixed, listener), role)
+            .map_err(|error| format!("{title}: {error}"))?;
+        Ok(Arc::new(Self { title: title.to_owned(), listener: listener.to_owned(), tls }))
+    }
+
+    /// Logs a warning if clients that connect to `host` will probably reject the certificate.
+    pub fn check_host(&self, host: &str) {
+        if let Some(warning) = self.tls.current().certificate_warning(host) {
+            tracing::warn!("{}: connections may fail: {warning}", self.title);
+        }
+    }
+
+    fn log_certificate(&self) {
+        if let Some((certificate, _)) = self.tls.current().certificate_summary() {
+            tracing::info!("{} uses the certificate {certificate}", self.title);
+        }
+    }
+}
+
+/// A node's TLS configurations for all its ports, its credentials for authentication between nodes, and its
+/// OAuth keys.
+#[derive(Debug, Default)]
+pub struct NodeCredentials {
+    /// The TLS configuration of each client listener that uses TLS, by listener name.
+    pub listeners: SortedMap<String, Arc<ListenerTls>>,
+    /// How strictly the node requires TLS between nodes, and the TLS configuration for it. `None` if peer TLS
+    /// is off.
+    pub peers: Option<(EnforcementLevel, Arc<ListenerTls>)>,
+    /// The authenticator for connections between nodes, or `None` if peer authentication is off.
+    pub(crate) login: Option<PeerAuthenticator>,
+    /// The threads that run TLS handshakes and authentication between nodes, or `None` if both are off.
+    pub(crate) handshakes: Option<HandshakeThreads>,
+    /// The addresses of the configured controllers and the security protocol of their listener. Set only if
+    /// that protocol is weaker than what this node requires of peers.
+    pub(crate) weaker_controllers: Option<(Vec<HostPort>, SecurityProtocol)>,
+    /// The TLS configuration of the admin port, if it uses TLS.
+    pub admin: Option<Arc<ListenerTls>>,
+    /// The TLS configuration of the schema registry's port, if it uses TLS.
+    pub schemas: Option<Arc<ListenerTls>>,
+    /// The TLS configuration of the HTTP port for records, if it uses TLS.
+    pub http: Option<Arc<ListenerTls>>,
+    oauth_validators: Vec<(String, Arc<JwksValidator>)>,
+}
+
+impl NodeCredentials {
+    /// Loads all certificates, accounts and OAuth keys that `config` refers to. `controllers` are the initial
+    /// controllers from the command line.
+    pub fn load(config: &NodeConfig, controllers: &[InitialController]) -> Result<Self, String> {
+        let mut keys = Self::default();
+        for name in config.listeners.iter().map(|listener| &listener.name) {
+            let settings = ListenerSettings::fixed(&config.fixed, name);
+            if config.access.row(&PortKind::Clients(name.clone())).is_some_and(|row| row.has_tls) {
+                keys.listeners.insert(
+                    name.clone(),
+                    ListenerTls::load(config, &format!("listener {name}"), name, TlsRole::Listener)?,
+                );
+            }
+            if settings.protocol().has_sasl
+                && settings.mechanisms().any(|mechanism| mechanism == Mechanism::OAuthBearer)
+            {
+                keys.oauth_validators.push((
+                    name.clone(),
+                    Arc::new(JwksValidator::load(settings.with_mechanism(Mechanism::OAuthBearer))?),
+                ));
+            }
+        }
+        let row = &config.access.nodes;
+        let voters = config.voters.iter().chain(controllers);
+        let mut addresses =
+            Vec::from_iter(voters.map(|voter| HostPort { host: voter.host.clone(), port: voter.port }));
+        addresses.extend(config.bootstrap_servers.iter().cloned());
+        if row.tls != EnforcementLevel::None {
+            let mut nodes = NodeTrustPolicy {
+                principals: Authorizer::super_users(&config.fixed),
+                hosts: Vec::new(),
+                requires_sasl: row.login == EnforcementLevel::Required,
+            };
+            if Authorizer::from_config(&config.fixed).is_none() {
+                nodes.hosts.extend(addresses.iter().map(|address| address.host.clone()));
+            }
+            let tls =
+                ListenerTls::load(config, "the listener for nodes", &row.tls_listener, TlsRole::Node(nodes))?;
+            keys.peers = Some((row.tls, tls));
+        }
+        keys.login = PeerAuthenticator::from_config(config);
+        if keys.peers.is_some() || keys.login.is_some() {
+            let started = HandshakeThreads::start();
+            keys.handshakes = Some(started.map_err(|error| format!("no thread for handshakes: {error}"))?);
+        }
+        keys.weaker_controllers = row.controller_protocol.map(|protocol| (addresses, protocol));
+        keys.admin = Self::load_admin_tls(config)?;
+        let load_http_tls = |port: PortKind, access: &HttpAccess| {
+            let has_tls = config.access.row(&port).is_some_and(|row| row.has_tls);
+            let role = access.trust_store_listener.clone().map_or(TlsRole::Listener, TlsRole::TrustingAs);
+            has_tls.then(|| ListenerTls::load(config, &port.to_string(), access.port, role)).transpose()
+        };
+        keys.schemas = load_http_tls(PortKind::Schemas, &config.access.schemas)?;
+        keys.http = load_http_tls(PortKind::Http, &config.access.http)?;
+        Ok(keys)
+    }
+
+    /// Loads the TLS configuration of the admin port. Returns `None` if the port does not use TLS.
+    pub fn load_admin_tls(config: &NodeConfig) -> Result<Option<Arc<ListenerTls>>, String> {
+        let has_tls = config.access.row(&PortKind::WebUi).is_some_and(|access| access.has_tls);
+        has_tls
+            .then(|| ListenerTls::load(config, "the admin port", ADMIN_LISTENER, TlsRole::Listener))
+            .transpose()
+    }
+
+    fn all_tls(&self) -> impl Iterator<Item = &Arc<ListenerTls>> {
+        self.listeners
+            .values()
+            .chain(self.peers.iter().map(|(_, peers)| peers))
+            .chain(&self.admin)
+            .chain(&self.schemas)
+            .chain(&self.http)
+    }
+
+    /// Returns the earliest expiry time among the certificates, in seconds since the Unix epoch.
+    pub fn expiry(&self) -> Option<i64> {
+        self.all_tls()
+            .filter_map(|tls| tls.tls.current().certificate_summary())
+            .map(|(_, expires)| expires)
+            .min()
+    }
+
+    /// Passes the OAuth keys to `node`, and starts a thread that reloads changed certificates and keys for as
+    /// long as the node runs.
+    pub fn attach_to(self: Arc<Self>, node: &Node) -> io::Result<()> {
+        if let Some(login) = &self.login {
+            *login.view.lock() = Arc::downgrade(node.view());
+        }
+        if self.all_tls().next().is_none() && self.oauth_validators.is_empty() {
+            return Ok(());
+        }
+        for (listener, jwks) in &self.oauth_validators {
+            node.security().set_bearer_validator(listener, jwks.clone());
+        }
+        self.all_tls().for_each(|tls| tls.log_certificate());
+        if let Some(((_, tls), address)) =
+            self.peers.as_ref().zip(node.peer_address()).filter(|_| node.image().brokers().count() != 1)
+        {
+            tls.check_host(&address.host);
+        }
+        let (view, mut errors) = (Arc::downgrade(node.view()), self.reload(node.view(), &[]));
+        let reload_loop = move || loop {
+            std::thread::sleep(RELOAD_INTERVAL);
+            let Some(view) = view.upgrade() else { return };
+            errors = self.reload(&view, &errors);
+        };
+        std::thread::Builder::new().name("hw-keys".to_owned()).spawn(reload_loop).map(drop)
+    }
+
+    /// Reloads changed certificates and OAuth keys. Returns all errors, and logs those that are not in
+    /// `previous_errors`.
+    fn reload(&self, view: &NodeView, previous_errors: &[String]) -> Vec<String> {
+        let (image, mut errors) = (view.image(), Vec::new());
+        for tls in self.all_tls() {
+            match tls.tls.reload_if_changed(ListenerSettings::new(
+                image.layers(view.id(), view.static_config()),
+                &tls.listener,
+            )) {
+                Ok(true) => tls.log_certificate(),
+                Ok(false) => {}
+                Err(reason) => errors.push(format!("{} keeps its old certificates: {reason}", tls.title)),
+            }
+        }
+        for (listener, jwks) in &self.oauth_validators {
+            errors.extend(
+                jwks.refresh()
+                    .err()
+                    .map(|reason| format!("listener {listener} gets no new OAuth keys: {reason}")),
+            );
+        }
+        for error in errors.iter().filter(|error| !previous_errors.contains(error)) {
+            tracing::error!("{error}");
+        }
+        errors
+    }
+
+    /// Returns the security protocol that this node tries first when it connects to another node.
+    pub(crate) fn outgoing_protocol(&self) -> SecurityProtocol {
+        SecurityProtocol {
+            has_tls: self.peers.as_ref().is_some_and(|(demand, _)| *demand >= EnforcementLevel::Preferred),
+            has_sasl: self.login.as_ref().is_some_and(|login| login.demand >= EnforcementLevel::Preferred),
+        }
+    }
+
+    /// Performs the TLS handshake and authenticates on an outgoing connection to another node, as `protocol`
+    /// requires. `host` is `None` when the node connects to itself.
+    pub(crate) async fn secure_outgoing(
+        self: &Arc<Self>,
+        protocol: SecurityProtocol,
+        host: Option<&str>,
+        stream: TcpStream,
+    ) -> io::Result<MaybeTlsStream> {
+        let Some(handshakes) = &self.handshakes else { return Ok(MaybeTlsStream::plain(stream)) };
+        let (keys, host) = (self.clone(), host.map(str::to_owned));
+        // The `JoinSet` aborts the task if the caller drops this future.
+        let mut task = JoinSet::new();
+        let handshake = async move { keys.perform_handshake(protocol, host.as_deref(), stream).await };
+        task.spawn_on(handshake, &handshakes.outgoing.runtime);
+        task.join_next().await.expect("the set has a task")?
+    }
+
+    async fn perform_handshake(
+        &self,
+        protocol: SecurityProtocol,
+        host: Option<&str>,
+        stream: TcpStream,
+    ) -> io::Result<MaybeTlsStream> {
+        let mut socket = match &self.peers {
+            Some((_, tls)) if protocol.has_tls => {
+                MaybeTlsStream::connect(&tls.tls.current(), host, stream).await?
+            }
+            _ => MaybeTlsStream::plain(stream),
+        };
+        if let Some(login) = &self.login
+            && protocol.has_sasl
+        {
+            login.authenticate(&mut socket).await?;
+        }
+        Ok(socket)
+    }
+}
+
+/// A TCP listener that uses TLS if it has a TLS configuration.
+#[derive(Debug)]
+pub struct TlsListen(pub TcpListen, pub Option<Arc<ListenerTls>>);
+
+impl Listen for TlsListen {
+    type Stream = MaybeTlsStream;
+
+    async fn accept(&mut self) -> io::Result<(MaybeTlsStream, SocketAddr)> {
+        let (stream, peer) = self.0.accept().await?;
+        Ok(match &self.1 {
+            Some(tls) => (MaybeTlsStream::accept(tls.tls.current(), stream), peer),
+            None => (MaybeTlsStream::plain(stream), peer),
+        })
+    }
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.0.local_addr()
+    }
+}

@@ -1,0 +1,232 @@
+//! The cutover phase of a mirror run: `promote` or `failover` runs while the copy lags, and nodes crash at the
+//! steps of the command.
+
+use super::faults::set_link_disconnected;
+use super::history::{ClusterSide, MigrationStage};
+use super::{ClusterPair, NODES, ORDERS, PLACES, RETAINED, operator};
+use crate::whole::machine::{CrashKind, SimMachine};
+use highwater_core::metadata::MirrorPhase;
+use highwater_core::replica::is_promoted;
+use highwater_mirror::message::MirrorControlRequest;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// How long to wait for the command to reach a step. After this timeout, no crash is injected at that step.
+const STEP_TIMEOUT_MS: u64 = 8000;
+
+/// The progress of a `promote` or `failover` command as the simulator observes it. A command passes through the
+/// steps in declaration order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum CutoverStep {
+    /// The command has been sent, and has had no visible effect yet.
+    Sent,
+    /// The controller has appended, but not yet committed, the metadata batch that starts the promotion or
+    /// failover of the topics.
+    Closing,
+    /// A node has applied the metadata batch that starts the promotion or failover.
+    Closed,
+    /// The controller has appended a further metadata batch, usually the one that makes the topics writable.
+    Opening,
+    /// A node has applied the metadata batch that makes the topics writable.
+    Opened,
+    /// A promoted leader has appended its first batch: an abort marker, or records.
+    Written,
+}
+
+/// The action that ends a fault injected during the cutover.
+enum FaultRecovery {
+    StartNode(ClusterSide, usize),
+    ReconnectLink,
+}
+
+impl ClusterPair {
+    pub(super) async fn cut_over(&mut self) -> Option<()> {
+        self.enter_stage(MigrationStage::PreparingCutover).await?;
+        self.start_writers(ClusterSide::Source, MigrationStage::CuttingOver);
+        self.start_writers(ClusterSide::Target, MigrationStage::Finished);
+        self.advance_random(300, 1500).await?;
+        let mut recoveries = Vec::new();
+        let is_failover = self.rng.happens(400);
+        let command = if is_failover {
+            self.lose_source().await?
+        } else {
+            self.stop_source_clients(&mut recoveries).await?
+        };
+
+        let (client, migration) = (self.client(ClusterSide::Target, "operator"), self.migration.clone());
+        let command_task = self.clients.spawn(async move {
+            operator::send_until_done(client, command).await;
+            migration.enter_stage(MigrationStage::CutOver);
+        });
+        self.crash_at_steps(recoveries).await?;
+        if !is_failover {
+            self.source.heal().await;
+        }
+        self.target.heal().await;
+        self.await_task(if is_failover { "`failover`" } else { "`promote`" }, command_task).await?;
+        self.migration
+            .update_totals(|totals| if is_failover { totals.failovers += 1 } else { totals.promotions += 1 });
+
+        let ms = self.rng.within(1000, 4000);
+        self.random_fault_injector().run(&mut self.target, ms).await;
+        self.heal_target().await
+    }
+
+    /// Prepares a failover: usually kills or disconnects the source while its clients are active. A source that
+    /// is only disconnected becomes reachable again later. Returns the `failover` command.
+    async fn lose_source(&mut self) -> Option<MirrorControlRequest> {
+        self.migration.history().is_failover = true;
+        if self.rng.happens(600) {
+            (0..NODES).for_each(|index| self.source.crash_if_running(index, CrashKind::Kill));
+        } else if self.rng.happens(700) {
+            set_link_disconnected(&self.migration, &Vec::from_iter(0..NODES), true);
+        }
+        self.advance_random(0, 500).await?;
+        self.migration.enter_stage(MigrationStage::CuttingOver);
+        Some(MirrorControlRequest::Failover(operator::scope(&[])))
+    }
+
+    /// Prepares a promotion: stops the source's clients, often while the link is disconnected. Returns the
+    /// `promote` command.
+    async fn stop_source_clients(
+        &mut self,
+        recoveries: &mut Vec<(Instant, FaultRecovery)>,
+    ) -> Option<MirrorControlRequest> {
+        let command = MirrorControlRequest::Promote { scope: operator::scope(&[]), fence_source: false };
+        if self.rng.happens(150) {
+            self.abandon_promotion(command.clone()).await?;
+        }
+        if self.rng.happens(600) {
+            let nodes = Vec::from_iter((0..NODES).filter(|_| self.rng.happens(600)));
+            set_link_disconnected(&self.migration, &nodes, true);
+            self.advance_random(100, 800).await?;
+            recoveries.push((
+                Instant::now() + Duration::from_millis(self.rng.within(0, 3000)),
+                FaultRecovery::ReconnectLink,
+            ));
+        }
+        self.enter_stage(MigrationStage::CuttingOver).await?;
+        Some(command)
+    }
+
+    /// Sends `promote` once without retrying, and checks that the interrupted promotion lapses (L13). The
+    /// promotion cannot succeed, because the source's producers are still writing.
+    async fn abandon_promotion(&mut self, command: MirrorControlRequest) -> Option<()> {
+        let mut client = self.client(ClusterSide::Target, "operator");
+        let attempt = self.clients.spawn(async move { operator::send_once(&mut client, &command).await });
+        self.await_task("an attempt of `promote`", attempt).await?;
+        let has_lapsed = |pair: &Self| match pair.phase() {
+            Some(MirrorPhase::Copying) => Ok(()),
+            phase => Err(format!("the promotion was abandoned, but {ORDERS} is {phase:?}")),
+        };
+        self.await_condition("L13", &has_lapsed).await?;
+        self.migration.update_totals(|totals| totals.abandoned_promotions += 1);
+        Some(())
+    }
+
+    fn phase(&self) -> Option<MirrorPhase> {
+        let image = self.target.newest_image()?;
+        Some(image.mirrors().topic(image.topic(ORDERS)?.id)?.phase.clone())
+    }
+
+    fn active_controller(&self) -> Option<usize> {
+        let is_active =
+            |machine: &SimMachine| machine.node().is_some_and(|node| node.controller().is_active());
+        self.target.machines.iter().position(is_active)
+    }
+
+    fn current_step(&self) -> CutoverStep {
+        let controller = self.active_controller().and_then(|index| self.target.machines[index].node());
+        let is_committing = controller.is_some_and(|node| {
+            node.controller().inspect(|quorum, _| quorum.log_end()) > Some(node.image().offset())
+        });
+        let has_written = |name| {
+            let Some((_, partition)) = self.target.leader_of((name, 0)) else { return false };
+            let epoch = partition.inspect(|replica, _| replica.epochs().epoch_of(replica.log_end().plus(-1)));
+            epoch.ok().flatten().is_some_and(is_promoted)
+        };
+        match self.phase() {
+            None | Some(MirrorPhase::Copying) if is_committing => CutoverStep::Closing,
+            None | Some(MirrorPhase::Copying) => CutoverStep::Sent,
+            Some(MirrorPhase::Promoting | MirrorPhase::FailingOver) if is_committing => CutoverStep::Opening,
+            Some(MirrorPhase::Promoting | MirrorPhase::FailingOver) => CutoverStep::Closed,
+            Some(_) if [ORDERS, PLACES, RETAINED].into_iter().any(has_written) => CutoverStep::Written,
+            Some(_) => CutoverStep::Opened,
+        }
+    }
+
+    /// Waits for each step of the command, and may crash nodes at that step. Polls every millisecond, because
+    /// some steps last only as long as one message is in transit.
+    async fn crash_at_steps(&mut self, mut recoveries: Vec<(Instant, FaultRecovery)>) -> Option<()> {
+        for step in [
+            CutoverStep::Closing,
+            CutoverStep::Closed,
+            CutoverStep::Opening,
+            CutoverStep::Opened,
+            CutoverStep::Written,
+        ] {
+            for waited_ms in 0..STEP_TIMEOUT_MS {
+                if self.current_step() >= step {
+                    break;
+                }
+                sleep(Duration::from_millis(1)).await;
+                self.apply_due_recoveries(&mut recoveries).await;
+                if waited_ms % 20 == 0 {
+                    self.source.poll_nodes();
+                    self.target.poll_nodes();
+                    self.check_no_violation()?;
+                }
+            }
+            if self.current_step() == step && self.rng.happens(400) {
+                self.crash(step, &mut recoveries);
+            }
+        }
+        self.advance_random(0, 2500).await
+    }
+
+    async fn apply_due_recoveries(&mut self, recoveries: &mut Vec<(Instant, FaultRecovery)>) {
+        let now = Instant::now();
+        for (_, recovery) in Vec::from_iter(recoveries.extract_if(.., |(index, _)| *index <= now)) {
+            match recovery {
+                FaultRecovery::StartNode(ClusterSide::Target, index) => self.target.start(index).await,
+                FaultRecovery::StartNode(ClusterSide::Source, index) => self.source.start(index).await,
+                FaultRecovery::ReconnectLink => {
+                    set_link_disconnected(&self.migration, &Vec::from_iter(0..NODES), false)
+                }
+            }
+        }
+    }
+
+    /// Crashes the target's active controller, a target partition leader, all target nodes, or a source
+    /// partition leader, and schedules the restarts in `recoveries`.
+    fn crash(&mut self, step: CutoverStep, recoveries: &mut Vec<(Instant, FaultRecovery)>) {
+        let topic = *self.rng.pick(&[ORDERS, PLACES, RETAINED]);
+        let (side, victims) = match self.rng.below(8) {
+            0..=2 => (ClusterSide::Target, Vec::from_iter(self.active_controller())),
+            3..=5 => (
+                ClusterSide::Target,
+                Vec::from_iter(self.target.leader_of((topic, 0)).map(|(index, _)| index)),
+            ),
+            6 => (ClusterSide::Target, Vec::from_iter(0..NODES)),
+            _ => (
+                ClusterSide::Source,
+                Vec::from_iter(self.source.leader_of((topic, 0)).map(|(index, _)| index)),
+            ),
+        };
+        let cluster = if side == ClusterSide::Target { &mut self.target } else { &mut self.source };
+        for index in victims {
+            if cluster.machines[index].node().is_none() || !cluster.can_crash(index) {
+                continue;
+            }
+            cluster.world.record_key_event(format_args!("crash at step {step:?}"));
+            let end_kind =
+                cluster.limit_crash_kind(index, *self.rng.pick(&[CrashKind::Kill, CrashKind::PowerLoss]));
+            cluster.crash(index, end_kind);
+            self.migration.update_totals(|totals| totals.crashes_at_steps += 1);
+            recoveries.push((
+                Instant::now() + Duration::from_millis(self.rng.within(0, 3000)),
+                FaultRecovery::StartNode(side, index),
+            ));
+        }
+    }
+}
