@@ -289,7 +289,7 @@ impl RequestContext {
         self.authorize(operation, Resource::topic(topic), &|| {
             format!(
                 "The user lacks the {} permission on topic '{topic}', which subject '{subject}' needs.",
-                operation.word()
+                operation.name()
             )
         })
     }
@@ -297,7 +297,7 @@ impl RequestContext {
     /// Fails with `Forbidden` unless the client may perform `operation` on the cluster.
     pub(crate) fn authorize_cluster(&self, operation: Operation) -> Result<(), RegistryApiError> {
         self.authorize(operation, Resource::CLUSTER, &|| {
-            format!("The user lacks the {} permission on the cluster.", operation.word())
+            format!("The user lacks the {} permission on the cluster.", operation.name())
         })
     }
 

@@ -20,12 +20,12 @@ const TEXT_BYTES_MAX: usize = 1000;
 /// Declares an ACL enum with each variant's Kafka wire code and display name. The metadata log stores a variant
 /// by its index, so add new variants at the end.
 macro_rules! acl_enum {
-    ($(#[$meta:meta])* $name:ident, $what:literal { $($variant:ident = $code:literal $word:literal,)* }) => {
+    ($(#[$meta:meta])* $name:ident, $description:literal { $($variant:ident = $code:literal $text:literal,)* }) => {
         $(#[$meta])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
         #[repr(i8)]
         pub enum $name {
-            $(#[doc = $word] $variant = $code,)*
+            $(#[doc = $text] $variant = $code,)*
         }
 
         impl $name {
@@ -33,15 +33,15 @@ macro_rules! acl_enum {
             pub const ALL: &[Self] = &[$(Self::$variant,)*];
 
             /// Converts a wire code from a request. Fails with a message for the client if the code is unknown.
-            pub fn of_code(code: i8) -> Result<Self, String> {
+            pub fn from_code(code: i8) -> Result<Self, String> {
                 let found = Self::ALL.iter().copied().find(|known| *known as i8 == code);
-                found.ok_or_else(|| format!("A rule cannot have the {} {code}.", $what))
+                found.ok_or_else(|| format!("A rule cannot have the {} {code}.", $description))
             }
 
             /// Returns the name of this value in CLI commands and messages.
-            pub const fn word(self) -> &'static str {
+            pub const fn name(self) -> &'static str {
                 match self {
-                    $(Self::$variant => $word,)*
+                    $(Self::$variant => $text,)*
                 }
             }
         }
@@ -151,7 +151,7 @@ impl fmt::Display for Resource<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             ResourceType::Cluster => f.write_str("the cluster"),
-            kind => write!(f, "{} {}", kind.word(), quoted(self.1)),
+            kind => write!(f, "{} {}", kind.name(), quoted(self.1)),
         }
     }
 }
@@ -181,13 +181,13 @@ impl Acl {
     /// is invalid.
     pub fn from_creation(creation: AclCreation) -> Result<Self, String> {
         let acl = Self {
-            resource_type: ResourceType::of_code(creation.resource_type)?,
-            pattern: PatternType::of_code(creation.resource_pattern_type)?,
+            resource_type: ResourceType::from_code(creation.resource_type)?,
+            pattern: PatternType::from_code(creation.resource_pattern_type)?,
             name: creation.resource_name,
             principal: creation.principal,
             host: creation.host,
-            operation: Operation::of_code(creation.operation)?,
-            permission: Permission::of_code(creation.permission_type)?,
+            operation: Operation::from_code(creation.operation)?,
+            permission: Permission::from_code(creation.permission_type)?,
         };
         if acl.name.is_empty() {
             Err("A rule needs the name of a resource, or * for all.".to_owned())
@@ -280,12 +280,12 @@ fn parse_network(host: &str) -> Option<(u128, u32)> {
 
 impl fmt::Display for Acl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {} on ", self.permission.word(), self.operation.word())?;
+        write!(f, "{} {} on ", self.permission.name(), self.operation.name())?;
         match self.pattern {
             PatternType::Prefixed => {
-                write!(f, "every {} that begins with {}", self.resource_type.word(), quoted(&self.name))
+                write!(f, "every {} that begins with {}", self.resource_type.name(), quoted(&self.name))
             }
-            PatternType::Literal if self.name == WILDCARD => write!(f, "every {}", self.resource_type.word()),
+            PatternType::Literal if self.name == WILDCARD => write!(f, "every {}", self.resource_type.name()),
             PatternType::Literal => Resource(self.resource_type, &self.name).fmt(f),
         }?;
         write!(f, " for {}", self.principal.escape_debug())?;
@@ -312,13 +312,13 @@ impl AclFilter {
     /// Validates a filter of a DeleteAcls request. Fails with a message that names any unknown wire code.
     pub(crate) fn from_delete_filter(filter: DeleteAclsFilter) -> Result<Self, String> {
         let specific = |code| (code != ANY).then_some(code);
-        specific(filter.resource_type_filter).map(ResourceType::of_code).transpose()?;
+        specific(filter.resource_type_filter).map(ResourceType::from_code).transpose()?;
         specific(filter.pattern_type_filter)
             .filter(|code| *code != MATCH)
-            .map(PatternType::of_code)
+            .map(PatternType::from_code)
             .transpose()?;
-        specific(filter.operation).map(Operation::of_code).transpose()?;
-        specific(filter.permission_type).map(Permission::of_code).transpose()?;
+        specific(filter.operation).map(Operation::from_code).transpose()?;
+        specific(filter.permission_type).map(Permission::from_code).transpose()?;
         Ok(Self(filter))
     }
 

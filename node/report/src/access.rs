@@ -66,12 +66,12 @@ pub async fn rules(cluster: &Client) -> Result<Vec<Acl>, CliError> {
 /// A rule as JSON.
 pub fn document(acl: &Acl) -> Value {
     json!({
-        "permission": acl.permission.word(),
+        "permission": acl.permission.name(),
         "principal": acl.principal,
         "host": acl.host,
-        "operation": acl.operation.word(),
-        "resource_type": acl.resource_type.word(),
-        "pattern": acl.pattern.word(),
+        "operation": acl.operation.name(),
+        "resource_type": acl.resource_type.name(),
+        "pattern": acl.pattern.name(),
         "name": acl.name,
     })
 }

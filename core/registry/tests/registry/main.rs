@@ -31,7 +31,7 @@ impl SubjectPermissions for TestUser {
         let name = if resource == Resource::CLUSTER { "cluster" } else { resource.1 };
         self.0
             .as_ref()
-            .is_none_or(|permissions| permissions.contains(&format!("{} {name}", operation.word())))
+            .is_none_or(|permissions| permissions.contains(&format!("{} {name}", operation.name())))
     }
 
     fn report_denial(&self, _: Operation, _: Resource<'_>) {}

@@ -164,7 +164,7 @@ impl Viewer {
         }
         self.permissions.report_ui_denial(operation, resource);
         let person = self.person.as_ref().expect("the node's own viewer may do everything");
-        let lacks = format!("the {} permission on {resource}", operation.word());
+        let lacks = format!("the {} permission on {resource}", operation.name());
         Err(format!("{} lacks {lacks}; `highwater acl allow` grants it", person.user().unwrap_or_default()))
     }
 

@@ -72,7 +72,7 @@ impl BrokerAccess {
     /// this to filter resources that the client did not name, such as the list of all topics.
     pub(super) fn is_allowed(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.permissions.as_ref().is_none_or(|permissions| {
-            tracing::trace!("{} needs {}:{}", self.request, resource.0.word(), operation.word());
+            tracing::trace!("{} needs {}:{}", self.request, resource.0.name(), operation.name());
             permissions.is_allowed(operation, resource)
         })
     }
@@ -207,7 +207,7 @@ impl BrokerAccess {
 
 /// Builds the error message for a denied `operation` on `resource`, for responses that have a message field.
 pub(super) fn missing_permission_message(operation: Operation, resource: &str) -> String {
-    format!("The user lacks the {} permission on {resource}.", operation.word())
+    format!("The user lacks the {} permission on {resource}.", operation.name())
 }
 
 /// Node services that every request may use without authorization.

@@ -277,7 +277,7 @@ fn enum_label(owner: &str, field: &str, code: i8) -> Option<&'static str> {
     let is_acl = owner.contains("Acl");
     match field.trim_end_matches("_filter") {
         _ if is_acl && code == 1 => Some("any"),
-        "resource_type" if is_acl => ResourceType::of_code(code).ok().map(ResourceType::word),
+        "resource_type" if is_acl => ResourceType::from_code(code).ok().map(ResourceType::name),
         "resource_type" => lookup(&[
             (2, "topic"),
             (4, "broker"),
@@ -285,9 +285,9 @@ fn enum_label(owner: &str, field: &str, code: i8) -> Option<&'static str> {
             (16, "client-metrics"),
             (32, "group"),
         ]),
-        "resource_pattern_type" | "pattern_type" => PatternType::of_code(code).ok().map(PatternType::word),
-        "operation" => Operation::of_code(code).ok().map(Operation::word),
-        "permission_type" => Permission::of_code(code).ok().map(Permission::word),
+        "resource_pattern_type" | "pattern_type" => PatternType::from_code(code).ok().map(PatternType::name),
+        "operation" => Operation::from_code(code).ok().map(Operation::name),
+        "permission_type" => Permission::from_code(code).ok().map(Permission::name),
         "config_operation" => lookup(&[(0, "set"), (1, "delete"), (2, "append"), (3, "subtract")]),
         "mechanism" => lookup(&[(1, "SCRAM-SHA-256"), (2, "SCRAM-SHA-512")]),
         "election_type" => lookup(&[(0, "preferred"), (1, "unclean")]),

@@ -83,7 +83,7 @@ impl ConnectionPermissions {
             "{} at {} lacks the {} permission on {resource}",
             self.principal.escape_debug(),
             self.host,
-            operation.word()
+            operation.name()
         );
         let Some(suppressed) = denial_log_limiter.lock().try_log(view.clock().mono(), denial.clone()) else {
             return;

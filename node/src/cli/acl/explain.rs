@@ -62,12 +62,12 @@ pub(super) fn run(AclArgs { selection, connect }: &AclArgs, output: Output) -> R
         let verdict = if decision.is_allowed() { "has" } else { "lacks" };
         human += &format!(
             "{principal} {verdict} the {} permission on {resource}\n  {decision}\n",
-            operation.word()
+            operation.name()
         );
         decisions.push(json!({
             "principal": principal,
-            "operation": operation.word(),
-            "resource_type": resource.0.word(),
+            "operation": operation.name(),
+            "resource_type": resource.0.name(),
             "name": resource.1,
             "allowed": decision.is_allowed(),
             "reason": decision.to_string(),

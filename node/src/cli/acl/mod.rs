@@ -105,11 +105,11 @@ fn list(args: &AclArgs, output: Output) -> Result<(), CliError> {
     table.add_rows(rules.iter().map(|acl| {
         [
             &acl.principal,
-            acl.permission.word(),
-            acl.operation.word(),
-            acl.resource_type.word(),
+            acl.permission.name(),
+            acl.operation.name(),
+            acl.resource_type.name(),
             &acl.name,
-            acl.pattern.word(),
+            acl.pattern.name(),
             &acl.host,
         ]
     }));
@@ -128,7 +128,7 @@ fn remove(
         let mut found = rules(&cluster).await?;
         found.retain(|acl| {
             args.selection.finds(acl, true)
-                && permission.as_ref().is_none_or(|word| word == acl.permission.word())
+                && permission.as_ref().is_none_or(|word| word == acl.permission.name())
         });
         if !dry_run {
             let request =

@@ -45,12 +45,12 @@ fn parse_user(text: &str) -> Result<String, String> {
 /// Takes Kafka's `DescribeConfigs` and rpk's `describe_configs`, too.
 fn parse_operation(text: &str) -> Result<Operation, String> {
     let letters = |word: &str| word.trim().to_lowercase().replace(['-', '_'], "");
-    let found = Operation::ALL.iter().copied().find(|operation| letters(operation.word()) == letters(text));
+    let found = Operation::ALL.iter().copied().find(|operation| letters(operation.name()) == letters(text));
     found.ok_or_else(|| format!("the operations are {}", words(Operation::ALL.iter())))
 }
 
 fn words<'a>(operations: impl Iterator<Item = &'a Operation>) -> String {
-    Vec::from_iter(operations.map(|operation| operation.word())).join(", ")
+    Vec::from_iter(operations.map(|operation| operation.name())).join(", ")
 }
 
 impl Selection {
@@ -99,7 +99,7 @@ impl Selection {
                 let known = words(Operation::ALL.iter().filter(|known| resource.0.supports(**known)));
                 Err(CliError::usage(format!(
                     "{resource} has no operation {}; it has {known}",
-                    operation.word()
+                    operation.name()
                 )))
             }
         }

@@ -358,7 +358,7 @@ impl RestrictedClient {
             || (resource.0 == ResourceType::Topic && code == ErrorCode::UnknownTopicId);
         if !is_undecided && is_allowed == (code == resource.0.authorization_error()) {
             let verdict = if is_allowed { "allow" } else { "forbid" };
-            let operation_name = operation.word();
+            let operation_name = operation.name();
             let violation = format_args!(
                 "{request_description}: {user} receives {code}, but the node's ACLs {verdict} {operation_name} on {resource}"
             );

@@ -179,7 +179,7 @@ impl Caller {
         let message = format!(
             "{} lacks the {} permission on {resource}. An administrator can see why with `highwater acl explain`.",
             self.principal(),
-            operation.word()
+            operation.name()
         );
         Err(RestApiError::new(RestErrorCode::Forbidden, message))
     }
