@@ -19,13 +19,13 @@ macro_rules! guard {
     ($name:ident, $condition:expr) => {{
         const GUARD: $crate::guard::Guard = $crate::guard::Guard::$name;
         #[cfg(sim)]
-        let holds = $crate::guard::run::check(GUARD, $condition);
+        let is_satisfied = $crate::guard::run::check(GUARD, $condition);
         #[cfg(not(sim))]
-        let holds = {
+        let is_satisfied = {
             let _ = GUARD;
             $condition
         };
-        holds
+        is_satisfied
     }};
 }
 

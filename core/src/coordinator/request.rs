@@ -40,18 +40,18 @@ pub trait CoordinatorRequest: Sized + 'static {
 macro_rules! coordinator_requests {
     (
         $coordinator:ident: $request:ident -> $reply:ident;
-        $($(#[$doc:meta])* $name:ident($($field:ident: $type:ty),+) -> $answer:ty;)+
+        $($(#[$doc:meta])* $name:ident($($field:ident: $type:ty),+) -> $reply_type:ty;)+
     ) => {
-        #[doc = concat!("Any question to the [`", stringify!($coordinator), "`].")]
+        #[doc = concat!("Any request to the [`", stringify!($coordinator), "`].")]
         #[derive(Debug)]
         pub enum $request {
             $($(#[$doc])* $name($($type),+),)+
         }
 
-        #[doc = concat!("Any answer of the [`", stringify!($coordinator), "`].")]
+        #[doc = concat!("Any reply from the [`", stringify!($coordinator), "`].")]
         #[derive(Clone, Debug, PartialEq)]
         pub enum $reply {
-            $(#[doc = concat!("The answer to [`", stringify!($name), "`].")] $name($answer),)+
+            $(#[doc = concat!("The reply to [`", stringify!($name), "`].")] $name($reply_type),)+
         }
 
         $(
@@ -61,14 +61,14 @@ macro_rules! coordinator_requests {
 
             impl $crate::coordinator::CoordinatorRequest for $name {
                 type Coordinator = $coordinator;
-                type Reply = $answer;
+                type Reply = $reply_type;
 
                 fn into_request(self) -> $request {
                     let Self($($field),+) = self;
                     $request::$name($($field),+)
                 }
 
-                fn try_from_reply(reply: $reply) -> Option<$answer> {
+                fn try_from_reply(reply: $reply) -> Option<$reply_type> {
                     if let $reply::$name(response) = reply { Some(response) } else { None }
                 }
             }

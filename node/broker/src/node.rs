@@ -45,7 +45,7 @@ use crate::storage::integrity::IntegrityStats;
 use crate::storage::log::{DataDir, LogError};
 use crate::storage::metered::DiskMeter;
 use crate::tiering::{
-    BackupRequests, Bucket, ColdReader, StoreMaintenance, StoreTasks, UploadDriver, UploadTurns,
+    BackupRequests, Bucket, ColdReader, StoreMaintenance, StoreTasks, UploadDriver, UploadQueue,
     run_cold_reads,
 };
 use crate::view::NodeView;
@@ -208,7 +208,7 @@ impl Node {
             rolled,
             cold: ColdReader::new(clock.clone(), &view.broker_config().tiering),
             bucket: Bucket::new(open_store, &clock, &view.broker_config().tiering),
-            upload_queue: UploadTurns::default(),
+            upload_queue: UploadQueue::default(),
             traffic: TrafficByTopic::default(),
             integrity: IntegrityStats::default(),
             log_limiter: Mutex::default(),

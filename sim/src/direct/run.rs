@@ -126,7 +126,7 @@ pub const HAS_SWITCHES: bool = cfg!(sim);
 /// # Errors
 /// Fails if the scenario removes a guard that does not exist, or that this build cannot disable.
 pub fn run(scenario: &Scenario, options: RunOptions) -> Result<RunResult, ScenarioError> {
-    begin_guards(scenario)?;
+    reset_guards(scenario)?;
     let mut rng = Rng::new(scenario.seed);
     let mut world = build_world(scenario, options, &mut rng);
     let result = catch_unwind(AssertUnwindSafe(|| {
@@ -182,13 +182,13 @@ fn build_result(scenario: &Scenario, world: SimWorld, panic_message: Option<Stri
 }
 
 #[cfg(sim)]
-fn begin_guards(scenario: &Scenario) -> Result<(), ScenarioError> {
+fn reset_guards(scenario: &Scenario) -> Result<(), ScenarioError> {
     highwater_core::guard::run::start(scenario.guard_to_disable()?);
     Ok(())
 }
 
 #[cfg(not(sim))]
-fn begin_guards(scenario: &Scenario) -> Result<(), ScenarioError> {
+fn reset_guards(scenario: &Scenario) -> Result<(), ScenarioError> {
     match scenario.guard_to_disable()? {
         None => Ok(()),
         Some(guard) => Err(ScenarioError::guards_not_switchable(guard.name())),

@@ -15,7 +15,7 @@ use crate::GuardProof;
 use highwater_core::guard::Guard::*;
 use highwater_core::ids::{LeaderEpoch, Offset};
 use highwater_core::replica::{CopyChange, CopyRequest, ReplicaInput};
-use world::World;
+use world::MirrorFixture;
 
 pub(crate) const PROOFS: &[GuardProof] = &[
     (change_planned_for_another_epoch_or_log_end_is_ignored, &[CopyPosition]),
@@ -41,9 +41,9 @@ pub(crate) const PROOFS: &[GuardProof] = &[
 
 /// Asks the leader to truncate its mirrored log to offset 3, in a request planned for `leader_epoch` and the
 /// log end `end`. Returns the resulting log end offset.
-fn truncate(world: &World, leader_epoch: i32, end: i64) -> i64 {
+fn truncate(fixture: &MirrorFixture, leader_epoch: i32, end: i64) -> i64 {
     let change = CopyChange::Truncate(Offset(3));
-    world.held(0, |cell| {
+    fixture.with_replica(0, |cell| {
         cell.input(ReplicaInput::Copy(CopyRequest {
             leader_epoch: LeaderEpoch(leader_epoch),
             end: Offset(end),
@@ -54,18 +54,18 @@ fn truncate(world: &World, leader_epoch: i32, end: i64) -> i64 {
 }
 
 fn change_planned_for_another_epoch_or_log_end_is_ignored() {
-    let mut world = copying::copied(copying::source(1, 4));
-    world.elect(0);
-    assert_eq!(truncate(&world, 0, 12), 12);
-    assert_eq!(truncate(&world, 1, 9), 12);
-    assert_eq!(truncate(&world, 1, 12), 3);
+    let mut fixture = copying::caught_up_mirror(copying::source_with_batches(1, 4));
+    fixture.elect(0);
+    assert_eq!(truncate(&fixture, 0, 12), 12);
+    assert_eq!(truncate(&fixture, 1, 9), 12);
+    assert_eq!(truncate(&fixture, 1, 12), 3);
 }
 
 /// A leader must not truncate batches of its own epoch. Followers would keep them, because their replacements
 /// have the same offsets and epoch.
 fn leader_does_not_truncate_batches_of_its_own_epoch() {
-    let mut world = copying::copied(copying::source(1, 4));
-    assert_eq!(truncate(&world, 0, 12), 12);
-    world.elect(0);
-    assert_eq!(truncate(&world, 1, 12), 3);
+    let mut fixture = copying::caught_up_mirror(copying::source_with_batches(1, 4));
+    assert_eq!(truncate(&fixture, 0, 12), 12);
+    fixture.elect(0);
+    assert_eq!(truncate(&fixture, 1, 12), 3);
 }

@@ -164,7 +164,7 @@ macro_rules! script_tests {
         })*
 
         #[test]
-        fn every_script_is_told() {
+        fn every_script_has_a_test() {
             let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../core/tests/core/group_coordinator/scripts");
             let mut found: Vec<String> = std::fs::read_dir(directory)
                 .expect("the scripts directory is readable")

@@ -45,11 +45,11 @@ impl RequestRejection {
 
     /// Builds the error response to an administrative request. Returns `None` for other requests.
     pub(crate) fn response_for(&self, request: RequestBody) -> Option<ResponseBody> {
-        macro_rules! refused {
+        macro_rules! rejected {
             ($type:ident $(, $message:ident)?) => {{
                 #[allow(clippy::needless_update, reason = "most have more fields")]
-                let refused = $type { error_code: self.code, $($message: self.next_message(),)? ..Default::default() };
-                refused
+                let rejected = $type { error_code: self.code, $($message: self.next_message(),)? ..Default::default() };
+                rejected
             }};
         }
 
@@ -70,35 +70,36 @@ impl RequestRejection {
             RequestBody::AlterClientQuotas(request) => self.client_quotas(request).into(),
             RequestBody::ElectLeaders(request) => self.elect_leaders(request).into(),
             RequestBody::AlterPartitionReassignments(_) => {
-                refused!(AlterPartitionReassignmentsResponse, error_message).into()
+                rejected!(AlterPartitionReassignmentsResponse, error_message).into()
             }
             RequestBody::ListPartitionReassignments(_) => {
-                refused!(ListPartitionReassignmentsResponse, error_message).into()
+                rejected!(ListPartitionReassignmentsResponse, error_message).into()
             }
-            RequestBody::UpdateFeatures(_) => refused!(UpdateFeaturesResponse, error_message).into(),
-            RequestBody::UnregisterBroker(_) => refused!(UnregisterBrokerResponse, error_message).into(),
-            RequestBody::DescribeQuorum(_) => refused!(DescribeQuorumResponse, error_message).into(),
-            RequestBody::AddRaftVoter(_) => refused!(AddRaftVoterResponse, error_message).into(),
-            RequestBody::RemoveRaftVoter(_) => refused!(RemoveRaftVoterResponse, error_message).into(),
-            RequestBody::DescribeAcls(_) => refused!(DescribeAclsResponse, error_message).into(),
+            RequestBody::UpdateFeatures(_) => rejected!(UpdateFeaturesResponse, error_message).into(),
+            RequestBody::UnregisterBroker(_) => rejected!(UnregisterBrokerResponse, error_message).into(),
+            RequestBody::DescribeQuorum(_) => rejected!(DescribeQuorumResponse, error_message).into(),
+            RequestBody::AddRaftVoter(_) => rejected!(AddRaftVoterResponse, error_message).into(),
+            RequestBody::RemoveRaftVoter(_) => rejected!(RemoveRaftVoterResponse, error_message).into(),
+            RequestBody::DescribeAcls(_) => rejected!(DescribeAclsResponse, error_message).into(),
             RequestBody::DescribeClientQuotas(_) => {
-                refused!(DescribeClientQuotasResponse, error_message).into()
+                rejected!(DescribeClientQuotasResponse, error_message).into()
             }
             RequestBody::DescribeUserScramCredentials(_) => {
-                refused!(DescribeUserScramCredentialsResponse, error_message).into()
+                rejected!(DescribeUserScramCredentialsResponse, error_message).into()
             }
-            RequestBody::DescribeLogDirs(_) => refused!(DescribeLogDirsResponse).into(),
-            RequestBody::ListConfigResources(_) => refused!(ListConfigResourcesResponse).into(),
-            RequestBody::CreateDelegationToken(_) => refused!(CreateDelegationTokenResponse).into(),
-            RequestBody::RenewDelegationToken(_) => refused!(RenewDelegationTokenResponse).into(),
-            RequestBody::ExpireDelegationToken(_) => refused!(ExpireDelegationTokenResponse).into(),
-            RequestBody::DescribeDelegationToken(_) => refused!(DescribeDelegationTokenResponse).into(),
+            RequestBody::DescribeLogDirs(_) => rejected!(DescribeLogDirsResponse).into(),
+            RequestBody::ListConfigResources(_) => rejected!(ListConfigResourcesResponse).into(),
+            RequestBody::CreateDelegationToken(_) => rejected!(CreateDelegationTokenResponse).into(),
+            RequestBody::RenewDelegationToken(_) => rejected!(RenewDelegationTokenResponse).into(),
+            RequestBody::ExpireDelegationToken(_) => rejected!(ExpireDelegationTokenResponse).into(),
+            RequestBody::DescribeDelegationToken(_) => rejected!(DescribeDelegationTokenResponse).into(),
             RequestBody::CreateAcls(request) => {
-                let results = request.creations.iter().map(|_| refused!(AclCreationResult, error_message));
+                let results = request.creations.iter().map(|_| rejected!(AclCreationResult, error_message));
                 CreateAclsResponse { results: results.collect(), ..Default::default() }.into()
             }
             RequestBody::DeleteAcls(request) => {
-                let results = request.filters.iter().map(|_| refused!(DeleteAclsFilterResult, error_message));
+                let results =
+                    request.filters.iter().map(|_| rejected!(DeleteAclsFilterResult, error_message));
                 DeleteAclsResponse { filter_results: results.collect(), ..Default::default() }.into()
             }
             RequestBody::AlterUserScramCredentials(request) => self.scram_credentials(request).into(),

@@ -280,8 +280,8 @@ impl MirrorHost for BrokerMirrorHost {
         let send_outcome = move |copied: Result<CopyOffsetsOutcome, ErrorCode>| {
             // The controller may have stopped waiting.
             let _ = done.send(match copied {
-                Ok(CopyOffsetsOutcome::Taken) => GroupCommitOutcome::Committed,
-                Ok(CopyOffsetsOutcome::WorksHere) => GroupCommitOutcome::ActiveInTarget,
+                Ok(CopyOffsetsOutcome::Accepted) => GroupCommitOutcome::Committed,
+                Ok(CopyOffsetsOutcome::ActiveInTarget) => GroupCommitOutcome::ActiveInTarget,
                 Err(code) => GroupCommitOutcome::Failed(code.code()),
             });
         };

@@ -46,7 +46,7 @@ use crate::storage::disk::{OpId, SpareSpace};
 use crate::storage::flusher::{Flush, Flusher};
 use crate::storage::integrity::IntegrityStats;
 use crate::storage::log::{FlushJob, FlushTicket, Log, LogAccess, LogStartTicket};
-use crate::tiering::UploadTurns;
+use crate::tiering::UploadQueue;
 use highwater_core::batch::ValidBatch;
 use highwater_core::cell::PartitionCell;
 use highwater_core::config::{BrokerConfig, TopicConfig};
@@ -122,7 +122,7 @@ pub struct PartitionShell {
     /// The object store.
     pub bucket: Arc<crate::tiering::Bucket>,
     /// The partitions whose uploader is waiting to run.
-    pub upload_queue: UploadTurns,
+    pub upload_queue: UploadQueue,
     /// Reads records that exist only in the object store.
     pub cold: Arc<crate::tiering::ColdReader>,
     /// The bytes that clients have produced to and fetched from each topic.

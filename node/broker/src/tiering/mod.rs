@@ -24,5 +24,5 @@ pub(crate) use cold::run as run_cold_reads;
 pub(crate) use store_maintenance::StoreMaintenance;
 pub(crate) use tasks::StoreTasks;
 pub use tiers::{is_uploaded, partition_tiers};
-pub use upload_queue::UploadQueue as UploadTurns;
+pub use upload_queue::UploadQueue;
 pub(crate) use uploads::UploadDriver;

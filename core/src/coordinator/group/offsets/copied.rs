@@ -28,10 +28,10 @@ pub const REMOVED_OFFSET: Offset = Offset(-1);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CopyOffsetsOutcome {
     /// The coordinator accepted the copied offsets of all topics in the request.
-    Taken,
+    Accepted,
     /// The group is active in at least one of the topics on this cluster, and keeps its own offsets for that
     /// topic.
-    WorksHere,
+    ActiveInTarget,
 }
 
 /// A group's offsets and activity in the mirrored topics of the target cluster, as the group coordinator
@@ -76,9 +76,9 @@ impl GroupPlanner<'_> {
         };
         let topics = Vec::from_iter(request.topics.iter().filter(follows_source));
         let outcome = if topics.len() == request.topics.len() {
-            CopyOffsetsOutcome::Taken
+            CopyOffsetsOutcome::Accepted
         } else {
-            CopyOffsetsOutcome::WorksHere
+            CopyOffsetsOutcome::ActiveInTarget
         };
         let appended = self.append_copied(groups, &request.group_id, &topics);
         self.plan.reply_after_commit(token, GroupReply::CopyOffsets(appended.map(|()| outcome)));
@@ -94,9 +94,9 @@ impl GroupPlanner<'_> {
     ) {
         let (group_id, topics) = (&request.group_id, Vec::from_iter(&request.topics));
         let outcome = if topics.iter().any(|topic| self.is_consuming(groups, group_id, &topic.name)) {
-            Ok(CopyOffsetsOutcome::WorksHere)
+            Ok(CopyOffsetsOutcome::ActiveInTarget)
         } else {
-            self.append_copied(groups, group_id, &topics).map(|()| CopyOffsetsOutcome::Taken)
+            self.append_copied(groups, group_id, &topics).map(|()| CopyOffsetsOutcome::Accepted)
         };
         self.plan.reply_after_commit(token, GroupReply::AttachOffsets(outcome));
     }
