@@ -2,11 +2,11 @@
 //! Schema Registry 8.3.
 //!
 //! ```text
-//! text --parse--------> ast::File --print--> stored text
-//! descriptor --read--->     |     --write--> descriptor
+//! text --parse-----> ast::ProtoFile --print--> stored text
+//! descriptor --read--->     |       --write--> descriptor
 //!                          link
 //!                           v
-//!                      types::Types --> compare, warnings, decode, encode
+//!                    types::TypeTable --> compare, warnings, decode, encode
 //! ```
 //!
 //! This module has its own parser, because the existing Rust crates follow `protoc`. They discard the original

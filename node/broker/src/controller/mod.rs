@@ -2,7 +2,7 @@
 //! changes to the metadata.
 //!
 //! ```text
-//!  submit(plan) ─▶ Controller plans ─▶ Quorum appends ─▶ log ─▶ flush, followers ─▶ Committed ─▶ Host::apply ─▶ answer
+//!  submit(plan) ─▶ Controller plans ─▶ Quorum appends ─▶ log ─▶ flush, followers ─▶ Committed ─▶ ControllerHost::apply ─▶ reply
 //!  frames, deadlines, links ──────────▶ Quorum ─▶ frames, votes, truncations, snapshots
 //! ```
 //!

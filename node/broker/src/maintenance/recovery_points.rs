@@ -1,7 +1,7 @@
 //! Advances the recovery points of active segments, so that a start after `kill -9` has little to read.
 //!
 //! ```text
-//!  grown ──▶ quiet, or much longer ──▶ written out in pieces ──▶ synced by the flusher ──▶ point and checkpoint stored
+//!  grown ──▶ idle, or much larger ──▶ written back in parts ──▶ synced by the flusher ──▶ point and checkpoint stored
 //! ```
 //!
 //! A sync every few MB would slow producers down, and a sync for every small log would keep the device busy. So

@@ -3,9 +3,9 @@
 //!
 //! ```text
 //!  HTTP port ────────┐                ┌─▶ the leader of __schemas: reads its coordinator, runs the task, commits the change
-//!                    ├─▶ Schemas::call┤
+//!                    ├─▶     call     ┤
 //!  SchemaRegistry ───┘        │       └─▶ while there is no such topic, the active controller: the first change creates it
-//!                             └─▶ the cache, for a schema by id while neither answers
+//!                             └─▶ the cache, for a schema by id while neither responds
 //! ```
 //!
 //! The serving node checks the client's permissions, as the controller does for forwarded requests.

@@ -1,7 +1,7 @@
 //! The simulated object store that both drivers use, and the oracles that check the contents of its bucket.
 //!
 //! ```text
-//!  node ──▶ StoreClient ──▶ SimStore { faults, outages, objects } ◀── Audit, leftovers (no faults)
+//!  node ──▶ StoreClient ──▶ SimStore { faults, outages, objects } ◀── BucketAudit, check_no_garbage (no faults)
 //!               └──▶ the simulator's clock
 //! ```
 //!

@@ -6,9 +6,9 @@
 //! flag, and a segment that existed at startup costs its first reader one extra pass over the bytes.
 //!
 //! ```text
-//!  found at the start          walked by recovery, and appended since
+//!  existed at startup          scanned by recovery, or appended since
 //!  |-----------|=======|-------|=========================>
-//!  0           checked         until
+//!  0           verified        trusted_from
 //! ```
 //!
 //! Verification runs without the log's lock, so the file may be truncated and grow again in the meantime. A
