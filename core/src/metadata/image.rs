@@ -524,7 +524,7 @@ impl MetadataImage {
             before.partition_epoch < state.partition_epoch,
             "the partition epoch of {partition:?} did not increase"
         );
-        assert!(before.leader_epoch <= state.leader_epoch, "the leader epoch of {partition:?} went back");
+        assert!(before.leader_epoch <= state.leader_epoch, "the leader epoch of {partition:?} decreased");
         *before = state.clone();
         self.failures.retain_replicas(partition, &state.replicas);
     }
@@ -573,7 +573,7 @@ impl MetadataImage {
             before.epoch == registration.epoch && before.incarnation == registration.incarnation
         });
         let is_later = before.is_none_or(|before| before.epoch < registration.epoch);
-        assert!(is_same_incarnation || is_later, "the epoch of broker {id} went back");
+        assert!(is_same_incarnation || is_later, "the epoch of broker {id} decreased");
         if registration.state == BrokerState::Active {
             self.never_unfenced.remove(&id);
         } else if !is_same_incarnation && let Some(last_active) = last_active {

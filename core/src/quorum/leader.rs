@@ -22,7 +22,7 @@ use std::time::Duration;
 const REPLICAS_MAX: usize = 1024;
 
 /// The resignation reason of a leader whose node is shutting down.
-pub(super) const SHUTDOWN_REASON: &str = "the node stops";
+pub(super) const SHUTDOWN_REASON: &str = "the node is shutting down";
 
 /// The state of the quorum's leader during one epoch.
 #[derive(Debug)]
@@ -190,7 +190,7 @@ impl Quorum {
         let has_majority =
             self.majority_fetched_at().is_none_or(|fetched_at| fetched_at + timeout > now.mono);
         if !guard!(QuorumCheckQuorum, has_majority) {
-            return self.resign(now, "a majority of the voters is silent", out);
+            return self.resign(now, "a majority of the voters has stopped fetching", out);
         }
         self.expire_joining_voter(now, out);
         self.serve_parked_fetches(now, out);

@@ -191,7 +191,7 @@ impl Quorum {
         let is_committed = self.log.voters.changed_at().is_none_or(|at| at < self.high_watermark);
         if is_committed && !self.is_voter() {
             self.serve_parked_fetches(now, out);
-            return self.resign(now, "it is no voter any more", out);
+            return self.resign(now, "the node is no longer a voter", out);
         }
         self.apply_voter_updates(now, out);
     }

@@ -112,7 +112,7 @@ mod tests {
         lease.record_heartbeat_reply(2, false);
         assert!(lease.is_valid(at(1899)) && !lease.is_valid(at(5000)));
         lease.record_heartbeat_reply(2, false);
-        assert!(!lease.is_valid(at(1900)), "an answer counts once");
+        assert!(!lease.is_valid(at(1900)), "a duplicate reply must not extend the lease");
         lease.record_heartbeat_sent(at(5000), 3);
         lease.record_heartbeat_reply(3, true);
         assert!(!lease.is_valid(at(5001)), "fenced");

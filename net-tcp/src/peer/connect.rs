@@ -24,7 +24,7 @@ impl fmt::Display for ConnectError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Io(error) => error.fmt(f),
-            Self::TimedOut(phase) => write!(f, "{phase} takes too long"),
+            Self::TimedOut(phase) => write!(f, "{phase} timed out"),
             Self::Handshake(error) => error.fmt(f),
         }
     }
@@ -51,7 +51,7 @@ impl<D: Dial> TransportContext<D> {
         let mut stream =
             stream.map_err(|_| ConnectError::TimedOut("connecting"))?.map_err(ConnectError::Io)?;
         let reply = timeout(self.options.hello_timeout, handshake::send_hello(&mut stream, hello)).await;
-        let reply = reply.map_err(|_| ConnectError::TimedOut("the answer to the hello"))?;
+        let reply = reply.map_err(|_| ConnectError::TimedOut("waiting for the hello reply"))?;
         let (reply, peer_addresses) = reply.map_err(ConnectError::Handshake)?;
         Ok(HandshakeResult { stream, reply, peer_addresses })
     }

@@ -41,8 +41,8 @@ impl fmt::Display for DialError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Connect(error) => error.fmt(f),
-            Self::Rejected { rejection, by_peer: true } => write!(f, "it refuses this node: {rejection}"),
-            Self::Rejected { rejection, by_peer: false } => write!(f, "this node refuses it: {rejection}"),
+            Self::Rejected { rejection, by_peer: true } => write!(f, "it rejected this node: {rejection}"),
+            Self::Rejected { rejection, by_peer: false } => write!(f, "this node rejected it: {rejection}"),
             Self::ForeignCluster { remote_cluster_id, local_cluster_id } => {
                 write!(
                     f,

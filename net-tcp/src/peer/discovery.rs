@@ -28,7 +28,7 @@ impl fmt::Display for DiscoveryError {
         match self {
             Self::Connect(error) => error.fmt(f),
             Self::Rejected(rejection) => rejection.fmt(f),
-            Self::Unidentified => f.write_str("it does not say who it is"),
+            Self::Unidentified => f.write_str("the node did not report its id"),
         }
     }
 }

@@ -21,7 +21,7 @@ impl fmt::Display for HandshakeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Io(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-                f.write_str("the connection was closed before the hello was done")
+                f.write_str("the connection was closed before the handshake completed")
             }
             Self::Io(error) => error.fmt(f),
             Self::Hello(error) => error.fmt(f),

@@ -92,20 +92,20 @@ impl LinkCloseReason {
 impl fmt::Display for LinkCloseReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::PeerClosed => f.write_str("the other side closed it"),
-            Self::PeerStopping => f.write_str("the other side is stopping"),
+            Self::PeerClosed => f.write_str("the peer closed it"),
+            Self::PeerStopping => f.write_str("the peer is stopping"),
             Self::RejectedByPeer(HandshakeRejection::Malformed) => {
-                f.write_str("the other side received something that is no frame")
+                f.write_str("the peer received a malformed frame")
             }
-            Self::RejectedByPeer(rejection) => write!(f, "the other side refuses it: {rejection}"),
+            Self::RejectedByPeer(rejection) => write!(f, "the peer rejected it: {rejection}"),
             Self::Io(kind) => write!(f, "socket error: {kind}"),
             Self::FrameLength(length) => {
-                write!(f, "a frame of {length} bytes was promised, which its class does not allow")
+                write!(f, "a frame of {length} bytes was announced, which its class does not allow")
             }
             Self::Frame(error) => error.fmt(f),
-            Self::Idle => f.write_str("nothing was heard on it"),
-            Self::WriteStalled => f.write_str("nothing could be written to it"),
-            Self::Superseded => f.write_str("a newer one took its place"),
+            Self::Idle => f.write_str("nothing was received within the idle timeout"),
+            Self::WriteStalled => f.write_str("writing stalled"),
+            Self::Superseded => f.write_str("a newer connection replaced it"),
             Self::AddressChanged => f.write_str("the node's address changed"),
             Self::Stopped => f.write_str("this node is stopping"),
         }

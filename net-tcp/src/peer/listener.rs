@@ -65,7 +65,7 @@ impl<D: Dial> TransportContext<D> {
             Err(_) => {
                 self.counters.hellos_refused.fetch_add(1, Relaxed);
                 self.warn_rate_limited(format_args!(
-                    "a connection from {address} to the peer listener is closed: it said no hello"
+                    "a connection from {address} to the peer listener is closed: it sent no hello in time"
                 ));
                 return None;
             }
@@ -130,7 +130,7 @@ impl<D: Dial> TransportContext<D> {
         self.counters.hellos_refused.fetch_add(1, Relaxed);
         let peer = PeerLabel(&hello.from);
         if *rejection == HandshakeRejection::Stopping || hello.to == ANY_PEER {
-            tracing::debug!("{peer} at {address} is turned away: {rejection}");
+            tracing::debug!("{peer} at {address} was rejected: {rejection}");
         } else if let HandshakeRejection::ForeignCluster { cluster_id } = rejection {
             let remote_cluster_id = hello.cluster_id.as_deref().unwrap_or_default();
             let reason =

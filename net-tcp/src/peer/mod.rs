@@ -313,7 +313,7 @@ impl<D: Dial> TransportContext<D> {
             CoreInstant::from_nanos(u64::try_from(self.started_at.elapsed().as_nanos()).unwrap_or(u64::MAX));
         if let Some(suppressed) = self.rejection_log_limiter.lock().try_log(now, format!("{peer}: {reason}"))
         {
-            tracing::warn!(suppressed, "{peer} at {address} is turned away: {reason}");
+            tracing::warn!(suppressed, "{peer} at {address} was rejected: {reason}");
         }
     }
 

@@ -208,7 +208,7 @@ impl NodeCredentials {
             errors.extend(
                 jwks.refresh()
                     .err()
-                    .map(|reason| format!("listener {listener} gets no new OAuth keys: {reason}")),
+                    .map(|reason| format!("listener {listener} cannot reload its OAuth keys: {reason}")),
             );
         }
         for error in errors.iter().filter(|error| !previous_errors.contains(error)) {

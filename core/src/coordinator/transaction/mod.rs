@@ -235,12 +235,12 @@ impl Coordinator for TransactionCoordinator {
         is_armed: &dyn Fn(&TransactionTimer) -> bool,
     ) -> Result<(), String> {
         if !is_armed(&TransactionTimer::Expiry) {
-            return Err("nobody would remove the ids that are not used".to_owned());
+            return Err("no timer is armed to expire unused transactional ids".to_owned());
         }
         if let Some((id, _)) =
             durable.open().find(|(id, _)| !is_armed(&TransactionTimer::Transaction((*id).clone())))
         {
-            return Err(format!("nobody would end the transaction of {id} if its producer died"));
+            return Err(format!("no timer is armed to end the transaction of {id} if its producer dies"));
         }
         let is_recoverable = |id: &String, ending: &EndingTransaction| {
             reloaded.ending.get(id).is_some_and(|recovered| ending.unmarked.is_subset(&recovered.unmarked))
@@ -250,10 +250,10 @@ impl Coordinator for TransactionCoordinator {
             .keys()
             .find(|id| !is_armed(&TransactionTimer::PendingAdditions((*id).clone())))
         {
-            return Err(format!("nobody would add the partitions that wait to join {id}"));
+            return Err(format!("no timer is armed to add the pending partitions of {id}"));
         }
         match volatile.ending.iter().find(|(id, ending)| !is_recoverable(id, ending)) {
-            Some((id, ending)) => Err(format!("nobody would send the markers of {id} again: {ending:?}")),
+            Some((id, ending)) => Err(format!("the markers of {id} would never be resent: {ending:?}")),
             None => Ok(()),
         }
     }

@@ -223,7 +223,7 @@ impl ConfigLoader {
             return Err(ConfigError(self.errors));
         }
         self.warnings.extend(self.value_warnings);
-        let invariant = "each is there, or an error was pushed";
+        let invariant = "a missing value has recorded an error";
         let node_id = node_id.expect(invariant);
         let (peer, peer_advertised) = peer.expect(invariant);
         for name in ["node.id", "broker.id"] {

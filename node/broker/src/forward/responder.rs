@@ -24,7 +24,7 @@ pub(crate) const LENGTH_BYTES: usize = 4;
 /// A handle for sending the response to one request. A handler may store it and respond later from any thread.
 /// If the connection has closed by then, the response is discarded.
 #[derive(Debug)]
-#[must_use = "a request without an answer blocks its connection"]
+#[must_use = "a request without a response blocks its connection"]
 pub struct Responder {
     target: ResponseTarget,
     header: ResponseHeader,

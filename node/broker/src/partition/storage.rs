@@ -175,13 +175,15 @@ impl PartitionStorage {
     fn report_truncation(&self, old_end: Offset, end: Offset, reason: TruncationReason) {
         let records = old_end.0 - end.0;
         let cause = match reason {
-            TruncationReason::Diverged { .. } => "the leader's log parts from it there",
-            TruncationReason::BehindLogStart => "the leader's log begins after its end",
-            TruncationReason::BeyondLogEnd => "the leader's log ends before it",
-            TruncationReason::WithinBatch => "the leader's log begins inside of a batch",
-            TruncationReason::BehindStore => "it goes on at the end of what the object store has",
-            TruncationReason::SourceStartsLater => "the log of the mirror's source begins after its end",
-            TruncationReason::OperatorRequest => "`highwater mirror resume --truncate` has asked for that",
+            TruncationReason::Diverged { .. } => "the leader's log diverges at this offset",
+            TruncationReason::BehindLogStart => "the leader's log starts after the local log's end",
+            TruncationReason::BeyondLogEnd => "the leader's log ends before the local log",
+            TruncationReason::WithinBatch => "the leader's log starts inside a batch",
+            TruncationReason::BehindStore => "the log continues after the last record in the object store",
+            TruncationReason::SourceStartsLater => {
+                "the log of the mirror's source starts after the local log's end"
+            }
+            TruncationReason::OperatorRequest => "`highwater mirror resume --truncate` requested it",
         };
         tracing::warn!(dir = %self.log.dir().display(), records, end = end.0, "a replica's log was truncated: {cause}");
     }
@@ -229,9 +231,14 @@ impl cell::PartitionLog for PartitionStorage {
             Err(error) if error.is_corruption() => {
                 self.log.retire(&error.to_string());
                 self.has_unreported_damage = true;
-                self.report_failure(&error, "records are damaged where the log is cut; it is fetched anew")
+                self.report_failure(
+                    &error,
+                    "records are damaged at the truncation point; the log is fetched again",
+                )
             }
-            Err(error) => self.report_failure(&error, "cutting the log failed; the partition goes offline"),
+            Err(error) => {
+                self.report_failure(&error, "truncating the log failed; the partition goes offline")
+            }
         }
     }
 
@@ -245,7 +252,7 @@ impl cell::PartitionLog for PartitionStorage {
                 }
                 LogResult::Done(())
             }
-            Err(error) => self.report_failure(&error, "emptying the log failed; the partition goes offline"),
+            Err(error) => self.report_failure(&error, "resetting the log failed; the partition goes offline"),
         }
     }
 

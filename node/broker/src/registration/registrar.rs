@@ -206,7 +206,7 @@ impl BrokerRegistrar {
                 tracing::warn!(broker, why = %reason, "rejected a broker's registration");
             }
             BrokerReplyBody::Rejected(reason) => {
-                tracing::warn!(broker, why = %reason, "a broker's request is refused; it has to register anew");
+                tracing::warn!(broker, why = %reason, "rejected a broker's request; the broker must register again");
             }
             _ => {}
         }
@@ -235,8 +235,8 @@ impl BrokerRegistrar {
                         continue;
                     }
                     let reason = match expired.is_refused {
-                        true => "its machine refuses connections: the process is gone",
-                        false => "nothing was heard of it for too long",
+                        true => "its host refuses connections, so the process has exited",
+                        false => "its session has timed out",
                     };
                     tracing::warn!(
                         broker,

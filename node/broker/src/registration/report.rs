@@ -71,7 +71,7 @@ pub(super) fn log_failures(committed: &CommittedMetadata) {
                 topic,
                 partition,
                 broker = broker.0,
-                "a replica whose log failed was made anew, or opened again"
+                "a replica whose log failed was recreated or reopened"
             );
         } else if state.elr.contains(&broker) {
             tracing::error!(

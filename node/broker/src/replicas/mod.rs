@@ -180,7 +180,7 @@ impl LocalReplicas {
                 None => deleted.add(&log_dir.topic, log_dir.partition),
             }
             if let Err(error) = self.data_dir.delete_stray(&log_dir) {
-                tracing::error!(topic = %log_dir.topic, partition = log_dir.partition.0, %error, "a stray log stays");
+                tracing::error!(topic = %log_dir.topic, partition = log_dir.partition.0, %error, "failed to delete a stray log");
             }
         }
         for (strays, reason) in

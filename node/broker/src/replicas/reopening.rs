@@ -62,7 +62,7 @@ impl LocalReplicas {
         if !self.reopen_replica(image, topic, id) {
             return;
         }
-        tracing::info!(topic = %topic.name, partition = id.partition.0, "a log that had no room is open again");
+        tracing::info!(topic = %topic.name, partition = id.partition.0, "reopened a log that failed on a full disk");
         if is_last_replica && let Some(report) = image.reopened_report(id, self.view.id()) {
             self.reopened.lock().unreported.insert(id, report);
         }

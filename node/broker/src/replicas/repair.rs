@@ -55,14 +55,14 @@ impl LocalReplicas {
                 partition,
                 leader = leader.0,
                 set_aside = %dir.display(),
-                "a corrupt log is set aside and its replica fetched anew; look into the disk, then remove the directory"
+                "a corrupt log is set aside and its replica is fetched again; check the disk, then remove the directory"
             ),
             Err(error) => {
                 tracing::error!(
                     topic = %topic.name,
                     partition,
                     %error,
-                    "a corrupt log is not set aside: its replica stays offline; look into the disk, remove what was set \
+                    "a corrupt log is not set aside: its replica stays offline; check the disk, remove what was set \
                      aside earlier, and restart the node"
                 );
                 let reason = error.to_string().into();

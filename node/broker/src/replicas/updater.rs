@@ -62,7 +62,8 @@ impl<'a> ReplicaUpdater<'a> {
     /// Logs the role changes and removed replicas, with one line for many partitions.
     pub(crate) fn log_summary(&self) {
         self.roles.log_summary();
-        self.replicas.log_scheduled_deletion(&self.reassigned, "their replicas are elsewhere now");
+        self.replicas
+            .log_scheduled_deletion(&self.reassigned, "their replicas were reassigned to other brokers");
     }
 }
 

@@ -312,7 +312,7 @@ fn validate_batches(
             batch::parse_replicated_batches(&bytes)
         }
         Some(_) => {
-            let reason = "the batches that the reply promises are not there";
+            let reason = "the batches that the reply announces are missing";
             Err(batch::ReplicatedBatchError { base_offset: None, reason })
         }
     }

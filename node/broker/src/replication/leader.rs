@@ -387,7 +387,7 @@ impl LocalSessionHost<'_> {
             self.replication.cold_reads.submit(move || {
                 let read = match plan.check() {
                     Ok(()) => plan.read().and_then(|bytes| match plan.is_invalidated() {
-                        true => Err(io::Error::other("the log was cut while it was read")),
+                        true => Err(io::Error::other("the log was truncated during the read")),
                         false => Ok(bytes),
                     }),
                     Err(error) => {

@@ -163,7 +163,7 @@ mod tests {
         let recorded = recorded.clone();
         move |parts| {
             let previous = recorded.lock().replace(parts);
-            assert_eq!(previous, None, "an answer leaves once");
+            assert_eq!(previous, None, "a response must finish only once");
         }
     }
 

@@ -169,7 +169,7 @@ pub(super) fn write(
             Ok(SharePeerReply::DeadLetters(Err(error))) | Err(error) => {
                 Err(DeadLetterError::Rejected(topic, error))
             }
-            Ok(_) => Err(DeadLetterError::Failed("another question was answered".to_owned())),
+            Ok(_) => Err(DeadLetterError::Failed("the reply has an unexpected type".to_owned())),
         };
         on_result(Ok(DeadLetterWriteOutcome { requests, count, skipped, result, remaining }));
     });

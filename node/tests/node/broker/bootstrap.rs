@@ -91,7 +91,7 @@ fn a_node_finds_the_quorum_by_addresses_without_ids() {
     until(&one, &["cluster", "quorum"], |said| said.matches("observer").count() == 2);
     done(&one, &["cluster", "add-voter", "2"]);
     until(&three, &["cluster", "quorum"], |said| voters(said) == 2);
-    assert!(!one.log().contains("is turned away"), "who only asks for a name is no news: {}", one.log());
+    assert!(!one.log().contains("was rejected"), "who only asks for a name is no news: {}", one.log());
 
     // Once it knows the voters it asks nobody.
     two.stop_cleanly();

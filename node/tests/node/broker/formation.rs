@@ -166,7 +166,7 @@ fn a_wiped_disk_neither_votes_nor_founds_its_cluster_again() {
     let stray = three.serve(2).args(["--node-id", "3", "--peer-listen", &three.peers[2]]).start();
     assert_ne!(stray.told("cluster_id"), Some(three.cluster_id.as_str()));
     stray.says("founded a new cluster");
-    stray.says("is turned away: it belongs to cluster ");
+    stray.says("was rejected: it belongs to cluster ");
     one.says("cannot be used: the node there belongs to cluster ");
     stray.kill();
     std::fs::remove_dir_all(three.dirs[2].path()).expect("a dead node's directory can be removed");

@@ -61,5 +61,5 @@ async fn a_log_that_cannot_be_swept_away_keeps_no_broker_from_starting() {
     client.create_topic("words", 1, &[]).await;
     assert_eq!(client.append("words", 0, &[b"on"]).await, Ok(0));
     let log = broker.stop_cleanly();
-    assert!(log.contains("a stray log stays topic=stray partition=0"), "{log}");
+    assert!(log.contains("failed to delete a stray log topic=stray partition=0"), "{log}");
 }

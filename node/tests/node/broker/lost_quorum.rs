@@ -239,7 +239,7 @@ fn a_replica_that_was_moved_away_behind_the_survivors_back_does_not_lead_empty()
     write(&one, "orders", "first");
     one.stop_cleanly();
     until(&three, &["cluster", "reassign", "orders", "--to", "3", "--replication-factor", "1"], |_| true);
-    two.says("their replicas are elsewhere now");
+    two.says("their replicas were reassigned to other brokers");
     [two, three].into_iter().for_each(Broker::kill);
 
     recover(&cluster.dir(1), &["--execute"]).unwrap();

@@ -69,7 +69,7 @@ fn a_node_of_another_cluster_is_turned_away_and_the_log_says_why() {
     assert_eq!(answer, HelloReply::Rejected(HandshakeRejection::ForeignCluster { cluster_id: ours.clone() }));
     let log = broker.stop_cleanly();
     assert!(log.contains("node 2 at 127.0.0.1:"), "{log}");
-    let why = format!("is turned away: it belongs to cluster not-this-one, and this node to cluster {ours}");
+    let why = format!("was rejected: it belongs to cluster not-this-one, and this node to cluster {ours}");
     assert!(log.contains(&why), "{log}");
 }
 
@@ -81,7 +81,7 @@ fn a_release_without_a_common_format_is_turned_away_and_the_log_says_why() {
     let (_, answer) = call(&broker, &Hello { formats, ..hello(&cluster) });
     assert_eq!(answer, HelloReply::Rejected(HandshakeRejection::UnsupportedFormat { formats: FORMATS }));
     let log = broker.stop_cleanly();
-    let why = format!("is turned away: the refusing node speaks frame formats {FORMATS}");
+    let why = format!("was rejected: the refusing node speaks frame formats {FORMATS}");
     assert!(log.contains(&why), "{log}");
 }
 
@@ -102,7 +102,7 @@ fn a_corrupt_frame_closes_its_connection_and_the_log_says_why() {
     let (_stream, answer) = call(&broker, &hello(&cluster));
     assert!(matches!(answer, HelloReply::Accepted { .. }), "{answer:?}");
     drop(stream);
-    broker.says("the control connection with node 2 is closed: a frame of -1 bytes was promised");
+    broker.says("the control connection with node 2 is closed: a frame of -1 bytes was announced");
     broker.stop_cleanly();
 }
 
@@ -166,7 +166,7 @@ fn a_stale_broker_epoch_is_refused_and_the_log_says_why() {
     assert_eq!(stale, BrokerReplyBody::Rejected(BrokerRejection::StaleBrokerEpoch));
     drop(stream);
     let (_, log) = broker.stop();
-    assert!(log.contains("a broker's request is refused; it has to register anew"), "{log}");
+    assert!(log.contains("rejected a broker's request; the broker must register again"), "{log}");
     assert!(log.contains("broker=2"), "{log}");
 }
 
@@ -185,9 +185,9 @@ fn a_second_node_with_a_living_nodes_id_is_turned_away_and_both_logs_say_why() {
         assert!(Instant::now() < deadline, "{}\n---\n{}", one.log(), twin.log());
         std::thread::sleep(Duration::from_millis(20));
     }
-    assert!(one.log().contains("is turned away: another node with id 2"), "{}", one.log());
+    assert!(one.log().contains("was rejected: another node with id 2"), "{}", one.log());
     assert!(
-        twin.log().contains("cannot be used: it refuses this node: another node with id 2"),
+        twin.log().contains("cannot be used: it rejected this node: another node with id 2"),
         "{}",
         twin.log()
     );

@@ -416,8 +416,8 @@ fn a_corrupt_log_is_set_aside_and_its_replica_fetched_anew() {
     assert!(now != was && now != 0, "{now} leads after {was} in epoch {epoch}");
 
     cluster.start_again(was);
-    let line = cluster.wait_logged(was, "a corrupt log is set aside and its replica fetched anew");
-    for part in ["WARN", "worn", "partition=0", "-damaged", "look into the disk"] {
+    let line = cluster.wait_logged(was, "a corrupt log is set aside and its replica is fetched again");
+    for part in ["WARN", "worn", "partition=0", "-damaged", "check the disk"] {
         assert!(line.contains(part), "{part:?} is not in {line:?}");
     }
     let offline = cluster.wait_logged(was, "the partition stays offline");
@@ -425,7 +425,7 @@ fn a_corrupt_log_is_set_aside_and_its_replica_fetched_anew() {
     assert!(offline.contains("ERROR") && offline.contains(file), "{offline}");
     cluster.wait_in_sync("worn");
     assert!(cluster.someone_logged("the log of a replica has failed"), "the controller tells, too");
-    assert!(cluster.someone_logged("a replica whose log failed was made anew"));
+    assert!(cluster.someone_logged("a replica whose log failed was recreated"));
 
     // What was damaged is kept as it was found.
     let names = std::fs::read_dir(cluster.dir.path().join(was.to_string())).expect("a directory");
@@ -493,7 +493,7 @@ fn damage_that_a_consumer_meets_first_costs_nothing_while_others_have_the_record
     assert_eq!(cluster.metric("highwater_log_damages_total"), 1);
 
     // Its log is fetched anew, without a new start.
-    cluster.wait_logged(was, "a corrupt log is set aside and its replica fetched anew");
+    cluster.wait_logged(was, "a corrupt log is set aside and its replica is fetched again");
     cluster.wait_in_sync("worn");
     for node in (1..=3).filter(|node| *node != was) {
         cluster.kill(node);

@@ -41,7 +41,7 @@ pub struct OpId(pub u64);
 
 /// The return value of a disk operation that a slow device may complete asynchronously.
 #[derive(Debug)]
-#[must_use = "an I/O error that nobody hears loses data"]
+#[must_use = "ignoring an I/O error loses data"]
 pub enum Submitted<T, E = io::Error> {
     /// The operation has completed with this result.
     Done(Result<T, E>),

@@ -76,7 +76,7 @@ struct DirtyRange {
 
 impl fmt::Debug for Writeback {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Writeback({} ranges wait)", self.ranges().len())
+        write!(f, "Writeback({} ranges queued)", self.ranges().len())
     }
 }
 

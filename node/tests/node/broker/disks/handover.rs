@@ -144,7 +144,7 @@ async fn the_only_broker_opens_a_log_again_that_failed_for_lack_of_room() {
     std::fs::write(&switch, "").unwrap();
     starve(&broker, "starved").await;
     std::fs::remove_file(&switch).unwrap();
-    broker.says("a log that had no room is open again");
+    broker.says("reopened a log that failed on a full disk");
     produce_patiently(&broker, "starved");
     assert_eq!(count_records(&broker, "starved"), 11);
     broker.stop_cleanly();
