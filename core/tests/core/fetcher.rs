@@ -161,7 +161,7 @@ fn a_session_is_abandoned_for_a_lost_reply_but_not_for_a_late_one() {
         ],
     );
     run_scenario(
-        "a fetch takes the place of the one that waits, which is replied to",
+        "a new fetch replaces the waiting fetch, which gets its reply",
         &[
             (Follow(0), "1/0 +0"),
             (Follow(1), "1/1 +1"),
@@ -172,7 +172,7 @@ fn a_session_is_abandoned_for_a_lost_reply_but_not_for_a_late_one() {
         ],
     );
     run_scenario(
-        "the leader refused 0 and replied, a newer fetch overlapped, and the reply was lost: nobody would ask for 0 again",
+        "a lost reply rejected partition 0 while a newer fetch overlapped: only a new session fetches 0 again",
         &[
             (Follow(0), "1/0 +0"),
             (Follow(1), "1/1 +1"),

@@ -513,7 +513,7 @@ proptest! {
                             LifecycleEffect::IsrReply { proposal, result } => {
                                 prop_assert_eq!(result, &accepted(proposal));
                                 let BrokerRequestBody::AlterPartitions { items, .. } = &request.body else {
-                                    return Err(TestCaseError::fail("an answer to something else"));
+                                    return Err(TestCaseError::fail("the reply is for another type of request"));
                                 };
                                 prop_assert!(items.contains(proposal));
                             }

@@ -66,11 +66,11 @@ fn a_malformed_heartbeat_is_rejected_and_adds_no_member() {
     let mut fixture = fixture();
     let epoch = send(&mut fixture, join_request("a")).member_epoch;
     for (case, request) in [
-        ("only a member that joins is given an id", minimal_heartbeat("", epoch)),
-        ("there is no such epoch", minimal_heartbeat("a", -3)),
-        ("only a static member is back soon", minimal_heartbeat("a", -2)),
+        ("only a joining member may omit its id", minimal_heartbeat("", epoch)),
+        ("the member epoch is invalid", minimal_heartbeat("a", -3)),
+        ("only a static member may leave temporarily", minimal_heartbeat("a", -2)),
         (
-            "it has no rebalance time-out",
+            "a joining member needs a rebalance timeout",
             ConsumerGroupHeartbeatRequest { rebalance_timeout_ms: -1, ..join_request("b") },
         ),
     ] {

@@ -125,7 +125,7 @@ fn every_select_is_biased() {
 
 #[test]
 fn shell_has_no_global_state() {
-    let rule = "simulated nodes share one process: state hangs off Node";
+    let rule = "simulated nodes share one process: state must belong to a node";
     let shell = |s: &SourceFile| is_production(s, &["node", "net-tcp"]);
     assert_none(
         rule,
@@ -167,7 +167,10 @@ fn core_has_no_clock_thread_file_or_socket() {
 fn components_do_not_depend_on_the_node() {
     let is_component = |s: &SourceFile| is_broker_except(s, &["api/", "node.rs", "broker.rs"]);
     let violations = find_violations(is_component, &["crate::node", "crate::api", "crate::broker"]);
-    assert_none("parts take the handles that they need, such as View and Shell", &violations);
+    assert_none(
+        "components receive the handles that they need, such as NodeView and PartitionShell",
+        &violations,
+    );
 }
 
 #[test]
@@ -225,7 +228,7 @@ fn unsafe_lives_in_one_file() {
             .into_iter()
             .filter(|l| !l.starts_with("node/host/src/os.rs"))
             .collect();
-    assert_none("unsafe belongs into node/host/src/os.rs", &violations);
+    assert_none("unsafe belongs in node/host/src/os.rs", &violations);
 }
 
 #[test]
@@ -244,13 +247,13 @@ fn only_workers_start_threads() {
         is_simulated,
         &["thread::spawn", "thread::Builder", "thread::scope", "background::start", "background::for_each"],
     );
-    assert_none("a thread inside the simulator panics: use Shell::workers", &violations);
+    assert_none("a thread inside the simulator panics: use PartitionShell::workers", &violations);
 }
 
 #[test]
 fn the_broker_is_the_same_in_both_builds() {
     let violations = find_violations(|s| is_broker_except(s, &[]), &["madsim"]);
-    assert_none("what differs comes in by Platform or Runtime", &violations);
+    assert_none("inject differences through Platform or Runtime", &violations);
     let violations = find_violations(|s| is_production(s, &["core", "net-tcp", "node"]), &["cfg!(sim)"]);
     assert_none(
         "a value that the simulator changes is a setting: see sim/src/shared/small_scale.rs",
@@ -266,7 +269,7 @@ fn only_the_clock_reads_the_time() {
         is_timed,
         &["tokio::time", "Instant::now", "SystemTime", "thread::sleep", "Clock::wall", "wall_time"],
     );
-    assert_none("a test could not advance this time: ask the node's Clock", &violations);
+    assert_none("a test could not advance this time: use the node's Clock", &violations);
 }
 
 #[test]
@@ -296,7 +299,7 @@ fn every_code_is_explained() {
         let unknown: BTreeSet<&str> = codes(&source.text).filter(|code| !explained.contains(code)).collect();
         violations.extend(unknown.into_iter().map(|code| format!("{}: {code}", source.path)));
     }
-    assert_none("docs/internals/codes.md says what the codes of oracles and bugs mean", &violations);
+    assert_none("docs/internals/codes.md must explain every oracle code and bug code", &violations);
 }
 
 /// Returns the oracle codes (such as O7 and L2) and known-bug codes (such as CQ-11) that occur in `text`.

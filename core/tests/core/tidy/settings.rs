@@ -61,7 +61,7 @@ fn every_implemented_setting_is_read() {
         .filter(|name| !is_named(name) && !is_synonym(name) && !is_bound(name))
         .map(str::to_owned)
         .collect();
-    assert_none("these settings are called implemented, and nothing reads them", &unread);
+    assert_none("these settings are marked as implemented, but no code reads them", &unread);
 }
 
 #[test]
@@ -94,10 +94,10 @@ fn every_typed_setting_is_used() {
             let Some(setting) = settings.next() else { continue };
             fields += 1;
             if !is_used(field) {
-                unused.push(format!("{setting}, which {} has as {field}", source.path));
+                unused.push(format!("{setting}, which {} stores in {field}", source.path));
             }
         }
     }
     assert!(fields > 80, "only {fields} fields name their settings in a doc comment");
-    assert_none("these settings are called implemented, and nobody looks at their values", &unused);
+    assert_none("these settings are marked as implemented, but no code uses their values", &unused);
 }

@@ -77,7 +77,7 @@ async fn closing_link_does_not_spin_while_it_lingers() {
     let before = read_polls.load(Ordering::Relaxed);
     one.transport.stop();
     assert_eq!(raw_peer.read_link_message().await, Some(LinkMessage::Stopping));
-    one.wait_for_counters("it is given up", |counts| counts.links_open() == 0).await;
+    one.wait_for_counters("the linger timeout closes the link", |counts| counts.links_open() == 0).await;
     let polls = read_polls.load(Ordering::Relaxed) - before;
     assert!(polls < 50, "the lingering task polled its socket {polls} times");
 }

@@ -83,7 +83,7 @@ async fn crashed_peer_is_reported_as_reset_and_then_connection_refused() {
     let (address, id) = (two.socket_addr(), two.id);
     one.add_peer(&two);
     two.add_peer(&one);
-    one.wait_for_counters("all stand", |counts| counts.links_open() == 4).await;
+    one.wait_for_counters("all connections are established", |counts| counts.links_open() == 4).await;
     // Simulate a crash: the tasks are dropped before they can send a stop message.
     process.shutdown_background();
     one.wait_for_link_event(id, LinkEvent::Reset).await;
@@ -92,7 +92,7 @@ async fn crashed_peer_is_reported_as_reset_and_then_connection_refused() {
     let restarted = super::common::TestNodeConfig { incarnation: 2, ..node_config(2) };
     let mut two = restarted.start_at(address).await;
     one.wait_for_link_event(id, LinkEvent::Up).await;
-    one.wait_for_counters("both connections stand", |counts| counts.links_dialed >= 4).await;
+    one.wait_for_counters("both connections are established", |counts| counts.links_dialed >= 4).await;
     one.send(&two, TrafficClass::Control, frame("welcome back")).expect("they are connected");
     assert_eq!(two.next_frame().await.2, frame("welcome back"));
 }
@@ -103,7 +103,7 @@ async fn reconnects_to_a_peer_at_its_new_address() {
     drop(two);
     let mut two = super::common::TestNodeConfig { incarnation: 2, ..node_config(2) }.start().await;
     one.add_peer(&two);
-    one.wait_for_counters("connected at the new place", |counts| counts.links_dialed == 4).await;
+    one.wait_for_counters("connected at the new address", |counts| counts.links_dialed == 4).await;
     one.send(&two, TrafficClass::Bulk, payload_frame(Vec::new())).expect("they are connected");
     assert_eq!(two.next_frame().await.2, payload_frame(Vec::new()));
 }
@@ -131,8 +131,9 @@ async fn new_address_cancels_a_hanging_dial() {
     }
     one.add_peer(&two);
     one.wait_for_link_event(two.id, LinkEvent::Up).await;
-    one.wait_for_counters("what waited at the old address is lost", |counts| counts.frames_lost == 1).await;
-    one.wait_for_counters("both stand", |counts| counts.links_dialed == 2).await;
+    one.wait_for_counters("the frame queued for the old address is lost", |counts| counts.frames_lost == 1)
+        .await;
+    one.wait_for_counters("both connections are established", |counts| counts.links_dialed == 2).await;
     one.send(&two, TrafficClass::Control, frame("found")).expect("they are connected");
     assert_eq!(two.next_frame().await.2, frame("found"));
 }
@@ -202,7 +203,7 @@ async fn transport_works_over_in_memory_streams() {
     one.add_peer(&two);
     two.add_peer(&one);
     one.wait_for_link_event(BrokerId(2), LinkEvent::Up).await;
-    two.wait_for_counters("all stand", |counts| counts.links_open() == 4).await;
+    two.wait_for_counters("all connections are established", |counts| counts.links_open() == 4).await;
     // Larger than the stream's buffer.
     let parts = vec![Bytes::from(vec![1; 200_000]), Bytes::from(vec![2; 3])];
     one.send(&two, TrafficClass::Bulk, payload_frame(parts.clone())).expect("they are connected");
@@ -222,7 +223,7 @@ async fn three_nodes_start_in_any_order() {
     let mut three = node_config(3).start_at(address).await;
     three.add_peer(&one);
     one.wait_for_link_event(BrokerId(3), LinkEvent::Up).await;
-    three.wait_for_counters("all stand", |counts| counts.links_open() == 4).await;
+    three.wait_for_counters("all connections are established", |counts| counts.links_open() == 4).await;
     one.send(&three, TrafficClass::Control, frame("late")).expect("they are connected");
     assert!(matches!(three.next_frame().await, (from, _, _) if from == one.identity));
     assert!(matches!(one.next_event().await, PeerEvent::Link(..)));
@@ -238,7 +239,7 @@ async fn dialer_falls_back_to_older_addresses() {
     one.transport.set_address(two.id, Some(unused_address));
     one.transport.set_address(two.id, Some(three.address.clone()));
     one.wait_for_link_event(two.id, LinkEvent::Up).await;
-    one.wait_for_counters("both stand", |counts| counts.links_open() == 2).await;
+    one.wait_for_counters("both connections are established", |counts| counts.links_open() == 2).await;
     // The peer is connected, so setting a known address again changes nothing.
     one.transport.set_address(two.id, Some(three.address.clone()));
     one.send(&two, TrafficClass::Control, frame("found")).expect("they are connected");

@@ -15,7 +15,7 @@ async fn nodes_of_different_clusters_reject_each_other() {
     let two = TestNodeConfig { cluster_id: Some("another"), ..node_config(2) }.start().await;
     one.add_peer(&two);
     for node in [&one, &two] {
-        node.wait_for_counters("both know that they were refused", |counts| counts.hellos_refused >= 2).await;
+        node.wait_for_counters("both nodes count the rejections", |counts| counts.hellos_refused >= 2).await;
         assert_eq!((node.counts().links_open(), node.counts().frames_in), (0, 0));
     }
     let (mut raw_peer, reply) = RawPeer::handshake(&two, &node_config(1), TrafficClass::Bulk).await;
@@ -31,7 +31,9 @@ async fn node_without_a_cluster_id_accepts_any_cluster_until_it_has_one() {
     let blank = TestNodeConfig { cluster_id: None, ..node_config(1) }.start().await;
     let mut two = node_config(2).start().await;
     blank.add_peer(&two);
-    blank.wait_for_counters("it is let in", |counts| counts.links_open() == 2).await;
+    blank
+        .wait_for_counters("the node without a cluster id is accepted", |counts| counts.links_open() == 2)
+        .await;
     blank.send(&two, TrafficClass::Control, frame("may I?")).expect("they are connected");
     assert_eq!(two.next_frame().await.2, frame("may I?"));
     let foreign = TestNodeConfig { cluster_id: Some("another"), ..node_config(3) };
@@ -57,7 +59,7 @@ async fn connected_node_id_is_rejected_for_another_directory() {
     // Simulate a disk replacement on node 2: the old process exits, and a process with an empty directory
     // reuses its id.
     drop(two);
-    one.wait_for_counters("the old one is gone", |counts| counts.links_open() == 0).await;
+    one.wait_for_counters("the old process has disconnected", |counts| counts.links_open() == 0).await;
     let (_raw_peer, reply) = RawPeer::handshake(&one, &copy, TrafficClass::Control).await;
     assert!(matches!(reply, HelloReply::Accepted { .. }));
 }
@@ -76,7 +78,7 @@ async fn hello_addressed_to_another_node_is_rejected() {
     let (one, two) = (node_config(1).start().await, node_config(2).start().await);
     one.transport.set_address(BrokerId(3), Some(two.address.clone()));
     for node in [&one, &two] {
-        node.wait_for_counters("both are told", |counts| counts.hellos_refused >= 2).await;
+        node.wait_for_counters("both nodes count the rejections", |counts| counts.hellos_refused >= 2).await;
     }
     assert_eq!(two.counts().links_open(), 0);
 }

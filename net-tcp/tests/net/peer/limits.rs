@@ -26,7 +26,7 @@ async fn peer_that_does_not_read_fills_the_queue_and_is_disconnected() {
         assert!(queued < 100, "sockets and queue hold less than 100 MiB");
         tokio::task::yield_now().await;
     }
-    one.wait_for_counters("nobody waits for it", |counts| counts.links_open() == 0).await;
+    one.wait_for_counters("the stalled connection is closed", |counts| counts.links_open() == 0).await;
     assert!(one.counts().frames_lost > 0, "queued frames are lost with the connection");
     drop(raw_peer);
 }
@@ -44,7 +44,7 @@ async fn keep_alives_keep_an_idle_connection_open() {
     };
     let (one, mut two) = (config(1).start().await, config(2).start().await);
     one.add_peer(&two);
-    two.wait_for_counters("they say that they are alive", |counts| counts.bytes_in > 2000).await;
+    two.wait_for_counters("keep-alives arrive", |counts| counts.bytes_in > 2000).await;
     assert_eq!(two.counts().links_ended, 0);
     one.send(&two, TrafficClass::Control, frame("at last")).expect("they are connected");
     assert_eq!(two.next_frame().await.2, frame("at last"));
@@ -58,7 +58,7 @@ async fn silent_peer_is_disconnected() {
     let (mut raw_peer, _) = RawPeer::handshake(&one, &node_config(2), TrafficClass::Control).await;
     one.wait_for_link_event(BrokerId(2), LinkEvent::Up).await;
     raw_peer.wait_until_closed().await;
-    one.wait_for_counters("it is gone", |counts| counts.links_open() == 0).await;
+    one.wait_for_counters("the silent connection is closed", |counts| counts.links_open() == 0).await;
     let sent = one.transport.try_send(BrokerId(2), TrafficClass::Control, frame("?"));
     assert_eq!(sent, Err(SendError::UnknownPeer));
 }
@@ -77,7 +77,7 @@ async fn accepted_connections_are_limited() {
     let (_, reply) = RawPeer::handshake(&one, &node_config(9), TrafficClass::Control).await;
     assert_eq!(reply, HelloReply::Rejected(HandshakeRejection::Busy));
     raw_peers.pop();
-    one.wait_for_counters("a place is free", |counts| counts.links_open() == 2).await;
+    one.wait_for_counters("one connection has closed", |counts| counts.links_open() == 2).await;
     let (_raw_peer, reply) = RawPeer::handshake(&one, &node_config(9), TrafficClass::Control).await;
     assert!(matches!(reply, HelloReply::Accepted { .. }));
 }
@@ -87,7 +87,7 @@ async fn sends_to_an_offline_peer_fail_between_dial_attempts() {
     let (one, two) = connected_pair().await;
     let id = two.id;
     drop(two);
-    one.wait_for_counters("it is noticed", |counts| counts.dials_failed > 2).await;
+    one.wait_for_counters("dial attempts fail", |counts| counts.dials_failed > 2).await;
     let mut rejected = 0;
     while rejected == 0 {
         rejected += u32::from(

@@ -19,7 +19,7 @@ async fn send_malformed(class: TrafficClass, bytes: &[u8]) -> Option<LinkMessage
     // The node may close the connection before all bytes are sent.
     let _ = raw_peer.stream.write_all(bytes).await;
     let message = raw_peer.read_link_message().await;
-    one.wait_for_counters("it is closed", |counts| counts.links_open() == 0).await;
+    one.wait_for_counters("the link is closed", |counts| counts.links_open() == 0).await;
     assert_eq!((one.counts().frames_corrupt, one.counts().frames_in), (1, 0));
     message
 }
@@ -91,7 +91,7 @@ async fn silent_connections_do_not_block_peers() {
     assert_eq!(one.counts().hellos_refused, 2, "the two connections that were not evicted timed out");
     let two = node_config(2).start().await;
     two.add_peer(&one);
-    one.wait_for_counters("a peer comes in", |counts| counts.links_open() == 2).await;
+    one.wait_for_counters("a peer connects", |counts| counts.links_open() == 2).await;
 }
 
 #[tokio::test]

@@ -315,7 +315,7 @@ fn controller_with_blocked_jobs_grants_no_lease_to_a_fenced_broker() {
         while node.membership().registration_state() != RegistrationState::Fenced
             && node.controller().epoch() == epoch
         {
-            wait("the broker is never told that it is fenced");
+            wait("the broker never learns that it is fenced");
         }
         let is_same_epoch = node.controller().epoch() == epoch;
         assert!(!is_same_epoch || !node.membership().has_lease());
