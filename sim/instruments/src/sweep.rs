@@ -179,7 +179,7 @@ impl SimulatorBinaries {
                 direct.push(self.direct_scenario(&name, scenario, work)?);
             }
         }
-        Ok([("the direct driver", direct), ("whole nodes", full_node)])
+        Ok([("the direct driver", direct), ("the full-node driver", full_node)])
     }
 
     /// Returns a job that runs `scenario` in the direct driver. The job uses a copy in `work` without the

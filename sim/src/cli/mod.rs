@@ -16,13 +16,13 @@ use std::process::ExitCode;
 #[command(name = "highwater-sim", version, about, long_about = None)]
 #[command(after_help = "Examples:
   highwater sim run                                  the mixed workload, seed 0
-  highwater sim run --seeds 0..2000 --jobs 4         many seeds; every failing one is told
-  highwater sim run leader-crash --seed 7 --story    what happened, line by line
-  highwater sim run --seed 4711 --shrink small.toml  a failing seed, made as small as it goes
+  highwater sim run --seeds 0..2000 --jobs 4         many seeds; prints each failing seed
+  highwater sim run leader-crash --seed 7 --story    print the key events
+  highwater sim run --seed 4711 --shrink small.toml  shrink a failing seed
 
 SCENARIO is a file, or the name of one in ./scenarios.
-Exit codes: 0 nothing is wrong, 1 something else failed, 2 wrong usage, 10 safety was violated, 11 something did not
-come right after the faults had ended, 12 a machine's assertion failed. Of several runs the worst counts.")]
+Exit codes: 0 success, 1 other error, 2 invalid usage, 10 safety was violated, 11 the cluster did not
+recover after the faults had ended, 12 a machine's assertion failed. The worst run decides.")]
 pub(crate) struct Cli {
     #[command(subcommand)]
     command: SimCommand,

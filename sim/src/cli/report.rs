@@ -194,7 +194,7 @@ impl BatchSummary {
     }
 
     fn print_guards(&self, out: &mut impl Write) -> std::io::Result<()> {
-        writeln!(out, "guards, with how often each held and did not:")?;
+        writeln!(out, "guards, with how often each accepted and rejected:")?;
         for (name, (accepts, rejects)) in &self.guards {
             writeln!(out, "  {name:<32} {accepts:>12} {rejects:>10}")?;
         }
@@ -226,10 +226,10 @@ fn print_tier(out: &mut impl Write, totals: TierTotals) -> std::io::Result<()> {
     } = totals;
     writeln!(
         out,
-        "{chunks_uploaded} pieces uploaded, {local_deletions} local deletions ({low_disk_deletions} on low disks), \
+        "{chunks_uploaded} chunks uploaded, {local_deletions} local deletions ({low_disk_deletions} on low disks), \
          {cold_reads} cold reads ({shared_cold_reads} for the share \
          group), {cold_searches} cold searches, {restarts_from_store} starts at the store's end, {record_deletions} deletions of records, \
-         {backups} backups, {objects_collected} objects swept, {restores} restores planned"
+         {backups} backups, {objects_collected} objects garbage-collected, {restores} restores planned"
     )
 }
 

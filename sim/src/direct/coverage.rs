@@ -12,7 +12,7 @@ type ExemptionGroup = (&'static str, &'static [Guard]);
 /// The guards that need not reject in any run of a seed sweep, grouped by reason.
 const EXEMPT_GUARDS: &[ExemptionGroup] = &[
     (
-        "a right expression that a wrong one takes the place of: planted, not asked",
+        "a planted bug that replaces a correct expression, not a condition that is evaluated",
         &[
             Guard::HighWatermarkFlushed,
             Guard::TransactionEndsEpoch,
@@ -68,7 +68,7 @@ const EXEMPT_GUARDS: &[ExemptionGroup] = &[
         ],
     ),
     (
-        "of a whole node, its log or its connections: the tier on madsim asks it",
+        "concerns a full node, its log or its connections: only the full-node driver evaluates it",
         &[
             Guard::PeerClusterId,
             Guard::PeerDirectoryId,
@@ -100,7 +100,7 @@ const EXEMPT_GUARDS: &[ExemptionGroup] = &[
         ],
     ),
     (
-        "a second line: another check of the same fact comes first",
+        "defence in depth: another check of the same fact comes first",
         &[
             // The high watermark does not advance while the ISR is below its minimum size, so no produce
             // request is acknowledged then.
@@ -138,30 +138,30 @@ const EXEMPT_GUARDS: &[ExemptionGroup] = &[
         &[Guard::LogStartBelowHighWatermark, Guard::IsrGrowthLogStart, Guard::DeletionMinIsr],
     ),
     (
-        "the transaction's coordinator refuses an old epoch first, and other producers take a new id",
+        "the transaction's coordinator rejects an old epoch first, and other producers take a new id",
         &[Guard::ProducerEpochNotStale],
     ),
     (
-        "members name the last epoch that they were told, which lost answers leave valid; the core's tests name older ones",
+        "members send the last epoch that they received, which stays valid after a lost response; the core's tests send older ones",
         &[Guard::MemberEpoch],
     ),
     (
-        "only the mirror of whole nodes has compaction and groups",
+        "only the mirror of the full-node driver has compaction and groups",
         &[Guard::CopyMissesNoTombstone, Guard::CopiedOffsetsHeldBack, Guard::CopiedOffsetsSpareMovedGroup],
     ),
     (
-        "the copiers here hand over no change that is out of date; the proofs of guards do",
+        "the copiers here submit no outdated change; the proofs of guards do",
         &[Guard::CopyPosition, Guard::CopyCutInNewEpoch],
     ),
     (
-        "a follower with an empty log must miss the cut of a mirror, or an unclean election after a deletion",
+        "a follower with an empty log must miss a mirror's truncation, or an unclean election after a deletion",
         &[Guard::FollowerSkipsNoRecords],
     ),
     ("a run has one cluster", &[Guard::SweepHoldsClaim]),
     ("no run lasts as long as offsets are kept", &[Guard::OffsetExpiryStable]),
     ("the topic that groups read is never deleted", &[Guard::OffsetTopicId]),
     (
-        "rare: it takes two elections within one load, one append or one flight of an answer",
+        "rare: it takes two elections within one load, one append or the transit of one reply",
         &[
             Guard::CoordinatorLoadCurrent,
             Guard::CoordinatorAppendCurrent,
@@ -170,15 +170,15 @@ const EXEMPT_GUARDS: &[ExemptionGroup] = &[
         ],
     ),
     (
-        "a disk is lost only where a scenario says so",
+        "a disk is lost only in scenarios that request it",
         &[Guard::QuorumDirectoryId, Guard::RegistrationNotDuplicate],
     ),
-    ("wall clocks jump only where a scenario says so", &[Guard::ClockJumpWaits]),
+    ("wall clocks jump only in scenarios that request it", &[Guard::ClockJumpWaits]),
     (
         "no operator of a simulation recovers a lost quorum",
         &[Guard::QuorumLogNotSuperseded, Guard::QuorumRivalRefused],
     ),
-    ("of three voters, one vote beside the own is a majority", &[Guard::QuorumMajority]),
+    ("with three voters, one vote besides the candidate's own is a majority", &[Guard::QuorumMajority]),
     (
         "voters change only where a scenario reshapes them",
         &[Guard::QuorumVoterChangeAlone, Guard::QuorumVoterChangeOwnEpoch],
