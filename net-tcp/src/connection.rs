@@ -459,7 +459,7 @@ impl<T: Stream, S: Service> ServerConnection<T, S> {
             }
             // `parse` handles these cases once the frame is complete or turns out to be too long.
             Ok(ParsedFrame::UnsupportedApiVersions { .. }) | Err(_) => {
-                self.frames.start_long_frame(head_bytes, None)
+                self.frames.start_long_frame(head_bytes, None);
             }
         }
         Ok(())

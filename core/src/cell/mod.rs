@@ -362,7 +362,7 @@ impl<W, L: 'static> PartitionCell<W, L> {
                 match self.resolve_log_result(outcome) {
                     Some(None) => self.handle_input(now, ReplicaInput::AppendFailed),
                     Some(Some(true)) => {
-                        self.handle_input(now, ReplicaInput::LogStartPersisted { through: to })
+                        self.handle_input(now, ReplicaInput::LogStartPersisted { through: to });
                     }
                     Some(Some(false)) | None => {}
                 }
@@ -417,7 +417,7 @@ impl<W, L: 'static> PartitionCell<W, L> {
     fn handle_truncate_result(&mut self, now: Now, outcome: LogResult<(Offset, Option<Producers>)>) {
         match self.resolve_log_result(outcome) {
             Some(Some((end, producers))) => {
-                self.handle_input(now, ReplicaInput::Truncated { end, producers })
+                self.handle_input(now, ReplicaInput::Truncated { end, producers });
             }
             Some(None) => self.handle_input(now, ReplicaInput::AppendFailed),
             None => {}
@@ -472,12 +472,12 @@ impl<W, L: 'static> PartitionCell<W, L> {
                 deliveries.ready.extend(partitions.into_iter().map(mark));
             }
             CoordinatorEffects::Send(message) => {
-                deliveries.ready.push(CellDelivery::Transaction(Box::new(message)))
+                deliveries.ready.push(CellDelivery::Transaction(Box::new(message)));
             }
             CoordinatorEffects::Reply(reply) => deliveries.ready.push(CellDelivery::CoordinatorReply(reply)),
             CoordinatorEffects::Event(event) => deliveries.ready.push(CellDelivery::Event(event)),
             CoordinatorEffects::ReplayFailed(error) => {
-                deliveries.ready.push(CellDelivery::ReplayFailed(error))
+                deliveries.ready.push(CellDelivery::ReplayFailed(error));
             }
         }
         true

@@ -525,7 +525,7 @@ impl<T, V> QuorumCell<T, V> {
                 output.has_new_log_start = true;
             }
             QuorumEffect::WriteSnapshot { id, position, bytes } => {
-                log.write_snapshot_chunk(id, position, &bytes)?
+                log.write_snapshot_chunk(id, position, &bytes)?;
             }
             QuorumEffect::InstallSnapshot(id) => output.snapshot_to_install = Some(id),
             other => unreachable!("{other:?} is not a storage effect"),

@@ -58,7 +58,7 @@ impl MetadataChanges {
                         changes.groups.insert(group_id.clone());
                     }
                     ConfigResource::Broker(_) | ConfigResource::BrokerDefault => {
-                        changes.has_settings_change = true
+                        changes.has_settings_change = true;
                     }
                     ConfigResource::ClientMetrics(_) => {}
                 },

@@ -420,7 +420,7 @@ impl MirrorsImage {
             MirrorRecord::Options(name, options) => set_or_remove(&mut self.options, name, &**options),
             MirrorRecord::Missed(id, missed) => set_or_remove(&mut self.missed, id, missed),
             MirrorRecord::OffsetConflicts(name, groups) => {
-                set_or_remove(&mut self.offset_conflicts, name, groups)
+                set_or_remove(&mut self.offset_conflicts, name, groups);
             }
             MirrorRecord::Stopped(id, stopped) => set_or_remove(&mut self.stopped, id, stopped),
         }

@@ -485,7 +485,7 @@ impl Machine for Quorum {
     fn handle(&mut self, now: Now, input: QuorumInput, out: &mut Outbox<QuorumEffect>) {
         match input {
             QuorumInput::Received { from, message, payload } => {
-                self.handle_message(now, from, message, payload, out)
+                self.handle_message(now, from, message, payload, out);
             }
             QuorumInput::LinkUp(peer) => self.handle_link_up(now, peer, out),
             QuorumInput::LinkDown(peer) => self.handle_link_down(now, peer),
@@ -494,7 +494,7 @@ impl Machine for Quorum {
             QuorumInput::VoteStored(vote) => self.handle_vote_stored(now, vote, out),
             QuorumInput::SnapshotTaken(id) => self.handle_snapshot_taken(id, out),
             QuorumInput::SnapshotInstalled { id, voters } => {
-                self.handle_snapshot_installed(now, id, voters, out)
+                self.handle_snapshot_installed(now, id, voters, out);
             }
             QuorumInput::SnapshotRejected(id) => self.handle_snapshot_rejected(now, id, out),
             QuorumInput::AddVoter { token, id, voter, catch_up_timeout } => {

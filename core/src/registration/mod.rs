@@ -633,7 +633,7 @@ impl Machine for BrokerLifecycle {
         let now = now.mono;
         match input {
             LifecycleInput::ControllerChanged(controller) => {
-                self.handle_controller_change(now, controller, out)
+                self.handle_controller_change(now, controller, out);
             }
             LifecycleInput::Reply(reply) => self.handle_reply(now, reply, out),
             LifecycleInput::Applied(offset) => self.handle_applied(now, offset, out),

@@ -380,7 +380,7 @@ impl ReplicaFetcher {
                 self.set_phase(partition, PartitionFetchPhase::Paused(until));
             }
             PartitionFetchPhase::Paused(at) if at < until => {
-                self.set_phase(partition, PartitionFetchPhase::Paused(until))
+                self.set_phase(partition, PartitionFetchPhase::Paused(until));
             }
             // The shell will report the position later, and checks the throttle again then.
             PartitionFetchPhase::Paused(_)

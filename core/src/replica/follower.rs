@@ -206,7 +206,7 @@ impl Replica {
             }
             LeaderFetchOutcome::Diverging(end) => self.reconcile(end, out),
             LeaderFetchOutcome::OutOfRange { log_start, log_end } => {
-                self.handle_out_of_range(log_start, log_end, out)
+                self.handle_out_of_range(log_start, log_end, out);
             }
             LeaderFetchOutcome::InStore => self.skip_ahead(now),
         }

@@ -535,7 +535,7 @@ impl Replica {
     fn delete_records(&mut self, token: Token, before: Offset, out: &mut Outbox<ReplicaEffect>) {
         match self.validate_deletion(before) {
             Err(code) => {
-                out.push(ReplicaEffect::Reply { token, reply: ReplicaReply::RecordsDeleted(Err(code)) })
+                out.push(ReplicaEffect::Reply { token, reply: ReplicaReply::RecordsDeleted(Err(code)) });
             }
             Ok(before) => {
                 self.advance_log_start(before, out);
@@ -735,11 +735,11 @@ impl Machine for Replica {
             ReplicaInput::Watch { token, beyond, isolation } => self.watch(token, beyond, isolation, out),
             ReplicaInput::Pointer(pointer) => self.handle_pointer(now, pointer, out),
             ReplicaInput::ProducerSnapshot(producer_snapshot) => {
-                self.handle_producer_snapshot(now, producer_snapshot, out)
+                self.handle_producer_snapshot(now, producer_snapshot, out);
             }
             ReplicaInput::DeleteLocal { before } => self.delete_local(before, out),
             ReplicaInput::Downloaded { batches, is_last } => {
-                self.append_downloaded(now, batches, is_last, out)
+                self.append_downloaded(now, batches, is_last, out);
             }
             ReplicaInput::BackupEpochs(epochs) => self.truncate_to_backup(&epochs, out),
             ReplicaInput::WatchStore { token } => self.watch_store(token, out),

@@ -223,7 +223,7 @@ impl Replica {
     pub fn fetch_bounds(&self, params: ConsumerFetchParams) -> Result<FetchBounds, ErrorCode> {
         match (&self.role, params.allow_follower) {
             (ReplicaRole::Follower(follower), true) => {
-                check_epoch(params.current_leader_epoch, follower.leader_epoch)?
+                check_epoch(params.current_leader_epoch, follower.leader_epoch)?;
             }
             _ => drop(self.check_leader_epoch(params.current_leader_epoch)?),
         }

@@ -528,10 +528,10 @@ impl Machine for SharePartition {
                 }
             }
             SharePartitionInput::DeadLettersWritten(requests) => {
-                self.handle_dead_letter_result(now, &requests, true)
+                self.handle_dead_letter_result(now, &requests, true);
             }
             SharePartitionInput::DeadLettersFailed(requests) => {
-                self.handle_dead_letter_result(now, &requests, false)
+                self.handle_dead_letter_result(now, &requests, false);
             }
             SharePartitionInput::Configure(settings) => {
                 self.settings = settings;

@@ -388,10 +388,10 @@ impl ShareDriver {
         match command {
             ShareCommand::RequestRecords(records) => self.handle_input(ShareMemberInput::Demand(records)),
             ShareCommand::Acknowledge(delivery, kind) => {
-                self.handle_input(ShareMemberInput::Acknowledge(delivery, kind))
+                self.handle_input(ShareMemberInput::Acknowledge(delivery, kind));
             }
             ShareCommand::Fail(delivery, kind, reason) => {
-                self.handle_input(ShareMemberInput::Fail(delivery, kind, reason))
+                self.handle_input(ShareMemberInput::Fail(delivery, kind, reason));
             }
             ShareCommand::Return(delivery) => self.handle_input(ShareMemberInput::Return(delivery)),
             ShareCommand::Commit(done) => {
@@ -421,10 +421,10 @@ impl ShareDriver {
                 }
                 ShareMemberEffect::FindLeaders => self.find_leaders(),
                 ShareMemberEffect::Fetch(broker, request) => {
-                    self.send_to(broker, ShareRequest::Fetch(request))
+                    self.send_to(broker, ShareRequest::Fetch(request));
                 }
                 ShareMemberEffect::Acknowledge(broker, request) => {
-                    self.send_to(broker, ShareRequest::Acknowledge(request))
+                    self.send_to(broker, ShareRequest::Acknowledge(request));
                 }
                 ShareMemberEffect::Disconnect(broker) => {
                     self.brokers.remove(&broker);

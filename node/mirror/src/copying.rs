@@ -88,10 +88,10 @@ pub(crate) async fn run(
             Some(CopyTaskEvent::Report(reply_sender)) => drop(reply_sender.send(copier.report(now, host))),
             Some(CopyTaskEvent::Metadata(response)) => copier.handle_metadata(now, response),
             Some(CopyTaskEvent::OffsetsListed(broker, responses)) => {
-                copier.handle_list_offsets(now, host, broker, responses)
+                copier.handle_list_offsets(now, host, broker, responses);
             }
             Some(CopyTaskEvent::Fetched(broker, response)) => {
-                copier.handle_fetch(now, host, broker, response)
+                copier.handle_fetch(now, host, broker, response);
             }
         }
     }

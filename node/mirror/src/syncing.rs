@@ -145,7 +145,7 @@ pub(crate) async fn round(
             }
         }
         None if last_round.failure.take().is_some() => {
-            tracing::info!(mirror, "copying from the source has recovered")
+            tracing::info!(mirror, "copying from the source has recovered");
         }
         None => {}
     }

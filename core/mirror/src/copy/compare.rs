@@ -44,7 +44,7 @@ pub(super) fn bisect(
         match batch_from(middle).filter(|target_batch| target_batch.base_offset < differs_from) {
             None => differs_from = middle,
             Some(target_batch) if target_batch.next_offset() > source_end => {
-                differs_from = target_batch.base_offset
+                differs_from = target_batch.base_offset;
             }
             Some(target_batch) => {
                 return LogComparison::NeedsBatch(BatchProbe {

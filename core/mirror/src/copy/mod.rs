@@ -590,7 +590,7 @@ fn list_offsets_request(
         match request.topics.last_mut().filter(|last| last.name == name) {
             Some(last) => last.partitions.push(partition),
             None => {
-                request.topics.push(ListOffsetsTopic { name: name.to_owned(), partitions: vec![partition] })
+                request.topics.push(ListOffsetsTopic { name: name.to_owned(), partitions: vec![partition] });
             }
         }
     }

@@ -82,16 +82,16 @@ impl IncompatibilityExplainer<'_> {
                 self.explain(*reader_part, *writer_part, &FieldPath::Items(path))?;
             }
             (TypeShape::Map(reader_part), TypeShape::Map(writer_part)) => {
-                self.explain(*reader_part, *writer_part, &FieldPath::Values(path))?
+                self.explain(*reader_part, *writer_part, &FieldPath::Values(path))?;
             }
             (TypeShape::Record(reader_part), TypeShape::Record(writer_part)) => {
                 self.explain_fields(reader, reader_part, writer_part, path)?;
             }
             (TypeShape::Enum(reader_part), TypeShape::Enum(writer_part)) => {
-                self.report_symbol_change(reader_part, writer_part, path)
+                self.report_symbol_change(reader_part, writer_part, path);
             }
             (TypeShape::Fixed(reader_part), TypeShape::Fixed(writer_part)) => {
-                self.report_size_change(*reader_part, *writer_part, path)
+                self.report_size_change(*reader_part, *writer_part, path);
             }
             _ => self.report_type_change("TYPE_MISMATCH", reader_id, writer_id, path),
         }

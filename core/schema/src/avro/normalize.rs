@@ -63,7 +63,7 @@ fn normalize_numbers(types: &AvroTypes, id: TypeId, default: &mut Json) {
             default.value = nearest.into();
         }
         (TypeShape::Union(branches), _) if !branches.is_empty() => {
-            normalize_numbers(types, branches[0], default)
+            normalize_numbers(types, branches[0], default);
         }
         (TypeShape::Array(item_type), JsonValue::Array(items)) => {
             items.iter_mut().for_each(|item| normalize_numbers(types, *item_type, item));

@@ -79,13 +79,13 @@ impl WarningCollector<'_> {
         match (&new.shape, &old.shape) {
             (TypeShape::Primitive(to), TypeShape::Primitive(from)) => self.check_promotion(*from, *to, path),
             (TypeShape::Array(new), TypeShape::Array(old)) => {
-                self.check_types(*new, *old, &FieldPath::Items(path))?
+                self.check_types(*new, *old, &FieldPath::Items(path))?;
             }
             (TypeShape::Map(new), TypeShape::Map(old)) => {
-                self.check_types(*new, *old, &FieldPath::Values(path))?
+                self.check_types(*new, *old, &FieldPath::Values(path))?;
             }
             (TypeShape::Record(record), TypeShape::Record(old)) => {
-                self.check_fields(new, record, old, path)?
+                self.check_fields(new, record, old, path)?;
             }
             (TypeShape::Enum(new), TypeShape::Enum(old)) => {
                 self.resolver.budget.spend(old.symbols.len())?;

@@ -114,7 +114,7 @@ impl Json {
             JsonValue::Number(number) => self.value = replace(number),
             JsonValue::Array(items) => items.iter_mut().for_each(|item| item.replace_numbers(replace)),
             JsonValue::Object(object) => {
-                object.iter_mut().for_each(|(_, value)| value.replace_numbers(replace))
+                object.iter_mut().for_each(|(_, value)| value.replace_numbers(replace));
             }
             JsonValue::Null | JsonValue::Bool(_) | JsonValue::String(_) => {}
         }

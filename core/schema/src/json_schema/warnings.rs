@@ -147,7 +147,7 @@ impl<'a> WarningCollector<'a> {
                 self.compare_parts(&parts(earlier, earlier_id), &parts(new, new_id), path_id)?;
             }
             (NodeShape::Object(earlier), NodeShape::Object(new)) => {
-                self.compare_objects(earlier, new, path_id)?
+                self.compare_objects(earlier, new, path_id)?;
             }
             (NodeShape::Array(earlier), NodeShape::Array(new)) => {
                 if let (Some(earlier), Some(new)) = (earlier.every_item, new.every_item) {

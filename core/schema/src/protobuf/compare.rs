@@ -196,13 +196,13 @@ impl ProtoComparison<'_> {
             let reader_field = non_group_field(reader, writer_field.number);
             match (reader_field, oneof) {
                 (Some(reader_field), _) if reader.oneof_of(reader_field) == oneof => {
-                    self.compare_field(reader, reader_field, writer_field)
+                    self.compare_field(reader, reader_field, writer_field);
                 }
                 (_, Some(oneof)) if reader_oneofs.contains(oneof) => {
                     self.report_oneof_field_removed(writer, writer_field, oneof);
                 }
                 (None, None) if writer_field.is_required() => {
-                    self.report_required_removed(writer, writer_field)
+                    self.report_required_removed(writer, writer_field);
                 }
                 _ => {}
             }
@@ -220,7 +220,7 @@ impl ProtoComparison<'_> {
                 (Some(oneof), Some(false)) => origins[oneof].0.push(reader_field.name.as_str()),
                 (Some(oneof), Some(true)) => origins[oneof].1 = true,
                 (None, None | Some(true)) if reader_field.is_required() => {
-                    self.report_required_added(reader, reader_field)
+                    self.report_required_added(reader, reader_field);
                 }
                 _ => {}
             }

@@ -362,7 +362,7 @@ impl<'a> ProtoRecordDecoder<'a> {
             ValueType::Message(id) => return self.write_message(id, values),
             ValueType::Scalar(scalar) => return self.write_scalar(scalar, last),
             ValueType::Enum(_) if well_known::accepts_null(self.types, value_type) => {
-                self.out.push_str("null")
+                self.out.push_str("null");
             }
             ValueType::Enum(id) => match self.types.enumeration(id).name_of(raw_bits(last) as i32) {
                 Some(name) => write_string(&mut self.out, name),

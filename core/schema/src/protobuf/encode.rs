@@ -318,7 +318,7 @@ impl<'a> ProtoRecordEncoder<'a> {
         let mut packed = ProtoWireWriter::default();
         match (url.as_str().and_then(|url| self.types.message_for_type_url(url)), &members[..]) {
             (_, [("@value", bytes)]) => {
-                packed.0 = decode_base64(bytes).map_err(|error| prefix_error_path("@value", error))?
+                packed.0 = decode_base64(bytes).map_err(|error| prefix_error_path("@value", error))?;
             }
             (None, _) => {
                 let problem = format!("the schema has no message for {}", url.describe());
@@ -343,7 +343,7 @@ impl<'a> ProtoRecordEncoder<'a> {
 fn write_value(out: &mut ProtoWireWriter, field: &LinkedField, value: &EncodedValue) {
     match value.raw() {
         WireValue::Bytes(bytes) if field.is_delimited => {
-            out.write_field(field.number, WireValue::Group(bytes))
+            out.write_field(field.number, WireValue::Group(bytes));
         }
         zero if field.omits_zero && zero.is_zero() => {}
         raw => out.write_field(field.number, raw),

@@ -214,7 +214,7 @@ impl ProtoNormalizer<'_> {
             match &mut option.value {
                 // A list that is the option's top-level value keeps its brackets, even around a single item.
                 OptionValue::List(items) => {
-                    items.iter_mut().try_for_each(|item| self.normalize_value(scope, item))?
+                    items.iter_mut().try_for_each(|item| self.normalize_value(scope, item))?;
                 }
                 value => self.normalize_value(scope, value)?,
             }

@@ -549,7 +549,7 @@ impl Machine for ClientShareMember {
         match input {
             ShareMemberInput::Demand(total_demand) => self.total_demand = total_demand,
             ShareMemberInput::Acknowledge(delivery, kind) => {
-                self.acknowledge(now, delivery, (kind as i8, None), out)
+                self.acknowledge(now, delivery, (kind as i8, None), out);
             }
             ShareMemberInput::Return(delivery) => self.acknowledge(now, delivery, (RETURN, None), out),
             ShareMemberInput::Fail(delivery, kind, reason) => {
@@ -557,16 +557,16 @@ impl Machine for ClientShareMember {
             }
             ShareMemberInput::Commit(token) => self.commit(now, token, out),
             ShareMemberInput::Close if self.state == ShareMemberState::Open => {
-                self.state = ShareMemberState::Closing
+                self.state = ShareMemberState::Closing;
             }
             ShareMemberInput::Close => {}
             ShareMemberInput::Heartbeat(response) => self.handle_heartbeat_response(now, response, out),
             ShareMemberInput::LeadersFound(topics) => self.update_leaders(now, topics),
             ShareMemberInput::Fetched(broker, response) => {
-                self.handle_fetch_response(now, broker, response, out)
+                self.handle_fetch_response(now, broker, response, out);
             }
             ShareMemberInput::Acknowledged(broker, response) => {
-                self.handle_acknowledge_response(now, broker, response, out)
+                self.handle_acknowledge_response(now, broker, response, out);
             }
         }
         self.advance(now, out);

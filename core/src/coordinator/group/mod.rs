@@ -377,7 +377,7 @@ impl Coordinator for GroupCoordinator {
             GroupRequest::MirroredOffsets(topics) => planner.report_mirrored_offsets(groups, token, &topics),
             GroupRequest::Skip(time) => planner.skip_time(token, time),
             GroupRequest::Expire(group_id, member_id) => {
-                planner.force_session_expiry(groups, token, &group_id, &member_id)
+                planner.force_session_expiry(groups, token, &group_id, &member_id);
             }
         }
     }

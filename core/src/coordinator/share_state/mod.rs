@@ -289,7 +289,7 @@ impl ShareStateCoordinator {
         plan: &mut CoordinatorPlan<Self>,
     ) {
         let reject = |plan: &mut CoordinatorPlan<Self>, code| {
-            plan.reply_now(token, ShareStateReply::Written(Err(code)))
+            plan.reply_now(token, ShareStateReply::Written(Err(code)));
         };
         let Some(state) = durable.get(&key) else { return reject(plan, ErrorCode::FencedStateEpoch) };
         // SH-03

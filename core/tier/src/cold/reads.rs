@@ -734,7 +734,7 @@ impl ColdReads {
                     waiting += 1;
                 }
                 ReadState::Completed(Ok(ReadOutcome::Batch(key, _)), _) => {
-                    *pins.entry(*key).or_default() += 1
+                    *pins.entry(*key).or_default() += 1;
                 }
                 ReadState::Completed(..) => {}
             }

@@ -192,7 +192,7 @@ impl Uploader {
             let Some((kind, job)) = &mut self.job else {
                 match choose::choose(now, context, &self.backoffs, self.overrides, &mut self.random) {
                     Ok(chosen) => {
-                        (self.job, self.manifest) = (Some(chosen), context.replica.pointer().manifest)
+                        (self.job, self.manifest) = (Some(chosen), context.replica.pointer().manifest);
                     }
                     Err(wakeup) => return UploaderTask::Sleep(wakeup),
                 }

@@ -106,7 +106,8 @@ impl ClusterState {
                 match partition.leader {
                     Some(_) => self.waits.record_success(&awaited),
                     None => {
-                        self.waits.record_failure(awaited, &ClientError::kafka(ErrorCode::LeaderNotAvailable))
+                        self.waits
+                            .record_failure(awaited, &ClientError::kafka(ErrorCode::LeaderNotAvailable));
                     }
                 }
             }

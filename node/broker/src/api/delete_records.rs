@@ -33,7 +33,7 @@ pub(super) fn handle(call: RequestCall<'_>, request: DeleteRecordsRequest) {
                     collector.expect_one();
                     let collector = collector.clone();
                     PartitionWaiter::DeleteRecords(Box::new(move |result| {
-                        collector.complete(((t, p), result))
+                        collector.complete(((t, p), result));
                     }))
                 }),
             };

@@ -80,7 +80,7 @@ pub(super) fn probe_stores_then_plan<R>(
         let bucket = broker.metadata().bucket();
         match bucket.store_settings_rejection(&stores, &image, &broker.clock().steady()).await {
             Some(reason) => {
-                responder.reject_all(&body, &RequestRejection::new(ErrorCode::InvalidConfig, reason))
+                responder.reject_all(&body, &RequestRejection::new(ErrorCode::InvalidConfig, reason));
             }
             None => broker.metadata().plan(responder, plan),
         }

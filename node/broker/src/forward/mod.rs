@@ -506,7 +506,7 @@ impl FrameHandler for Forwarder {
     fn received(&self, from: &PeerIdentity, frame: Frame) {
         let is_known_version = frame.version == VERSION;
         let warn_undecodable = || {
-            tracing::warn!(from = from.id.0, "dropping a forwarded request or reply that cannot be decoded")
+            tracing::warn!(from = from.id.0, "dropping a forwarded request or reply that cannot be decoded");
         };
         if frame.kind == FrameKind::Forward {
             match postcard::take_from_bytes::<ForwardRequest>(&frame.header) {

@@ -247,7 +247,7 @@ impl Responder {
             ResponseTarget::Node(callback) => (callback.0)(Err(InternalRequestError::NotController)),
             ResponseTarget::Peer(peer) => peer.not_controller(),
             ResponseTarget::WithDeadline(timed_responder) => {
-                timed_responder.take().into_iter().for_each(Self::not_controller)
+                timed_responder.take().into_iter().for_each(Self::not_controller);
             }
         }
     }
@@ -311,7 +311,7 @@ impl Responder {
         self.stop_measuring();
         match self.target {
             ResponseTarget::Client { replies, slot } => {
-                replies.reply(slot, Reply::none().throttled(throttle))
+                replies.reply(slot, Reply::none().throttled(throttle));
             }
             ResponseTarget::WithDeadline(timed_responder) => timed_responder
                 .take()
@@ -328,7 +328,7 @@ impl Responder {
             ResponseTarget::Client { replies, slot } => replies.reply(slot, Reply::close(reason)),
             ResponseTarget::Peer(peer) => peer.reject(reason.into().into_owned()),
             ResponseTarget::Node(callback) => {
-                (callback.0)(Err(InternalRequestError::Rejected(reason.into())))
+                (callback.0)(Err(InternalRequestError::Rejected(reason.into())));
             }
             ResponseTarget::WithDeadline(timed_responder) => {
                 if let Some(responder) = timed_responder.take() {

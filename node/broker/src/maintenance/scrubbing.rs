@@ -114,7 +114,7 @@ impl ScrubberState {
                 // The log is being deleted, or the process is out of file descriptors. The next pass retries
                 // the segment.
                 error => {
-                    tracing::debug!(topic = %live_partition.topic(), %error, "failed to scrub a segment")
+                    tracing::debug!(topic = %live_partition.topic(), %error, "failed to scrub a segment");
                 }
             }
             0

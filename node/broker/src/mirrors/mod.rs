@@ -287,7 +287,7 @@ impl MirrorHost for BrokerMirrorHost {
         };
         match commit_request(&image, offsets) {
             Ok(request) if should_attach => {
-                partition.request_coordinator(AttachOffsets(request), send_outcome)
+                partition.request_coordinator(AttachOffsets(request), send_outcome);
             }
             Ok(request) => partition.request_coordinator(CopyOffsets(request), send_outcome),
             Err(code) => send_outcome(Err(code)),

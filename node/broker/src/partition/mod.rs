@@ -526,7 +526,7 @@ impl Partition {
         on_reply: impl FnOnce(Q::Reply) + Send + 'static,
     ) {
         self.request_coordinator_raw::<Q::Coordinator>(request.into_request(), |reply| {
-            on_reply(Q::from_reply(reply))
+            on_reply(Q::from_reply(reply));
         });
     }
 

@@ -65,7 +65,7 @@ impl Partition {
         let _ = self.step(|state, now| {
             let Some((commit, on_response)) = pending.take() else { return };
             state.cell.commit_offsets_in_transaction(now, transaction, commit, |(), response| {
-                on_response(response)
+                on_response(response);
             });
         });
         if let Some((commit, on_response)) = pending {

@@ -345,7 +345,7 @@ impl BrokerMembership {
             LifecycleEffect::Registered(epoch) => self.handle_registered(epoch),
             LifecycleEffect::StateChanged(registration_state) => self.handle_state_change(registration_state),
             LifecycleEffect::IsrReply { proposal, result } => {
-                self.replication.handle_isr_reply(proposal, result)
+                self.replication.handle_isr_reply(proposal, result);
             }
             LifecycleEffect::ProducerIds(block) => self.producer_ids.complete_refill(block),
             LifecycleEffect::MayStop => tracing::info!("this broker leads nothing any more"),
@@ -447,7 +447,7 @@ impl FrameHandler for BrokerMembership {
         match BrokerReply::decode(frame.version, &frame.header) {
             Ok(reply) => self.drive(|_| true, LifecycleInput::Reply(reply)),
             Err(error) => {
-                tracing::warn!(from = from.id.0, %error, "dropping a reply from the controller that cannot be decoded")
+                tracing::warn!(from = from.id.0, %error, "dropping a reply from the controller that cannot be decoded");
             }
         }
     }

@@ -228,7 +228,7 @@ impl AutoTopicCreator {
         let local_address = ConnInfo { id: ConnId(0), peer: local_address, listener: Arc::from("") };
         let (creator, names) = (self.clone(), [name.to_owned()]);
         self.forward_to_controller(&(&local_address, NODE, None), &request, move |response| {
-            creator.log_failures(&names, response)
+            creator.log_failures(&names, response);
         });
     }
 

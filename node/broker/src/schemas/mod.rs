@@ -301,7 +301,7 @@ impl SchemaRegistryService {
                     return Err(RegistryApiError::unconfirmed());
                 }
                 Err(AttemptFailure::Unconfirmed) if request.is_write() => {
-                    failure = AttemptFailure::Unconfirmed
+                    failure = AttemptFailure::Unconfirmed;
                 }
                 Err(_) => {}
             }

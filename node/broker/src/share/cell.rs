@@ -303,7 +303,7 @@ impl ShareCell {
         if !missing.is_empty() {
             self.step(|state, now| {
                 missing.into_iter().for_each(|(first, last)| {
-                    state.handle_input(now, SharePartitionInput::Missing(first, last))
+                    state.handle_input(now, SharePartitionInput::Missing(first, last));
                 });
             });
         }

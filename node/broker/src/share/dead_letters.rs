@@ -451,7 +451,7 @@ pub(super) fn store(
     let reply = partition.produce(batch, Acks::All, || {
         let on_result = on_result.take().expect("the waiter is created at most once");
         PartitionWaiter::Produce(Box::new(move |result| {
-            on_result(result.map(drop).map_err(|error| error.code))
+            on_result(result.map(drop).map_err(|error| error.code));
         }))
     });
     if let (Some(reply), Some(on_result)) = (reply, on_result) {

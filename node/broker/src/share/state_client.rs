@@ -119,7 +119,7 @@ impl ShareStateClient {
         };
         if leader == self.view.id() {
             return request_local_coordinator(&self.view, partition, request, move |reply| {
-                on_reply(Ok(reply))
+                on_reply(Ok(reply));
             });
         }
         self.send_to_broker(leader, SharePeerRequest::State { partition, request }, |result| match result {
@@ -235,7 +235,7 @@ impl ShareStateClient {
         match peer_request {
             SharePeerRequest::State { partition, request } => {
                 request_local_coordinator(&self.view, partition, request, |reply| {
-                    on_reply(SharePeerReply::State(reply))
+                    on_reply(SharePeerReply::State(reply));
                 });
             }
             SharePeerRequest::HighWatermarks(partitions) => {
@@ -256,7 +256,7 @@ impl ShareStateClient {
             }
             SharePeerRequest::DeadLetters { partition, batch } => {
                 dead_letters::store(&self.view, partition, batch, |result| {
-                    on_reply(SharePeerReply::DeadLetters(result))
+                    on_reply(SharePeerReply::DeadLetters(result));
                 });
             }
         }
@@ -306,7 +306,7 @@ fn request_local_coordinator(
 ) {
     match (view.partition_table().get(partition), request.resolve(&view.image())) {
         (Some(partition), Ok(request)) => {
-            partition.request_coordinator_raw::<ShareStateCoordinator>(request, on_reply)
+            partition.request_coordinator_raw::<ShareStateCoordinator>(request, on_reply);
         }
         (None, Ok(request)) => on_reply(request.rejected(ErrorCode::NotCoordinator)),
         (_, Err(rejection)) => on_reply(rejection),

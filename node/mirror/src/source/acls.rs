@@ -104,7 +104,7 @@ impl SourceClient {
         match self.describe_acls().await? {
             DescribeAclsResult::NoAuthorizer => {}
             DescribeAclsResult::Denied => {
-                catalog.missing_permissions.push(missing_cluster_permission("describe", "ACLs"))
+                catalog.missing_permissions.push(missing_cluster_permission("describe", "ACLs"));
             }
             DescribeAclsResult::Read(acls, findings) => {
                 catalog.listed_items += acls.len();

@@ -316,7 +316,7 @@ fn add_topic(catalog: &mut SourceCatalog, name: String, topic: &MetadataResponse
     let can_read = authorized_operations < 0 || authorized_operations & (1 << Operation::Read as i8) != 0;
     match topic.error_code {
         ErrorCode::TopicAuthorizationFailed => {
-            catalog.missing_permissions.push(missing_topic_permission("describe", &name))
+            catalog.missing_permissions.push(missing_topic_permission("describe", &name));
         }
         ErrorCode::UnknownTopicOrPartition => {
             catalog.findings.push(
@@ -325,7 +325,7 @@ fn add_topic(catalog: &mut SourceCatalog, name: String, topic: &MetadataResponse
             );
         }
         ErrorCode::None if !can_read => {
-            catalog.missing_permissions.push(missing_topic_permission("read", &name))
+            catalog.missing_permissions.push(missing_topic_permission("read", &name));
         }
         ErrorCode::None if !topic.partitions.is_empty() => catalog.topics.push(SourceTopic {
             name,

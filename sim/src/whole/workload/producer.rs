@@ -5,8 +5,8 @@ use crate::whole::client::{RequestTarget, SimClient, TopicInfo};
 use crate::whole::history::RunHistory;
 use bytes::Bytes;
 use highwater_client::Connection;
-use highwater_core::ids::{ProducerEpoch, ProducerId, Sequence};
 use highwater_core::batch::{BatchBuilder, Codec};
+use highwater_core::ids::{ProducerEpoch, ProducerId, Sequence};
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 use highwater_protocol::messages::{

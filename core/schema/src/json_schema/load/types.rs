@@ -171,7 +171,7 @@ impl<'j> SchemaLoader<'_, 'j> {
             rules.tuple = self.children(schema, "prefixItems")?;
             match self.load_additional(schema, "items")? {
                 AdditionalMembers::Schema(every_item) if rules.tuple.is_empty() => {
-                    rules.every_item = Some(every_item)
+                    rules.every_item = Some(every_item);
                 }
                 additional => rules.additional = additional,
             }

@@ -122,7 +122,7 @@ impl<'a> PairChecker<'_, 'a> {
     ) -> Result<(), BudgetExhausted> {
         match (writer.every_item, reader.every_item) {
             (Some(writer_node), Some(reader_node)) => {
-                self.check_nested(PathStep::EveryItem, writer_node, reader_node)?
+                self.check_nested(PathStep::EveryItem, writer_node, reader_node)?;
             }
             (None, Some(_)) => self.reject_keyword("SCHEMA_ADDED", "items", None, KeywordValue::Schema),
             (_, None) => {}
@@ -132,13 +132,13 @@ impl<'a> PairChecker<'_, 'a> {
             let step = PathStep::Item(index);
             match (writer.tuple.get(index), reader.tuple.get(index)) {
                 (Some(&writer_node), Some(&reader_node)) => {
-                    self.check_nested(step, writer_node, reader_node)?
+                    self.check_nested(step, writer_node, reader_node)?;
                 }
                 (Some(&writer_node), None) => {
-                    self.check_listed_only_by_writer(step, writer_node, reader.additional, &TUPLE_CODES)?
+                    self.check_listed_only_by_writer(step, writer_node, reader.additional, &TUPLE_CODES)?;
                 }
                 (None, Some(&reader_node)) => {
-                    self.check_listed_only_by_reader(step, writer.additional, reader_node, &TUPLE_CODES)?
+                    self.check_listed_only_by_reader(step, writer.additional, reader_node, &TUPLE_CODES)?;
                 }
                 (None, None) => unreachable!("the index is within the longer tuple"),
             }
@@ -246,7 +246,7 @@ impl<'a> PairChecker<'_, 'a> {
                 self.check_nested(codes.additional_step, writer_node, reader_node)?;
             }
             (_, AdditionalMembers::Schema(_)) => {
-                self.reject_keyword(codes.additional_narrowed, keyword, None, KeywordValue::Schema)
+                self.reject_keyword(codes.additional_narrowed, keyword, None, KeywordValue::Schema);
             }
         }
         Ok(())
@@ -281,7 +281,7 @@ impl<'a> PairChecker<'_, 'a> {
             self.charge_for_text(name)?;
             match writer.dependent_schemas.get(name) {
                 Some(&writer_dependency) => {
-                    self.check_nested(PathStep::SameValue, writer_dependency, reader_dependency)?
+                    self.check_nested(PathStep::SameValue, writer_dependency, reader_dependency)?;
                 }
                 None => self.reject(
                     PathStep::Property(name),

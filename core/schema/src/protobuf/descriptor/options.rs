@@ -139,7 +139,7 @@ fn read_values(
             }
         }
         ValueType::Scalar(Scalar::String) => {
-            values.extend(descriptor.texts(field.number)?.into_iter().map(OptionValue::Text))
+            values.extend(descriptor.texts(field.number)?.into_iter().map(OptionValue::Text));
         }
         ValueType::Scalar(Scalar::Bool) => {
             values.extend(

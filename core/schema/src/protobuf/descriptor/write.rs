@@ -122,7 +122,7 @@ impl DescriptorBuilder<'_> {
         for reserved in source.reserved.iter().flatten() {
             match reserved {
                 ReservedItem::Numbers(numbers) => {
-                    out.write_message(message::RESERVED_RANGE, &encode_half_open_range(*numbers))
+                    out.write_message(message::RESERVED_RANGE, &encode_half_open_range(*numbers));
                 }
                 ReservedItem::Name(name) => out.write_text(message::RESERVED_NAME, name),
             }

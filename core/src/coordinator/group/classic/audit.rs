@@ -33,7 +33,7 @@ impl ClassicGroup {
             }
             // The retention period of an empty group's offsets starts at this timestamp.
             ClassicGroupState::Empty => {
-                check_equal("state_timestamp", state_timestamp, &reloaded.state_timestamp)?
+                check_equal("state_timestamp", state_timestamp, &reloaded.state_timestamp)?;
             }
             ClassicGroupState::Stable => {}
         }

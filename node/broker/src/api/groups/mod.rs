@@ -85,7 +85,7 @@ pub(super) fn find_coordinator(call: RequestCall<'_>, request: FindCoordinatorRe
     match missing {
         None => respond(call.responder),
         Some(topic) if call.responder.is_client() => {
-            call.create_topics_then(vec![topic.name.to_owned()], respond)
+            call.create_topics_then(vec![topic.name.to_owned()], respond);
         }
         Some(topic) => {
             if let Some((call, cluster)) =

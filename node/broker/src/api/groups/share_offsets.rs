@@ -441,7 +441,7 @@ pub(super) fn delete_state_of_empty_groups(
                 let keys = reply.into_iter().flatten().map(|(key, _)| key).collect();
                 let result_id = group_id.clone();
                 delete_state(&access, group_id, None, keys, move |error| {
-                    part.complete(vec![(result_id, error)])
+                    part.complete(vec![(result_id, error)]);
                 });
             });
         });

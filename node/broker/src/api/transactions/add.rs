@@ -54,7 +54,7 @@ pub(in crate::api) fn add_partitions(call: RequestCall<'_>, request: AddPartitio
     for transaction in request.transactions {
         let transaction_collector = collector.clone();
         add(broker, image.clone(), version, transaction, move |result| {
-            transaction_collector.complete(vec![result])
+            transaction_collector.complete(vec![result]);
         });
     }
 }
@@ -157,8 +157,8 @@ pub(in crate::api) fn add_offsets(call: RequestCall<'_>, request: AddOffsetsToTx
         send_to_coordinator(&broker, Write, &id, Add(id.clone(), addition), on_reply);
     };
     if is_first_group {
-        call.create_topics_then(vec![OFFSETS.name.to_owned()], add)
+        call.create_topics_then(vec![OFFSETS.name.to_owned()], add);
     } else {
-        add(call.responder)
+        add(call.responder);
     }
 }

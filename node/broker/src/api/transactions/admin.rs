@@ -49,7 +49,7 @@ pub(in crate::api) fn list(call: RequestCall<'_>, request: &ListTransactionsRequ
     for partition in partitions {
         let shared_collector = collector.clone();
         partition.request_coordinator(requests::List(filter.clone()), move |listed| {
-            shared_collector.complete(vec![listed])
+            shared_collector.complete(vec![listed]);
         });
     }
 }
@@ -92,7 +92,7 @@ pub(in crate::api) fn write_markers(call: RequestCall<'_>, request: WriteTxnMark
                 let waiter = || {
                     shared_collector.expect_one();
                     PartitionWaiter::Produce(Box::new(move |result| {
-                        shared_collector.complete((position, error_code_for(result)))
+                        shared_collector.complete((position, error_code_for(result)));
                     }))
                 };
                 let (Ok(error_code) | Err(error_code)) =

@@ -145,7 +145,7 @@ fn request_next_epoch<Q: CoordinatorRequest<Reply = Result<ProducerIdAndEpoch, E
         {
             None => on_reply(Err(ErrorCode::CoordinatorLoadInProgress)),
             unused_id => {
-                send_to_coordinator(&broker, Write, &id, make_request(id.clone(), unused_id), on_reply)
+                send_to_coordinator(&broker, Write, &id, make_request(id.clone(), unused_id), on_reply);
             }
         }
     });
