@@ -54,16 +54,18 @@ pub struct Acknowledgement {
     pub reason: Option<Arc<FailureReason>>,
 }
 
-/// The reason why an acknowledgement was rejected or could not be confirmed.
+/// The reason why a share partition rejected a member's acknowledgement, or could not confirm it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AcknowledgementError {
-    /// The offset ranges are negative, out of order or overlapping, or do not match the number of kinds.
+    /// An acknowledgement's offset range is negative, reversed, out of order or overlapping, or does not match
+    /// its number of acknowledgement kinds. Contains the error text.
     Malformed(&'static str),
-    /// The member never acquired these records, or no longer holds their locks.
+    /// The acknowledging member never acquired some of the records, or no longer holds their locks.
     NotAcquired,
     /// The member tried to renew a lock, but the group disables renewal (`share.renew.acknowledge.enable`).
     RenewalDisabled,
-    /// The acknowledgement was not persisted before the timeout.
+    /// The acknowledgement was applied, but not persisted before the timeout. Contains the error code for the
+    /// member.
     NotStored(ErrorCode),
 }
 
@@ -87,7 +89,9 @@ struct AcknowledgedRange {
 }
 
 impl SharePartition {
-    /// Applies a member's acknowledgements atomically: if any is invalid, none is applied.
+    /// Applies the acknowledgements of member `holder` atomically: if any is invalid, none is applied. An
+    /// error, or a request that changes nothing but lock deadlines, gets its reply at once. Other replies wait
+    /// until the new state is persisted.
     pub(super) fn acknowledge(
         &mut self,
         now: Now,
@@ -152,8 +156,9 @@ impl SharePartition {
         }
     }
 
-    /// Checks that `holder` has acquired every record in `ranges` and that any renewal is allowed. Returns the
-    /// ranges without the offsets below the share partition's start, which the log may have deleted meanwhile.
+    /// Checks that member `holder` has acquired every record in `ranges` and that any renewal is allowed.
+    /// Returns the ranges without the offsets below the share partition's start offset, because retention may
+    /// have deleted such records after the member acquired them.
     fn validate_ranges(
         &self,
         holder: HolderId,
@@ -177,8 +182,9 @@ impl SharePartition {
     }
 }
 
-/// Converts acknowledgements into the fewest possible ranges with one kind each. Merging matters because some
-/// clients acknowledge each record separately.
+/// Converts acknowledgements into the fewest possible ranges with one kind and failure reason each. Merging
+/// matters because some clients acknowledge each record separately. Fails if the offsets are negative or not
+/// ascending, or if the number of kinds does not match a range.
 fn merge_into_ranges(
     acknowledgements: &[Acknowledgement],
 ) -> Result<Vec<AcknowledgedRange>, AcknowledgementError> {

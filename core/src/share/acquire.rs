@@ -25,8 +25,8 @@ pub struct AcquiredRange {
 }
 
 impl SharePartition {
-    /// Returns the offset at which the shell should read the log for a fetching member: the first acquirable
-    /// record, or else the first offset that is not tracked yet.
+    /// Returns the offset at which the broker should read the log for a fetching share group member: the first
+    /// acquirable record, or else the first offset that the share partition does not track yet.
     ///
     /// Returns `None` while the group is at its lock limit or paused, or until its start offset is persisted.
     pub fn next_read(&self, now: Now) -> Option<Offset> {
@@ -46,8 +46,9 @@ impl SharePartition {
         self.runs.iter().any(|(_, run)| self.is_acquirable(now, run))
     }
 
-    /// Locks acquirable records of `batches` (the first and last offset of each) for `holder`, within `limits`
-    /// and the group's lock limit.
+    /// Locks acquirable records of `batches` (the first and last offset of each) for member `holder`, within
+    /// `limits` and the group's lock limit, and returns the locked ranges. Stops after a record that is on its
+    /// final delivery attempt.
     pub(super) fn acquire(
         &mut self,
         now: Now,
@@ -79,8 +80,8 @@ impl SharePartition {
         acquired
     }
 
-    /// Starts tracking the new records from `first` to `last` as available. Untracked offsets before `first`
-    /// are a gap in the log and become done.
+    /// Starts tracking the offsets from `first` to `last` as available, except those that are already tracked.
+    /// Untracked offsets before `first` are a gap in the log and become done.
     fn track_range(&mut self, first: Offset, last: Offset) {
         let run = |state| RecordRun {
             last: Offset::ZERO,
@@ -148,6 +149,8 @@ impl SharePartition {
         ranges
     }
 
+    /// Whether delivery number `deliveries` is a record's final attempt, which is delivered alone. Always
+    /// `false` if the group allows only one attempt, so that such a group still receives batches.
     const fn is_last_delivery(&self, deliveries: u16) -> bool {
         self.settings.deliveries_max > 1 && deliveries >= self.settings.deliveries_max
     }

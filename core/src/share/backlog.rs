@@ -13,7 +13,7 @@ use crate::time::Timestamp;
 pub struct BacklogOffsets {
     /// The first and last offset of each unfinished range that precedes a finished record, in offset order.
     ranges: Vec<(Offset, Offset)>,
-    /// The offset from which all records are unfinished.
+    /// The offset from which the group has finished no record.
     tail_start: Offset,
 }
 

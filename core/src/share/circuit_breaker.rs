@@ -8,7 +8,8 @@ use crate::time::{Instant, Now};
 /// The period over which dead letters are counted, and also the length of a pause.
 const WINDOW: Duration = Duration::from_secs(60);
 
-/// Counts the dead letters of a share partition, and pauses delivery when they exceed the group's rate limit.
+/// Counts the dead letters of a share partition, and pauses delivery for a minute when they reach the group's
+/// limit per minute.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct DeadLetterCircuitBreaker {
     window_start: Instant,
@@ -17,8 +18,8 @@ pub(super) struct DeadLetterCircuitBreaker {
 }
 
 impl DeadLetterCircuitBreaker {
-    /// Adds `dead_letters` to the count of the current window. `dead_letters_max` is the limit per minute, or 0
-    /// for no limit. Returns `true` if this call starts a pause.
+    /// Adds `dead_letters` to the count of the current one-minute window, and pauses delivery if the count
+    /// reaches `dead_letters_max` (0 means no limit). Returns `true` if this call starts a pause.
     pub(super) fn record_dead_letters(
         &mut self,
         now: Now,
@@ -42,7 +43,8 @@ impl DeadLetterCircuitBreaker {
         self.paused_until.is_some_and(|until| until > now.mono)
     }
 
-    /// Returns the end of the pause, or `None` if there is no pause.
+    /// Returns the time at which the circuit breaker's pause of delivery ends, or `None` if there is no pause.
+    /// The time is in the past if the pause has expired but was not cleared yet.
     pub(super) const fn paused_until(&self) -> Option<Instant> {
         self.paused_until
     }

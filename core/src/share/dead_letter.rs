@@ -34,21 +34,23 @@ pub(crate) const KAFKA_ERROR_HEADERS: [&str; 6] = [
     "__dlq.errors.message",
 ];
 
-/// Header with the time at which the group gave the record up, in milliseconds. This header and the following
-/// ones are Highwater extensions.
+/// Header with the time at which the share group gave the record up, in milliseconds since the Unix epoch. This
+/// header and the following ones are Highwater extensions.
 const TIME: &str = "__dlq.errors.time";
 
-/// Header with the exit code of the last command that failed to process the record.
+/// Header with the exit code of the external command that a consumer ran to process the record, from the last
+/// failed attempt.
 const EXIT_CODE: &str = "__dlq.errors.exit.code";
 
-/// Header with the failure reason that the last member reported.
+/// Header with the failure reason from the share group member that last tried to process the record.
 const REASON: &str = "__dlq.errors.reason";
 
 /// Header with the comma-separated dead-letter topics that the record has passed through, ending with the
 /// current one.
 const PATH: &str = "__dlq.errors.path";
 
-/// Header with the offset of the first dead letter for the same record, in the same partition.
+/// Header of a dead letter that reports the failure of an earlier dead letter in the same topic. It holds the
+/// offset of that earlier dead letter, which is in the same partition.
 const REPEATS: &str = "__dlq.errors.repeats";
 
 /// Header with the number of times that a record was redriven from a dead-letter topic. It stays on the record,
@@ -59,8 +61,8 @@ pub(crate) const REDRIVES: &str = "__dlq.redrives";
 /// time of their own write as their timestamp, because retention counts from the timestamp.
 pub(crate) const RECORD_TIME: &str = "__dlq.timestamp";
 
-/// The group whose committed offsets earlier releases use to track redriven dead letters. These offsets never
-/// expire and do not count as lag.
+/// The consumer group in whose committed offsets earlier releases record which dead letters were redriven (sent
+/// back to their source topic). These offsets never expire and do not count as lag.
 pub const REDRIVES_GROUP: &str = "highwater-redrive";
 
 /// The source record and failure details that a dead letter's headers describe.
@@ -75,13 +77,15 @@ pub struct DeadLetterOrigin {
     pub deliveries: u16,
     /// The broker's explanation of why the record was given up.
     pub message: String,
-    /// The exit code of the last failed command, if the member reported one.
+    /// The exit code of the external command that last failed to process the record, if the consumer reported
+    /// one.
     pub exit_code: Option<i32>,
-    /// The failure reason that the last member reported, if any. This is user-supplied text.
+    /// The failure reason from the member that last tried to process the record, if any. This is user-supplied
+    /// text.
     pub reason: Option<String>,
     /// The time at which the record was given up. `None` in dead letters written by Kafka.
     pub time: Option<Timestamp>,
-    /// The record's original timestamp. If `None`, the dead letter's own timestamp is the original one.
+    /// The timestamp of the record that failed. If `None`, the dead letter's own timestamp is the original one.
     pub record_time: Option<Timestamp>,
     /// The number of times that the record was redriven before this failure.
     pub redrives: u32,
@@ -165,8 +169,8 @@ pub fn dead_letter_headers(
     )
 }
 
-/// Returns one or two sentences that explain why the record was given up, for the `__dlq.errors.message`
-/// header.
+/// Returns the text of the `__dlq.errors.message` header: why the record was given up, whether the member's
+/// failure reason was lost, and, if `repeats` is set, the offset at which the record already is a dead letter.
 fn error_message(request: &DeadLetterRequest, repeats: Option<Offset>) -> String {
     let mut message = match request.cause {
         DeadLetterCause::Rejected => "A member of the group rejected the record.".to_owned(),
@@ -187,8 +191,9 @@ fn error_message(request: &DeadLetterRequest, repeats: Option<Offset>) -> String
     message
 }
 
-/// Returns the dead-letter topics that a dead letter in `topic` has passed through, including `topic`. The path
-/// is empty if a user copied the dead letter there from another topic.
+/// Returns the dead-letter topics that a dead letter in `topic` has passed through, including `topic`. Returns
+/// an empty list if the path header ends with another topic, which means that a user copied the dead letter to
+/// `topic`.
 fn topic_path(headers: &[Header], topic: &str) -> Vec<String> {
     match header_text(headers, PATH) {
         Some(path) if path.rsplit(',').next() == Some(topic) => path.split(',').map(str::to_owned).collect(),

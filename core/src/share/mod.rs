@@ -2,7 +2,8 @@
 //!
 //! [`SharePartition`] is the delivery state of one partition for one share group. It runs on the partition's
 //! leader and decides which member acquires which records, for how long, and what happens to them afterwards.
-//! It does no I/O: the shell reads the log, and the share coordinator persists the state.
+//! It does no I/O. Its shell, the broker code that drives it, reads the log and writes dead letters, and the
+//! share coordinator persists the state.
 //!
 //! Its inputs and effects follow these sequences:
 //!

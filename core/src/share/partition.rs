@@ -57,8 +57,8 @@ impl Default for ShareSettings {
     }
 }
 
-/// The exponential backoff before a released record is delivered again. Other records are still delivered
-/// meanwhile.
+/// The exponential backoff before a released record is delivered again. The backoff of one record does not
+/// delay other records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RetryBackoff {
     /// The backoff after the first delivery. Zero makes a released record available immediately.
@@ -93,7 +93,7 @@ impl RetryBackoff {
 /// An event that a [`SharePartition`] handles.
 #[derive(Debug)]
 pub enum SharePartitionInput {
-    /// A member acquires the available records of these batches, which the shell read from the log at the
+    /// A member acquires the available records of these batches, which the broker read from the log at the
     /// offset that [`SharePartition::next_read`] returned.
     Acquire {
         /// Identifies the request; the reply carries the same token.
@@ -127,11 +127,13 @@ pub enum SharePartitionInput {
     /// The log contains no deliverable records in this inclusive offset range: they were compacted away, are
     /// damaged, or are internal to the log, such as transaction markers.
     Missing(Offset, Offset),
-    /// The partition's log start offset has advanced to this offset.
+    /// The partition's log start offset has advanced to this offset. The share partition forgets all earlier
+    /// records.
     LogStart(Offset),
     /// The share coordinator has persisted this revision of the state.
     Stored(StateRevision),
-    /// The write of this revision failed, or its outcome is unknown. The share partition retries the write.
+    /// The share coordinator failed to persist this revision of the state, or the outcome is unknown. The share
+    /// partition retries the write after a delay.
     StoreFailed(StateRevision),
     /// The dead letters for these records have been written.
     DeadLettersWritten(Vec<DeadLetterRequest>),
@@ -142,24 +144,25 @@ pub enum SharePartitionInput {
     Configure(ShareSettings),
 }
 
-/// An action that a [`SharePartition`] requests from its shell.
+/// An action that a [`SharePartition`] requests from the broker code that drives it, such as a reply or a
+/// write.
 #[derive(Debug, PartialEq, Eq)]
 pub enum SharePartitionEffect {
     /// The reply to [`SharePartitionInput::Acquire`].
     Acquired {
-        /// The token of the `Acquire` input that this reply answers.
+        /// Identifies the request. It is copied from the `Acquire` input.
         token: Token,
         /// The ranges that the member acquired; empty if no record was available.
         acquired: Vec<AcquiredRange>,
     },
     /// The reply to [`SharePartitionInput::Acknowledge`].
     Acknowledged {
-        /// The token of the `Acknowledge` input that this reply answers.
+        /// Identifies the request. It is copied from the `Acknowledge` input.
         token: Token,
         /// `Ok` if the acknowledgements were applied and any state change is persisted.
         result: Result<(), AcknowledgementError>,
     },
-    /// Persist this state change, then report [`SharePartitionInput::Stored`] or
+    /// Send this state change to the share coordinator, then report [`SharePartitionInput::Stored`] or
     /// [`SharePartitionInput::StoreFailed`]. At most one write is in flight.
     Store(ShareStateWrite),
     /// Write dead letters for these records, then report [`SharePartitionInput::DeadLettersWritten`] or
@@ -180,11 +183,12 @@ pub struct DeadLetterRequest {
     pub deliveries: u16,
     /// The reason why the group gave the records up.
     pub cause: DeadLetterCause,
-    /// The failure reason that the last member reported for the records, if known.
+    /// The failure reason from the member that last acquired the records, or the cause of its absence.
     pub reason: ReasonStatus,
 }
 
-/// The delivery state of one partition for one share group. See the [module](super).
+/// The state machine that delivers the records of one partition to one share group. It runs on the partition's
+/// leader, and tracks record locks, delivery counts and acknowledgements. See the [module](super).
 #[derive(Debug)]
 pub struct SharePartition {
     pub(super) settings: ShareSettings,
@@ -195,11 +199,13 @@ pub struct SharePartition {
     /// have succeeded.
     pub(super) in_flight_write: Option<ShareStateWrite>,
     pub(super) store_retry_at: Option<Instant>,
-    /// The indexes of the state windows that have changed since the last write started.
+    /// The indexes of the state windows (ranges of `WINDOW_OFFSETS` offsets that are persisted as a unit) that
+    /// have changed since the last state write started.
     pub(super) dirty_windows: SortedSet<i64>,
-    /// The indexes of the state windows that are persisted, or included in the write in flight.
+    /// The indexes of the state windows (ranges of `WINDOW_OFFSETS` offsets that are persisted as a unit) that
+    /// the share coordinator has persisted, or that the write in flight contains.
     pub(super) stored_windows: SortedSet<i64>,
-    /// Whether the start offset has changed since the last write started.
+    /// Whether the share partition's start offset has changed since the last state write started.
     pub(super) is_start_dirty: bool,
     /// Acknowledgements whose reply waits for a state write: the required revision, the deadline and the
     /// request's token.
@@ -213,7 +219,9 @@ pub struct SharePartition {
 }
 
 impl SharePartition {
-    /// Restores a share partition from its persisted state, including the revision.
+    /// Restores a share partition from its persisted state. Gives up records that have already reached the
+    /// delivery limit, and marks the failure reasons of pending dead letters as lost, because reasons are not
+    /// persisted.
     pub fn new(settings: ShareSettings, state: &StoredSharePartition) -> Self {
         let mut partition = Self {
             settings,
@@ -279,7 +287,8 @@ impl SharePartition {
         self.in_flight_write.as_ref().map_or(self.stored_revision, |store| store.revision).next()
     }
 
-    /// Sets the state of the records from `first` to `last`, and marks their windows for the next state write.
+    /// Sets the delivery state of the records from `first` to `last`, and marks them for the next write to the
+    /// share coordinator. Panics unless all these offsets are tracked.
     pub(super) fn transition(
         &mut self,
         first: Offset,
@@ -360,8 +369,9 @@ impl SharePartition {
         }
     }
 
-    /// Requests dead letters for the records that are persisted as given up and have no request in flight, and
-    /// counts them for the circuit breaker.
+    /// Requests dead letters for the records that are persisted as given up and have no request in flight.
+    /// Counts them for the circuit breaker, which may pause delivery. Does nothing during the retry delay after
+    /// a failed dead-letter write.
     fn request_dead_letters(&mut self, now: Now, out: &mut Outbox<SharePartitionEffect>) {
         if self.dead_letter_retry_at.is_some_and(|at| at > now.mono) {
             return;
@@ -416,7 +426,8 @@ impl SharePartition {
         dead_lettering.map(|(first, run)| offset_count(first, run.last)).sum()
     }
 
-    /// Marks the records as done if their dead letters were written, and otherwise schedules a retry.
+    /// Marks the records of `requests` as done if their dead letters were written, and otherwise schedules a
+    /// retry.
     fn handle_dead_letter_result(&mut self, now: Now, requests: &[DeadLetterRequest], is_written: bool) {
         for DeadLetterRequest { first, last, .. } in requests {
             let dead_lettering = self.runs.within(*first, *last);
@@ -460,8 +471,9 @@ impl SharePartition {
         RecordAvailability { has_capacity, has_acquirable: self.has_acquirable(now) }
     }
 
-    /// Wakes waiting fetches if, compared with `before`, a released record has become acquirable or lock
-    /// capacity has become free.
+    /// Wakes waiting fetches if members may acquire records now, and either they could not at the time of
+    /// `before` (lock limit, pause or unpersisted start offset) or no tracked record was acquirable then and
+    /// one is now.
     fn wake_waiters(&self, before: RecordAvailability, now: Now, out: &mut Outbox<SharePartitionEffect>) {
         let after = self.availability(now);
         if after.has_capacity && (!before.has_capacity || (after.has_acquirable && !before.has_acquirable)) {
@@ -470,7 +482,7 @@ impl SharePartition {
     }
 
     /// Runs after every input and timeout: starts a pending state write, requests dead letters, and recomputes
-    /// the next expiry.
+    /// when the next record lock or retry backoff expires.
     fn finish_step(&mut self, now: Now, out: &mut Outbox<SharePartitionEffect>) {
         self.start_state_write(out);
         self.request_dead_letters(now, out);

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use crate::ids::Offset;
 use crate::sorted::SortedMap;
 
-/// The maximum length of a reason's text. A longer text loses its beginning, because error output usually ends
-/// with the cause.
+/// The maximum length in bytes of a failure reason's text. A longer text loses its beginning, because error
+/// output usually ends with the cause.
 pub const REASON_BYTES_MAX: usize = 4096;
 
 /// The memory limit for the failure reasons of one share partition. Reasons beyond the limit are recorded as
@@ -39,7 +39,7 @@ impl FailureReason {
         Self { exit_code, text }
     }
 
-    /// Returns the exit code of the command that processed the record, if any.
+    /// Returns the exit code of the external command that the consumer ran to process the record, if any.
     pub const fn exit_code(&self) -> Option<i32> {
         self.exit_code
     }
@@ -62,7 +62,8 @@ pub enum ReasonStatus {
     NotReported,
     /// The last member that acquired the records reported this failure reason.
     Reported(Arc<FailureReason>),
-    /// Any reported failure reason was lost, because the state was reloaded or the memory limit was reached.
+    /// Any reported failure reason was lost, because the share partition was reloaded from its persisted state,
+    /// which has no reasons, or reached its memory limit for reasons.
     Lost,
 }
 

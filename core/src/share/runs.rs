@@ -73,8 +73,9 @@ pub struct RecordRun {
     pub state: RecordState,
     /// The delivery count of each record in the run.
     pub deliveries: u16,
-    /// The revision that persists the run's last state change. The records are neither delivered nor
-    /// dead-lettered until that revision is stored.
+    /// The revision of the share partition's persisted state that first includes the run's last state change.
+    /// The records are neither delivered nor dead-lettered until that revision is stored. It is then reset to
+    /// 0, so that neighbouring runs can merge.
     pub revision: StateRevision,
 }
 
@@ -89,7 +90,8 @@ impl StateRevision {
     }
 }
 
-/// The delivery states of all tracked records of one share partition. See the [module](self).
+/// The delivery states of all tracked records of one share partition, stored as runs of consecutive offsets
+/// with equal state. See the [module](self).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordRuns {
     start: Offset,
@@ -102,7 +104,8 @@ impl RecordRuns {
         Self { start, runs: SortedMap::new() }
     }
 
-    /// Returns the share partition's start offset. All earlier records are done or outside the group's range.
+    /// Returns the share partition's start offset. All earlier records are done, were deleted, or precede the
+    /// offset at which the group started.
     pub const fn start(&self) -> Offset {
         self.start
     }
@@ -112,7 +115,8 @@ impl RecordRuns {
         self.runs.last_key_value().map_or(self.start, |(_, run)| run.last.plus(1))
     }
 
-    /// Appends a run that covers the offsets from the current end to `last`.
+    /// Appends a run with the state of `run` that covers the offsets from the current end to `last`. Panics if
+    /// `last` is already tracked.
     pub fn push(&mut self, last: Offset, run: RecordRun) {
         let first = self.end();
         assert!(first <= last, "a run is not empty");

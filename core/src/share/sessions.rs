@@ -78,8 +78,9 @@ impl ShareSessions {
         self.sessions.is_empty()
     }
 
-    /// Handles the session part of a ShareFetch request: opens the session or advances its epoch, and updates
-    /// its partitions.
+    /// Updates the share session for a ShareFetch request: opens the session if `epoch` is 0, advances its
+    /// epoch, and applies the `added` and `forgotten` partitions. Fails if the session is unknown, if `epoch`
+    /// is not the expected one, or if a new session would exceed `sessions_max`.
     pub fn fetch(
         &mut self,
         (key, connection): (ShareSessionKey, u64),
@@ -154,8 +155,8 @@ impl ShareSessions {
         Some(EndedShareSession { group_id: key.0.clone(), holder, used_partitions })
     }
 
-    /// Ends the session whose `connection` has closed, unless the member has since switched to another
-    /// connection.
+    /// Ends and returns the session `key` because `connection` has closed. Returns `None` if the session does
+    /// not exist or its member has since switched to another connection.
     pub fn handle_disconnect(&mut self, key: &ShareSessionKey, connection: u64) -> Option<EndedShareSession> {
         self.sessions.get(key).filter(|session| session.connection == connection)?;
         self.end(key)

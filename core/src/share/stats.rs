@@ -24,7 +24,8 @@ pub struct ShareStats {
     pub dead_lettering: usize,
     /// The time until the circuit breaker resumes delivery, or `None` if delivery is not paused.
     pub pause_remaining: Option<Duration>,
-    /// The number of records for each delivery count. Excludes records that were never delivered.
+    /// Maps each delivery count to the number of unfinished records with that count. Excludes records that were
+    /// never delivered.
     pub deliveries: SortedMap<u16, usize>,
 }
 

@@ -14,7 +14,8 @@ use crate::machine::Outbox;
 use crate::sorted::SortedSet;
 use crate::time::Instant;
 
-/// The number of offsets in one window of a share partition's persisted state.
+/// The number of offsets in one state window, the unit in which a share partition's record states are
+/// persisted.
 pub(crate) const WINDOW_OFFSETS: i64 = 256;
 
 /// The persisted form of a record's delivery state. Acquired records are stored as available.
@@ -43,10 +44,11 @@ pub struct StoredRun {
 pub struct StateWindow {
     /// The window's number. Its first offset is this number times [`WINDOW_OFFSETS`].
     pub index: i64,
-    /// The number of leading offsets that `runs` omits because they are below the share partition's start
-    /// offset.
+    /// The number of offsets at the beginning of this fixed-size range of persisted state that `runs` omits,
+    /// because they are below the share partition's start offset.
     pub skipped: u16,
-    /// The window's runs in offset order, up to the last tracked record.
+    /// The record states of this window of offsets, as runs of equal state in offset order, up to the last
+    /// tracked record.
     pub runs: Vec<StoredRun>,
 }
 
@@ -75,26 +77,28 @@ pub struct ShareStateWrite {
     pub revision: StateRevision,
     /// The share partition's start offset. All earlier records are done.
     pub start: Offset,
-    /// The complete contents of each window that has changed.
+    /// The complete contents of each state window (a fixed-size range of offsets) that has changed since the
+    /// previous write.
     pub windows: Vec<StateWindow>,
-    /// The indexes of the windows to delete, because all their offsets are below the start offset.
+    /// The indexes of the state windows (fixed-size ranges of offsets) to delete, because all their offsets are
+    /// below the start offset.
     pub removed: Vec<i64>,
 }
 
 /// The complete persisted state of a share partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoredSharePartition {
-    /// The revision of the last write.
+    /// The sequence number of the last write of the share partition's state.
     pub revision: StateRevision,
     /// The share partition's start offset. All earlier records are done.
     pub start: Offset,
-    /// The persisted windows, in offset order.
+    /// The persisted record states, divided into fixed-size windows of offsets, in offset order.
     pub windows: Vec<StateWindow>,
 }
 
 impl StoredSharePartition {
-    /// Rebuilds the in-memory runs from the persisted windows. Offsets between windows become available, with a
-    /// delivery count of zero.
+    /// Rebuilds the in-memory record states from the persisted state. Offsets between persisted windows become
+    /// available, with a delivery count of zero.
     pub(super) fn runs(&self) -> RecordRuns {
         let mut runs = RecordRuns::from_start(self.start);
         let run = |state, deliveries| RecordRun {
@@ -129,8 +133,8 @@ impl StoredSharePartition {
 }
 
 impl SharePartition {
-    /// Starts a write of the dirty windows and the start offset, unless nothing has changed or a write is in
-    /// flight.
+    /// Starts a write of the changed record states and the start offset to the share coordinator, unless
+    /// nothing has changed or a write is in flight.
     pub(super) fn start_state_write(&mut self, out: &mut Outbox<SharePartitionEffect>) {
         if self.in_flight_write.is_some() || (self.dirty_windows.is_empty() && !self.is_start_dirty) {
             return;
@@ -183,8 +187,8 @@ impl SharePartition {
         StateWindow { index, skipped, runs }
     }
 
-    /// Handles the completion of the state write `revision`: replies to the acknowledgements that waited for
-    /// it, and advances the start offset. Ignores a revision that is not in flight.
+    /// Records that the share coordinator has persisted `revision`: replies to the acknowledgements that waited
+    /// for it, and advances the start offset. Ignores a revision that is not in flight.
     pub(super) fn complete_state_write(
         &mut self,
         revision: StateRevision,

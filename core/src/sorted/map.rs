@@ -9,7 +9,8 @@ use std::ops::{Bound, RangeBounds};
 /// The maximum number of entries in a chunk. Inserting into a full chunk splits it first.
 pub(super) const CHUNK_ENTRIES_MAX: usize = 64;
 
-/// A map ordered by key. See the [module](super).
+/// A map ordered by key. It behaves like `BTreeMap`, but generates much less machine code. See the
+/// [module](super).
 #[derive(Clone)]
 pub struct SortedMap<K, V> {
     /// The entries in key order, divided into chunks. A chunk may be empty only if it is the only one, which
@@ -173,8 +174,8 @@ impl<K, V> SortedMap<K, V> {
         entry
     }
 
-    /// Merges chunk `first` with the next chunk if either is empty or both together are small. Returns `true`
-    /// if it merged them.
+    /// Merges chunk `first` with the next chunk if either is empty or both together fill at most half a chunk.
+    /// Returns `true` if it merged them.
     ///
     /// Merging makes the chunk count and memory use shrink with the number of entries. Two non-empty chunks
     /// merge only if the result is at most half full, so alternately inserting and removing one entry does not
@@ -191,7 +192,8 @@ impl<K, V> SortedMap<K, V> {
         true
     }
 
-    /// Applies [`SortedMap::merge_if_small`] to all chunks, in linear time.
+    /// Merges all neighbouring chunks that are empty or small (see [`SortedMap::merge_if_small`]), in linear
+    /// time.
     fn merge_all_small_chunks(&mut self) {
         if self.chunks.len() < 2 {
             return;

@@ -5,7 +5,7 @@ use std::borrow::Borrow;
 use std::iter::Map;
 use std::ops::RangeBounds;
 
-/// An ordered set. See the [module](super).
+/// An ordered set. It behaves like `BTreeSet`, but generates much less machine code. See the [module](super).
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SortedSet<T>(SortedMap<T, ()>);
 

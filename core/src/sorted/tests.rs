@@ -8,7 +8,8 @@ use proptest::test_runner::RngSeed;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, RangeBounds};
 
-/// The size of the key space: small enough for keys to repeat, and large enough for a dozen chunks.
+/// The number of distinct keys from which the generated operations choose: small enough for keys to repeat, and
+/// large enough to fill about a dozen of the map's chunks.
 const KEYS: u16 = 700;
 
 #[derive(Clone, Debug)]
@@ -43,6 +44,7 @@ fn any_operation() -> impl Strategy<Value = MapOperation> {
     ]
 }
 
+/// Drains `entries` from both ends. Successive bits of `ends` select the front (0) or the back (1).
 fn from_both_ends<T>(mut entries: impl DoubleEndedIterator<Item = T>, mut ends: u32) -> Vec<T> {
     let next = || {
         ends = ends.rotate_left(1);

@@ -8,9 +8,10 @@
 //!                                │            on this replica's disk        │
 //! ```
 //!
-//! The leader uploads chunks and a manifest, and then proposes a [`ManifestPointer`] to that manifest. Records
-//! count as uploaded only once a committed pointer covers them. The crate `highwater-tier` implements the
-//! object formats, uploads and cold reads.
+//! The leader uploads chunks (objects with consecutive record batches) and a manifest (an object that lists the
+//! chunks), and then proposes a [`ManifestPointer`] to that manifest. Records count as uploaded only once a
+//! committed pointer covers them. The crate `highwater-tier` implements the object formats, uploads and reads
+//! from the store.
 
 mod pointer;
 mod producer_snapshot;

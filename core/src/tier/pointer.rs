@@ -1,22 +1,25 @@
-//! The manifest pointer: the metadata entry that names a partition's current manifest. Its size is independent
-//! of the number of chunks.
+//! The manifest pointer: the metadata entry that names a partition's current manifest, which is the object that
+//! lists the partition's uploaded chunks of records. The pointer's size is independent of the number of chunks.
 
 use crate::ids::{LeaderEpoch, Offset, TopicPartition};
 use crate::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// Identifies one of a partition's objects in the store. Ids are never reused, and garbage collection derives
-/// from the id whether a leader can still propose the object.
+/// Identifies one of a partition's objects in the object store. Ids are never reused. Garbage collection
+/// derives from the id whether a leader can still add the object to the partition's metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ObjectId {
-    /// The generation of the store's ownership marker under which the object was written. Each restore starts a
-    /// new generation.
+    /// The generation of the store's ownership marker (the object that says which cluster may write to the
+    /// store) when this object was written. Each restore of a backup starts a new generation.
     pub generation: u32,
-    /// The version of the manifest pointer for which the object was written.
+    /// The version of the partition's `ManifestPointer` (its metadata entry for uploaded records) for which the
+    /// object was written.
     pub version: u64,
     /// The leader epoch of the broker that wrote the object.
     pub leader_epoch: LeaderEpoch,
-    /// The offset of the writer's metadata image. The topic existed at this offset.
+    /// The offset up to which the uploading broker had applied the metadata log. The topic existed at this
+    /// offset, so garbage collection can distinguish a deleted topic from one that is newer than its own
+    /// metadata.
     pub metadata_offset: Offset,
     /// A random number that distinguishes the object from others of the same upload, and from other attempts.
     pub random: u64,
@@ -35,51 +38,57 @@ pub enum PointerKind {
     Restoring,
 }
 
-/// A summary of a manifest's first chunk, which lets retention avoid requests to the store until that chunk is
-/// due for deletion.
+/// A summary of a partition's oldest chunk (an object with record batches) in the object store. It lets
+/// retention avoid requests to the store until that chunk is due for deletion.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OldestChunk {
-    /// The offset after the chunk's last record.
+    /// The offset after the last record of the oldest uploaded chunk.
     pub end: Offset,
-    /// The total size of the chunk's record batches.
+    /// The total size of the record batches in the oldest uploaded chunk.
     pub bytes: u64,
-    /// The time from which retention measures the chunk's age: its largest timestamp, or the upload time if its
-    /// records have no timestamp.
+    /// The time from which retention measures the age of the oldest uploaded chunk: its largest timestamp, or
+    /// the upload time if its records have no timestamp.
     pub retention_timestamp: Timestamp,
 }
 
-/// The metadata entry that names a partition's current manifest and summarises the records in the object store.
+/// The metadata entry that summarises a partition's records in the object store, and names its current
+/// manifest, the object that lists the uploaded chunks of records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ManifestPointer {
-    /// The pointer's version, which every change increments. 0 means that the partition has no pointer.
+    /// The version of this metadata entry for a partition's uploaded records. Every change increments it, and 0
+    /// means that the partition has no such entry.
     pub version: u64,
     /// Whether the objects are a backup, a tiered part of the log, or a backup that is being restored.
     pub kind: PointerKind,
-    /// The first valid offset in the store. The manifest may still list chunks before it.
+    /// The partition's first valid offset in the object store. The manifest (the list of uploaded objects) may
+    /// still include records before it.
     pub start: Offset,
     /// The offset after the last uploaded chunk, and therefore the next offset to upload.
     pub end: Offset,
     /// The leader epoch of the last uploaded offset, `end - 1`.
     pub last_epoch: LeaderEpoch,
-    /// The total size of the record batches in the manifest's chunks.
+    /// The total size of the record batches in all uploaded chunks that the partition's manifest lists.
     pub bytes: u64,
-    /// The number of chunks in the manifest.
+    /// The number of chunks (objects with record batches) that the partition's manifest lists.
     pub chunks: u64,
     /// The largest timestamp of the uploaded records.
     pub max_timestamp: Timestamp,
-    /// A summary of the manifest's first chunk, for retention.
+    /// A summary of the oldest uploaded chunk of records, from which retention decides whether anything is due
+    /// for deletion.
     pub oldest: OldestChunk,
     /// The time at which the last chunk was read from the log for upload, by the leader's clock.
     pub uploaded_at: Timestamp,
-    /// The id of the manifest object. It is `Some` if and only if `start < end`.
+    /// The id of the manifest, the object that lists the partition's uploaded chunks. It is `Some` if and only
+    /// if `start < end`.
     pub manifest: Option<ObjectId>,
 }
 
 impl ManifestPointer {
-    /// The placeholder for a partition that has no manifest pointer.
+    /// The placeholder for a partition whose metadata has no `ManifestPointer`: version 0, and no uploaded
+    /// records.
     pub const NONE: Self = Self::empty(0, PointerKind::Saved, Offset::ZERO);
 
-    /// Creates a pointer without a manifest, for a log that starts at `start`.
+    /// Creates a manifest pointer that covers no uploaded records, for a log that starts at `start`.
     pub const fn empty(version: u64, kind: PointerKind, start: Offset) -> Self {
         Self {
             version,
@@ -115,13 +124,14 @@ impl ManifestPointer {
     }
 }
 
-/// A partition leader's request that the controller commit the next version of the partition's manifest
-/// pointer.
+/// A partition leader's request that the controller commit the next version of the partition's
+/// `ManifestPointer`, the metadata entry that describes its records in the object store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PointerProposal {
     pub partition: TopicPartition,
     /// The leader epoch in which the sender leads the partition.
     pub leader_epoch: LeaderEpoch,
-    /// The proposed pointer. Its version identifies the pointer that it replaces.
+    /// The proposed metadata entry for the partition's uploaded records. It replaces the entry with the
+    /// preceding version.
     pub pointer: ManifestPointer,
 }

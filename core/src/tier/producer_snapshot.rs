@@ -9,16 +9,17 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// The leader epochs and producer state of a log before an offset.
 ///
-/// Each manifest has a snapshot for its end offset. A replica saves a snapshot to a file before it deletes
-/// uploaded segments, because it could no longer rebuild this state from its disk.
+/// Each manifest (the list of a partition's uploaded objects) has a snapshot for its end offset. A replica
+/// saves a snapshot to a file before it deletes uploaded segments, because it could no longer rebuild this
+/// state from its disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProducerSnapshot {
     /// The offset after the last batch that the snapshot covers.
     pub end: Offset,
     /// The leader epochs of the offsets before `end`.
     pub epochs: LeaderEpochIndex,
-    /// The producer state at `end`, including open transactions. Aborted transactions are recorded in the
-    /// chunks instead.
+    /// The producer state at `end`, including open transactions. It omits aborted transactions, which are
+    /// uploaded together with the record batches instead.
     pub producers: Producers,
 }
 

@@ -63,9 +63,10 @@ pub enum FrameKind {
     Schemas = 11,
     /// The reply to a forwarded schema registry request.
     SchemasReply = 12,
-    /// A mirror request from the active controller to a broker, or the broker's reply.
+    /// A request about mirroring (copying topics from another cluster) from the active controller to a broker,
+    /// or the broker's reply.
     Mirror = 13,
-    /// A request for an immediate upload or backup, or its reply.
+    /// A request for an immediate upload or backup to the object store, or its reply.
     Backup = 14,
     /// A request between the HTTP servers of two nodes, or its reply.
     Call = 15,
@@ -245,7 +246,7 @@ impl Frame {
 /// A version of the frame format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FrameFormat {
-    /// The first frame format, described in the module documentation.
+    /// The first frame format: kind, version and lengths, followed by the header and the payload parts.
     V1,
     /// A hypothetical future format, with which tests verify that two builds negotiate a common format.
     #[cfg(test)]

@@ -1,9 +1,9 @@
 //! The handshake on a connection between nodes, which establishes both identities, the cluster and the frame
 //! format.
 //!
-//! The dialer sends a [`Hello`], and the listener replies. Each side validates the other, and sends any
-//! rejection before it closes the connection, so that both nodes can log the reason. The encoding must stay the
-//! same in all releases:
+//! The dialer (the node that connects) sends a [`Hello`], and the listener (the node that accepts) replies.
+//! Each side validates the other, and sends any rejection before it closes the connection, so that both nodes
+//! can log the reason. The encoding must stay the same in all releases:
 //!
 //! ```text
 //!  "HWP1" │ length u16, big-endian │ fields in postcard
@@ -19,49 +19,51 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The magic bytes at the start of a hello and of its reply.
+/// The magic bytes at the start of both handshake messages, `Hello` and `HelloReply`.
 const MAGIC: [u8; 4] = *b"HWP1";
 /// The size of the magic bytes plus the length field.
 const PREFIX_BYTES: usize = 6;
-/// The maximum size of a hello or its reply, including the prefix.
+/// The maximum encoded size of a handshake message ([`Hello`] or [`HelloReply`]), including its magic bytes and
+/// length field.
 pub const HELLO_BYTES_MAX: usize = 1 << 10;
 /// The maximum length of a cluster id. Kafka's ids have 22 characters.
 pub const CLUSTER_ID_BYTES_MAX: usize = 128;
 /// The maximum length of a host name in a handshake message, which is also the limit of DNS.
 pub(super) const HOST_BYTES_MAX: usize = 255;
 
-/// The handshake message that the dialer sends first on a peer connection.
+/// The first handshake message on a peer connection, sent by the connecting node (the dialer).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
-    /// The frame formats that the dialer supports.
+    /// The frame format versions that the connecting node supports.
     pub formats: FormatRange,
-    /// The dialer's cluster id, or `None` if it has not joined a cluster yet.
+    /// The connecting node's cluster id, or `None` if it has not joined a cluster yet.
     pub cluster_id: Option<String>,
-    /// The dialer's identity.
+    /// The connecting node's identity.
     pub from: PeerIdentity,
-    /// The id of the node that the dialer expects at this address.
+    /// The id of the node that the connecting node expects at this address, or `ANY_PEER` if it only wants to
+    /// discover that id.
     pub to: BrokerId,
     /// The traffic class that the connection will carry.
     pub class: TrafficClass,
-    /// The dialer's own listening address, if it announces one, so that a receiver with an outdated address can
-    /// switch immediately. It is encoded after the other fields, where older releases ignore it.
+    /// The connecting node's own listening address, if it announces one, so that a receiver with an outdated
+    /// address can switch immediately. It is encoded after the other fields, where older releases ignore it.
     #[serde(skip)]
     pub address: Option<PeerAddress>,
 }
 
-/// The listener's reply to a [`Hello`].
+/// The accepting node's reply to a [`Hello`], the first handshake message on a peer connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HelloReply {
-    /// The listener accepts the connection, and frames may follow.
+    /// The receiving node accepts the connection, and frames may follow.
     Accepted {
         /// The negotiated format version for all frames on this connection.
         format: u8,
-        /// The listener's cluster id, or `None` if it has not joined a cluster yet.
+        /// The accepting node's cluster id, or `None` if it has not joined a cluster yet.
         cluster_id: Option<String>,
-        /// The listener's identity.
+        /// The accepting node's identity.
         from: PeerIdentity,
     },
-    /// The listener rejects the hello and closes the connection.
+    /// The receiving node rejects the handshake for this reason, and closes the connection.
     Rejected(HandshakeRejection),
 }
 
@@ -90,16 +92,16 @@ pub enum HandshakeRejection {
         /// The frame formats that the rejecting node supports.
         formats: FormatRange,
     },
-    /// The node at the dialled address is not the one that the dialer expected.
+    /// The node at the dialled address is not the one that the connecting node expected.
     WrongNode {
         /// The id of the node that actually listens at the address.
         id: BrokerId,
     },
     /// The handshake message cannot be parsed, or exceeds a limit.
     Malformed,
-    /// The node is stopping.
+    /// The rejecting node is shutting down.
     Stopping,
-    /// The node has reached its connection limit.
+    /// The rejecting node has reached its limit of peer connections.
     Busy,
 }
 
@@ -233,8 +235,8 @@ pub struct AcceptedHandshake {
     pub peer: PeerIdentity,
 }
 
-/// The local node's side of peer handshakes. It builds and validates the messages; the owner of the connection
-/// sends them.
+/// The local node's side of peer handshakes. It builds and validates the handshake messages, but does no I/O:
+/// the transport sends them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocalPeer {
     /// The local node's identity.
@@ -252,8 +254,10 @@ impl LocalPeer {
         Hello { formats: FORMATS, cluster_id, from: self.identity, to, class, address }
     }
 
-    /// Validates a received hello and negotiates the frame format. `connected_peer` is the currently connected
-    /// peer with the sender's node id, if any.
+    /// Validates a received handshake request and negotiates the frame format. Rejects it if there is no common
+    /// format, if it is addressed to another node id, if the cluster ids differ, or if the sender's node id is
+    /// in use on another data directory. `connected_peer` is the currently connected peer with the sender's
+    /// node id, if any.
     pub fn accept(
         &self,
         hello: &Hello,
@@ -327,8 +331,9 @@ impl LocalPeer {
         }
     }
 
-    /// Performs the checks that dialer and listener share: the cluster ids must match, and the peer's node id
-    /// must not be in use on another data directory.
+    /// Performs the handshake checks that both ends of a connection share: the cluster ids must match if both
+    /// are known, and neither this node nor `connected_peer` may use the peer's node id with another data
+    /// directory.
     fn check_peer(
         &self,
         cluster_id: Option<&str>,

@@ -17,7 +17,7 @@ pub enum LinkMessage {
     KeepAlive,
     /// The sending process is shutting down gracefully and closes the connection.
     Stopping,
-    /// The dialer rejects the reply to its hello, for this reason.
+    /// The node that opened the connection rejects the other node's handshake reply, for this reason.
     Rejected(HandshakeRejection),
     /// A third node has connected to the sender from a new address. The sender relays this because two nodes
     /// that move at the same time cannot find each other.

@@ -47,17 +47,18 @@ use std::fmt;
 /// clients never see it.
 pub const PEER_LISTENER: &str = "PEER";
 
-/// The destination id of a hello that only discovers which node listens at an address. No node has this id, so
-/// the receiver rejects the hello with its own id.
+/// The placeholder for the destination node id in a handshake request ([`Hello`]) that only discovers which
+/// node listens at an address. No node has this id, so the receiver rejects the request with its own id.
 pub const ANY_PEER: BrokerId = BrokerId(-1);
 
 /// Selects which of the two connections to a peer carries a frame, so that heartbeats never queue after record
 /// data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum TrafficClass {
-    /// Small, urgent frames for the quorum, heartbeats and registration, which the control runtime handles.
+    /// The class for small, urgent frames: quorum messages, heartbeats and registration. A separate runtime
+    /// handles them, so that record data cannot delay them.
     Control,
-    /// Replication and forwarded requests.
+    /// The class for potentially large frames: replication and forwarded requests.
     Bulk,
 }
 
@@ -201,28 +202,31 @@ pub trait PeerTransport: Send + Sync {
     /// Sets the cluster id, once a node that started without one has learned it.
     fn set_cluster_id(&self, cluster_id: &str);
 
-    /// Notifies all peers and closes the connections in the background; returns immediately. No frames are sent
-    /// or received afterwards.
+    /// Notifies all peers that this node is stopping, and closes the connections in the background. Returns
+    /// immediately. No frames are sent or received afterwards.
     fn stop(&self);
 }
 
 /// Receives frames and link events from a [`PeerTransport`]. The transport calls it from its own tasks without
-/// holding a lock: on the control runtime for control frames, and on the other runtime for bulk frames. Methods
-/// must not block.
+/// holding a lock. Control frames arrive on a runtime that is reserved for control traffic, and bulk frames on
+/// the node's main runtime. Methods must not block.
 pub trait PeerHandler: Send + Sync {
-    /// Handles a received frame. Frames of one class from one connection are delivered sequentially.
+    /// Receives a frame that the peer `from` sent. Frames of one class from one connection are delivered
+    /// sequentially.
     fn on_frame(&self, from: &PeerIdentity, class: TrafficClass, frame: Frame);
 
-    /// Handles a change in the state of the connection to `peer`.
+    /// Notifies the handler that a connection to `peer` was established, reset or refused.
     fn on_link_event(&self, peer: BrokerId, link: LinkEvent);
 
-    /// Handles an incoming connection on which `peer` announced `from` as its listening address.
+    /// Notifies the handler that `peer` has opened a control connection and announced `from` as its listening
+    /// address. The default implementation ignores it.
     fn on_peer_address(&self, peer: BrokerId, from: &PeerAddress) {
         // Not every handler tracks addresses.
         let _ = (peer, from);
     }
 
-    /// Handles the discovery that the node at the address of `peer` belongs to another cluster, `cluster_id`.
+    /// Notifies the handler that the node at the address of `peer` belongs to another cluster, `cluster_id`.
+    /// The default implementation ignores it.
     fn on_foreign_cluster(&self, peer: BrokerId, cluster_id: &str) {
         // Not every handler reports this to operators.
         let _ = (peer, cluster_id);

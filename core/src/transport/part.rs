@@ -1,5 +1,5 @@
-//! The payload of a peer frame or a response: bytes in memory, or a file range that the host reads only when it
-//! sends it.
+//! The payload of a peer frame or a response: bytes in memory, or a file range that the network layer reads
+//! only when it sends it.
 
 use bytes::Bytes;
 use std::any::Any;

@@ -3,8 +3,8 @@
 use crate::random::initial_request_id;
 use crate::sorted::SortedMap;
 
-/// The requests that await a reply from another node, oldest first. `W` is the waiter that is stored for each
-/// request.
+/// The requests that await a reply from another node, oldest first. `W` is the waiter: the state that the
+/// caller stores with a request in order to deliver its reply.
 ///
 /// Correlation ids are never reused, and each process starts at a different id. A late reply, or a reply to an
 /// earlier process, therefore matches no request.
@@ -20,34 +20,37 @@ impl<W> PendingRequests<W> {
         Self { last_id: initial_request_id(seed), waiters: SortedMap::new() }
     }
 
-    /// Registers a request and returns its correlation id. `make_waiter` builds the waiter from that id.
+    /// Registers a request and returns its correlation id. `make_waiter` receives that id, and builds the state
+    /// to store until the reply arrives.
     pub fn register(&mut self, make_waiter: impl FnOnce(u64) -> W) -> u64 {
         self.last_id += 1;
         self.waiters.insert(self.last_id, make_waiter(self.last_id));
         self.last_id
     }
 
-    /// Removes a request and returns its waiter, or `None` if the request is not pending.
+    /// Removes the request with this correlation id and returns the state stored for it, or `None` if the
+    /// request is not pending.
     pub fn remove(&mut self, id: u64) -> Option<W> {
         self.waiters.remove(&id)
     }
 
-    /// Removes all requests whose waiter satisfies `predicate`, and returns those waiters.
+    /// Removes all requests whose stored state satisfies `predicate`, and returns those states, oldest first.
     pub fn remove_if(&mut self, mut predicate: impl FnMut(&mut W) -> bool) -> Vec<W> {
         self.waiters.take_if(|_, waiter| predicate(waiter)).into_iter().map(|(_, waiter)| waiter).collect()
     }
 
-    /// Returns the waiter of the pending request with this correlation id.
+    /// Returns the state stored for the request with this correlation id, or `None` if the request is not
+    /// pending.
     pub fn get_mut(&mut self, id: u64) -> Option<&mut W> {
         self.waiters.get_mut(&id)
     }
 
-    /// Iterates over the waiters of all pending requests, oldest first.
+    /// Iterates over the state stored for each pending request, oldest first.
     pub fn values(&self) -> impl Iterator<Item = &W> {
         self.waiters.values()
     }
 
-    /// Iterates mutably over the waiters of all pending requests, oldest first.
+    /// Iterates mutably over the state stored for each pending request, oldest first.
     pub fn values_mut(&mut self) -> impl Iterator<Item = &mut W> {
         self.waiters.values_mut()
     }

@@ -18,8 +18,8 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The maximum age of a broker's metadata, in milliseconds. If it is older, the client sends its next metadata
-/// request to another broker.
+/// The metadata age, in milliseconds, above which the client considers a broker outdated. Such a broker may be
+/// isolated from the cluster, so the client tries other brokers first.
 const METADATA_AGE_MS_MAX: i64 = 2000;
 
 /// The timeouts, retry policy and connection options of a [`Cluster`].
@@ -138,13 +138,15 @@ impl<D: Dial> Cluster<D> {
         self.brokers.cluster_id()
     }
 
-    /// Returns how long all brokers have been unreachable, and the error. Returns `None` while a connection
-    /// exists or no call is trying to connect.
+    /// Returns how long all brokers have been unreachable, and the error of the first failed connection
+    /// attempt. Returns `None` while a shared connection is open, or if no attempt has failed since the last
+    /// successful one.
     pub fn unreached(&self) -> Option<(Duration, ClientError)> {
         self.brokers.unreached()
     }
 
-    /// Returns the resources that calls are currently waiting for, longest wait first.
+    /// Returns the connections, coordinators, leaders and responses that this client's calls are currently
+    /// waiting for, longest wait first.
     pub fn waits(&self) -> Vec<Wait> {
         self.brokers.waits()
     }
@@ -239,6 +241,7 @@ impl<D: Dial> Cluster<D> {
     }
 
     /// Returns a partition's leader and the topic's id from the cached metadata, without sending a request.
+    /// Returns `None` if the cache has no leader for the partition.
     pub fn known_leader(&self, topic: &str, partition: PartitionIndex) -> Option<(BrokerId, Uuid)> {
         self.brokers.known_leader(topic, partition)
     }

@@ -77,8 +77,8 @@ struct RequestQueue {
     /// arrive in that order.
     in_flight: VecDeque<InFlightRequest>,
     close_reason: Option<ClientError>,
-    /// Requests deferred until SASL authentication completes, because the broker accepts no other requests
-    /// meanwhile. `None` outside authentication.
+    /// Requests that are deferred until SASL authentication completes, because the broker accepts no other
+    /// requests during authentication. `None` outside authentication.
     deferred: Option<Vec<(Bytes, Option<InFlightRequest>)>>,
 }
 
@@ -89,7 +89,8 @@ struct InFlightRequest {
     key: Option<ApiKey>,
     sent_at: Instant,
     response_sender: oneshot::Sender<Result<Bytes, ClientError>>,
-    /// The in-flight permit, held until the response arrives even if the caller has stopped waiting.
+    /// This request's share of the connection's limit on in-flight requests. It is held until the response
+    /// arrives, even if the caller has stopped waiting.
     _permit: OwnedSemaphorePermit,
 }
 
@@ -307,8 +308,8 @@ impl Connection {
         Ok(MirrorResponse::from_frame(&pending.response.frame().await?)?)
     }
 
-    /// Acquires an in-flight permit, and sends the frame that `encode` builds from a correlation id and the
-    /// client id.
+    /// Waits until the connection is below its limit of in-flight requests, and then queues the frame that
+    /// `encode` builds from a correlation id and the client id. Returns a handle for awaiting the response.
     async fn start_request<R>(
         &self,
         key: Option<ApiKey>,
@@ -378,7 +379,8 @@ impl Connection {
     }
 }
 
-/// Whether `key` is a SASL request. Such requests bypass the deferred requests and need no in-flight permit.
+/// Whether `key` is SaslHandshake or SaslAuthenticate. These requests are sent while all others are deferred
+/// for authentication, and do not count towards the limit of in-flight requests.
 const fn is_sasl_request(key: ApiKey) -> bool {
     matches!(key, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate)
 }
@@ -485,7 +487,7 @@ async fn write<S: Stream>(
         if let Err(error) = writer.write_all(&frame).await {
             return error.into();
         }
-        // Write the frames that were queued meanwhile before flushing.
+        // Before flushing, also write the frames that were queued during the previous write.
         while let Ok(frame) = frames.try_recv() {
             if let Err(error) = writer.write_all(&frame).await {
                 return error.into();

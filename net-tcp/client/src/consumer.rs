@@ -37,7 +37,7 @@ pub struct ConsumerOptions {
     /// the application calls [`Consumer::commit`].
     pub auto_commit: Option<Duration>,
     /// Whether to skip records that are damaged on the broker's disk; [`Consumer::take_lost`] reports them.
-    /// Otherwise they cause an error.
+    /// Otherwise they cause a [`ClientError::Lost`].
     pub skips_lost: bool,
 }
 
@@ -108,7 +108,8 @@ struct ConsumerCore {
     group: Option<GroupState>,
     /// The time of the last metadata request for a leaderless partition.
     last_leader_lookup: Option<Instant>,
-    /// The damaged ranges that were skipped since the last call to [`Consumer::take_lost`].
+    /// The offset ranges that the consumer has skipped since the last call to [`Consumer::take_lost`], because
+    /// their records are damaged on the broker.
     lost: Vec<LostRecords>,
     /// The partitions whose latest fetch returned `KAFKA_STORAGE_ERROR`, each with the time at which these
     /// errors started.
@@ -193,13 +194,15 @@ impl<D: Dial> Consumer<D> {
             .map(|(topic_partition, position)| (topic_partition, position.map(|position| position.offset)))
     }
 
-    /// Returns the damaged ranges that the consumer has skipped since the last call.
+    /// Returns the offset ranges that the consumer has skipped since the last call, because their records are
+    /// damaged on the broker. Always empty unless [`ConsumerOptions::skips_lost`] is set.
     pub fn take_lost(&mut self) -> Vec<LostRecords> {
         std::mem::take(&mut self.core.lost)
     }
 
-    /// Returns the assigned partition that its broker has been unable to read from disk or object store for the
-    /// longest time, and that duration. [`Consumer::poll`] continues to fetch the partition.
+    /// Among the assigned partitions whose broker cannot read them from its disk or object store, returns the
+    /// one that has been unreadable longest, and for how long. Returns `None` if there is none.
+    /// [`Consumer::poll`] continues to fetch such partitions.
     pub fn unreadable(&self) -> Option<(&Lane, Duration)> {
         let assigned = self
             .core
@@ -245,7 +248,7 @@ impl<D: Dial> Consumer<D> {
     }
 
     /// Commits the positions of a group's consumer. All records that [`Consumer::poll`] has returned count as
-    /// consumed.
+    /// consumed. Does nothing if the consumer has no group, or is not currently a member of it.
     pub async fn commit(&mut self) -> Result<(), ClientError> {
         self.core.commit().await
     }
@@ -402,7 +405,7 @@ impl ConsumerCore {
             self.positions.insert(lane, Some(position));
         }
         match found.failed {
-            // The partitions that have a position can be fetched meanwhile.
+            // The partitions that already have a position can still be fetched.
             Some(error) if error.is_retriable() && self.positions.values().any(Option::is_some) => {
                 tracing::debug!(%error, "some partitions have no position yet");
                 Ok(())
@@ -412,7 +415,8 @@ impl ConsumerCore {
         }
     }
 
-    /// Sends one fetch request to each leader concurrently, and collects the records.
+    /// Sends one fetch request to each leader concurrently, and collects the records. An error in awaiting or
+    /// processing a response is returned only if no leader returned records.
     async fn fetch(&mut self) -> Result<Vec<ConsumedRecord>, ClientError> {
         let mut in_flight = Vec::new();
         for (leader, request) in self.fetch_requests().await? {
@@ -472,8 +476,9 @@ impl ConsumerCore {
         Ok(requests)
     }
 
-    /// Refreshes the metadata of a topic with a leaderless partition, at most once per maximum retry backoff,
-    /// while other partitions are still fetched.
+    /// Refreshes the metadata of `topic`, which has a leaderless partition, unless the last such refresh was
+    /// less than `retry_backoff_max` ago. The limit keeps the lookups from slowing the fetches of the other
+    /// partitions.
     async fn refresh_leaders(&mut self, topic: &str) {
         if self
             .last_leader_lookup

@@ -23,7 +23,8 @@ pub enum ClientError {
     Decode(DecodeError),
     /// The request cannot be encoded into a frame.
     Encode(EncodeError),
-    /// The response does not match the oldest in-flight request.
+    /// The response's correlation id does not match the oldest in-flight request, or the response omits a
+    /// requested partition.
     Correlation,
     /// The response frame declares this length, which is negative or exceeds the size limit.
     FrameLength(i32),

@@ -19,7 +19,7 @@ pub fn random_text() -> String {
 
 /// Provides a client's tokens for SASL OAUTHBEARER.
 pub trait TokenSource: std::fmt::Debug + Send + Sync {
-    /// Returns a currently valid token, or an error message.
+    /// Returns a currently valid OAuth bearer token, or an error message.
     fn token(self: Arc<Self>) -> Pin<Box<dyn Future<Output = Result<String, String>> + Send>>;
 }
 

@@ -2,8 +2,8 @@
 //!
 //! Rebalancing is eager: the member revokes all its partitions before each join. The member that the
 //! coordinator selects as leader computes the assignment with [`assign_ranges`]. One task per generation sends
-//! heartbeats and records when the generation ends. The owner of the membership polls
-//! [`GroupMembership::should_join`] and then rejoins.
+//! heartbeats and records when the generation ends. The consumer polls [`GroupMembership::should_join`] and
+//! then rejoins.
 
 use super::cluster::ClusterClient;
 use super::{ClientError, Connection, GroupOffsets};
@@ -77,7 +77,8 @@ pub(super) struct GroupMembership {
 #[derive(Debug)]
 struct GroupGeneration {
     id: i32,
-    /// Set when a heartbeat reports a rebalance, is rejected, or cannot reach the coordinator.
+    /// Whether this generation of the group has ended for the member. The heartbeat task sets it when a
+    /// heartbeat reports a rebalance, is rejected, or cannot reach the coordinator.
     is_ended: Arc<AtomicBool>,
     /// Dropping this sender, together with the generation, stops the heartbeat task.
     _stop_heartbeats: oneshot::Sender<()>,
@@ -106,8 +107,8 @@ impl GroupMembership {
         }
     }
 
-    /// Joins the group, retrying until a generation is established, and returns the partitions assigned to this
-    /// member.
+    /// Joins the group and returns the partitions assigned to this member. Rejoins after errors that a
+    /// rebalance or a missing or stale member id causes, and returns any other error.
     pub(super) async fn join(&mut self) -> Result<Vec<Lane>, ClientError> {
         self.generation = None;
         loop {
@@ -117,8 +118,8 @@ impl GroupMembership {
                     self.start_generation(coordinator, generation_id);
                     return Ok(assigned_partitions(&assignment));
                 }
-                // The coordinator issued a member id to rejoin with (KIP-394), or another member joined
-                // meanwhile.
+                // The coordinator issued a member id to rejoin with (KIP-394), or another rebalance has already
+                // started.
                 Err(ClientError::Kafka(ErrorCode::MemberIdRequired | ErrorCode::RebalanceInProgress, _)) => {}
                 Err(ClientError::Kafka(ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration, _)) => {
                     self.member_id.clear();
@@ -315,7 +316,8 @@ impl GroupMembership {
         Ok(positions)
     }
 
-    /// Commits `positions` in the current generation. Does nothing if the member has no generation.
+    /// Commits `positions` in the group's current generation. Does nothing if `positions` is empty or the
+    /// member has no generation.
     pub(super) async fn commit(&mut self, positions: &BTreeMap<Lane, Position>) -> Result<(), ClientError> {
         let Some(generation) = &self.generation else { return Ok(()) };
         if positions.is_empty() {
@@ -375,7 +377,8 @@ impl GroupMembership {
         sleep(self.cluster.options().retry_backoff).await;
     }
 
-    /// Leaves the group. A static member sends no LeaveGroup request, because it is expected to return.
+    /// Leaves the group. Sends no LeaveGroup request if the member has no member id yet, or if it is a static
+    /// member, which is expected to return.
     async fn leave(&mut self) -> Result<(), ClientError> {
         self.generation = None;
         if self.member_id.is_empty() || self.options.instance_id.is_some() {
@@ -429,8 +432,8 @@ impl GroupMembership {
 
 /// Sends heartbeats until one fails or is rejected with an error other than `REBALANCE_IN_PROGRESS`.
 ///
-/// Heartbeats continue during a rebalance. They keep the member in the group until its owner rejoins, which may
-/// take up to [`MembershipOptions::rebalance_max`].
+/// Heartbeats continue during a rebalance, which only sets `is_ended`. They keep the member in the group until
+/// the consumer rejoins, which may take up to [`MembershipOptions::rebalance_max`].
 async fn send_heartbeats(
     coordinator: &Connection,
     request: &HeartbeatRequest,

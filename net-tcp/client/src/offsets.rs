@@ -12,7 +12,8 @@ use highwater_protocol::messages::{
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The special timestamp that requests the end of the log (the high watermark).
+/// The special ListOffsets timestamp that requests the end of the log: the high watermark, or the last stable
+/// offset with `read_committed` isolation.
 pub const LATEST: Timestamp = Timestamp(-1);
 /// The special timestamp that requests the log start offset.
 pub const EARLIEST: Timestamp = Timestamp(-2);
@@ -53,7 +54,8 @@ pub async fn list<D: Dial>(
         .await
 }
 
-/// Like [`list`] for many partitions, with one request to each leader and no retries.
+/// Looks up the offset for `timestamp` in many partitions, like [`list`], with one ListOffsets request to each
+/// leader. Failed lookups are not retried: the result omits those partitions and holds the first error.
 pub async fn list_all<'a, D: Dial>(
     cluster: &Cluster<D>,
     partitions: impl IntoIterator<Item = &'a Lane>,

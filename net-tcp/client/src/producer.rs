@@ -1,8 +1,8 @@
 //! The producer, which partitions, batches and sends records, and reports the outcome of each.
 //!
-//! One task drives the [`RecordAccumulator`], which makes all decisions. One task per broker sends that broker's
-//! requests in the decided order. Handles are cheap to clone, and accepted records are still delivered or
-//! failed after all handles are dropped.
+//! One background task, the driver, runs the [`RecordAccumulator`], which makes all decisions. One task per
+//! broker sends that broker's requests in the decided order. Handles are cheap to clone, and accepted records
+//! are still delivered or failed after all handles are dropped.
 
 use super::cluster::ClusterClient;
 use super::{ClientError, Cluster, Dial, Pending, Topic};
@@ -239,8 +239,8 @@ impl<D: Dial> Producer<D> {
         Ok(InFlight(receiver))
     }
 
-    /// Sends lingering batches immediately, and waits until all records sent so far are delivered or have
-    /// failed.
+    /// Sends lingering batches immediately, and waits until the producer has no undelivered records: all are
+    /// delivered or have failed. This includes records that other handles send during the wait.
     pub async fn flush(&self) {
         let (done, flushed) = oneshot::channel();
         if self.inner.commands.send(ProducerCommand::Flush(done)).is_ok() {
@@ -292,7 +292,8 @@ struct BatchOutcome {
     outcome: SendResult,
 }
 
-/// The channel that reports batch outcomes to the driver, with one message for all batches of a request.
+/// The channel that reports the results of sending batches to the producer's background task, with one message
+/// for all batches of a request.
 type OutcomeSender = mpsc::UnboundedSender<Vec<BatchOutcome>>;
 
 /// The record batches for one Produce request to one broker, each with its topic id.
@@ -340,7 +341,8 @@ impl ProducerDriver {
         }
     }
 
-    /// Spawns the driver's task. This function is not generic, so that the task is compiled in this crate.
+    /// Spawns the producer's background task. This function is not generic, so that the task is compiled in
+    /// this crate.
     fn spawn(self, commands: mpsc::UnboundedReceiver<ProducerCommand>) {
         tokio::spawn(self.run(commands));
     }
@@ -380,8 +382,8 @@ impl ProducerDriver {
         CoreInstant::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
 
-    /// Handles `command` and all commands queued after it, so that records that were sent together share
-    /// batches.
+    /// Applies `command` and all commands queued after it: adds their records to the accumulator and registers
+    /// their flushes. Draining the queue lets records that were sent together share batches.
     fn handle_commands(
         &mut self,
         command: ProducerCommand,
@@ -495,8 +497,8 @@ impl ProducerDriver {
         assert!(queue.send(request_batches).is_ok(), "a broker's task lives as long as its queue");
     }
 
-    /// Refreshes the metadata of `topic` with one request, and then returns `batches` to the accumulator for a
-    /// retry.
+    /// Spawns a task that refreshes the metadata of `topic`, and then reports `batches`, whose leaders are
+    /// unknown, as not sent, so that the producer retries them.
     fn refresh_leaders(&self, topic: Arc<str>, batches: Vec<OutgoingBatch>) {
         let (cluster, outcome_sender) = (self.cluster.clone(), self.outcome_sender.clone());
         tokio::spawn(async move {

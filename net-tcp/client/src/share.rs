@@ -1,7 +1,7 @@
 //! The share consumer: a member of a share group, which acknowledges records individually (KIP-932).
 //!
-//! One task drives the [`ClientShareMember`], which makes all decisions. One task per broker sends that broker's requests,
-//! so that an unavailable broker does not block the others.
+//! One background task, the driver, runs the [`ClientShareMember`], which makes all decisions. One task per
+//! broker sends that broker's requests, so that an unavailable broker does not block the others.
 
 use super::cluster::ClusterClient;
 use super::{ClientError, Cluster, Connection, Dial};
@@ -26,7 +26,8 @@ pub use highwater_core::share::FailureReason;
 
 /// The timeout for finding the group's coordinator. After it, the heartbeat fails and the member retries.
 const FIND_COORDINATOR_TIMEOUT: Duration = Duration::from_secs(5);
-/// The extra time, beyond the fetch wait, allowed for records that a broker has already sent to arrive.
+/// The extra time, beyond the fetch wait, for which `ShareConsumer::stop_taking` waits for records that a
+/// broker has already sent.
 const IN_FLIGHT_GRACE_PERIOD: Duration = Duration::from_millis(250);
 /// How long [`ShareConsumer::close`] waits for unresponsive brokers.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -108,7 +109,8 @@ pub struct ShareConsumer {
     record_receiver: mpsc::UnboundedReceiver<Result<Vec<SharedRecord>, ClientError>>,
     /// Records that have been received but not yet returned by a poll.
     buffered: VecDeque<SharedRecord>,
-    /// The total number of records that polls have returned.
+    /// The total number of records that polls have returned. The background task receives the demand for
+    /// records as a cumulative count, based on this number.
     returned: u64,
     /// The polled records that the next poll or commit accepts implicitly, keyed by the sequence number of
     /// their `Delivery`.
@@ -142,7 +144,7 @@ impl ShareConsumer {
 
     /// Returns the next records, at most [`ShareOptions::records_max`]. The result may be empty.
     ///
-    /// Cancel-safe: the next call returns any records that arrived meanwhile.
+    /// Cancel-safe: records that arrive after a call was cancelled are returned by the next call.
     pub async fn poll(&mut self) -> Result<Vec<SharedRecord>, ClientError> {
         self.poll_at_most(self.options.records_max).await
     }
@@ -174,8 +176,9 @@ impl ShareConsumer {
         Ok(records)
     }
 
-    /// Stops fetching until the next poll, and returns the records that were received but not polled. Records
-    /// released after this call go to other members rather than back to this one.
+    /// Stops fetching until the next poll, and returns the records that were received but not polled. It first
+    /// waits slightly longer than [`ShareOptions::wait_max`] for fetches in flight. Records released after this
+    /// call go to other members rather than back to this one.
     pub async fn stop_taking(&mut self) -> Vec<SharedRecord> {
         // If the driver has failed, no fetch is in flight.
         let _ = self.send_command(ShareCommand::RequestRecords(0));
@@ -226,8 +229,9 @@ impl ShareConsumer {
         records.into_iter().for_each(|record| self.acknowledge(record, kind));
     }
 
-    /// Waits until all acknowledgements so far are persisted or have failed. Returns those that failed since
-    /// the last commit; their records may be redelivered.
+    /// Waits until all acknowledgements so far are persisted or have failed. With
+    /// [`ShareOptions::accepts_by_polling`], it first accepts the polled records that were not acknowledged.
+    /// Returns the acknowledgements that failed since the last commit; their records may be redelivered.
     pub async fn commit(&mut self) -> Result<Vec<LostAcknowledgement>, ClientError> {
         if self.options.accepts_by_polling {
             self.accept_unacknowledged();
@@ -330,7 +334,8 @@ impl ShareDriver {
         }
     }
 
-    /// Spawns the driver's task. This function is not generic, so that the task is compiled in this crate.
+    /// Spawns the share consumer's background task. This function is not generic, so that the task is compiled
+    /// in this crate.
     fn spawn(self, commands: mpsc::UnboundedReceiver<ShareCommand>) {
         tokio::spawn(self.run(commands));
     }
@@ -490,7 +495,8 @@ impl ShareDriver {
     }
 }
 
-/// Sends each queued heartbeat to the group's current coordinator, and passes the response to the driver.
+/// Sends each queued heartbeat to the group's current coordinator, and passes the response to the share
+/// consumer's background task. Looks the coordinator up again after any error.
 async fn serve_coordinator(
     cluster: ClusterClient,
     mut heartbeats: mpsc::UnboundedReceiver<ShareGroupHeartbeatRequest>,

@@ -95,8 +95,8 @@ pub struct TransactionalProducer<D> {
     /// Whether records or offsets were sent in the current epoch, and the coordinator has not yet confirmed the
     /// end of that transaction.
     is_epoch_used: bool,
-    /// The last coordinator that responded, for each group id and, under the key `None`, for the transactional
-    /// id.
+    /// The cached coordinators: the last one that responded successfully for each group id and, under the key
+    /// `None`, for the transactional id.
     coordinators: BTreeMap<Option<String>, BrokerId>,
 }
 
@@ -133,8 +133,8 @@ impl<D: Dial> TransactionalProducer<D> {
         Ok(producer)
     }
 
-    /// Begins a transaction. The error `PRODUCER_FENCED` means that another producer has taken over the
-    /// transactional id, and this producer is unusable.
+    /// Begins a transaction, and first aborts the previous one if it was left open. The error `PRODUCER_FENCED`
+    /// means that another producer has taken over the transactional id, and this producer is unusable.
     pub async fn begin(&mut self) -> Result<Transaction<'_, D>, ClientError> {
         if self.is_epoch_used {
             self.init().await?;

@@ -12,11 +12,12 @@ use highwater_protocol::ApiKey;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A wait expires if no new attempt starts within this time after the last one ended.
+/// The client stops reporting that it waits for a broker, coordinator or leader if no new attempt to reach it
+/// starts within this time after the last attempt ended.
 const WAIT_EXPIRY: Duration = Duration::from_secs(3);
 
-/// The lower bound for the entry count on which pruning is based. The tracker prunes expired waits when it
-/// reaches twice that count.
+/// Half of the smallest entry count at which `WaitTracker` prunes expired entries. It prunes when it has twice
+/// as many entries as remained after the last pruning, but at least twice this number.
 const PRUNE_BASE_MIN: usize = 64;
 
 /// A resource that a client call is waiting for.
@@ -55,11 +56,13 @@ struct WaitEntry {
     error: ClientError,
 }
 
-/// Tracks the resources that a client's calls are waiting for. See the [module](self).
+/// Tracks the brokers, coordinators and leaders that a client's calls are waiting for, so that an application
+/// can show why it is blocked. See the [module](self).
 #[derive(Debug, Default)]
 pub(super) struct WaitTracker {
     entries: SortedMap<Awaited, WaitEntry>,
-    /// The number of entries that remained after the last pruning.
+    /// The number of entries that remained after expired entries were last removed. The next removal is due
+    /// when the count has doubled.
     len_after_prune: usize,
 }
 
@@ -90,7 +93,8 @@ impl WaitTracker {
         }
     }
 
-    /// Records the outcome of an attempt that `start_attempt` announced.
+    /// Records the outcome of an attempt to obtain `awaited`: success ends the wait, and a failure stores its
+    /// error.
     pub(super) fn finish_attempt<T>(&mut self, awaited: Awaited, outcome: &Result<T, ClientError>) {
         match outcome {
             Ok(_) => self.record_success(&awaited),
@@ -103,7 +107,8 @@ impl WaitTracker {
         self.entries.remove(awaited);
     }
 
-    /// Returns the current waits. A wait that was not retried counts only up to the end of its last attempt.
+    /// Removes expired entries, and returns what the client is still waiting for. The duration of a wait that
+    /// was not retried counts only up to the end of its last attempt.
     pub(super) fn snapshot(&mut self) -> Vec<Wait> {
         let now = Instant::now();
         self.prune_expired(now);
@@ -161,7 +166,7 @@ mod tests {
         sleep(Duration::from_millis(5)).await;
         let snapshot = waits.snapshot();
         assert!(snapshot[0].time >= Duration::from_millis(5) && snapshot[0].why == ClientError::TimedOut);
-        let entry = waits.entries.get_mut(&group()).expect("just put there");
+        let entry = waits.entries.get_mut(&group()).expect("the entry was just inserted");
         entry.until = entry.since - WAIT_EXPIRY;
         assert_eq!(waits.snapshot(), [], "the wait has expired");
     }
