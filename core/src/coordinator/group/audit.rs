@@ -1,5 +1,5 @@
-//! The audit of oracle O24: compares the groups in memory with those that a reload from the log would produce,
-//! and checks that all required timers are armed.
+//! Checks oracle O24 for groups: the groups in memory must match those that a reload from the log would
+//! produce, and all required timers must be armed.
 //!
 //! The comparison of each group type destructures its struct without `..`, so a new field does not compile
 //! until its author has decided whether it must survive a failover.
@@ -10,8 +10,8 @@ use super::GroupTimer;
 use super::classic::ClassicGroup;
 use super::groups::{Group, GroupTable};
 
-/// Compares the `live` groups with the groups `reloaded` from the log, and checks their timers. The error
-/// describes the first discrepancy.
+/// Checks that the `live` groups in memory match the groups `reloaded` from the log, and that every timer that
+/// they need is armed. The error describes the first discrepancy.
 pub(super) fn audit_groups(
     live: &GroupTable,
     reloaded: &GroupTable,
@@ -49,8 +49,8 @@ pub(super) fn session_timer(group_id: &str, member_id: &str) -> GroupTimer {
     GroupTimer::Session { group_id: group_id.to_owned(), member_id: member_id.to_owned() }
 }
 
-/// Returns an error that describes the difference if the live and the reloaded value of the field `name`
-/// differ.
+/// Compares a field's value in memory (`live`) with its value after a reload from the log. If they differ, the
+/// error shows both values under the label `name`.
 pub(super) fn check_equal<T: PartialEq + Debug>(name: &str, live: &T, reloaded: &T) -> Result<(), String> {
     if live == reloaded {
         return Ok(());

@@ -25,11 +25,11 @@ pub struct GroupConfig {
     pub offsets_retention: Duration,
     /// `offsets.retention.check.interval.ms`: the interval between checks for expired offsets.
     pub offsets_retention_check_interval: Duration,
-    /// `group.share.max.session.timeout.ms`: the session timeout that members of share groups receive when a
-    /// coordinator loads their group.
+    /// `group.share.max.session.timeout.ms`: the session timeout that a coordinator applies to the members of a
+    /// share group from the time it loads the group until their next heartbeat.
     pub share_session_timeout_max: Duration,
     /// The maximum size in bytes of a batch that must be appended atomically, which is `max.message.bytes` of
-    /// the internal topic. The coordinator rejects requests whose records exceed it.
+    /// `__consumer_offsets`. The coordinator rejects requests whose records exceed it.
     pub append_bytes_max: usize,
 }
 

@@ -27,7 +27,9 @@ pub(super) const GROUP_OPERATIONS: i32 = 3400;
 const CLASSIC: &str = "classic";
 
 impl GroupPlanner<'_> {
-    /// Plans a DescribeGroups request.
+    /// Replies to a DescribeGroups request with the state and members of each classic group. Groups of other
+    /// types are reported as missing, unless the request sets Highwater's extension `include_rebalances`: then
+    /// consumer and streams groups are described too, and a share group reports its recent rebalances.
     pub(super) fn describe_groups(
         &mut self,
         groups: &GroupTable,
@@ -64,7 +66,8 @@ impl GroupPlanner<'_> {
         self.plan.reply_after_commit(token, GroupReply::DescribeGroups(response));
     }
 
-    /// Plans a ConsumerGroupDescribe request.
+    /// Replies to a ConsumerGroupDescribe request with a description of each group, or with
+    /// `GROUP_ID_NOT_FOUND` for an id that names no consumer group.
     pub(super) fn describe_consumer_groups(
         &mut self,
         groups: &GroupTable,
@@ -76,14 +79,15 @@ impl GroupPlanner<'_> {
         self.plan.reply_after_commit(token, GroupReply::ConsumerDescribe(response));
     }
 
-    /// Plans a StreamsGroupDescribe request.
+    /// Replies to a StreamsGroupDescribe request with a description of each group, or with `GROUP_ID_NOT_FOUND`
+    /// for an id that names no streams group.
     pub(super) fn describe_streams_groups(&mut self, groups: &GroupTable, token: Token, ids: &[String]) {
         let response = describe_assigned_groups(groups, ids, AssignedGroup::as_streams_group);
         self.plan.reply_after_commit(token, GroupReply::StreamsDescribe(response));
     }
 
-    /// Plans a ListGroups request. The response lists the groups of this partition that match both the state
-    /// filter (KIP-518) and the type filter (KIP-848).
+    /// Replies to a ListGroups request with the groups in this partition of `__consumer_offsets` that match
+    /// both the state filter (KIP-518) and the type filter (KIP-848). An empty filter matches every group.
     pub(super) fn list_groups(&mut self, groups: &GroupTable, token: Token, request: &ListGroupsRequest) {
         let to_lowercase_set =
             |names: &[String]| names.iter().map(|name| name.to_lowercase()).collect::<SortedSet<_>>();
@@ -103,7 +107,9 @@ impl GroupPlanner<'_> {
         self.plan.reply_after_commit(token, GroupReply::ListGroups(response));
     }
 
-    /// Plans a DeleteGroups request (KIP-229).
+    /// Deletes the groups of a DeleteGroups request (KIP-229) with their committed offsets, and replies with
+    /// one result per group. A group that has members fails with `NON_EMPTY_GROUP`, and an unknown one with
+    /// `GROUP_ID_NOT_FOUND`.
     pub(super) fn delete_groups(&mut self, groups: &mut GroupTable, token: Token, group_ids: Vec<String>) {
         let results = group_ids
             .into_iter()

@@ -18,6 +18,7 @@ pub(super) enum Group {
 
 impl Group {
     /// Returns whether a member may be reading `topic`, and so may need the group's committed offsets for it.
+    /// Always `false` for a share group, which commits no offsets.
     pub(super) fn is_subscribed_to(&self, topic: &str) -> bool {
         match self {
             Self::Classic(group) => group.is_subscribed_to(topic),

@@ -17,8 +17,9 @@ const CAUSE_CHARS_MAX: usize = 300;
 pub(super) struct RebalanceHistory(VecDeque<DescribedRebalance>);
 
 impl RebalanceHistory {
-    /// Records the start of a rebalance that ends `generation`, and returns the new entry. `cause` continues a
-    /// sentence whose subject is the member, or is a complete sentence if `member_id` is empty.
+    /// Records the start of a rebalance that ends `generation`, and returns the new entry. Drops the oldest
+    /// entry if the history is full. `cause` describes the member's action, such as `joined`, or is a complete
+    /// sentence if `member_id` is empty.
     pub(super) fn record_start(
         &mut self,
         now: Timestamp,
@@ -43,7 +44,7 @@ impl RebalanceHistory {
         self.0.back().is_some_and(|rebalance| rebalance.duration_ms < 0)
     }
 
-    /// Sets the duration of all unfinished rebalances. Called when every member has its assignment.
+    /// Sets the duration of all unfinished rebalances. Called when the group becomes stable or empty.
     pub(super) fn record_completion(&mut self, now: Timestamp) {
         for rebalance in self.0.iter_mut().filter(|rebalance| rebalance.duration_ms < 0) {
             rebalance.duration_ms = now.0.saturating_sub(rebalance.timestamp_ms).max(0);

@@ -46,14 +46,16 @@ pub use requests::{GroupReply, GroupRequest};
 pub use restore::LoweredOffset;
 pub use state::{GroupDurable, TopicOffsets};
 
-/// The coordinator that plans the requests and timeouts of all groups in one partition of `__consumer_offsets`.
+/// The group coordinator for one partition of `__consumer_offsets`. For each request or timeout it plans the
+/// records to append, the replies to send and the timers to arm.
 #[derive(Clone, Debug, Default)]
 pub struct GroupCoordinator {
     config: GroupConfig,
 }
 
-/// The in-memory state of all groups, including the parts that are not logged: parked requests, rebalances in
-/// progress and pending members.
+/// The in-memory state of all groups in one partition of `__consumer_offsets`, including the parts that are not
+/// logged: rebalances in progress, requests that wait for them, and clients that have a member id but have not
+/// joined yet.
 #[derive(Debug, Default)]
 pub struct GroupVolatile {
     groups: GroupTable,
@@ -91,10 +93,11 @@ pub fn can_serve_offsets(has_lease: bool) -> bool {
     guard!(CoordinatorLease, has_lease)
 }
 
-/// The timers that the group coordinator arms.
+/// The timers that the group coordinator arms for sessions, rebalances and the expiry of offsets.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum GroupTimer {
-    /// The session timeout: the deadline for a member's next heartbeat, or for a pending member's JoinGroup.
+    /// The session timeout: the deadline for a member's next heartbeat, or for a client to rejoin with the
+    /// member id that it was just issued (KIP-394).
     Session { group_id: String, member_id: String },
     /// The deadline for the members of a rebalancing classic group to send JoinGroup.
     Join { group_id: String },
@@ -115,14 +118,15 @@ pub enum GroupEvent {
         group_id: String,
         /// The name of the group's state before the rebalance.
         state: &'static str,
-        /// The generation that the rebalance ends.
+        /// The group's generation before the rebalance.
         generation: i32,
         /// The number of members when the rebalance started.
         members: usize,
-        /// The id of the member that triggered the rebalance. It can also be a list of ids, `the group`, or
-        /// empty.
+        /// The id of the member that triggered the rebalance, or the comma-separated ids of several members. If
+        /// no member triggered it, this is the text `the group` or empty.
         member_id: String,
-        /// The cause of the rebalance, as text that continues a sentence whose subject is `member_id`.
+        /// The cause of the rebalance, which the log line prints after the member id, such as
+        /// `changed its metadata`.
         cause: String,
     },
     /// A classic group received its leader's assignment and became stable.
@@ -137,7 +141,7 @@ pub enum GroupEvent {
     /// A classic group lost its last member and became empty.
     Emptied {
         group_id: String,
-        /// The new generation, which has no members.
+        /// The generation that the classic group entered when it lost its last member.
         generation: i32,
     },
     /// A DeleteGroups request deleted a group.
@@ -145,13 +149,13 @@ pub enum GroupEvent {
     /// The membership or the subscribed topics of a share group changed.
     ShareChanged {
         group_id: String,
-        /// The new group epoch.
+        /// The share group's epoch after its members or topics changed.
         epoch: i32,
-        /// The number of members after the change.
+        /// The number of members in the share group after its members or topics changed.
         members: usize,
-        /// The id of the member that caused the change.
+        /// The id of the member that joined, left or otherwise caused the share group's new epoch.
         member_id: String,
-        /// The cause of the change, as text that continues a sentence whose subject is `member_id`.
+        /// The cause of the share group's new epoch, which the log line prints after the member id.
         cause: String,
     },
     /// A share group was created without members, because a request set its start offsets.
@@ -161,9 +165,9 @@ pub enum GroupEvent {
         group_id: String,
         /// The new group epoch.
         epoch: i32,
-        /// The number of members after the change.
+        /// The number of members in the group when the new epoch started.
         members: usize,
-        /// The cause of the change as text, including the name of the responsible member, if any.
+        /// The cause of the new group epoch as text, including the name of the responsible member, if any.
         cause: String,
     },
     /// Every member of a consumer or streams group reached its target assignment.
@@ -228,8 +232,8 @@ impl std::fmt::Display for MemberCount {
     }
 }
 
-/// The context for planning one request or timeout: the settings, time and durable state to read, and the plan
-/// to write.
+/// The context in which the group coordinator processes one request or timeout. It reads the settings, the time
+/// and the replayed log, and collects the resulting records, replies and timer changes in `plan`.
 pub(crate) struct GroupPlanner<'a> {
     config: &'a GroupConfig,
     now: Now,
@@ -238,8 +242,9 @@ pub(crate) struct GroupPlanner<'a> {
 }
 
 impl GroupPlanner<'_> {
-    /// Removes a classic group from memory if it has no members, no pending members and no state in the log,
-    /// and the current plan appends no records.
+    /// Removes a classic group from memory if nothing needs it: it has no members, no issued member ids and no
+    /// state in the log, and the current request or timeout appends no records. A rejected JoinGroup, for
+    /// example, leaves such a group behind.
     fn remove_if_unused(&self, groups: &mut GroupTable, group_id: &str) {
         let unused = groups.get(group_id).is_some_and(ClassicGroup::is_unused);
         if unused && !self.durable.contains_group(group_id) && self.plan.records().is_empty() {

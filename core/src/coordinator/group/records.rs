@@ -39,7 +39,7 @@ pub(super) const fn is_group_record_type(record_type: i16) -> bool {
     )
 }
 
-/// The value version of both share group records and share member records.
+/// The version in which the coordinator encodes the values of share group records and share member records.
 const SHARE_VALUE_VERSION: i16 = 0;
 const OFFSET_VALUE_WITH_EXPIRY_VERSION: i16 = 1;
 const OFFSET_VALUE_VERSION: i16 = 4;
@@ -58,7 +58,8 @@ pub(super) enum GroupRecord {
     ShareMember { group_id: String, member_id: String, member: Option<ShareGroupMemberMetadataValue> },
 }
 
-/// Decodes a record of `__consumer_offsets`. Fails if the record is malformed or has an unknown type.
+/// Decodes a record of `__consumer_offsets` that stores an offset, a classic group or a share group's state.
+/// Fails if the record is malformed or has any other type, including that of consumer and streams groups.
 pub(super) fn parse(record: &CoordinatorRecord) -> Result<GroupRecord, ReplayError> {
     let record_type = record.key.first_chunk().map(|bytes| i16::from_be_bytes(*bytes));
     match record_type.ok_or(ReplayError::Malformed("a key without a type"))? {
@@ -130,7 +131,7 @@ pub(super) fn offset_tombstone(group_id: &str, topic: &str, partition: Partition
     CoordinatorRecord { key: offset_key(group_id, topic, partition), value: None }
 }
 
-/// Builds the record that stores a share group's epoch.
+/// Builds the record that stores a share group's epoch and metadata hash.
 pub(super) fn share_group_record(group_id: &str, metadata: &ShareGroupMetadataValue) -> CoordinatorRecord {
     CoordinatorRecord {
         key: share_group_key(group_id),

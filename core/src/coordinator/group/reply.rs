@@ -15,7 +15,7 @@ use crate::ids::Token;
 
 impl GroupReply {
     /// Converts this reply into one that reports `error_code` for the same request. Used when the request's
-    /// records were not committed.
+    /// records were not committed. Replies that cannot carry an error are returned unchanged.
     pub(super) fn into_error(self, error_code: ErrorCode) -> Self {
         match self {
             Self::JoinGroup(_) => Self::JoinGroup(JoinGroupResponse { error_code, ..Default::default() }),
@@ -66,7 +66,9 @@ impl GroupReply {
     }
 }
 
-/// Builds the reply that rejects `request` with `error_code`, without planning the request.
+/// Builds the reply that rejects `request` with `error_code`, without executing the request. As in Kafka, a
+/// classic Heartbeat succeeds instead while the coordinator is loading. Replies that cannot carry an error omit
+/// it.
 pub(super) fn rejection(request: GroupRequest, error_code: ErrorCode) -> GroupReply {
     match request {
         GroupRequest::JoinGroup(_, request) => {
@@ -135,8 +137,9 @@ pub(super) fn rejection(request: GroupRequest, error_code: ErrorCode) -> GroupRe
     }
 }
 
-/// Builds the error replies to a member's parked JoinGroup and SyncGroup requests, when the coordinator unloads
-/// the member's group.
+/// Builds the error replies to a member's JoinGroup and SyncGroup requests that are still waiting for a
+/// rebalance when the coordinator unloads the group. `join` and `sync` identify these requests, if there are
+/// any.
 pub(super) fn abandoned_replies(
     member_id: &str,
     join: Option<Token>,

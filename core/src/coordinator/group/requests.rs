@@ -45,18 +45,18 @@ coordinator_requests! {
     OffsetCommit(version: i16, request: OffsetCommitRequest) -> OffsetCommitResponse;
     /// Reads the committed offsets of one group. The caller must set both the name and the id of each topic.
     OffsetFetch(request: OffsetFetchRequestGroup) -> OffsetFetchResponseGroup;
-    /// Like [`OffsetCommit`], but in a transaction. Only the partition's cell sends this request, after it has
-    /// verified the transaction.
+    /// Commits offsets within a transaction of `producer`. `version` is the API version. The broker passes this
+    /// request to the coordinator only after it has verified the transaction.
     TxnOffsetCommit(producer: ProducerIdAndEpoch, version: i16, request: OffsetCommitRequest) -> OffsetCommitResponse;
-    /// Like [`OffsetFetch`], but for a client that waits for the offsets of open transactions
-    /// (`require_stable`).
+    /// Like [`OffsetFetch`], but for a request with `require_stable`, whose client must not receive an offset
+    /// that an open transaction may still replace.
     StableOffsetFetch(request: OffsetFetchRequestGroup) -> OffsetFetchResponseGroup;
     /// Deletes committed offsets of a group.
     OffsetDelete(request: OffsetDeleteRequest) -> OffsetDeleteResponse;
     /// Describes groups. `version` is the API version. Groups log their topics by id, so the metadata `image`
     /// supplies the topic names.
     DescribeGroups(version: i16, image: Arc<MetadataImage>, request: DescribeGroupsRequest) -> DescribeGroupsResponse;
-    /// Lists the groups of the coordinator's partition.
+    /// Lists the groups in the coordinator's partition of `__consumer_offsets`.
     ListGroups(request: ListGroupsRequest) -> ListGroupsResponse;
     /// Deletes groups with their committed offsets.
     DeleteGroups(group_ids: Vec<String>) -> DeleteGroupsResponse;
@@ -66,11 +66,11 @@ coordinator_requests! {
     ShareHeartbeat(context: ShareContext, request: ShareGroupHeartbeatRequest) -> ShareGroupHeartbeatResponse;
     /// Describes share groups.
     ShareGroupDescribe(request: ShareGroupDescribeRequest) -> ShareGroupDescribeResponse;
-    /// Returns the number of members of a share group. The broker sends this request before it reads or deletes
-    /// the group's offsets.
+    /// Returns the number of members of a share group, or `GROUP_ID_NOT_FOUND`. The broker sends this request
+    /// before it reads or deletes the group's offsets.
     ShareMembers(group_id: String) -> Result<usize, ErrorCode>;
-    /// Like [`ShareMembers`], but creates the share group if it does not exist. The broker sends this request
-    /// before it sets the group's offsets.
+    /// Creates a share group if it does not exist, and returns its number of members. The broker sends this
+    /// request before it sets the group's offsets.
     ShareCreate(group_id: String) -> Result<usize, ErrorCode>;
     /// The heartbeat with which a member joins a consumer group, renews its session, or leaves.
     ConsumerHeartbeat(context: HeartbeatContext, request: ConsumerGroupHeartbeatRequest) -> ConsumerHeartbeatReply;
@@ -80,18 +80,20 @@ coordinator_requests! {
     StreamsHeartbeat(context: HeartbeatContext, request: Box<StreamsGroupHeartbeatRequest>) -> StreamsHeartbeatReply;
     /// Describes streams groups.
     StreamsDescribe(group_ids: Vec<String>) -> GroupDescriptions<DescribedStreamsGroup>;
-    /// For tests: announces that the clock is about to jump forward by `time`. Clients run in real time, so the
-    /// coordinator postpones their timers by the same amount.
+    /// For tests: announces that the clock is about to jump forward by `time`. The coordinator postpones its
+    /// session and rebalance timers by the same amount, so that the jump expires no member, and checks for
+    /// expired offsets after the jump.
     Skip(time: std::time::Duration) -> ();
     /// For tests: expires a member's session immediately. The reply is `false` if the group has no such member.
     Expire(group_id: String, member_id: String) -> bool;
-    /// Stores the offsets that a mirror copied from a group in the source cluster. The caller must set both the
-    /// name and the id of each topic.
+    /// Stores the committed offsets that a mirror, which replicates another cluster into this one, read from a
+    /// group in that source cluster. The caller must set both the name and the id of each topic.
     CopyOffsets(request: OffsetCommitRequest) -> Result<CopyOffsetsOutcome, ErrorCode>;
-    /// Like [`CopyOffsets`], but on an operator's command: the copied offsets also replace those that the group
-    /// committed in this cluster.
+    /// Stores committed offsets from a mirror's source cluster on an operator's command. Unlike with
+    /// [`CopyOffsets`], they also replace the offsets that the group committed in this cluster.
     AttachOffsets(request: OffsetCommitRequest) -> Result<CopyOffsetsOutcome, ErrorCode>;
-    /// Returns to a mirror the offsets that groups have in the mirrored `topics`, which map names to ids. The
-    /// request also prevents the copied offsets from expiring.
+    /// Returns the committed offsets that groups have in `topics`, the names and ids of the topics that a
+    /// mirror copies from another cluster. The request also prevents the offsets copied from that cluster from
+    /// expiring.
     MirroredOffsets(topics: Arc<SortedMap<String, TopicId>>) -> Result<Vec<MirroredGroupStatus>, ErrorCode>;
 }

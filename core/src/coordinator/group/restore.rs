@@ -19,7 +19,7 @@ use crate::time::Timestamp;
 pub struct LoweredOffset {
     /// The id of the consumer group or share group.
     pub group_id: String,
-    /// The topic's name.
+    /// The name of the topic in which the restore lowers the group's offset.
     pub topic: String,
     pub partition: PartitionIndex,
     /// The group's offset in the backup.
@@ -29,8 +29,8 @@ pub struct LoweredOffset {
 }
 
 impl GroupDurable {
-    /// Returns a record and a description for each committed offset that must be lowered because it is beyond
-    /// the end of its partition.
+    /// Finds each committed offset that is beyond the end of its restored partition. Returns the record that
+    /// lowers it to the end offset, with a description of the change.
     ///
     /// `end_offset_of` receives a topic name, the topic id if the commit has one, and a partition index. It
     /// returns the partition's end offset, or `None` if the topic is not restored.

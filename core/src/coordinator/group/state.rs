@@ -30,8 +30,9 @@ pub struct GroupDurable {
 }
 
 impl GroupDurable {
-    /// Applies one record or transaction marker. A later record always overrides an earlier one, regardless of
-    /// the previous state.
+    /// Applies one record or transaction marker from `__consumer_offsets`. A record overrides earlier records
+    /// with the same key, but an offset written in a transaction takes effect only at its commit marker. Fails
+    /// if the record is malformed or has an unknown type.
     pub(super) fn replay(
         &mut self,
         logged: CoordinatorLogEntry<&CoordinatorRecord>,

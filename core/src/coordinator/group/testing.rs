@@ -1,4 +1,4 @@
-//! Plans the requests with which users' integration tests skip time and expire members. No Kafka request
+//! Implements the requests with which users' integration tests skip time and expire members. No Kafka request
 //! reaches this code.
 
 use std::time::Duration;

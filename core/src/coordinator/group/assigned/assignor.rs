@@ -10,12 +10,13 @@ use super::records::PartitionOrTask;
 use super::{SourceId, UnitSet};
 use crate::sorted::{SortedMap, SortedSet};
 
-/// The maximum number of balancing rounds, which bounds the running time for groups whose subscriptions overlap
-/// in long chains. Identical subscriptions need only one round.
+/// The maximum number of passes in which the `uniform` assignor evens out the members' partition counts. It
+/// bounds the running time for groups whose subscriptions overlap in long chains. Identical subscriptions are
+/// balanced after one pass.
 const ROUNDS_MAX: usize = 32;
 
-/// The assignor's input about a group: the location of each member, the current owners, and the locations of
-/// the data.
+/// The input from which an assignor decides which member receives which partition or task: the current owners,
+/// and the rack or process of each member and of the data.
 pub(super) struct MemberPlacement<'a, 'p> {
     /// The rack (consumer groups) or process id (streams groups) of each member, by member index.
     pub(super) locations: Vec<Option<&'p str>>,
@@ -32,9 +33,9 @@ pub(super) struct UnitPool {
 }
 
 impl UnitPool {
-    /// Builds one pool for each distinct set of subscribers, from tuples of topic, partition count and
-    /// subscriber indexes. Pools with fewer members come first, because their partitions have the fewest
-    /// candidates.
+    /// Groups the partitions of `topics` into one pool for each distinct set of subscribers. Each tuple holds a
+    /// topic id, its partition count and the indexes of its subscribers. Pools with fewer members come first,
+    /// because their partitions have the fewest candidates.
     pub(super) fn from_topics(topics: Vec<(SourceId, i32, Vec<usize>)>) -> Vec<Self> {
         let mut pools = SortedMap::<_, Vec<PartitionOrTask>>::new();
         for (source, partitions, members) in topics {
@@ -47,15 +48,16 @@ impl UnitPool {
     }
 }
 
-/// The partitions or tasks that one member has from one pool, and the number (`quota`) that it should end up
-/// with.
+/// One member's part of a `UnitPool`, a set of partitions or tasks with the same eligible members: those that
+/// the member has so far, and the number (`quota`) that it should end up with.
 #[derive(Default)]
 struct MemberShare {
     units: Vec<PartitionOrTask>,
     quota: usize,
 }
 
-/// The working state of the assignor while it assigns the partitions or tasks of one pool.
+/// The assignor's working state for one `UnitPool`, a set of partitions or tasks for which the same members are
+/// eligible.
 struct PoolAssignment {
     shares: SortedMap<usize, MemberShare>,
     unassigned: Vec<PartitionOrTask>,
@@ -82,8 +84,10 @@ impl PoolAssignment {
         self.shares.get_mut(&member).expect("the member belongs to the pool")
     }
 
-    /// Raises the quotas of the least loaded members by `new_units` in total, then moves quota from the most
-    /// loaded to the least loaded members. Returns whether it moved any quota between members.
+    /// Decides how many of a pool's partitions or tasks each member receives (its quota). Adds `new_units` in
+    /// total to the quotas of the least loaded members, then moves quota from the most loaded to the least
+    /// loaded members while their loads differ by more than one. `loads` holds each member's total over all
+    /// pools, and is updated. Returns whether any quota moved between members.
     fn balance_quotas(&mut self, mut new_units: usize, loads: &mut [usize]) -> bool {
         let mut receivers: SortedSet<_> =
             self.shares.keys().map(|member| (loads[*member], *member)).collect();
@@ -112,8 +116,9 @@ impl PoolAssignment {
         has_moved
     }
 
-    /// Unassigns the units that exceed each member's quota: first those whose data is remote, then those with
-    /// the highest partition indexes, so that the member retains some partitions of each topic.
+    /// Unassigns the partitions or tasks that a member has beyond its quota, the number that it should end up
+    /// with. Those whose data is in another rack or process go first, then those with the highest partition
+    /// indexes, so that the member retains some partitions of each topic.
     fn release_excess(&mut self, placement: &MemberPlacement<'_, '_>) {
         for (member, share) in self.shares.iter_mut().filter(|(_, share)| share.units.len() > share.quota) {
             let is_remote = |unit: PartitionOrTask| {
@@ -126,8 +131,9 @@ impl PoolAssignment {
         self.unassigned.sort_unstable();
     }
 
-    /// Assigns the unassigned units round-robin: first to members that are located with the unit's data, then
-    /// the remainder to any member below its quota.
+    /// Distributes the unassigned partitions or tasks round-robin over the members that have fewer than their
+    /// quota: first to members in a rack or process that stores the data, then the remainder to any such
+    /// member.
     fn distribute_unassigned(&mut self, placement: &MemberPlacement<'_, '_>) {
         let mut all_members: VecDeque<usize> = self.shares.keys().copied().collect();
         let mut members_by_location = SortedMap::<&str, VecDeque<usize>>::new();
@@ -149,8 +155,9 @@ impl PoolAssignment {
         }
     }
 
-    /// Assigns `unit` to the first member in `queue` that is below its quota, and moves that member to the
-    /// back. Returns `false` if all members are full.
+    /// Assigns `unit` to the first member in `queue` that has fewer partitions or tasks than its quota, and
+    /// moves that member to the back. Drops the full members before it from the queue. Returns `false` if all
+    /// members are full.
     fn try_assign(&mut self, unit: PartitionOrTask, queue: &mut VecDeque<usize>) -> bool {
         while let Some(member) = queue.pop_front() {
             let share = self.share_mut(member);
@@ -164,15 +171,17 @@ impl PoolAssignment {
     }
 }
 
-/// Computes the `uniform` assignment, which balances the total number of partitions or tasks per member across
-/// all pools. Returns the target of each member, by index.
+/// Computes the `uniform` assignment, which balances the total number of partitions or tasks per member. Each
+/// of the `pools` lists partitions or tasks with the members that are eligible for them. Returns the target
+/// assignment of each member, by index.
 pub(super) fn assign_uniform(placement: &MemberPlacement<'_, '_>, pools: &[UnitPool]) -> Vec<UnitSet> {
     let mut targets = vec![UnitSet::new(); placement.locations.len()];
     extend_uniform(placement, pools, &mut targets);
     targets
 }
 
-/// Like [`assign_uniform`], but adds to existing `targets`, whose units count towards each member's load.
+/// Like [`assign_uniform`], but adds to the members' existing target assignments. The partitions or tasks
+/// already in `targets` count towards each member's load.
 pub(super) fn extend_uniform(
     placement: &MemberPlacement<'_, '_>,
     pools: &[UnitPool],
@@ -198,8 +207,9 @@ pub(super) fn extend_uniform(
     }
 }
 
-/// Computes the `range` assignment, which balances each topic separately. Topics with the same subscribers and
-/// partition count are assigned identically, so that consumers can join them by key.
+/// Computes the `range` assignment, which balances each topic separately, and returns the target assignment of
+/// each member, by index. Topics with the same subscribers and partition count are assigned identically, so
+/// that consumers can join them by key.
 pub(super) fn assign_range(
     placement: &MemberPlacement<'_, '_>,
     topics: Vec<(SourceId, i32, Vec<usize>)>,

@@ -1,7 +1,7 @@
 //! Serves the classic members of a consumer group. Such a group has no leader, and its members do not wait for
 //! each other. Each JoinGroup performs one reconciliation step towards the member's target assignment,
-//! SyncGroup returns the resulting assignment, and Heartbeat asks the member to rejoin when another step is
-//! possible.
+//! SyncGroup returns the resulting assignment, and Heartbeat returns `REBALANCE_IN_PROGRESS` when another step
+//! is possible, so that the member rejoins.
 
 use std::sync::Arc;
 
@@ -34,7 +34,8 @@ pub(super) fn decode_embedded<M: Message>(bytes: &Bytes) -> Option<M> {
         .find_map(|version| M::decode(&mut Reader::new(&bytes.slice(2..)), version).ok())
 }
 
-/// Converts partitions that are listed by topic name into units. Skips topics that do not exist in `image`.
+/// Converts partitions that are listed by topic name into a set that identifies them by topic id. Skips topics
+/// that do not exist in `image`.
 pub(super) fn resolve_partitions(
     image: &MetadataImage,
     topics: &[ConsumerProtocolTopicPartition],
@@ -102,8 +103,10 @@ impl AssignedGroup {
 }
 
 impl GroupPlanner<'_> {
-    /// Handles a classic JoinGroup request to a consumer group, and performs one reconciliation step for the
-    /// member.
+    /// Adds or updates the sender of a classic JoinGroup request in a consumer group, moves it one step towards
+    /// its target assignment, and returns the response without waiting for other members. The response's
+    /// generation is the member's epoch. Fails with `INCONSISTENT_GROUP_PROTOCOL` if the group cannot accept
+    /// this classic member.
     pub(in super::super) fn join_assigned(
         &mut self,
         group: &mut AssignedGroup,
@@ -167,7 +170,9 @@ impl GroupPlanner<'_> {
         })
     }
 
-    /// Handles a classic SyncGroup request to a consumer group, and returns the member's current assignment.
+    /// Validates a classic SyncGroup request to a consumer group, renews the member's session, and returns its
+    /// current assignment. After a failover, fails with `REBALANCE_IN_PROGRESS` until a request has supplied
+    /// the cluster metadata and settings.
     pub(in super::super) fn sync_assigned(
         &mut self,
         group: &AssignedGroup,
@@ -190,8 +195,9 @@ impl GroupPlanner<'_> {
         })
     }
 
-    /// Handles a classic Heartbeat request to a consumer group. Returns `REBALANCE_IN_PROGRESS` if the member
-    /// must rejoin.
+    /// Validates a classic Heartbeat request to a consumer group, renews the member's session, and updates the
+    /// group's target assignment if necessary. If the member must rejoin, starts its rebalance timeout and
+    /// returns `REBALANCE_IN_PROGRESS`.
     pub(in super::super) fn heartbeat_assigned(
         &mut self,
         group: &mut AssignedGroup,

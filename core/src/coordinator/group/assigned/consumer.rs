@@ -21,8 +21,9 @@ use crate::sorted::SortedSet;
 pub enum ConsumerHeartbeatReply {
     /// The response to send to the member.
     Response(ConsumerGroupHeartbeatResponse),
-    /// The coordinator has not processed the heartbeat. The broker must compute the [`PatternMatches`] of this
-    /// pattern and retry with them, so that no pattern is evaluated under the coordinator's lock.
+    /// The coordinator has not processed the heartbeat, because it needs the topics that match this
+    /// subscription pattern. The broker must compute the [`PatternMatches`] and retry with them, so that no
+    /// pattern is evaluated under the coordinator's lock.
     MatchPattern(String),
 }
 
@@ -60,14 +61,15 @@ impl PatternMatches {
 #[derive(Debug)]
 pub struct PatternMatcher {
     compiled_pattern: Pattern,
-    /// The name of the next topic to test, or `None` once all topics have been tested.
+    /// The name of the next topic to test against the subscription pattern, or `None` once all topics have been
+    /// tested.
     next_topic: Option<Arc<str>>,
     matches: PatternMatches,
 }
 
 impl PatternMatcher {
-    /// Compiles the pattern and prepares to test the topics of `image`. The error explains why the pattern is
-    /// invalid.
+    /// Compiles a subscription pattern, and prepares to test the topic names of `image` against it. The error
+    /// explains why the pattern is invalid.
     pub fn start(pattern: String, image: &MetadataImage) -> Result<Self, String> {
         let compiled_pattern =
             Pattern::compile(&pattern, PatternLimits::CLIENT).map_err(|error| match error {
@@ -84,8 +86,11 @@ impl PatternMatcher {
         })
     }
 
-    /// Tests the next topic, and returns whether more topics remain. `image` must be the metadata image with
-    /// which the matcher was started.
+    /// Tests the next topic against the subscription pattern, and records it if it matches and `is_visible`
+    /// returns `true` for it. Returns whether more topics remain.
+    ///
+    /// # Panics
+    /// If `image` has another offset than the metadata image with which the matcher was started.
     pub fn step(&mut self, image: &MetadataImage, is_visible: impl Fn(&str) -> bool) -> bool {
         assert_eq!(
             image.offset(),
@@ -100,7 +105,7 @@ impl PatternMatcher {
         self.next_topic.is_some()
     }
 
-    /// Returns the matching topics.
+    /// Returns the topics that match the subscription pattern.
     ///
     /// # Panics
     /// If some topics have not been tested yet.
@@ -111,7 +116,9 @@ impl PatternMatcher {
 }
 
 impl GroupPlanner<'_> {
-    /// Plans a ConsumerGroupHeartbeat request.
+    /// Applies a ConsumerGroupHeartbeat request, with which a member joins, renews its session or leaves, and
+    /// replies with the member's epoch and any new assignment. If the member's subscription pattern must first
+    /// be matched against the topics, changes nothing and replies with `MatchPattern`.
     pub(in super::super) fn consumer_heartbeat(
         &mut self,
         groups: &mut GroupTable,
@@ -202,8 +209,8 @@ impl GroupPlanner<'_> {
         })
     }
 
-    /// Stores the matches of a pattern if they are newer than the stored ones, and starts a new epoch if the
-    /// set of topics changed.
+    /// Stores the topics that match a subscription pattern, unless the stored matches come from equally new or
+    /// newer metadata. Starts a new group epoch if they replace a different set of topics.
     fn update_pattern_matches(&mut self, group: &mut AssignedGroup, matches: &PatternMatches) {
         if group
             .pattern_matches

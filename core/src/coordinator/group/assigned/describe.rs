@@ -49,8 +49,8 @@ impl AssignedGroup {
         self.environment.as_ref().map(|environment| environment.image.clone()).unwrap_or_default()
     }
 
-    /// Returns the topic partitions, with topic names, that the active `units` consume. A streams task yields
-    /// one partition of each input topic.
+    /// Lists the partitions in `units` by topic, with topic names. A streams task yields one partition of each
+    /// input topic. Skips standby and warm-up tasks, and topics that do not exist in `image`.
     pub(super) fn to_topic_partitions<'a>(
         &self,
         image: &MetadataImage,
@@ -128,8 +128,8 @@ impl AssignedGroup {
         })
     }
 
-    /// Describes the group in the format of DescribeGroups, which Highwater's own commands use for groups of
-    /// all types.
+    /// Describes a consumer or streams group in the format of DescribeGroups, which Highwater's own commands
+    /// use for groups of all types.
     pub(in super::super) fn describe(&self, image: &MetadataImage, now: Instant) -> DescribedGroup {
         let member = |(id, member): (&String, &AssignedMember)| DescribedGroupMember {
             member_id: id.clone(),

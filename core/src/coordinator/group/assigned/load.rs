@@ -53,8 +53,9 @@ impl GroupPlanner<'_> {
 }
 
 impl AssignedGroup {
-    /// Compares this group with the one `reloaded` from the log, and describes the first difference in the
-    /// error. Ignores the target assignment and its inputs, which the next heartbeats restore.
+    /// Checks that this group would survive a failover, by comparing it with the group `reloaded` from the log.
+    /// The error describes the first difference. Ignores state that is not logged, such as the target
+    /// assignment and its inputs, which the next heartbeats restore.
     pub(in super::super) fn compare(&self, reloaded: &Self) -> Result<(), String> {
         let Self {
             header,

@@ -18,8 +18,8 @@ pub(super) const JOIN_EPOCH: i32 = 0;
 /// The member epoch that a static member sends to leave the group temporarily. With epoch -1, any member leaves
 /// permanently.
 pub(super) const STATIC_LEAVE_EPOCH: i32 = -2;
-/// The maximum heartbeat interval for a member that is waiting for its target assignment or for internal
-/// topics.
+/// The maximum heartbeat interval for a member that is waiting for its target assignment, or for the creation
+/// of a streams application's internal topics.
 const RECONCILING_HEARTBEAT_INTERVAL_MS: i32 = 500;
 
 /// The fields that ConsumerGroupHeartbeat and StreamsGroupHeartbeat requests have in common.
@@ -57,8 +57,8 @@ impl MemberHeartbeat<'_> {
         }
     }
 
-    /// Returns the member's stored profile, updated with the fields that this heartbeat sets. A joining member
-    /// starts from an empty profile, because it sends all fields.
+    /// Returns the member's stored identity, timeouts and subscription, updated with the fields that this
+    /// heartbeat sets. A joining member starts from an empty profile, because it sends all fields.
     pub(super) fn merged_profile(&self, group: &AssignedGroup) -> MemberProfile {
         let existing = group.members.get(self.member_id).filter(|_| self.epoch != JOIN_EPOCH);
         let existing = existing.map(|member| member.profile.clone()).unwrap_or_default();
@@ -81,8 +81,8 @@ pub(super) fn unknown_member(group_id: &str, member_id: &str) -> ApiError {
 }
 
 impl AssignedGroup {
-    /// Returns the member with `member_id`. If the request names an instance id, the member must be its current
-    /// owner; otherwise the request is fenced.
+    /// Returns the member with `member_id`. Fails with `UNKNOWN_MEMBER_ID` if the member or `instance_id` is
+    /// unknown, and with `FENCED_INSTANCE_ID` if another member owns `instance_id`.
     pub(super) fn validate_member(
         &self,
         member_id: &str,
@@ -101,8 +101,10 @@ impl AssignedGroup {
         self.members.get(member_id).ok_or_else(|| unknown_member(&self.id, member_id))
     }
 
-    /// Validates the member epoch of a heartbeat. After lost responses a member sends an older epoch, which is
-    /// accepted only if the member reports no partition that it has lost since.
+    /// Checks that a heartbeat comes from a member and carries its current epoch. After lost responses a member
+    /// sends an older epoch, which is accepted if it is not below the member's previous epoch and `owned` lists
+    /// no active partition or task that the member has lost. Any other epoch fails with `FENCED_MEMBER_EPOCH`,
+    /// as does every heartbeat of a static member that has left temporarily.
     fn check_epoch(&self, heartbeat: &MemberHeartbeat<'_>, owned: Option<&UnitSet>) -> Result<(), ApiError> {
         let current = &self.validate_member(heartbeat.member_id, heartbeat.instance_id)?.current;
         let owns_only_assigned = |owned: &UnitSet| {
@@ -123,8 +125,8 @@ impl AssignedGroup {
         Err((ErrorCode::FencedMemberEpoch, message))
     }
 
-    /// Returns the interval until the member's next heartbeat, which is shortened while the member waits for
-    /// its target assignment or for internal topics.
+    /// Returns the interval until the member's next heartbeat. It is shortened while the member waits for its
+    /// target assignment, or for the creation of a streams application's internal topics.
     pub(super) fn heartbeat_interval_ms(&self, heartbeat: &MemberHeartbeat<'_>) -> i32 {
         let member = &self.members[heartbeat.member_id];
         let is_waiting =
@@ -139,8 +141,8 @@ impl AssignedGroup {
 }
 
 impl GroupPlanner<'_> {
-    /// Validates the epoch of a member that is not joining, then stores the heartbeat's metadata and adds or
-    /// updates the member.
+    /// Validates the heartbeat's member epoch, unless the member is joining. Then stores the cluster metadata
+    /// and settings that accompany the heartbeat, adds or updates the member, and renews its session.
     pub(super) fn accept_heartbeat(
         &mut self,
         group: &mut AssignedGroup,
@@ -155,8 +157,9 @@ impl GroupPlanner<'_> {
         self.upsert_member(group, heartbeat.member_id, profile)
     }
 
-    /// Adds a member or updates its profile, and renews its session. Starts a new group epoch if the change
-    /// affects the assignment.
+    /// Adds a member or updates its identity, timeouts and subscription (`profile`), and renews its session.
+    /// Starts a new group epoch if the change affects the assignment. Fails if the profile is too large to log,
+    /// the group is full, or the instance id is in use or has changed.
     pub(super) fn upsert_member(
         &mut self,
         group: &mut AssignedGroup,
@@ -238,8 +241,9 @@ impl GroupPlanner<'_> {
         Ok(Some(AssignedMember { awaited_since: None, ..group.remove_member(&holder) }))
     }
 
-    /// Handles a heartbeat with a negative epoch: marks a static member as offline for epoch -2, and otherwise
-    /// removes the member.
+    /// Applies a heartbeat with a negative epoch, with which a member leaves. For epoch -2, a static member
+    /// stays in the group as offline until it returns or its session expires. For epoch -1, the member is
+    /// removed.
     pub(super) fn handle_leave_heartbeat(
         &mut self,
         group: &mut AssignedGroup,

@@ -22,7 +22,8 @@ const UPGRADABLE_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "coope
 
 impl GroupPlanner<'_> {
     /// Returns the consumer or streams group that a heartbeat addresses. For a joining member, creates the
-    /// group or converts an existing group of another type if necessary.
+    /// group or converts an existing group of another type if necessary. Fails if that conversion is not
+    /// possible, or if the group does not exist and the member is not joining.
     pub(super) fn group_for_heartbeat<'g>(
         &mut self,
         groups: &'g mut GroupTable,
@@ -63,8 +64,9 @@ impl GroupPlanner<'_> {
         Ok(groups.get_mut(id).expect("the group existed or was just created"))
     }
 
-    /// Logs a newly created or converted group, and arms the timers of its members. The header record follows
-    /// the member records, which take effect only once the header exists.
+    /// Logs a newly created or converted consumer or streams group, starts its next epoch, and arms the timers
+    /// of its members. The header record, which stores the group's type and epoch, follows the member records,
+    /// because they take effect only once it exists.
     fn log_new_group(&mut self, group: &mut AssignedGroup) {
         for (id, member) in &group.members {
             self.plan.append(RecordKey::Profile(id.clone()).record(&group.id, &member.profile));
@@ -87,9 +89,10 @@ impl GroupPlanner<'_> {
         }
     }
 
-    /// Converts a consumer or streams group into a classic group if it is empty or has only classic members,
-    /// and otherwise does nothing. The conversion waits until all members have the same epoch, which becomes
-    /// their generation, so that no offset commit is rejected.
+    /// Converts a consumer or streams group into a classic group if it is empty. Also converts a group that has
+    /// only classic members, if the migration policy allows downgrades and the group has finished rebalancing:
+    /// all members then have the same epoch, which becomes their generation, so no offset commit is rejected.
+    /// Does nothing if the classic group's record would be too large.
     pub(in super::super) fn try_downgrade(&mut self, groups: &mut GroupTable, group_id: &str) {
         let Some(group) = groups.get_mut::<AssignedGroup>(group_id) else { return };
         let is_allowed = group.is_empty()
@@ -112,8 +115,9 @@ impl GroupPlanner<'_> {
 }
 
 impl AssignedGroup {
-    /// Imports the members of the classic group `old`, with the partitions that they own. Fails if the group
-    /// cannot be upgraded in its current state.
+    /// Imports the members of the classic group `old`, with the partitions that they own. A group with members
+    /// must be stable, consist of consumers whose assignments can be converted, and become a consumer group
+    /// under a migration policy that allows upgrades. Otherwise this function fails.
     fn adopt_classic_members(
         &mut self,
         old: &ClassicGroup,

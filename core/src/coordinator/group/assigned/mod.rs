@@ -72,7 +72,7 @@ pub struct GroupEnvironment {
     pub config: AssignedGroupConfig,
 }
 
-/// Equality is total, because the only floats in a metadata image are quotas, which are finite.
+/// Equality is reflexive, because the only floats in a metadata image are quotas, which are finite.
 impl Eq for GroupEnvironment {}
 
 /// The information that accompanies a consumer or streams heartbeat: the identity of the client, and the
@@ -86,8 +86,8 @@ pub struct HeartbeatContext {
     /// The id to give to a joining member that has none. `None` in API versions in which members generate their
     /// own ids.
     pub member_uuid: Option<Uuid>,
-    /// The topics that match the member's subscription pattern. The broker sets this field when it retries a
-    /// heartbeat for which the coordinator requested the matches.
+    /// The topics that match the member's subscription pattern. `None` at first: if the coordinator needs the
+    /// matches, it replies with `MatchPattern`, and the broker computes them and resubmits the heartbeat.
     pub matches: Option<PatternMatches>,
     /// The cluster metadata and the group's settings.
     pub environment: Arc<GroupEnvironment>,
@@ -101,13 +101,13 @@ pub(super) struct AssignedGroup {
     members: SortedMap<String, AssignedMember>,
     /// Maps the instance id of each static member to its member id.
     instances: SortedMap<String, String>,
-    /// An index of each partition or task with the id of a member that owns it, including members that are
-    /// still revoking it.
+    /// Pairs each partition or task with the id of each member that owns it, including members that are still
+    /// revoking it.
     holders: SortedSet<(PartitionOrTask, String)>,
     /// The newest metadata and settings that a member's request supplied. `None` after a failover until the
     /// first such request, and in an empty group.
     environment: Option<Arc<GroupEnvironment>>,
-    /// The topics that match each subscription pattern, by pattern.
+    /// The topics that match each regular expression to which a member subscribes, keyed by the expression.
     pattern_matches: SortedMap<String, PatternMatches>,
     target: target::TargetStatus,
     application: streams::StreamsApplication,
@@ -153,8 +153,9 @@ impl AssignedGroup {
         }
     }
 
-    /// Returns whether the group is empty, or the target assignment is up to date and every member has reached
-    /// it.
+    /// Returns whether the group has finished rebalancing: it is empty, or its target assignment is up to date
+    /// and every member has exactly its target and the group epoch. A static member that has left temporarily
+    /// may have an older epoch.
     fn is_reconciled(&self) -> bool {
         let online_members = || self.members.values().filter(|member| !member.current.is_offline);
         self.is_empty()
@@ -194,8 +195,8 @@ impl AssignedGroup {
     }
 }
 
-/// Groups the partition indexes of the `units` that have `role` by their topic or subtopology. `units` must be
-/// sorted.
+/// Selects the partitions or tasks in `units` that have `role`, and groups their partition indexes by topic or
+/// subtopology. `units` must be sorted.
 fn partitions_by_source<'a>(
     units: impl IntoIterator<Item = &'a PartitionOrTask>,
     role: TaskRole,

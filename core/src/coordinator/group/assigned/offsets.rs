@@ -41,8 +41,9 @@ impl AssignedGroup {
         }
     }
 
-    /// Checks the member id and epoch of an OffsetFetch request. The member's previous epoch is also accepted,
-    /// because reading offsets is harmless, and some clients interpret an error as "no committed offset".
+    /// Checks the member id and epoch of an OffsetFetch request, if it has both. Epochs back to the member's
+    /// previous epoch are also accepted, because reading offsets is harmless, and some clients interpret an
+    /// error as "no committed offset".
     pub(in super::super) fn check_fetch(&self, request: &OffsetFetchRequestGroup) -> Result<(), ErrorCode> {
         let Some(member_id) = request.member_id.as_ref().filter(|_| request.member_epoch >= 0) else {
             return Ok(());

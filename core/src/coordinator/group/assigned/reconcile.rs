@@ -9,8 +9,9 @@ use crate::time::from_millis;
 use crate::{guard, planted};
 
 impl AssignedMember {
-    /// Returns whether the member should retain `unit` under its target assignment. A standby or warm-up copy
-    /// is retained until the member receives the active task, so that the state is not rebuilt.
+    /// Returns whether the member should retain the partition or task `unit`, which is the case if its target
+    /// assignment includes it. If the target includes the active task, a standby or warm-up copy is also
+    /// retained until the member receives that task, so that the state is not rebuilt.
     fn should_retain(&self, unit: PartitionOrTask) -> bool {
         let task = unit.with_role(TaskRole::Active);
         self.target.contains(&unit)
@@ -18,8 +19,9 @@ impl AssignedMember {
     }
 }
 
-/// Returns whether the partitions or tasks that a member reports as `owned` include `unit`. A reported copy
-/// also counts for the active task, because the member may have missed the response that promoted the copy.
+/// Returns whether the partitions or tasks that a member reports as `owned` include `unit`. A reported standby
+/// or warm-up copy also counts for the active task, because the member may have missed the response that
+/// promoted the copy.
 fn reports_owning(owned: &UnitSet, unit: PartitionOrTask) -> bool {
     let reports_copy = || {
         [TaskRole::Standby, TaskRole::Warmup].into_iter().any(|role| owned.contains(&unit.with_role(role)))
@@ -28,9 +30,9 @@ fn reports_owning(owned: &UnitSet, unit: PartitionOrTask) -> bool {
 }
 
 impl AssignedGroup {
-    /// Returns whether `unit` can be assigned to the member now. A partition or task has at most one active
-    /// owner. The threads of one process share a state directory, so only one of them may have a given task, in
-    /// any role.
+    /// Returns whether the partition or task `unit` can be assigned to the member now. Two members must not
+    /// both own it as active. Two members of one Streams process must not both have a task in any role, because
+    /// they share a state directory.
     fn is_free_for(&self, member_id: &str, unit: PartitionOrTask) -> bool {
         let process = |id: &str| &self.members[id].profile.process_id;
         let mut others = self.holders_of(unit).filter(|(_, holder)| *holder != member_id);
@@ -53,9 +55,10 @@ impl AssignedGroup {
         member.current.revoking.extend(shared);
     }
 
-    /// Computes the member's assignment after its next reconciliation step, or returns `None` if no step is
-    /// possible or needed. `owned` contains the partitions or tasks that the member reports as its own, if it
-    /// sent a list.
+    /// Computes the member's assignment after one more step towards its target assignment: either it must
+    /// revoke partitions or tasks, or it enters the group epoch and receives those that are free. Returns
+    /// `None` if no step is possible or needed. `owned` contains the partitions or tasks that the member
+    /// reports as its own, if it sent a list.
     pub(super) fn next_assignment(
         &self,
         member_id: &str,
@@ -103,8 +106,9 @@ impl AssignedGroup {
 }
 
 impl GroupPlanner<'_> {
-    /// Performs the next reconciliation step for a member whose request carried `reported_epoch`. Returns
-    /// whether the response must include the member's assignment.
+    /// Updates the group's target assignment if necessary, and moves one member a step towards it.
+    /// `reported_epoch` and `owned` are the epoch and the partitions or tasks from the member's request.
+    /// Returns whether the response must include the member's assignment.
     pub(super) fn reconcile(
         &mut self,
         group: &mut AssignedGroup,

@@ -105,8 +105,8 @@ pub(super) type AssignedUnits = SortedMap<PartitionOrTask, i32>;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct CurrentAssignment {
     pub(super) epoch: i32,
-    /// The epoch that the member reported before it advanced to `epoch`. The member sends this epoch again if
-    /// responses were lost.
+    /// The epoch that the member reported before it advanced to its current epoch. The member sends this epoch
+    /// again if responses were lost.
     pub(super) previous_epoch: i32,
     /// Whether the member is a static member that has left temporarily (epoch -2) and is expected to return.
     pub(super) is_offline: bool,
@@ -128,7 +128,8 @@ impl CurrentAssignment {
     }
 }
 
-/// Serializes [`AssignedUnits`] grouped by topic or subtopology, so that each source id is written only once.
+/// Serializes a member's partitions or tasks ([`AssignedUnits`]) grouped by topic or subtopology, so that each
+/// topic id or subtopology index is written only once.
 mod grouped_by_source {
     use super::{AssignedUnits, Deserialize, PartitionOrTask, Serialize, SortedMap, SourceId, TaskRole};
 
@@ -157,8 +158,8 @@ mod grouped_by_source {
     }
 }
 
-/// The durable state of one consumer or streams group. Each part is optional, because compaction can leave the
-/// records in any order.
+/// The state of one consumer or streams group that results from replaying `__consumer_offsets`. Each part is
+/// optional, because compaction can leave the records in any order.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AssignedDurable {
     pub(super) header: Option<GroupHeader>,
@@ -169,14 +170,15 @@ pub struct AssignedDurable {
 }
 
 impl AssignedDurable {
-    /// Returns whether the group exists, which requires its header record. Member records can be logged before
-    /// the header.
+    /// Returns whether the group exists, which requires its header record with the group's type and epoch.
+    /// Member records can be logged before the header.
     pub const fn exists(&self) -> bool {
         self.header.is_some()
     }
 
     /// Returns a member's epoch and the partitions of a topic that it owns or is still revoking, or `None` for
-    /// an unknown member. The simulator uses this for oracle O56.
+    /// an unknown member. The simulator uses this to check that a change of the group's protocol preserves both
+    /// (oracle O56).
     pub fn owned_partitions(&self, member_id: &str, topic_id: [u8; 16]) -> Option<(i32, Vec<i32>)> {
         let current = self.current.get(member_id)?;
         let topic_units = current.units().filter(|unit| unit.source == SourceId::from_be_bytes(topic_id));

@@ -35,8 +35,9 @@ impl TargetStatus {
 }
 
 impl AssignedGroup {
-    /// Stores the metadata and settings from a request, unless the group already has newer metadata: requests
-    /// on different connections can overtake each other. Changed settings invalidate the target assignment.
+    /// Stores the cluster metadata and group settings from a request, unless the group already has newer
+    /// metadata: requests on different connections can overtake each other. Changed settings invalidate the
+    /// target assignment.
     pub(super) fn update_environment(&mut self, environment: &Arc<GroupEnvironment>) {
         if self.environment.as_ref().is_none_or(|known| known.image.offset() <= environment.image.offset()) {
             self.target.is_current &=
@@ -45,7 +46,8 @@ impl AssignedGroup {
         }
     }
 
-    /// Like [`Self::update_environment`], for a request that carries only a metadata image and no settings.
+    /// Replaces the group's stored metadata image if `image` is newer, for a request that carries no group
+    /// settings. Does nothing until [`Self::update_environment`] has stored an image with settings.
     pub(super) fn update_image(&mut self, image: Arc<MetadataImage>) {
         if let Some(known) = self.environment.as_mut().filter(|known| known.image.offset() < image.offset()) {
             Arc::make_mut(known).image = image;
@@ -126,7 +128,8 @@ impl AssignedGroup {
 
 impl GroupPlanner<'_> {
     /// Starts a new group epoch and marks the target assignment as out of date. Reports `member_id` and `cause`
-    /// in the rebalance history and in an event.
+    /// to operators, in the rebalance history and in the broker's log. `member_id` is empty if no member caused
+    /// the change.
     pub(super) fn invalidate_target(&mut self, group: &mut AssignedGroup, member_id: &str, cause: &str) {
         // Members of the new protocols generate opaque ids, so add the instance id or client id for operators.
         let logged = self.durable.assigned.get(&group.id).and_then(|logged| logged.profiles.get(member_id));
@@ -151,8 +154,9 @@ impl GroupPlanner<'_> {
         self.plan.append(RecordKey::Header.record(&group.id, &group.header));
     }
 
-    /// Recomputes the target assignment if the topics have changed, or if it is out of date and the assignment
-    /// interval has passed.
+    /// Recomputes the target assignment if the topics have changed, or if it is out of date and the minimum
+    /// interval between assignments has passed. Does nothing while the group lacks the cluster metadata or the
+    /// matches of a subscription pattern, or during a streams group's initial rebalance delay.
     pub(super) fn refresh_target(&mut self, group: &mut AssignedGroup) {
         let Some(environment) = group.environment.clone() else { return };
         let GroupEnvironment { image, config } = &*environment;
@@ -192,8 +196,9 @@ impl GroupPlanner<'_> {
         group.pattern_matches.retain(|pattern, _| used.contains(pattern));
     }
 
-    /// Sets each member's target assignment. An epoch has only one target, so this bumps the group epoch if the
-    /// targets change after a member has entered it.
+    /// Sets each member's target assignment from `targets`, in the order of the member ids. A group epoch has
+    /// only one target assignment, so this bumps the epoch if the targets change after a member has entered it.
+    /// Offline static members immediately lose what their new target excludes.
     fn install_targets(&mut self, group: &mut AssignedGroup, targets: Vec<UnitSet>) {
         let is_unchanged = group.members.values().map(|member| &member.target).eq(&targets);
         let is_epoch_unused = group.members.values().all(|member| member.current.epoch < group.header.epoch);

@@ -1,12 +1,14 @@
-//! The audit of classic groups: which state must survive a failover, and which timers must be armed.
+//! Checks that a classic group's state would survive a failover, and lists the timers that must be armed for
+//! it. `audit_groups` calls this code for oracle O24: a coordinator's state matches a replay of its log.
 
 use super::super::GroupTimer;
 use super::super::audit::{check_equal, session_timer};
 use super::{ClassicGroup, ClassicGroupState, ClassicMember};
 
 impl ClassicGroup {
-    /// Compares this group with the one `reloaded` from the log, and describes the first difference in the
-    /// error. A rebalancing group is ahead of the log, so it is not compared.
+    /// Checks that this group would survive a failover, by comparing it with the group `reloaded` from the log.
+    /// The error describes the first difference. A rebalancing group is ahead of the log, so it is not
+    /// compared.
     pub(in super::super) fn compare(&self, reloaded: &Self) -> Result<(), String> {
         let Self {
             group_id: _,

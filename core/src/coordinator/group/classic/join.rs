@@ -28,7 +28,8 @@ pub(super) fn with_reason(cause: &str, reason: Option<&str>) -> String {
     }
 }
 
-/// A JoinGroup request with its reply token and the information about its client.
+/// A JoinGroup request, with the information about its client and the token that identifies the request when
+/// the coordinator replies.
 struct JoinAttempt<'a> {
     token: Token,
     context: &'a JoinContext,
@@ -68,7 +69,9 @@ pub(in super::super) fn new_member_id(context: &JoinContext, request: &JoinGroup
 }
 
 impl GroupPlanner<'_> {
-    /// Plans a JoinGroup request.
+    /// Validates a JoinGroup request, adds or updates the member, and starts a rebalance if necessary. If a
+    /// classic group rebalances, the response waits until the next generation forms. A request to a consumer
+    /// group that has members receives its response without waiting for them.
     pub(in super::super) fn join(
         &mut self,
         groups: &mut GroupTable,
@@ -242,8 +245,9 @@ impl GroupPlanner<'_> {
         self.rebalance_or_complete(group, &member_id, &cause);
     }
 
-    /// Handles a static member that returns without its member id (KIP-345). The member replaces its
-    /// predecessor under `new_id`, in any group state, and any client that still uses `old_id` is fenced.
+    /// Replaces the static member `old_id` with a client that joins with the same instance id and no member id
+    /// (KIP-345). The client receives `new_id`, and any client that still uses `old_id` is fenced. A stable
+    /// group keeps its generation if possible; otherwise the client takes part in a rebalance.
     fn replace_static_member(
         &mut self,
         group: &mut ClassicGroup,
@@ -284,7 +288,7 @@ impl GroupPlanner<'_> {
         self.rebalance_or_complete(group, &new_id, &cause);
     }
 
-    /// Fails the parked JoinGroup and SyncGroup requests of an instance id's previous owner with
+    /// Fails any waiting JoinGroup and SyncGroup requests of an instance id's previous owner with
     /// `FENCED_INSTANCE_ID`.
     fn fence_member(&mut self, group: &mut ClassicGroup, member_id: &str) {
         let error_code = ErrorCode::FencedInstanceId;
@@ -299,8 +303,8 @@ impl GroupPlanner<'_> {
     }
 
     /// Lets a static member return to a stable group without a rebalance: logs the new member id, and responds
-    /// with the current generation. Returns `false` and does nothing if the group's protocol would change or
-    /// the record is too large.
+    /// with the current generation. Returns `false` and does nothing if the group's protocol would change, or
+    /// if the group's metadata record would exceed the batch size limit.
     fn try_keep_generation(
         &mut self,
         group: &ClassicGroup,

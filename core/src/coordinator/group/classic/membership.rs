@@ -21,8 +21,9 @@ use crate::planted;
 /// response has a single error code.
 const BATCH_LEAVE_VERSION: i16 = 3;
 
-/// Returns the rebalance cause for a member that left with `reason`. A poll timeout is reported with its
-/// duration, because the Java consumer sends `max.poll.interval.ms` as its rebalance timeout.
+/// Returns the text that explains a rebalance to operators, for a member that left with `reason`. A poll
+/// timeout is reported with its duration, because the Java consumer sends `max.poll.interval.ms` as its
+/// rebalance timeout.
 pub(in super::super) fn leaving_cause(reason: Option<&str>, rebalance_timeout_ms: Option<i32>) -> String {
     match rebalance_timeout_ms.filter(|_| reason.is_some_and(|reason| reason.contains("poll timeout"))) {
         Some(ms) => format!("did not poll for {}", format_timeout(ms)),
@@ -31,8 +32,9 @@ pub(in super::super) fn leaving_cause(reason: Option<&str>, rebalance_timeout_ms
 }
 
 impl GroupPlanner<'_> {
-    /// Plans a Heartbeat request. The response reveals no logged state, so it does not wait for a commit of the
-    /// log.
+    /// Validates a classic Heartbeat request, renews the member's session, and responds with
+    /// `REBALANCE_IN_PROGRESS` if the member must rejoin. The response reveals no logged state, so it does not
+    /// wait for a commit of the log.
     pub(in super::super) fn heartbeat(
         &mut self,
         groups: &mut GroupTable,
@@ -72,7 +74,8 @@ impl GroupPlanner<'_> {
         }
     }
 
-    /// Plans a LeaveGroup request.
+    /// Removes the members that a LeaveGroup request names from a classic, consumer or streams group, which
+    /// then rebalances. The response has an error code for each member.
     pub(in super::super) fn leave(
         &mut self,
         groups: &mut GroupTable,

@@ -1,12 +1,13 @@
 //! Groups of the classic protocol: their members and the state machine of their rebalances.
 //!
-//! ```text
-//!            first join                all joined / time-out            leader's SyncGroup
-//!   Empty ───────────────> Preparing ─────────────────────> Completing ─────────────────> Stable
-//!     ^                    Rebalance <───────────────────── Rebalance                       │
-//!     │  nobody left        │  ^     join, leave, failure                                   │
-//!     └─────────────────────┘  └────────────────────────────────────────────────────────────┘
-//! ```
+//! | from | event | to |
+//! | --- | --- | --- |
+//! | `Empty` | The first member joins. | `PreparingRebalance` |
+//! | `PreparingRebalance` | All members have joined, or the join timer expires. | `CompletingRebalance` |
+//! | `PreparingRebalance` | No member remains. | `Empty` |
+//! | `CompletingRebalance` | The leader's SyncGroup supplies the assignment. | `Stable` |
+//! | `CompletingRebalance`, `Stable` | A member joins, leaves, fails or changes its metadata. | `PreparingRebalance` |
+//! | `Stable` | The leader rejoins. | `PreparingRebalance` |
 //!
 //! This file keeps the members, their protocol counts and their parked requests consistent. A request is *parked*
 //! while its response waits for the rebalance to advance. The submodules plan the requests and transitions:
@@ -47,8 +48,8 @@ pub enum ClassicGroupState {
     Empty,
     /// A rebalance has started, and the group is waiting for its members to send JoinGroup.
     PreparingRebalance {
-        /// The initial rebalance delay, which is set if the group was empty. During the delay the group waits
-        /// for more members even if all known members have joined.
+        /// The progress of the initial rebalance delay, or `None` unless the group was empty before this
+        /// rebalance. During the delay the group waits for more members even if all known members have joined.
         initial: Option<InitialDelay>,
     },
     /// A new generation is formed, and the group is waiting for the leader to send the assignment with
@@ -74,11 +75,14 @@ impl ClassicGroupState {
 /// members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitialDelay {
-    /// The length of the current waiting period.
+    /// The length of the current period for which a new group waits for more members before its first rebalance
+    /// completes.
     delay: Duration,
-    /// The time by which the delay can still be extended within the rebalance timeout.
+    /// The time by which the initial rebalance delay can still be extended without exceeding the rebalance
+    /// timeout.
     remaining: Duration,
-    /// Whether a member joined during the current waiting period, which extends the delay.
+    /// Whether a member joined during the current period of the initial rebalance delay. If so, the group waits
+    /// for another period.
     member_added: bool,
 }
 
@@ -94,7 +98,7 @@ pub struct ClassicMember {
     pub(super) protocols: Vec<JoinGroupRequestProtocol>,
     pub(super) assignment: Bytes,
     /// Whether the member has not received its first JoinGroup response yet. Such a member cannot send
-    /// heartbeats, so its session can expire even while its JoinGroup is parked.
+    /// heartbeats, so its session can expire even while its JoinGroup waits for the rebalance.
     is_new: bool,
     parked_join: Option<Token>,
     parked_sync: Option<Token>,
@@ -117,8 +121,9 @@ impl ClassicMember {
         self.protocols.iter().map(|protocol| protocol.name.as_str()).find(|name| candidates.contains(name))
     }
 
-    /// Returns whether the member has a parked JoinGroup or SyncGroup, which prevents its session from
-    /// expiring. Always `false` for a new member.
+    /// Returns whether the member has a JoinGroup or SyncGroup request that waits for the rebalance, which
+    /// prevents its session from expiring. Always `false` for a member that has not received its first
+    /// JoinGroup response.
     fn is_waiting(&self) -> bool {
         !self.is_new && (self.parked_join.is_some() || self.parked_sync.is_some())
     }
@@ -151,7 +156,7 @@ pub struct ClassicGroup {
     subscribed_topics: Option<SortedSet<String>>,
     /// The number of members that support each protocol, by protocol name.
     protocol_counts: SortedMap<String, usize>,
-    /// The number of members that have a parked JoinGroup request.
+    /// The number of members whose JoinGroup request is waiting for the current rebalance.
     joined_count: usize,
     /// The recent rebalances, oldest first, for operators.
     pub(super) rebalances: RebalanceHistory,
@@ -268,8 +273,8 @@ impl ClassicGroup {
         self.state == ClassicGroupState::Empty
     }
 
-    /// Returns whether the group has neither members nor pending members. The caller must check the durable
-    /// state before it removes the group.
+    /// Returns whether the group is empty and no client is about to rejoin with an issued member id (KIP-394).
+    /// Before removing the group, the caller must also check that the log contains nothing for it.
     pub(super) fn is_unused(&self) -> bool {
         self.is_empty() && self.pending_join.is_empty()
     }
@@ -332,8 +337,9 @@ impl ClassicGroup {
         assert!(replaced.is_none(), "member ids are unique");
     }
 
-    /// Removes a member, updates all indexes and counters, and picks another leader if necessary. The caller
-    /// must respond to the member's parked requests.
+    /// Removes and returns a member, updates all indexes and counters, and picks another leader if necessary.
+    /// Returns `None` for an unknown id. The caller must respond to any JoinGroup or SyncGroup request of the
+    /// member that is still waiting.
     fn remove_member(&mut self, member_id: &str) -> Option<ClassicMember> {
         self.pending_sync.remove(member_id);
         let member = self.members.remove(member_id)?;
@@ -386,7 +392,8 @@ impl ClassicGroup {
     }
 
     /// Selects the protocol with the most votes. Each member votes for its most preferred protocol among those
-    /// that all members support. The leader's vote breaks a tie, and then the name.
+    /// that all members support. The leader's vote breaks a tie, and then the alphabetical order. Returns
+    /// `None` if the group has no members or no common protocol.
     fn select_protocol(&self) -> Option<String> {
         let member_count = self.members.len();
         let common = self.protocol_counts.iter().filter(|(_, count)| **count == member_count);
@@ -448,15 +455,16 @@ impl ClassicGroup {
 
     /// Checks that a request carries the current generation, and returns `ILLEGAL_GENERATION` otherwise.
     pub(super) fn check_generation(&self, generation: i32) -> Result<(), ErrorCode> {
-        // OF-01: a member that missed a rebalance must not act on its old assignment.
+        // A member that missed a rebalance must not act on its old assignment, for example by committing
+        // offsets (OF-01).
         if !guard!(GroupGeneration, generation == self.generation) {
             return Err(ErrorCode::IllegalGeneration);
         }
         Ok(())
     }
 
-    /// Consumes a group that is being unloaded, and returns each member's id with the tokens of its parked
-    /// JoinGroup and SyncGroup requests.
+    /// Consumes a group that is being unloaded, and returns each member's id with the reply tokens of its
+    /// JoinGroup and SyncGroup requests that are still waiting for the rebalance.
     pub(super) fn into_parked_requests(self) -> impl Iterator<Item = (String, Option<Token>, Option<Token>)> {
         self.members.into_values().map(|member| (member.member_id, member.parked_join, member.parked_sync))
     }

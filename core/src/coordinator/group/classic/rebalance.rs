@@ -14,8 +14,8 @@ use crate::ids::Token;
 /// The assignors with which members revoke all their partitions in every rebalance.
 const EAGER_ASSIGNORS: [&str; 3] = ["range", "roundrobin", "sticky"];
 
-/// The minimum time for which a rebalance waits again when only absent static members remain. Their rebalance
-/// timeouts may be zero.
+/// The minimum time by which a rebalance is extended when the group has only static members and none of them
+/// has rejoined. Their rebalance timeouts may be zero.
 const REJOIN_WAIT_MIN: Duration = Duration::from_secs(1);
 
 impl GroupPlanner<'_> {
@@ -37,7 +37,8 @@ impl GroupPlanner<'_> {
         }
     }
 
-    /// Starts a rebalance or, if the group is already waiting for joins, completes the join phase if possible.
+    /// Starts a rebalance. If the group is already in `PreparingRebalance`, forms the next generation instead,
+    /// provided that all members have joined and no initial rebalance delay is running.
     pub(super) fn rebalance_or_complete(&mut self, group: &mut ClassicGroup, member_id: &str, cause: &str) {
         if matches!(group.state, ClassicGroupState::PreparingRebalance { .. }) {
             self.maybe_complete_join(group);
@@ -46,7 +47,8 @@ impl GroupPlanner<'_> {
         }
     }
 
-    /// Starts a rebalance by moving the group to `PreparingRebalance`. `member_id` and `cause` describe the
+    /// Starts a rebalance by moving the group to `PreparingRebalance`, and forms the next generation at once if
+    /// all members have already joined and the group was not empty. `member_id` and `cause` describe the
     /// trigger for operators.
     pub(in super::super) fn prepare_rebalance(
         &mut self,
@@ -94,8 +96,9 @@ impl GroupPlanner<'_> {
         }
     }
 
-    /// Handles the expiry of the join timer. Extends the initial rebalance delay if members are still arriving,
-    /// and otherwise forms the next generation.
+    /// Ends the wait for JoinGroup requests when its deadline passes, and forms the next generation. If a
+    /// member joined during the initial rebalance delay and the rebalance timeout allows it, extends that delay
+    /// instead.
     pub(in super::super) fn join_expired(&mut self, group: &mut ClassicGroup) {
         let ClassicGroupState::PreparingRebalance { initial } = &mut group.state else { return };
         if let Some(initial) = initial
@@ -110,8 +113,10 @@ impl GroupPlanner<'_> {
         self.complete_join(group);
     }
 
-    /// Ends the join phase: removes the dynamic members that did not join, and forms the next generation.
-    /// Static members that did not join remain in the group until their sessions expire.
+    /// Ends the wait for JoinGroup requests: removes the dynamic members that did not join, forms the next
+    /// generation, and sends the responses. Static members that did not join remain until their sessions
+    /// expire. If only such members remain, the group continues to wait; if no member remains, it becomes
+    /// empty.
     pub(super) fn complete_join(&mut self, group: &mut ClassicGroup) {
         self.plan.cancel(GroupTimer::Join { group_id: group.group_id.clone() });
         let absent =
@@ -169,8 +174,8 @@ impl GroupPlanner<'_> {
         }
     }
 
-    /// Handles the expiry of the sync timer: removes the members that have not sent SyncGroup, and starts a
-    /// rebalance.
+    /// Removes the members that have not sent SyncGroup by the deadline, and starts a rebalance. Does nothing
+    /// if all members have sent it, or if another rebalance has started.
     pub(in super::super) fn sync_expired(&mut self, group: &mut ClassicGroup) {
         let is_syncing =
             matches!(group.state, ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable);
@@ -185,8 +190,9 @@ impl GroupPlanner<'_> {
         self.prepare_rebalance(group, &names, "did not ask for the assignment in time");
     }
 
-    /// Handles the expiry of a member's session timer: removes the member or pending member, unless a parked
-    /// request keeps its session alive.
+    /// Removes a member whose session has expired and rebalances the group, or withdraws an issued member id
+    /// with which the client never rejoined. A member whose JoinGroup or SyncGroup is waiting for the rebalance
+    /// stays, unless that is its first JoinGroup.
     pub(in super::super) fn session_expired(&mut self, group: &mut ClassicGroup, member_id: &str) {
         if group.pending_join.remove(member_id) {
             return self.complete_if_all_joined(group);
@@ -221,8 +227,9 @@ impl GroupPlanner<'_> {
         }
     }
 
-    /// Removes a member from a classic group. Its parked requests fail with `UNKNOWN_MEMBER_ID`, so that a
-    /// client that is still alive rejoins as a new member.
+    /// Removes a member from a classic group and cancels its session timer, without starting a rebalance. Its
+    /// waiting JoinGroup or SyncGroup fails with `UNKNOWN_MEMBER_ID`, so that a client that is still alive
+    /// rejoins as a new member.
     pub(super) fn remove_member(&mut self, group: &mut ClassicGroup, member_id: &str) {
         let error = ErrorCode::UnknownMemberId;
         let response = JoinGroupResponse { error_code: error, ..JoinGroupResponse::default() };
@@ -236,7 +243,8 @@ impl GroupPlanner<'_> {
         self.cancel_session(group, member_id);
     }
 
-    /// Clears all assignments, and fails every parked SyncGroup request with `error`.
+    /// Clears the assignments of all members, and fails with `error` every SyncGroup request that is waiting
+    /// for the leader's assignment.
     pub(super) fn abort_assignment(&mut self, group: &mut ClassicGroup, error: ErrorCode) {
         for member_id in group.members.keys().cloned().collect::<Vec<_>>() {
             group.members.get_mut(&member_id).expect("the id belongs to a member").assignment =
@@ -248,7 +256,7 @@ impl GroupPlanner<'_> {
         }
     }
 
-    /// Sends `response` to the member's parked JoinGroup request, if there is one.
+    /// Sends `response` to the member's JoinGroup request that is waiting for the rebalance, if there is one.
     pub(super) fn complete_parked_join(
         &mut self,
         group: &mut ClassicGroup,
@@ -262,8 +270,8 @@ impl GroupPlanner<'_> {
         }
     }
 
-    /// Sends the error `response` to the member's parked SyncGroup request. Returns whether the member had such
-    /// a request.
+    /// Sends the error `response` to the member's SyncGroup request that is waiting for the leader's
+    /// assignment. Returns whether the member had such a request.
     pub(super) fn fail_parked_sync(
         &mut self,
         group: &mut ClassicGroup,
@@ -277,8 +285,8 @@ impl GroupPlanner<'_> {
         token.is_some()
     }
 
-    /// Parks a JoinGroup request until the join phase ends. An earlier parked JoinGroup of the same member,
-    /// which the client has abandoned, fails with `REBALANCE_IN_PROGRESS`.
+    /// Defers the response to a JoinGroup request until the next generation forms. An earlier waiting JoinGroup
+    /// of the same member, which the client has abandoned, fails with `REBALANCE_IN_PROGRESS`.
     pub(super) fn park_join(&mut self, group: &mut ClassicGroup, member_id: &str, token: Token) {
         let superseded = JoinGroupResponse {
             error_code: ErrorCode::RebalanceInProgress,

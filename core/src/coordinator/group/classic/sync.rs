@@ -17,7 +17,8 @@ use crate::sorted::SortedMap;
 const PROTOCOL_REQUIRED_VERSION: i16 = 5;
 
 impl GroupPlanner<'_> {
-    /// Plans a SyncGroup request.
+    /// Validates a SyncGroup request, and responds with the member's assignment. In `CompletingRebalance` the
+    /// response waits until the leader's SyncGroup has supplied the assignments of all members.
     pub(in super::super) fn sync(
         &mut self,
         groups: &mut GroupTable,
@@ -79,8 +80,9 @@ impl GroupPlanner<'_> {
         group.members.get_mut(member_id).expect("the syncing client is a member").parked_sync = Some(token);
     }
 
-    /// Applies the leader's assignment: logs the generation, makes the group stable, and responds to all parked
-    /// SyncGroup requests once the record is committed. Starts another rebalance if the record is too large.
+    /// Applies the group leader's assignment: logs the generation, makes the group stable, and responds to all
+    /// waiting SyncGroup requests once the record is committed. If the record is too large, fails these
+    /// requests and starts another rebalance.
     fn apply_leader_assignment(
         &mut self,
         group: &mut ClassicGroup,

@@ -20,7 +20,8 @@ use crate::time::Instant;
 pub struct StreamsHeartbeatReply {
     /// The response to send to the member.
     pub response: StreamsGroupHeartbeatResponse,
-    /// The internal topics that the broker must create, using the member's permissions.
+    /// The streams application's missing changelog and repartition topics, which the broker must create with
+    /// the member's permissions.
     pub missing_topics: Vec<CreatableTopic>,
 }
 
@@ -37,7 +38,8 @@ impl StreamsHeartbeatReply {
 }
 
 impl GroupPlanner<'_> {
-    /// Plans a StreamsGroupHeartbeat request.
+    /// Applies a StreamsGroupHeartbeat request, with which a member joins, renews its session or leaves.
+    /// Replies with the member's epoch, any new tasks, and the internal topics that the broker must create.
     pub(in crate::coordinator::group) fn streams_heartbeat(
         &mut self,
         groups: &mut GroupTable,
@@ -169,8 +171,8 @@ impl GroupPlanner<'_> {
 }
 
 impl StreamsApplication {
-    /// Returns the tasks that the member reports in all three roles, or `None` if the request omits any of the
-    /// lists.
+    /// Returns the active, standby and warm-up tasks that the member reports, or `None` if the request omits
+    /// any of the three lists. Skips tasks of unknown subtopologies.
     fn owned_tasks(&self, request: &StreamsGroupHeartbeatRequest) -> Option<UnitSet> {
         let mut owned = UnitSet::new();
         for (role, tasks) in [
@@ -192,8 +194,9 @@ impl StreamsApplication {
 }
 
 impl AssignedGroup {
-    /// Stores the changelog offsets from a heartbeat. Invalidates the target assignment if one of the member's
-    /// copies has caught up, or if the group stops waiting for the member's first report.
+    /// Stores the changelog offsets from a heartbeat. Marks the target assignment as out of date if a task can
+    /// now move to the member: one of its standby or warm-up copies has caught up, or it has such a copy and
+    /// just missed the deadline for its first report of offsets.
     fn update_progress(
         &mut self,
         now: Instant,

@@ -32,8 +32,8 @@ pub(super) struct StreamsApplication {
     pub(super) initial_delay_end: Instant,
     /// The client id of the member that requested a shutdown of the whole application, if any.
     shutdown_requester: Option<String>,
-    /// A wrapping counter of changes to members and their tasks, from which the endpoint information epoch is
-    /// derived.
+    /// A wrapping counter of changes to members and their tasks. The `endpoint_information_epoch` of heartbeat
+    /// responses derives from it, so that members receive the task locations again after a change.
     change_count: i32,
 }
 
@@ -47,7 +47,8 @@ pub(super) struct ChangelogProgress {
     end_offsets: SortedMap<PartitionOrTask, i64>,
     /// The time at which this coordinator received the member's first heartbeat.
     first_heartbeat_at: Option<Instant>,
-    /// Whether the member failed to report its offsets in time. No task waits for the warm-up of such a member.
+    /// Whether the member missed the deadline for its first report of changelog offsets. Tasks move to such a
+    /// member without waiting for it to restore their state, until it does report.
     is_overdue: bool,
 }
 

@@ -27,8 +27,9 @@ impl ChangelogProgress {
         is_late
     }
 
-    /// Returns whether the member's copy of the task's state lags by at most `lag_max` offsets. A member that
-    /// does not report offsets counts as warm, so that no task waits for it.
+    /// Returns whether the member's copy of the task's state lags by at most `lag_max` offsets, and `false` if
+    /// the end offset is unknown. Always `true` for a member that has reported no offsets at all, so that no
+    /// task waits for it.
     pub(super) fn is_warm(&self, task: PartitionOrTask, lag_max: i64) -> bool {
         let Some(offsets) = &self.offsets else { return true };
         let position = offsets.get(&task).map_or(0, |offset| (*offset).max(0));
@@ -39,7 +40,8 @@ impl ChangelogProgress {
 /// The working state for computing the target assignment of a streams group. It identifies members by index.
 struct TaskAssignmentBuilder<'a> {
     members: Vec<&'a AssignedMember>,
-    /// The role and index of each member that currently has a task, sorted by role.
+    /// For each task, the members that currently have it as an active, standby or warm-up task: their roles and
+    /// indexes, sorted by role.
     copies: SortedMap<PartitionOrTask, SortedSet<(TaskRole, usize)>>,
     targets: Vec<UnitSet>,
 }
@@ -111,9 +113,9 @@ impl<'a> TaskAssignmentBuilder<'a> {
         self.copies.get(&task).into_iter().flatten().copied()
     }
 
-    /// Distributes `units` evenly over the members, and moves as few tasks as possible. The member that warms a
-    /// task up counts as its owner; failing that, the member that runs it, and then a member that has a standby
-    /// copy.
+    /// Adds the tasks in `units` evenly to the members' target assignments, and moves as few tasks as possible.
+    /// The member that warms a task up counts as its owner; failing that, the member that runs it, and then a
+    /// member that has a standby copy.
     fn balance(&mut self, units: Vec<PartitionOrTask>) {
         let holder = |task: &PartitionOrTask| {
             Some((*task, self.copies_of(*task).min_by_key(|(role, _)| *role != TaskRole::Warmup)?.1))
@@ -138,8 +140,8 @@ impl<'a> TaskAssignmentBuilder<'a> {
         );
     }
 
-    /// Returns the member that must continue to run `task` because it has the state and the next `owner` has
-    /// not caught up. Returns `None` if the task can move now.
+    /// Returns the member that has the state of `task` and must run it until its next `owner` has caught up.
+    /// Returns `None` if the task can move now, which is always the case if warm-up replicas are disabled.
     fn interim_owner(
         &self,
         task: PartitionOrTask,

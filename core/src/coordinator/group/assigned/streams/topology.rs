@@ -133,7 +133,8 @@ impl TopologyLayout {
 
     /// Computes the partition counts of the repartition topics and the task count of each subtopology. A
     /// repartition topic without an explicit count takes the largest count among the topics that feed it,
-    /// unless it is copartitioned with another topic.
+    /// unless it is copartitioned with another topic. Fails with `INCORRECTLY_PARTITIONED_TOPICS` if
+    /// copartitioned topics have different counts, or if no count can be derived for a topic.
     fn count_tasks(&mut self, subtopologies: &[StreamsSubtopology]) -> Result<(), StreamsStatus> {
         let mut flexible = SortedSet::new();
         for topic in subtopologies.iter().flat_map(|subtopology| &subtopology.repartition_source_topics) {
