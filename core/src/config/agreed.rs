@@ -12,13 +12,13 @@ use super::{BROKER, SettingDefinition, TOPIC};
 /// The rule that selects, from two values of a setting, the value with the lower risk of data loss.
 #[derive(Clone, Copy, Debug)]
 enum SafetyRule {
-    /// The larger number is safer.
+    /// Of two numeric values of the setting, the larger is safer.
     Larger,
-    /// The larger limit is safer, and a negative number (unlimited) is safest.
+    /// Of two limits, the larger is safer, and a negative number (unlimited) is safest.
     LargerOrUnlimited,
     /// The given boolean is the safer value.
     PreferBoolean(bool),
-    /// For lists, the safer value consists of the items that both lists contain.
+    /// Of two list values, the safe value is the list of the items that both contain, which may be empty.
     Intersection,
 }
 
@@ -32,8 +32,8 @@ pub(crate) struct AgreedSetting {
     /// The name of the topic setting for which this broker setting supplies the default, if any.
     topic_setting: Option<&'static str>,
     safety_rule: SafetyRule,
-    /// Whether the active controller uses the setting. If so, a node's own static value takes part in selecting
-    /// the safest value even if the node is not a broker.
+    /// Whether the active controller uses the setting. If so, a node selects the safest value from the brokers'
+    /// announced values and its own, because a node that is only a controller announces nothing.
     pub(crate) is_used_by_controller: bool,
 }
 
@@ -45,8 +45,8 @@ pub(crate) const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 
 /// The table of all broker settings on which the nodes of a cluster must agree. See the [module](self).
 pub(crate) const AGREED_SETTINGS: &[AgreedSetting] = &[
-    // The controller's eligible leader replicas are valid only while the leader commits nothing without them
-    // (KIP-966).
+    // The controller's eligible leader replicas (KIP-966) are complete only if the leader commits nothing while
+    // the ISR is smaller than the minimum that the controller uses.
     AgreedSetting::topic_default(MIN_INSYNC_REPLICAS, MIN_INSYNC_REPLICAS, SafetyRule::Larger),
     // A follower acknowledges unflushed records unless it has this setting enabled itself.
     AgreedSetting::topic_default(
@@ -78,8 +78,8 @@ pub(crate) const AGREED_SETTINGS: &[AgreedSetting] = &[
         safety_rule: SafetyRule::PreferBoolean(true),
         ..AgreedSetting::broker_only("highwater.tiering.backup")
     },
-    // A broker's lease is a fraction of its own session timeout, and must expire before the controller fences
-    // the broker.
+    // A broker leads its partitions under a lease that lasts a fraction of its own session timeout. The lease
+    // must expire before the controller fences the broker.
     AgreedSetting { is_used_by_controller: true, ..AgreedSetting::broker_only("broker.session.timeout.ms") },
     AgreedSetting {
         is_used_by_controller: true,
@@ -109,15 +109,15 @@ impl AgreedSetting {
         self.definition().validate(value).is_ok()
     }
 
-    /// Returns the value that results from a node's static configuration alone, normalized as by
-    /// [`AgreedSetting::safer_value`].
+    /// Returns the value of this setting that results from a node's static configuration alone, ignoring
+    /// dynamic configuration. The text is normalized, so equal values compare equal.
     pub(crate) fn static_value(&self, static_config: &ConfigMap) -> String {
         const EMPTY: &ConfigMap = &ConfigMap::new();
         self.effective_value(&ConfigLayers { dynamic: EMPTY, dynamic_default: EMPTY, static_config })
     }
 
-    /// Returns the effective value of this setting in `layers`, normalized as by
-    /// [`AgreedSetting::safer_value`]. An invalid value falls back to the default.
+    /// Returns the effective value of this setting in `layers`. An invalid value falls back to the default. The
+    /// text is normalized, so equal values compare equal.
     pub(crate) fn effective_value(&self, layers: &ConfigLayers<'_>) -> String {
         const EMPTY: &ConfigMap = &ConfigMap::new();
         let definition = self.definition();

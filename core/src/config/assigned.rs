@@ -20,6 +20,7 @@ pub struct AssignedGroupConfig {
     /// `group.consumer.max.size` or `group.streams.max.size`: the maximum number of members in the group.
     pub members_max: usize,
     /// The assignors listed in `group.consumer.assignors` that this broker supports. The first is the default.
+    /// Empty for a streams group.
     pub assignors: Vec<&'static str>,
     /// Whether `group.consumer.migration.policy` allows converting a non-empty classic group to a consumer
     /// group.
@@ -99,7 +100,10 @@ struct GroupSettingsReader<'a>(&'a ConfigLayers<'a>, &'a ConfigMap);
 
 impl GroupSettingsReader<'_> {
     /// Returns the effective value of the group or broker setting `name`. An invalid value falls back to the
-    /// default.
+    /// default, and a setting without a value yields an empty string.
+    ///
+    /// # Panics
+    /// Panics if `name` is neither a group setting nor a broker setting.
     fn text(&self, name: &str) -> String {
         let group_value = GROUP.definition(name).map(|setting| (setting, self.0.group(self.1, setting)));
         let broker_value = || BROKER.definition(name).map(|setting| (setting, self.0.broker(setting)));

@@ -30,8 +30,8 @@ pub struct BrokerConfig {
 
     /// `socket.request.max.bytes`: the maximum size of a request.
     pub request_bytes_max: i32,
-    /// `queued.max.request.bytes`: the memory limit, in bytes, for large incoming requests. `None` (Kafka's −1)
-    /// means unlimited.
+    /// `queued.max.request.bytes`: the memory limit, in bytes, for large incoming requests. `None` means
+    /// unlimited, and results from a value of 0 or less.
     pub request_memory_max: Option<u64>,
     /// `socket.send.buffer.bytes`: the send buffer size of a client connection; −1 uses the operating system's
     /// default.
@@ -65,7 +65,8 @@ pub struct BrokerConfig {
     /// response.
     pub request_partitions_max: i32,
 
-    /// `fetch.max.bytes`: the maximum size of the records in a fetch response.
+    /// `fetch.max.bytes`: the size limit for the records in a fetch response. A single larger batch is still
+    /// sent.
     pub fetch_bytes_max: i32,
     /// `max.incremental.fetch.session.cache.slots`: the maximum number of cached fetch sessions.
     pub fetch_sessions_max: i32,
@@ -94,15 +95,16 @@ pub struct BrokerConfig {
     pub replica_fetch_wait_ms_max: i32,
     /// `replica.fetch.backoff.ms`: the maximum backoff of a follower after failed fetches.
     pub replica_fetch_backoff_ms: i32,
-    /// `replica.fetch.max.bytes`: the size limit per partition in a follower's fetch.
+    /// `replica.fetch.max.bytes`: the size limit per partition in a follower's fetch. A single larger batch is
+    /// still sent.
     pub replica_fetch_bytes_max: i32,
     /// `replica.fetch.response.max.bytes`: the size limit for all partitions together in a follower's fetch.
     pub replica_fetch_response_bytes_max: i32,
-    /// `leader.replication.throttled.rate`: the bytes per second that this broker's throttled leaders may send
-    /// to followers (KIP-73). `None` means unlimited.
+    /// `leader.replication.throttled.rate`: the bytes per second that this broker may send to followers for
+    /// throttled partitions that it leads (KIP-73). `None` means unlimited.
     pub leader_throttled_rate: Option<i64>,
-    /// `follower.replication.throttled.rate`: the bytes per second that this broker's throttled followers may
-    /// fetch. `None` means unlimited.
+    /// `follower.replication.throttled.rate`: the bytes per second that this broker may fetch for throttled
+    /// partitions that it follows. `None` means unlimited.
     pub follower_throttled_rate: Option<i64>,
     /// `replication.quota.window.num` and `replication.quota.window.size.seconds`: the sampling windows of the
     /// replication throttles.
@@ -113,10 +115,11 @@ pub struct BrokerConfig {
     /// `highwater.disk.free.bytes.min`: the free disk space below which the broker logs a warning; 0 disables
     /// the warning.
     pub disk_free_bytes_min: i64,
-    /// `highwater.scrub.bytes.per.second`: the rate at which the scrubber rereads closed segments to detect
-    /// corruption; 0 disables scrubbing.
+    /// `highwater.scrub.bytes.per.second`: the rate at which the broker rereads closed segments in the
+    /// background to detect corruption (scrubbing); 0 disables scrubbing.
     pub scrub_bytes_per_second: i64,
-    /// The sizes and intervals of background log maintenance.
+    /// The sizes and intervals of background log maintenance: checkpoints, compaction, disk checks and scans
+    /// for corruption.
     pub maintenance: MaintenanceConfig,
     /// The settings of tiered storage and backups, including the object store.
     pub tiering: TieringConfig,
@@ -206,19 +209,22 @@ pub struct OffsetsConfig {
 /// The defaults suit real disks; the simulator uses smaller values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MaintenanceConfig {
-    /// `highwater.checkpoint.grown.bytes`: the growth after which an idle log is flushed and checkpointed. A
-    /// busy log is flushed after 64 times this size.
+    /// `highwater.checkpoint.grown.bytes`: the number of appended bytes after which an idle log is flushed and
+    /// its recovery point checkpointed, which shortens recovery after a crash. A busy log is flushed after 64
+    /// times as many bytes.
     pub checkpoint_growth_bytes: u64,
-    /// `highwater.checkpoint.rolled.interval.ms`: the minimum time between two checkpoint writes for rolled
-    /// segments or grown logs. A log without an append for this long counts as idle.
+    /// `highwater.checkpoint.rolled.interval.ms`: the minimum time between two writes of recovery checkpoints
+    /// that a segment roll or the growth of a log triggers. A log without an append for this long counts as
+    /// idle, and is flushed after less growth than a busy log.
     pub checkpoint_interval_min: Duration,
-    /// `highwater.cleaner.step.bytes`: the number of bytes that compaction reads in one step.
+    /// `highwater.cleaner.step.bytes`: the number of bytes that compaction, which works incrementally, reads at
+    /// a time.
     pub cleaner_step_bytes: u32,
-    /// `highwater.cleaner.steps.per.turn`: the number of steps after which compaction yields to other
-    /// maintenance, such as retention.
+    /// `highwater.cleaner.steps.per.turn`: the number of compaction steps, each of which reads
+    /// `highwater.cleaner.step.bytes`, after which compaction yields to other maintenance such as retention.
     pub cleaner_steps_per_turn: u32,
     /// `highwater.clock.jump.wait.ms`: how long a node waits after a jump of its wall clock before it expires
-    /// data by the new time.
+    /// data by the new time; 0 disables the wait.
     pub clock_jump_wait: Duration,
     /// `highwater.disk.full.check.interval.ms`: the interval between checks whether a full disk has free space
     /// again.
@@ -235,13 +241,14 @@ pub struct MaintenanceConfig {
     /// `highwater.metadata.spare.bytes`: the disk space reserved for the metadata log, so that topics can be
     /// deleted on a full disk.
     pub metadata_spare_bytes: u32,
-    /// `highwater.scrub.initial.delay.ms`: the delay between startup and the scrubber's first pass over the
-    /// closed segments.
+    /// `highwater.scrub.initial.delay.ms`: the delay between startup and the first background scan of closed
+    /// segments for corruption.
     pub scrub_initial_delay: Duration,
-    /// `highwater.scrub.interval.ms`: the minimum time between the starts of two scrub passes over the closed
-    /// segments.
+    /// `highwater.scrub.interval.ms`: the minimum time between the starts of two background scans of closed
+    /// segments for corruption.
     pub scrub_interval: Duration,
-    /// `highwater.scrub.read.bytes.max`: the maximum size of one read by the scrubber.
+    /// `highwater.scrub.read.bytes.max`: the maximum size of one read during the background scan of closed
+    /// segments for corruption.
     pub scrub_read_bytes_max: u32,
 }
 
@@ -265,20 +272,21 @@ pub struct TransactionsConfig {
     /// `highwater.transaction.epoch.max`: the highest epoch of a transactional producer, after which it
     /// receives a new producer id.
     pub epoch_max: i16,
-    /// `highwater.transaction.aborted.per.read.max`: the maximum number of aborted transactions that one
-    /// `read_committed` read of a partition covers.
+    /// `highwater.transaction.aborted.per.read.max`: the number of aborted transactions after which a
+    /// `read_committed` read of a partition ends, which keeps their list in the fetch response short.
     pub aborted_per_read_max: u32,
-    /// `highwater.transaction.large.partitions.min`: the partition count from which a transaction's further
-    /// partitions are batched for a few milliseconds and added with one record.
+    /// `highwater.transaction.large.partitions.min`: once a transaction has this many partitions, the
+    /// coordinator collects further implicit additions (KIP-890) for a few milliseconds and logs them in one
+    /// record.
     pub large_partitions_min: u32,
 }
 
 /// The number and length of the sampling windows over which a quota's rate is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QuotaWindow {
-    /// The number of retained windows, including the current window.
+    /// The number of sampling windows over which a quota's rate is measured, including the current window.
     pub count: i32,
-    /// The length of one window, in seconds.
+    /// The length of one sampling window of a quota, in seconds.
     pub seconds: i32,
 }
 
@@ -365,8 +373,9 @@ impl BrokerConfig {
         }
     }
 
-    /// Checks the constraints that a single setting's definition cannot express, such as consistency between
-    /// settings.
+    /// Checks the constraints on broker settings that their definitions cannot express: the retention times,
+    /// the minimum segment size, the syntax of per-address connection limits, the order of the group session
+    /// timeouts, and the object store's settings. Returns the first violation.
     pub fn validate(layers: &ConfigLayers<'_>) -> Result<(), InvalidSettingValue> {
         let reader = BrokerSettingsReader::new(layers);
         for name in ["log.retention.ms", "log.retention.minutes", "log.retention.hours"] {

@@ -14,8 +14,9 @@ const PARAMETERS: [&str; 6] = [
     "client_source_port",
 ];
 
-/// The maximum number of patterns in `match`. The limit is low because the controller compiles each pattern
-/// while it holds its lock, and only the last pattern for each parameter has an effect.
+/// The maximum number of patterns in the `match` setting of a client metrics subscription (KIP-714). The limit
+/// is low because the controller compiles each pattern while it holds its lock, and only the last pattern for
+/// each client attribute has an effect.
 const PATTERNS_MAX: usize = 24;
 
 /// Validates the complete value of a client metrics subscription's `match` setting.
@@ -26,8 +27,8 @@ pub(super) fn validate_match(text: &str) -> Result<(), String> {
     split_list(text).try_for_each(validate_entry)
 }
 
-/// Validates one `PARAMETER=PATTERN` entry of `match`: the parameter must be known, and the pattern must
-/// compile.
+/// Validates one `PARAMETER=PATTERN` entry of a client metrics subscription's `match` setting. The parameter
+/// must be a known client attribute, and the pattern must be a non-empty regular expression without `=`.
 fn validate_entry(entry: &str) -> Result<(), String> {
     let illegal = |reason: &str| Err(format!("match cannot have '{entry}': {reason}"));
     let parts = entry.split_once('=').filter(|(_, pattern)| !pattern.is_empty() && !pattern.contains('='));

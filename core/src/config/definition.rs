@@ -12,7 +12,7 @@ pub struct SettingDefinition {
     pub name: &'static str,
     /// The type of the setting's value.
     pub kind: SettingType,
-    /// The default value; `None` is Kafka's `null`.
+    /// The setting's default value as text; `None` is Kafka's `null`.
     pub default: Option<&'static str>,
     /// The values that are allowed within the setting's type.
     pub valid: ValidValues,
@@ -32,7 +32,7 @@ pub struct SettingDefinition {
 pub enum SettingType {
     /// `true` or `false`.
     Boolean,
-    /// A string.
+    /// The setting's value is a string.
     String,
     /// A signed 32-bit integer.
     Int,
@@ -86,19 +86,19 @@ impl fmt::Display for SettingType {
 /// The constraint on a setting's value, in addition to its type.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum ValidValues {
-    /// Any value of the setting's type.
+    /// The setting accepts any value of its type.
     Any,
-    /// An integer that is at least the given minimum.
+    /// The setting accepts an integer that is at least the given minimum.
     AtLeast(i64),
-    /// An integer between the given minimum and maximum, both inclusive.
+    /// The setting accepts an integer between the given minimum and maximum, both inclusive.
     Between(i64, i64),
-    /// A floating-point number from 0 to the given maximum, inclusive.
+    /// The setting accepts a floating-point number from 0 to the given maximum, inclusive.
     Fraction(f64),
-    /// One of the given strings. For a list setting, each item must be one of them.
+    /// The setting accepts one of the given strings. For a list setting, each item must be one of them.
     OneOf(&'static [&'static str]),
-    /// One of the given strings, compared case-insensitively.
+    /// The setting accepts one of the given strings, compared case-insensitively.
     OneOfIgnoringCase(&'static [&'static str]),
-    /// A non-empty string.
+    /// The setting accepts any non-empty string.
     NonEmpty,
     /// A gzip compression level from 1 to 9, or −1 for gzip's default.
     GzipLevel,
@@ -116,11 +116,11 @@ pub enum ValidValues {
 /// The importance of a setting to users, as rated by Kafka's documentation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Importance {
-    /// Users rarely need the setting.
+    /// Low importance in Kafka's documentation: users rarely need the setting.
     Low,
-    /// The setting matters to some users.
+    /// Medium importance in Kafka's documentation: the setting matters to some users.
     Medium,
-    /// Users should review the setting first.
+    /// High importance in Kafka's documentation: users should review the setting before the others.
     High,
 }
 
@@ -138,7 +138,7 @@ pub enum UpdateMode {
 /// The degree to which this broker supports a setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SupportLevel {
-    /// The setting has the effect that its description states.
+    /// This broker implements the setting: it has the effect that its description states.
     Implemented,
     /// The setting has an effect in Kafka. This broker stores and reports the value, but does not act on it
     /// yet.

@@ -15,28 +15,29 @@ pub type ConfigMap = BTreeMap<String, String>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(i8)]
 pub enum ConfigSource {
-    /// An override on the topic.
+    /// The value comes from an override on the topic.
     Topic = 1,
-    /// The dynamic configuration of this broker.
+    /// The value comes from the dynamic configuration of this broker.
     DynamicBroker = 2,
-    /// The dynamic cluster-wide default for all brokers.
+    /// The value comes from the dynamic cluster-wide default for all brokers.
     DynamicDefaultBroker = 3,
-    /// The static configuration, read at startup from a file, the environment or the command line.
+    /// The value comes from the static configuration, which is read at startup from a file, the environment or
+    /// the command line.
     StaticBroker = 4,
-    /// The built-in default; the setting is not configured anywhere.
+    /// The value is the built-in default; the setting is not configured anywhere.
     Default = 5,
-    /// The log level of a broker logger.
+    /// The value is the log level of a broker logger.
     BrokerLogger = 6,
-    /// An override on the client metrics subscription.
+    /// The value comes from an override on the client metrics subscription.
     ClientMetrics = 7,
-    /// An override on the group.
+    /// The value comes from an override on the group.
     Group = 8,
 }
 
 /// The effective value of a setting, together with its source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResolvedValue<'a> {
-    /// The unparsed value; `None` is Kafka's `null`.
+    /// The setting's effective value as unparsed text; `None` is Kafka's `null`.
     pub text: Option<Cow<'a, str>>,
     /// The configuration layer that supplied the value.
     pub source: ConfigSource,
@@ -46,9 +47,10 @@ pub struct ResolvedValue<'a> {
 /// list the effective value comes first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigSynonym {
-    /// The name of the setting that supplies this candidate value.
+    /// The name of a setting that DescribeConfigs lists as a synonym, that is, as a possible source of the
+    /// described setting's value.
     pub name: &'static str,
-    /// The value in the unit of the named setting, without conversion.
+    /// The synonym's value in its own unit, for example hours for `log.retention.hours`.
     pub value: String,
     /// The configuration layer that supplied the value.
     pub source: ConfigSource,
@@ -189,9 +191,9 @@ pub(crate) fn client_metrics_synonyms(
     override_synonym(overrides, definition, ConfigSource::ClientMetrics).into_iter().collect()
 }
 
-/// Returns the members of a synonym family that can supply the value of `name`. The family's first member
-/// (`log.retention.ms`) falls back to all the others; any other member (`log.retention.hours`) uses only its
-/// own value.
+/// Returns the settings that can supply the value of `name`, from a `family` of broker settings that configure
+/// the same value. The family's first member (`log.retention.ms`) falls back to all the others; any other
+/// member (`log.retention.hours`) uses only its own value. The result is empty if `name` is not in the family.
 fn applicable_synonyms(family: &'static [BrokerSynonym], name: &str) -> Vec<BrokerSynonym> {
     match family.first() {
         Some(first) if first.name == name => family.to_vec(),

@@ -10,8 +10,9 @@ pub struct SyntaxError {
     pub message: &'static str,
 }
 
-/// Parses all entries in file order as `(line number, name, value)`. Duplicates are included; the caller should
-/// let the last entry of a name take precedence.
+/// Parses all entries of a Java `.properties` file, in file order, as `(line number, name, value)`. Duplicates
+/// are included; the caller should let the last entry of a name take precedence. Fails on an invalid `\u`
+/// escape.
 pub fn parse(text: &str) -> Result<Vec<(usize, String, String)>, SyntaxError> {
     let mut entries = Vec::new();
     // The current entry, joined across continuation lines, and the line on which it started.

@@ -29,7 +29,7 @@ pub struct ConfigSchema {
 /// The error for a setting name that is not defined for the resource type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnknownSetting {
-    /// The resource type in lower case, such as `topic` or `broker`.
+    /// The type of resource for which the setting was looked up, in lower case, such as `topic` or `broker`.
     pub resource_type: &'static str,
     /// The unknown setting name.
     pub name: String,
@@ -51,13 +51,15 @@ impl fmt::Display for UnknownSetting {
 impl std::error::Error for UnknownSetting {}
 
 impl ConfigSchema {
-    /// Returns all definitions, table by table, and in alphabetical order within each table.
+    /// Returns the definitions of all settings of this resource type. They are grouped by subject, such as logs
+    /// or security, and sorted by name within each group.
     pub fn definitions(&self) -> impl Iterator<Item = &'static SettingDefinition> + use<> {
         self.tables.iter().flat_map(|table| table.iter())
     }
 
-    /// Returns the definition of the setting `name`. A listener prefix is ignored:
-    /// `listener.name.external.ssl.keystore.location` resolves to `ssl.keystore.location` (KIP-103).
+    /// Returns the definition of the setting `name`, or `None` if it is unknown. A listener prefix, and a SASL
+    /// mechanism after it, are ignored: `listener.name.external.ssl.keystore.location` resolves to
+    /// `ssl.keystore.location` (KIP-103).
     pub fn definition(&self, name: &str) -> Option<&'static SettingDefinition> {
         self.tables
             .iter()
@@ -75,8 +77,8 @@ impl ConfigSchema {
     }
 }
 
-/// Strips the SASL mechanism from `MECHANISM.SETTING`, a form that may follow a listener prefix. Returns any
-/// other name unchanged.
+/// Strips the prefix from `MECHANISM.SETTING`, a form that may follow a listener prefix, if `MECHANISM` is a
+/// known SASL mechanism and `SETTING` can be set per listener. Returns any other name unchanged.
 fn strip_sasl_mechanism(name: &str) -> &str {
     let split = name
         .split_once('.')
@@ -107,8 +109,9 @@ mod tests {
             names.dedup();
             assert_eq!(names.len(), count);
         }
-        // The terms: Apache Kafka 4.3's 33, 17, 3 and 360 settings; Kafka 4.4's additions for dead letters,
-        // warm-up replicas and delayed uploads; Highwater's own; and Aiven's.
+        // The sums count Apache Kafka 4.3's 33, 17, 3 and 360 settings; Kafka 4.4's additions for dead-letter
+        // queues, warm-up replicas and delayed uploads; Highwater's own settings; and those of Aiven's tiered
+        // storage plug-in.
         assert_eq!(TOPIC.definitions().count(), 33 + 1 + 2 + 1);
         assert_eq!(GROUP.definitions().count(), 17 + 2 + 3 + 4);
         assert_eq!(CLIENT_METRICS.definitions().count(), 3);

@@ -35,11 +35,11 @@ pub struct ShareGroupConfig {
     /// `errors.deadletterqueue.topic.name`: the group's dead-letter topic; `None` if the group has no
     /// dead-letter queue.
     pub dead_letter_topic: Option<String>,
-    /// `errors.deadletterqueue.copy.record.enable`: whether a dead letter contains a copy of the original
-    /// record instead of only a reference to it.
+    /// `errors.deadletterqueue.copy.record.enable`: whether a record in the dead-letter topic contains a copy
+    /// of the failed record instead of only a reference to it.
     pub should_copy_record: bool,
-    /// `highwater.deadletterqueue.rate.max`: the number of dead letters per minute and partition at which the
-    /// group pauses that partition; 0 means never.
+    /// `highwater.deadletterqueue.rate.max`: the number of records of one partition that may go to the
+    /// dead-letter topic within a minute before the group pauses that partition; 0 means no limit.
     pub dead_letter_rate_max: usize,
     /// How long a member waits for its acknowledgements to be persisted. The value comes from the broker
     /// setting `share.coordinator.write.timeout.ms`; groups cannot override it.
@@ -169,7 +169,8 @@ impl ShareOffsetReset {
     }
 }
 
-/// Parses an ISO 8601 duration of days, hours, minutes and seconds, such as `P1DT2H30M0.5S`.
+/// Parses an ISO 8601 duration of days, hours, minutes and seconds, such as `P1DT2H30M0.5S`. `M` always means
+/// minutes. Returns `None` for any other unit or an invalid number.
 fn parse_duration(text: &str) -> Option<Duration> {
     let mut seconds = 0.0;
     let mut number = String::new();

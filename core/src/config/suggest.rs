@@ -1,7 +1,8 @@
 //! "Did you mean" suggestions: finds the known name that is closest to a misspelt name.
 
-/// Returns the candidate with the smallest edit distance to `name`, or `None` if no candidate is close enough
-/// to suggest.
+/// Returns the candidate with the smallest edit distance to `name`, for a "did you mean" hint, or `None` if no
+/// candidate is close enough. A candidate that only adds a dotted prefix to a dotted `name` counts as two edits
+/// away.
 pub fn nearest<'a>(name: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let is_suffix_of = |candidate: &str| {
         name.contains('.') && candidate.strip_suffix(name).is_some_and(|prefix| prefix.ends_with('.'))

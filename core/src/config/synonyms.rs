@@ -4,7 +4,7 @@
 /// A broker setting that supplies the value of another setting when that other setting is not set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BrokerSynonym {
-    /// The name of the broker setting.
+    /// The name of the broker setting that supplies the value of another, unset setting.
     pub name: &'static str,
     /// The conversion from the synonym's unit to the unit of the setting that it supplies.
     pub conversion: UnitConversion,
@@ -22,8 +22,9 @@ pub enum UnitConversion {
 }
 
 impl UnitConversion {
-    /// Applies the conversion. Text that is not a number is returned unchanged, so that validation can reject
-    /// it.
+    /// Converts a setting's value from hours or minutes to milliseconds; any negative number becomes -1
+    /// (unlimited). Returns `text` unchanged if no conversion is needed, or if it is not a number, so that
+    /// validation can reject it.
     pub fn apply(self, text: &str) -> std::borrow::Cow<'_, str> {
         let factor = match self {
             Self::Identity => return text.into(),
@@ -99,15 +100,17 @@ const BROKER_SYNONYMS: &[&[BrokerSynonym]] = &[
     &[same("log.roll.jitter.ms"), hours("log.roll.jitter.hours")],
 ];
 
-/// Returns the broker settings that apply to topics that do not override `name`, highest precedence first.
+/// Returns the broker settings that supply the value of the topic setting `name` for topics that do not
+/// override it, highest precedence first. The result is empty if there are none.
 pub fn topic_synonyms(name: &str) -> &'static [BrokerSynonym] {
     TOPIC_SYNONYMS
         .binary_search_by(|(topic, _)| (*topic).cmp(name))
         .map_or(&[], |index| TOPIC_SYNONYMS[index].1)
 }
 
-/// Returns the family of synonymous broker settings that includes `name`, highest precedence first. The result
-/// is empty if `name` has no synonyms.
+/// Returns the family of broker settings that configure the same value as `name`, including `name`, highest
+/// precedence first. The result is empty if `name` has no synonyms, and for `log.flush.scheduler.interval.ms`,
+/// which is only a fallback.
 pub fn broker_synonyms(name: &str) -> &'static [BrokerSynonym] {
     let family = BROKER_SYNONYMS.iter().find(|family| family.iter().any(|synonym| synonym.name == name));
     match family {
@@ -117,7 +120,8 @@ pub fn broker_synonyms(name: &str) -> &'static [BrokerSynonym] {
     }
 }
 
-/// Returns the broker setting that applies to groups that do not override `name`, if there is one.
+/// Returns the broker setting that supplies the value of the group setting `name` for groups that do not
+/// override it, if there is one.
 pub fn group_synonym(name: &str) -> Option<&'static str> {
     let broker = match name {
         "consumer.assignment.interval.ms" => "group.consumer.assignment.interval.ms",

@@ -19,7 +19,8 @@ pub enum ThrottledReplicas {
 }
 
 impl ThrottledReplicas {
-    /// Parses a validated value. Items that are not `partition:broker` pairs are ignored.
+    /// Parses a list of throttled replicas: `*` for all replicas, or comma-separated `partition:broker` pairs.
+    /// Other items are ignored, because the value was validated when it was set.
     pub fn parse(text: &str) -> Self {
         if text.trim() == "*" {
             return Self::All;

@@ -35,7 +35,8 @@ pub struct StoreSettings {
     pub proxy: Option<String>,
     /// `highwater.tiering.kms.key.id`: the KMS key with which S3 encrypts new objects.
     pub kms_key_id: Option<String>,
-    /// `highwater.tiering.storage.class`: the storage class (on Azure, the access tier) of new chunks.
+    /// `highwater.tiering.storage.class`: the storage class (on Azure, the access tier) of newly uploaded
+    /// objects that hold record batches.
     pub storage_class: Option<String>,
 }
 
@@ -58,17 +59,17 @@ pub struct TieringConfig {
     /// `highwater.tiering.backup`: whether every topic is backed up to the object store, including topics that
     /// are not tiered.
     pub back_up_all_topics: bool,
-    /// `highwater.tiering.interval.ms`: the time after which new records are uploaded even if they do not fill
-    /// a chunk.
+    /// `highwater.tiering.interval.ms`: the time after which new records are uploaded to the object store even
+    /// if they have not reached the target object size.
     pub upload_interval: Duration,
     /// `highwater.tiering.piece.bytes`: the target size of a chunk, the object in which a leader uploads record
     /// batches.
     pub chunk_bytes: usize,
-    /// `highwater.tiering.block.bytes`: the size of a block, the part of a chunk that one request reads from
-    /// the object store.
+    /// `highwater.tiering.block.bytes`: the size of a block, the part of an uploaded object of record batches
+    /// that one request reads from the object store.
     pub block_bytes: usize,
-    /// `highwater.tiering.page.entries`: the number of entries in one page of a partition's manifest, which
-    /// lists its uploaded chunks.
+    /// `highwater.tiering.page.entries`: the number of entries in one page of a partition's manifest, the index
+    /// of the partition's uploaded objects.
     pub manifest_page_entries: usize,
     /// `highwater.tiering.delete.delay.ms`: how long the store retains objects that the cluster no longer
     /// needs. A restore can go back this far.
@@ -78,11 +79,13 @@ pub struct TieringConfig {
     /// `highwater.tiering.stop.timeout.ms`: how long a graceful shutdown or a topic deletion waits for the
     /// backup to catch up.
     pub stop_timeout: Duration,
-    /// `highwater.tiering.request.timeout.ms`: the base timeout of a request to the object store.
+    /// `highwater.tiering.request.timeout.ms`: the base timeout of a request to the object store. A request
+    /// gets additional time in proportion to its size.
     pub request_timeout: Duration,
     /// `highwater.tiering.read.memory.bytes`: the node's memory limit for data read from the object store.
     pub read_memory_bytes: usize,
-    /// `highwater.tiering.upload.memory.bytes`: the node's memory limit for chunks that are being uploaded.
+    /// `highwater.tiering.upload.memory.bytes`: the node's memory limit for record batches that are being
+    /// uploaded to the object store.
     pub upload_memory_bytes: usize,
     /// `remote.log.manager.task.interval.ms`: the interval between checks whether a partition has data to
     /// upload or delete.
@@ -215,8 +218,9 @@ fn non_empty_text(reader: &BrokerSettingsReader<'_>, name: &'static str) -> Opti
     reader.text(name).filter(|text| !text.is_empty())
 }
 
-/// Builds an `s3://` URL from the bucket and prefix settings of Aiven's tiered storage plug-in. As in Kafka,
-/// these settings apply only while `remote.log.storage.system.enable` is true.
+/// Builds an `s3://` URL from the bucket and prefix settings of Aiven's tiered storage plug-in. Returns `None`
+/// if no bucket is set or if `remote.log.storage.system.enable` is false, in which case Kafka ignores these
+/// settings too.
 fn aiven_url(reader: &BrokerSettingsReader<'_>) -> Option<String> {
     if !reader.boolean("remote.log.storage.system.enable") {
         return None;
@@ -226,8 +230,8 @@ fn aiven_url(reader: &BrokerSettingsReader<'_>) -> Option<String> {
     Some(format!("s3://{bucket}/{}", prefix.trim_matches('/')))
 }
 
-/// Returns whether a URL contains `USER:PASSWORD@` or a query string. An S3 secret may contain slashes, so the
-/// `@` can appear anywhere after the scheme.
+/// Returns whether a URL contains `USER:PASSWORD@` or a query string; always `false` for a `file://` URL or for
+/// text without a scheme. An S3 secret may contain slashes, so the `@` can appear anywhere after the scheme.
 fn may_contain_secret(url: &str) -> bool {
     let rest = match url.split_once("://") {
         Some((scheme, rest)) if !scheme.eq_ignore_ascii_case("file") => rest,

@@ -85,8 +85,8 @@ pub struct TopicConfig {
     pub tiering: TopicTieringConfig,
     /// `unclean.leader.election.enable`: whether an out-of-sync replica may become leader.
     pub unclean_leader_election: bool,
-    /// The topic's role in the mirror that is its only writer; `None` if the topic is not mirrored. This value
-    /// comes from the cluster metadata, not from a setting.
+    /// Set if the topic is a mirror of a topic in another cluster, so that only the mirroring writes to it;
+    /// `None` for an ordinary topic. This value comes from the cluster metadata, not from a setting.
     pub mirror: Option<MirrorRole>,
 }
 
@@ -100,8 +100,8 @@ impl Default for TopicConfig {
 }
 
 impl TopicConfig {
-    /// Returns whether old records move from the local disk to the object store. A compacted topic is never
-    /// tiered: it is only backed up to the store.
+    /// Returns whether old records move from the local disk to the object store: `remote.storage.enable` is
+    /// true and the topic is not compacted. A compacted topic is only backed up to the store.
     pub const fn is_tiered(&self) -> bool {
         self.tiering.is_enabled && !self.cleanup_policy.compact
     }
@@ -153,8 +153,8 @@ impl TopicConfig {
         }
     }
 
-    /// Adapts the settings for a topic that a mirror writes. Retention is disabled so that the log start offset
-    /// follows the source's, unless the mirror is configured to apply the target's own retention.
+    /// Adapts the settings for a topic that is mirrored from another cluster. Retention is disabled so that the
+    /// log start offset follows that of the source topic, unless `role.has_local_retention` is set.
     pub(crate) fn with_mirror_role(mut self, role: MirrorRole) -> Self {
         if !role.has_local_retention {
             (self.retention_ms, self.retention_bytes) = (None, None);
@@ -162,8 +162,8 @@ impl TopicConfig {
         Self { mirror: Some(role), ..self }
     }
 
-    /// Returns the validation rules for a batch produced to this topic at `now`. The caller fills in the rules
-    /// that depend on the request.
+    /// Returns the topic's validation rules for a batch produced at `now`, such as size and timestamp limits.
+    /// Rules that depend on the Produce request have their defaults, which the caller replaces.
     pub fn batch_rules(&self, now: Timestamp) -> ValidationRules {
         let bytes = |n: i32| usize::try_from(n).expect("validated as not negative");
         ValidationRules {
@@ -230,18 +230,20 @@ impl TopicSettingsReader<'_> {
 /// The reason for rejecting a topic's overrides. Clients receive INVALID_CONFIG with this error's text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidTopicConfig {
-    /// An override names an unknown setting.
+    /// A topic override names an unknown setting.
     #[error("{0}")]
     Unknown(UnknownSetting),
-    /// A value is invalid for its setting.
+    /// A topic override has a value that is invalid for its setting.
     #[error("{0}")]
     Value(InvalidSettingValue),
-    /// Two or more settings conflict with each other.
+    /// The topic's settings conflict with each other or with the broker's configuration. The string is the
+    /// message for the client.
     #[error("{0}")]
     Conflict(String),
 }
 
-/// Validates a topic's overrides: their names, their values, and their consistency with each other.
+/// Validates a topic's overrides: their names, their values, and that the minimum compaction lag does not
+/// exceed the maximum. `validate_topic_tiering` checks the constraints between the tiered storage settings.
 pub fn validate_topic(layers: &ConfigLayers<'_>, overrides: &ConfigMap) -> Result<(), InvalidTopicConfig> {
     let segment_bytes_min = segment_bytes_min(layers);
     for (name, value) in overrides {

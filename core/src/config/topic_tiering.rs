@@ -23,11 +23,13 @@ pub struct TopicTieringConfig {
     /// `remote.log.delete.on.disable`: whether tiered storage may be disabled, which deletes the topic's
     /// records in the object store.
     pub delete_on_disable: bool,
-    /// `local.retention.ms` and `local.retention.bytes`: the retention on the local disk, with the sentinel -2
-    /// resolved to the topic's total retention. Unlimited for a compacted topic.
+    /// `local.retention.ms` and `local.retention.bytes`: the retention on the local disk. The topic's total
+    /// retention applies instead where the value is -2, and while uploads are disabled. Unlimited for a
+    /// compacted topic.
     pub local_retention: RetentionLimits,
-    /// `remote.copy.lag.ms` and `remote.copy.lag.bytes`: a closed segment may be uploaded once retention with
-    /// these limits would delete it. `None` means that records are uploaded without a lag.
+    /// `remote.copy.lag.ms` and `remote.copy.lag.bytes`: the delay before an upload. A closed segment may be
+    /// uploaded once it exceeds the age limit or enough newer bytes follow it. `None` means no delay: either
+    /// setting is 0, or the topic is compacted.
     pub copy_lag: Option<RetentionLimits>,
 }
 
@@ -124,6 +126,10 @@ impl TopicTieringConfig {
 
 /// Validates the tiered storage settings when a topic's overrides change from `before` to `after`. For a new
 /// topic, `before` is empty.
+///
+/// Enabling tiered storage requires an object store, and disabling it requires `remote.log.delete.on.disable`.
+/// While it is enabled, the upload lag must not exceed the local retention, nor the local retention the total
+/// retention. While uploads are disabled, local and total retention must be equal.
 pub(crate) fn validate_topic_tiering(
     layers: &ConfigLayers<'_>,
     before: &ConfigMap,

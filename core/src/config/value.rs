@@ -28,7 +28,8 @@ const BUILT_IN_CLASSES: [(&str, &str); 2] = [
 ];
 
 impl SettingDefinition {
-    /// Checks that `text` is a valid value for this setting. The error explains the violated constraint.
+    /// Checks that `text` has this setting's type and is among its valid values. An unsupported setting that
+    /// would be unsafe to ignore accepts only its default. The error explains the violated constraint.
     pub fn validate(&self, text: &str) -> Result<(), InvalidSettingValue> {
         let text = text.trim();
         match self.kind {

@@ -2,8 +2,8 @@
 //!
 //! As in Kafka, several coordinator types may store their records in one topic. Each type has its own
 //! [`CoordinatorShard`], which loads, appends and fails independently. [`Coordinators`] hides the types from
-//! the partition's cell: the cell reports changes of the replica and its log, and carries out the effects that
-//! [`Coordinators::next_effect`] returns.
+//! `PartitionCell`, which owns the partition's replica and coordinators. `PartitionCell` reports changes of the
+//! replica and its log, and carries out the effects that [`Coordinators::next_effect`] returns.
 //!
 //! # How to add a coordinator type
 //!
@@ -34,8 +34,8 @@ use crate::replica::{ProduceError, ProduceResult};
 use crate::sorted::SortedMap;
 use crate::time::{Instant, Now, Timestamp};
 
-/// A closure that delivers a coordinator's reply to the requester when the host calls it. `H` is the context
-/// that the host passes to reply callbacks.
+/// A closure that delivers a coordinator's reply to the requester. The code that runs the partition (the broker
+/// or a simulator) calls it with a context of its own type `H`.
 pub type PendingReply<H> = Box<dyn FnOnce(&mut H) + Send>;
 
 /// Identifies one read of a partition's entire log, which serves all coordinators that are waiting to load
@@ -43,8 +43,8 @@ pub type PendingReply<H> = Box<dyn FnOnce(&mut H) + Send>;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LogLoadId(pub u64);
 
-/// Identifies an append that a coordinator requested. The cell passes it back with the result, so that the
-/// result reaches the right shard.
+/// Identifies a log append that one of a partition's coordinators requested. The caller that performs the
+/// append passes this value back with the result, so that the result reaches that coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CoordinatorAppend {
     shard_index: usize,
@@ -52,7 +52,8 @@ pub struct CoordinatorAppend {
     record_count: i64,
 }
 
-/// An action that the coordinators of a partition request from the partition's cell.
+/// An action that the coordinators of a partition request, such as an append or a reply. `PartitionCell`, which
+/// owns the partition's replica and coordinators, carries it out or passes it on to the broker.
 pub enum CoordinatorEffects<H> {
     /// Append the batch if the replica is still the leader in the given epoch, and report the result to
     /// [`Coordinators::handle_append_result`].
@@ -60,7 +61,8 @@ pub enum CoordinatorEffects<H> {
     /// Send the transaction markers for a commit or abort decision to the given partitions. The decision is
     /// already committed in the coordinator's log.
     SendMarkers(TransactionDecision, Vec<TopicPartition>),
-    /// Send a transaction message to the leader of another partition.
+    /// Send a message of the transaction protocol, such as the reply to a request to add a partition, to the
+    /// leader of another partition.
     Send(TxnMessage),
     /// Deliver a reply to its requester by calling the closure.
     Reply(PendingReply<H>),
@@ -83,12 +85,12 @@ impl<H> fmt::Debug for CoordinatorEffects<H> {
     }
 }
 
-/// The coordinators hosted on one partition. The set is empty unless the partition belongs to an internal
-/// topic.
+/// The coordinators hosted on one partition, such as the group coordinator of a `__consumer_offsets` partition.
+/// The set is empty for an ordinary topic. `H` is the type of the context that reply callbacks receive.
 pub struct Coordinators<H> {
     shards: Vec<Box<dyn ErasedShard<H>>>,
-    /// Effects that no shard produced: replies to rejected requests, and errors for records that no hosted
-    /// coordinator owns.
+    /// The effects that no hosted coordinator produced and that the caller has not collected yet: replies to
+    /// rejected requests, and errors for records of a type that no hosted coordinator owns.
     pending_effects: VecDeque<CoordinatorEffects<H>>,
     last_log_load: LogLoadId,
 }
@@ -106,7 +108,8 @@ impl<H> fmt::Debug for Coordinators<H> {
 }
 
 impl<H: 'static> Coordinators<H> {
-    /// Adds a coordinator, which runs in its own shard.
+    /// Adds a coordinator to the partition, wrapped in its own [`CoordinatorShard`], the state machine that
+    /// loads and appends its records.
     #[must_use]
     pub fn with<C: Coordinator>(mut self, coordinator: C, config: ShardConfig) -> Self {
         self.shards.push(Box::new(HostedShard::<C, H>::new(CoordinatorShard::new(coordinator, config))));
@@ -118,12 +121,14 @@ impl<H: 'static> Coordinators<H> {
         self.shards.is_empty()
     }
 
-    /// Calls [`Coordinator::update_retention`] on each hosted coordinator.
+    /// Updates the retention periods, such as that of committed offsets, of each coordinator on this partition.
+    /// `config` is not called if the partition hosts no coordinator.
     pub fn update_retention(&mut self, config: impl Fn() -> CoordinatorConfig) {
         self.shards.iter_mut().for_each(|shard| shard.update_retention(&config()));
     }
 
-    /// Returns the shard of the coordinator type `C`, or `None` if the partition does not host that type.
+    /// Returns the state machine that runs the coordinator of type `C` on this partition, or `None` if the
+    /// partition does not host that type.
     pub fn get<C: Coordinator>(&self) -> Option<&CoordinatorShard<C>> {
         let mut hosted =
             self.shards.iter().filter_map(|shard| shard.as_any().downcast_ref::<HostedShard<C, H>>());
@@ -131,7 +136,7 @@ impl<H: 'static> Coordinators<H> {
     }
 
     /// Submits a request to the coordinator of type `C`. `on_reply` receives the reply exactly once, through a
-    /// [`CoordinatorEffects::Reply`].
+    /// [`CoordinatorEffect::Reply`]. The reply is `NOT_COORDINATOR` if the partition does not host that type.
     pub fn request<C: Coordinator>(
         &mut self,
         now: Now,
@@ -157,8 +162,8 @@ impl<H: 'static> Coordinators<H> {
         self.pending_effects.push_back(CoordinatorEffects::Reply(Box::new(|host| on_reply(host, rejection))));
     }
 
-    /// Submits a partition leader's request to add its partition to a transaction. The transaction
-    /// coordinator's reply returns to that leader through a [`CoordinatorEffects::Send`].
+    /// Submits the request of a data partition's leader to add that partition to a transaction. The transaction
+    /// coordinator's reply returns to that leader through a [`CoordinatorEffect::Send`].
     pub(crate) fn add_partition(&mut self, now: Now, message: AddPartition) {
         let (request, to_message) = message.into_request();
         self.dispatch::<TransactionCoordinator>(
@@ -168,8 +173,8 @@ impl<H: 'static> Coordinators<H> {
         );
     }
 
-    /// Passes a request to the shard of type `C`, or rejects it with `NOT_COORDINATOR` if the partition does
-    /// not host that type.
+    /// Passes a request to the coordinator of type `C`, or rejects it with `NOT_COORDINATOR` if the partition
+    /// does not host that type.
     fn dispatch<C: Coordinator>(&mut self, now: Now, request: C::Request, on_reply: ReplyCallback<C, H>) {
         let mut shards = self.shards.iter_mut();
         match shards.find_map(|shard| shard.as_any_mut().downcast_mut::<HostedShard<C, H>>()) {
@@ -191,7 +196,8 @@ impl<H: 'static> Coordinators<H> {
     }
 
     /// Notifies all coordinators of the epoch in which the local replica is the leader, or `None` if it is not
-    /// the leader. The cell calls this after each step of the replica.
+    /// the leader. Call this after each input that the replica handles, so that the coordinators lead exactly
+    /// as long as the replica does.
     pub fn observe_leadership(&mut self, now: Now, leader_epoch: Option<LeaderEpoch>) {
         self.shards.iter_mut().for_each(|shard| shard.observe_leadership(now, leader_epoch));
     }
@@ -208,8 +214,9 @@ impl<H: 'static> Coordinators<H> {
             .find_map(|(index, shard)| shard.next_effect(now, high_watermark, index))
     }
 
-    /// Starts one read of the log for all coordinators that are waiting to load, and returns its id; `None` if
-    /// no coordinator is waiting. The cell then passes the log's entries to [`Coordinators::load`].
+    /// Starts one read of the log for all coordinators that are waiting to load their state, and returns its
+    /// id; `None` if no coordinator is waiting. The caller then reads the log and passes its entries to
+    /// [`Coordinators::load`].
     pub fn start_load(&mut self) -> Option<LogLoadId> {
         let log_load = LogLoadId(self.last_log_load.0 + 1);
         let mut is_requested = false;
@@ -222,8 +229,8 @@ impl<H: 'static> Coordinators<H> {
         })
     }
 
-    /// Passes the next entries of the log, in log order, to the coordinators that take part in the given load.
-    /// Records that no coordinator owns are reported as replay failures.
+    /// Replays the next entries of the log, in log order, into the coordinators that are loading their state
+    /// from the read `log_load`. Records of a type that no coordinator owns are reported as replay failures.
     pub fn load(&mut self, now: Now, log_load: LogLoadId, records: Vec<CoordinatorLogEntry>) {
         let shards = &self.shards;
         for record in &records {
@@ -239,12 +246,14 @@ impl<H: 'static> Coordinators<H> {
         }
     }
 
-    /// Notifies the loading coordinators that all entries up to the log end offset `end` have been passed in.
+    /// Notifies the coordinators that are loading from the read `log_load` that it has delivered all entries up
+    /// to the log end offset `end`, so that they can start to serve requests.
     pub fn load_finished(&mut self, now: Now, log_load: LogLoadId, end: Offset) {
         self.shards.iter_mut().for_each(|shard| shard.load_finished(now, log_load, end));
     }
 
-    /// Notifies the loading coordinators that the log could not be read.
+    /// Notifies the coordinators that are loading from the read `log_load` that the log could not be read. They
+    /// retry after a backoff.
     pub fn load_failed(&mut self, now: Now, log_load: LogLoadId) {
         self.shards.iter_mut().for_each(|shard| shard.load_failed(now, log_load));
     }
@@ -259,8 +268,9 @@ impl<H: 'static> Coordinators<H> {
         self.shards[append.shard_index].handle_append_result(now, append, result);
     }
 
-    /// Fires the expired timers of all coordinators. Data expires by `ageing_time` instead of the wall clock
-    /// (see [`crate::ageing`]).
+    /// Processes the expired deadlines of all coordinators: fires timers, fails replies whose commit timed out,
+    /// and retries failed loads. Timers that delete old data use `ageing_time`, a wall-clock time that is
+    /// protected against clock jumps (see [`crate::ageing`]).
     pub fn handle_timeout(&mut self, now: Now, ageing_time: Timestamp) {
         self.shards.iter_mut().for_each(|shard| shard.handle_timeout(now, ageing_time));
     }
@@ -276,7 +286,8 @@ impl<H: 'static> Coordinators<H> {
     }
 
     /// Checks that each coordinator's durable state equals the result of replaying `records`, which must be the
-    /// entire current log (O24). Shards that are inactive or have unfinished appends or markers are skipped.
+    /// entire current log (simulator invariant O24). Skips a coordinator that has not loaded the log, has an
+    /// append in flight, or has a transaction marker left to replay.
     ///
     /// # Errors
     /// Describes the two differing states, or the record that could not be replayed.
@@ -284,7 +295,8 @@ impl<H: 'static> Coordinators<H> {
         self.shards.iter().try_for_each(|shard| shard.compare_with_log(records))
     }
 
-    /// Calls [`Coordinator::audit`] on each hosted coordinator.
+    /// Checks, for the simulators, that each coordinator's in-memory state matches the state that a reload of
+    /// the log would produce, and that no timer is missing ([`Coordinator::audit`]).
     ///
     /// # Errors
     /// Returns the first violation found.
@@ -306,8 +318,8 @@ impl<H: 'static> Coordinators<H> {
     }
 }
 
-/// The type-erased interface of a hosted shard, which lets [`Coordinators`] store shards of different
-/// coordinator types in one list.
+/// The type-erased interface of one running coordinator ([`HostedShard`]), which lets [`Coordinators`] store
+/// coordinators of different types in one list.
 trait ErasedShard<H>: fmt::Debug + Send {
     fn as_any(&self) -> &dyn Any;
     fn as_any_mut(&mut self) -> &mut dyn Any;
@@ -349,7 +361,8 @@ trait ErasedShard<H>: fmt::Debug + Send {
 /// The requester's callback, which converts a coordinator's reply into the effect that delivers the reply.
 type ReplyCallback<C, H> = Box<dyn FnOnce(<C as Coordinator>::Reply) -> CoordinatorEffects<H> + Send>;
 
-/// A coordinator shard together with its undelivered effects and the callbacks of its pending requests.
+/// The state machine that runs one coordinator on a partition ([`CoordinatorShard`]), together with its
+/// undelivered effects and the callbacks of its pending requests.
 struct HostedShard<C: Coordinator, H> {
     shard: CoordinatorShard<C>,
     outbox: Outbox<ShardEffect<C>>,
@@ -357,9 +370,10 @@ struct HostedShard<C: Coordinator, H> {
     reply_callbacks: SortedMap<Token, ReplyCallback<C, H>>,
     last_token: Token,
     high_watermark: Offset,
-    /// The load that the shard has requested and that has not started yet.
+    /// The id of the log load that this coordinator has requested, until the read of the log starts.
     requested_load: Option<LoadId>,
-    /// The read of the log that is in progress for this shard, paired with the shard's own id for that load.
+    /// The read of the log from which this coordinator is loading its state: the id that all coordinators of
+    /// the partition share, and this coordinator's own id for the load.
     active_load: Option<(LogLoadId, LoadId)>,
 }
 
@@ -394,8 +408,8 @@ impl<C: Coordinator, H> HostedShard<C, H> {
         self.handle_input(now, ShardInput::Request { token, request });
     }
 
-    /// Returns the shard's own id for a read of the log, or `None` if the shard does not take part in that
-    /// read.
+    /// Translates `log_load`, the id of a log read that the partition's coordinators share, to this
+    /// coordinator's own id for the load. Returns `None` if this coordinator is not loading from that read.
     fn shard_load_id(&self, log_load: LogLoadId) -> Option<LoadId> {
         self.active_load.filter(|(active, _)| *active == log_load).map(|(_, load)| load)
     }
@@ -547,8 +561,8 @@ fn record_type(entry: &CoordinatorLogEntry) -> Option<i16> {
     entry.record()?.key.first_chunk().map(|bytes| i16::from_be_bytes(*bytes))
 }
 
-/// Returns whether coordinator type `C` should replay the log entry. Markers, and malformed records without a
-/// type, go to all coordinator types.
+/// Returns whether coordinator type `C` should replay the log entry, that is, whether it owns the record's
+/// type. Transaction markers, and malformed records without a type, go to all coordinator types.
 fn belongs_to<C: Coordinator>(entry: &CoordinatorLogEntry) -> bool {
     record_type(entry).is_none_or(C::owns_record_type)
 }
@@ -580,8 +594,9 @@ fn build_batch(
     builder.build()
 }
 
-/// Decodes the records and markers of all complete batches in `batches`. Also returns the offset after the last
-/// complete batch, or `from` if there is none. A partial batch at the end is left for the next read.
+/// Decodes the records and transaction markers of all complete batches in `batches`, skipping records without a
+/// key and other control batches. Also returns the offset after the last complete batch, or `from` if there is
+/// none. A partial batch at the end is left for the next read.
 ///
 /// # Errors
 /// Fails if the records of a batch cannot be decoded.

@@ -45,11 +45,11 @@ pub(crate) const SCHEMAS_FIXED_SETTINGS: [(&str, &str); 5] = [
 
 /// The values of the `key_type` field in FindCoordinator requests.
 pub mod key_type {
-    /// The key is a group id.
+    /// The FindCoordinator key is a group id.
     pub const GROUP: i8 = 0;
-    /// The key is a transactional id.
+    /// The FindCoordinator key is a transactional id.
     pub const TRANSACTION: i8 = 1;
-    /// The key identifies a share partition's state at the share coordinator.
+    /// The FindCoordinator key identifies a share partition, whose state the share coordinator stores.
     pub const SHARE: i8 = 2;
     /// Highwater's own key type for the schema registry, far above Kafka's values. FindCoordinator does not
     /// accept it, because every node can serve registry requests.
@@ -142,7 +142,8 @@ pub(crate) enum InternalTopic {
     /// A topic that only coordinators write. The cluster creates it when one of its coordinators is first
     /// needed.
     Coordinated(&'static CoordinatorTopic),
-    /// A topic with the given name that Highwater's own client tools create and write.
+    /// An internal topic with the given name that has no coordinator. Highwater's own client tools create it
+    /// and produce to it.
     ClientWritten(&'static str),
 }
 
@@ -152,8 +153,9 @@ impl InternalTopic {
         INTERNAL_TOPICS.iter().copied().find(|topic| topic.name() == name)
     }
 
-    /// Returns the internal topic that matches an existing topic's name and id. The id is needed because a
-    /// user's topic may have a name that a later release made internal.
+    /// Returns the internal topic that matches an existing topic's name and id, or `None` for a user's topic.
+    /// The id is compared only for internal topics with a fixed id: a user's topic may have a name that a later
+    /// release made internal.
     pub(crate) fn identify(name: &str, id: TopicId) -> Option<Self> {
         Self::from_name(name).filter(|topic| match topic {
             Self::Coordinated(topic) => topic.id.is_none_or(|fixed_id| fixed_id == id),
@@ -200,8 +202,9 @@ impl CoordinatorTopic {
         })
     }
 
-    /// Returns the internal topics whose coordinators clients can locate with FindCoordinator. Users could
-    /// never create topics with these names.
+    /// Returns the internal topics whose coordinators clients can locate with FindCoordinator: all topics that
+    /// host coordinators, except the schema registry's. No release has allowed users to create topics with
+    /// these names.
     pub fn discoverable() -> impl Iterator<Item = &'static Self> {
         Self::all().filter(|topic| topic.key_type != key_type::SCHEMAS)
     }
@@ -265,7 +268,7 @@ enum CoordinatorType {
 /// The configuration of the coordinators that an internal topic hosts.
 #[derive(Clone, Debug, Default)]
 pub struct CoordinatorConfig {
-    /// The maximum size of one appended batch: the internal topic's `max.message.bytes`.
+    /// The size limit of a batch that a coordinator appends: the internal topic's `max.message.bytes`.
     pub append_bytes_max: usize,
     /// `offsets.commit.timeout.ms`: how long a reply of the group coordinator may wait for its records to be
     /// committed.

@@ -58,7 +58,7 @@ pub struct CoordinatorRecord {
     /// The key, which identifies the entity that the record describes. Compaction retains the newest record of
     /// each key.
     pub key: Bytes,
-    /// The new value; `None` is a tombstone.
+    /// The record's value in the internal topic; `None` is a tombstone, which deletes the key.
     pub value: Option<Bytes>,
 }
 
@@ -66,7 +66,8 @@ impl CoordinatorRecord {
     /// Returns an upper bound for the record's encoded size in a batch whose records all have the same
     /// timestamp. The size is not exact because the record's offset delta is not known yet.
     pub fn encoded_size_max(&self) -> usize {
-        /// One byte each for the attributes, the timestamp delta and the header count, which are all 0.
+        /// The encoded size of a record's attributes, timestamp delta and header count. All three are 0, and
+        /// take one byte each.
         const ZERO_FIELDS_BYTES: usize = 3;
         const OFFSET_DELTA_BYTES_MAX: usize = 5;
         let field_size = |bytes: &Bytes| varint::size(bytes.len() as i64) + bytes.len();
@@ -90,24 +91,30 @@ pub fn batch_bytes<'a>(records: impl IntoIterator<Item = &'a CoordinatorRecord>)
 /// The reason why a coordinator could not replay a record from its log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplayError {
-    /// The record has a type or version from a newer release. It is skipped, as in Kafka (KIP-915).
+    /// The record has the given type or version, which this release does not know. The coordinator skips the
+    /// record, as in Kafka (KIP-915).
     UnknownType(i16),
-    /// The record's bytes cannot be decoded as its declared type.
+    /// The record's bytes cannot be decoded as its declared type. This error fails the coordinator's load of
+    /// its log.
     Malformed(&'static str),
 }
 
-/// The decision logic of a state machine that persists its state in an internal topic. An implementation holds
-/// only its configuration; the shard passes all state to each method.
+/// The decision logic of a coordinator, such as the group coordinator, that persists its state in an internal
+/// topic. An implementation holds only its configuration. [`CoordinatorShard`], which runs it on one partition,
+/// owns the state and passes it to each method.
 pub trait Coordinator: Debug + Send + Sized + 'static {
-    /// The state that results from replaying the log. Equal logs produce equal states (O24).
+    /// The coordinator's state that results from replaying its partition's log. Equal logs must produce equal
+    /// states (simulator invariant O24).
     type Durable: Default + PartialEq + Debug + Send;
-    /// The in-memory state, which is never persisted and is dropped when the shard loses leadership or reloads.
+    /// The coordinator's in-memory state, such as the members that wait for a rebalance. It is never persisted,
+    /// and is dropped when the broker loses the partition's leadership or reloads the log.
     type Volatile: Debug + Send;
     /// The requests that clients and the node send to this coordinator.
     type Request: Debug + Send;
     /// The replies that this coordinator returns for requests.
     type Reply: Debug + Send;
-    /// The key of a timer, which identifies the purpose of a deadline.
+    /// The key that identifies one of the coordinator's timers, such as the session timeout of one member. Each
+    /// key has at most one deadline.
     type Timer: Clone + Ord + Debug + Send;
     /// The events that this coordinator logs for operators; [`Infallible`](std::convert::Infallible) if it logs
     /// none.
@@ -117,19 +124,21 @@ pub trait Coordinator: Debug + Send + Sized + 'static {
     /// type in two bytes. Other coordinator types may store their records in the same topic.
     fn owns_record_type(record_type: i16) -> bool;
 
-    /// Applies a record or a transaction marker to the durable state. An implementation must accept any
-    /// sequence that compaction can leave, including values whose predecessors were removed and tombstones for
-    /// unknown keys.
+    /// Applies a record or a transaction marker from the coordinator's log to `durable`, the state that the log
+    /// persists. An implementation must accept any sequence that compaction can leave, including values whose
+    /// predecessors were removed and tombstones for unknown keys.
     fn replay(
         durable: &mut Self::Durable,
         entry: CoordinatorLogEntry<&CoordinatorRecord>,
     ) -> Result<(), ReplayError>;
 
-    /// Builds the initial volatile state after the log has been loaded, and arms the initial timers in `plan`.
+    /// Builds the coordinator's in-memory state from `durable`, the state just loaded from the log, and arms
+    /// the initial timers in `plan`.
     fn start(&self, now: Now, durable: &Self::Durable, plan: &mut CoordinatorPlan<Self>) -> Self::Volatile;
 
-    /// Handles a request by adding records and replies to `plan`. The coordinator replies to `token` in this
-    /// plan, or stores the token in the volatile state and replies in a later plan.
+    /// Decides which records to write and which replies to send for a request, and adds them to `plan`. `token`
+    /// identifies the request. The coordinator replies to it in this plan, or stores it in the in-memory state
+    /// `volatile` and replies in a later plan.
     fn plan(
         &self,
         now: Now,
@@ -140,8 +149,8 @@ pub trait Coordinator: Debug + Send + Sized + 'static {
         plan: &mut CoordinatorPlan<Self>,
     );
 
-    /// Handles an expired timer by adding records and replies to `plan`. The state may have changed since the
-    /// timer was armed.
+    /// Decides which records to write and which replies to send because `timer` has expired, and adds them to
+    /// `plan`. The coordinator's state may have changed since the timer was armed.
     fn plan_timeout(
         &self,
         now: Now,
@@ -151,29 +160,34 @@ pub trait Coordinator: Debug + Send + Sized + 'static {
         plan: &mut CoordinatorPlan<Self>,
     );
 
-    /// Updates the coordinator's retention periods from the given configuration. Brokers agree on these periods
-    /// across the cluster, so they can change at runtime when another broker registers.
+    /// Updates the coordinator's retention periods, such as that of committed offsets. All brokers use the
+    /// longest period that any broker has configured, so a period can change at runtime when another broker
+    /// registers. The default implementation does nothing.
     fn update_retention(&mut self, _config: &CoordinatorConfig) {}
 
-    /// Returns whether the timer deletes data by age. For such a timer, `plan_timeout` receives the time of
-    /// [`crate::ageing`], which is protected against clock jumps, as the wall-clock time.
+    /// Returns whether the timer deletes data by age, such as expired offsets. For such a timer, `plan_timeout`
+    /// receives a wall-clock time that is protected against clock jumps ([`crate::ageing`]), so that a jump
+    /// deletes nothing.
     fn is_expiration_timer(_timer: &Self::Timer) -> bool {
         false
     }
 
-    /// Consumes the volatile state when the shard drops it, and returns an error reply for every request that
-    /// is still waiting in that state.
+    /// Consumes the coordinator's in-memory state after a loss of leadership or a failed append, and returns a
+    /// reply with `error` for every request that was still waiting in that state.
     fn abandon(volatile: Self::Volatile, error: ErrorCode) -> Vec<(Token, Self::Reply)>;
 
-    /// Builds the error reply to a request that is rejected without being planned.
+    /// Builds the reply that rejects `request` with `error` before the coordinator has processed it, for
+    /// example while the log is loading.
     fn reject(request: Self::Request, error: ErrorCode) -> Self::Reply;
 
-    /// Converts a planned reply into an error reply because its records were not committed.
+    /// Converts a reply that was waiting for records to be committed into a reply with `error`, because the
+    /// append failed, the wait timed out or the leadership was lost.
     fn fail(reply: Self::Reply, error: ErrorCode) -> Self::Reply;
 
-    /// Compares the current volatile state with the state that a reload would produce, and checks for missing
-    /// timers (O24). Only the simulators call this method. A coordinator without volatile state has nothing to
-    /// compare.
+    /// Checks that a failover would not change the coordinator's behaviour: the in-memory state `current` must
+    /// match `reloaded`, which is rebuilt from the durable state, and all state that must time out has an armed
+    /// timer (simulator invariant O24). Only the simulators call this method. The default implementation checks
+    /// nothing.
     ///
     /// # Errors
     /// Describes a difference that a failover would cause, or state that would never time out.
@@ -186,7 +200,8 @@ pub trait Coordinator: Debug + Send + Sized + 'static {
         Ok(())
     }
 
-    /// Panics if the volatile or durable state is inconsistent, in itself or with the other.
+    /// Panics if the coordinator's in-memory state (`volatile`) or the state replayed from its log (`durable`)
+    /// is inconsistent, in itself or with the other.
     fn assert_invariants(&self, volatile: &Self::Volatile, durable: &Self::Durable);
 }
 

@@ -7,13 +7,14 @@ use crate::ids::{LeaderEpoch, Token, TopicPartition};
 use crate::time::Instant;
 use std::time::Duration;
 
-/// The point at which the shard may send a planned reply.
+/// When a coordinator's reply may be sent: immediately, or after the records on which it depends are committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReplyTiming {
     /// Send the reply immediately. It reveals nothing that depends on uncommitted records (heartbeats,
     /// rejections, volatile state).
     Immediate,
-    /// Send the reply once all records replayed so far, including this plan's, are committed.
+    /// Send the reply once all records that the coordinator has produced so far, including those produced
+    /// together with this reply, are committed.
     AfterCommit,
 }
 
@@ -27,7 +28,8 @@ pub(crate) struct PlannedReply<R> {
     pub(crate) timing: ReplyTiming,
 }
 
-/// A change to the shard's timers that a plan requests.
+/// A change to a coordinator's timers, which takes effect when the coordinator's decision is executed. `T` is
+/// the key that identifies a timer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum TimerChange<T> {
     /// Sets the deadline of the given timer, replacing its previous deadline.
@@ -36,8 +38,9 @@ pub(crate) enum TimerChange<T> {
     Cancel(T),
 }
 
-/// The records, replies, timer changes and events that result from one coordinator decision. The shard executes
-/// the entire plan in one step.
+/// The records, replies, timer changes and events that result from one decision of a coordinator. The
+/// coordinator fills the plan, and `CoordinatorShard` then executes all of it before it handles any other
+/// input.
 #[derive(Debug)]
 pub struct CoordinatorPlan<C: Coordinator> {
     pub(super) epoch: LeaderEpoch,
@@ -66,34 +69,37 @@ impl<C: Coordinator> Default for CoordinatorPlan<C> {
 }
 
 impl<C: Coordinator> CoordinatorPlan<C> {
-    /// Adds a record to the plan. The records of one plan are appended in the same batch if they fit in one.
+    /// Adds a record to be appended to the coordinator's log. The records of one plan are appended in the same
+    /// batch if they fit in one.
     pub fn append(&mut self, record: CoordinatorRecord) {
         self.records.push(record);
     }
 
-    /// Makes the records of this plan part of the given producer's transaction.
+    /// Makes all records that this plan appends part of the given producer's transaction, as for
+    /// TxnOffsetCommit.
     pub(crate) const fn set_transactional_producer(&mut self, producer: ProducerIdAndEpoch) {
         self.producer = Some(producer);
     }
 
-    /// Schedules the transaction markers for `decision` to be sent to `partitions` once all records replayed so
-    /// far are committed.
+    /// Schedules the transaction markers for `decision` to be sent to `partitions` once all records that the
+    /// coordinator has produced so far, including this plan's, are committed.
     pub(crate) fn send_markers(&mut self, decision: TransactionDecision, partitions: Vec<TopicPartition>) {
         self.decisions.push((decision, partitions));
     }
 
-    /// Returns the leader epoch of the internal topic's partition in which this plan is made.
+    /// Returns the leader epoch of the internal topic's partition on which the coordinator runs.
     pub const fn epoch(&self) -> LeaderEpoch {
         self.epoch
     }
 
-    /// Adds a reply that the shard sends immediately, without waiting for a commit.
+    /// Adds a reply to the request `token` that is sent immediately, without waiting for a commit. The reply
+    /// must not depend on uncommitted records.
     pub(crate) fn reply_now(&mut self, token: Token, reply: C::Reply) {
         self.replies.push(PlannedReply { token, reply, timing: ReplyTiming::Immediate });
     }
 
-    /// Adds a reply that the shard sends once all records replayed so far, including this plan's, are
-    /// committed.
+    /// Adds a reply to the request `token` that is sent once all records that the coordinator has produced so
+    /// far, including this plan's, are committed.
     pub fn reply_after_commit(&mut self, token: Token, reply: C::Reply) {
         self.replies.push(PlannedReply { token, reply, timing: ReplyTiming::AfterCommit });
     }
@@ -108,7 +114,8 @@ impl<C: Coordinator> CoordinatorPlan<C> {
         self.timers.push(TimerChange::Cancel(timer));
     }
 
-    /// Postpones by `delay` all timers that were armed before this plan.
+    /// Postpones by `delay` all of the coordinator's timers that are already armed, but not those that this
+    /// plan arms. Tests use this to advance the clock without expiring sessions.
     pub(crate) const fn postpone(&mut self, delay: Duration) {
         self.postponement = Some(delay);
     }
@@ -118,7 +125,7 @@ impl<C: Coordinator> CoordinatorPlan<C> {
         self.events.push(event);
     }
 
-    /// Returns the records added to the plan so far.
+    /// Returns the records that this plan will append to the coordinator's log.
     pub fn records(&self) -> &[CoordinatorRecord] {
         &self.records
     }

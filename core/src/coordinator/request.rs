@@ -1,7 +1,7 @@
 //! Typed requests to a coordinator, each paired with the type of its reply.
 //!
-//! A shard handles one enum of requests and one enum of replies. [`CoordinatorRequest`] links each request
-//! variant to its reply variant, so that requesters do not have to match on the reply enum.
+//! A coordinator handles one enum of requests and one enum of replies. [`CoordinatorRequest`] links each
+//! request variant to its reply variant, so that requesters do not have to match on the reply enum.
 
 use highwater_protocol::ErrorCode;
 
@@ -29,7 +29,7 @@ pub trait CoordinatorRequest: Sized + 'static {
         Self::try_from_reply(reply).expect("a coordinator's reply matches the type of its request")
     }
 
-    /// Builds the error reply for a request that cannot reach a coordinator.
+    /// Builds the reply that rejects this request with `error`, without involving a running coordinator.
     fn rejected(self, error: ErrorCode) -> Self::Reply {
         Self::from_reply(Self::Coordinator::reject(self.into_request(), error))
     }

@@ -12,8 +12,9 @@
 //! log. For the same reason, only one append is in flight at a time; records planned in the meantime go into
 //! the next append.
 //!
-//! The shard contains no group logic and does not encode batches: its records are keys and values, and the
-//! shell reports their offsets. [`ShardPhase`] lists the states and transitions.
+//! The shard contains no group logic and does not encode batches: its records are keys and values. Its owner,
+//! `Coordinators`, has them appended and reports their offsets. [`ShardPhase`] lists the states and
+//! transitions.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -33,24 +34,26 @@ use crate::sorted::SortedMap;
 use crate::time::{Instant, Now, Timestamp};
 use crate::{guard, planted};
 
-/// Identifies an append of one shard. Ids increase across leader epochs, so the shard can recognize a late
-/// result of an older append.
+/// Identifies one append of a coordinator's records to its partition's log. Ids increase across leader epochs,
+/// so a late result of an older append can be recognized.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AppendId(pub u64);
 
-/// Identifies one load of the log by a shard. Ids increase across leader epochs, so the shard can ignore the
-/// input of an outdated load.
+/// Identifies one attempt of a coordinator to load its state from its partition's log. Ids increase across
+/// leader epochs, so input for an outdated load can be ignored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LoadId(pub u64);
 
-/// The timeouts and size limit of a coordinator shard.
+/// The timeouts and the batch size limit of a [`CoordinatorShard`], the state machine that runs one coordinator
+/// on one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShardConfig {
-    /// How long a reply may wait for its records to be committed (`offsets.commit.timeout.ms`).
+    /// How long a coordinator's reply may wait for its records to be committed before it fails with
+    /// `COORDINATOR_NOT_AVAILABLE`. For the group coordinator, this is `offsets.commit.timeout.ms`.
     pub commit_timeout: Duration,
-    /// The delay before the shard reloads the log after a failed load or repeatedly failed appends.
+    /// The delay before a coordinator reloads its log after a failed load or repeatedly failed appends.
     pub load_retry_backoff: Duration,
-    /// The maximum size of one appended batch: the internal topic's `max.message.bytes`.
+    /// The size limit of a batch that a coordinator appends: the internal topic's `max.message.bytes`.
     pub append_bytes_max: usize,
 }
 
@@ -64,31 +67,35 @@ impl Default for ShardConfig {
     }
 }
 
-/// An input to a [`CoordinatorShard`].
+/// An input to a [`CoordinatorShard`], the state machine that runs one coordinator on one partition: a request,
+/// a change of the replica, or the result of a log read or append.
 #[derive(Debug)]
 pub enum ShardInput<C: Coordinator> {
-    /// The epoch in which the local replica leads the partition, or `None` if it is not the leader. The shell
-    /// sends this input after each step of the replica, so that the coordinator leads exactly as long as the
-    /// replica and never outlives its log. Every append is bound to the epoch.
+    /// The epoch in which the local replica leads the coordinator's partition, or `None` if it is not the
+    /// leader. This input follows each input that the replica handles, so that the coordinator leads exactly as
+    /// long as the replica and never outlives its log. A change drops the coordinator's state, and every append
+    /// is bound to the epoch.
     Leadership(Option<LeaderEpoch>),
     /// The next entries of the log, in log order, in response to [`ShardEffect::Load`]. One load may deliver
     /// any number of these inputs.
     Load {
-        /// The id of the load to which the entries belong.
+        /// The id of the log load that read these entries. Entries of an outdated load are ignored.
         load: LoadId,
         /// The records and transaction markers read from the log.
         records: Vec<CoordinatorLogEntry>,
     },
-    /// The load has delivered all entries up to the end of the log.
+    /// The load of the coordinator's state has delivered all entries up to the end of the log, so the
+    /// coordinator can start to serve requests.
     LoadFinished {
-        /// The id of the finished load.
+        /// The id of the log load that has finished. An outdated load is ignored.
         load: LoadId,
         /// The log end offset. The loaded state is committed once the high watermark reaches this offset.
         end: Offset,
     },
-    /// The load failed because the log could not be read.
+    /// The load of the coordinator's state failed because the log could not be read. It is retried after a
+    /// backoff.
     LoadFailed {
-        /// The id of the failed load.
+        /// The id of the log load that has failed. An outdated load is ignored.
         load: LoadId,
     },
     /// A requested append has been written to the log; it may not be committed yet.
@@ -97,7 +104,8 @@ pub enum ShardInput<C: Coordinator> {
         /// The offset after the last appended record.
         end: Offset,
     },
-    /// A requested append failed, or its outcome is unknown.
+    /// A requested append failed, or its outcome is unknown. The coordinator drops its state, which already
+    /// includes the records, and reloads the log.
     AppendFailed {
         id: AppendId,
         /// The error that the replica returned for the append.
@@ -105,10 +113,10 @@ pub enum ShardInput<C: Coordinator> {
     },
     /// The partition's high watermark has moved to the given offset.
     HighWatermark(Offset),
-    /// The replica has appended a transaction marker. The shard replays the marker once it is committed,
+    /// The replica has appended a transaction marker. The coordinator replays the marker once it is committed,
     /// possibly after later records. Those records belong to other producers, so the order does not matter.
     Marker {
-        /// The offset after the marker.
+        /// The log offset after the transaction marker.
         end: Offset,
         /// Whether the marker commits or aborts the transaction.
         marker: TransactionMarker,
@@ -124,19 +132,23 @@ pub enum ShardInput<C: Coordinator> {
     },
 }
 
-/// An action that a [`CoordinatorShard`] requests from its shell.
+/// An action that a [`CoordinatorShard`], the state machine that runs one coordinator on one partition,
+/// requests from its caller because it performs no I/O itself.
 #[derive(Debug)]
 pub enum ShardEffect<C: Coordinator> {
-    /// Read the partition's entire log, and pass the entries to the shard as [`ShardInput::Load`].
+    /// Read the partition's entire log so that the coordinator can rebuild its state. Pass the entries back as
+    /// [`ShardInput::Load`], followed by [`ShardInput::LoadFinished`] or [`ShardInput::LoadFailed`].
     Load {
-        /// The id of the load, which the shell includes in every input for this load.
+        /// The id of the requested log load. The caller includes it in every input that reports this load's
+        /// entries or result.
         load: LoadId,
     },
     /// Append the records as one batch, if the replica is still the leader in `epoch`.
     Append {
-        /// The id of the append, which the shell includes when it reports the result.
+        /// The id of the requested append. The caller includes it when it reports the result.
         id: AppendId,
-        /// The leader epoch in which the shard loaded its state.
+        /// The leader epoch in which the coordinator loaded its state. The records must not be appended in any
+        /// other epoch.
         epoch: LeaderEpoch,
         /// The records to append; never empty.
         records: Vec<CoordinatorRecord>,
@@ -157,7 +169,7 @@ pub enum ShardEffect<C: Coordinator> {
     ReplayFailed(ReplayError),
 }
 
-/// The lifecycle state of a coordinator shard.
+/// The lifecycle state of one coordinator on one partition of an internal topic.
 ///
 /// - Any state changes to `Loading` when the replica becomes leader in a new epoch, and to `Follower` when it
 ///   stops leading.
@@ -168,18 +180,19 @@ pub enum ShardEffect<C: Coordinator> {
 /// - `Failed` changes to `Loading` after the retry backoff.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ShardPhase {
-    /// The replica is not the leader. The shard rejects all requests with `NOT_COORDINATOR`.
+    /// The local replica is not the leader. The coordinator rejects all requests with `NOT_COORDINATOR`.
     Follower,
-    /// The shard is replaying the log, and rejects requests with `COORDINATOR_LOAD_IN_PROGRESS`.
+    /// The coordinator is replaying its log, and rejects requests with `COORDINATOR_LOAD_IN_PROGRESS`.
     Loading,
-    /// The log could not be loaded, or appends failed repeatedly. The shard rejects requests with
+    /// The log could not be loaded, or appends failed repeatedly. The coordinator rejects requests with
     /// `NOT_COORDINATOR`, and reloads after a backoff.
     Failed,
-    /// The shard has loaded the log and handles requests.
+    /// The coordinator has loaded its log and handles requests.
     Active,
 }
 
-/// A reply that waits until the append `required_append` is committed, and fails at `deadline`.
+/// A coordinator's reply that waits until the append `required_append` is committed. If that has not happened
+/// by `deadline`, an error reply is sent instead.
 #[derive(Debug)]
 struct DeferredReply<R> {
     required_append: AppendId,
@@ -188,7 +201,8 @@ struct DeferredReply<R> {
     reply: R,
 }
 
-/// The lifecycle state of a shard, with the data of each state. [`ShardPhase`] lists the transitions.
+/// The lifecycle state of one coordinator on one partition, with the data of each state. [`ShardPhase`]
+/// describes the states and lists the transitions.
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "a shard has one role, and it is rarely moved")]
 enum ShardState<C: Coordinator> {
@@ -198,18 +212,21 @@ enum ShardState<C: Coordinator> {
     Active(ActiveState<C>),
 }
 
-/// The state of a shard that leads its partition and has finished loading the log.
+/// The state of a coordinator whose replica leads the partition and that has finished loading the log,
+/// including its appends and replies that wait for a commit.
 #[derive(Debug)]
 struct ActiveState<C: Coordinator> {
     epoch: LeaderEpoch,
     durable: C::Durable,
     volatile: C::Volatile,
     timers: TimerQueue<C::Timer>,
-    /// The id of the newest planned append. Its records are already replayed into the durable state.
+    /// The id of the coordinator's newest append, which may still be queued. Its records are already replayed
+    /// into the coordinator's state. Directly after a load, this id stands for the loaded log.
     replayed: AppendId,
     /// The id of the newest append that is entirely below the high watermark.
     committed: AppendId,
-    /// The planned appends that have not been requested from the shell yet. Each entry fits in one batch.
+    /// The appends that wait until the append in flight has completed, in order. Each entry fits in one batch,
+    /// unless it is a single oversized record.
     queue: VecDeque<(AppendId, Vec<CoordinatorRecord>)>,
     in_flight: Option<AppendId>,
     /// The producer of each queued or in-flight append that belongs to a transaction. Such an append is never
@@ -236,14 +253,16 @@ pub struct CoordinatorShard<C: Coordinator> {
     last_load_id: LoadId,
     /// Whether the most recent append in the current leader epoch failed.
     has_last_append_failed: bool,
-    /// The transaction markers appended in the current leader epoch that are not replayed yet, each with its
-    /// end offset. They survive a reload, because the reload may not read as far as the markers.
+    /// The transaction markers appended in the current leader epoch that the coordinator has not replayed yet,
+    /// each with the offset after it. They survive a reload of the log, because the reload may not read as far
+    /// as the markers.
     markers: VecDeque<(Offset, TransactionMarker, ProducerIdAndEpoch)>,
     state: ShardState<C>,
 }
 
 impl<C: Coordinator> CoordinatorShard<C> {
-    /// Creates a shard in the follower state.
+    /// Creates the state machine that runs `coordinator` on one partition. It rejects requests until it is
+    /// notified that the local replica is the leader and has loaded the log.
     pub fn new(coordinator: C, config: ShardConfig) -> Self {
         Self {
             coordinator,
@@ -257,12 +276,13 @@ impl<C: Coordinator> CoordinatorShard<C> {
         }
     }
 
-    /// Passes new retention periods to the coordinator; see [`Coordinator::update_retention`].
+    /// Updates the coordinator's retention periods, such as that of committed offsets; see
+    /// [`Coordinator::update_retention`].
     pub(super) fn update_retention(&mut self, config: &CoordinatorConfig) {
         self.coordinator.update_retention(config);
     }
 
-    /// Returns the shard's lifecycle state.
+    /// Returns the coordinator's lifecycle state: follower, loading, failed or active.
     pub fn phase(&self) -> ShardPhase {
         match self.state {
             ShardState::Follower => ShardPhase::Follower,
@@ -272,20 +292,20 @@ impl<C: Coordinator> CoordinatorShard<C> {
         }
     }
 
-    /// Returns the durable state, including planned records that are not in the log yet. Returns `None` unless
-    /// the shard is active.
+    /// Returns the coordinator's state that results from replaying its records, including those that are not in
+    /// the log yet. Returns `None` unless the replica is the leader and the log is loaded.
     pub fn durable(&self) -> Option<&C::Durable> {
         self.active().map(|active| &active.durable)
     }
 
     /// Returns the coordinator's in-memory state, which is lost with the leadership. Returns `None` unless the
-    /// shard is active.
+    /// replica is the leader and the log is loaded.
     pub fn volatile(&self) -> Option<&C::Volatile> {
         self.active().map(|active| &active.volatile)
     }
 
-    /// Returns whether the shard is active and its durable state matches the log: every planned record is
-    /// appended (committed or not), and every marker is replayed.
+    /// Returns whether the coordinator has loaded its log and its replayed state matches that log: every record
+    /// that it produced is appended (committed or not), and every transaction marker is replayed.
     pub fn is_settled(&self) -> bool {
         self.markers.is_empty() && self.active().is_some_and(|active| active.in_flight.is_none())
     }
@@ -302,8 +322,9 @@ impl<C: Coordinator> CoordinatorShard<C> {
         self.active().is_some_and(|active| active.transactional.values().any(|producer| producer.id == id))
     }
 
-    /// Returns whether a marker of the producer has not been replayed yet. The producer's next records must
-    /// wait until it is.
+    /// Returns whether the log has a transaction marker of the producer `id` that the coordinator has not
+    /// replayed yet. Until then, the producer's next transactional writes must be rejected, or the marker would
+    /// apply to them too.
     pub(crate) fn has_unreplayed_marker_for(&self, id: ProducerId) -> bool {
         self.markers.iter().any(|(.., producer)| producer.id == id)
     }
@@ -313,13 +334,15 @@ impl<C: Coordinator> CoordinatorShard<C> {
         self.active().map_or(0, |active| active.deferred_replies.len())
     }
 
-    /// Returns the number of armed timers.
+    /// Returns the number of the coordinator's armed timers; 0 unless it has loaded the log as leader.
     pub fn timer_count(&self) -> usize {
         self.active().map_or(0, |active| active.timers.len())
     }
 
-    /// Calls [`Coordinator::audit`] with the volatile state that a reload would produce. The simulated reload
-    /// uses a different time, so any state derived from the clock shows up as a difference.
+    /// Checks, for the simulators, that the coordinator's in-memory state matches the state that a reload would
+    /// produce, and that no timer is missing ([`Coordinator::audit`]). The simulated reload uses a different
+    /// time, so any state derived from the clock shows up as a difference. Succeeds if the coordinator is not
+    /// active.
     pub(super) fn audit(&self) -> Result<(), String> {
         let Some(ActiveState { durable, volatile, timers, .. }) = self.active() else { return Ok(()) };
         let now = Now { mono: Instant::ZERO, wall: Timestamp(0) };
@@ -366,8 +389,11 @@ impl<C: Coordinator> CoordinatorShard<C> {
         out.push(ShardEffect::Reply { token, reply: C::reject(request, error) });
     }
 
-    /// Executes a plan: updates the timers, replays and queues the records, and sends or defers the markers and
-    /// replies.
+    /// Carries out a coordinator's decision: reports its events, updates the timers, replays its records and
+    /// queues them for appending, and sends or defers its transaction markers and replies.
+    ///
+    /// # Panics
+    /// Panics if the coordinator is not active, or cannot replay one of its own records.
     fn execute_plan(&mut self, now: Now, plan: CoordinatorPlan<C>, out: &mut Outbox<ShardEffect<C>>) {
         let ShardState::Active(active) = &mut self.state else {
             unreachable!("only an active shard plans");
@@ -534,8 +560,8 @@ impl<C: Coordinator> CoordinatorShard<C> {
         }
     }
 
-    /// Processes everything that the high watermark has committed: replays markers from the log, and releases
-    /// the marker decisions and replies that waited for a commit.
+    /// Processes everything that the high watermark has committed: replays the committed transaction markers of
+    /// this log, and sends the replies and the outgoing transaction markers that waited for a commit.
     fn advance_commit(&mut self, out: &mut Outbox<ShardEffect<C>>) {
         let ShardState::Active(active) = &mut self.state else { return };
         while let Some((id, end)) = active.appended.front()
@@ -563,8 +589,9 @@ impl<C: Coordinator> CoordinatorShard<C> {
         }
     }
 
-    /// Resets the shard to the follower state. If it was active, deferred replies fail with `deferred_error`,
-    /// and requests that wait in the volatile state fail with `waiting_error`.
+    /// Drops the coordinator's state and returns to the follower state. Replies that wait for a commit fail
+    /// with `deferred_error`. Requests that wait inside the coordinator, such as a JoinGroup during a
+    /// rebalance, fail with `waiting_error`.
     fn drop_state(
         &mut self,
         deferred_error: ErrorCode,
@@ -597,8 +624,9 @@ impl<C: Coordinator> CoordinatorShard<C> {
 }
 
 impl<C: Coordinator> ActiveState<C> {
-    /// Requests the next append unless one is in flight. Merges as many queued non-transactional entries as fit
-    /// in one batch.
+    /// Requests the next queued append of coordinator records, unless an append is in flight or the queue is
+    /// empty. Merges consecutive non-transactional appends while they fit in `bytes_max`; the merged append
+    /// takes the last id.
     fn append_next(&mut self, bytes_max: usize, out: &mut Outbox<ShardEffect<C>>) {
         if self.in_flight.is_some() {
             return;
@@ -623,8 +651,9 @@ impl<C: Coordinator> ActiveState<C> {
 }
 
 impl<C: Coordinator> CoordinatorShard<C> {
-    /// Handles expired deadlines like [`Machine::handle_timeout`], but expires old data by `ageing_time`
-    /// instead of the wall clock ([`crate::ageing`]).
+    /// Processes expired deadlines: retries a failed load, fires the coordinator's timers, and fails replies
+    /// whose commit timed out. Timers that delete old data use `ageing_time`, a wall-clock time that is
+    /// protected against clock jumps ([`crate::ageing`]).
     pub(super) fn handle_timeout_with_ageing(
         &mut self,
         now: Now,
@@ -697,7 +726,7 @@ impl<C: Coordinator> Machine for CoordinatorShard<C> {
     fn assert_invariants(&self) {
         let ShardState::Active(active) = &self.state else { return };
         active.timers.assert_invariants();
-        assert!(active.committed <= active.replayed, "nothing is committed that was not decided");
+        assert!(active.committed <= active.replayed, "no append is committed before it is planned");
         assert!(
             active.queue.is_empty() || active.in_flight.is_some(),
             "queued records imply an append in flight"
@@ -722,8 +751,9 @@ impl<C: Coordinator> Machine for CoordinatorShard<C> {
     }
 }
 
-/// Splits a plan's records into batches of at most `bytes_max` bytes. Coordinators reject requests whose
-/// records must be atomic and do not fit, so only long lists of tombstones are split.
+/// Splits a coordinator's records into batches of at most `bytes_max` bytes; a single larger record gets a
+/// batch of its own. Coordinators reject requests whose records must be atomic and do not fit, so only long
+/// lists of tombstones are split.
 fn split_into_batches(records: Vec<CoordinatorRecord>, bytes_max: usize) -> Vec<Vec<CoordinatorRecord>> {
     let mut batches: Vec<Vec<CoordinatorRecord>> = Vec::new();
     let mut bytes = 0;

@@ -1,4 +1,4 @@
-//! The timers of a coordinator shard, with one deadline per timer key. Each armed timer has one queue entry,
+//! The timers of one coordinator, with one deadline per timer key. Each armed timer has one queue entry,
 //! identified by a unique token.
 //!
 //! Moving a deadline later, as each heartbeat does, leaves the queue unchanged. When the old entry comes due,
@@ -9,8 +9,8 @@ use std::time::Duration;
 use crate::sorted::SortedMap;
 use crate::time::Instant;
 
-/// The deadline of an armed timer, and the key `(queued_at, token)` of its queue entry. `queued_at` may be
-/// earlier than `deadline`.
+/// The deadline of an armed timer, and the key `(queued_at, token)` of its entry in the queue of timers.
+/// `queued_at` may be earlier than `deadline`, because postponing a timer does not move its entry.
 #[derive(Clone, Copy, Debug)]
 struct ArmedTimer {
     deadline: Instant,
@@ -18,7 +18,7 @@ struct ArmedTimer {
     queued_at: Instant,
 }
 
-/// The armed timers of one coordinator shard, ordered by deadline. `T` is the key that identifies a timer.
+/// The armed timers of one coordinator, ordered by deadline. `T` is the key that identifies a timer.
 #[derive(Debug)]
 pub(super) struct TimerQueue<T> {
     armed: SortedMap<T, ArmedTimer>,
@@ -80,8 +80,8 @@ impl<T: Clone + Ord> TimerQueue<T> {
         }
     }
 
-    /// Returns the instant at which to call `pop_due` next. It may be earlier than any actual deadline, because
-    /// a postponed timer is requeued lazily.
+    /// Returns the instant at which to call `pop_due` next, or `None` if no timer is armed. It may be earlier
+    /// than any actual deadline, because a postponed timer is requeued lazily.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         self.queue.first_key_value().map(|((deadline, _), _)| *deadline)
     }

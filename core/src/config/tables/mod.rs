@@ -1,9 +1,10 @@
 //! The definitions of Apache Kafka 4.3's settings and of Highwater's own, as tables.
 //!
-//! Names, types and ranges are Kafka's. So are the defaults, except where Kafka's default names a Java class,
-//! is missing, is outside the working directory, or was measured to be slow (`socket.receive.buffer.bytes` must
-//! fit a producer's in-flight requests, and a larger `socket.send.buffer.bytes` sends a fetch response in fewer
-//! writes).
+//! Names, types and ranges are Kafka's. So are most defaults. They differ where Kafka's default names a Java
+//! class, is missing, is outside the working directory, or was measured to be slow
+//! (`socket.receive.buffer.bytes` must fit a producer's in-flight requests, and a larger
+//! `socket.send.buffer.bytes` sends a fetch response in fewer writes). In addition, failure detection is faster
+//! (`broker.session.timeout.ms` and related timeouts), and `queued.max.request.bytes` is limited.
 //!
 //! The descriptions are Highwater's own. Each states the setting's effect in this broker, its unit, and when to
 //! change it. For a setting that has no effect in this broker, the description states its purpose in Kafka.
