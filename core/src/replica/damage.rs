@@ -22,34 +22,34 @@ pub struct LostOffsets(Vec<LostRange>);
 /// A range of offsets whose records are corrupt or unreadable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LostRange {
-    /// The first lost offset.
+    /// The offset of the first damaged record.
     pub first: Offset,
-    /// The offset after the last lost record.
+    /// The offset after the last damaged record.
     pub next: Offset,
 }
 
 impl LostOffsets {
-    /// Returns whether no offsets are lost.
+    /// Returns whether the log has no damaged offsets.
     pub const fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Returns the lost ranges in ascending order.
+    /// Returns the ranges of damaged offsets in ascending order.
     pub fn ranges(&self) -> &[LostRange] {
         &self.0
     }
 
-    /// Returns the lost range that contains `offset`, if any.
+    /// Returns the range of damaged offsets that contains `offset`, if any.
     pub fn range_containing(&self, offset: Offset) -> Option<LostRange> {
         self.0.iter().copied().find(|range| range.first <= offset && offset < range.next)
     }
 
-    /// Returns the first offset of the next lost range that starts after `offset`.
+    /// Returns the first offset of the next damaged range that starts after `offset`, if any.
     fn next_range_start(&self, offset: Offset) -> Option<Offset> {
         self.0.iter().map(|range| range.first).find(|first| *first > offset)
     }
 
-    /// Adds a lost range, merging it with all overlapping and adjacent ranges.
+    /// Adds a range of damaged offsets, merging it with all overlapping and adjacent ranges.
     fn add(&mut self, LostRange { mut first, mut next }: LostRange) {
         self.0.retain(|existing| {
             let is_separate = existing.next < first || existing.first > next;
@@ -62,7 +62,7 @@ impl LostOffsets {
         self.0.insert(index, LostRange { first, next });
     }
 
-    /// Drops the lost ranges that lie entirely outside the log's current offsets, `start..end`.
+    /// Drops the damaged ranges that are entirely outside the log's current offsets, `start..end`.
     fn retain_within(&mut self, start: Offset, end: Offset) {
         self.0.retain(|range| range.next > start && range.first < end);
     }
@@ -80,8 +80,9 @@ impl Replica {
         &self.lost
     }
 
-    /// Records a range of damaged offsets. [`Replica::go_offline_if_replaceable`], which runs after every
-    /// input, decides how to react.
+    /// Records a range of damaged offsets, unless the range is empty or the replica is permanently offline.
+    /// [`Replica::go_offline_if_replaceable`], which runs after every input, decides whether the replica stays
+    /// online.
     pub(super) fn record_damage(&mut self, range: LostRange) {
         if !self.is_terminated() && range.first < range.next {
             self.lost.add(range);

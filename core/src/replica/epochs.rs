@@ -17,14 +17,17 @@ pub struct EpochStart {
 /// end offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EpochEnd {
-    /// The epoch that was found, or [`LeaderEpoch::NONE`] if the requested epoch is unknown.
+    /// The largest leader epoch that does not exceed the requested one, or [`LeaderEpoch::NONE`] if the
+    /// requested epoch is undefined or newer than all epochs of the log. A requested epoch that is older than
+    /// all of them is returned unchanged.
     pub epoch: LeaderEpoch,
-    /// The offset after the epoch's last record, or −1 if the requested epoch is unknown.
+    /// The offset after the last record of the leader epoch that the lookup found, or −1 if it found none.
     pub end: Offset,
 }
 
 impl EpochEnd {
-    /// The lookup result for an epoch that the log knows nothing about.
+    /// The result of an end offset lookup for a leader epoch that is undefined, or newer than all epochs of the
+    /// log.
     pub(crate) const UNDEFINED: Self = Self { epoch: LeaderEpoch::NONE, end: Offset(-1) };
 }
 
@@ -76,6 +79,9 @@ impl LeaderEpochIndex {
 
     /// Returns the largest epoch that does not exceed `requested`, and that epoch's end offset. The latest
     /// epoch ends at `log_end`.
+    ///
+    /// If `requested` is older than all entries, returns it with the start offset of the oldest entry. If it is
+    /// undefined or newer than the latest epoch, returns [`EpochEnd::UNDEFINED`].
     pub(crate) fn end_offset_for(&self, requested: LeaderEpoch, log_end: Offset) -> EpochEnd {
         if requested == LeaderEpoch::NONE || requested > self.latest() {
             return EpochEnd::UNDEFINED;

@@ -17,7 +17,7 @@ use std::sync::Arc;
 /// The acknowledgement level of a produce request, which determines when the replica replies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
-    /// Reply once the leader has appended the batch (`acks=0` and `acks=1`). For `acks=0`, the shell discards
+    /// Reply once the leader has appended the batch (`acks=0` and `acks=1`). For `acks=0`, the broker discards
     /// the reply.
     Leader,
     /// Reply once every in-sync replica has the batch (`acks=-1`, or `all`).
@@ -37,7 +37,7 @@ pub enum ReplicaInput {
         /// The partition epoch of the metadata that names this leader.
         partition_epoch: PartitionEpoch,
     },
-    /// A client, or a coordinator in the same cell, requests the append of a batch.
+    /// A client, or the coordinator that stores its state in this partition, requests the append of a batch.
     Produce {
         /// Identifies the requester in the [`ReplicaEffect::Reply`].
         token: Token,
@@ -45,11 +45,11 @@ pub enum ReplicaInput {
         batch: ValidBatch,
         /// The acknowledgement level, which determines when the replica replies.
         acks: Acks,
-        /// If set, the append fails unless this is the current leader epoch. A coordinator passes the epoch in
-        /// which it loaded its state.
+        /// If set, the append fails unless this is the partition's current leader epoch. A coordinator passes
+        /// the epoch in which it loaded its state.
         leader_epoch: Option<LeaderEpoch>,
     },
-    /// The shell has appended all batches below `through`, in the order requested.
+    /// Storage has appended all batches below `through` to the log, in the order requested.
     Appended {
         /// The new log end offset.
         through: Offset,
@@ -65,7 +65,7 @@ pub enum ReplicaInput {
     /// A flush failed. It is never retried, because the kernel may have dropped the dirty pages and would then
     /// report success (ST-01).
     FlushFailed,
-    /// The shell found that this range of records is corrupt or unreadable.
+    /// A read of the log found that this range of records is corrupt or unreadable.
     Damaged(LostRange),
     /// A follower has fetched, which acknowledges the records before its position. The fetch counts only if
     /// [`Replica::follower_bounds`] accepts the position.
@@ -80,17 +80,20 @@ pub enum ReplicaInput {
         partition_epoch: PartitionEpoch,
         /// The proposed ISR, with the broker epoch that the request named for each member.
         proposed: Vec<IsrMember>,
-        /// The partition's committed state after the change, or the reason why the controller rejected it.
+        /// The partition's epochs and ISR after the controller accepted the ISR proposal, or the reason why it
+        /// rejected the proposal.
         result: Result<IsrAccepted, IsrRejection>,
     },
     /// The leader replied to this follower's fetch.
     Replicate(LeaderFetchResult),
-    /// A mirror requests a change to this leader's log, to match the source cluster.
+    /// A mirror, which copies this partition from another cluster, requests a change to this leader's log so
+    /// that it matches the source.
     Copy(CopyRequest),
-    /// The shell has completed a [`ReplicaEffect::Truncate`] or [`ReplicaEffect::ResetLog`]. Flushes that
-    /// started before the truncation are meaningless, and the shell does not report them.
+    /// Storage has completed a [`ReplicaEffect::Truncate`] or [`ReplicaEffect::ResetLog`]. Flushes that started
+    /// before the truncation are meaningless, and must not be reported afterwards.
     Truncated {
-        /// The new log end offset: the requested offset, or the base offset of the batch that contained it.
+        /// The log end offset after a truncation: the requested offset, or the base offset of the batch that
+        /// contained it.
         end: Offset,
         /// The producer state rebuilt from the remaining log, or `None` if [`ReplicaEffect::Truncate`] did not
         /// request a rebuild.
@@ -108,7 +111,7 @@ pub enum ReplicaInput {
         /// The first offset to retain.
         log_start: Offset,
     },
-    /// The shell has persisted the log start offset of an earlier [`ReplicaEffect::AdvanceLogStart`].
+    /// Storage has persisted the log start offset of an earlier [`ReplicaEffect::AdvanceLogStart`].
     LogStartPersisted {
         /// The persisted log start offset, which may exceed the requested one.
         through: Offset,
@@ -116,52 +119,55 @@ pub enum ReplicaInput {
     /// Register a one-shot watch for a follower's fetch, which fires when the log end or the high watermark
     /// advances.
     WatchReplica {
-        /// Identifies the watcher in the [`ReplicaEffect::Wake`].
+        /// Identifies the waiting fetch in the [`ReplicaEffect::Wake`].
         token: Token,
-        /// The watch fires once the log end offset exceeds this offset.
+        /// The follower's waiting fetch is woken once the leader's log end offset exceeds this offset.
         end_beyond: Offset,
-        /// The watch also fires once the high watermark exceeds this offset.
+        /// The follower's waiting fetch is woken once the leader's high watermark exceeds this offset.
         high_watermark_beyond: Offset,
     },
     /// Register a one-shot watch for a consumer's fetch, which fires when records beyond an offset become
     /// readable.
     Watch {
-        /// Identifies the watcher in the [`ReplicaEffect::Wake`].
+        /// Identifies the waiting fetch in the [`ReplicaEffect::Wake`].
         token: Token,
-        /// The fetch position. The watch fires once the readable end of the log exceeds it.
+        /// The consumer's fetch offset. Its waiting fetch is woken once the readable end of the log exceeds
+        /// this offset.
         beyond: Offset,
         /// Selects the readable end of the log: the high watermark or the last stable offset.
         isolation: Isolation,
     },
-    /// The partition's current manifest pointer in the metadata. The shell sends this input before the role
-    /// change from the same metadata image.
+    /// The partition's current manifest pointer: the metadata entry that describes which of its records are in
+    /// the object store. The broker sends this input before any role change from the same metadata update.
     Pointer(ManifestPointer),
-    /// The producer snapshot of a committed manifest. The shell has already written it to the file next to the
-    /// log.
+    /// The producer state and leader epochs of the partition's records in the object store, as of a committed
+    /// upload. The caller has already written this snapshot to a file next to the log.
     ProducerSnapshot(Arc<ProducerSnapshot>),
-    /// Local retention allows the deletion of segments that are already uploaded. The log start offset does not
-    /// change.
+    /// Local retention allows the deletion of segments that are already uploaded to the object store. The log
+    /// start offset does not change.
     DeleteLocal {
         /// The first offset to retain on the local disk.
         before: Offset,
     },
-    /// The leader epochs of the backup, for an elected replica that must catch up before it leads. The replica
-    /// truncates any records that diverge from the backup.
+    /// The leader epochs of the partition's backup in the object store, for an elected replica that must catch
+    /// up before it leads. The replica truncates any records that diverge from the backup.
     BackupEpochs(super::LeaderEpochIndex),
-    /// Batches downloaded from the backup, for an elected replica that must catch up before it leads.
+    /// Batches downloaded from the partition's backup in the object store, for an elected replica that must
+    /// catch up before it leads.
     Downloaded {
         /// Complete batches in offset order. The replica skips the batches that its log already contains.
         batches: Vec<StampedBatch>,
         /// Whether these are the last batches in the object store.
         is_last: bool,
     },
-    /// Register a one-shot watch that fires at the next [`ReplicaInput::ColdReadReady`], or when the role or
-    /// the log start changes.
+    /// Register a one-shot watch for a read that waits for the object store. It fires at the next
+    /// [`ReplicaInput::ColdReadReady`], or when the replica's role or log start changes.
     WatchStore {
-        /// Identifies the watcher in the [`ReplicaEffect::Wake`].
+        /// Identifies the waiting read in the [`ReplicaEffect::Wake`].
         token: Token,
     },
-    /// The object store has responded, so a waiting cold read of this partition can continue.
+    /// The object store has responded, so the waiting reads of records that are no longer on the local disk can
+    /// continue.
     ColdReadReady,
     /// The requester with this token has disconnected or timed out, so the replica drops its pending request or
     /// watch.
@@ -176,7 +182,7 @@ pub enum ReplicaInput {
     Configure(ReplicaSettings),
     /// The replicas whose brokers are currently fenced or shutting down, according to the committed metadata.
     Inactive(Vec<BrokerId>),
-    /// The topic was deleted, or the partition was moved off this broker. This is the replica's last input.
+    /// The topic was deleted, or the partition was moved off this broker. The replica goes offline permanently.
     Delete,
 }
 
@@ -217,7 +223,7 @@ pub struct LeaderFetchResult {
     pub offset: Offset,
     /// The epoch of the follower's last batch, as sent in the fetch.
     pub last_epoch: LeaderEpoch,
-    /// The records, or the reason why the leader sent none.
+    /// The batches that the leader returned for a follower's fetch, or the reason why it returned none.
     pub outcome: LeaderFetchOutcome,
 }
 
@@ -237,7 +243,7 @@ pub enum LeaderFetchOutcome {
     /// The follower's log diverges from the leader's. Holds the leader's largest epoch that does not exceed the
     /// follower's last epoch, and its end offset on the leader.
     Diverging(EpochEnd),
-    /// The fetch offset lies outside the leader's log.
+    /// The follower's fetch offset is outside the leader's log.
     OutOfRange {
         /// The leader's log start offset.
         log_start: Offset,
@@ -251,11 +257,11 @@ pub enum LeaderFetchOutcome {
 /// One member of a proposed ISR.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IsrMember {
-    /// The id of the member's broker.
+    /// The broker id of a member of the proposed ISR.
     pub broker: BrokerId,
-    /// The broker epoch with which the member proved to be in sync. `None` for the leader itself and for a
-    /// committed member that has not fetched in this leader epoch; the request then uses the broker epoch from
-    /// the metadata.
+    /// The broker epoch with which a member of the proposed ISR proved to be in sync. `None` for the leader
+    /// itself and for a committed member that has not fetched in this leader epoch; the request to the
+    /// controller then uses the broker epoch from the metadata.
     pub broker_epoch: Option<BrokerEpoch>,
 }
 
@@ -270,13 +276,13 @@ pub struct IsrAccepted {
 /// The reason why the controller did not apply an ISR proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IsrRejection {
-    /// The proposal was based on outdated partition state, or the partition no longer exists. A metadata update
-    /// will bring the current state.
+    /// The ISR proposal was based on outdated partition state, or the partition no longer exists. A metadata
+    /// update will bring the current state.
     Stale,
-    /// A new member is fenced, is shutting down, or has restarted since it caught up. The leader must discard
-    /// the proposal.
+    /// A broker that the proposal adds to the ISR is fenced, is shutting down, or has restarted since it caught
+    /// up. The leader must discard the proposal.
     Ineligible,
-    /// The controller could not decide on the proposal, so the leader should send it again.
+    /// The controller could not decide on the ISR proposal, so the leader should send it again.
     Retry,
 }
 
@@ -288,9 +294,10 @@ pub enum TruncationReason {
         /// The largest leader epoch that both logs may have in common.
         epoch: LeaderEpoch,
     },
-    /// The leader's log starts after the end of the local log.
+    /// The leader's log starts at or after the end of the local log, or an empty mirror replica must move back
+    /// to the leader's log start.
     BehindLogStart,
-    /// The leader's log ends before the start of the local log.
+    /// The follower's fetch offset is beyond the end of the leader's log.
     BeyondLogEnd,
     /// The local log is empty, and its start offset falls inside the leader's first batch.
     WithinBatch,
@@ -302,7 +309,8 @@ pub enum TruncationReason {
     OperatorRequest,
 }
 
-/// An action that the [`Replica`](super::Replica) state machine requests from its shell.
+/// An action that the [`Replica`](super::Replica) state machine requests from its caller, which performs all
+/// I/O.
 #[derive(Debug)]
 pub enum ReplicaEffect {
     /// Append the batch to the log, then report [`ReplicaInput::Appended`] or [`ReplicaInput::AppendFailed`].
@@ -319,8 +327,8 @@ pub enum ReplicaEffect {
     Truncate {
         /// The requested log end offset.
         to: Offset,
-        /// Whether the removed records affect the producer state, which the shell must then rebuild from the
-        /// remaining log.
+        /// Whether the truncated records may affect the producer state, which the caller must then rebuild from
+        /// the remaining log.
         rebuild_producers: bool,
         /// The reason for the truncation.
         reason: TruncationReason,
@@ -356,7 +364,8 @@ pub enum ReplicaEffect {
         /// The result to deliver to the requester.
         reply: ReplicaReply,
     },
-    /// A watch has fired. The watcher should read again, and will find new data or an error.
+    /// A waiting fetch's watch has fired. The fetch should read the partition again, and will find new data or
+    /// an error.
     Wake {
         /// The token with which the watch was registered.
         token: Token,
@@ -390,7 +399,8 @@ pub struct ProduceResult {
 
 impl ProduceResult {
     /// Returns the result to send to the producer. Replaces a transactional duplicate with
-    /// `NotLeaderOrFollower` unless `has_lease` confirms that this broker still leads.
+    /// `NotLeaderOrFollower` unless `has_lease` confirms that no other broker can have been elected leader in
+    /// place of this one.
     ///
     /// A deposed leader may have missed an abort marker. If the producer reuses a sequence number of the
     /// aborted transaction, that leader would mistake a new record for a duplicate (ID-03).
@@ -422,7 +432,8 @@ impl From<ErrorCode> for ProduceError {
 
 impl ProduceError {
     /// Returns the error to send to the producer. Replaces `OutOfOrderSequenceNumber` with
-    /// `NotLeaderOrFollower` unless `has_lease` confirms that this broker still leads.
+    /// `NotLeaderOrFollower` unless `has_lease` confirms that no other broker can have been elected leader in
+    /// place of this one.
     ///
     /// A leader that was paused lacks the batches that its successor has accepted since, so a valid sequence
     /// number looks out of order. That error would be fatal for an idempotent producer whose request merely

@@ -10,8 +10,8 @@ use crate::machine::Outbox;
 use crate::time::Now;
 
 impl Replica {
-    /// Advances the log start offset as retention requests. A follower ignores the request and adopts its
-    /// leader's log start instead.
+    /// Advances the log start offset to `log_start`, as retention requests, on a leader or on a replica whose
+    /// storage has failed. Other replicas ignore the request; a follower adopts its leader's log start instead.
     pub(super) fn apply_retention(&mut self, log_start: Offset, out: &mut Outbox<ReplicaEffect>) {
         // A failed log no longer follows a leader, and may be the reason why the disk is full.
         let applies_own_retention =
@@ -21,8 +21,9 @@ impl Replica {
         }
     }
 
-    /// Removes the state of idle producers. On a follower, the current time is capped at the newest producer
-    /// timestamp in the log.
+    /// Removes the state of idle producers, and schedules the next check if any remain. Unless this replica is
+    /// the leader, the current time is capped at the newest producer timestamp in the log, so that a fast local
+    /// clock cannot expire state that the leader still has.
     pub(super) fn expire_producers(&mut self, now: Now) {
         let mut time = now.wall;
         if self.leader_epoch().is_none() {

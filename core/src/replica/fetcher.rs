@@ -12,7 +12,8 @@
 //! watermark or log start, and no later reply delivers those offsets.
 //!
 //! Idle partitions cost nothing per fetch. The fetcher checks that a reply still matches the partition's
-//! position. [`super::Replica`] checks this again, and alone decides what is appended.
+//! position. [`super::Replica`] checks this again, and alone decides which batches to append.
+//! `PartitionFetchPhase` lists the states and transitions of each partition.
 
 use super::message::{
     FETCH_PARTITIONS_MAX, FetchOutcome, FetchPosition, PartitionFetch, PartitionFetchReply, ReplicaFetch,
@@ -52,16 +53,17 @@ const BACKOFF_MIN: Duration = Duration::from_millis(20);
 /// An event that a [`ReplicaFetcher`] handles.
 #[derive(Debug)]
 pub enum FetcherInput {
-    /// The fetch state of these partitions has changed. The shell also sends this input after every reply that
-    /// caused deliveries, with the outcome of each delivery.
+    /// The fetch state of these partitions has changed. After each reply that produced
+    /// [`FetcherEffect::Deliver`] effects, the caller must send this input with the outcome of each delivery.
     Changed(Vec<FetchPartitionChange>),
     /// A fetch reply arrived from the leader.
     Reply(ReplicaFetchReply),
-    /// The shell could not send the fetch to the leader.
+    /// The fetch request could not be sent to the leader. The fetcher opens a new session after a backoff.
     SendFailed,
-    /// A connection to the leader has been established.
+    /// A connection to the leader has been established. The fetcher opens a new session at once.
     LinkUp,
-    /// A connection to the leader broke, so requests and replies in flight may be lost.
+    /// A connection to the leader broke, so requests and replies in flight may be lost. The fetcher opens a new
+    /// session.
     LinkReset,
     /// The replication quota has changed, so the fetcher resumes all paused partitions.
     Resume,
@@ -70,7 +72,7 @@ pub enum FetcherInput {
     Registered(BrokerEpoch),
 }
 
-/// A change in the fetch state of one partition, which the shell reports to the fetcher.
+/// A change in the fetch state of one partition, which the broker reports to its [`ReplicaFetcher`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FetchPartitionChange {
     /// Start or continue to fetch the partition from this leader, at `position`.
@@ -88,9 +90,11 @@ pub enum FetchPartitionChange {
     },
     /// Stop fetching the partition from this leader.
     Unfollow { partition: TopicPartition },
-    /// The replica is still processing the delivered reply. The shell will report the new position later.
+    /// The partition's replica is still processing the fetch reply that was delivered to it. Its new position
+    /// will be reported later.
     Busy { partition: TopicPartition },
-    /// The replica could not apply the delivered reply. The fetcher retries the partition after a backoff.
+    /// The partition's replica could not apply the fetch reply that was delivered to it. The fetcher retries
+    /// the partition after a backoff.
     Failed { partition: TopicPartition },
     /// The partition is throttled and the replication quota is exhausted (KIP-73). The fetcher pauses this
     /// partition and continues with the others.
@@ -115,7 +119,7 @@ impl FetchPartitionChange {
     }
 }
 
-/// An action that a [`ReplicaFetcher`] requests from its shell.
+/// An action that a [`ReplicaFetcher`] requests from its caller, which performs all I/O.
 #[derive(Debug)]
 pub enum FetcherEffect {
     /// Send this fetch request to the leader.
@@ -125,8 +129,8 @@ pub enum FetcherEffect {
     Deliver {
         /// The leader's reply for one partition, which is never a rejection.
         partition_reply: PartitionFetchReply,
-        /// The index of the payload part that contains this partition's batches, or `None` if there are no
-        /// batches.
+        /// The index of this partition's batches among the payload parts that follow the fetch reply, or `None`
+        /// if the partition has no batches.
         payload_index: Option<usize>,
     },
 }
@@ -149,13 +153,14 @@ enum PartitionFetchPhase {
     Changed,
     /// The partition's current position has been sent in the open fetch session.
     InSession,
-    /// The partition's cell is processing a reply, and the partition remains in the leader's session.
+    /// The partition's replica is processing a fetch reply, and the partition remains in the leader's fetch
+    /// session.
     Delivered,
-    /// The partition's cell is processing a reply, and the partition leaves the leader's session. Its position
-    /// must be sent again: immediately if it moves, and otherwise after a backoff.
+    /// The partition's replica is processing a fetch reply, and the partition leaves the leader's fetch
+    /// session. Its position must be sent again: immediately if it moves, and otherwise after a backoff.
     DeliveredNeedsResend,
-    /// The partition's cell is processing a reply from a session that has since been closed. The position must
-    /// be sent again even if it does not move.
+    /// The partition's replica is processing a reply from a fetch session that has since been closed. The
+    /// position must be sent again even if it does not move.
     DeliveredInClosedSession,
     /// The partition is not fetched before this time, because of a backoff or a throttle.
     Paused(Instant),
@@ -168,7 +173,8 @@ struct FollowedPartition {
     phase: PartitionFetchPhase,
     /// The number of consecutive failures, which determines the partition's backoff.
     failures: u32,
-    /// The high watermark and log start of the last reply that was delivered to the replica.
+    /// The leader's high watermark and log start in the last fetch reply that was delivered to the partition's
+    /// replica.
     delivered: LeaderOffsets,
 }
 
@@ -203,7 +209,8 @@ pub struct ReplicaFetcher {
     sequence: Option<u64>,
     /// The sequence number of each fetch in flight, and the deadline after which its reply counts as lost.
     in_flight: VecDeque<(u64, Instant)>,
-    /// The time at which to retry after a fetch could not be sent.
+    /// The time before which no fetch is sent, because the previous one could not be sent. `None` if there is
+    /// no such backoff.
     retry_at: Option<Instant>,
     failures: u32,
     partitions: SortedMap<TopicPartition, FollowedPartition>,
@@ -211,8 +218,9 @@ pub struct ReplicaFetcher {
     /// The partitions that the next fetch must remove from the leader's session.
     forgotten: SortedSet<TopicPartition>,
     paused: SortedSet<(Instant, TopicPartition)>,
-    /// For each partition, the leader offsets that arrived only in a dropped reply of this session, and their
-    /// arrival time.
+    /// For each partition, the leader's high watermark and log start that arrived only in a reply that was
+    /// dropped as stale, and their arrival time. The leader does not resend them, so the fetcher opens a new
+    /// session unless a later reply delivers them.
     missed: SortedMap<TopicPartition, (LeaderOffsets, Instant)>,
 }
 
@@ -421,8 +429,8 @@ impl ReplicaFetcher {
         }
     }
 
-    /// Returns whether a partition has waited too long for a high watermark or log start that the leader
-    /// considers already sent.
+    /// Returns whether a partition in the session has waited `MISSED_OFFSETS_TIMEOUT` for a high watermark or
+    /// log start that arrived only in a dropped reply, and that the leader therefore considers already sent.
     fn has_overdue_offsets(&self, now: Instant) -> bool {
         self.missed.iter().any(|(partition, (_, since))| {
             now.since(*since) >= MISSED_OFFSETS_TIMEOUT
@@ -430,8 +438,8 @@ impl ReplicaFetcher {
         })
     }
 
-    /// Handles the leader's reply for one partition. Returns `true` if the reply was delivered to the replica,
-    /// and `false` if it was stale or a rejection.
+    /// Delivers the leader's reply for one partition to its replica and returns `true`. Returns `false` after
+    /// dropping a stale reply, or after pausing the partition because the leader rejected its fetch.
     fn handle_partition_reply(
         &mut self,
         now: Instant,
@@ -559,9 +567,9 @@ impl ReplicaFetcher {
 
 /// Merges a newly reported fetch position into the current one.
 ///
-/// While the log end stays the same, `safe_end` and `log_start` only increase, so the merge takes their maxima.
-/// Reports can arrive out of order: the outcomes of a reply are reported together, and a flush that completes
-/// in the meantime may be reported first.
+/// While the leader epoch and the log end stay the same, `safe_end` and `log_start` only increase, so the merge
+/// takes their maxima. Otherwise `reported` replaces `current`. Reports can arrive out of order: the outcomes
+/// of a reply are reported together, and a flush that completes in the meantime may be reported first.
 fn merge_position(current: FetchPosition, reported: FetchPosition) -> FetchPosition {
     let log_end = |position: &FetchPosition| (position.leader_epoch, position.last_epoch, position.offset);
     if log_end(&current) != log_end(&reported) {
@@ -698,8 +706,9 @@ mod tests {
         indexes.collect()
     }
 
-    /// The leader does not resend a high watermark. Without a new session, consumers of this follower would not
-    /// see the last records until the next write.
+    /// Checks that the fetcher opens a new session if a high watermark arrived only in a dropped reply. The
+    /// leader does not resend a high watermark, so consumers of this follower would otherwise not see the last
+    /// records until the next write.
     #[test]
     fn a_high_watermark_from_a_dropped_reply_is_fetched_again() {
         for is_resent in [false, true] {

@@ -29,7 +29,8 @@ pub struct FollowerState {
     pub leader_epoch: LeaderEpoch,
     /// The partition epoch of the metadata that named this leader.
     pub partition_epoch: PartitionEpoch,
-    /// The offsets in the leader's latest reply. The follower adopts them as far as its own log reaches.
+    /// The high watermark and log start offset in the leader's latest reply. The follower adopts them as far as
+    /// its own log reaches.
     reported: ReportedOffsets,
 }
 
@@ -60,7 +61,8 @@ impl FollowerState {
 /// The reason why a follower ignores a fetch reply from the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReplicationRejection {
-    /// The reply is for a position, epoch or leader that is no longer current. This is normal and no error.
+    /// The leader's fetch reply is for a position, epoch or leader that is no longer current. This is normal
+    /// and not an error.
     Stale,
     /// The reply's batches do not continue the local log in offset or epoch. The string describes the mismatch.
     InvalidBatches(&'static str),
@@ -93,7 +95,9 @@ impl Replica {
         self.log.end == self.log.next && !self.log.is_truncating
     }
 
-    /// Checks whether the follower can apply a fetch reply from the leader; see [`super::Input::Replicate`].
+    /// Checks whether the follower can apply a fetch reply from the leader: the reply must match the follower's
+    /// current leader and fetch position, and its batches must continue the log or reveal that the log must be
+    /// reset.
     pub(crate) fn check_replicated(
         &self,
         replicated: &LeaderFetchResult,
@@ -120,7 +124,7 @@ impl Replica {
     }
 
     /// Checks that `batches` continue the log: offsets increase, epochs never decrease, and no epoch exceeds
-    /// `leader_epoch`.
+    /// `leader_epoch`. If the local log is empty, the first batch may start before the log end.
     pub(super) fn check_batches(
         &self,
         batches: &[StampedBatch],
@@ -153,17 +157,19 @@ impl Replica {
         self.log.local_start == self.log.end
     }
 
-    /// Whether the leader's log starts at the local log end, in the middle of a batch that the local log lacks.
-    /// The local records then belong to a different history. Epochs cannot reveal this, because the leader
-    /// retains no epochs from before its log start.
+    /// Whether the local log is not empty and the leader's log starts exactly at its end, in the middle of the
+    /// first of `batches`. The local log lacks that batch, so its records belong to a different history. Epochs
+    /// cannot reveal this, because the leader retains no epochs from before its log start.
     fn has_divergent_history(&self, batches: &[StampedBatch], log_start: Offset) -> bool {
         let overlaps = batches.first().is_some_and(|first| first.header.base_offset < self.log.end);
         overlaps && log_start == self.log.end && !self.is_empty()
     }
 
-    /// Whether this empty mirror replica starts at a higher offset than its leader. This happens when a
-    /// truncation has moved the leader's log start back, and an empty log has no epoch that would reveal it.
-    /// The topic may have been promoted since the truncation.
+    /// Whether this replica of a mirror topic has an empty log that starts after the leader's `log_start`, and
+    /// must therefore be reset. Always `false` if the earlier records may be in the object store.
+    ///
+    /// This happens when a truncation has moved the leader's log start back, and an empty log has no epoch that
+    /// would reveal it. The topic may have been promoted to accept writes since the truncation.
     fn starts_after_leader(
         &self,
         batches: &[StampedBatch],
@@ -264,8 +270,9 @@ impl Replica {
         }
     }
 
-    /// Handles a divergence from the leader's log: truncates to the lower of the two end offsets of the largest
-    /// common epoch. If the logs diverge even earlier, the next fetch detects that (KIP-279).
+    /// Truncates a log that diverges from the leader's to the lower of the two end offsets of the largest
+    /// common epoch, or resets it if that offset precedes the local log. If the logs diverge even earlier, the
+    /// next fetch detects that (KIP-279).
     fn reconcile(&mut self, remote: EpochEnd, out: &mut Outbox<ReplicaEffect>) {
         let local = self.epochs.end_offset_for(remote.epoch, self.log.end);
         let local = if local == EpochEnd::UNDEFINED { self.log.local_start } else { local.end };
@@ -296,11 +303,15 @@ impl Replica {
     }
 
     /// Truncates the log at `to`, together with the epoch index, the producer state and the high watermark.
+    ///
+    /// # Panics
+    ///
+    /// Panics if an append or truncation is in flight, or if `to` is outside the local log.
     pub(super) fn truncate(&mut self, to: Offset, reason: TruncationReason, out: &mut Outbox<ReplicaEffect>) {
         assert!(self.is_settled(), "a log is truncated only while no append or truncation is in flight");
         assert!(
             to >= self.log.local_start && to <= self.log.end,
-            "the truncation offset lies within the log"
+            "the truncation offset is within the log"
         );
         self.epochs.truncate_end(to);
         if to == self.log.end {
@@ -319,6 +330,10 @@ impl Replica {
     }
 
     /// Discards the entire local log and continues with an empty log at `offset`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if an append or truncation is in flight.
     pub(super) fn reset_log(
         &mut self,
         offset: Offset,
@@ -337,7 +352,7 @@ impl Replica {
         self.set_end(offset);
         // The empty log is durable as soon as it exists.
         (self.log.flushed, self.log.flush_requested) = (offset, offset);
-        // Move the high watermark too, or it would lie outside the log (KAFKA-9491).
+        // Move the high watermark too, or it would be outside the log (KAFKA-9491).
         self.high_watermark = offset;
         self.unreplicated_transactions.commit(offset);
         self.wake_all(out);

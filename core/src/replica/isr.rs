@@ -36,8 +36,8 @@ const INELIGIBLE_DOUBLINGS_MAX: u32 = 3;
 /// The leader's record of one follower's replication progress, from its fetches in the current leader epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct FollowerProgress {
-    /// The broker epoch of the incarnation that fetched. The other fields are valid only for this incarnation
-    /// (KAFKA-15221).
+    /// The broker epoch with which the follower fetched. Its recorded progress is valid only for this broker
+    /// epoch, because a restarted broker may have lost records (KAFKA-15221).
     pub(super) broker_epoch: BrokerEpoch,
     /// The follower's log end offset, or its flushed end with `highwater.acks.durable`.
     pub(super) end: Offset,
@@ -56,7 +56,8 @@ pub(super) struct FollowerProgress {
     ///   arrived before the leader learned of the removal, and an idle follower reports no further position.
     /// - After a rejected proposal, it is the end of the backoff, which further fetches do not shorten.
     candidate_from: Instant,
-    /// How often the controller has rejected this incarnation of the follower since it was last in the ISR.
+    /// How often the controller has rejected a proposal to add this follower to the ISR, since the follower
+    /// restarted or was last in the ISR. Determines the backoff before the next proposal.
     rejections: u32,
 }
 
@@ -98,8 +99,9 @@ pub(super) struct IsrTracker {
     pub(super) members: Vec<BrokerId>,
     /// The eligible leader replicas (ELR): replicas outside the ISR that the controller may still elect.
     pub(super) eligible: Vec<BrokerId>,
-    /// Whether `eligible` comes from the metadata. The reply to a proposal does not contain the ELR, so
-    /// replicas that the proposal removed from the ISR count as eligible until the metadata update arrives.
+    /// Whether the list of eligible leader replicas (ELR) comes from the metadata. The reply to an ISR proposal
+    /// does not contain the ELR, so replicas that the proposal removed from the ISR count as eligible until the
+    /// metadata update arrives.
     pub(super) is_eligible_confirmed: bool,
     /// The latest ISR proposal, until it is resolved or rejected as ineligible.
     proposal: Option<PendingProposal>,
@@ -110,7 +112,8 @@ pub(super) struct IsrTracker {
     /// the controller would not admit them to the ISR (KIP-841).
     pub(super) inactive: Vec<BrokerId>,
     led_since: Instant,
-    /// The end of a backoff during which the leader makes no new ISR proposal.
+    /// The end of a backoff during which the leader makes no new ISR proposal, or `None` if there is no
+    /// backoff.
     resume_at: Option<Instant>,
 }
 
@@ -152,14 +155,14 @@ impl IsrTracker {
         self.set_members(now, isr);
     }
 
-    /// Whether `leadership` has the partition epoch that the tracker already holds. This is the case when the
-    /// metadata deliver a state that the reply to an accepted proposal delivered first.
+    /// Whether `leadership` has the partition epoch that this leader already knows. This happens when the
+    /// controller's reply to an ISR proposal arrived before the metadata update with the same change.
     pub(super) fn has_same_partition_epoch(&self, leadership: &LeaderAssignment) -> bool {
         self.partition_epoch == leadership.partition_epoch
     }
 
-    /// Applies the parts of the metadata that the reply to a proposal lacks: the eligible leader replicas, and
-    /// the replica list, which changes when the new ISR completes a reassignment.
+    /// Applies the parts of a metadata update that the controller's reply to an ISR proposal lacks: the
+    /// eligible leader replicas, and the replica list, which changes when the new ISR completes a reassignment.
     pub(super) fn update_elr_and_replicas(&mut self, leadership: LeaderAssignment) {
         let LeaderAssignment { replicas, elr, .. } = leadership;
         self.eligible = elr;
@@ -299,12 +302,15 @@ impl IsrTracker {
         self.candidates(leader).filter(is_due).map(|(broker, _)| broker)
     }
 
-    /// Whether the committed ISR has another active member that could take over as leader.
+    /// Whether the committed ISR has another member that could take over as leader, because it is neither
+    /// fenced nor shutting down.
     pub(super) fn has_successor(&self) -> bool {
         self.members.iter().any(|member| *member != self.broker && !self.inactive.contains(member))
     }
 
-    /// Returns the active followers outside the ISR that have caught up far enough to join it.
+    /// Returns the followers outside the ISR that may join it: their brokers are neither fenced nor shutting
+    /// down, they have reached the high watermark and the start of the leader epoch, and they have applied all
+    /// acknowledged deletions.
     fn candidates<'a>(
         &'a self,
         leader: &'a LeaderLogOffsets,
@@ -338,7 +344,7 @@ impl IsrTracker {
     }
 
     /// Returns the time at which the next ISR proposal or resend is due, assuming that no fetch or reply
-    /// arrives first.
+    /// arrives first. Returns `None` if none will become due.
     pub(super) fn next_timeout(&self, leader: &LeaderLogOffsets, lag_max: Duration) -> Option<Instant> {
         if let Some(proposal) = &self.proposal {
             return Some(proposal.retry_at);
@@ -357,8 +363,9 @@ impl IsrTracker {
         }
     }
 
-    /// Handles the controller's reply to an ISR proposal made in partition epoch `proposed_at`. Returns whether
-    /// the ISR may have changed.
+    /// Applies the controller's reply to an ISR proposal made in partition epoch `proposed_at`: adopts an
+    /// accepted ISR with a newer partition epoch, or schedules a retry after a rejection. Returns `true` if the
+    /// proposal was accepted or discarded, so that the caller must reconsider the high watermark and the ISR.
     ///
     /// A rejection applies only to the latest proposal: a late reply must not resolve a newer one (PR-14).
     pub(super) fn handle_reply(

@@ -15,8 +15,8 @@ use crate::time::Instant;
 use std::collections::VecDeque;
 
 /// Whether a leader's high watermark is exact in the current leader epoch. It changes from `Unknown` to `Known`
-/// when the high watermark reaches the epoch's start offset. Only the truncation or reset of a mirror's log can
-/// change it back.
+/// when the high watermark reaches the epoch's start offset. Only the truncation or reset of a mirror topic's
+/// log can change it back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HighWatermarkStatus {
     /// The high watermark is below the start of this leader's epoch, so more records may be committed than it
@@ -43,7 +43,8 @@ pub struct LeaderState {
     pub leader_epoch: LeaderEpoch,
     /// The start offset of this leader epoch.
     pub epoch_start: Offset,
-    /// Whether the high watermark is exact yet.
+    /// Whether the high watermark has reached the start of this leader epoch, and is therefore known to cover
+    /// all committed records.
     pub high_watermark: HighWatermarkStatus,
     pub(super) isr: IsrTracker,
     broker: BrokerId,
@@ -53,8 +54,8 @@ pub struct LeaderState {
     uncommitted: SortedMap<(Offset, Token), ProduceResult>,
     /// The pending DeleteRecords requests, keyed by the log start offset that every in-sync replica must reach.
     deletions: SortedMap<(Offset, Token), ()>,
-    /// The offset below which acknowledged requests have deleted all records. It starts at the log start
-    /// offset, which reflects the deletions of earlier leaders.
+    /// The offset below which acknowledged DeleteRecords requests have deleted all records. Its initial value
+    /// is the log start offset, which reflects the deletions of earlier leaders.
     deleted_before: Offset,
 }
 
@@ -113,8 +114,9 @@ impl LeaderState {
         self.replicas().iter().copied().filter(has_not_fetched)
     }
 
-    /// Returns the minimum of the high watermark and the log end offsets of all followers in the maximal ISR.
-    /// Returns `None` until all these followers have fetched and the high watermark is known.
+    /// Returns the minimum of the high watermark and the log end offsets of all followers in the maximal ISR
+    /// (committed or proposed members). Returns `None` until all these followers have fetched and the high
+    /// watermark has reached the start of the leader epoch.
     pub(super) fn min_replicated_end(&self, high_watermark: Offset) -> Option<Offset> {
         let mut min_end = high_watermark;
         for member in self.isr.maximal().iter().filter(|member| **member != self.broker) {
@@ -136,7 +138,8 @@ impl LeaderState {
         }
     }
 
-    /// Whether the ISR satisfies `min.insync.replicas`, according to both the local setting and the controller.
+    /// Whether the ISR satisfies `min.insync.replicas`, capped at the number of replicas. The controller must
+    /// agree: if its metadata list eligible leader replicas (KIP-966), the ISR is too small by its setting.
     pub(super) fn has_min_isr(&self, settings: &ReplicaSettings) -> bool {
         let meets_local_min_isr = self.isr().len() >= settings.min_isr.min(self.replicas().len());
         let is_below_controller_min_isr = self.isr.is_eligible_confirmed && !self.isr.eligible.is_empty();
@@ -213,8 +216,11 @@ impl LeaderState {
         self.isr.next_timeout(&offsets, settings.lag_max)
     }
 
-    /// Computes the new high watermark: the minimum log end offset over the maximal ISR, but never less than
-    /// `before`.
+    /// Computes the new high watermark: the minimum of `local_end` and the acknowledged end offsets of the
+    /// followers in the maximal ISR (committed or proposed members), but never less than `before`. Returns
+    /// `before` unless [`Self::can_commit`] holds and all these followers have fetched.
+    ///
+    /// Marks the high watermark as known once it reaches the start of the leader epoch.
     pub(super) fn advance_high_watermark(
         &mut self,
         before: Offset,
@@ -247,8 +253,9 @@ impl LeaderState {
         }
     }
 
-    /// Replies to each produce request whose records the log end, or for `acks=all` the high watermark, has
-    /// reached.
+    /// Replies to each pending produce request whose records are below `log_end` or, for `acks=all`, below
+    /// `high_watermark`. An `acks=all` request fails with `NotEnoughReplicasAfterAppend` if the ISR has become
+    /// too small.
     pub(super) fn complete_produces(
         &mut self,
         log_end: Offset,
@@ -290,8 +297,9 @@ impl LeaderState {
         self.deletions.insert((before, token), ());
     }
 
-    /// Replies to the DeleteRecords requests that every in-sync replica has applied. The reply carries the low
-    /// watermark, the smallest log start offset of these replicas.
+    /// Replies to the DeleteRecords requests that every in-sync replica has applied, provided that
+    /// [`Self::can_commit`] holds. The reply carries the low watermark, the smallest log start offset of these
+    /// replicas.
     ///
     /// The leader does not wait for replicas outside the ISR, which may be offline. Such a replica must apply
     /// the deletion before it rejoins, and the controller does not elect it while the ISR is large enough.

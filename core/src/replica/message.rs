@@ -17,16 +17,18 @@ use crate::ids::{BrokerEpoch, LeaderEpoch, Offset, TopicPartition};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// The version of these messages that this build writes, and the newest that it reads.
+/// The version of the replication messages between followers and leaders. This build writes and reads only this
+/// version.
 pub const REPLICATION_VERSION: u8 = 0;
 
-/// The maximum number of partitions in one fetch. The follower lists any others in its next fetch.
+/// The maximum number of changed partitions, and of forgotten partitions, in one fetch request. The follower
+/// lists any others in its next fetch.
 pub(crate) const FETCH_PARTITIONS_MAX: usize = 20_000;
 
 /// A follower's position in one partition, which it sends to the leader in a fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FetchPosition {
-    /// The follower's current leader epoch.
+    /// The partition's current leader epoch, as the follower knows it.
     pub leader_epoch: LeaderEpoch,
     /// The offset to fetch from, which is the follower's log end offset.
     pub offset: Offset,
@@ -107,8 +109,8 @@ impl PartitionFetchReply {
     /// epoch. It then accepts only batches of that epoch, and no other broker writes such batches, so any
     /// changed data fail its validation.
     ///
-    /// A follower below the high watermark may need batches that are no longer in memory, and the link's task
-    /// must not block on the disk.
+    /// The follower must also have reached the high watermark. Otherwise it may need batches that are no longer
+    /// in memory, and the task that writes to the connection must not block on the disk.
     pub fn can_send_from_file(&self) -> bool {
         let FetchOutcome::Data { high_watermark, .. } = self.outcome else { return false };
         self.offset >= high_watermark
@@ -125,15 +127,15 @@ pub enum FetchOutcome {
         high_watermark: Offset,
         /// The leader's log start.
         log_start: Offset,
-        /// The size of the batches in bytes. If it is not 0, the batches are the next part of the frame's
-        /// payload.
+        /// The size of the returned batches in bytes. If it is not 0, the batches follow the encoded reply, as
+        /// the next part of the network frame's payload.
         bytes: u32,
     },
     /// The logs diverge. Holds the leader's largest epoch that does not exceed the follower's last epoch, and
     /// that epoch's end offset in the leader's log.
     Diverging(EpochEnd),
-    /// The fetch offset is outside the leader's log. The fields give the log's range at the time of the check
-    /// (PR-10).
+    /// The fetch offset is outside the leader's log. The fields give the log's range at the time of the check,
+    /// because later values could make the follower truncate wrongly (PR-10).
     OutOfRange {
         /// The leader's log start.
         log_start: Offset,
@@ -143,8 +145,8 @@ pub enum FetchOutcome {
     /// The leader rejected the fetch with this Kafka error code.
     Rejected(i16),
     /// The fetch offset is no longer on the leader's disk, only in the object store. The follower must restart
-    /// its log at the end of the store. Only partitions with a manifest pointer receive this outcome, so every
-    /// node can decode it.
+    /// its log where the store's records end. Only partitions that use tiered storage receive this outcome, so
+    /// every node can decode it.
     InStore,
 }
 
@@ -154,7 +156,8 @@ impl FetchOutcome {
         Self::Rejected(code.code())
     }
 
-    /// Returns the size in bytes of the payload part that belongs to this outcome, or 0 if there is none.
+    /// Returns the size in bytes of the batches that accompany this outcome in the reply's payload, or 0 if
+    /// there are none.
     pub const fn payload_bytes(&self) -> usize {
         match self {
             Self::Data { bytes, .. } => *bytes as usize,
@@ -184,7 +187,8 @@ impl ReplicaFetch {
         postcard::to_allocvec(self).expect("numbers and lists in memory always serialize")
     }
 
-    /// Decodes a fetch request. Fails if the request is malformed or lists too many partitions.
+    /// Decodes a follower's fetch request. Fails if the version is unknown, or if the request is malformed or
+    /// lists too many partitions.
     pub fn decode(version: u8, bytes: &[u8]) -> Result<Self, MalformedMessage> {
         let fetch: Self = decode(version, bytes)?;
         if fetch.changed.len() > FETCH_PARTITIONS_MAX || fetch.forgotten.len() > FETCH_PARTITIONS_MAX {

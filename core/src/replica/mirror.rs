@@ -21,26 +21,30 @@ use crate::replica::ProduceError;
 use crate::time::Now;
 use crate::{guard, planted};
 
-/// The amount that promoting a mirror topic adds to a partition's epochs. Elections and restores never raise an
-/// epoch this high.
+/// The amount by which a partition's epochs increase when its mirror topic is promoted, that is, stops copying
+/// from the source cluster and accepts writes. Elections and restores never raise an epoch this high, so it is
+/// also the lowest epoch that indicates a promotion.
 pub const PROMOTED_EPOCH_MIN: i32 = 500_000_000;
 
-/// The coordinator epoch in the abort markers that a promoted leader writes for copied transactions. No real
-/// coordinator has this epoch.
+/// The coordinator epoch in the abort markers that a leader writes for the source cluster's open transactions
+/// when a mirror topic starts to accept writes. No real coordinator has this epoch.
 pub const FAILOVER_COORDINATOR: LeaderEpoch = LeaderEpoch(-2);
 
-/// Whether `epoch` is a leader epoch from after the promotion of a mirror topic.
+/// Whether `epoch` is a leader epoch from after a mirror topic's promotion, which ended the copying from the
+/// source cluster and made the topic writable.
 pub const fn is_promoted(epoch: LeaderEpoch) -> bool {
     epoch.0 >= PROMOTED_EPOCH_MIN
 }
 
-/// A mirror's request to change the log of a partition's leader. The leader ignores it if the leader epoch or
-/// log end no longer match.
+/// A request from a mirror, which copies a topic from another cluster, to change the log of the target
+/// partition's leader. The leader ignores the request if its leader epoch or log end no longer matches.
 #[derive(Clone, Debug)]
 pub struct CopyRequest {
-    /// The leader epoch for which the mirror made the request.
+    /// The epoch of the target partition's leader when the mirror made the request. The leader ignores a
+    /// request with another epoch.
     pub leader_epoch: LeaderEpoch,
-    /// The log end offset at the time when the mirror made the request.
+    /// The target partition's log end offset, including appends in flight, when the mirror made the request.
+    /// The leader ignores the request if its log end has moved.
     pub end: Offset,
     pub change: CopyChange,
 }
@@ -48,54 +52,58 @@ pub struct CopyRequest {
 /// A change that a mirror makes to the log of a target partition.
 #[derive(Clone, Debug)]
 pub enum CopyChange {
-    /// Append batches from the source cluster at their original offsets. They carry this leader's epoch.
+    /// Append batches from the source cluster at their original offsets. They must carry the epoch of the
+    /// target partition's leader.
     Append(Vec<StampedBatch>),
-    /// Advance the log start to this offset, the source's log start. A log that ends before the offset is reset
-    /// to an empty log.
+    /// Advance the target partition's log start to this offset, the source's log start, but not beyond the high
+    /// watermark. A log that ends before the offset is instead reset to an empty log at the offset.
     StartAt(Offset),
-    /// Truncate the log at this offset, at the operator's request. This is allowed only before the leader's
-    /// first append in its epoch.
+    /// Truncate the target partition's log at this offset, at the operator's request. This is allowed only
+    /// before the leader's first append in its epoch, and not below the end of the records in tiered storage.
     Truncate(Offset),
 }
 
-/// A snapshot of the offsets and epochs of a mirror partition's leader, from which the mirror decides what to
-/// copy next.
+/// A snapshot of the offsets and epochs of the target partition's leader, from which a mirror decides what to
+/// copy next from the source cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CopyPosition {
-    /// The leader's current epoch.
+    /// The current epoch of the target partition's leader.
     pub leader_epoch: LeaderEpoch,
-    /// The log start offset.
+    /// The target partition's log start offset.
     pub start: Offset,
-    /// The first offset on the leader's disk. Earlier records are only in the object store.
+    /// The first offset on the disk of the target partition's leader. Earlier records are only in the object
+    /// store.
     pub local_start: Offset,
-    /// The lowest offset to which the log can be truncated. Other replicas may have earlier records only in the
-    /// object store.
+    /// The end of the target partition's records in tiered storage, or 0 if it is not tiered. The log cannot be
+    /// truncated below this offset, because other replicas may have earlier records only in the object store.
     pub tiered_end: Offset,
-    /// The offset after the last batch that the leader has accepted, including appends in flight.
+    /// The offset after the last batch that the target partition's leader has accepted, including appends in
+    /// flight.
     pub end: Offset,
-    /// The offset up to which every in-sync replica has the log, or `None` while a new leader does not know it
-    /// yet.
+    /// The offset up to which every in-sync replica of the target partition has the log, or `None` while a new
+    /// leader does not know it yet.
     pub committed: Option<Offset>,
-    /// The leader's high watermark. A log reset moves it to the new log start, before any follower has reached
-    /// that offset.
+    /// The high watermark of the target partition's leader. A log reset moves it to the new log start, before
+    /// any follower has reached that offset.
     pub high_watermark: Offset,
-    /// The leader epoch of the log's last batch, or [`LeaderEpoch::NONE`] if the log is empty.
+    /// The leader epoch of the last batch in the target partition's log, or [`LeaderEpoch::NONE`] if the log is
+    /// empty.
     pub last_epoch: LeaderEpoch,
-    /// Whether the log has no append or truncation in flight.
+    /// Whether the target partition's log has no append or truncation in flight.
     pub is_settled: bool,
-    /// Whether the log contains records of a transaction that has no marker yet.
+    /// Whether the target partition's log contains records of a transaction that has no marker yet.
     pub has_open_transaction: bool,
 }
 
 impl Replica {
-    /// Whether this replica leads a mirror partition that is not promoted, and so copies its batches from a
-    /// source cluster.
+    /// Whether this replica leads a partition of a mirror topic that still copies its batches from a source
+    /// cluster, and has not been promoted to accept writes.
     pub fn is_copying(&self) -> bool {
         self.settings.is_mirror && self.leader_epoch().is_some_and(|epoch| !is_promoted(epoch))
     }
 
-    /// Returns the leader's offsets and epochs, or `None` unless the replica [is copying](Replica::is_copying)
-    /// for a mirror.
+    /// Returns the offsets and epochs from which a mirror decides what to copy next, or `None` unless this
+    /// replica leads a partition that [is copied](Replica::is_copying) from a source cluster.
     pub fn copy_position(&self) -> Option<CopyPosition> {
         let ReplicaRole::Leader(leader) = &self.role else { return None };
         let (start, end) = (self.log.start, self.log.next);
@@ -114,8 +122,8 @@ impl Replica {
         })
     }
 
-    /// Rejects a produced batch while the partition is a mirror, because the batch would occupy an offset that
-    /// belongs to the source.
+    /// Rejects a produced batch while the partition is copied from a source cluster, because the batch would
+    /// occupy an offset that belongs to the source.
     pub(super) fn check_accepts_writes(&self, batch: &ValidBatch) -> Result<(), ProduceError> {
         if guard!(MirrorTakesNoWrites, !self.is_copying()) {
             return Ok(());
@@ -127,8 +135,8 @@ impl Replica {
         Err(ProduceError { code, message: "the topic is a mirror of another cluster".to_owned() })
     }
 
-    /// Applies a mirror's change to the log, unless the request was made for a different leader epoch or log
-    /// end.
+    /// Appends, truncates or advances the log start as a mirror requests. Silently ignores a request that was
+    /// made for a different leader epoch or log end, or that does not fit the log's current state.
     pub(super) fn apply_copy_request(
         &mut self,
         now: Now,
@@ -201,9 +209,10 @@ impl Replica {
         leader.restart_at(self.log.next, self.high_watermark);
     }
 
-    /// Aborts the copied producers' open transactions and discards their state when a promoted leader epoch
-    /// starts. These transactions have no coordinator in this cluster. If the leader fails partway, the next
-    /// leader aborts the rest.
+    /// Aborts the open transactions of the producers that were copied from the source cluster, and discards
+    /// their state, if `epoch` follows a mirror topic's promotion and this has not happened yet. These
+    /// transactions have no coordinator in this cluster. If the leader fails partway, the next leader aborts
+    /// the rest.
     pub(super) fn end_copied_producers(
         &mut self,
         now: Now,

@@ -1,9 +1,10 @@
 //! One replica of a partition: the rules for appending, reading and replicating its records.
 //!
 //! [`Replica`] is a state machine. It sees batch headers but not records, and does no file I/O: it assigns
-//! offsets to a batch and asks the shell to append it. The shell reports when the batch is in the log, and
-//! again when it is flushed. From these reports the replica computes the high watermark, up to which consumers
-//! may read, and decides which produce requests are complete. [`ReplicaRole`] lists the states and transitions.
+//! offsets to a batch and requests the append from its shell, the caller that performs all I/O. The shell
+//! reports when the batch is in the log, and again when it is flushed. From these reports the replica computes
+//! the high watermark, up to which consumers may read, and decides which produce requests are complete.
+//! [`ReplicaRole`] lists the states and transitions.
 //!
 //! ```text
 //!  Produce{token, batch} --> epoch, min ISR, producer state --> offset given --> Effect::Append
@@ -84,8 +85,10 @@ use transactions::UnreplicatedTransactions;
 /// Transitions:
 ///
 /// - `Offline(Starting)` becomes `Leader` or `Follower`.
-/// - `Leader` and `Follower` become each other, or are renewed, only with a higher leader epoch, or with the
-///   same leader epoch and a higher partition epoch.
+/// - `Leader` and `Follower` become each other, or are renewed, with a higher leader epoch. Within one leader
+///   epoch, a higher partition epoch renews the role or turns a `Leader` into a `Follower`.
+/// - An elected replica whose log must first catch up with the object store is a `Follower` without a leader,
+///   and becomes `Leader` once it has caught up.
 /// - Every role can become `Offline(Storage)`, `Offline(Damaged)` or `Offline(Deleted)`. These are final for
 ///   this object: a failed log is reopened with a new replica, not repaired in place.
 #[derive(Debug)]
@@ -109,7 +112,7 @@ pub enum OfflineReason {
     Starting,
     /// An append or a flush failed. All later requests fail with KAFKA_STORAGE_ERROR (ST-01, ST-05).
     Storage,
-    /// The log has corrupt records, and another replica can take over. All later requests fail with
+    /// The replica's log has corrupt records, and another replica can take over. All later requests fail with
     /// KAFKA_STORAGE_ERROR.
     Damaged,
     /// The partition was deleted or moved off this broker. All later requests fail with
@@ -128,7 +131,8 @@ impl OfflineReason {
     }
 }
 
-/// The start, end and flush offsets of a replica's log, as far as the shell has reported them.
+/// The start, end and flush offsets of a replica's log, including the appends and flushes that are still in
+/// flight.
 #[derive(Clone, Copy, Debug)]
 struct ReplicaLogOffsets {
     /// The log start offset: the first retained offset, whether on local disk or in the object store.
@@ -137,9 +141,9 @@ struct ReplicaLogOffsets {
     local_start: Offset,
     /// The log start offset that would survive a crash. A follower reports only this start to its leader.
     /// Otherwise, records whose deletion was already acknowledged could reappear on a new leader after all
-    /// replicas crash (O13, KIP-107).
+    /// replicas crash (KIP-107), although a log start offset must never decrease (O13).
     persisted_start: Offset,
-    /// The log end offset: the exclusive end of the appends that the shell has confirmed.
+    /// The log end offset: the exclusive end of the appends that storage has confirmed.
     end: Offset,
     /// The offset that the next batch receives. Equals `end` once all requested appends are complete.
     next: Offset,
@@ -147,14 +151,16 @@ struct ReplicaLogOffsets {
     flushed: Offset,
     /// The exclusive end of the records covered by the latest flush request.
     flush_requested: Offset,
-    /// The append time of the oldest record that no flush request covers yet.
+    /// The append time of the oldest record that no flush request covers yet, from which `flush.ms` counts.
+    /// `None` if there is no such record.
     unflushed_since: Option<Instant>,
-    /// Whether a requested truncation is still in progress, so that the log on disk does not match these
-    /// offsets yet.
+    /// Whether a requested truncation or reset is still in progress, so that the log on disk does not match the
+    /// replica's in-memory offsets yet.
     is_truncating: bool,
 }
 
-/// The state machine of one partition replica. See the [module](self).
+/// The state machine of one partition replica, which decides what to append, truncate and acknowledge, but
+/// performs no I/O. See the [module](self).
 #[derive(Debug)]
 pub struct Replica {
     partition: TopicPartition,
@@ -212,8 +218,13 @@ impl Replica {
         replica
     }
 
-    /// Handles the controller's assignment of the leadership, or an ISR change for the current leadership.
-    /// Ignores stale epochs.
+    /// Makes this replica the leader as the controller has assigned, or applies an ISR change to its current
+    /// leadership. Ignores stale epochs, and postpones a new leadership while the log must catch up with the
+    /// object store.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the ISR of a newer assignment does not include this broker.
     fn lead(&mut self, now: Now, leadership: LeaderAssignment, out: &mut Outbox<ReplicaEffect>) {
         if let ReplicaRole::Leader(leader) = &mut self.role
             && leader.leader_epoch == leadership.leader_epoch
@@ -246,8 +257,8 @@ impl Replica {
         self.apply_leadership_change(now, out);
     }
 
-    /// Returns whether the log is being emptied to restart at the end of the object store's records. Its leader
-    /// epochs and producer state are not restored yet.
+    /// Returns whether the log is being emptied to restart at the offset where the partition's records in the
+    /// object store end. Its leader epochs and producer state are not restored yet.
     fn is_restarting_at_store_end(&self) -> bool {
         self.log.is_truncating && self.producer_snapshot_end() == Some(self.log.next)
     }
@@ -293,8 +304,9 @@ impl Replica {
         }
     }
 
-    /// Returns whether `leadership` is newer than the replica's current role, or, without a role, not older
-    /// than the log's latest epoch.
+    /// Returns whether `leadership` supersedes the replica's current role: it has a higher leader epoch or, on
+    /// a leader, the same leader epoch and a higher partition epoch. An offline replica accepts any leader
+    /// epoch that is not below its log's latest.
     fn is_newer_leadership(&self, leadership: &LeaderAssignment) -> bool {
         let (leader_epoch, partition_epoch) = (leadership.leader_epoch, leadership.partition_epoch);
         match self.role.epochs() {
@@ -317,8 +329,8 @@ impl Replica {
         )
     }
 
-    /// Starts to follow a new leader, or applies a newer partition epoch under the same leader. Does not
-    /// truncate the log: the leader's log determines which records have diverged (KIP-101).
+    /// Starts to follow a new leader, or applies a newer partition epoch under the same leader. Ignores stale
+    /// epochs. Does not truncate the log: the leader's log determines which records have diverged (KIP-101).
     fn follow(&mut self, now: Now, state: FollowerState, out: &mut Outbox<ReplicaEffect>) {
         if self.is_terminated() {
             return;
@@ -350,8 +362,8 @@ impl Replica {
         self.schedule_remaining_flush(now, out);
     }
 
-    /// Fails all requests that wait on this leader with `code`, and fires all watches. The caller changes the
-    /// role.
+    /// Fails all pending produce and DeleteRecords requests with `code`, and wakes all waiting fetches. The
+    /// caller then changes the replica's role.
     fn fail_waiters(&mut self, code: ErrorCode, out: &mut Outbox<ReplicaEffect>) {
         if let ReplicaRole::Leader(leader) = &mut self.role {
             leader.reject_all(code, out);
@@ -364,7 +376,7 @@ impl Replica {
         self.wake_cold_readers(out);
     }
 
-    /// Fires the watches that the high watermark or the last stable offset has passed.
+    /// Wakes the waiting fetches whose offset the high watermark or the last stable offset has passed.
     fn wake_readers(&mut self, out: &mut Outbox<ReplicaEffect>) {
         self.unreplicated_transactions.commit(self.high_watermark);
         let (committed, stable) = (self.high_watermark, self.last_stable_offset());
@@ -403,8 +415,9 @@ impl Replica {
         }
     }
 
-    /// Checks a produced batch against the leader epoch, the minimum ISR and the producer state. Assigns
-    /// offsets to the batch unless it is a duplicate.
+    /// Checks that this replica leads in the expected epoch and is not a mirror, that the ISR is large enough
+    /// for `acks=all`, and that the batch fits its producer's state. Unless the batch is a duplicate, assigns
+    /// offsets to it and records it in the producer state.
     fn admit(
         &mut self,
         now: Now,
@@ -549,7 +562,7 @@ impl Replica {
         }
     }
 
-    /// Checks a DeleteRecords request and returns the new log start offset. An offset of −1 stands for the high
+    /// Checks a DeleteRecords request and returns the new log start offset. A `before` of −1 means the high
     /// watermark.
     fn validate_deletion(&self, before: Offset) -> Result<Offset, ErrorCode> {
         let leader = self.leader()?;
@@ -568,8 +581,8 @@ impl Replica {
         }
     }
 
-    /// Advances the log start offset to `to`. The start never decreases and never passes the high watermark
-    /// (O13).
+    /// Advances the log start offset to `to`, and wakes all waiting fetches if it moved. The start never
+    /// decreases and never passes the high watermark (invariant O13).
     fn advance_log_start(&mut self, to: Offset, out: &mut Outbox<ReplicaEffect>) {
         let to = if guard!(LogStartBelowHighWatermark, to <= self.high_watermark) {
             to
@@ -593,8 +606,8 @@ impl Replica {
         }
     }
 
-    /// Handles a follower's fetch. Checks its epoch, divergence and offset range first, then records the
-    /// follower's progress, and finally updates the high watermark and the ISR.
+    /// Records a follower's progress from its fetch, and then updates the high watermark and the ISR. Ignores a
+    /// fetch that fails the epoch, divergence or offset range checks of [`Replica::follower_bounds`].
     fn handle_follower_fetch(&mut self, now: Now, fetch: &FollowerFetch, out: &mut Outbox<ReplicaEffect>) {
         if !guard!(FollowerFetchVerified, self.follower_bounds(fetch).is_ok()) {
             return;
@@ -669,7 +682,7 @@ impl Replica {
     }
 }
 
-/// The parameters of a produce input other than its batch.
+/// The acknowledgement level and the expected leader epoch with which a produced batch is appended.
 #[derive(Clone, Copy)]
 struct AppendOptions {
     acks: Acks,
@@ -809,7 +822,8 @@ impl Machine for Replica {
 }
 
 impl Replica {
-    /// Returns the time at which a leader must next check whether its ISR should change.
+    /// Returns the time at which a leader must next check whether its ISR should change, or `None` if no check
+    /// is due or this replica is not the leader.
     fn isr_due_at(&self) -> Option<Instant> {
         match &self.role {
             ReplicaRole::Leader(leader) => {

@@ -118,13 +118,14 @@ pub struct EndedTransaction {
 pub struct ProducerBatches {
     /// The last offsets of the batches and markers that the producer state references.
     last_offsets: SortedSet<Offset>,
-    /// The epoch and base sequence of the oldest retained batch, for each producer whose retained batches are
-    /// all uncommitted and could be truncated.
+    /// The producer epoch and base sequence of the oldest batch that is tracked for duplicate detection, for
+    /// each producer whose tracked batches are all above the high watermark. A truncation could remove them
+    /// all, so compaction must also retain the batch before them.
     oldest_uncommitted: SortedMap<ProducerId, (ProducerEpoch, Sequence)>,
 }
 
 impl ProducerBatches {
-    /// Whether compaction must retain this batch.
+    /// Whether compaction must retain `batch`, because a replica needs it to rebuild the producer state.
     pub fn contains(&self, batch: &BatchHeader) -> bool {
         if self.last_offsets.contains(&batch.last_offset()) {
             return true;
@@ -145,21 +146,21 @@ pub struct Producers {
     open: SortedSet<Offset>,
     markers: SortedMap<ProducerId, LastMarker>,
     aborted: AbortedIndex,
-    /// Whether the log belongs to a promoted mirror topic and the state of the copied producers has been
-    /// discarded.
+    /// Whether the log belongs to a former mirror topic that now accepts writes, and the state of the producers
+    /// copied from the source cluster has been discarded.
     is_promoted: bool,
 }
 
-/// The format version of [`Producers::snapshot`]. The producers' last markers, if any, follow the
-/// [`ProducerStateSnapshot`].
+/// The format version of [`Producers::snapshot`], stored in the first byte. A [`ProducerStateSnapshot`]
+/// follows, and then the producers' last transaction markers, if any.
 const SNAPSHOT_VERSION: u8 = 1;
-/// The snapshot version for a promoted mirror topic whose copied producers were discarded. The layout is that
-/// of `SNAPSHOT_VERSION`.
+/// The format version of a producer state snapshot that also records that a mirror topic was promoted, and that
+/// the source cluster's producers were discarded. The layout is that of `SNAPSHOT_VERSION`.
 const SNAPSHOT_VERSION_PROMOTED: u8 = 2;
 
 #[derive(Serialize, Deserialize)]
 struct ProducerStateSnapshot {
-    /// The snapshot covers all batches before this offset.
+    /// The offset after the last batch that the producer state snapshot covers.
     end: Offset,
     producers: Vec<(ProducerId, ProducerStateEntry)>,
 }
@@ -310,8 +311,8 @@ impl Producers {
         &self.aborted
     }
 
-    /// Whether the log is known to contain transaction markers. Commit markers are no longer tracked once their
-    /// producers expire.
+    /// Whether the producer state knows of any transaction marker in the log. Commit markers are no longer
+    /// tracked once their producers expire.
     pub fn has_ended_transactions(&self) -> bool {
         !self.markers.is_empty() || self.aborted != AbortedIndex::default()
     }
@@ -363,8 +364,8 @@ impl Producers {
         None
     }
 
-    /// Whether the state has passed a mirror's promotion, which discards the source cluster's producers. Always
-    /// `false` for a topic that was never a mirror.
+    /// Whether the log has passed the promotion of a mirror topic, at which the topic became writable and the
+    /// source cluster's producers were discarded. Always `false` for a topic that was never a mirror.
     pub const fn is_promoted(&self) -> bool {
         self.is_promoted
     }
@@ -417,8 +418,11 @@ impl Producers {
 
     /// Merges in the state from `older`, which covers batches that are no longer on the local disk.
     ///
-    /// A transaction that is open in `older` counts as closed. Its chunks in the object store already record
-    /// its outcome, and after an unclean election its marker might never arrive.
+    /// A transaction that is open in `older` counts as closed. The uploaded objects that hold its records
+    /// already record its outcome, and after an unclean election its marker might never arrive.
+    ///
+    /// Merges nothing if this state follows a mirror topic's promotion and `older` precedes it, because `older`
+    /// then holds the source cluster's producers.
     pub(super) fn merge_older(&mut self, older: &Self) {
         if self.is_promoted && !older.is_promoted {
             return;
@@ -454,7 +458,7 @@ impl Producers {
             || !self.aborted.with_marker_in(offset, Offset(i64::MAX)).is_empty()
     }
 
-    /// Returns the first offset of the oldest open transaction.
+    /// Returns the first offset of the oldest open transaction, or `None` if no transaction is open.
     pub fn first_unstable_offset(&self) -> Option<Offset> {
         self.open.first().copied()
     }

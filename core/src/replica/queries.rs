@@ -63,7 +63,7 @@ pub struct FetchBounds {
 /// The result of a ListOffsets query, or the log search that is still needed to obtain it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ListedOffset {
-    /// The result is known without reading the log. A field is −1 wherever Kafka returns −1.
+    /// The ListOffsets result is known without reading the log. A field is −1 wherever Kafka returns −1.
     Found {
         /// The timestamp to return, which is −1 for special queries such as earliest and latest.
         timestamp: Timestamp,
@@ -251,7 +251,9 @@ impl Replica {
         self.limit_to_intact_records(params.offset, bounds)
     }
 
-    /// Resolves a ListOffsets query for a timestamp or for a special value such as earliest or latest.
+    /// Resolves a ListOffsets query for a timestamp or for a special value such as earliest or latest. Fails if
+    /// this replica is not the leader in `current_leader_epoch`, if the special value is unknown, or if the
+    /// result depends on a high watermark that a new leader does not know yet (KIP-207).
     pub fn list_offset(
         &self,
         timestamp: i64,
@@ -389,6 +391,9 @@ impl Replica {
     /// Whether a follower's empty log starts after the leader's log start and must be reset. An empty log has
     /// no epoch to reveal whether its start comes from a different history, from before a mirror's truncation
     /// or an unclean election. In that case the follower would lack the records below its start.
+    ///
+    /// Returns `false` if the controller may elect the follower and an earlier leader may have deleted those
+    /// records.
     fn skips_records(&self, leader: &LeaderState, fetch: &FollowerFetch) -> bool {
         let position = fetch.position;
         let is_empty = position.last_epoch == LeaderEpoch::NONE && position.log_start == position.offset;

@@ -12,7 +12,7 @@ use crate::planted;
 pub struct CorruptLog {
     /// The base offset of the invalid batch.
     pub base_offset: Offset,
-    /// A description of the inconsistency.
+    /// A description of how the batch's offsets or leader epoch are inconsistent with the log.
     pub fault: &'static str,
 }
 

@@ -1,15 +1,16 @@
 //! The leader's side of one follower's fetch session: tracks which partitions have updates, and decides when to
 //! reply.
 //!
-//! The session is not a self-contained state machine: the shell reads the partitions between these calls.
+//! The session is not a self-contained state machine: its caller reads the partitions between these calls.
 //!
-//! ```text
-//!  accept_fetch: marks each changed position as new
-//!  take_dirty: read each: Input::FollowerFetched for a new position; Input::WatchReplica if no data
-//!  record_update: collects results in a SessionScan; a position stays new until its partition records it
-//!  finish_scan: reply at once with records, after a linger with only offsets, or empty at the deadline
-//!  throttle: over a quota: read the partition again after the throttle time
-//! ```
+//! - `accept_fetch` marks each changed position as new.
+//! - `take_dirty` returns the partitions to read. The caller sends `ReplicaInput::FollowerFetched` for a new
+//!   position, and `ReplicaInput::WatchReplica` if the partition has no data.
+//! - `record_update` collects the results in a [`SessionScan`]. A position stays new until its partition
+//!   records it.
+//! - `finish_scan` decides to reply: at once with records, after a short delay with only offsets, or with an
+//!   empty reply at the deadline.
+//! - `throttle` makes the session read a partition that exceeds a quota again after the throttle time.
 //!
 //! Partitions can change during a scan, which visits them one at a time and may be repeated. A partition that
 //! rejected a position in the first scan may accept it in the second.
@@ -46,7 +47,7 @@ pub struct ReplicaSessionConfig {
 /// session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SessionRejection {
-    /// The session is not open, or the fetch does not have the next sequence number.
+    /// The follower's fetch session is not open, or the fetch does not have the next sequence number.
     Unknown,
     /// The fetch comes from an older incarnation of the broker or from an older session. The leader sends no
     /// reply.
@@ -60,8 +61,8 @@ pub enum SessionRejection {
 struct PendingReplicaFetch {
     sequence: u64,
     deadline: Instant,
-    /// The time at which a scan first found a new high watermark or log start to report. The linger counts from
-    /// here.
+    /// The time at which the leader first found a new high watermark or log start to report, or `None` if it
+    /// has found none. Without records, the reply is due `offsets_linger` after this time.
     offsets_since: Option<Instant>,
 }
 
@@ -73,21 +74,24 @@ pub struct ReplicaSession {
     session: u64,
     sequence: u64,
     set: FetchSet,
-    /// The offset that the follower has acknowledged, for each partition where it is below the follower's log
-    /// end (`highwater.acks.durable`).
+    /// The flushed end offset that the follower has acknowledged, for each partition where it is below the
+    /// follower's log end (`highwater.acks.durable`).
     safe_ends: SortedMap<TopicPartition, Offset>,
     /// The partitions whose leader replica has not yet recorded the follower's latest position.
     new_positions: SortedSet<TopicPartition>,
     pending: Option<PendingReplicaFetch>,
-    /// Whether earlier scans found new offsets that have not been sent to the follower yet.
+    /// Whether earlier scans of the session's partitions found a new high watermark or log start that has not
+    /// been sent to the follower yet.
     has_deferred_offsets: bool,
-    /// Whether the next scan is the second scan for a reply, after which the session replies regardless of the
-    /// result.
+    /// Whether the session's partitions are being read a second time for the same reply, to collect the offsets
+    /// that earlier scans deferred. The session then replies regardless of the result.
     is_rescanning: bool,
-    /// The slots of the partitions that exceed a replication quota. They are read again at `throttled_until`.
+    /// The slots in the fetch set of the partitions that exceed a replication quota. They are read again at
+    /// `throttled_until`.
     throttled: Vec<FetchSlot>,
     throttled_until: Option<Instant>,
-    /// The slots of partitions that have left the session, whose watches the shell must remove.
+    /// The slots in the fetch set of partitions that have left the session. The caller must cancel the watches
+    /// that wait for new data in these partitions.
     released: Vec<FetchSlot>,
 }
 
@@ -201,8 +205,8 @@ impl ReplicaSession {
         self.released.extend(slot);
     }
 
-    /// Removes and returns the slots of partitions that have left the session. The caller must remove their
-    /// watches.
+    /// Removes and returns the slots in the fetch set of partitions that have left the session. The caller must
+    /// cancel the watches that wait for new data in these partitions.
     pub(crate) fn take_released(&mut self) -> Vec<FetchSlot> {
         std::mem::take(&mut self.released)
     }
@@ -229,7 +233,8 @@ impl ReplicaSession {
         self.throttled_until = Some(self.throttled_until.map_or(until, |at| at.min(until)));
     }
 
-    /// Ends the throttling of a partition and marks it dirty, so that the next read sets a watch on it.
+    /// Ends the throttling of the partition in `slot`, if it is throttled, and marks it to be read again. That
+    /// read registers a watch for new data.
     pub fn unthrottle(&mut self, slot: FetchSlot) {
         if let Some(index) = self.throttled.iter().position(|throttled| *throttled == slot) {
             self.throttled.swap_remove(index);
@@ -254,7 +259,8 @@ impl ReplicaSession {
         }
     }
 
-    /// Takes the partitions that may have updates, starting with those that received records least recently.
+    /// Returns the partitions that may have updates and must be read, starting with those that received records
+    /// least recently, and clears their dirty marks.
     pub fn take_dirty(&mut self) -> Vec<DirtyPartition> {
         let dirty = self.set.take_dirty().into_iter();
         let partitions = dirty.map(|(slot, entry)| {
@@ -292,7 +298,8 @@ impl ReplicaSession {
         scan.updates.push(update);
     }
 
-    /// Decides, after a scan of all dirty partitions, whether to wait, scan again or reply.
+    /// Decides, after the leader has read all partitions that may have updates, whether the follower's fetch
+    /// keeps waiting, needs a second scan to collect deferred offsets, or receives its reply.
     pub(crate) fn finish_scan<T>(&mut self, now: Instant, scan: SessionScan<T>) -> ScanDecision<T> {
         if std::mem::take(&mut self.is_rescanning) {
             return ScanDecision::Reply(scan.updates);
@@ -312,31 +319,32 @@ impl ReplicaSession {
         ScanDecision::Reply(scan.updates)
     }
 
-    /// Marks the partitions that were read but not included in a reply as dirty again. Called before a rescan,
-    /// and when a reply was full.
+    /// Marks the partitions that were read but not included in a reply to be read again. Called before a second
+    /// scan for the same reply, and when a reply was full.
     pub(crate) fn requeue_unreplied(&mut self) {
         self.set.restart();
     }
 
-    /// Whether a watch is set on the partition in `slot`.
+    /// Whether the partition in `slot` needs no further watch for new data, because it already has one or is
+    /// throttled.
     pub(crate) fn is_armed(&self, slot: FetchSlot) -> bool {
         self.set.is_armed(slot)
     }
 
-    /// Records that a watch was set on the partition in `slot`.
+    /// Records that the caller has registered a watch for new data on the partition in `slot`.
     pub fn arm(&mut self, slot: FetchSlot) {
         self.set.arm(slot);
     }
 
-    /// Marks a partition dirty after its watch has fired or its disk read has completed. A throttled partition
-    /// is also read again, and may be throttled again.
+    /// Marks a partition to be read again after its watch for new data has fired or its disk read has
+    /// completed. A throttled partition is also read again, and may be throttled again.
     pub fn wake(&mut self, slot: FetchSlot) {
         self.throttled.retain(|throttled| *throttled != slot);
         self.set.wake(slot);
     }
 
-    /// Starts the linger period, unless it is already running, during which new offsets wait for records to
-    /// share a reply with.
+    /// Starts the period (`offsets_linger`) for which a new high watermark or log start waits for records to
+    /// share a reply with, unless that period is already running.
     fn start_offsets_linger(&mut self, now: Instant) {
         if let Some(pending) = &mut self.pending {
             pending.offsets_since.get_or_insert(now);

@@ -13,8 +13,8 @@ pub struct DirtyPartition {
     pub partition: TopicPartition,
     /// The follower's fetch position in the partition.
     pub position: FetchPosition,
-    /// Whether the leader replica has yet to record this position. If so, it must receive
-    /// `Input::FollowerFetched` before the read.
+    /// Whether the leader replica has yet to record the follower's fetch position. If so, it must receive
+    /// `ReplicaInput::FollowerFetched` before the read.
     pub is_new: bool,
 }
 
@@ -24,9 +24,9 @@ pub struct PartitionUpdate<T> {
     /// The partition's slot in the session's fetch set.
     pub slot: FetchSlot,
     pub reply: PartitionFetchReply,
-    /// Whether the partition has batches that did not fit into the byte limit of this scan.
+    /// Whether the partition has further batches that did not fit into the byte limits of the fetch reply.
     pub has_more: bool,
-    /// The handle with which the shell loads and sends the reply's batches.
+    /// The handle with which the caller loads and sends the batches of this partition's reply.
     pub batches: T,
 }
 
@@ -35,7 +35,8 @@ pub struct PartitionUpdate<T> {
 #[derive(Debug)]
 pub struct SessionScan<T> {
     pub(super) updates: Vec<PartitionUpdate<T>>,
-    /// Whether the scan found batches or errors, which the follower must receive without delay.
+    /// Whether reading the session's partitions found batches or errors, which the follower must receive
+    /// without delay.
     pub(super) is_urgent: bool,
     pub(super) has_offsets: bool,
 }
@@ -46,13 +47,14 @@ impl<T> Default for SessionScan<T> {
     }
 }
 
-/// The next action for a follower's pending fetch after a scan of the session's dirty partitions.
+/// The next action for a follower's pending fetch, after the leader has read all partitions that may have
+/// updates.
 #[derive(Debug)]
 pub(crate) enum ScanDecision<T> {
     /// Leave the fetch pending.
     Wait,
-    /// A reply is due, but earlier scans also found updates. Scan the dirty partitions once more to collect
-    /// them, then reply.
+    /// A reply to the follower is due, but earlier scans deferred new high watermarks or log starts. Read the
+    /// partitions once more to collect them, then reply.
     Rescan,
     /// Reply to the fetch with these updates.
     Reply(Vec<PartitionUpdate<T>>),

@@ -32,8 +32,8 @@ pub struct ReplicaSettings {
     /// The condition under which a newly elected replica restores records from the partition's backup before it
     /// leads.
     pub backup: BackupRestorePolicy,
-    /// Whether the topic is a mirror that has not been promoted, so that its batches come from a source
-    /// cluster.
+    /// Whether the topic's batches are copied from a source cluster, because it is a mirror topic that has not
+    /// been promoted to accept writes.
     pub is_mirror: bool,
     /// `highwater.transaction.aborted.per.read.max`: the number of aborted transactions after which a
     /// `read_committed` read ends.
@@ -65,11 +65,13 @@ impl Default for ReplicaSettings {
 /// leads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BackupRestorePolicy {
-    /// Do not restore missing records from the backup. Used for mirrors, whose source cluster has the records.
+    /// A newly elected replica does not restore missing records from the backup. Used for mirror topics, whose
+    /// source cluster has the records.
     None,
-    /// Restore only if the local log ends before the backup does. Used for compacted topics, where two valid
-    /// logs may have different epochs because compaction removes records.
+    /// A newly elected replica restores records only if its log ends before the backup does. Used for compacted
+    /// topics, where two valid logs may have different epochs because compaction removes records.
     IfShorter,
-    /// Restore if the local log ends before the backup does, or if its latest epoch is older than the backup's.
+    /// A newly elected replica restores records if its log ends before the backup does, or if its latest epoch
+    /// is older than the backup's. A log with a newer epoch than the backup is never restored.
     IfDifferent,
 }

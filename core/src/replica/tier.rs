@@ -1,5 +1,5 @@
 //! The tiered-storage part of a replica: it keeps the local log consistent with the partition's manifest
-//! pointer.
+//! pointer, the metadata entry that describes which of its records are in the object store.
 //!
 //! ```text
 //!  Pointer ──▶ the log matches it ──▶ the log starts at the pointer's start
@@ -12,8 +12,8 @@
 //! them leads only after its log is repaired. A follower that merely lags keeps its log, and fetches from its
 //! leader for as long as the leader has the records on disk.
 //!
-//! The replica never accesses the store itself. Its uploader polls [`Replica::tier_need`] and downloads the
-//! missing data.
+//! The replica never accesses the store itself. The partition's uploader polls [`Replica::required_download`]
+//! and downloads the missing data.
 
 use super::exchange::TruncationReason;
 use super::{
@@ -31,24 +31,25 @@ use crate::{guard, planted};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a follower waits for the object store after an `InStore` reply before it fetches from the leader
-/// again. The manifest pointer may have changed by then.
+/// How long a follower waits before it fetches again, after the leader has replied that the next offset is only
+/// in the object store. The metadata that describe the store's records may have changed by then.
 const REFETCH_BACKOFF: Duration = Duration::from_secs(1);
 
-/// A replica's state for tiered storage and backups: the manifest pointer, and the work that waits for the
-/// object store.
+/// A replica's state for tiered storage and backups: its knowledge of the partition's records in the object
+/// store, and the work that waits for the store.
 #[derive(Debug)]
 pub(super) struct ReplicaTierState {
     pointer: ManifestPointer,
     /// The leader epochs and producer state of the records that are no longer on the local disk.
     producer_snapshot: Option<Arc<ProducerSnapshot>>,
-    /// The offset below which records were deliberately deleted. It overrides the lower start offset of an
-    /// outdated manifest pointer.
+    /// The offset below which records were deliberately deleted. The log start does not move back below it,
+    /// even if outdated metadata still list earlier records in the object store.
     pub(super) deleted_before: Offset,
     /// The leadership that this replica was elected to, postponed until its log has caught up with the object
     /// store.
     pub(super) pending_leadership: Option<LeaderAssignment>,
-    /// Whether the follower must reset its log to the end of the object store.
+    /// Whether the follower must reset its log to the offset where the partition's records in the object store
+    /// end.
     should_skip_ahead: bool,
     /// The time until which the follower pauses fetching, because the leader no longer has the next offset on
     /// its disk.
@@ -74,17 +75,21 @@ impl Default for ReplicaTierState {
     }
 }
 
-/// The data that a replica needs its uploader to download from the object store.
+/// The data that must be downloaded from the object store before a replica can lead, follow or serve its entire
+/// log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TierNeed {
-    /// The producer snapshot of the current manifest, to be delivered as [`super::Input::ProducerSnapshot`].
+    /// The producer state and leader epochs of the partition's records in the object store, to be delivered as
+    /// [`super::ReplicaInput::ProducerSnapshot`].
     ProducerSnapshot,
-    /// The backup's batches starting at this offset, to be delivered as [`super::Input::Downloaded`].
+    /// The batches of the partition's backup from this offset on, to be delivered as
+    /// [`super::ReplicaInput::Downloaded`].
     Batches(Offset),
 }
 
 impl Replica {
-    /// Returns the committed manifest pointer, or [`ManifestPointer::NONE`] if the partition has none.
+    /// Returns the committed metadata entry that describes the partition's records in the object store, or
+    /// [`ManifestPointer::NONE`] if the partition has none.
     pub const fn pointer(&self) -> &ManifestPointer {
         &self.tier.pointer
     }
@@ -95,15 +100,15 @@ impl Replica {
         self.log.local_start
     }
 
-    /// Returns the manifest pointer through which to read `offset`, or `None` unless the offset is only in the
-    /// object store.
+    /// Returns the metadata entry that locates the partition's records in the object store if `offset` must be
+    /// read from there. Returns `None` if the offset is on the local disk or outside the log.
     pub fn cold_pointer(&self, offset: Offset) -> Option<ManifestPointer> {
         let is_cold = self.log.start <= offset && offset < self.log.local_start;
         is_cold.then_some(self.tier.pointer)
     }
 
-    /// Returns the end offset of the producer snapshot that this replica has loaded from the object store, if
-    /// any.
+    /// Returns the offset up to which the snapshot of producer state and leader epochs from the object store
+    /// describes the log, or `None` if this replica has loaded no such snapshot.
     pub fn producer_snapshot_end(&self) -> Option<Offset> {
         self.tier.producer_snapshot.as_ref().map(|snapshot| snapshot.end)
     }
@@ -118,15 +123,15 @@ impl Replica {
         self.tier.refetch_at.is_some()
     }
 
-    /// Handles the leader's reply that the next offset is only in the object store: pauses fetching and
-    /// schedules a log reset to the store's end.
+    /// Pauses fetching, and schedules a log reset to the offset where the object store's records end. Called
+    /// when the leader replies that the follower's next offset is only in the store.
     pub(super) fn skip_ahead(&mut self, now: Now) {
         self.tier.should_skip_ahead = true;
         self.tier.refetch_at = Some(now.mono + REFETCH_BACKOFF);
     }
 
-    /// Whether the local log contains all records that the manifest pointer covers, or contained them before
-    /// local deletion.
+    /// Whether the local log contains the partition's uploaded records up to their end offset and in the same
+    /// leader epoch, or starts at or after that offset.
     pub fn agrees_with_pointer(&self) -> bool {
         self.agrees_at(self.tier.pointer.end, self.tier.pointer.last_epoch)
     }
@@ -140,7 +145,8 @@ impl Replica {
         self.log.next >= end && self.epochs.epoch_of(end.plus(-1)) == Some(last_epoch)
     }
 
-    /// Returns the data that the uploader must download from the object store for this replica, if any.
+    /// Returns the data that must be downloaded from the object store for this replica, or `None` if it needs
+    /// nothing or is permanently offline.
     pub fn tier_need(&self) -> Option<TierNeed> {
         let pointer = &self.tier.pointer;
         if self.is_terminated() || !pointer.has_records() {
@@ -161,8 +167,8 @@ impl Replica {
     /// Whether the log has records in the object store whose epochs and producer state the replica has not
     /// loaded. As a leader, it could then not report to a follower where their logs diverge.
     ///
-    /// A crash during DeleteRecords causes this state: the disk has the new log start, but the manifest pointer
-    /// does not.
+    /// A crash during DeleteRecords causes this state: the disk has the new log start, but the metadata still
+    /// list the earlier records in the store.
     pub(super) fn is_missing_history(&self) -> bool {
         self.tier.pointer.has_records()
             && self.log.start < self.log.local_start
@@ -186,7 +192,8 @@ impl Replica {
     }
 
     /// Whether the backup has records that the local log has lost through a disk failure, a power loss or an
-    /// unclean election.
+    /// unclean election, and that the topic's [`BackupRestorePolicy`] restores. Always `false` if the log has a
+    /// later epoch than the backup, or starts at or after the backup's end.
     fn is_missing_backup_records(&self) -> bool {
         let (pointer, epoch) = (&self.tier.pointer, self.epochs.latest());
         // A log with a later epoch than the backup has continued without it, and the backup must now follow the
@@ -234,8 +241,9 @@ impl Replica {
         }
     }
 
-    /// Returns the log start offset that would survive a crash of all brokers. For a tiered log, only the
-    /// manifest pointer persists a log start below the local start.
+    /// Returns the log start offset that would survive a crash of all brokers. For a tiered log, this is capped
+    /// at the start that the metadata record for the object store, because the disk persists only the local
+    /// start.
     pub(super) fn durable_start(&self) -> Offset {
         let has_two_starts = self.settings.is_tiering_enabled || self.tier.pointer.is_tiered();
         if has_two_starts && !guard!(DeletionWaitsForPointer, self.tier.pointer.start >= self.log.start) {
@@ -269,8 +277,11 @@ impl Replica {
         self.advance_high_watermark(out);
     }
 
-    /// Aligns the log start with the manifest pointer, and starts a postponed leadership once the log has
-    /// caught up. Called whenever the pointer, the log or the postponed leadership changes.
+    /// Aligns the log start with the partition's records in the object store, and decides whether a follower
+    /// must reset its log to their end. If an elected replica waits to lead, starts its leadership once the log
+    /// has caught up, or resets a log that ends before the store's records start.
+    ///
+    /// Called whenever the manifest pointer, the log or the postponed leadership changes.
     pub(super) fn reconcile_with_pointer(&mut self, now: Now, out: &mut Outbox<ReplicaEffect>) {
         if self.tier.pointer.version == 0 {
             return;
@@ -296,8 +307,9 @@ impl Replica {
         !self.tier.pointer.is_tiered() || !self.tier.pointer.has_records()
     }
 
-    /// Aligns the log start with the manifest pointer if the object store's records reach the local log, and
-    /// otherwise with the first offset on disk.
+    /// Moves the log start to the start of the partition's records in tiered storage if they reach the local
+    /// log, and otherwise to the first offset on disk. Never moves it back below records that were deliberately
+    /// deleted.
     fn align_log_start(&mut self, out: &mut Outbox<ReplicaEffect>) {
         let pointer = self.tier.pointer;
         let is_contiguous = pointer.is_tiered() && self.log.local_start <= pointer.end;
@@ -349,8 +361,8 @@ impl Replica {
         }
     }
 
-    /// Merges the producer snapshot's epochs and producer state, which cover the records before the local log,
-    /// into the state derived from local batches.
+    /// Merges the leader epochs and producer state that were loaded from the object store, which cover the
+    /// records before the local log, into the state derived from local batches.
     pub(super) fn merge_producer_snapshot(&mut self) {
         let Some(snapshot) = &self.tier.producer_snapshot else { return };
         self.epochs.prepend(&snapshot.epochs, self.log.local_start);
@@ -358,8 +370,8 @@ impl Replica {
         planted!(BorderHasProducers, (), self.producers.merge_older(&snapshot.producers));
     }
 
-    /// Discards the producer snapshot and any pending skip to the store's end. Called when the log is reset,
-    /// which invalidates its history.
+    /// Discards the leader epochs and producer state that were loaded from the object store, and cancels any
+    /// pending reset to the store's end. Called when the log is reset, which invalidates its history.
     pub(super) fn clear_producer_snapshot(&mut self) {
         self.tier.producer_snapshot = None;
         self.tier.refetch_at = None;
@@ -428,7 +440,8 @@ impl Replica {
         self.reconcile_with_pointer(now, out);
     }
 
-    /// Changes the replica to the follower role, from any role.
+    /// Changes the replica to the follower role, from any role. Fails pending requests with
+    /// `NotLeaderOrFollower`, and abandons a postponed leadership.
     pub(super) fn stop_leading(&mut self, follower: FollowerState, out: &mut Outbox<ReplicaEffect>) {
         self.fail_waiters(ErrorCode::NotLeaderOrFollower, out);
         self.role = ReplicaRole::Follower(follower);

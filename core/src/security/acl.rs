@@ -29,7 +29,7 @@ macro_rules! acl_enum {
         }
 
         impl $name {
-            /// All variants, in declaration order.
+            /// All values of this ACL field, in declaration order.
             pub const ALL: &[Self] = &[$(Self::$variant,)*];
 
             /// Converts a wire code from a request. Fails with a message for the client if the code is unknown.
@@ -38,7 +38,8 @@ macro_rules! acl_enum {
                 found.ok_or_else(|| format!("A rule cannot have the {} {code}.", $description))
             }
 
-            /// Returns the name of this value in CLI commands and messages.
+            /// Returns the name of this operation, resource type, pattern type or permission in CLI commands
+            /// and messages.
             pub const fn name(self) -> &'static str {
                 match self {
                     $(Self::$variant => $text,)*

@@ -30,12 +30,13 @@ pub struct FirstUser {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("user {entry}: {reason}")]
 pub struct FirstUserError {
-    /// The position of the invalid entry in the list, counted from 1.
+    /// The position of the invalid entry in the list of initial users, counted from 1.
     entry: usize,
     reason: String,
 }
 
-/// Formats an entry for the list of initial users, with the password in plain text.
+/// Formats an entry of `highwater.sasl.first.users`, the list of a cluster's initial SCRAM users, with the
+/// password in plain text.
 pub fn format_entry(hash: Hash, name: &str, password: &str) -> String {
     format!(
         "{}=[name={},password={}]",
@@ -46,8 +47,8 @@ pub fn format_entry(hash: Hash, name: &str, password: &str) -> String {
 }
 
 impl FirstUser {
-    /// Formats this user as a list entry that contains only the salted credential. The entry neither reveals
-    /// the password nor suffices to authenticate.
+    /// Formats this user as an entry of `highwater.sasl.first.users` with the salted credential instead of the
+    /// password. The entry neither reveals the password nor suffices to authenticate.
     pub fn to_entry(&self) -> String {
         let credential = postcard::to_allocvec(&self.credential).expect("a credential can be encoded");
         let mechanism = Mechanism::Scram(self.hash).name();
@@ -77,8 +78,8 @@ pub fn parse(text: &str, random: &str) -> Result<Vec<FirstUser>, FirstUserError>
     }
 }
 
-/// Parses the first entry of `text`. Returns its hash function, its fields and the remaining text, or `None` on
-/// a syntax error.
+/// Parses the first `MECHANISM=[name=value,...]` entry of `text`. Returns its hash function, its fields and the
+/// remaining text, or `None` on a syntax error or if the mechanism is not SCRAM.
 fn split_entry(text: &str) -> Option<(Hash, ConfigMap, &str)> {
     let (mechanism, mut rest) = text.split_once("=[")?;
     let Ok(Mechanism::Scram(hash)) = Mechanism::from_name(mechanism.trim()) else { return None };

@@ -85,7 +85,7 @@ pub fn options(text: &str) -> Result<ConfigMap, String> {
 }
 
 /// Replaces each `${NAME}` in JAAS entries with the value of that Java system property, as Java does for a JAAS
-/// file.
+/// file. Fails on a syntax error, or if `properties` lacks a name.
 pub fn expand(entries: &str, properties: &ConfigMap) -> Result<String, String> {
     let mut expanded = Vec::new();
     for (token, _) in tokenize(entries)? {

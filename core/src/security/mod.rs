@@ -57,8 +57,8 @@ pub fn is_placeholder(password: &str) -> bool {
     password.starts_with("${") && password.ends_with('}')
 }
 
-/// Formats client-supplied text for a log or error message: quotes it, escapes control characters and truncates
-/// it to 250 bytes.
+/// Formats client-supplied text for a log or error message: truncates it to 250 bytes, quotes it and escapes
+/// control characters.
 pub fn quoted(text: &str) -> String {
     const BYTES_MAX: usize = 250;
     let prefix = &text[..text.floor_char_boundary(BYTES_MAX)];

@@ -66,8 +66,9 @@ pub struct OAuthClaims {
 }
 
 impl OAuthClaims {
-    /// Returns the claims, or an error if the token is bound to a record key. Listeners that do not check
-    /// record keys must call this, because a bound token would have all of its user's permissions there.
+    /// Returns the OAuth claims, or an error if they restrict the token to one record key. Listeners that do
+    /// not check record keys must call this, because such a token would have all of its user's permissions
+    /// there.
     pub fn require_unbound(self) -> Result<Self, String> {
         match self.key {
             None => Ok(self),

@@ -142,7 +142,7 @@ pub(crate) fn check_user_name(user: &str) -> Result<(), String> {
     }
 }
 
-/// Maps each random byte to a digit or a lowercase letter.
+/// Maps each random byte to one of the characters `0-9` and `a-z`.
 pub fn to_alphanumeric(random: &[u8]) -> String {
     random.iter().filter_map(|byte| char::from_digit(u32::from(byte % 36), 36)).collect()
 }

@@ -85,25 +85,25 @@ impl std::fmt::Debug for ListenerSettings<'_> {
 }
 
 impl<'a> ListenerSettings<'a> {
-    /// Creates the view for a listener of a running broker, including dynamic settings.
+    /// Creates a lookup of one listener's settings on a running broker, including dynamic settings.
     pub const fn new(layers: ConfigLayers<'a>, listener: &'a str) -> Self {
         Self { layers, listener, mechanism: None }
     }
 
-    /// Creates a view of static settings only. Used at broker startup, and by clients, which pass an empty
-    /// listener name.
+    /// Creates a lookup of one listener's settings in the static configuration only. Used at broker startup,
+    /// and by clients, which pass an empty listener name.
     pub const fn fixed(static_config: &'a ConfigMap, listener: &'a str) -> Self {
         const NONE: &ConfigMap = &ConfigMap::new();
         Self::new(ConfigLayers { dynamic: NONE, dynamic_default: NONE, static_config }, listener)
     }
 
-    /// Returns a view that also considers the overrides for one SASL mechanism.
+    /// Returns the same listener's settings, with the overrides for one SASL mechanism taking precedence.
     #[must_use]
     pub const fn with_mechanism(self, mechanism: Mechanism) -> Self {
         Self { mechanism: Some(mechanism), ..self }
     }
 
-    /// Returns the view for another listener of the same node.
+    /// Returns the settings of another listener of the same node, with no SASL mechanism selected.
     #[must_use]
     pub const fn for_listener(self, listener: &'a str) -> Self {
         Self::new(self.layers, listener)
@@ -148,8 +148,8 @@ impl<'a> ListenerSettings<'a> {
         self.text(name).and_then(parse_long).unwrap_or_default()
     }
 
-    /// Returns the listener's security protocol. Only inter-node listeners may be missing from
-    /// `listener.security.protocol.map`, and they then use plaintext.
+    /// Returns the listener's security protocol, or plaintext if `listener.security.protocol.map` has no valid
+    /// entry for it. Only inter-node listeners may be missing from that map.
     pub fn protocol(self) -> SecurityProtocol {
         SecurityProtocol::of_listener(
             self.text("listener.security.protocol.map").unwrap_or_default(),

@@ -23,7 +23,7 @@ pub enum SecurityRecord {
 /// few reference counts.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SecurityMetadata {
-    /// The cluster's ACLs. While another owner holds this `Arc`, a change allocates a new one, so caches can
+    /// The cluster's ACLs. While a clone of this `Arc` exists, a change allocates a new one, so caches can
     /// detect changes by comparing pointers.
     pub acls: Arc<Acls>,
     /// SCRAM credentials by hash function and user.
@@ -35,7 +35,7 @@ pub struct SecurityMetadata {
 
 impl SecurityMetadata {
     /// Returns the SCRAM credential to authenticate `user` against, and whether the user exists. For an unknown
-    /// user, returns a realistic decoy.
+    /// user, returns a realistic fake credential, so that a client cannot discover which users exist.
     pub(crate) fn credential(&self, hash: Hash, user: &str) -> (ScramCredential, bool) {
         let template =
             self.credentials.iter_from(&(hash, String::new())).next().map(|(_, template)| template);
