@@ -25,14 +25,14 @@ pub struct PatternLimits {
 }
 
 impl PatternLimits {
-    /// The limits for a consumer's regex subscription.
+    /// The regex syntax (RE2) and size limits for a consumer's regex subscription.
     pub(crate) const CLIENT: Self =
         Self { syntax: PatternSyntax::Re2, text_bytes_max: 32 << 10, automaton_bytes_max: 2 << 20 };
-    /// The limits for a Java-syntax filter that a client supplies: a client metrics `match` pattern, a mirror's
-    /// selection, or a topic pattern of an HTTP consumer.
+    /// The regex syntax (Java) and size limits for a filter that a client supplies: a client metrics `match`
+    /// pattern, a pattern that selects what a cluster mirror copies, or a topic pattern of an HTTP consumer.
     pub const FILTER: Self =
         Self { syntax: PatternSyntax::Java, text_bytes_max: 32 << 10, automaton_bytes_max: 1 << 20 };
-    /// The limits for a pattern that an operator writes in a node's settings.
+    /// The regex syntax (Java) and size limits for a pattern that an operator writes in a node's settings.
     pub const OPERATOR: Self =
         Self { syntax: PatternSyntax::Java, text_bytes_max: 1 << 20, automaton_bytes_max: 10 << 20 };
 
@@ -68,7 +68,8 @@ pub struct Pattern {
 }
 
 impl Pattern {
-    /// Compiles a pattern in the syntax of RE2 or Java.
+    /// Compiles `text` in the syntax that `limits` specifies, RE2 or Java. Fails if the pattern is invalid,
+    /// unsupported or exceeds a size limit.
     pub fn compile(text: &str, limits: PatternLimits) -> Result<Self, PatternError> {
         if text.len() > limits.text_bytes_max {
             return Err(PatternError::TooLong(limits.text_bytes_max));

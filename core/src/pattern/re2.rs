@@ -39,7 +39,8 @@ enum PatternToken {
     /// A character class such as `\d`, already in `regex` syntax. A hyphen after a class does not start a
     /// range.
     Class(String),
-    /// An escape sequence that has the same meaning in RE2 and in `regex`.
+    /// An escape sequence that is passed to the `regex` crate unchanged, because it has the same meaning there
+    /// as in RE2 or is invalid.
     Other(String),
 }
 
@@ -68,7 +69,9 @@ impl<'a> PatternCursor<'a> {
         self.0.strip_prefix(prefix).inspect(|rest| self.0 = rest).is_some()
     }
 
-    /// Consumes `open`, a word and `close`, and returns the word. Consumes nothing unless all three come next.
+    /// Consumes `open`, a name and `close` from the input, and returns the name. The name consists of zero or
+    /// more ASCII letters, digits, `_` and `^`. Returns `None` and consumes nothing if the input does not start
+    /// with that sequence.
     fn read_enclosed_word(&mut self, open: &str, close: &str) -> Option<&'a str> {
         let inner = self.0.strip_prefix(open)?;
         let is_word_char = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '^';
@@ -108,7 +111,7 @@ impl<'a> PatternCursor<'a> {
                     String::from_iter([self.next_char(), self.next_char()].into_iter().flatten())
                 )),
             },
-            // A single digit other than 0 is a back-reference.
+            // A single digit other than 0 would be a back-reference, so it is not parsed as octal.
             '0'..='7' if escaped_char == '0' || self.0.starts_with(|c: char| c.is_digit(8)) => {
                 self.read_octal(escaped_char)
             }

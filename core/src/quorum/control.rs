@@ -23,9 +23,11 @@ const VERSION: i16 = 0;
 /// A control record that the quorum writes to the metadata log or to a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ControlRecord {
-    /// The first record of each leader epoch. Committing it also commits all earlier records (CQ-01).
+    /// The first record of each leader epoch. Committing it also commits all earlier records, which a new
+    /// leader must not commit by counting their replicas (CQ-01).
     LeaderChange(LeaderChange),
-    /// A new voter set, which takes effect at this record's offset.
+    /// A new set of quorum voters, which takes effect as soon as this record is appended, even before it is
+    /// committed.
     Voters(VoterSet),
     /// Marks the start of a snapshot.
     SnapshotHeader(SnapshotHeader),
@@ -76,7 +78,8 @@ impl ControlRecord {
         value.expect("postcard can encode every control record")
     }
 
-    /// Decodes a control record from its key and value. Returns `None` for an unknown record type.
+    /// Decodes a control record from its key and value. Returns `Ok(None)` for an unknown record type, and an
+    /// error if the key or value is malformed.
     fn parse(key: &[u8], value: &[u8]) -> Result<Option<Self>, BadControlBatch> {
         let [_, _, hi, lo] = *key else { return Err(BadControlBatch) };
         fn read<'a, T: Deserialize<'a>>(value: &'a [u8]) -> Result<T, BadControlBatch> {
@@ -136,8 +139,8 @@ impl LogBatch {
         Self { header: stamped.header, bytes: bytes.freeze() }
     }
 
-    /// Iterates over the complete batches at the front of `bytes`. Ignores a trailing partial batch, because a
-    /// leader may truncate a reply at any byte. A corrupt batch yields `Err` and ends the iteration.
+    /// Iterates over the complete batches at the front of `bytes`. Ignores a trailing partial batch, because
+    /// the leader may end a fetch reply at any byte. A corrupt batch yields `Err` and ends the iteration.
     pub fn split(mut bytes: Bytes) -> impl Iterator<Item = Result<Self, BadBatch>> {
         let mut is_finished = false;
         std::iter::from_fn(move || {

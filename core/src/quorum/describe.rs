@@ -9,7 +9,7 @@ use crate::time::Instant;
 /// each replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumStatus {
-    /// The leader, if one is known.
+    /// The leader of the controller quorum, or `None` if the reporting replica knows of none.
     pub leader: Option<ReplicaKey>,
     pub epoch: LeaderEpoch,
     /// The exclusive end of the committed records.
@@ -23,17 +23,20 @@ pub struct QuorumStatus {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaStatus {
     pub replica: ReplicaKey,
-    /// The replica's log end offset, or `None` if the replica has not fetched in this epoch.
+    /// The replica's log end offset, or `None` if it is unknown: the replica has not fetched in this epoch, or
+    /// the reporting node is not the leader.
     pub log_end: Option<Offset>,
-    /// The time of the replica's latest fetch in this epoch.
+    /// The time at which the leader received the replica's latest fetch in this epoch, or `None` if unknown.
+    /// The leader reports the current time for itself.
     pub fetched_at: Option<Instant>,
     /// The last time at which the replica fetched from the leader's log end, and was thus fully caught up.
+    /// `None` if that is not known to have happened in this epoch.
     pub caught_up_at: Option<Instant>,
 }
 
 impl Quorum {
-    /// Returns the replication progress of `replica`. The progress fields are `None` unless this replica is the
-    /// leader.
+    /// Returns the replication progress of `replica`. The progress fields are `None` if the local replica is
+    /// not the leader, or if `replica` is a peer that has not fetched in this epoch.
     pub fn replica_status(&self, replica: ReplicaKey, now: Instant) -> ReplicaStatus {
         let unknown = ReplicaStatus { replica, log_end: None, fetched_at: None, caught_up_at: None };
         match &self.role {

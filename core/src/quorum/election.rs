@@ -22,14 +22,16 @@ pub struct UnattachedState {
     pub probe_at: Instant,
 }
 
-/// The state of one round of pre-votes or votes, held by a prospective or a candidate.
+/// The state of one round of pre-votes or votes, held by the replica that requested them.
 #[derive(Clone, Debug)]
 pub struct ElectionState {
-    /// The voters that granted their vote, each with its directory id. Includes this replica if it is a voter.
+    /// The voters that granted their vote or pre-vote to this replica, each with its directory id. Includes
+    /// this replica if it is a voter.
     pub granted: SortedMap<BrokerId, DirectoryId>,
     /// The voters that rejected the vote request.
     pub rejected: SortedSet<BrokerId>,
-    /// The time at which this replica stops waiting for vote replies and abandons the round.
+    /// The time at which this replica stops waiting for replies to its vote or pre-vote requests, and abandons
+    /// this election attempt.
     pub deadline: Instant,
     /// The leader that this replica abandoned before it started the pre-vote, if any.
     pub lost_leader: Option<ReplicaKey>,
@@ -76,8 +78,9 @@ impl Quorum {
         }
     }
 
-    /// Sends a fetch to a random other voter, whose reply names the leader. If no voters are known, picks one
-    /// of the discovered peers instead.
+    /// Looks for the leader by sending a fetch to a random other voter, whose reply names the leader if that
+    /// voter knows it. If no voters are known, picks a peer that has connected to this node. Does nothing if
+    /// there is no peer to choose.
     pub(super) fn probe_for_leader(&mut self, out: &mut Outbox<QuorumEffect>) {
         let local_id = self.local_key.id;
         let mut others: Vec<BrokerId> =
@@ -94,7 +97,8 @@ impl Quorum {
     }
 
     /// Builds a fetch request at the flushed end of the log. A leader counts the offset of every fetch as an
-    /// acknowledgement, even if the fetch only probes for the leader (CQ-02).
+    /// acknowledgement, even if the fetch only probes for the leader, and a voter must not acknowledge
+    /// unflushed records (CQ-02).
     pub(super) fn build_fetch_request(&mut self) -> FetchRequest {
         let offset = planted!(QuorumFetchFlushed, self.log.end, self.log.flushed);
         FetchRequest {
@@ -106,8 +110,9 @@ impl Quorum {
         }
     }
 
-    /// Starts a pre-vote, or an election directly if this replica is the sole voter. `lost_leader` is the
-    /// leader that this replica has just abandoned, if any.
+    /// Starts a pre-vote, or an election directly if this replica is the sole voter. A replica that may not
+    /// campaign becomes an observer instead. `lost_leader` is the leader that this replica has just abandoned,
+    /// if any.
     pub(super) fn campaign(
         &mut self,
         now: Now,
@@ -159,8 +164,8 @@ impl Quorum {
         self.request_votes(false, out);
     }
 
-    /// Abandons a vote round that this replica did not win. The next campaign starts after a short random
-    /// delay, so that competing voters do not collide again.
+    /// Abandons a pre-vote or election that this replica did not win by its deadline. The next attempt starts
+    /// after a short random delay, so that competing voters do not collide again.
     pub(super) fn handle_election_timeout(&mut self, now: Now) {
         let delay = self.random.duration_below(self.config.election_timeout / 4);
         self.role = self.leaderless_role(now.mono, delay);
@@ -278,7 +283,8 @@ impl Quorum {
         self.count_rejections(now);
     }
 
-    /// Ends the vote round early, after a short random delay, if the rejections make a majority impossible.
+    /// Ends the current pre-vote or election early, after a short random delay, if so many voters have rejected
+    /// this replica that it cannot win a majority.
     fn count_rejections(&mut self, now: Now) {
         let (len, majority) = (self.voters().len(), self.voters().majority());
         let (QuorumRole::Prospective(election) | QuorumRole::Candidate(election)) = &mut self.role else {
@@ -290,8 +296,9 @@ impl Quorum {
         }
     }
 
-    /// Returns whether `granted` votes win an election. A majority suffices if all directory ids are known.
-    /// Otherwise a wiped disk could pass for the voter that it replaced, so the vote must be unanimous.
+    /// Returns whether `granted` votes win an election. A majority suffices if the directory ids of all voters
+    /// are known (KIP-853). Otherwise a node with a wiped disk could be mistaken for the voter that it
+    /// replaced, so the vote must be unanimous.
     fn is_elected(voters: &VoterSet, granted: usize) -> bool {
         let needed = if voters.has_all_directory_ids() { voters.majority() } else { voters.len() };
         guard!(QuorumMajority, granted >= needed)
@@ -309,8 +316,9 @@ impl Quorum {
         }
     }
 
-    /// Makes the winning candidate the leader and appends the epoch's `LeaderChange` record. Also appends a
-    /// voters record if the log has none or some directory ids are still unknown.
+    /// Makes this replica, which has won an election, the leader, and appends the epoch's `LeaderChange`
+    /// record. Also appends a record with the voter set if the log has none or some voters' directory ids were
+    /// unknown until they voted. Panics if this replica is not a candidate.
     fn become_leader(&mut self, now: Now, out: &mut Outbox<QuorumEffect>) {
         let QuorumRole::Candidate(election) = &self.role else { unreachable!("a leader was a candidate") };
         let granted = election.granted.clone();
@@ -337,8 +345,9 @@ impl Quorum {
         self.append(now, LogBatch::stamped(&batch, epoch_start, epoch), out);
     }
 
-    /// Applies the epoch and leader that a peer reported: follows the leader if one is named, and otherwise
-    /// enters the epoch if it is newer.
+    /// Applies the epoch and leader that a peer reported. Follows the leader if it is another node, the epoch
+    /// is not stale, and no leader is known for it yet. If no other node is named as the leader, enters the
+    /// epoch if it is newer.
     pub(super) fn learn_leader(
         &mut self,
         now: Now,
@@ -371,8 +380,9 @@ impl Quorum {
         self.follow(now, begin.epoch, from, out);
     }
 
-    /// Handles the leader's resignation. The preferred successor campaigns immediately, and the other followers
-    /// wait according to their rank.
+    /// Schedules an election after the leader has resigned with `EndEpoch`. The first successor that the
+    /// message lists campaigns immediately, and the other followers wait according to their position in the
+    /// list. Ignores the message unless this replica follows the sender in that epoch.
     pub(super) fn handle_end_epoch(&mut self, now: Now, from: ReplicaKey, end: &EndEpoch) {
         let backoff = self.config.retry_backoff;
         let local_id = self.local_key.id;

@@ -1,4 +1,5 @@
-//! The inputs, effects and settings of the [`Quorum`](super::Quorum) state machine.
+//! The inputs, effects and settings of the [`Quorum`](super::Quorum) state machine. The *shell* is the caller
+//! that drives the state machine: it owns the disk and the network, passes in inputs, and carries out effects.
 
 use super::control::LogBatch;
 use super::message::{FetchReply, QuorumMessage, SnapshotChunk, SnapshotId};
@@ -19,8 +20,8 @@ pub struct QuorumConfig {
     /// `controller.quorum.fetch.timeout.ms`: how long a follower waits for a fetch reply before it abandons the
     /// leader. A leader resigns if no majority has fetched for 1.5 times this long.
     pub fetch_timeout: Duration,
-    /// The longest time for which the leader parks a fetch when it has nothing to send. The replies also serve
-    /// as the leader's heartbeats.
+    /// The longest time for which the leader delays its reply to a fetch when it has nothing to send. The
+    /// replies also serve as the leader's heartbeats.
     pub fetch_wait_max: Duration,
     /// The base delay before a failed request or a probe for the leader is retried.
     pub retry_backoff: Duration,
@@ -58,7 +59,8 @@ pub struct VoteRecord {
 pub struct RecoveredQuorumState {
     /// The contents of the `quorum-state` file, or `None` if the file was never written.
     pub vote: Option<VoteRecord>,
-    /// The start of the log: the end of a snapshot, or offset 0.
+    /// The start offset of the metadata log, with the epoch of the preceding record. The offset is the end of a
+    /// snapshot, or 0.
     pub start: SnapshotId,
     /// The id of the newest complete snapshot, if any.
     pub snapshot: Option<SnapshotId>,
@@ -72,14 +74,16 @@ pub struct RecoveredQuorumState {
     /// The history of voter sets: the snapshot's set or else the configured one, followed by the changes in the
     /// log.
     pub voters: VoterHistory,
-    /// Whether the snapshot or the log contains a voters record. If not, the first leader appends one.
+    /// Whether the snapshot or the log contains a record of the voter set. If not, the first leader appends
+    /// one.
     pub has_voters_record: bool,
 }
 
 /// An event that the [`Quorum`](super::Quorum) state machine handles.
 #[derive(Clone, Debug)]
 pub enum QuorumInput {
-    /// A message arrived from a peer. The machine validates the message and does not trust its contents.
+    /// A message arrived from another replica of the metadata log. The quorum validates the message and does
+    /// not trust its contents.
     Received {
         /// The replica that sent the message.
         from: ReplicaKey,
@@ -91,20 +95,21 @@ pub enum QuorumInput {
     LinkUp(BrokerId),
     /// The peer's process is probably dead: its connection was reset, and new connections are refused.
     LinkDown(BrokerId),
-    /// The controller proposes a batch to append. Allowed only on the leader. The controller plans changes for
-    /// requesters only while [`super::Quorum::is_active`].
+    /// The controller proposes a batch to append to the metadata log. This input panics unless the replica is
+    /// the leader. The controller serves requests that change metadata only while [`super::Quorum::is_active`].
     Propose(ValidBatch),
     /// A log flush has completed: all records below `through` are on disk.
     Flushed {
         /// The exclusive end of the flushed records.
         through: Offset,
     },
-    /// The shell has persisted this vote record, as [`QuorumEffect::StoreVote`] requested.
+    /// This epoch and vote have been persisted, as [`QuorumEffect::StoreVote`] requested.
     VoteStored(VoteRecord),
-    /// The shell has written a snapshot of the metadata image with this id, so the log before the snapshot's
-    /// end is no longer needed.
+    /// This node has written a snapshot of its metadata with this id, so the log before the snapshot's end is
+    /// no longer needed.
     SnapshotTaken(SnapshotId),
-    /// The shell has completed [`QuorumEffect::InstallSnapshot`].
+    /// A snapshot downloaded from the leader has been verified, persisted and loaded, as
+    /// [`QuorumEffect::InstallSnapshot`] requested.
     SnapshotInstalled {
         id: SnapshotId,
         /// The voter set stored in the snapshot, or `None` if the snapshot has no voters record.
@@ -141,8 +146,9 @@ pub enum QuorumInput {
     Resign,
 }
 
-/// An action that the [`Quorum`](super::Quorum) state machine requests from its shell. The shell must carry out
-/// storage effects in order.
+/// An action that the [`Quorum`](super::Quorum) state machine requests from its caller, which owns the disk and
+/// the network. The caller must carry out the storage effects, which modify the log or a snapshot file, in
+/// order.
 #[derive(Clone, Debug, PartialEq)]
 pub enum QuorumEffect {
     /// Send a message to a peer.
@@ -152,7 +158,7 @@ pub enum QuorumEffect {
         message: QuorumMessage,
     },
     /// Reply to a fetch with the log's batches in `from..until`, limited to the complete batches that fit in
-    /// one frame.
+    /// `controller.quorum.fetch.max.bytes`. A larger first batch is still sent.
     SendRecords {
         /// The node that sent the fetch.
         to: BrokerId,
@@ -163,26 +169,29 @@ pub enum QuorumEffect {
         /// The exclusive end of the offsets to send.
         until: Offset,
     },
-    /// Reply to a snapshot fetch with a chunk of the snapshot file. The shell fills in `size`, or leaves it
-    /// `None` if the file no longer exists.
+    /// Reply to a snapshot fetch with a chunk of the snapshot file. The code that carries out this effect reads
+    /// the bytes and fills in `chunk.size`, or leaves it `None` if the file no longer exists.
     SendChunk {
         /// The node that requested the snapshot chunk.
         to: BrokerId,
         /// The reply that accompanies the snapshot bytes.
         chunk: SnapshotChunk,
     },
-    /// Append the batch at the end of the log. This is a storage effect, so the shell carries it out in order.
+    /// Append the batch at the end of the metadata log, in order with the other effects that modify storage.
     Append(LogBatch),
-    /// Truncate the log durably. This is a storage effect.
+    /// Truncate the metadata log durably, in order with the other effects that modify storage.
     Truncate {
         /// The new log end offset, which is a batch boundary.
         to: Offset,
     },
-    /// Delete all records and restart the log at the end of this installed snapshot. This is a storage effect.
+    /// Delete all records and restart the metadata log at the end of this installed snapshot, in order with the
+    /// other effects that modify storage.
     Reset(SnapshotId),
-    /// Advance the log start to the end of this snapshot. This is a storage effect.
+    /// Advance the start of the metadata log to the end of this snapshot, in order with the other effects that
+    /// modify storage.
     AdvanceLogStart(SnapshotId),
-    /// Write one chunk of the snapshot that is being downloaded. This is a storage effect.
+    /// Write one chunk of the snapshot that is being downloaded, in order with the other effects that modify
+    /// storage.
     WriteSnapshot {
         id: SnapshotId,
         /// The byte position of the chunk in the snapshot file. Position 0 restarts the file.
@@ -190,15 +199,15 @@ pub enum QuorumEffect {
         /// The contents of the snapshot chunk.
         bytes: Bytes,
     },
-    /// Verify, persist and load a completely downloaded snapshot. The shell replies with
-    /// [`QuorumInput::SnapshotInstalled`] or [`QuorumInput::SnapshotRejected`]. This is a storage effect.
+    /// Verify, persist and load a completely downloaded snapshot, in order with the other effects that modify
+    /// storage. Report the result with [`QuorumInput::SnapshotInstalled`] or [`QuorumInput::SnapshotRejected`].
     InstallSnapshot(SnapshotId),
-    /// Sync the log to disk. The shell replies with [`QuorumInput::Flushed`].
+    /// Sync the metadata log to disk, and then report that with [`QuorumInput::Flushed`].
     Flush,
-    /// Persist the vote record. The shell replies with [`QuorumInput::VoteStored`].
+    /// Persist the replica's epoch and vote, and then report that with [`QuorumInput::VoteStored`].
     StoreVote(VoteRecord),
-    /// The high watermark has advanced: all records below `through` are committed, and the shell can apply
-    /// them.
+    /// The high watermark has advanced: all records below `through` are committed, and may be applied to the
+    /// node's metadata.
     Committed {
         /// The new high watermark, which is the exclusive end of the committed records.
         through: Offset,
@@ -211,8 +220,9 @@ pub enum QuorumEffect {
     },
     /// Report an event in the node's log for operators.
     Log(QuorumEvent),
-    /// Stop the node for the given reason: the leader's log contradicts a record committed here, or a rival
-    /// recovered quorum is already running.
+    /// Stop the node for the given reason. Either the leader's log lacks a record that this replica has
+    /// committed, or an operator recovered a lost quorum on both this node and another node, and the other one
+    /// is already running.
     Halt(&'static str),
 }
 
@@ -222,8 +232,8 @@ pub enum VoterChangeError {
     /// This replica is not the leader. If it lost the leadership after accepting the change, the change may
     /// still be committed.
     NotLeader,
-    /// The leader has not yet committed a record of its epoch, or another voter change is in progress (CQ-05).
-    /// The requester should retry.
+    /// The leader has not yet committed a record of its epoch, or another voter change is in progress.
+    /// Overlapping changes could create two disjoint majorities (CQ-05). The requester should retry.
     Busy,
     /// The new voter did not catch up in time. It must run as an observer first.
     NotCaughtUp,
@@ -235,7 +245,7 @@ pub enum VoterChangeError {
     LastVoter,
 }
 
-/// A quorum event that the shell reports in the node's log for operators.
+/// An event of the controller quorum that the node logs for operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QuorumEvent {
     /// This replica abandoned its leader, because the fetch timeout expired or the leader's process appears
@@ -243,7 +253,8 @@ pub enum QuorumEvent {
     LeaderLost {
         /// The leader that this replica abandoned.
         leader: ReplicaKey,
-        /// Whether the leader's process appears dead, as opposed to merely unresponsive.
+        /// Whether the leader is presumed to have stopped, because its link went down or it resigned, as
+        /// opposed to being merely unresponsive.
         is_dead: bool,
     },
     /// This replica became a candidate and is requesting votes.
@@ -285,9 +296,11 @@ pub enum QuorumEvent {
     /// A leader's `BeginEpoch` named a directory id other than this replica's: the voter set lists a different
     /// disk for this node id. Holds the local replica's key.
     ForeignDirectory(ReplicaKey),
-    /// The given candidate requested a vote from the disk that this replica replaced.
+    /// The given candidate requested a vote that was meant for a disk that this node no longer has, so this
+    /// replica did not grant it.
     VoteForReplacedDisk(ReplicaKey),
-    /// The given peer belongs to a rival quorum: a separate recovery of the same lost quorum.
+    /// A message from the given peer was dropped, because an operator recovered a lost quorum twice, from
+    /// different survivors, and the peer belongs to the other recovered quorum.
     RivalQuorum(BrokerId),
     /// Two replicas claim to be the leader of the same epoch, which violates Raft's election safety.
     SecondLeader {

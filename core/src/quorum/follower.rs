@@ -13,8 +13,8 @@ use crate::{guard, planted};
 use bytes::Bytes;
 use std::time::Duration;
 
-/// A delay long enough to act as no deadline. Used while a snapshot is being installed, because the shell's
-/// reply triggers the next fetch.
+/// The delay of the next fetch while a downloaded snapshot is being installed. It is long enough to act as no
+/// deadline, because the result of the installation triggers the next fetch.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(86_400);
 
 /// The state of a voter that replicates the leader's log.
@@ -24,8 +24,8 @@ pub struct QuorumFollowerState {
     pub leader: ReplicaKey,
     /// The time at which the follower abandons the leader and campaigns, unless a fetch reply arrives first.
     pub leader_expires_at: Instant,
-    /// Whether this leader has replied to a fetch. If so, the follower considers the leader alive and rejects
-    /// pre-votes (KIP-996).
+    /// Whether the current leader has replied to a fetch of this follower. If so, the follower rejects
+    /// pre-votes (KIP-996), unless the leader has resigned or its link went down.
     pub has_fetched: bool,
     /// The state of the follower's fetch requests to the leader.
     pub fetcher: QuorumFetcher,
@@ -53,19 +53,20 @@ impl QuorumObserverState {
 /// Tracks a follower's or observer's fetches of records and snapshot chunks. At most one request is in flight.
 #[derive(Clone, Debug)]
 pub struct QuorumFetcher {
-    /// The time at which the next request is sent, or an unanswered request is retried.
+    /// The time at which the next fetch is sent to the quorum's leader, or an unanswered fetch is retried.
     pub due_at: Instant,
-    /// The correlation id of the request in flight, if any.
+    /// The correlation id of the fetch request in flight, if any.
     in_flight: Option<u64>,
-    /// The time at which the most recent request was sent.
+    /// The time at which the most recent fetch request was sent.
     sent_at: Instant,
-    /// Whether the last reply was unusable, so that the next request must wait until `due_at`.
+    /// Whether the last fetch reply was unusable, so that the next fetch must wait until `due_at`.
     is_backing_off: bool,
     /// The highest high watermark that the leader has reported.
     high_watermark: Offset,
     /// The snapshot that is being downloaded, and the number of bytes received so far.
     download: Option<(SnapshotId, u64)>,
-    /// Whether the download is complete and the shell is installing the snapshot.
+    /// Whether the snapshot download is complete and the snapshot is being installed. No fetch is sent during
+    /// the installation.
     is_installing: bool,
 }
 
@@ -185,8 +186,9 @@ impl Quorum {
         }
     }
 
-    /// Sends the next fetch for records or for a snapshot chunk. The fetch offset acknowledges all earlier
-    /// records, so an unflushed log is flushed first (CQ-02).
+    /// Sends the leader the next fetch for records or for a snapshot chunk. A fetch acknowledges all earlier
+    /// records, which must be on disk by then (CQ-02), so an unflushed log causes a flush request instead.
+    /// Sends nothing if no leader is known or a snapshot is being installed.
     fn fetch(&mut self, now: Now, out: &mut Outbox<QuorumEffect>) {
         let Some(leader) = self.leader() else { return };
         let retry_at = now.mono + self.config.fetch_wait_max * 2;
@@ -217,9 +219,9 @@ impl Quorum {
         self.send(leader.id, message, out);
     }
 
-    /// Returns whether a reply matches the request in flight to the current leader. If so, completes the
-    /// request and extends the leader's expiry. A late reply from another leadership must not modify the log
-    /// (PR-11).
+    /// Returns whether a reply comes from the current leader and matches the fetch in flight. If so, completes
+    /// the fetch and restarts the timeout after which this replica abandons the leader. The caller ignores
+    /// other replies, because a stale reply must not append to or truncate the log (PR-11).
     fn accept_reply(&mut self, now: Now, from: ReplicaKey, correlation: u64) -> bool {
         let leader_expires_at = self.next_leader_expiry(now);
         let leader = self.leader();
@@ -323,8 +325,9 @@ impl Quorum {
         }
     }
 
-    /// Appends one batch fetched from the leader, and returns whether the batch changed the voters. Returns
-    /// `None` if the batch does not continue the log or its control records cannot be decoded.
+    /// Appends one batch fetched from the leader, and returns whether the batch contains a new voter set.
+    /// Returns `None` and appends nothing if the batch does not start at the log end, its epoch is older than
+    /// the log's last epoch or newer than the current one, or its control records cannot be decoded.
     fn append_fetched_batch(&mut self, batch: LogBatch, out: &mut Outbox<QuorumEffect>) -> Option<bool> {
         let header = &batch.header;
         let epochs = self.log.last_epoch().max(LeaderEpoch(0))..=self.epoch();
@@ -337,8 +340,11 @@ impl Quorum {
         Some(are_voters_changed)
     }
 
-    /// Truncates the records that the leader does not have. The truncation point comes from the diverging epoch
-    /// and its end offset, never from the high watermark (PR-01, PR-02).
+    /// Truncates the records that the leader does not have, and fetches again. The truncation point comes from
+    /// `epoch` and its `end` offset in the leader's log, never from the high watermark, which could lose
+    /// records or leave the logs divergent (PR-01, PR-02).
+    ///
+    /// Backs off if there is nothing to truncate, and halts the node if committed records would be removed.
     fn truncate_diverged(
         &mut self,
         now: Now,
@@ -365,8 +371,9 @@ impl Quorum {
         self.fetch_again(now, out);
     }
 
-    /// Advances the high watermark to the leader's, limited to the flushed end of the local log. Then sends the
-    /// next fetch, unless one is in flight or backing off.
+    /// Advances the local high watermark to the leader's, limited to the flushed end of the local log, and
+    /// becomes an observer if that commits this voter's removal. Then sends the next fetch, unless one is in
+    /// flight or the replica is backing off.
     pub(super) fn follow_high_watermark(&mut self, now: Now, out: &mut Outbox<QuorumEffect>) {
         let flushed = self.log.flushed;
         let Some(fetcher) = self.fetcher_mut() else { return };
@@ -462,7 +469,9 @@ impl Quorum {
         }
     }
 
-    /// Reacts to a change of the latest voter set, which may have added or removed this replica.
+    /// Logs a change of the latest voter set, and switches between voter and observer if the change added or
+    /// removed this replica. Also requests that an unpersisted vote be stored, because only a sole voter may
+    /// skip that.
     pub(super) fn handle_voters_changed(&mut self, now: Now, out: &mut Outbox<QuorumEffect>) {
         out.push(QuorumEffect::Log(QuorumEvent::Voters(self.voters().clone())));
         self.store_vote(out);

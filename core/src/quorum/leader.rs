@@ -48,16 +48,19 @@ pub(super) struct QuorumReplicaProgress {
     pub(super) end: Offset,
     /// The time at which the replica's latest fetch arrived.
     pub(super) fetched_at: Instant,
-    /// The arrival time of the replica's latest fetch that is known to be fresh. Fetches that arrive just after
-    /// a gap may have been delayed, and do not count.
+    /// The arrival time of the replica's latest fetch that proves that it still follows this leader, or the
+    /// election time if there is none. The leader lease is computed from it. Fetches that arrive just after a
+    /// gap in fetching may have been delayed, and do not count.
     fresh_fetch_at: Instant,
-    /// The arrival time of the first fetch after the replica's latest gap in fetching, if there was such a gap.
+    /// The arrival time of the first fetch after the replica's latest gap in fetching, or `None` if there was
+    /// no gap. A gap is half of the fetch timeout or more without a fetch.
     resumed_at: Option<Instant>,
     /// The last time at which the replica fetched from the leader's log end, and was thus fully caught up.
     pub(super) caught_up_at: Option<Instant>,
 }
 
-/// A fetch that the leader holds until it has something to send or the deadline passes.
+/// A fetch whose reply the leader delays until it has new records or a new high watermark to send, or the
+/// deadline passes.
 #[derive(Clone, Debug)]
 struct ParkedFetch {
     request: FetchRequest,
@@ -76,11 +79,13 @@ impl QuorumLeaderState {
         }
     }
 
-    /// Updates a replica's progress from a fetch at offset `end`.
+    /// Updates the progress of replica `from` after its fetch at offset `end`. Evicts the replica with the
+    /// oldest fetch if more than `REPLICAS_MAX` are tracked.
     ///
-    /// A fetch carries no send time. The fetches that end a gap of `silence_threshold` may have waited in a
-    /// buffer while this process was paused, and their sender may follow another leader by now. Only a fetch
-    /// that arrives at least a quarter of the threshold later proves that the sender still follows this leader.
+    /// A fetch carries no send time. Fetches that arrive after a gap of at least `silence_threshold` may have
+    /// waited in a buffer while this process was paused, and their sender may follow another leader by now.
+    /// Only a fetch that arrives at least a quarter of the threshold after the end of the gap proves that the
+    /// sender still follows this leader.
     fn record_fetch(
         &mut self,
         from: ReplicaKey,
@@ -115,14 +120,17 @@ impl QuorumLeaderState {
 }
 
 impl Quorum {
-    /// Assigns the next offset and the current epoch to a batch from the controller, and appends it.
+    /// Assigns the next offset and the current epoch to a batch from the controller, and appends it. Panics if
+    /// this replica is not the leader.
     pub(super) fn propose(&mut self, now: Now, batch: &ValidBatch, out: &mut Outbox<QuorumEffect>) {
         assert!(matches!(self.role, QuorumRole::Leader(_)), "only the leader appends");
         let batch = LogBatch::stamped(batch, self.log.end, self.epoch());
         self.append(now, batch, out);
     }
 
-    /// Appends a batch that this leader created, requests a flush, and serves the parked fetches.
+    /// Appends a batch that this leader created, requests a flush, and replies to the fetches that were waiting
+    /// for records. Also sends `BeginEpoch` to the voters that have not fetched recently, if an announcement is
+    /// due.
     pub(super) fn append(&mut self, now: Now, batch: LogBatch, out: &mut Outbox<QuorumEffect>) {
         let are_voters_changed = self.log.append(&batch).expect("the leader's own batches are readable");
         if are_voters_changed {
@@ -145,8 +153,9 @@ impl Quorum {
         self.majority_time(|progress| progress.fetched_at)
     }
 
-    /// Returns the latest instant that the `time` values of a majority of the voters have reached. Returns
-    /// `None` if this replica is not the leader or is a majority on its own.
+    /// Applies `time` to the progress of each other voter, and returns the latest instant that a majority of
+    /// the voters has reached. The leader counts towards the majority if it is a voter, and no voter's value is
+    /// earlier than the election. Returns `None` if this replica is not the leader or is a majority on its own.
     fn majority_time(&self, time: fn(&QuorumReplicaProgress) -> Instant) -> Option<Instant> {
         let QuorumRole::Leader(state) = &self.role else { return None };
         let others = self.voters().keys().filter(|key| key.id != self.local_key.id);
@@ -165,8 +174,9 @@ impl Quorum {
     }
 
     /// Returns whether this replica is the leader and a majority has fetched so recently that no other leader
-    /// can have been elected. The lease lasts half of the fetch timeout, after which followers campaign.
-    /// Without the lease, the leader may be partitioned, and its view of the brokers may be stale.
+    /// can have been elected. This lease lasts half of the fetch timeout, whereas followers wait for the full
+    /// timeout before they abandon a silent leader. Without the lease, the leader may be partitioned from the
+    /// cluster, and its view of the brokers may be stale.
     pub fn has_leader_lease(&self, now: Instant) -> bool {
         let fresh_fetch_at = self.majority_time(|progress| progress.fresh_fetch_at);
         matches!(self.role, QuorumRole::Leader(_))
@@ -216,8 +226,10 @@ impl Quorum {
         }
     }
 
-    /// Handles a fetch request. The order matters: check the epoch, then check the log for divergence, and only
-    /// then count the fetch offset as an acknowledgement.
+    /// Serves another replica's fetch. Replies at once if this replica is not the leader of the request's
+    /// epoch, or if the sender must truncate its log or load a snapshot. Only after those checks does the fetch
+    /// offset count as an acknowledgement, which may advance the high watermark. The reply then waits for new
+    /// records, a new high watermark or a timeout.
     pub(super) fn handle_fetch(
         &mut self,
         now: Now,
@@ -278,7 +290,7 @@ impl Quorum {
         if self.is_sole_voter() { self.log.flushed } else { self.log.end }
     }
 
-    /// Replies to each parked fetch that has new records or a new high watermark to receive, or whose deadline
+    /// Replies to each waiting fetch that has new records or a new high watermark to receive, or whose deadline
     /// has passed.
     pub(super) fn serve_parked_fetches(&mut self, now: Now, out: &mut Outbox<QuorumEffect>) {
         let (fetchable_end, high_watermark) = (self.fetchable_end(), self.high_watermark);
@@ -325,8 +337,9 @@ impl Quorum {
         self.send_or_defer(QuorumEffect::SendChunk { to: from.id, chunk }, out);
     }
 
-    /// Returns the highest offset up to which a majority of the voters has flushed the log. The leader's own
-    /// log also counts only up to its flushed end (CQ-02).
+    /// Returns the highest offset up to which a majority of the voters has flushed the log, or 0 if this
+    /// replica is not the leader. The leader's own log also counts only up to its flushed end, because a crash
+    /// could lose the rest (CQ-02).
     fn majority_end(&self) -> Offset {
         let QuorumRole::Leader(state) = &self.role else { return Offset::ZERO };
         let local_end = planted!(QuorumLeaderFlushed, self.log.end, self.log.flushed);
@@ -356,7 +369,7 @@ impl Quorum {
     }
 
     /// Performs the cleanup common to every loss of leadership: logs the resignation and fails pending voter
-    /// changes. Does nothing on other roles. The caller sets the new role.
+    /// changes with `NotLeader`. Does nothing if this replica is not the leader. The caller sets the new role.
     pub(super) fn leave_leadership(&mut self, reason: &'static str, out: &mut Outbox<QuorumEffect>) {
         let QuorumRole::Leader(_) = &self.role else { return };
         if let Some(fetched_at) = self.majority_fetched_at() {

@@ -1,8 +1,8 @@
-//! The quorum machine's model of its metadata log: offsets, epochs and voter sets, but no records.
+//! The quorum state machine's model of its metadata log: offsets, epochs and voter sets, but no records.
 //!
-//! Only the machine decides what is appended and truncated, so this model describes the log as it will be after
-//! the shell has carried out all effects emitted so far. The shell reports the flushed offset
-//! ([`QuorumLogState::flushed`]) as an input.
+//! The state machine decides on every append and truncation, so this model describes the log as it will be
+//! after all effects emitted so far have been carried out. Only the flushed offset
+//! ([`QuorumLogState::flushed`]) arrives as an input.
 
 use super::control::{BadControlBatch, ControlRecord, LogBatch, control_records};
 use super::exchange::RecoveredQuorumState;
@@ -108,8 +108,9 @@ impl QuorumLogState {
         }
     }
 
-    /// Updates the state for a batch that is about to be appended. Returns `true` if the batch contains a
-    /// voters record.
+    /// Updates the log's end offset, epochs and voter sets for a batch that is about to be appended. Returns
+    /// whether the batch contains a new voter set, or an error if its control records cannot be decoded. Panics
+    /// if the batch does not start at the log end or has an older epoch than the log.
     pub(super) fn append(&mut self, batch: &LogBatch) -> Result<bool, BadControlBatch> {
         let header = &batch.header;
         assert_eq!(header.base_offset, self.end, "the log has no gaps");
@@ -131,7 +132,8 @@ impl QuorumLogState {
         Ok(are_voters_changed)
     }
 
-    /// Updates the state for a truncation of the log to offset `end`.
+    /// Discards the tracked offsets, epochs and voter sets from offset `end` on, because the log is being
+    /// truncated there.
     pub(super) fn truncate(&mut self, end: Offset) {
         self.end = end;
         self.flushed = self.flushed.min(end);
@@ -139,7 +141,8 @@ impl QuorumLogState {
         self.voters.truncate(end);
     }
 
-    /// Updates the state after the installed snapshot `id` has replaced the entire log.
+    /// Restarts the tracked log, empty, at the end of the installed snapshot `id`. `voters` is the snapshot's
+    /// voter set; `None` retains the latest known set.
     pub(super) fn reset(&mut self, id: SnapshotId, voters: Option<VoterSet>) {
         self.has_voters_record |= voters.is_some();
         let voters = voters.unwrap_or_else(|| self.voters.latest().clone());

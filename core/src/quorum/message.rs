@@ -1,16 +1,17 @@
 //! The messages between replicas of the metadata log. Every message is one-way, and a reply identifies the
 //! request that it belongs to.
 //!
-//! The connection's hello has already identified the sender (node, incarnation, directory) and its cluster. A
-//! message is the postcard encoding of [`QuorumMessage`]. Record batches and snapshot chunks travel next to it,
-//! as the frame's payload. New variants and fields may only be added at the end, and golden tests pin the bytes
-//! of each variant.
+//! The connection's handshake has already identified the sender (node, incarnation, directory) and its cluster.
+//! A message is the postcard encoding of [`QuorumMessage`]. Record batches and snapshot chunks travel next to
+//! it, as the frame's payload. New variants and fields may only be added at the end, and golden tests pin the
+//! bytes of each variant.
 
 use super::voters::ReplicaKey;
 use crate::ids::{BrokerId, DirectoryId, LeaderEpoch, Offset};
 use serde::{Deserialize, Serialize};
 
-/// The format version that the frame declares for the output of [`QuorumMessage::encode`].
+/// The version of the encoding that [`QuorumMessage::encode`] produces. Each network frame that carries a
+/// quorum message declares this version.
 pub const MESSAGE_VERSION: u8 = 0;
 
 /// Identifies a metadata snapshot, which is the result of replaying all records below `end`.
@@ -25,7 +26,7 @@ pub struct SnapshotId {
 /// One message between replicas of the metadata log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum QuorumMessage {
-    /// A prospective requests a pre-vote, or a candidate requests a vote (KIP-595, KIP-996).
+    /// A voter requests a pre-vote, or a candidate requests a vote (KIP-595, KIP-996).
     Vote(VoteRequest),
     /// The reply to a vote or pre-vote request.
     VoteReply(VoteReply),
@@ -35,11 +36,12 @@ pub enum QuorumMessage {
     EndEpoch(EndEpoch),
     /// A follower or observer requests the next records. The fetch offset acknowledges all earlier records.
     Fetch(FetchRequest),
-    /// The reply to a fetch. The frame's payload contains the record batches.
+    /// The reply to a fetch. Its record batches travel separately, as the payload of the network frame.
     FetchReply(FetchReply),
     /// A replica whose log ends before the leader's log start requests a chunk of a snapshot (KIP-630).
     SnapshotFetch(SnapshotFetch),
-    /// The reply to a snapshot fetch. The frame's payload contains the snapshot bytes.
+    /// The reply to a snapshot fetch. The snapshot bytes travel separately, as the payload of the network
+    /// frame.
     SnapshotChunk(SnapshotChunk),
 }
 
@@ -50,8 +52,8 @@ pub struct VoteRequest {
     pub epoch: LeaderEpoch,
     /// Whether this is a pre-vote, whose reply does not bind the voter (KIP-996).
     pub is_pre_vote: bool,
-    /// The directory id of the addressed voter. A replacement disk under the same node id must not vote in that
-    /// voter's name.
+    /// The directory id of the addressed voter, or `DirectoryId::UNKNOWN` while a new cluster has not recorded
+    /// it. A node whose disk was replaced has another directory id, and must not vote in that voter's name.
     pub to: DirectoryId,
     /// The log end offset of the candidate.
     pub end: Offset,
@@ -95,7 +97,7 @@ pub struct EndEpoch {
 /// A replica's request for the next records of the metadata log, sent as [`QuorumMessage::Fetch`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FetchRequest {
-    /// The sender's epoch.
+    /// The current quorum epoch of the fetching replica.
     pub epoch: LeaderEpoch,
     /// The correlation id, which the reply echoes.
     pub correlation: u64,
@@ -117,7 +119,7 @@ pub struct FetchReply {
     pub leader: Option<ReplicaKey>,
     /// The correlation id of the fetch request.
     pub correlation: u64,
-    /// The result of the fetch.
+    /// The result of the fetch: records, a request to truncate or to load a snapshot, or `NotLeader`.
     pub outcome: FetchOutcome,
 }
 
@@ -141,14 +143,15 @@ pub enum FetchOutcome {
         /// The id of the leader's newest snapshot.
         id: SnapshotId,
     },
-    /// The replying replica is not the leader, or its epoch differs from the request's.
+    /// The replying replica is not the leader, or its epoch differs from the request's. A leader also uses this
+    /// reply if the requester needs a snapshot and there is none.
     NotLeader,
 }
 
 /// A replica's request for one chunk of a snapshot, sent as [`QuorumMessage::SnapshotFetch`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotFetch {
-    /// The sender's epoch.
+    /// The current quorum epoch of the replica that downloads the snapshot.
     pub epoch: LeaderEpoch,
     /// The correlation id, which the reply echoes.
     pub correlation: u64,
@@ -167,7 +170,7 @@ pub struct SnapshotChunk {
     pub correlation: u64,
     /// The snapshot that the chunk belongs to.
     pub id: SnapshotId,
-    /// The byte position in the snapshot file at which the payload starts.
+    /// The byte position in the snapshot file at which this chunk starts.
     pub position: u64,
     /// The total size of the snapshot file in bytes, or `None` if the sender no longer has the file.
     pub size: Option<u64>,
@@ -251,8 +254,8 @@ mod tests {
         ]
     }
 
-    /// The hex encodings of `samples()` as released versions send them; `{7}` stands for the directory id. Add
-    /// lines, but never change existing ones.
+    /// The hex encodings of `samples()` as released versions send them; `{7}` is a placeholder for the
+    /// directory id. Add lines, but never change existing ones.
     const GOLDEN: &[&str] = &[
         "000601{7}1404",
         "01060104{7}080001",

@@ -3,15 +3,20 @@
 //! Every controller has a replica of the metadata log, and [`Quorum`] is the state machine of one replica. The
 //! replicas elect a leader, which is the active controller. The leader appends records, the other replicas
 //! fetch them, and a record is committed once a majority of the voters has flushed it. This is Raft in the form
-//! of Kafka's KRaft (KIP-595, KIP-630, KIP-853, KIP-996). [`QuorumRole`] lists the states and all transitions.
-//! The main ones are:
+//! of Kafka's KRaft (KIP-595, KIP-630, KIP-853, KIP-996). [`QuorumRole`] lists the states and their
+//! transitions. The main ones are:
 //!
-//! ```text
-//!  Unattached --timeout--> Prospective --majority would--> Candidate --majority did--> Leader
-//!      ^  '--- finds leader ---> Follower --leader silent--> Prospective                  |
-//!      '------------------------- Resigned <--- a majority is silent, or the node stops --'
-//!  Observer: not among the voters; follows like a follower and never campaigns.
-//! ```
+//! | from | event | to |
+//! | --- | --- | --- |
+//! | `Unattached` | the voter finds the leader | `Follower` |
+//! | `Unattached` | the election timeout expires | `Prospective` |
+//! | `Follower` | the leader stops replying | `Prospective` |
+//! | `Prospective` | a majority grants pre-votes | `Candidate` |
+//! | `Candidate` | a majority grants votes | `Leader` |
+//! | `Leader` | no majority fetches, or the node shuts down | `Resigned` |
+//! | `Resigned` | a timeout expires | `Unattached` |
+//!
+//! An `Observer` is not a voter. It fetches like a follower, and never campaigns.
 //!
 //! Safety rests on three rules:
 //!
@@ -21,11 +26,12 @@
 //! - A replica persists its epoch and vote before it sends any message. While a [`QuorumEffect::StoreVote`] is
 //!   in flight, all messages are deferred.
 //!
-//! A sole voter needs no election and does not persist votes, because its log proves its epoch. In return, it
-//! serves only flushed records to other nodes.
+//! A sole voter needs no election and does not persist votes, because its log proves its epoch. For that reason
+//! it serves only flushed records to other nodes.
 //!
 //! This module does not interpret metadata records (see [`crate::metadata`]). It does no file I/O and holds no
-//! records: the shell reads the log to serve a fetch.
+//! records. Its shell, the caller that owns the disk and the network, passes in each [`QuorumInput`] and
+//! carries out each [`QuorumEffect`]. For example, the shell reads the log to serve a fetch.
 
 mod control;
 mod describe;
@@ -75,8 +81,8 @@ use std::time::Duration;
 /// are dropped, and the protocol's retries recover from the loss.
 const DEFERRED_SENDS_MAX: usize = 256;
 
-/// A placeholder for `voted_for` when the log contains a newer epoch than the vote file. That epoch already had
-/// a leader, so this replica must not vote in it.
+/// A placeholder candidate that a replica records as its vote at startup if its log contains a newer epoch than
+/// its vote file. That epoch already had a leader, so the replica must not vote in it.
 const UNKNOWN_CANDIDATE: ReplicaKey =
     ReplicaKey { id: BrokerId(-1), directory_id: crate::ids::DirectoryId::UNKNOWN };
 
@@ -88,11 +94,13 @@ const UNKNOWN_CANDIDATE: ReplicaKey =
 /// - `Unattached` and `Follower` become `Prospective` after a timeout. A sole voter skips that role.
 /// - `Prospective` becomes `Candidate`, in the next epoch, when it wins the pre-vote.
 /// - `Candidate` becomes `Leader` when it wins the election.
-/// - `Prospective`, `Candidate` and `Resigned` become `Unattached` after a timeout.
+/// - `Prospective`, `Candidate` and `Resigned` become `Unattached` after a timeout. A voter also becomes
+///   `Unattached` when it grants its vote to another replica.
 /// - A voter without a leader becomes `Follower` when it discovers the leader of its epoch. A `Follower`
 ///   becomes `Unattached` when its leader replies `NotLeader`.
 /// - Within its epoch, `Leader` can only become `Resigned`.
-/// - `Observer` becomes a voter's role, and the reverse, when the voter set changes.
+/// - `Observer` becomes `Follower` or `Unattached` when the replica is added to the voter set. A removed voter
+///   becomes `Observer` once it knows that the removal is committed.
 #[derive(Debug)]
 pub enum QuorumRole {
     /// A voter that knows of no leader in its epoch.
@@ -125,8 +133,8 @@ pub struct Quorum {
     vote: VoteRecord,
     /// The epoch and vote that were last persisted in the vote file.
     stored_vote: VoteRecord,
-    /// Whether `vote` was derived from the log at startup and still needs a `StoreVote` effect, which the first
-    /// timeout emits.
+    /// Whether the current vote was derived from the log's last epoch at startup and has yet to be written to
+    /// the vote file. The first `handle_timeout` call requests that write.
     is_vote_from_log: bool,
     role: QuorumRole,
     /// The exclusive end of the records that this replica knows to be committed.
@@ -136,19 +144,20 @@ pub struct Quorum {
     last_correlation: u64,
     /// The outgoing messages that wait until the current vote is persisted.
     deferred_sends: Vec<QuorumEffect>,
-    /// The most recent leader whose process appears dead, because its link went down or it sent `EndEpoch`. A
-    /// message from that peer or a new link to it clears the field.
+    /// The node id of the most recent quorum leader that is presumed to have stopped, because its link went
+    /// down or it resigned with `EndEpoch`. A message from that node or a new link to it clears the field.
     dead_peer: Option<BrokerId>,
     /// The previous leader, if this replica abandoned it after a fetch timeout without any sign that its
     /// process died. Cleared when this replica follows a leader again.
     silent_leader: Option<BrokerId>,
-    /// The last time at which this replica was known to have all committed records.
+    /// The last time at which this replica was known to have all committed records. Initially the time at which
+    /// the process started.
     up_to_date_at: Instant,
     /// Whether this replica was the sole voter at startup, according to a voter set that is already on disk.
     /// Its log then proves its leadership, so it need not write the vote file.
     can_skip_vote_file: bool,
-    /// The uncommitted voter change that operators are waiting for: the tokens of their requests, and the
-    /// offset of the voters record.
+    /// The uncommitted voter change that operators are waiting for, if any: the ids (tokens) of the `AddVoter`
+    /// or `RemoveVoter` requests to answer, and the offset of the record that holds the new voter set.
     pending_voter_change: Option<(Vec<Token>, Offset)>,
     /// The replica that the leader will add to the voters once it has caught up.
     joining_voter: Option<JoiningVoter>,
@@ -163,9 +172,9 @@ pub struct Quorum {
 }
 
 impl Quorum {
-    /// Creates a replica from the state that was recovered from disk. The replica does nothing before its first
-    /// [`Machine::handle_timeout`] call. For a sole voter that call is due immediately, and makes it the
-    /// leader.
+    /// Creates a metadata log replica from the state that was recovered from disk. `seed` determines its random
+    /// timeouts. The replica starts no election before its first [`Machine::handle_timeout`] call. For a sole
+    /// voter that call is due immediately, and makes it the leader.
     pub fn new(
         local_key: ReplicaKey,
         config: QuorumConfig,
@@ -208,7 +217,8 @@ impl Quorum {
         let delay = if quorum.is_sole_voter() { Duration::ZERO } else { quorum.startup_delay() };
         let may_have_led = vote.voted_for == Some(local_key) && !quorum.can_skip_vote_file;
         quorum.role = match may_have_led {
-            // A restarted replica never resumes its leadership (CQ-02). It lets other voters campaign first.
+            // A restarted replica never resumes its leadership, because it may have lost unflushed records
+            // (CQ-02). It lets other voters campaign first.
             true => planted!(
                 QuorumNoResume,
                 QuorumRole::Leader(Box::new(QuorumLeaderState::new(quorum.log.end, Vec::new(), now.mono))),
@@ -272,8 +282,9 @@ impl Quorum {
     }
 
     /// Returns how long this replica may have been missing new metadata. On a leader, this is the time since a
-    /// majority last fetched. On other replicas, it is the time since the replica was last known to be caught
-    /// up, or since the process started. Up to a second is normal.
+    /// majority last fetched, or zero if the leader is a majority on its own. On other replicas, it is the time
+    /// since the replica was last known to be caught up, or since the process started. Up to a second is
+    /// normal.
     pub fn staleness(&self, now: Instant) -> Duration {
         let up_to_date_at = match &self.role {
             QuorumRole::Leader(_) => self.majority_fetched_at().unwrap_or(now),
@@ -283,7 +294,8 @@ impl Quorum {
     }
 
     /// Returns whether this replica is the leader and has committed the first record of its epoch, and thus all
-    /// earlier records. The controller plans only while this holds (CQ-11).
+    /// earlier records. The controller decides on metadata changes only while this holds, so that its replies
+    /// never rest on uncommitted records of an earlier leader (CQ-11).
     pub fn is_active(&self) -> bool {
         matches!(&self.role, QuorumRole::Leader(state) if self.high_watermark > state.epoch_start)
     }
@@ -293,7 +305,8 @@ impl Quorum {
         self.high_watermark
     }
 
-    /// Returns the log end offset as it will be after the shell has carried out all effects emitted so far.
+    /// Returns the end offset of the local metadata log, including the appends and truncations that this state
+    /// machine has requested but its caller has not carried out yet.
     pub const fn log_end(&self) -> Offset {
         self.log.end
     }
@@ -323,15 +336,17 @@ impl Quorum {
         self.log.epoch_before(end)
     }
 
-    /// Returns whether this replica is in the latest voter set and has not been superseded by a quorum
-    /// recovery.
+    /// Returns whether this replica is in the latest voter set. Returns `false` if the replica's log is
+    /// obsolete because an operator has recovered the quorum from another replica.
     pub fn is_voter(&self) -> bool {
         self.voters().contains(self.local_key) && !self.is_superseded()
     }
 
-    /// Returns whether this replica may stand for election. A removed voter still may, without counting its own
-    /// vote, until it knows that the removal is committed: it may be the only replica with the log that the
-    /// others need (Raft dissertation, section 4.2.2).
+    /// Returns whether this replica may campaign for leadership. A voter may, unless an operator's recovery of
+    /// the quorum has made its log obsolete.
+    ///
+    /// A removed voter also may, without counting its own vote, until it knows that the removal is committed:
+    /// it may be the only replica with the log that the others need (Raft dissertation, section 4.2.2).
     fn can_campaign(&self) -> bool {
         let is_leaving = |changed_at: Offset| {
             changed_at >= self.high_watermark && self.log.voters.at(changed_at).contains(self.local_key)
@@ -341,7 +356,8 @@ impl Quorum {
         is_listed && !self.is_superseded()
     }
 
-    /// Returns whether this replica is the only voter and has not been superseded by a quorum recovery.
+    /// Returns whether this replica is the only voter. Returns `false` if the replica's log is obsolete because
+    /// an operator has recovered the quorum from another replica.
     pub fn is_sole_voter(&self) -> bool {
         self.voters().is_sole(self.local_key) && !self.is_superseded()
     }
@@ -357,8 +373,9 @@ impl Quorum {
         self.last_correlation
     }
 
-    /// Emits a send effect if the current vote is persisted. Otherwise defers the effect until it is, or drops
-    /// it if too many are deferred.
+    /// Emits `effect`, which sends a message, if the current epoch and vote are persisted or a sole voter need
+    /// not persist them. Otherwise defers the effect until they are persisted, or drops it if
+    /// `DEFERRED_SENDS_MAX` effects are already deferred.
     fn send_or_defer(&mut self, effect: QuorumEffect, out: &mut Outbox<QuorumEffect>) {
         let is_stored = self.is_vote_stored();
         if guard!(QuorumVoteStored, is_stored) {
@@ -376,7 +393,9 @@ impl Quorum {
         self.stored_vote == self.vote || (self.can_skip_vote_file && self.is_sole_voter())
     }
 
-    /// Makes `vote` the current epoch and vote, and requests that the shell persist it.
+    /// Makes `vote` the current epoch and vote. If that is a change, discards the deferred messages and emits
+    /// `StoreVote`, unless this replica is a sole voter that needs no vote file. Panics if the epoch would
+    /// decrease.
     fn update_vote(&mut self, vote: VoteRecord, out: &mut Outbox<QuorumEffect>) {
         assert!(vote.epoch >= self.vote.epoch, "the epoch never decreases");
         if vote != self.vote {

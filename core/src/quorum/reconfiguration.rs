@@ -23,9 +23,10 @@ const JOIN_WAITERS_MAX: usize = 16;
 pub(super) struct JoiningVoter {
     id: BrokerId,
     voter: Voter,
-    /// The tokens of the `AddVoter` requests that wait for this replica.
+    /// The ids (tokens) of the `AddVoter` requests that wait until this replica has been added to the voters.
     pub(super) tokens: Vec<Token>,
-    /// The time at which the waiting requests fail with `NotCaughtUp`.
+    /// The time at which the `AddVoter` requests fail with `NotCaughtUp` if the new voter has not been added
+    /// yet.
     deadline: Instant,
 }
 
@@ -85,7 +86,8 @@ impl Quorum {
     }
 
     /// Queues a change of a voter's endpoints, which does not affect majorities. The leader appends it once no
-    /// other voter change is in progress.
+    /// other voter change is in progress. Does nothing if this replica is not the leader or `id` is not a
+    /// voter.
     pub(super) fn update_voter(
         &mut self,
         now: Now,
@@ -113,8 +115,8 @@ impl Quorum {
         }
     }
 
-    /// Checks that the voter set may change now: this replica is the active leader, and no earlier change is
-    /// uncommitted.
+    /// Checks that the voter set may change now: this replica is the leader, it has committed a record of its
+    /// epoch, and no earlier voter change is uncommitted.
     fn check_can_change_voters(&self) -> Result<(), VoterChangeError> {
         if !matches!(self.role, QuorumRole::Leader(_)) {
             return Err(VoterChangeError::NotLeader);
@@ -144,7 +146,8 @@ impl Quorum {
         progress.is_some_and(|at| at + self.config.fetch_timeout > now.mono)
     }
 
-    /// Adds the joining replica to the voter set if it has caught up and a voter change is allowed now.
+    /// Adds the replica that an `AddVoter` request is waiting for to the voter set, if that replica has caught
+    /// up and a voter change is allowed now.
     pub(super) fn promote_joining_voter(&mut self, now: Now, out: &mut Outbox<QuorumEffect>) {
         let is_ready =
             self.joining_voter.as_ref().is_some_and(|joining| self.is_caught_up(now, joining.key()));
@@ -160,7 +163,8 @@ impl Quorum {
         self.joining_voter.as_ref().map(|joining| joining.deadline)
     }
 
-    /// Fails the pending `AddVoter` requests with `NotCaughtUp` if the joining replica's deadline has passed.
+    /// Fails the pending `AddVoter` requests with `NotCaughtUp` if the new voter has not been added by their
+    /// deadline.
     pub(super) fn expire_joining_voter(&mut self, now: Now, out: &mut Outbox<QuorumEffect>) {
         if let Some(joining) = self.joining_voter.take_if(|joining| joining.deadline <= now.mono) {
             reply_to_requesters(joining.tokens, Err(VoterChangeError::NotCaughtUp), out);
@@ -182,7 +186,8 @@ impl Quorum {
     }
 
     /// Replies to the requesters of a voter change once it is committed. A leader that removed itself resigns
-    /// at that point.
+    /// at that point; otherwise the leader starts the next queued update of a voter's endpoints. Called when
+    /// the high watermark advances.
     pub(super) fn finish_voter_change(&mut self, now: Now, out: &mut Outbox<QuorumEffect>) {
         let high_watermark = self.high_watermark;
         if let Some((tokens, _)) = self.pending_voter_change.take_if(|(_, offset)| *offset < high_watermark) {

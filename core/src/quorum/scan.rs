@@ -27,16 +27,16 @@ pub struct QuorumLogScan {
 }
 
 impl QuorumLogScan {
-    /// Starts a scan. `snapshot_voters` is the voter set of the snapshot at which the log starts, if any.
-    /// Otherwise the scan starts from `bootstrap`, the node's configured voters.
+    /// Starts a scan of the metadata log. `snapshot_voters` is the voter set of the snapshot at which the log
+    /// starts. If it is `None`, the scan starts from `bootstrap`, the node's configured voters.
     pub fn new(snapshot_voters: Option<VoterSet>, bootstrap: VoterSet) -> Self {
         let has_voters_record = snapshot_voters.is_some();
         let voters = VoterHistory::new(snapshot_voters.unwrap_or(bootstrap));
         Self { epochs: LeaderEpochIndex::new(), voters, has_voters_record }
     }
 
-    /// Processes the header of the next batch. Returns `true` for a control batch, which the caller must then
-    /// pass in full to [`QuorumLogScan::observe_control_batch`].
+    /// Records the leader epoch of the next batch, and fails if the epoch decreases. Returns `true` for a
+    /// control batch, which the caller must then pass in full to [`QuorumLogScan::observe_control_batch`].
     pub fn observe(&mut self, header: &BatchHeader) -> Result<bool, ScanError> {
         match self.epochs.assign(header.leader_epoch, header.base_offset) {
             true => Ok(header.attributes.is_control()),
@@ -56,7 +56,8 @@ impl QuorumLogScan {
         Ok(())
     }
 
-    /// Finishes the scan after the last batch, and returns the state from which to create the quorum machine.
+    /// Finishes the scan of the metadata log after its last batch, and returns the state from which
+    /// [`super::Quorum::new`] creates the replica. The arguments become the fields of the same names.
     pub fn finish(
         self,
         vote: Option<VoteRecord>,

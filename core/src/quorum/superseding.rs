@@ -19,34 +19,38 @@ use crate::machine::Outbox;
 use crate::time::Now;
 use std::time::Duration;
 
-/// The distance between the first epochs of two adjacent recovery slots. It is far larger than the number of
-/// elections that a quorum ever holds.
+/// The number of epochs reserved for a quorum that an operator recovers from one surviving node. The survivor's
+/// node id selects one such range, called a slot. The range is far larger than the number of elections that a
+/// quorum ever holds, so a jump of this size reveals a recovery.
 const RECOVERY_EPOCH_LEAP: i32 = 1 << 22;
 
-/// The number of epoch slots in each recovery generation. Recoveries from nodes whose ids differ by a multiple
-/// of this number share a slot, and are not detected as rivals.
+/// The number of distinct epoch ranges (slots) in which a recovered quorum can start. The surviving node's id
+/// selects the slot, so that two recoveries of the same lost quorum can detect each other. Nodes whose ids
+/// differ by a multiple of this number share a slot, and their recoveries are not detected.
 const RECOVERY_SLOTS: i32 = 7;
 
-/// The number of epochs in one recovery generation: one leap for each slot, plus one leap that separates the
-/// generation from the next.
+/// The number of epochs reserved for all possible recoveries of one lost quorum (a generation):
+/// `RECOVERY_EPOCH_LEAP` epochs for each of the `RECOVERY_SLOTS` starting points, plus as many again for one
+/// gap before the next generation.
 const GENERATION_EPOCHS: i32 = (RECOVERY_SLOTS + 1) * RECOVERY_EPOCH_LEAP;
 
-/// A sole voter that detects a rival quorum within this time of becoming the leader assumes that it was
-/// recovered second, and halts.
+/// The time after its election during which a recovered sole voter halts if it detects another recovery of the
+/// same lost quorum. Such a recent leader assumes that it was recovered second.
 const NEWCOMER_AGE_MAX: Duration = Duration::from_secs(10);
 
 const RIVAL_RUNNING_MESSAGE: &str = "another node of this cluster was recovered, too, and runs. To join it, remove __cluster_metadata-0 \
                           from the data directory of this node, and start it with --initial-controllers naming that node. \
                           To go on with this node instead, do the same on all other nodes";
 
-/// Returns the epoch slot, from 0 to 6, that distinguishes a quorum recovery on node `survivor` from recoveries
-/// on other nodes.
+/// Returns the index, from 0 to 6, of the epoch range in which a quorum recovered from node `survivor` starts.
+/// The range distinguishes this recovery from recoveries of the same lost quorum on other nodes.
 pub const fn recovery_slot(survivor: BrokerId) -> i32 {
     survivor.0.rem_euclid(RECOVERY_SLOTS)
 }
 
-/// Returns the first epoch of the quorum recovered from `survivor`, whose latest epoch is `known_epoch`.
-/// Returns `None` if the epoch would overflow.
+/// Returns the first epoch of a new quorum that an operator recovers from node `survivor`, whose latest epoch
+/// is `known_epoch`. The result is far higher than any epoch of the lost quorum. Returns `None` if the epoch
+/// would overflow.
 pub fn recovery_epoch(known_epoch: LeaderEpoch, survivor: BrokerId) -> Option<LeaderEpoch> {
     let generation = known_epoch.0.checked_add(RECOVERY_EPOCH_LEAP / 2)? / GENERATION_EPOCHS + 1;
     let first = generation.checked_mul(GENERATION_EPOCHS)?;
@@ -60,22 +64,25 @@ fn are_rivals(epoch: LeaderEpoch, other: LeaderEpoch) -> bool {
     is_same_generation && has_recovery_between(epoch.min(other), epoch.max(other))
 }
 
-/// Returns whether the gap between two epochs is so large that a quorum recovery must have caused it. The
-/// threshold is half a leap, which allows for elections that the survivor never saw.
+/// Returns whether the gap between two epochs is so large that an operator's recovery of a lost quorum must
+/// have caused it. The threshold is half of `RECOVERY_EPOCH_LEAP`, which allows for elections that the
+/// recovered node never saw.
 fn has_recovery_between(older: LeaderEpoch, newer: LeaderEpoch) -> bool {
     i64::from(newer.0) - i64::from(older.0) >= i64::from(RECOVERY_EPOCH_LEAP / 2)
 }
 
 impl Quorum {
-    /// Returns whether this replica has seen the epoch of a recovered quorum but still has the log of the lost
-    /// quorum.
+    /// Returns whether this replica's log is obsolete: the replica has seen the epoch of a quorum that an
+    /// operator recovered from another node, but still has the log of the lost quorum. Such a replica neither
+    /// votes nor campaigns.
     pub fn is_superseded(&self) -> bool {
         let is_log_current = !has_recovery_between(self.log.last_epoch(), self.vote.epoch);
         !guard!(QuorumLogNotSuperseded, is_log_current)
     }
 
-    /// Returns `true` if the message comes from a rival recovered quorum and must be dropped. If this node has
-    /// only just started its own recovered quorum, it also halts, before clients write to it.
+    /// Returns `true` if the message must be dropped because the sender and this replica belong to separate
+    /// recoveries of the same lost quorum, and logs that conflict. If this replica is a sole voter that was
+    /// elected less than `NEWCOMER_AGE_MAX` ago, also halts the node, before clients write to it.
     pub(super) fn reject_if_rival(
         &self,
         now: Now,
@@ -95,9 +102,9 @@ impl Quorum {
         true
     }
 
-    /// Sends the current epoch and leader to `peer` if a quorum recovery has happened since `known_epoch`. The
-    /// new leader announces itself only to its own voters, and a majority of the old voters may be about to
-    /// elect another leader.
+    /// Sends the current epoch and leader to `peer` if an operator has recovered a lost quorum since
+    /// `known_epoch`. The recovered quorum's leader announces itself only to its own voters, so without this
+    /// message a majority of the old voters could elect a second leader.
     pub(super) fn announce_recovery(
         &mut self,
         peer: BrokerId,

@@ -9,8 +9,8 @@ use crate::sorted::SortedMap;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Identifies a replica of the metadata log. A new disk under an existing node id is a different replica
-/// (CQ-09).
+/// Identifies a replica of the metadata log by node id and directory id. A new disk under an existing node id
+/// is a different replica, so a voter that returns with an empty disk cannot vote (CQ-09).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ReplicaKey {
     /// The id of the node that hosts the replica.
@@ -62,8 +62,8 @@ impl VoterSet {
         self.voters.len() / 2 + 1
     }
 
-    /// Returns whether `replica` is a voter. The directory id must match as well as the node id (CQ-09), unless
-    /// either directory id is unknown.
+    /// Returns whether `replica` is a voter. The directory id must match as well as the node id, unless either
+    /// directory id is unknown. This keeps a voter that returns with an empty disk from counting (CQ-09).
     pub fn contains(&self, replica: ReplicaKey) -> bool {
         self.voters.get(&replica.id).is_some_and(|voter| {
             let is_same = voter.directory_id == DirectoryId::UNKNOWN
@@ -153,14 +153,16 @@ impl VoterHistory {
         self.changes.last().map(|(offset, _)| *offset)
     }
 
-    /// Records that a voters record with `set` was appended at `offset`.
+    /// Records that the voter set `set` was appended to the log at `offset`. Panics unless `offset` is higher
+    /// than that of every recorded set.
     pub fn push(&mut self, offset: Offset, set: VoterSet) {
         assert!(self.changed_at().is_none_or(|last| last < offset), "voters records have increasing offsets");
         self.changes.push((offset, set));
     }
 
     /// Discards all voter sets at or after offset `end` when the log is truncated. The remaining log determines
-    /// the current set, because one truncation can undo several changes (CQ-05).
+    /// the current set, because one truncation can undo several changes, and a wrong set could create two
+    /// disjoint majorities (CQ-05).
     pub fn truncate(&mut self, end: Offset) {
         let retained = self.changes.iter().take_while(|(offset, _)| *offset < end).count();
         let retained =
@@ -168,7 +170,8 @@ impl VoterHistory {
         self.changes.truncate(retained);
     }
 
-    /// Moves the log start to `start`. The last voter set recorded before that offset becomes the base set.
+    /// Discards the history before `start`, the new log start offset. The last voter set recorded before that
+    /// offset becomes the set in effect at the log start.
     pub fn advance_start(&mut self, start: Offset) {
         let obsolete = self.changes.iter().take_while(|(offset, _)| *offset < start).count();
         if let Some((_, set)) = self.changes.drain(..obsolete).next_back() {

@@ -2,8 +2,9 @@
 //! addresses, and the throttle times that enforce them.
 //!
 //! [`QuotaTable`] resolves the limit that applies to a client. [`QuotaTracker`] measures usage and computes
-//! throttle times. The shell measures sizes and handler times, and mutes the connection for the throttle time.
-//! [`ReplicationQuota`] is not a client quota: it throttles replicas that are catching up (KIP-73).
+//! throttle times. The broker's request handling supplies the sizes and handler times, and mutes the connection
+//! for the throttle time. [`ReplicationQuota`] is not a client quota: it throttles replicas that are catching
+//! up (KIP-73).
 
 mod rate;
 mod replication;

@@ -46,7 +46,8 @@ impl WindowedRate {
         Self { window, minimum_span: MinimumSpan::OneWindow, samples: VecDeque::new() }
     }
 
-    /// Adds `amount` to the current window. A negative amount cancels an earlier recording.
+    /// Adds `amount` to the current sample window, starting a new window if the last one has ended. A negative
+    /// amount cancels an earlier recording.
     pub fn record(&mut self, now: Instant, amount: f64) {
         self.expire_samples(now);
         match self.samples.back_mut() {
@@ -87,8 +88,8 @@ impl WindowedRate {
         wait.max(Duration::from_millis(1))
     }
 
-    /// Returns the time span by which the sum of the samples is divided, extended to the minimum span if
-    /// necessary.
+    /// Returns the time span over which the rate is averaged: the age of the oldest sample, extended according
+    /// to `MinimumSpan` while few samples exist. Never zero.
     fn elapsed(&self, now: Instant) -> Duration {
         let length = self.window.length();
         let oldest = self.samples.front().map_or(now, |(start, _)| *start);

@@ -1,7 +1,7 @@
 //! Replication throttles (KIP-73), which limit the bytes per second that throttled replicas fetch or serve.
 //!
 //! A broker has one quota for its leaders and one for its followers, each shared by all throttled replicas on
-//! that side. The shell decides which replicas are throttled ([`crate::config::ThrottledReplicas`]) and never
+//! that side. The caller decides which replicas are throttled ([`crate::config::ThrottledReplicas`]) and never
 //! delays ISR members. The traffic of in-sync replicas still counts against the quota, so that the total stays
 //! within the limit as far as possible.
 
@@ -42,7 +42,7 @@ impl ReplicationQuota {
         self.limit.is_some()
     }
 
-    /// Records that throttled replicas transferred `bytes` bytes.
+    /// Records that throttled replicas transferred `bytes` bytes. Does nothing if no limit is set.
     pub fn record(&mut self, now: Instant, bytes: u64) {
         #[allow(clippy::cast_precision_loss, reason = "as in configure")]
         let amount = bytes as f64;

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 /// only the user.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum QuotaScope {
-    /// The connections of one user with one client id, given in that order.
+    /// The connections of one user with one client id. Holds the user name, then the client id.
     UserClient(String, String),
     /// All connections of one user, with any client id.
     User(String),
@@ -31,8 +31,8 @@ pub struct QuotaLimit {
 /// All configured client quotas, indexed for lookup on every request.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct QuotaTable {
-    /// The limits by user and client id. In each key part, the outer `None` means that the entity omits that
-    /// type, and the inner `None` means the default entity.
+    /// The quota limits, keyed by user and client id. In each part of the key, `None` means that the quota does
+    /// not specify that part, and `Some(None)` means the default user or default client id.
     users: SortedMap<(Option<EntityName>, Option<EntityName>), LimitsByKind>,
     ips: SortedMap<EntityName, LimitsByKind>,
 }
@@ -69,8 +69,8 @@ impl QuotaTable {
         self.users.values().chain(self.ips.values()).any(|values| values.contains_key(&kind))
     }
 
-    /// Returns the limit for a user and client id: the first one configured among Kafka's eight precedence
-    /// levels (KIP-55).
+    /// Returns the limit of `kind` for a user and client id: the first one configured among Kafka's eight
+    /// precedence levels (KIP-55). Returns `None` if the client is unlimited.
     pub fn limit(&self, kind: QuotaKind, user: &str, client: &str) -> Option<QuotaLimit> {
         if self.users.is_empty() {
             return None;
@@ -93,7 +93,8 @@ impl QuotaTable {
         })
     }
 
-    /// Returns the connection creation rate limit for `address`, falling back to the default IP limit.
+    /// Returns the connection creation rate limit for `address`, falling back to the default IP limit. Returns
+    /// `None` if neither is configured.
     pub(crate) fn ip_limit(&self, address: IpAddr) -> Option<QuotaLimit> {
         if self.ips.is_empty() {
             return None;

@@ -1,4 +1,8 @@
 //! Measures the usage of clients that have a quota, and computes their throttle times.
+//!
+//! [`QuotaTracker`] keeps one meter for each quota kind and scope. To bound its memory, it holds the meters in
+//! two maps, the current and the previous *generation*. Using a meter moves it to the current generation. When
+//! that generation is too old or full, it replaces the previous one, whose meters are dropped.
 
 use super::QuotaKind;
 use super::rate::{TokenBucket, WindowedRate};
@@ -10,12 +14,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The maximum age of a generation of quota meters; a full generation ends earlier. A meter that is unused for
-/// two generations is dropped, much as Kafka expires idle quota sensors after an hour.
+/// The length of a generation, the period in which the tracker notes which clients' usage meters are in use. A
+/// generation ends earlier if it reaches `GENERATION_METERS_MAX` meters. A meter that is unused for a whole
+/// generation is dropped, much as Kafka expires idle quota sensors after an hour.
 const GENERATION_DURATION: Duration = Duration::from_secs(1800);
 
-/// The maximum number of quota meters in one generation. Clients choose their own ids, so memory use must not
-/// grow with the number of ids.
+/// The number of clients' usage meters at which the tracker drops its idle meters early: those not used since
+/// the previous such cleanup. Clients choose their own ids, so memory use must not grow with the number of ids.
 const GENERATION_RATES_MAX: usize = 10_000;
 
 /// The user and client id of a request, which together select its quota.
@@ -27,8 +32,8 @@ pub struct QuotaClient<'a> {
     pub id: &'a str,
 }
 
-/// The usage measurement for one quota kind and scope: a token bucket for controller mutations, and a windowed
-/// rate otherwise.
+/// The measured usage of one quota by the clients that share it: a token bucket for controller mutations, and a
+/// windowed rate otherwise.
 #[derive(Clone, Debug)]
 enum QuotaMeter {
     Rate(WindowedRate),
@@ -76,19 +81,20 @@ impl QuotaTracker {
         self.table.is_empty()
     }
 
-    /// Returns the number of quota meters in memory.
+    /// Returns the number of usage meters in memory. There is one for each recently used combination of quota
+    /// kind and user, client id or IP address.
     pub fn len(&self) -> usize {
         self.current_meters.len() + self.previous_meters.len()
     }
 
-    /// Returns whether the tracker holds no quota meters.
+    /// Returns whether the tracker holds no usage measurements.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
     /// Records a client's usage and returns its throttle time, which is both the response's `throttle_time_ms`
-    /// and the time for which the connection is muted. For [`QuotaKind::Produce`] and [`QuotaKind::Fetch`],
-    /// `amount` is in bytes.
+    /// and the time for which the connection is muted. Records nothing and returns zero if no limit applies to
+    /// the client. For [`QuotaKind::Produce`] and [`QuotaKind::Fetch`], `amount` is in bytes.
     pub fn record(
         &mut self,
         now: Instant,
@@ -138,8 +144,9 @@ impl QuotaTracker {
         Duration::from_secs(u64::try_from(self.window.seconds).unwrap_or(1))
     }
 
-    /// Checks whether a client may create or delete `amount` partitions, and records them if so. Otherwise the
-    /// error holds the time until the client may retry (THROTTLING_QUOTA_EXCEEDED, KIP-599).
+    /// Admits a client's request to create or delete `amount` partitions, and records them, unless earlier
+    /// requests have overdrawn the client's mutation quota. An admitted request may itself overdraw the quota.
+    /// The error holds the time until the client may retry (THROTTLING_QUOTA_EXCEEDED, KIP-599).
     pub fn admit_mutations(
         &mut self,
         now: Instant,

@@ -1,8 +1,10 @@
-//! The active controller's handling of broker requests. A reply is planned when the request arrives, and
-//! finalised once the plan is committed.
+//! The active controller's handling of broker requests, in two steps. When a request arrives, the controller
+//! decides on a *plan*: the metadata records to append, and a provisional reply. Once the records are
+//! committed, it builds the final reply.
 //!
 //! Other plans may be committed between those two steps. A heartbeat reply therefore reports the broker's state
-//! in the committed metadata at reply time, regardless of what was planned (CQ-11).
+//! in the committed metadata at reply time, and not the planned state, so that it never reveals an uncommitted
+//! decision (CQ-11).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +29,7 @@ pub struct BrokerSessionTracker {
     sessions: BrokerSessions,
     /// The time of the next preferred leader election (`leader.imbalance.check.interval.seconds`).
     rebalance_at: Option<Instant>,
-    /// The earliest deadline that the host has armed.
+    /// The earliest deadline for which the caller has set a timer, tracked to avoid redundant timers.
     alarm: ArmedDeadline,
 }
 
@@ -39,7 +41,7 @@ impl BrokerSessionTracker {
 
     /// Starts fresh sessions for all brokers when this node becomes the active controller. `silent_predecessor`
     /// is the previous controller, if its silence caused the election. Preferred leader elections run every
-    /// `rebalance_interval`.
+    /// `rebalance_interval`, or never if it is `None`.
     pub fn activate(
         &mut self,
         now: Instant,
@@ -72,8 +74,9 @@ impl BrokerSessionTracker {
         }
     }
 
-    /// Returns the next task that is due, if any. Call it repeatedly until it returns `None`. Returning a
-    /// leader rebalance schedules the next one `interval` later.
+    /// Returns the next due task of the controller: fencing brokers whose sessions have expired, or rebalancing
+    /// leaders. Call it repeatedly until it returns `None`. Returning a rebalance schedules the next one
+    /// `interval` later; if `interval` is `None`, a due rebalance is dropped.
     pub fn next_task(&mut self, now: Instant, interval: Option<Duration>) -> Option<ControllerTask> {
         let expired = self.sessions.take_expired(now);
         if !expired.is_empty() {
@@ -84,13 +87,14 @@ impl BrokerSessionTracker {
         interval.map(|_| ControllerTask::RebalanceLeaders)
     }
 
-    /// Records that the host has fired the deadline `at`.
+    /// Records that the timer which the caller set for `at` has fired, so that `deadline_to_arm` can request a
+    /// new one.
     pub fn handle_deadline(&mut self, at: Instant) {
         self.alarm.on_fired(at);
     }
 
-    /// Returns the next deadline for the host to arm, or `None` if the host has already armed that deadline or
-    /// an earlier one.
+    /// Returns the time for which the caller must set a timer: the next session expiry or leader rebalance.
+    /// Returns `None` if there is none, or if a timer is already set for that time or earlier.
     pub fn deadline_to_arm(&mut self) -> Option<Instant> {
         let next = self.sessions.next_timeout().into_iter().chain(self.rebalance_at).min();
         self.alarm.arm(next)
@@ -114,7 +118,8 @@ pub struct RequestingBroker {
     pub request: Arc<BrokerRequest>,
 }
 
-/// The result of planning a broker's request, from which the reply is built once the plan is committed.
+/// The provisional reply to a broker's request. The controller builds the final reply from it once the
+/// request's metadata records are committed.
 #[derive(Clone, Debug, PartialEq)]
 pub enum PlannedBrokerReply {
     /// The broker is registered with this broker epoch.
@@ -126,7 +131,8 @@ pub enum PlannedBrokerReply {
     Final(BrokerReplyBody),
 }
 
-/// The response of a plan for a broker's request: the planned reply, or the reason for rejecting the request.
+/// The controller's decision on a broker's request: the provisional reply, or the reason for rejecting the
+/// request.
 pub type RegistrationResult = Result<PlannedBrokerReply, BrokerRejection>;
 
 impl RequestingBroker {
@@ -146,8 +152,8 @@ impl RequestingBroker {
         sessions.is_alive(now, self.from)
     }
 
-    /// Plans the metadata records and the reply for the broker's request. `is_alive` is the result of
-    /// [`RequestingBroker::record_heartbeat`].
+    /// Decides which metadata records to append for the broker's request, and the provisional reply. `is_alive`
+    /// is whether the broker has a live session, as returned by [`ReceivedBrokerRequest::record_heartbeat`].
     pub fn plan(
         &self,
         controller: &Controller,
@@ -192,8 +198,11 @@ impl RequestingBroker {
         }
     }
 
-    /// Builds the reply once the plan is committed and applied to `image`, or has failed. `has_leader_lease`
-    /// means that no other node can be leading the quorum; without it, a heartbeat receives `NotController`.
+    /// Builds the final reply to the broker once the request's metadata records are committed and applied to
+    /// `image`, or have failed to commit. A successful registration also starts the broker's session.
+    ///
+    /// `has_leader_lease` means that no other node can be leading the quorum. A heartbeat receives
+    /// `NotController` without that lease, or if the committed registration has another broker epoch.
     pub fn reply(
         &self,
         now: Instant,
@@ -220,8 +229,9 @@ impl RequestingBroker {
         self.request.reply(body)
     }
 
-    /// Builds a heartbeat reply from the broker's state in the committed metadata. Returns `None` if the
-    /// committed registration does not have the heartbeat's broker epoch.
+    /// Builds a heartbeat reply from the broker's state in the committed metadata, and records in `sessions`
+    /// that a stopping broker's shutdown has started. Returns `None` if the committed registration does not
+    /// have the heartbeat's broker epoch.
     fn committed_heartbeat_reply(
         &self,
         sessions: &mut BrokerSessions,

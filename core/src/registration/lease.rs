@@ -15,7 +15,8 @@ use std::time::Duration;
 /// would only grant a lease that has already expired.
 const TRACKED_HEARTBEATS_MAX: usize = 16;
 
-/// Tracks how long a broker can be sure that it has not been fenced. See the [module](self).
+/// Tracks the period in which a broker can be sure that it has not been fenced. Each heartbeat reply of "not
+/// fenced" extends the period to a fixed duration after that heartbeat was sent. See the [module](self).
 #[derive(Debug)]
 pub(super) struct BrokerLease {
     duration: Duration,
@@ -24,8 +25,10 @@ pub(super) struct BrokerLease {
     expiry: LeaseExpiry,
 }
 
-/// When a broker's lease ends. `SoleBroker` becomes `At` with the first heartbeat. An accepted heartbeat leads
-/// to `At`, and fencing or revocation to `Expired`.
+/// When a broker's lease ends, which is the period in which the broker can be sure that it has not been fenced.
+///
+/// `SoleBroker` becomes `At` when the first heartbeat is sent. A heartbeat reply of "not fenced" leads to `At`,
+/// and fencing or revocation to `Expired`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LeaseExpiry {
     /// The lease has no end yet, because the cluster has no other broker that could take over.
@@ -57,8 +60,8 @@ impl BrokerLease {
         self.sent_heartbeats.push_back((correlation, now));
     }
 
-    /// Handles a heartbeat reply. Ends the lease if `is_fenced`, and otherwise extends it to one lease duration
-    /// after that heartbeat was sent.
+    /// Ends the lease if the heartbeat reply reports `is_fenced`. Otherwise extends the lease to one lease
+    /// duration after that heartbeat was sent, if its send time is still tracked.
     pub(super) fn record_heartbeat_reply(&mut self, correlation: u64, is_fenced: bool) {
         let sent = self.sent_heartbeats.iter().find(|(sent, _)| *sent == correlation).map(|(_, at)| *at);
         self.sent_heartbeats.retain(|(sent, _)| *sent > correlation);

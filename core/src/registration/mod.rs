@@ -1,9 +1,9 @@
 //! A broker's membership in its cluster: registration with the controller, heartbeats, and controlled shutdown.
 //!
-//! Each process runs one [`BrokerLifecycle`] machine. The machine decides which request to send to the
+//! Each process runs one [`BrokerLifecycle`] state machine, which decides which request to send to the
 //! controller next, and interprets the replies. Requests and replies can be lost or delayed, so the machine
-//! retries, and accepts a reply only if it matches this incarnation and a request that is still in flight. The
-//! diagram shows the main transitions of [`RegistrationState`]:
+//! retries, and accepts a reply only if it is addressed to this process (incarnation) and matches a request
+//! that is still in flight. The diagram shows the main transitions of [`RegistrationState`]:
 //!
 //! ```text
 //!            Registered            heartbeat: not fenced          wants shutdown
@@ -14,12 +14,13 @@
 //!
 //! A fenced broker is registered, but leads no partition and is in no ISR.
 //!
-//! The machine also sends the requests that partitions need. ISR changes and manifest pointer proposals go in
-//! batches, with one batch of each kind in flight. The machine requests blocks of producer ids, and repeats
-//! reports of failed logs until the controller confirms them.
+//! The machine also sends the requests that partitions need. ISR changes and proposals of new tiered storage
+//! manifests go in batches, with one batch of each kind in flight. The machine requests blocks of producer ids,
+//! and repeats reports of failed logs until the controller confirms them.
 //!
-//! The machine does not elect leaders: the controller does that, in [`crate::metadata`]. It reads no metadata,
-//! and the shell sends its requests.
+//! The machine does not elect leaders: the controller does that, in [`crate::metadata`]. The machine reads no
+//! metadata and does no I/O. Its caller passes in each [`LifecycleInput`] and carries out each
+//! [`LifecycleEffect`].
 
 pub mod handler;
 mod incarnation;
@@ -53,9 +54,9 @@ pub struct LifecycleConfig {
     pub request_timeout: Duration,
     /// The delay before a request is retried after the controller rejected it.
     pub retry_backoff: Duration,
-    /// How long after it was sent an accepted heartbeat guarantees that no other broker has taken over this
-    /// broker's partitions. Must not exceed the shortest time between a heartbeat and the controller fencing
-    /// that broker.
+    /// The duration of the broker's lease: how long, from the sending of a heartbeat that the controller
+    /// accepts, the broker may assume that no other broker has taken over its partitions. Must not exceed the
+    /// shortest time between a heartbeat and the controller fencing that broker.
     pub lease: Duration,
 }
 
@@ -70,35 +71,38 @@ impl Default for LifecycleConfig {
     }
 }
 
-/// An event that the [`BrokerLifecycle`] machine handles.
+/// An event that the [`BrokerLifecycle`] state machine handles.
 #[derive(Debug)]
 pub enum LifecycleInput {
-    /// The node id of the active controller, or `None` if no controller is known.
+    /// The active controller has changed. Holds its node id, or `None` if no controller is known.
     ControllerChanged(Option<BrokerId>),
     /// A reply from the controller arrived.
     Reply(BrokerReply),
     /// The broker has applied the metadata log up to this offset.
     Applied(Offset),
-    /// The reply to [`LifecycleEffect::Registered`]: the broker epoch is on disk, where the next process will
-    /// find it. The shell also sends this input if the write failed, and this process's shutdown then counts as
-    /// unclean.
+    /// The reply to [`LifecycleEffect::Registered`]: the broker epoch is on disk, where the broker will find it
+    /// after a restart. The caller also sends this input if the write failed, and this process's shutdown then
+    /// counts as unclean.
     EpochPersisted(BrokerEpoch),
     /// A partition leader proposes a new ISR. The proposal replaces any unsent earlier proposal for that
     /// partition.
     ProposeIsr(AlterPartition),
-    /// A partition leader proposes a new manifest pointer for tiered storage. The leader learns the outcome
-    /// from the metadata.
+    /// A partition leader proposes that the metadata point to a new tiered storage manifest, the object that
+    /// lists the partition's uploaded data. The leader learns the outcome from the metadata.
     ProposePointer(PointerProposal),
-    /// A local replica's log failed, or was recreated after a failure.
+    /// A local replica's log failed, or was recreated after a failure. The broker reports this to the
+    /// controller.
     Health {
         partition: TopicPartition,
         /// `true` if the log failed, and `false` if it was recreated.
         is_failed: bool,
     },
-    /// A replica whose health was reported is no longer on this broker.
+    /// A replica is no longer on this broker, so the broker stops reporting that replica's log failure or
+    /// recovery to the controller.
     Removed(TopicPartition),
-    /// Whether the cluster's metadata format can record failed logs. Health reports are withheld while this is
-    /// `false`, the initial value, because a controller of an earlier release could not decode them.
+    /// Sets whether the broker may report failed logs to the controller, which requires a cluster metadata
+    /// format that can record them. The initial value is `false`, because a controller of an earlier release
+    /// could not decode the reports.
     HealthReportsEnabled(bool),
     /// The broker is running out of producer ids and needs another block.
     RequestProducerIds,
@@ -106,7 +110,7 @@ pub enum LifecycleInput {
     Shutdown,
 }
 
-/// An action that the [`BrokerLifecycle`] machine requests from its shell.
+/// An action that the [`BrokerLifecycle`] state machine requests from its caller, which performs the I/O.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LifecycleEffect {
     /// Send a request to the active controller.
@@ -115,10 +119,10 @@ pub enum LifecycleEffect {
         to: BrokerId,
         request: BrokerRequest,
     },
-    /// The broker is registered with this broker epoch, which its requests carry from now on. The shell must
-    /// persist the epoch, because the broker asks to be unfenced only after [`LifecycleInput::EpochPersisted`].
+    /// The broker is registered with this broker epoch, which its requests carry from now on. The caller must
+    /// persist the epoch, because the broker requests unfencing only after [`LifecycleInput::EpochPersisted`].
     Registered(BrokerEpoch),
-    /// The registration state has changed. The shell reports the new state to operators.
+    /// The broker's registration state has changed. The caller reports the new state to operators.
     StateChanged(RegistrationState),
     /// The controller has accepted or rejected a proposed ISR change.
     IsrReply {
@@ -179,8 +183,8 @@ pub struct BrokerLifecycle {
     last_correlation: u64,
     /// The correlation id of the registration request in flight, if any.
     registration_in_flight: Option<u64>,
-    /// The correlation ids for which a heartbeat reply is still accepted: above the first value, up to and
-    /// including the second.
+    /// The range of correlation ids for which a heartbeat reply is still accepted, as (exclusive lower bound,
+    /// inclusive upper bound).
     heartbeats_in_flight: (u64, u64),
     /// The time at which the next registration request or heartbeat is due.
     next_contact_at: Option<Instant>,
@@ -192,7 +196,8 @@ pub struct BrokerLifecycle {
 }
 
 impl BrokerLifecycle {
-    /// Creates the machine for a newly started process that is not registered yet.
+    /// Creates the registration state machine for a newly started broker process that is not registered yet.
+    /// `incarnation` is the unique id of that process.
     pub fn new(incarnation: [u8; 16], registration: RegisterBroker, config: LifecycleConfig) -> Self {
         Self {
             incarnation,
@@ -216,8 +221,8 @@ impl BrokerLifecycle {
         }
     }
 
-    /// Creates the machine in the `Active` state for the only node of a cluster, which has registered itself
-    /// and persisted `epoch` before startup.
+    /// Creates the registration state machine in the `Active` state for the only node of a cluster, which has
+    /// registered itself and persisted `epoch` before startup.
     pub fn registered(
         incarnation: [u8; 16],
         registration: RegisterBroker,
@@ -238,17 +243,20 @@ impl BrokerLifecycle {
         self.state
     }
 
-    /// Returns the broker epoch of the current registration, or `None` if the broker is not registered.
+    /// Returns the broker epoch of the latest registration. Returns `None` before the broker has registered,
+    /// and while it registers again after the controller rejected its epoch as stale.
     pub const fn epoch(&self) -> Option<BrokerEpoch> {
         self.epoch
     }
 
-    /// Returns whether the broker's lease is valid, so that missed heartbeats cannot have caused the election
-    /// of other leaders for its partitions.
+    /// Returns whether the broker's lease is valid: the controller accepted a heartbeat so recently that missed
+    /// heartbeats cannot have caused the election of other leaders for this broker's partitions.
     ///
     /// A leader may serve a result without consulting its followers only under the lease, because the process
-    /// may have been paused while other leaders took over (O20, O3). A stopping broker has no lease: the
-    /// controller is moving its leaderships, and the new leaders may start before this broker learns of them.
+    /// may have been paused while other leaders took over. A stale leader could return an outdated committed
+    /// offset (O20: all clients see one value), or misjudge a producer's sequence number (O3: each batch
+    /// appears in the log only once). A stopping broker has no lease: the controller is moving its leaderships,
+    /// and the new leaders may start before this broker learns of them.
     pub fn has_lease(&self, now: Instant) -> bool {
         !self.is_stopping() && self.lease.is_valid(now)
     }
@@ -262,8 +270,9 @@ impl BrokerLifecycle {
         Some(self.last_correlation)
     }
 
-    /// Sends a registration request if the broker has no epoch, and otherwise a heartbeat. Also schedules the
-    /// next one.
+    /// Sends a registration request if the broker has no epoch, and otherwise any due reports of failed logs
+    /// and a heartbeat. Also schedules the next registration request or heartbeat. Sends and schedules nothing
+    /// if no controller is known, or the broker is `Stopped` or `Unregistered`.
     fn register_or_heartbeat(&mut self, now: Instant, out: &mut Outbox<LifecycleEffect>) {
         if matches!(self.state, RegistrationState::Unregistered | RegistrationState::Stopped)
             || self.controller.is_none()
@@ -296,11 +305,12 @@ impl BrokerLifecycle {
         }
     }
 
-    /// Returns whether `epoch` is persisted, so that the next process on this disk will know this registration.
+    /// Returns whether the broker epoch `epoch` is persisted, so that the broker will know this registration
+    /// after a restart.
     ///
     /// The broker must stay fenced until then. If an unfenced process exited earlier, its shutdown would count
     /// as unclean although it lost nothing. It would leave the ISR and ELR, and the last remaining replica
-    /// might be one that did lose records (PR-06).
+    /// might become the leader although it did lose records (PR-06).
     fn is_epoch_persisted(&self, epoch: BrokerEpoch) -> bool {
         guard!(LetInOnceRemembered, self.persisted_epoch == Some(epoch))
     }
@@ -337,8 +347,9 @@ impl BrokerLifecycle {
         self.send_pending_requests(now, out);
     }
 
-    /// Sends the pending ISR proposals, pointer proposals, health reports and producer id request, skipping
-    /// each kind that has a request in flight or is backing off.
+    /// Sends the controller the pending ISR changes, tiered storage manifest proposals, reports of failed logs,
+    /// and request for producer ids. Skips each kind that has a request in flight or is backing off. Sends
+    /// nothing without a broker epoch or a known controller.
     fn send_pending_requests(&mut self, now: Instant, out: &mut Outbox<LifecycleEffect>) {
         let Some(broker_epoch) = self.epoch.filter(|_| self.controller.is_some()) else { return };
         let deadline = now + self.config.request_timeout;
@@ -467,8 +478,9 @@ impl BrokerLifecycle {
         }
     }
 
-    /// Handles the controller's rejection of a request that carried the broker epoch. A stale epoch restarts
-    /// the registration, and a removed registration is final.
+    /// Reacts to the controller's rejection of a request that carried the broker epoch. A stopping broker
+    /// completes its shutdown. Otherwise a stale epoch restarts the registration, a removed registration is
+    /// final, and any other reason brings the next heartbeat forward.
     fn handle_rejection(&mut self, now: Instant, reason: BrokerRejection, out: &mut Outbox<LifecycleEffect>) {
         if self.is_stopping() {
             // A rejected process leads no partition, so the shutdown can complete.

@@ -18,7 +18,8 @@ struct InFlightControllerRequest {
     deadline: Instant,
 }
 
-/// A change that a partition leader proposes to the controller: a new ISR or a new manifest pointer.
+/// A change that a partition leader proposes to the controller: a new ISR, or a new tiered storage manifest for
+/// the metadata to point to.
 pub(super) trait PartitionProposal: PartialEq {
     fn partition(&self) -> TopicPartition;
 }
@@ -35,8 +36,8 @@ impl PartitionProposal for PointerProposal {
     }
 }
 
-/// A queue of partition leaders' proposals to the controller. At most one proposal per partition is pending,
-/// and at most one batch is in flight.
+/// A queue of partition leaders' proposals to the controller, such as ISR changes. At most one proposal per
+/// partition is pending, and at most one batch is in flight.
 #[derive(Debug)]
 pub(super) struct ProposalQueue<T> {
     pending: SortedMap<TopicPartition, T>,
@@ -124,13 +125,14 @@ impl<T: PartitionProposal> ProposalQueue<T> {
 /// controller has not confirmed yet.
 #[derive(Debug, Default)]
 pub(super) struct HealthReports {
-    /// The latest health of each replica that has had a health change to report.
+    /// The latest report for each local replica whose log has failed or was recreated after a failure.
     latest: SortedMap<TopicPartition, ReplicaHealth>,
     unconfirmed: SortedSet<TopicPartition>,
     in_flight: Option<(InFlightControllerRequest, Vec<ReplicaHealth>)>,
     /// The end of the retry backoff, before which no report is sent.
     not_before: Option<Instant>,
-    /// Whether the cluster's metadata format supports health reports. No report is sent until it does.
+    /// Whether the cluster's metadata format can record failed logs. No report of a log's failure or recreation
+    /// is sent until it can.
     is_enabled: bool,
 }
 
@@ -139,7 +141,8 @@ impl HealthReports {
         self.is_enabled = is_enabled;
     }
 
-    /// Records a replica's current health, and queues a report if the health has changed.
+    /// Records whether a replica's log has failed, and queues a report to the controller unless the previous
+    /// record has the same value.
     pub(super) fn record(&mut self, partition: TopicPartition, is_failed: bool) {
         let before = self.latest.get(&partition);
         if before.is_none_or(|before| before.is_failed != is_failed) {
@@ -155,8 +158,8 @@ impl HealthReports {
         self.unconfirmed.remove(&partition);
     }
 
-    /// Queues all failed replicas again after the broker has registered, because the new registration may lack
-    /// them. A replica whose recreation was confirmed needs no report.
+    /// Queues the reports of all failed replicas again after the broker has registered, because the new
+    /// registration may lack them. A replica whose recreation was confirmed needs no report.
     pub(super) fn reset_for_registration(&mut self) {
         self.requeue();
         let failed = self.latest.values().filter(|report| report.is_failed);
@@ -218,8 +221,8 @@ impl HealthReports {
     }
 }
 
-/// The state of a controller request that has no items, such as a producer id allocation. At most one such
-/// request is in flight.
+/// The state of a broker's request to the controller for a block of producer ids: whether it is needed, in
+/// flight or backing off. At most one such request is in flight.
 #[derive(Debug, Default)]
 pub(super) struct PendingRequest {
     is_needed: bool,

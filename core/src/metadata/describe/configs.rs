@@ -167,8 +167,9 @@ impl ConfigDescriber<'_> {
         Ok(BROKER.definitions().filter(is_listed).map(entry).chain(listener_configs).collect())
     }
 
-    /// Describes the broker settings that are overridden for individual listeners. They must be listed because
-    /// Kafka's tools delete only settings that DescribeConfigs returns.
+    /// Describes the listener-specific overrides of broker settings (`listener.name.<listener>.<setting>`). If
+    /// `is_default`, describes only the dynamic cluster-wide ones. The overrides must be listed because Kafka's
+    /// tools delete only settings that DescribeConfigs returns.
     fn listener_configs(&self, is_default: bool) -> Vec<DescribeConfigsResourceResult> {
         let mut entries = crate::sorted::SortedMap::new();
         let sources = self.layers().sources().into_iter();

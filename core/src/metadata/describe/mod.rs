@@ -25,7 +25,8 @@ pub struct DescribeContext<'a> {
     pub node: BrokerId,
     /// The serving broker's static settings, from its configuration file, environment and command line.
     pub static_config: &'a ConfigMap,
-    /// The active controller, if known. Clients send it the requests that change metadata.
+    /// The id of the active controller, or `None` if the serving broker knows of none. Responses report this
+    /// id, so that clients know where to send requests that change metadata.
     pub controller: Option<BrokerId>,
 }
 

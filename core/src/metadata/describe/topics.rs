@@ -21,8 +21,8 @@ pub struct MetadataLookup {
     /// The response according to the current metadata, before any topics are auto-created.
     pub response: MetadataResponse,
     /// The requested topics that do not exist and should be auto-created, because their names are valid and
-    /// both the client and the broker allow it. The shell creates them and repeats the lookup. The list has no
-    /// duplicates, and its length is limited per request.
+    /// both the client and the broker allow it. The Metadata request handler creates them and then builds the
+    /// response again. The list has no duplicates, and its length is limited per request.
     pub auto_create: Vec<String>,
 }
 
@@ -73,8 +73,9 @@ pub fn describe_metadata(
     }
 }
 
-/// Returns the maximum number of topics that one Metadata request may auto-create. Clients retry for the
-/// remaining topics, so the limit only keeps a mistaken list of names from filling the cluster at once.
+/// Returns the maximum number of topics that one Metadata request may auto-create, or 0 if auto-creation is
+/// disabled. Clients retry for the remaining topics, so the limit only keeps a mistaken list of names from
+/// filling the cluster at once.
 fn auto_created_max(config: &BrokerConfig) -> usize {
     const TOPICS_MAX: usize = 100;
     const PARTITIONS_MAX: usize = 1000;
@@ -194,8 +195,9 @@ fn offline_replicas(image: &MetadataImage, partition: TopicPartition, state: &Pa
     state.replicas.iter().copied().filter(is_offline).map(|id| id.0).collect()
 }
 
-/// Builds the response to a DescribeTopicPartitions request. It lists topics in name order, starting at the
-/// cursor, up to the smaller of the client's and the broker's partition limit.
+/// Builds the response to a DescribeTopicPartitions request. The response lists topics in name order, starting
+/// at the request's cursor. Its number of partitions is limited by both the client's and the broker's limit,
+/// and a limit below 1 counts as 1. An invalid cursor fails each named topic with `INVALID_REQUEST`.
 pub fn describe_partitions_page(
     image: &MetadataImage,
     context: DescribeContext<'_>,
@@ -233,8 +235,8 @@ pub fn describe_partitions_page(
     page.response
 }
 
-/// Whether `cursor` could have come from an earlier response to the same request: it names a requested topic
-/// and a non-negative partition.
+/// Whether `cursor` could have come from an earlier response to the same DescribeTopicPartitions request: its
+/// partition is not negative, and its topic is requested. An empty topic list requests every topic.
 fn is_valid_cursor(request: &DescribeTopicPartitionsRequest, cursor: &Cursor) -> bool {
     let is_requested =
         request.topics.is_empty() || request.topics.iter().any(|t| t.name == cursor.topic_name);
@@ -261,8 +263,9 @@ struct TopicPartitionsPage<'a> {
 }
 
 impl TopicPartitionsPage<'_> {
-    /// Adds as many of a topic's partitions as fit, or an error entry if `topic` is `None`. Returns `false` and
-    /// sets the next cursor if the page cannot hold them all.
+    /// Adds a topic to the DescribeTopicPartitions response, with as many partitions as the partition limit
+    /// still allows, or with an error if `topic` is `None`. Returns `false` and sets the response's next cursor
+    /// if the limit was already reached or some partitions did not fit.
     fn add(&mut self, name: &str, topic: Option<&Topic>) -> bool {
         let start_partition = if name == self.start_topic { self.start_partition } else { 0 };
         if self.remaining == 0 {
