@@ -71,6 +71,7 @@ mod r547a25a {
 
 #[allow(dead_code, dropping_copy_types, dropping_references, reason = "shapes are compiled and never called")]
 mod rd2540c6 {
+    #[allow(clippy::type_complexity, reason = "the types behind the released aliases are spelled out")]
     mod broker;
     mod broker_errors;
     mod client;

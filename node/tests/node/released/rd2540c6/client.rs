@@ -80,10 +80,7 @@ fn stream_supertraits<This: Stream>() {
     check::<This>();
 }
 
-fn stream_adopted<This: Stream>(it: This) -> io::Result<This>
-where
-    This: Sized,
-{
+fn stream_adopted<This: Stream>(it: This) -> io::Result<This> {
     This::adopted(it)
 }
 
