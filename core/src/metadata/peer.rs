@@ -19,8 +19,8 @@ use std::fmt;
 /// The broker-controller message version that this release writes, and the newest version that it reads.
 pub const BROKER_MESSAGE_VERSION: u8 = 0;
 
-/// The maximum number of items in one broker request. A larger request is rejected before any item is
-/// processed.
+/// The maximum number of items, such as partitions or endpoints, in one request from a broker to the
+/// controller. `BrokerRequest::decode` rejects a larger request, so none of its items is processed.
 pub(crate) const BROKER_MESSAGE_ITEMS_MAX: usize = 10_000;
 
 /// A broker's request to the active controller.
@@ -37,7 +37,8 @@ pub struct BrokerRequest {
 /// The operations that a broker can request from the active controller.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BrokerRequestBody {
-    /// Registers the broker, or returns its broker epoch if it is already registered.
+    /// Registers the broker with the controller. If this incarnation is already registered, the reply repeats
+    /// its broker epoch.
     Register(RegisterBroker),
     /// Renews the broker's session with the controller.
     Heartbeat(BrokerHeartbeat),
@@ -57,11 +58,12 @@ pub enum BrokerRequestBody {
     ReplicaHealth {
         /// The sender's broker epoch.
         broker_epoch: BrokerEpoch,
-        /// The health reports, at most one per replica.
+        /// The health reports, one per replica. Of several reports on one replica, the controller uses the one
+        /// with the highest sequence number.
         items: Vec<ReplicaHealth>,
     },
-    /// Proposes new manifest pointers for partitions that the broker leads. Requires
-    /// [`FORMAT_TIERING`](super::FORMAT_TIERING).
+    /// Proposes new manifest pointers, which locate a partition's data in the object store, for partitions that
+    /// the broker leads. Requires metadata level [`FORMAT_TIERING`](super::FORMAT_TIERING).
     ProposePointers {
         /// The sender's broker epoch.
         broker_epoch: BrokerEpoch,
@@ -91,8 +93,8 @@ pub struct ReplicaHealth {
     /// Whether the replica's log has failed or is corrupt. `false` means that the replica was recreated empty,
     /// or was reopened intact if it is listed in [`DiskReport::reopened`].
     pub is_failed: bool,
-    /// The number of times that the replica's health has changed in this incarnation. Requests may be delayed
-    /// or duplicated, so a report with a higher number supersedes earlier reports.
+    /// The number of times that the replica's health has changed since the broker process started. Requests may
+    /// be delayed or duplicated, so a report with a higher number supersedes earlier reports.
     pub sequence: u32,
 }
 
@@ -101,15 +103,16 @@ pub struct ReplicaHealth {
 pub struct RegisterBroker {
     /// The id of the broker's data directory, which only one process at a time can lock.
     pub directory_id: [u8; 16],
-    /// The broker's address for each listener. The address for peers uses a reserved listener name.
+    /// The broker's address for each listener. The address for traffic between nodes uses a reserved listener
+    /// name.
     pub endpoints: Vec<Endpoint>,
     /// The broker's rack (`broker.rack`), if it is set.
     pub rack: Option<String>,
     /// The feature levels that the broker supports (KIP-584).
     pub features: Vec<FeatureRange>,
-    /// The last broker epoch known to a process that used this data directory, provided that no writes since
-    /// then can have been lost: every such process either shut down cleanly or crashed while its machine kept
-    /// running (KIP-966). Otherwise `None`.
+    /// The last broker epoch known to a process that used the broker's data directory, provided that no writes
+    /// since then can have been lost: every such process either shut down cleanly or crashed while its
+    /// operating system kept running (KIP-966). Otherwise `None`.
     pub clean_shutdown_epoch: Option<BrokerEpoch>,
 }
 
@@ -120,7 +123,8 @@ pub struct BrokerHeartbeat {
     pub broker_epoch: BrokerEpoch,
     /// The offset up to which the broker has applied the metadata log.
     pub metadata_offset: Offset,
-    /// Whether the broker cannot serve requests yet and asks to stay fenced.
+    /// Whether the broker cannot serve requests yet and asks to stay fenced. The controller ignores this flag
+    /// once the broker is active.
     pub wants_fence: bool,
     /// Whether the broker requests a controlled shutdown, in which other brokers first take over its
     /// leaderships (KIP-841).
@@ -134,7 +138,8 @@ pub struct AlterPartition {
     pub partition: TopicPartition,
     /// The leader epoch of the requesting leader.
     pub leader_epoch: LeaderEpoch,
-    /// The partition epoch on which the leader based the change.
+    /// The partition epoch on which the leader based its ISR change. The controller rejects the change if the
+    /// current epoch differs.
     pub partition_epoch: PartitionEpoch,
     /// The new ISR, with the broker epoch in which each member caught up (KIP-903).
     pub isr: Vec<IsrMember>,
@@ -143,16 +148,18 @@ pub struct AlterPartition {
 /// A member of a proposed ISR, with the broker epoch in which it caught up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IsrMember {
-    /// The id of the member's broker.
+    /// The id of the broker that is proposed as an ISR member.
     pub id: BrokerId,
-    /// The broker epoch in which the member caught up with the leader.
+    /// The follower's broker epoch when it caught up with the leader. The controller rejects the ISR change if
+    /// that broker has registered again since.
     pub epoch: BrokerEpoch,
 }
 
 /// The controller's reply to a [`BrokerRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerReply {
-    /// The incarnation id copied from the request.
+    /// The incarnation id of the requesting broker, copied from its request so that a later process can ignore
+    /// the reply.
     pub incarnation: [u8; 16],
     /// The correlation id copied from the request.
     pub correlation: u64,
@@ -169,7 +176,7 @@ pub enum BrokerReplyBody {
     Rejected(BrokerRejection),
     /// The broker is registered.
     Registered {
-        /// The broker epoch of the registration.
+        /// The broker epoch that the controller assigned to the registration.
         broker_epoch: BrokerEpoch,
     },
     /// The reply to a heartbeat: the broker's state in the committed metadata.
@@ -194,7 +201,8 @@ pub enum BrokerReplyBody {
 /// The controller's reply to a heartbeat, which describes the broker's state in the committed metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeartbeatReply {
-    /// Whether the broker has applied the metadata up to its own registration record.
+    /// Whether the broker has applied the metadata log up to its own registration record and up to the batch
+    /// that last fenced it. The controller unfences a broker only after it has caught up.
     pub is_caught_up: bool,
     /// Whether the broker is fenced.
     pub is_fenced: bool,
@@ -210,7 +218,7 @@ pub struct AlteredPartition {
     pub leader: Option<BrokerId>,
     /// The partition's leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// The partition epoch after the change.
+    /// The partition epoch after the ISR change.
     pub partition_epoch: PartitionEpoch,
     pub isr: Vec<BrokerId>,
 }
@@ -223,11 +231,14 @@ pub enum BrokerRejection {
     /// The request's broker epoch is outdated: the broker has registered again, or another process has taken
     /// over its id.
     StaleBrokerEpoch,
-    /// A live broker with the same id and a different data directory is already registered.
+    /// Another process with the same broker id is active and has an unexpired session. Either that process uses
+    /// a different data directory, or the request may be a delayed one from an earlier process.
     DuplicateRegistration,
-    /// The registration request is invalid.
+    /// The registration request has a negative broker id, too many endpoints, or an empty or repeated listener
+    /// name.
     InvalidRegistration,
-    /// The broker does not support a feature level that the cluster has finalized.
+    /// The registering broker does not support a feature level that the cluster has finalized, or the cluster's
+    /// metadata level is too low for the health report that the broker sent.
     UnsupportedVersion,
     /// The request has too many items, or is otherwise out of bounds.
     InvalidRequest,
@@ -242,16 +253,19 @@ pub enum AlterPartitionRejection {
     UnknownTopicId,
     /// The topic does not have the requested partition.
     UnknownPartition,
-    /// The request's epochs are newer than those that the controller knows.
+    /// The request's leader epoch or partition epoch is newer than the one that the controller knows.
     NewerEpochs,
     /// The request's leader epoch is outdated, because a newer leader was elected.
     FencedLeaderEpoch,
     /// The sender is not the leader, or the proposed ISR lacks the leader, contains a non-replica or contains a
     /// duplicate.
     InvalidRequest,
-    /// The partition has changed since the partition epoch in the request.
+    /// The partition has changed since the partition epoch in the request, or an earlier item of the request
+    /// names the same partition.
     StalePartitionEpoch,
-    /// A member of the proposed ISR is fenced, is shutting down, or has restarted since it caught up.
+    /// A member of the proposed ISR is unregistered, fenced or shutting down, has restarted since it caught up,
+    /// or has a failed log. A broker with a disk fault is also ineligible to join while the leader's disk is
+    /// healthy.
     IneligibleReplica,
 }
 
@@ -312,7 +326,7 @@ fn decode<M: DeserializeOwned>(version: u8, bytes: &[u8]) -> Result<M, MessageEr
 /// The reason why a message between a broker and the controller could not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MessageError {
-    /// The message has this version, which only a newer release can read.
+    /// The message has this version, which only a newer release of Highwater can read.
     #[error(
         "a message of version {0}, and this release reads versions up to \
          {BROKER_MESSAGE_VERSION}"

@@ -18,7 +18,8 @@ pub(super) const DEFAULT_REPLICATION_FACTOR_SETTING: &str = "default.replication
 const AUTO_REPLICATION_FACTOR_MAX: usize = 3;
 
 /// Returns the replication factor to use when neither the request nor `default.replication.factor` specifies
-/// one: the number of brokers that are not drained, up to three. Temporarily offline brokers count.
+/// one: the number of registered brokers, limited to between one and three. Temporarily offline brokers count;
+/// brokers that are being drained of their replicas do not.
 ///
 /// Kafka's default is 1. This default makes new topics redundant as soon as the cluster has grown.
 pub(super) fn auto_replication_factor(image: &MetadataImage) -> i16 {
@@ -30,14 +31,15 @@ pub(super) fn auto_replication_factor(image: &MetadataImage) -> i16 {
 /// Chooses the brokers for the replicas of a topic's new partitions, round-robin and rack-aware.
 #[derive(Debug)]
 pub(super) struct ReplicaPlacer {
-    /// The active brokers that can lead new partitions, each with its rack, ordered so that the racks
-    /// alternate.
+    /// The brokers that can lead new partitions, each with its rack, ordered so that the racks alternate. They
+    /// are active and not being drained, and their disks are healthy unless all such brokers have a disk fault.
     brokers: Vec<(BrokerId, Option<String>)>,
     /// The brokers that receive replicas only if `brokers` has too few: fenced and stopping brokers, and
     /// brokers with a disk fault while others are healthy. Each is paired with its rack, and the racks
     /// alternate.
     fallback_brokers: Vec<(BrokerId, Option<String>)>,
-    /// The number of drained brokers, for error messages.
+    /// The number of brokers that receive no replicas because an operator is draining them. Only error messages
+    /// use it.
     drained_count: usize,
     /// The index in `brokers` of the leader of partition 0.
     start: usize,
@@ -74,8 +76,8 @@ impl ReplicaPlacer {
         Self { brokers, fallback_brokers, drained_count: drained.len(), start }
     }
 
-    /// Returns the replicas for partition `index`, leader first. The error explains why the replication factor
-    /// cannot be met.
+    /// Returns the brokers for the replicas of partition `index`, leader first. The error explains why the
+    /// replication factor cannot be met. Panics if `index` is negative.
     pub(super) fn replicas(&self, index: i32, replication_factor: i16) -> Result<Vec<BrokerId>, String> {
         let factor = usize::try_from(replication_factor)
             .map_err(|_| format!("{replication_factor} is not above 0."))?;
@@ -133,7 +135,8 @@ mod tests {
     use crate::metadata::{BrokerRegistration, BrokerState, Record};
     use crate::sorted::SortedSet;
 
-    /// Returns a placer with one broker for each entry of `racks`. An empty rack name makes the broker fenced.
+    /// Returns a `ReplicaPlacer` with one broker for each entry of `racks`, numbered from 1. An empty rack name
+    /// makes the broker fenced.
     fn placement(racks: &[&str], seed: u64) -> ReplicaPlacer {
         let records: Vec<_> = racks
             .iter()

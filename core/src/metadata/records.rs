@@ -43,7 +43,8 @@ pub enum Record {
         /// The partition's complete state after the change.
         state: PartitionState,
     },
-    /// Sets a dynamic setting of a resource, or removes the setting if `value` is `None`.
+    /// Sets a dynamic setting of a resource such as a topic or broker, or removes the setting if `value` is
+    /// `None`.
     Config { resource: ConfigResource, name: String, value: Option<String> },
     /// Sets a client quota, or removes it if `value` is `None` (KIP-546).
     ClientQuota { entity: QuotaEntity, key: String, value: Option<f64> },
@@ -59,7 +60,8 @@ pub enum Record {
     BrokerChange {
         /// The id of the broker whose state changes.
         id: BrokerId,
-        /// The broker epoch that the change applies to. A change for an earlier registration is ignored.
+        /// The epoch of the broker registration whose state changes. Replay ignores a record for an earlier
+        /// registration.
         epoch: BrokerEpoch,
         /// The broker's new state, which decides whether it may lead partitions and be in an ISR.
         state: BrokerState,
@@ -88,7 +90,8 @@ pub enum Record {
         partition: TopicPartition,
         /// The broker that hosts the replica.
         broker: BrokerId,
-        /// The broker epoch that the report applies to. A report for an earlier registration is ignored.
+        /// The broker epoch in which the broker reported its replica's health. Replay ignores a record for an
+        /// earlier registration.
         epoch: BrokerEpoch,
         /// Whether the replica's log has failed. A failed replica can neither lead nor be in the ISR.
         is_failed: bool,
@@ -103,7 +106,7 @@ pub enum Record {
     /// Requires metadata level [`FORMAT_TIERING`](super::FORMAT_TIERING).
     Pointer {
         partition: TopicPartition,
-        /// The partition's new manifest pointer.
+        /// The partition's new manifest pointer, which locates its data in the object store.
         pointer: ManifestPointer,
     },
     /// Sets the random number that identifies this cluster to its object store; see
@@ -113,24 +116,28 @@ pub enum Record {
         /// A random number that distinguishes this cluster from other clusters with the same cluster id.
         mark: u64,
     },
-    /// Ends a batch that restored an entire cluster from the object store, or records that the cluster has
-    /// reclaimed its store. Requires metadata level [`FORMAT_TIERING`](super::FORMAT_TIERING).
+    /// Ends a batch that restored an entire cluster from the object store, or records that an operator has made
+    /// this cluster the owner of its store again. Requires metadata level
+    /// [`FORMAT_TIERING`](super::FORMAT_TIERING).
     Restored {
-        /// The generation of the ownership marker under which the cluster now owns the object store.
+        /// The generation of the ownership marker, the object in the store that names this cluster as the
+        /// store's owner. Each change of ownership uses a higher generation.
         generation: u32,
     },
-    /// Changes a mirror or one of its topics. Requires metadata level
-    /// [`FORMAT_MIRRORS`](super::FORMAT_MIRRORS).
+    /// Changes a mirror, which copies topics from another cluster, or one of the mirror's topics. Requires
+    /// metadata level [`FORMAT_MIRRORS`](super::FORMAT_MIRRORS).
     Mirror(MirrorRecord),
     /// Records that a broker's disk has a fault or has recovered. Requires metadata level 7.
     DiskHealth {
         broker: BrokerId,
-        /// The broker epoch that the report applies to. A report for an earlier registration is ignored.
+        /// The broker epoch in which the broker reported its disk's health. Replay ignores a record for an
+        /// earlier registration.
         epoch: BrokerEpoch,
         /// The disk's fault, or `None` if the disk is healthy.
         fault: Option<DiskFault>,
     },
-    /// Replaces the state of the cluster's lease on its object store. Requires metadata level 7.
+    /// Replaces the state of the lease that permits this cluster to write to its object store. Requires
+    /// metadata level 7.
     StoreLease(StoreLease),
 }
 
@@ -146,9 +153,10 @@ pub struct PartitionState {
     pub elr: Vec<BrokerId>,
     /// The partition's leader, or `None` while no replica can lead.
     pub leader: Option<BrokerId>,
-    /// The leader epoch, which increases with every election.
+    /// The leader epoch, which increases whenever the partition's leader changes. It also increases under the
+    /// same leader, for example when a replica is removed or its log fails.
     pub leader_epoch: LeaderEpoch,
-    /// The partition epoch, which increases with every change of this state.
+    /// The partition epoch, which increases with every change of the partition's replicas, ISR, ELR or leader.
     pub partition_epoch: PartitionEpoch,
     /// The replicas that an ongoing reassignment is adding (KIP-455). `replicas` lists them too.
     pub adding: Vec<BrokerId>,
@@ -210,9 +218,9 @@ pub enum BrokerState {
 pub struct Endpoint {
     /// The listener's name.
     pub listener: String,
-    /// The advertised host.
+    /// The host that the broker advertises for a listener.
     pub host: String,
-    /// The advertised port.
+    /// The port that the broker advertises for a listener.
     pub port: u16,
 }
 
@@ -240,7 +248,7 @@ pub struct QuotaEntity(pub Vec<(String, Option<String>)>);
 /// An error from decoding a metadata record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
-    /// The input contains no bytes.
+    /// The encoded record is empty, so it lacks even the version byte.
     #[error("an empty metadata record")]
     Empty,
     /// The record has this unsupported format version, so a newer release wrote it.
@@ -324,11 +332,11 @@ impl PartitionState {
         self.replicas.iter().any(|replica| !self.isr.contains(replica) && !self.adding.contains(replica))
     }
 
-    /// Whether the change from `before` to this state elected a leader that may lack acknowledged records,
+    /// Whether the change from `before` to this state elected a new leader that may lack acknowledged records,
     /// because it was in neither the previous ISR nor the previous ELR.
     ///
-    /// A change that completes a reassignment does not count: its new leader joined the ISR in that same
-    /// change.
+    /// Returns `false` for a change that ends a reassignment, because the new leader may have joined the ISR in
+    /// that same change.
     pub fn is_unclean_election(&self, before: &Self) -> bool {
         let is_new = |leader: &BrokerId| before.leader != Some(*leader);
         let completes_reassignment = before.is_reassigning() && !self.is_reassigning();

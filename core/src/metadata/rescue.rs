@@ -19,27 +19,37 @@ use crate::quorum::recovery_slot;
 use crate::sorted::SortedMap;
 use crate::time::Timestamp;
 
-/// The base amount by which a quorum recovery advances the metadata offset.
+/// The amount by which the metadata offset jumps when one node restarts the quorum after a majority of voters
+/// is lost, before multiplication by `jump_factor`. The jump skips all offsets that the lost quorum may have
+/// used.
 const OFFSET_JUMP: i64 = 1 << 32;
-/// The base amount by which a quorum recovery advances each leader epoch.
+/// The amount by which each leader epoch jumps when one node restarts the quorum after a majority of voters is
+/// lost, before multiplication by `jump_factor`. The jump skips all epochs that the lost quorum may have
+/// issued.
 const LEADER_EPOCH_JUMP: i32 = 10_000;
-/// The base amount by which a quorum recovery advances each partition epoch. It exceeds the jump of the leader
-/// epoch because every election also increments the partition epoch.
+/// The amount by which each partition epoch jumps when one node restarts the quorum after a majority of voters
+/// is lost, before multiplication by `jump_factor`. It exceeds the jump of the leader epoch because every
+/// election also increments the partition epoch.
 const PARTITION_EPOCH_JUMP: i32 = 100_000;
-/// The base amount by which a quorum recovery advances the next producer id.
+/// The amount by which the next producer id jumps when one node restarts the quorum after a majority of voters
+/// is lost, before multiplication by `jump_factor`. The jump skips all ids that the lost quorum may have
+/// allocated.
 const PRODUCER_ID_JUMP: i64 = 1 << 24;
 
 /// The node that starts a new metadata quorum after a majority of the voters is lost.
 #[derive(Clone, Debug)]
 pub struct SurvivingNode<'a> {
     pub id: BrokerId,
-    /// The other voters of the lost quorum.
+    /// The voters of the lost metadata quorum, other than the surviving node. They are marked to become voters
+    /// again if they return.
     pub lost_voters: &'a [BrokerId],
-    /// The partition logs on the node's disk if its metadata is partly damaged, and empty otherwise. Intact
-    /// metadata already lists every log that must be retained.
+    /// The partition logs on the surviving node's disk if its metadata is partly damaged, and empty otherwise.
+    /// They are added to the recovered metadata so that the broker does not delete them. Intact metadata
+    /// already lists every log that must be retained.
     pub logs: &'a [LocalPartitionLog],
-    /// The current time if damage destroyed the start of the node's metadata, and `None` otherwise. The
-    /// allocated producer ids are unknown in that case, so the clock supplies a safe lower bound for new ones.
+    /// The current time if damage destroyed the start of the surviving node's metadata log, and `None`
+    /// otherwise. The allocated producer ids are unknown in that case, so the clock supplies a safe lower bound
+    /// for new ones.
     pub history_lost_at: Option<Timestamp>,
 }
 
@@ -58,20 +68,24 @@ pub struct LocalPartitionLog {
 pub struct RescuedMetadata {
     /// The new quorum's metadata image, which the caller must store as a snapshot.
     pub image: MetadataImage,
-    /// The names of the topics that were rebuilt from their logs. Their settings are lost, so they retain all
-    /// records until an operator configures them again.
+    /// The names of the topics that were missing from the damaged metadata and were recreated from the logs on
+    /// disk. Their settings are lost, so they retain all records until an operator configures them again. A
+    /// coordinator's internal topic gets its standard settings instead.
     pub rebuilt_topics: Vec<String>,
 }
 
 impl SurvivingNode<'_> {
-    /// Returns the node-specific multiplier for all counter jumps. If an operator recovers the quorum from two
-    /// nodes, the different multipliers keep the two histories from sharing an epoch or a producer id.
+    /// Returns the multiplier, from 1 to 7, by which a quorum recovery on this node scales its jumps of
+    /// offsets, epochs and producer ids. If an operator recovers the quorum from two nodes, different
+    /// multipliers keep the two histories from sharing an epoch or a producer id. Node ids that are equal
+    /// modulo 7 have the same multiplier.
     const fn jump_factor(&self) -> i32 {
         1 + recovery_slot(self.id)
     }
 
-    /// Builds the new quorum's metadata from `last_known`, the survivor's latest image of the lost quorum's
-    /// metadata.
+    /// Builds the metadata with which this node starts a new quorum. `last_known` is its latest image of the
+    /// lost quorum's metadata. In the result all brokers are fenced, no partition has a leader, and the offset,
+    /// the partitions' epochs and the producer ids have jumped past any that the lost quorum may have issued.
     pub fn rescue(&self, last_known: &MetadataImage) -> RescuedMetadata {
         let mut image = last_known.clone();
         let rebuilt_topics = self.adopt_logs(&mut image);
@@ -102,8 +116,8 @@ impl SurvivingNode<'_> {
         RescuedMetadata { image, rebuilt_topics }
     }
 
-    /// Returns `state` with no leader, an empty ISR and advanced epochs. The former ISR and ELR members form
-    /// the new ELR.
+    /// Returns `state` with no leader, an empty ISR, and epochs beyond any that the lost quorum may have
+    /// issued. The former ISR and ELR members form the new ELR.
     ///
     /// Lost voters stay eligible only if no other replica was in sync: an eligible replica that never returns
     /// would prevent the survivor from leading after a power loss.
@@ -185,8 +199,9 @@ impl SurvivingNode<'_> {
 }
 
 impl MetadataImage {
-    /// Whether a quorum recovery happened between `before` and this image. If so, `before` may contain changes
-    /// that are missing from this image's history.
+    /// Whether a quorum recovery, in which one node restarts the metadata quorum after a majority is lost,
+    /// happened between `before` and this image. The recovery shows as a huge jump of the offset. If one
+    /// happened, `before` may contain changes that are missing from this image's history.
     pub fn is_recovered_since(&self, before: &Self) -> bool {
         self.offset().0 - before.offset().0 >= OFFSET_JUMP / 2
     }

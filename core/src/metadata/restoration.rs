@@ -13,12 +13,14 @@ use crate::time::Timestamp;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// The maximum size of an encoded [`Restoration`], and of the metadata records that it produces. The records
-/// form one batch, which must fit into a frame between controllers.
+/// The maximum size in bytes of an encoded [`Restoration`], the payload of a request to restore a backup, and
+/// of the metadata records that it produces. The records form one batch, which must fit into one network frame
+/// between controllers.
 pub const RESTORATION_BYTES_MAX: usize = 12 << 20;
 
-/// The amount by which each restore advances the next producer id. No cluster allocates this many ids between
-/// its last backup and its loss.
+/// The amount by which each restore of a backup advances the next producer id, so that no id is reused. No
+/// cluster allocates this many ids between its last backup and its loss. This is also the size of each random
+/// range in [`MetadataImage::producer_id_floor`].
 pub const PRODUCER_ID_JUMP: i64 = 1 << 32;
 
 /// The number of producer id ranges from which a cluster with an object store picks one at random. All ids stay
@@ -37,8 +39,8 @@ const EXCLUDED_SETTING_PREFIXES: [&str; 7] = [
     "delegation.token.",
 ];
 
-/// The tiering settings that a restore copies although their prefix is excluded. They control what is uploaded
-/// and how long it is retained, not which store is used.
+/// The tiering settings that a restore copies from a backup although it skips other `highwater.tiering.`
+/// settings. They control what is uploaded and how long it is retained, not which store is used.
 const RESTORED_TIERING_SETTINGS: [&str; 3] =
     ["highwater.tiering.backup", "highwater.tiering.interval.ms", "highwater.tiering.delete.delay.ms"];
 
@@ -48,15 +50,17 @@ pub struct RestoreTargetSummary {
     pub cluster_id: String,
     /// The random number that identifies the cluster to its object store. See [`MetadataImage::store_mark`].
     pub store_mark: Option<u64>,
-    /// The generation of the ownership marker under which the cluster was restored, or 0 if it never was. See
+    /// The generation of the object store's ownership marker (the object that names the store's owner) when the
+    /// target cluster was last restored or reclaimed its store, or 0 if neither has happened. See
     /// [`MetadataImage::restored_generation`].
     pub restored_generation: u32,
-    /// The end offset of the cluster's metadata log.
+    /// The end offset of the metadata log in the cluster into which the backup is restored.
     pub metadata_offset: Offset,
     /// The URL of the cluster's object store (`highwater.tiering.url`), if it has one.
     pub store_url: Option<String>,
-    /// The generation and store mark of the newest ownership marker that the active controller has read from
-    /// the object store.
+    /// The newest ownership marker, the object that names the store's owner, that the active controller has
+    /// read from the object store: its generation, and the random number that identifies the owning cluster.
+    /// `None` if the controller knows no marker.
     pub ownership_marker: Option<(u32, u64)>,
     /// The interval between metadata backups (`highwater.tiering.metadata.interval.ms`).
     pub backup_interval_ms: u64,
@@ -64,7 +68,8 @@ pub struct RestoreTargetSummary {
     pub delete_delay_ms: u64,
     /// Whether the cluster compacts topics that do not set `cleanup.policy`.
     pub is_compacted_by_default: bool,
-    /// The cluster's brokers and voters that are not running.
+    /// The target cluster's brokers and voters that are not running. `highwater restore` waits for them to
+    /// start.
     pub offline_nodes: Vec<BrokerId>,
     pub topics: Vec<ExistingTopic>,
 }
@@ -82,8 +87,8 @@ pub struct ExistingTopic {
 /// to the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Restoration {
-    /// For a full-cluster restore, the generation of the ownership marker that the new cluster holds on the
-    /// object store. `None` restores only topics.
+    /// For a full-cluster restore, the generation of the ownership marker, the object in the store that names
+    /// the new cluster as the store's owner. `None` restores only topics.
     pub generation: Option<u32>,
     pub topics: Vec<RestoredTopic>,
     /// The backup's records of broker defaults, group settings, quotas, users and ACLs. Each must satisfy
@@ -104,15 +109,15 @@ pub struct RestoreConditions {
     /// The broker defaults of the backed-up cluster, as far as the backup records them. See
     /// [`MetadataImage::known_defaults`].
     pub old_defaults: ConfigMap,
-    /// The time against which the age of restored records is compared with their retention. `None` skips the
-    /// retention check.
+    /// The current time, from which the controller determines whether retention would immediately delete
+    /// restored records. `None` skips this check.
     pub now: Option<Timestamp>,
     /// Whether the operator accepts a restore into a cluster that does not enforce ACLs, or that expires
     /// committed offsets sooner.
     pub allow_weaker_settings: bool,
 }
 
-/// A topic of a [`Restoration`].
+/// A topic from a backup that a restore request adds to the cluster.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RestoredTopic {
     /// The topic's original id, which is part of the names of its objects in the store.
@@ -127,7 +132,7 @@ pub struct RestoredTopic {
     pub partitions: Vec<RestoredPartition>,
 }
 
-/// A partition of a [`RestoredTopic`].
+/// A partition from a backup that a restore request adds to the cluster, as part of a [`RestoredTopic`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RestoredPartition {
     /// The restored partition's initial leader epoch, which is higher than all its epochs in the old cluster.
@@ -149,7 +154,7 @@ impl RestoreTargetSummary {
 }
 
 impl Restoration {
-    /// Encodes the restoration for the request to the controller.
+    /// Encodes this payload of a restore request, followed by its `conditions`, for sending to the controller.
     pub fn encode(&self) -> Bytes {
         postcard::to_allocvec(&(self, &self.conditions)).expect("postcard can encode every field").into()
     }
@@ -175,11 +180,13 @@ impl Restoration {
     }
 }
 
-/// Whether a restore copies this metadata record from a backup unchanged. Topics are restored separately, as
-/// [`RestoredTopic`]s.
+/// Whether a restore may copy this metadata record from a backup: it sets a broker default, a setting of a
+/// group or client metrics subscription, a quota, an ACL, a SCRAM credential, or the key from which fake
+/// credentials for unknown users are derived. Topics are restored separately, as [`RestoredTopic`]s.
 ///
-/// A restore skips the old brokers, their per-broker settings and the feature levels. It also skips delegation
-/// tokens, which were issued to sessions of the lost cluster.
+/// A restore skips the old brokers, their per-broker settings, the feature levels, and the defaults that
+/// configure the object store, listeners and authentication. It also skips delegation tokens, which were issued
+/// to sessions of the lost cluster.
 pub fn is_restorable(record: &Record) -> bool {
     match record {
         Record::Config { resource: ConfigResource::BrokerDefault, name, value: Some(_) } => {

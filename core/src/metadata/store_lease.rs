@@ -12,8 +12,9 @@ use super::records::Record;
 use crate::ids::{BrokerId, LeaderEpoch};
 use serde::{Deserialize, Serialize};
 
-/// The number of recent lease tokens that the metadata retains. If a write to the store is delayed by this many
-/// elections, the cluster no longer recognizes the lease as its own.
+/// The number of recent lease tokens, the random numbers that identify this cluster's lease on its object
+/// store, that the metadata retains. If a write to the store is delayed by this many controller elections, the
+/// cluster no longer recognizes the lease as its own.
 const TOKENS_MAX: usize = 16;
 
 /// The feature name that a broker announces if its own settings name an object store. It is only a flag, and
@@ -27,24 +28,28 @@ pub const CHECKS_ACLS: &str = "highwater.checks.acls";
 /// The state of the cluster's lease on its object store, as recorded in the metadata. See the [module](self).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreLease {
-    /// The lease tokens that this cluster generated most recently, oldest first.
+    /// The random numbers that this cluster's controllers most recently generated to identify their lease on
+    /// the object store, oldest first. A lease in the store with any other token is treated as another
+    /// cluster's.
     pub tokens: Vec<u64>,
-    /// The epoch of the controller that holds the lease, or `None` if the lease is not held. Nodes write to the
-    /// store only during that epoch.
+    /// The epoch of the controller that holds the cluster's lease on the object store, or `None` if the lease
+    /// is not held. Nodes write to the store only during that epoch.
     pub holder_epoch: Option<LeaderEpoch>,
-    /// A checksum of the store's URL at the time when the lease was last held.
+    /// A checksum of the object store's URL at the time when the cluster last held the lease, or `None` if it
+    /// never has.
     pub url_checksum: Option<u32>,
 }
 
 impl MetadataImage {
     /// Whether the metadata level is high enough that the cluster needs a lease to write to its object store.
-    /// At that level, brokers also upload on request.
+    /// From the same level on, brokers also upload their logs on request, to bring a backup up to date.
     pub fn supports_store_lease(&self) -> bool {
         self.level(FORMAT_FEATURE) >= FORMAT_STORE_LEASE
     }
 
-    /// Returns the registered brokers that announce `feature` if `is_announced` is true, or those that do not
-    /// if it is false. Brokers of earlier releases appear in neither result.
+    /// Returns the registered brokers that list `feature` in their registration if `is_announced` is true, or
+    /// those that do not if it is false. Brokers of earlier releases, which announce none of their settings,
+    /// appear in neither result.
     pub fn brokers_announcing(&self, feature: &str, is_announced: bool) -> Vec<BrokerId> {
         let brokers = self.brokers().filter(|(_, broker)| {
             broker.has_announced_settings()
@@ -55,8 +60,9 @@ impl MetadataImage {
 }
 
 impl Controller {
-    /// Plans to record a new lease token, which the controller then uses to acquire the lease. `stored_token`
-    /// is the token currently in the object store, and is never evicted from the list.
+    /// Plans to record `token`, a new random number with which the controller then acquires the lease on the
+    /// object store, and marks the lease as not held. Evicts the oldest token if the list is full, but never
+    /// `stored_token`, the token currently in the store.
     pub fn plan_lease_token(&self, token: u64, stored_token: Option<u64>) -> Plan<()> {
         let mut lease = StoreLease { holder_epoch: None, ..self.latest().store_lease().clone() };
         lease.tokens.retain(|existing| *existing != token);
@@ -69,31 +75,34 @@ impl Controller {
         Plan { records: vec![Record::StoreLease(lease)], response: () }
     }
 
-    /// Plans to record that the controller of `epoch` holds the lease on the store whose URL has the checksum
-    /// `url_checksum`.
+    /// Plans to record that the controller of `epoch` holds the lease on the object store whose URL has the
+    /// checksum `url_checksum`. Nodes may then write to that store.
     pub fn plan_lease_held(&self, epoch: LeaderEpoch, url_checksum: u32) -> Plan<()> {
         let tokens = self.latest().store_lease().tokens.clone();
         let lease = StoreLease { tokens, holder_epoch: Some(epoch), url_checksum: Some(url_checksum) };
         Plan { records: vec![Record::StoreLease(lease)], response: () }
     }
 
-    /// Plans to record that the cluster does not hold the lease, and replies with the cluster's tokens. A
-    /// successful commit proves that no later controller has generated another token.
+    /// Plans to record that the cluster does not hold the lease on its object store, and replies with the
+    /// tokens that identify this cluster's leases. A successful commit proves that no later controller has
+    /// generated another token, so a lease with an unlisted token belongs to another cluster.
     pub fn plan_lease_lost(&self) -> Plan<Vec<u64>> {
         let lease = StoreLease { holder_epoch: None, ..self.latest().store_lease().clone() };
         Plan { response: lease.tokens.clone(), records: vec![Record::StoreLease(lease)] }
     }
 
-    /// Plans to discard the cluster's tokens, so that it no longer recognizes or acquires the lease. This is
-    /// for metadata that was rolled back: it knows the lease, but not everything that was written under it.
+    /// Plans to discard the tokens that identify this cluster's leases, so that it no longer recognizes or
+    /// acquires the lease on its object store. Used when the metadata is older than the backup in the store:
+    /// such rolled-back metadata knows the lease, but not everything that was written under it.
     pub fn plan_lease_disowned(&self) -> Plan<()> {
         let lease =
             StoreLease { url_checksum: self.latest().store_lease().url_checksum, ..StoreLease::default() };
         Plan { records: vec![Record::StoreLease(lease)], response: () }
     }
 
-    /// Plans to record that the cluster continues with its current data under a new ownership marker of this
-    /// `generation`. Produces no record unless `generation` is newer than the recorded one.
+    /// Plans to record that an operator has made this cluster, with its current data, the owner of its object
+    /// store again. `generation` is that of the new ownership marker, the object that names the store's owner.
+    /// Produces no record unless `generation` is newer than the recorded one.
     pub fn plan_reclaimed(&self, generation: u32) -> Plan<()> {
         let is_newer = self.latest().restored_generation() < generation;
         Plan { records: Vec::from_iter(is_newer.then_some(Record::Restored { generation })), response: () }

@@ -9,8 +9,8 @@ pub(crate) const TOPIC_NAME_BYTES_MAX: usize = 249;
 /// The topic name that Kafka reserves for its metadata log.
 pub const METADATA_TOPIC: &str = "__cluster_metadata";
 
-/// The topic in which `highwater dlq redrive` records which dead letters it has redriven. Clients write to it,
-/// not brokers.
+/// The name of the topic in which `highwater dlq redrive` records which records of a dead-letter queue it has
+/// sent back for processing. Clients write to this topic, not brokers.
 pub const REDRIVES_TOPIC: &str = "__dlq_redrives";
 
 /// Whether `name` is the name of an internal topic. For an existing topic, use [`super::Topic::is_internal`]
@@ -19,7 +19,7 @@ pub fn is_internal(name: &str) -> bool {
     InternalTopic::from_name(name).is_some()
 }
 
-/// Whether this is an internal topic that clients may read but not write.
+/// Whether the topic with this `name` and `id` is an internal topic that clients may read but not write.
 pub fn is_read_only(name: &str, id: TopicId) -> bool {
     InternalTopic::identify(name, id).is_some_and(InternalTopic::is_read_only_for_clients)
 }

@@ -5,9 +5,9 @@ use super::image::MetadataImage;
 use super::records::{BrokerRegistration, ConfigResource, Record};
 use crate::ids::BrokerId;
 
-/// The broker setting that marks a voter whose lost disk is being replaced. The quorum cannot list one node
-/// twice, so between removing the old voter and adding the new one, only this setting records that the node was
-/// a voter.
+/// The name of the broker setting that marks a former voter that should rejoin the metadata quorum, for example
+/// after its lost disk was replaced. The quorum cannot list one node twice, so between removing the old voter
+/// and adding the new one, only this setting records that the node was a voter.
 pub const REPLACING_SETTING: &str = "highwater.broker.replacing";
 
 /// The feature name that a broker announces if it does not have the controller role.

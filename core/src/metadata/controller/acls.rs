@@ -13,8 +13,8 @@ use highwater_protocol::messages::{
 
 /// The maximum number of ACLs that the filters of one DeleteAcls request may match.
 const DELETED_MAX: usize = 10_000;
-/// The maximum number of filter-to-ACL comparisons for one DeleteAcls request. The search blocks the
-/// controller, and a filter without a resource name is compared with every ACL.
+/// The number of filter-to-ACL comparisons after which the remaining filters of a DeleteAcls request are
+/// rejected. The search blocks the controller, and a filter without a resource name is compared with every ACL.
 const COMPARISONS_MAX: usize = 5_000_000;
 
 impl Controller {

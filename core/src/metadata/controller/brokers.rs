@@ -72,8 +72,9 @@ impl BrokerRegistrationAttempt {
             })
     }
 
-    /// Returns the data that the broker's earlier incarnations may have lost, or `None` if the broker is new or
-    /// shut down cleanly.
+    /// Returns the extent to which the registering broker may have lost records since its previous incarnation.
+    /// Returns `None` if the broker is new, or if it uses the same data directory and its
+    /// `clean_shutdown_epoch` shows that no writes were lost.
     ///
     /// Registrations that were never unfenced are skipped: the broker may not have received their replies, and
     /// the cluster relied only on the data that the broker held before them.
@@ -94,7 +95,7 @@ impl Controller {
     /// Plans the first records of a new cluster: its id and its initial feature levels.
     ///
     /// Plans nothing if the cluster already has an id. From then on only the operator changes feature levels,
-    /// so a newer release that is elected during a rolling upgrade leaves them unchanged.
+    /// so a controller of a newer release that is elected during a rolling upgrade leaves them unchanged.
     pub fn plan_cluster(&self, id: &str, features: &[(&str, i16)]) -> Plan<()> {
         if self.latest.cluster_id().is_some() {
             return Plan { records: Vec::new(), response: () };
@@ -104,8 +105,9 @@ impl Controller {
         Plan { records: first.chain(features.iter().map(level)).collect(), response: () }
     }
 
-    /// Plans a broker's registration, and replies with its broker epoch. `is_alive` is whether the process
-    /// currently registered under this id has an unexpired session.
+    /// Plans a broker's registration, and replies with its broker epoch. A new incarnation gets a new epoch,
+    /// starts fenced, and leaves every ISR; an incarnation that is already registered retains its epoch.
+    /// `is_alive` is whether the process currently registered under this id has an unexpired session.
     pub fn plan_register_broker(
         &self,
         context: PlanContext<'_>,
@@ -165,7 +167,9 @@ impl Controller {
     }
 
     /// Whether `registration` may be a delayed request from a process that ended before the registered process
-    /// started. Accepting it would treat the registered process as dead and as having lost data.
+    /// started: the registration `before` is active, and the sender's persisted broker epoch is older than the
+    /// broker's last active epoch. Accepting such a request would treat the registered process as dead and as
+    /// having lost data.
     ///
     /// A data directory that is out of date looks the same: the broker may have failed to persist its
     /// registration, its machine may have crashed twice, or an operator may have restored a copy. The caller
@@ -199,7 +203,8 @@ impl Controller {
         Plan { records, response: epoch }
     }
 
-    /// Plans the removal of a broker's registration (KIP-631). Its replicas stay assigned to its id.
+    /// Plans the removal of a broker's registration (KIP-631). The broker leaves every ISR and ELR, and loses
+    /// its `highwater.broker.drained` setting. Its replicas stay assigned to its id.
     pub fn plan_unregister_broker(
         &self,
         context: PlanContext<'_>,

@@ -14,14 +14,16 @@ use crate::sorted::SortedSet;
 /// partition only if no other replica can.
 pub(super) const DRAINED_SETTING: &str = "highwater.broker.drained";
 
-/// The availability of the brokers as it will be after the plan that is being built has been applied.
+/// The brokers that may lead partitions and be in an ISR once the controller's current batch of metadata
+/// records is applied. It combines the metadata image with that batch's changes to brokers.
 pub(super) struct BrokerAvailability<'a> {
     image: &'a MetadataImage,
-    /// The brokers that the plan makes inactive.
+    /// The brokers that the metadata batch being planned makes inactive, for example by fencing them.
     pub(super) deactivated: Vec<BrokerId>,
-    /// The broker that the plan makes active, if any.
+    /// The broker that the metadata batch being planned unfences, if any.
     pub(super) activated: Option<BrokerId>,
-    /// The brokers that are being drained.
+    /// The brokers that an operator is draining (`highwater.broker.drained`). They lead a partition only if no
+    /// other in-sync replica can.
     pub(super) drained: SortedSet<BrokerId>,
     /// The brokers whose disks are full or stalled.
     pub(super) faulty: Vec<BrokerId>,
@@ -61,7 +63,8 @@ impl<'a> BrokerAvailability<'a> {
     }
 }
 
-/// Returns the registered brokers that are being drained.
+/// Returns the registered brokers that an operator is draining, that is, those with
+/// `highwater.broker.drained=true`.
 pub(in crate::metadata) fn drained_brokers(image: &MetadataImage) -> SortedSet<BrokerId> {
     let is_drained = |id: &BrokerId| {
         let value = image.config(&ConfigResource::Broker(*id)).get(DRAINED_SETTING);

@@ -68,8 +68,9 @@ impl Controller {
         Plan { records, response: IncrementalAlterConfigsResponse { throttle_time_ms: 0, responses } }
     }
 
-    /// Plans to replace all settings of a topic or group with `settings`, on behalf of a mirror. The error is a
-    /// message for the operator.
+    /// Plans to replace all dynamic settings of a topic or group with `settings`, on behalf of a mirror that
+    /// copies them from another cluster. `resource` is Kafka's resource type and the resource's name. The error
+    /// is a message for the operator.
     pub fn plan_mirrored_settings(
         &self,
         context: PlanContext<'_>,
@@ -82,8 +83,9 @@ impl Controller {
         Ok(records)
     }
 
-    /// Rejects a change to a mirror topic's settings that the mirror would revert within seconds. Otherwise
-    /// returns `after` unchanged.
+    /// Rejects a change to the settings of a topic that is mirrored from another cluster, if the mirror would
+    /// revert it within seconds: the setting follows the source, or may only increase and is being lowered.
+    /// Otherwise returns `after` unchanged.
     fn check_mirrored_settings(
         &self,
         before: &ResourceSettings<'_>,
@@ -163,8 +165,9 @@ impl Controller {
         (records, responses)
     }
 
-    /// Returns the changes of leaders and eligible leaders that follow from the new `settings`. They belong in
-    /// the same batch as the settings.
+    /// Returns the changes of leaders and eligible leaders that follow from the records in `settings`, where
+    /// these drain a broker or change `min.insync.replicas` or `unclean.leader.election.enable`. The changes
+    /// belong in the same batch as the settings.
     fn plan_resulting_elections(&self, context: PlanContext<'_>, settings: &[Record]) -> Vec<Record> {
         let mut topics = SortedSet::new();
         let mut affects_all_topics = false;
@@ -441,8 +444,9 @@ fn check_broker(after: &ConfigMap, before: &ConfigMap, is_single_broker: bool) -
     Ok(())
 }
 
-/// Rejects a security setting that would lock out every user, or that would not take effect on the listener
-/// that it names.
+/// Rejects a broker security setting that would lock out every user or have no effect: a malformed
+/// `sasl.jaas.config`, an unknown mechanism in `sasl.enabled.mechanisms`, or a per-listener setting whose name
+/// contains upper-case letters.
 fn check_security(name: &str, definition: &SettingDefinition, value: &str) -> Result<(), String> {
     match definition.name {
         setting if is_per_listener(setting) && name.chars().any(char::is_uppercase) => {

@@ -13,8 +13,10 @@ use crate::metadata::records::Record;
 use crate::sorted::SortedSet;
 
 impl Controller {
-    /// Plans the changes that follow from a broker's disk report. A report that matches the metadata produces
-    /// no records.
+    /// Plans the changes that follow from a broker's report on its disk: records a changed disk fault and moves
+    /// leaders accordingly, or otherwise clears the failures of the reopened logs. A report that matches the
+    /// metadata produces no records. Rejects a stale broker epoch, and any report while the metadata level is
+    /// too low.
     pub fn plan_disk_health(
         &self,
         context: PlanContext<'_>,

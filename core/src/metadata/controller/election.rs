@@ -17,20 +17,23 @@ use crate::{guard, planted};
 /// The strategy for choosing a partition's leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ElectionMode {
-    /// Retains the current leader if it can continue, and otherwise elects the best available replica.
+    /// Retains the current leader if it can continue, and otherwise elects a replica from the ISR, then from
+    /// the ELR. Other replicas can be elected only if `unclean.leader.election.enable` is set.
     Online,
-    /// Elects the preferred leader, the first replica, if it is in sync (KIP-460).
+    /// Elects the preferred leader, the first replica, if it is in sync, has a healthy disk and is not being
+    /// drained (KIP-460). Otherwise behaves like `Online`.
     Preferred,
     /// Elects any active replica if no in-sync or eligible replica is available, at the risk of losing records.
     Unclean,
 }
 
-/// Predicates for the brokers' availability in a leader election, as it will be once the current plan is
-/// applied.
+/// Predicates that determine which brokers can win a leader election. They reflect the state after the metadata
+/// batch that the controller is planning.
 pub(super) struct LeaderCandidates<'a> {
     /// Returns whether a broker is active and its replica of the partition has not failed.
     pub(super) is_active: &'a dyn Fn(BrokerId) -> bool,
-    /// Returns whether a broker is being drained. A drained broker leads only if no other replica can.
+    /// Returns whether an operator is draining a broker. Such a broker leads only if no other in-sync replica
+    /// can.
     pub(super) is_drained: &'a dyn Fn(BrokerId) -> bool,
 }
 
@@ -65,8 +68,8 @@ pub(super) struct PartitionChange<'a> {
 }
 
 impl<'a> PartitionChange<'a> {
-    /// Starts an empty change of the state `before`. `isr_min` is the topic's `min.insync.replicas`, and
-    /// `is_unclean_allowed` is its `unclean.leader.election.enable`.
+    /// Creates a builder for a partition's next state, starting from its current state `before`. `isr_min` is
+    /// the topic's `min.insync.replicas`, and `is_unclean_allowed` is its `unclean.leader.election.enable`.
     pub(super) fn new(
         before: &'a PartitionState,
         isr_min: i32,
@@ -177,7 +180,9 @@ impl<'a> PartitionChange<'a> {
         self
     }
 
-    /// Computes the partition's new state. Returns `None` if the state is unchanged.
+    /// Computes the partition's new state: completes a reassignment if possible, updates the ISR and ELR,
+    /// elects a leader and increments the epochs. Returns `None` if nothing changes and no new leader epoch is
+    /// needed.
     pub(super) fn build(mut self) -> Option<PartitionState> {
         self.complete_reassignment();
         self.remove_faulty_from_isr();
@@ -207,8 +212,8 @@ impl<'a> PartitionChange<'a> {
         Some(after)
     }
 
-    /// Completes the ongoing reassignment if all added replicas are in sync and the remaining ISR satisfies
-    /// `min.insync.replicas`.
+    /// Completes the ongoing reassignment if all added replicas that will remain are in sync, and the remaining
+    /// ISR satisfies `min.insync.replicas` or contains all remaining replicas.
     ///
     /// No replica is removed earlier. Otherwise committed records would be on fewer replicas than promised, and
     /// one more failure could lose them.
@@ -237,8 +242,8 @@ impl<'a> PartitionChange<'a> {
         (self.candidates.is_active)(broker) && !self.faulty.contains(&broker)
     }
 
-    /// Removes brokers with disk faults from the ISR if enough healthy members remain. Such a member would
-    /// delay every write for `replica.lag.time.max.ms`.
+    /// Removes brokers with disk faults from the ISR if at least `min.insync.replicas` healthy members remain.
+    /// A member with a disk fault would delay every write for `replica.lag.time.max.ms`.
     fn remove_faulty_from_isr(&mut self) {
         let healthy = self.isr.iter().filter(|member| self.is_healthy(**member)).count();
         if healthy >= self.isr_min {
@@ -246,8 +251,9 @@ impl<'a> PartitionChange<'a> {
         }
     }
 
-    /// Whether the ISR of `after` is large enough for its leader to commit records. If so, replicas outside the
-    /// ISR are no longer eligible to lead.
+    /// Whether the ISR of `after` is large enough for its leader to commit records: it satisfies that leader's
+    /// `min.insync.replicas`, or contains all replicas. If so, replicas outside the ISR are no longer eligible
+    /// to lead.
     fn can_commit(&self, after: &PartitionState) -> bool {
         let isr_min = match (after.leader, self.isr_min_of) {
             (Some(leader), Some(isr_min_of)) => usize::try_from(isr_min_of(leader)).unwrap_or(1),
@@ -257,7 +263,8 @@ impl<'a> PartitionChange<'a> {
     }
 
     /// Sets the ELR of `after` to the replicas outside its ISR that were previously in the ISR or ELR, and so
-    /// have all committed records.
+    /// have all committed records. A broker that may have lost records is left out, unless it still has its
+    /// flushed data and no other replica is in the ISR or ELR.
     fn update_elr(&self, after: &mut PartitionState) {
         let was_complete = |broker: &BrokerId| {
             let was_eligible = self.before.elr.contains(broker) || self.before.isr.contains(broker);
@@ -382,7 +389,8 @@ mod tests {
         }
     }
 
-    /// Formats a partition state in the notation that `state` parses.
+    /// Formats a partition state as `replicas isr elr leader`, with one digit per broker, which is the notation
+    /// that `state` parses.
     fn format_state(state: &PartitionState) -> String {
         let or_dash = |ids: &[BrokerId]| if ids.is_empty() { "-".to_owned() } else { digits(ids) };
         let leader = state.leader.unwrap_or(b(0));

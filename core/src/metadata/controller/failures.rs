@@ -20,8 +20,10 @@ use crate::metadata::records::Record;
 use crate::sorted::SortedMap;
 
 impl Controller {
-    /// Plans the changes that follow from a broker's report of failed logs and recreated replicas. Ignores
-    /// stale items and items for partitions that the broker does not host.
+    /// Plans the changes that follow from a broker's report of failed logs and recreated replicas. A failed
+    /// replica leaves the ISR, and its partition gets a new leader epoch. The failure of a recreated replica is
+    /// cleared only if the replica is not the leader and is in neither the ISR nor the ELR. Ignores stale items
+    /// and items for partitions that the broker does not host.
     pub fn plan_replica_health(
         &self,
         context: PlanContext<'_>,

@@ -20,8 +20,8 @@ pub(super) fn validate(layers: &ConfigLayers<'_>, settings: &ConfigMap) -> Resul
     GROUP_TYPES.into_iter().try_for_each(|group_type| check_session(layers, settings, group_type))
 }
 
-/// Checks that the group's dead-letter topic, if set, has a valid topic name with the prefix that the brokers
-/// require.
+/// Checks that the group's dead-letter topic, if set, has a valid topic name that does not start with `__`, and
+/// that starts with the brokers' `errors.deadletterqueue.topic.name.prefix`.
 fn check_dead_letters(layers: &ConfigLayers<'_>, settings: &ConfigMap) -> Result<(), String> {
     const NAME: &str = "errors.deadletterqueue.topic.name";
     const PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
@@ -68,7 +68,8 @@ fn check_bounds(layers: &ConfigLayers<'_>, name: &str, value: i64) -> Result<(),
     }
 }
 
-/// Checks that the group's session timeout is longer than its heartbeat interval.
+/// Checks that the group's session timeout for `group_type` is longer than its heartbeat interval. Always
+/// succeeds if the group overrides neither value.
 fn check_session(layers: &ConfigLayers<'_>, settings: &ConfigMap, group_type: &str) -> Result<(), String> {
     let [session, heartbeat] =
         ["session.timeout.ms", "heartbeat.interval.ms"].map(|name| format!("{group_type}.{name}"));

@@ -34,7 +34,8 @@ pub fn leader_imbalance(image: &MetadataImage) -> SortedMap<BrokerId, usize> {
 }
 
 impl Controller {
-    /// Plans the elections of an ElectLeaders request.
+    /// Plans the preferred or unclean elections of an ElectLeaders request, for the listed partitions or for
+    /// all. Each partition succeeds or fails independently.
     pub fn plan_elect_leaders(
         &self,
         context: PlanContext<'_>,
@@ -142,8 +143,8 @@ impl Controller {
         Ok(std::iter::once(state).chain(reassigned).map(record).collect())
     }
 
-    /// Plans to move leadership back to the preferred leaders where possible (`auto.leader.rebalance.enable`).
-    /// Replies with the number of changed partitions.
+    /// Plans to move leadership back to the preferred leaders where possible (`auto.leader.rebalance.enable`),
+    /// for at most `PARTITIONS_PER_REBALANCE_MAX` partitions. Replies with the number of changed partitions.
     pub fn plan_rebalance_leaders(&self, context: PlanContext<'_>) -> Plan<usize> {
         let brokers = BrokerAvailability::new(&self.latest);
         let imbalanced: SortedSet<BrokerId> = leader_imbalance(&self.latest)
@@ -165,26 +166,24 @@ impl Controller {
         Plan { response: records.len(), records }
     }
 
-    /// Returns the records that move leadership away from the newly drained broker `id`, for each partition
-    /// that another replica can lead.
+    /// Returns the records that move leadership away from broker `id`, which an operator has just marked as
+    /// drained, for each partition that another replica can lead.
     pub(super) fn drain(&self, context: PlanContext<'_>, id: BrokerId) -> Vec<Record> {
         let mut brokers = BrokerAvailability::new(&self.latest);
         brokers.drained.insert(id);
         self.change_partitions(context, &brokers, |state| state.leader == Some(id), |change| change)
     }
 
-    /// Re-evaluates the leaders and eligible leaders of all partitions under the current settings. They may
-    /// have been decided under different settings: by another controller, or before a broker registered with a
-    /// different configuration file.
+    /// Plans to re-evaluate, under the current settings, all partitions that have no leader or a non-empty ELR.
+    /// Their state may have been decided under different settings: by another controller, or before a broker
+    /// registered with a different configuration file.
     pub fn plan_reconsider_elections(&self, context: PlanContext<'_>) -> Plan<()> {
         let records = self.latest.topics().flat_map(|topic| self.reconsider_topic(context, topic));
         Plan { records: records.collect(), response: () }
     }
 
-    /// Returns the records that adapt a topic's partitions to its current settings.
-    ///
-    /// A lower `min.insync.replicas` can clear the ELR, because the leader again acknowledges records that the
-    /// ELR members lack. If unclean elections are enabled, a leaderless partition can get a leader.
+    /// Returns the records that adapt a topic's partitions to its current settings. Only partitions without a
+    /// leader or with a non-empty ELR are considered.
     pub(super) fn reconsider_topic(&self, context: PlanContext<'_>, topic: &Topic) -> Vec<Record> {
         let brokers = BrokerAvailability::new(&self.latest);
         let change = |(index, before): (&PartitionIndex, &PartitionState)| {

@@ -14,9 +14,10 @@ use crate::metadata::peer::{BrokerHeartbeat, BrokerRejection, HeartbeatReply};
 use crate::metadata::records::{BrokerState, Record};
 
 impl Controller {
-    /// Plans the state change, if any, that follows from a broker's heartbeat. `can_stop` in the reply means
-    /// only that the broker leads no partition; the caller must also check that the other brokers know the new
-    /// leaders.
+    /// Plans the state change, if any, that follows from a broker's heartbeat: unfences a fenced broker that
+    /// has caught up and is ready to serve, or starts the controlled shutdown that an active broker requests.
+    /// `can_stop` in the reply means only that the broker requested a shutdown and leads no partition; the
+    /// caller must also check that the other brokers know the new leaders.
     pub fn plan_heartbeat(
         &self,
         context: PlanContext<'_>,
@@ -28,13 +29,14 @@ impl Controller {
         }
         let epoch = heartbeat.broker_epoch;
         let state = self.latest.broker(id).map_or(BrokerState::Fenced, |registration| registration.state);
-        // An unfenced broker receives a lease, so it must already know that other brokers lead its former
-        // partitions.
+        // Unfencing grants the broker a lease, a period in which it may act as leader, so it must already know
+        // that other brokers lead its former partitions.
         let fenced_at = self.fenced_at.get(&id).copied().unwrap_or(self.replayed_from);
         let is_caught_up = guard!(UnfenceCaughtUp, heartbeat.metadata_offset.0 >= epoch.0.max(fenced_at.0));
         let next = match state {
             // A broker requests fencing only before it is first unfenced. If it is already active, such a
-            // heartbeat is stale, and obeying it would fence a broker that holds a lease (O48).
+            // heartbeat is stale, and obeying it would fence a broker that may still act as leader (O48: a
+            // fenced broker holds no lease).
             BrokerState::Active if heartbeat.wants_shutdown => BrokerState::Stopping,
             BrokerState::Fenced if is_caught_up && !heartbeat.wants_fence && !heartbeat.wants_shutdown => {
                 BrokerState::Active

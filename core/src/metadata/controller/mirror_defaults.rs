@@ -1,7 +1,7 @@
 //! Prevents a change of this cluster's broker defaults from deleting records of mirror topics.
 //!
-//! The mirror would set the source's value on those topics in its next round, but retention or compaction might
-//! run first.
+//! A mirror topic is a copy of a topic in another cluster. The mirror would set the source's value on those
+//! topics when it next synchronizes their settings, but retention or compaction might run first.
 
 use super::{Controller, PlanContext};
 use crate::config::TOPIC;
@@ -10,8 +10,8 @@ use crate::metadata::{MetadataImage, SettingRule};
 use crate::sorted::SortedSet;
 
 impl Controller {
-    /// Returns records that copy the old defaults into the settings of mirror topics, where the new defaults in
-    /// `changes` could delete records.
+    /// Returns records that store the old broker defaults as topic-level settings of the topics mirrored from
+    /// another cluster, wherever the new defaults in `changes` could delete those topics' records.
     pub(super) fn pin_mirror_defaults(&self, context: PlanContext<'_>, changes: &[Record]) -> Vec<Record> {
         let brokers = SortedSet::from_iter(changes.iter().filter_map(|record| match record {
             Record::Config { resource: ConfigResource::Broker(id), .. } => Some(*id),

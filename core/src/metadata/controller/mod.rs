@@ -4,10 +4,10 @@
 //!
 //! 1. A `plan_...` method takes a request and returns a [`Plan`] with records and a response. Nothing has
 //!    changed yet.
-//! 2. The shell appends the records to the metadata log and calls [`Controller::on_appended`]. Later plans see
-//!    them.
-//! 3. When the log has committed the records, [`Controller::on_committed`] returns the new image, and the shell
-//!    sends the response.
+//! 2. The code that drives the controller appends the records to the metadata log and calls
+//!    [`Controller::on_appended`]. Later plans see them.
+//! 3. When the log has committed the records, [`Controller::on_committed`] returns the new image, and the
+//!    driving code sends the response.
 //!
 //! If this node stops being the active controller before the commit, [`Controller::discard_pending`] drops the
 //! records.
@@ -62,7 +62,7 @@ pub use tokens::{TokenContext, TokenExpiryChange};
 /// they are committed.
 ///
 /// A plan has no records if nothing changes, everything was rejected, or the request is read-only. Its response
-/// may then be sent immediately.
+/// may still depend on earlier uncommitted records, so it is sent only once those are committed.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Plan<R> {
     /// The records to append to the metadata log as one batch.
@@ -78,7 +78,8 @@ impl<R> Plan<R> {
     }
 }
 
-/// The node on which the controller plans a change. Its settings supply the defaults for the plan.
+/// The id and static settings of the node that runs the controller. The controller resolves broker and topic
+/// defaults from them when it plans a change.
 #[derive(Clone, Copy, Debug)]
 pub struct PlanContext<'a> {
     /// The id of the node that runs the controller.
@@ -131,10 +132,12 @@ pub struct Controller {
     committed: Arc<MetadataImage>,
     /// The batches that are appended but not yet committed, oldest first.
     pending: VecDeque<PendingMetadataBatch>,
-    /// For each broker, the end offset of the batch that last fenced it. A broker without an entry was last
-    /// fenced at or before `replayed_from`.
+    /// For each broker, the end offset of the metadata batch that last fenced it. The broker is not unfenced
+    /// until it has applied the log up to this offset. A broker without an entry was last fenced at or before
+    /// `replayed_from`.
     fenced_at: SortedMap<BrokerId, Offset>,
-    /// The offset of the image from which this controller was created or last restored.
+    /// The offset of the metadata image from which the controller was created or last restored. It substitutes
+    /// for the unknown offsets at which brokers were fenced earlier.
     replayed_from: Offset,
 }
 
@@ -187,9 +190,9 @@ impl Controller {
         });
     }
 
-    /// Replaces the controller's entire state with a snapshot, when the log no longer connects the current
-    /// state to it. Returns the new image and records that describe its differences from the previous committed
-    /// image.
+    /// Replaces the controller's entire state with the snapshot `image` and discards uncommitted batches. Used
+    /// when the metadata log no longer has the records between the current state and the snapshot. Returns the
+    /// new image and records that describe its differences from the previous committed image.
     pub fn restore(&mut self, image: MetadataImage) -> CommittedMetadata {
         let records = image.changes_since(&self.committed);
         self.pending.clear();

@@ -49,8 +49,8 @@ impl Controller {
         Plan { records, response: CreatePartitionsResponse { throttle_time_ms: 0, results } }
     }
 
-    /// Plans to grow a mirror topic to `count` partitions, to match its source. The error is a message for the
-    /// operator.
+    /// Plans to grow a topic that is mirrored from another cluster to `count` partitions, to match its source.
+    /// The error is a message for the operator.
     pub fn plan_mirror_partitions(&self, name: &str, count: i32) -> Result<Vec<Record>, String> {
         let requested = CreatePartitionsTopic { name: name.to_owned(), count, assignments: None };
         self.plan_added_partitions(&requested).map_err(|rejection| rejection.message)

@@ -1,7 +1,5 @@
-//! Handles a leader's compare-and-set update of its partition's manifest pointer.
-//!
-//! This check is the only fencing of uploads. No pointer ever refers to objects that a deposed leader uploaded,
-//! so the object store needs neither conditional writes nor consistent listings.
+//! Validates and records a leader's compare-and-set update of its partition's manifest pointer, which locates
+//! the partition's data in the object store.
 
 use super::{Controller, Plan, PlanContext};
 use crate::guard;
@@ -12,8 +10,10 @@ use crate::sorted::SortedSet;
 use crate::tier::{ManifestPointer, PointerProposal};
 
 impl Controller {
-    /// Plans the manifest pointer updates that a leader proposes, each independently. The reply does not list
-    /// the accepted updates; the leader sees them in the metadata.
+    /// Plans the updates that a leader proposes to its partitions' manifest pointers, which locate their data
+    /// in the object store. Each proposal is accepted or ignored independently; it must come from the current
+    /// leader and increment the pointer's version by one. The reply does not list the accepted updates; the
+    /// leader sees them in the metadata.
     pub fn plan_pointers(
         &self,
         context: PlanContext<'_>,
@@ -53,8 +53,8 @@ impl Controller {
                 return false;
             }
         }
-        // Garbage collection assumes that no more objects of an earlier ownership generation will be
-        // referenced.
+        // Garbage collection assumes that, once the store's ownership has moved to a new generation, no pointer
+        // starts to refer to an object of an earlier generation.
         let new_manifest = pointer.manifest.filter(|_| pointer.manifest != before.manifest);
         if new_manifest
             .is_some_and(|id| !guard!(SweepHoldsClaim, id.generation >= self.latest.restored_generation()))

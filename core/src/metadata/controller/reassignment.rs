@@ -97,8 +97,9 @@ impl Controller {
             .map(|state| Record::PartitionChange { partition: topic_partition(topic.id, index.0), state }))
     }
 
-    /// Validates `target`, and returns the partition's full, adding and removing replica lists for a
-    /// reassignment to it.
+    /// Validates `target`, the requested new replicas of a partition. Returns three lists for the reassignment:
+    /// the target replicas followed by those being removed, the replicas being added, and the replicas being
+    /// removed.
     fn replicas_for_target(
         &self,
         before: &PartitionState,

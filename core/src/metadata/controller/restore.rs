@@ -39,7 +39,8 @@ const NOTES_MAX: usize = 100;
 /// An upper bound on the bytes that a record occupies in a batch in addition to its value.
 const RECORD_OVERHEAD_BYTES: usize = 16;
 
-/// The highest manifest pointer version that a restore accepts, which leaves headroom for later increments.
+/// The highest version that a restore accepts in a partition's pointer to its data in the object store. It
+/// leaves headroom for later increments.
 const VERSION_MAX: u64 = u64::MAX / 2;
 /// The highest leader epoch that a restore accepts, which leaves headroom for later elections.
 const LEADER_EPOCH_MAX: i32 = i32::MAX / 2;
@@ -47,8 +48,8 @@ const LEADER_EPOCH_MAX: i32 = i32::MAX / 2;
 const PRODUCER_ID_MAX: i64 = i64::MAX / 2;
 
 impl Controller {
-    /// Returns the summary of this cluster that `highwater restore` needs. The caller adds the parts that are
-    /// not in the metadata, such as the ownership marker.
+    /// Returns the summary of this cluster that `highwater restore` needs to prepare its request. The caller
+    /// adds the parts that are not in the metadata, such as which cluster owns the object store.
     pub fn restore_target_summary(&self, context: PlanContext<'_>) -> RestoreTargetSummary {
         let image = &self.latest;
         let layers = self.layers(context);
@@ -74,8 +75,8 @@ impl Controller {
         }
     }
 
-    /// Plans a restore atomically: either all of it or nothing. Repeating a completed restore succeeds without
-    /// records, so the request can be retried.
+    /// Plans the restore of topics and other metadata from a backup as one batch: either all of it or nothing.
+    /// Repeating a completed restore succeeds without records, so the request can be retried.
     pub fn plan_restore(&self, context: PlanContext<'_>, restoration: &Restoration) -> Plan<RestoreResponse> {
         let is_done = match restoration.generation {
             Some(generation) => self.latest.restored_generation() >= generation,
@@ -101,8 +102,9 @@ impl Controller {
         }
     }
 
-    /// Whether the `requested` topic has already been restored. An original topic that was never deleted has
-    /// the same id, but lower leader epochs.
+    /// Whether the `requested` topic has already been restored: a topic with its name and id exists, and
+    /// partition 0 has at least the requested leader epoch. An original topic that was never deleted has the
+    /// same id, but lower leader epochs.
     fn has_restored(&self, requested: &RestoredTopic) -> bool {
         let Some(topic) = self.latest.topic(&requested.name).filter(|topic| topic.id == requested.id) else {
             return false;
@@ -215,7 +217,8 @@ impl RestorePlanner<'_> {
     }
 
     /// Adds the backup's broker defaults, group settings and client metrics subscriptions, validated as in
-    /// IncrementalAlterConfigs. Values that the cluster already has are not overwritten.
+    /// IncrementalAlterConfigs. Values that the cluster already has are not overwritten. Invalid broker
+    /// defaults fail the restore; other invalid settings only produce a note for the operator.
     fn add_settings(&mut self, records: &[Record]) -> Result<(), ApiError> {
         let mut requested: SortedMap<&ConfigResource, Vec<_>> = SortedMap::new();
         for record in records {
@@ -289,7 +292,8 @@ impl RestorePlanner<'_> {
     }
 
     /// Adds the backup's SCRAM users that the cluster lacks. An existing user retains its current password, and
-    /// gets none of the backup's credentials.
+    /// gets none of the backup's credentials. Also adds the backup's key for deriving fake credentials of
+    /// unknown users, if the cluster has none. Fails on an invalid user name or iteration count.
     fn add_users(&mut self, records: &[Record]) -> Result<(), ApiError> {
         let existing = self.controller.latest.security().clone();
         let mut existing_users = SortedSet::new();

@@ -90,7 +90,8 @@ impl Controller {
         Ok(comparison)
     }
 
-    /// Returns a warning if the backup contains ACLs and some broker has no authorizer.
+    /// Returns a warning for the operator if the backup contains ACLs and some broker of this cluster has no
+    /// authorizer to enforce them.
     fn unenforced_acls(&self, restoration: &Restoration) -> Option<String> {
         let is_acl = |record: &Record| matches!(record, Record::Security(SecurityRecord::Acl(..)));
         let without_authorizer = self.latest.brokers_announcing(CHECKS_ACLS, false);
@@ -137,7 +138,8 @@ impl SettingsComparison {
 }
 
 /// Determines whether retention would immediately delete restored records of `topic`. `settings` are the
-/// topic's overrides, and `config` is the result of resolving them with this cluster's defaults.
+/// topic's overrides, and `config` is the result of resolving them with this cluster's defaults. Returns
+/// `NothingExpires` without checking if `conditions` has no current time.
 pub(super) fn retention_outcome(
     topic: &RestoredTopic,
     settings: &ConfigMap,

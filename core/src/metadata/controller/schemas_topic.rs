@@ -9,7 +9,8 @@ use crate::metadata::MetadataImage;
 use highwater_protocol::ErrorCode;
 
 /// Rejects a client's attempt to create a topic with the schema registry's topic name, once the metadata level
-/// supports the registry.
+/// supports the registry. If such a topic already exists, this check passes and the caller reports the
+/// duplicate.
 pub(super) fn check_name_not_reserved(image: &MetadataImage, name: &str) -> Result<(), ApiError> {
     if name != SCHEMAS_TOPIC || !image.supports_schemas() || image.topic(name).is_some() {
         return Ok(());

@@ -18,8 +18,8 @@ use std::time::Duration;
 pub struct SessionLimits {
     /// The time without a heartbeat after which a broker's session expires (`broker.session.timeout.ms`).
     pub session_timeout: Duration,
-    /// The shorter session timeout that applies once a broker's peer address has reset a connection and refuses
-    /// new ones.
+    /// The shorter session timeout that applies once a broker's address for traffic between nodes has reset a
+    /// connection and refuses new ones, which shows that its process has exited.
     pub refused_session_timeout: Duration,
     /// The interval between a broker's heartbeats (`broker.heartbeat.interval.ms`). A controller that notices a
     /// deadline more than two intervals late assumes that it was stalled itself.
@@ -42,7 +42,8 @@ pub struct ExpiredSession {
     pub id: BrokerId,
     /// The time since the broker's last heartbeat.
     pub idle_time: Duration,
-    /// Whether the broker's peer address was refusing connections, so that the shorter timeout applied.
+    /// Whether the broker was refusing connections from the controller after a reset, so that the shorter
+    /// `refused_session_timeout` applied.
     pub is_refused: bool,
 }
 
@@ -68,14 +69,16 @@ pub struct BrokerSessions {
     /// The brokers that refuse new connections after a reset, each with the time of the reset. Every node
     /// tracks this, in case it becomes the active controller.
     refused_since: SortedMap<BrokerId, Instant>,
-    /// The time of the first reset of a connection to each broker since it was last reachable.
+    /// For each broker, the time of the first reset of a connection to it since it was last reachable. A
+    /// refused connection shortens the broker's session only after such a reset.
     reset_at: SortedMap<BrokerId, Instant>,
-    /// For each broker, the epoch of the registration that `refused_since` and `reset_at` refer to.
+    /// For each broker, the epoch of its newest known registration. A newer registration clears the connection
+    /// failures recorded in `refused_since` and `reset_at`.
     epochs: SortedMap<BrokerId, BrokerEpoch>,
 }
 
 impl BrokerSessions {
-    /// Creates an inactive tracker without sessions.
+    /// Creates a tracker of broker sessions. It has no sessions until `activate` is called.
     pub fn new(limits: SessionLimits) -> Self {
         Self { limits, ..Self::default() }
     }
@@ -132,7 +135,8 @@ impl BrokerSessions {
         self.is_active
     }
 
-    /// Records a heartbeat from a broker that has applied the metadata log up to `applied`. A heartbeat with an
+    /// Records a heartbeat from a broker that has applied the metadata log up to `applied`: clears the broker's
+    /// connection failures and, on the active controller, starts or extends its session. A heartbeat with an
     /// outdated `epoch` does not extend the session.
     pub fn record_heartbeat(&mut self, now: Instant, id: BrokerId, epoch: BrokerEpoch, applied: Offset) {
         self.refused_since.remove(&id);
@@ -155,7 +159,8 @@ impl BrokerSessions {
     }
 
     /// Records that a broker has started a controlled shutdown. It may exit once all other active brokers have
-    /// applied the metadata log up to `offset`.
+    /// applied the metadata log up to `offset`. Does nothing if the broker has no session or its shutdown has
+    /// already started.
     pub(crate) fn start_shutdown(&mut self, id: BrokerId, offset: Offset) {
         if let Some(session) = self.brokers.get_mut(&id) {
             session.shutdown_offset.get_or_insert(offset);
@@ -176,9 +181,9 @@ impl BrokerSessions {
             )
     }
 
-    /// Clears the connection failures of each broker that has a newer registration in `image`. The new process
-    /// may hold a lease from another controller, although this node has never connected to it. Call this before
-    /// reporting a link event.
+    /// Clears the connection failures of each broker that has a newer registration in `image`. They must not
+    /// shorten the session of the new process, which another controller may have allowed to lead although this
+    /// node has never connected to it. Call this before the `on_link_...` methods.
     pub fn sync_registrations(&mut self, image: &MetadataImage) {
         for (id, registration) in image.brokers() {
             if self.epochs.get(&id) < Some(&registration.epoch) {
@@ -188,19 +193,22 @@ impl BrokerSessions {
         }
     }
 
-    /// Records that a connection to a broker's peer address is established, which clears earlier failures.
+    /// Records that this node has established a connection to broker `id`, which clears earlier resets and
+    /// refusals.
     pub fn on_link_up(&mut self, id: BrokerId) {
         self.refused_since.remove(&id);
         self.reset_at.remove(&id);
     }
 
-    /// Records that a connection to a broker's peer address was reset.
+    /// Records that this node's connection to broker `id` was reset. If a later connection attempt is refused,
+    /// the broker's session gets the short timeout.
     pub fn on_link_reset(&mut self, now: Instant, id: BrokerId) {
         self.reset_at.entry(id).or_insert(now);
     }
 
-    /// Records that a connection attempt to a broker's peer address was refused. After a reset, this shows that
-    /// the process has exited. Without a reset it is ignored, because the process may not be listening yet.
+    /// Records that broker `id` refused a connection attempt from this node. After a reset, this shows that the
+    /// process has exited, and its session gets the short timeout. Without a reset it is ignored, because the
+    /// process may not be listening yet.
     pub fn on_link_refused(&mut self, id: BrokerId) {
         if let Some(since) = self.reset_at.get(&id) {
             self.refused_since.entry(id).or_insert(*since);
@@ -212,8 +220,9 @@ impl BrokerSessions {
         self.brokers.get(&id).is_some_and(|session| now < self.deadline(id, session))
     }
 
-    /// Removes and returns the expired sessions. If the controller itself was stalled well past the earliest
-    /// deadline, it returns none and gives live brokers a moment to send a heartbeat.
+    /// Removes and returns the expired broker sessions. If the earliest deadline passed more than two heartbeat
+    /// intervals ago, the controller itself was probably stalled. In that case this returns no sessions, and
+    /// extends all of them so that live brokers can send a heartbeat.
     pub(crate) fn take_expired(&mut self, now: Instant) -> Vec<ExpiredSession> {
         let due: Vec<BrokerId> = self
             .brokers
@@ -239,7 +248,8 @@ impl BrokerSessions {
         expired
     }
 
-    /// Returns the time at which the next session expires unless a heartbeat arrives first.
+    /// Returns the time at which the next broker session expires unless a heartbeat arrives first, or `None` if
+    /// there are no sessions.
     pub fn next_timeout(&self) -> Option<Instant> {
         self.brokers.iter().map(|(id, session)| self.deadline(*id, session)).min()
     }

@@ -77,8 +77,9 @@ impl Controller {
         Ok(())
     }
 
-    /// Validates a change of broker settings with respect to tiered storage. `settings` are the resource's own
-    /// dynamic settings after the change.
+    /// Rejects a change of broker settings that conflicts with tiered storage: it needs a higher metadata
+    /// level, sets the store URL for a single broker, removes a store that a topic needs, or would compact a
+    /// tiered topic. `settings` are the resource's own dynamic settings after the change.
     pub(super) fn check_tiering_of_brokers(
         &self,
         resource: &ConfigResource,

@@ -23,8 +23,8 @@ pub struct TokenContext<'a> {
 }
 
 impl TokenContext<'_> {
-    /// Returns the time `ms` milliseconds from now, capped at `ms_max` milliseconds. A zero or negative `ms`
-    /// selects the maximum.
+    /// Returns the time `ms` milliseconds from now, but at most `ms_max` milliseconds from now. A zero or
+    /// negative `ms` selects `ms_max`.
     fn expiry_after(self, ms: i64, ms_max: i64) -> Timestamp {
         Timestamp(self.now.0.saturating_add(if ms > 0 { ms.min(ms_max) } else { ms_max }))
     }
@@ -35,10 +35,11 @@ impl TokenContext<'_> {
 #[derive(Clone, Copy, Debug)]
 pub enum TokenExpiryChange {
     /// A RenewDelegationToken request: the token expires this many milliseconds from now, capped at the
-    /// configured renewal period. A zero or negative value selects that period.
+    /// configured renewal period and at the token's maximum lifetime. A zero or negative value selects that
+    /// period.
     Renew(i64),
-    /// An ExpireDelegationToken request: the token expires this many milliseconds from now. A negative value
-    /// removes the token immediately.
+    /// An ExpireDelegationToken request: the token expires this many milliseconds from now, capped at its
+    /// maximum lifetime. A negative value removes the token immediately.
     Expire(i64),
 }
 
@@ -89,7 +90,9 @@ impl Controller {
         Plan { records, response: Ok(token) }
     }
 
-    /// Plans a new expiry time for the delegation token with this HMAC, and replies with that time.
+    /// Plans a new expiry time for the delegation token with this HMAC, and replies with that time. A negative
+    /// `Expire` period removes the token instead. Fails if the token is unknown or the requester may not change
+    /// it; an expired token can only be removed.
     pub fn plan_change_token(
         &self,
         context: TokenContext<'_>,

@@ -22,8 +22,9 @@ use highwater_protocol::{ErrorCode, Uuid};
 const PARTITIONS_PER_REQUEST_MAX: usize = 100_000;
 
 impl Controller {
-    /// Plans a CreateTopics request. `topic_ids` must contain a fresh random id for each requested topic; the
-    /// ids also seed the replica placement.
+    /// Plans the records that create the topics of a CreateTopics request. Each topic succeeds or fails
+    /// independently. `topic_ids` must contain a fresh random id for each requested topic; the ids also seed
+    /// the replica placement. Panics if there are too few ids.
     pub fn plan_create_topics(
         &self,
         context: PlanContext<'_>,
@@ -60,7 +61,7 @@ impl Controller {
     }
 
     /// Plans the creation of an internal topic such as `__consumer_offsets`. The replication factor is capped
-    /// at the number of brokers. Produces no records if the topic exists.
+    /// at the number of registered brokers that are not being drained. Produces no records if the topic exists.
     pub fn plan_internal_topic(
         &self,
         context: PlanContext<'_>,
@@ -95,7 +96,8 @@ impl Controller {
         Plan { records: planned.records, response }
     }
 
-    /// Plans a DeleteTopics request.
+    /// Plans the records that remove the topics of a DeleteTopics request, given by name or id. Each topic
+    /// succeeds or fails independently, and all fail if `delete.topic.enable` is false.
     pub fn plan_delete_topics(
         &self,
         context: PlanContext<'_>,
@@ -147,7 +149,8 @@ impl Controller {
     }
 
     /// Resolves one item of a DeleteTopics request to the id and name of the topic to delete. Returns `None` if
-    /// the request also lists that topic by name, because that item reports the error.
+    /// the item gives an id and another item gives the same topic's name: the topic is not deleted, and the
+    /// other item reports the error.
     fn plan_delete_topic(
         &self,
         requested: &DeleteTopicState,
@@ -329,7 +332,8 @@ impl Controller {
         }
     }
 
-    /// Returns the state of a new partition on the brokers that `placement` chooses.
+    /// Returns the initial state of partition `index`, with replicas on the brokers that `placer` chooses.
+    /// Fails with INVALID_REPLICATION_FACTOR if too few brokers are available.
     pub(super) fn place_partition(
         &self,
         placement: &ReplicaPlacer,

@@ -55,8 +55,9 @@ impl Controller {
         Plan { records, response: AlterUserScramCredentialsResponse { results, ..Default::default() } }
     }
 
-    /// Plans the creation of the initial users. Plans nothing if the cluster has ever had a user, so that a
-    /// deleted user does not reappear.
+    /// Plans the creation of the cluster's initial SCRAM users (KIP-900). `random` becomes the key from which
+    /// fake credentials for unknown users are derived. Plans nothing if the metadata level does not support
+    /// users, or if the cluster has ever had a user, so that a deleted user does not reappear.
     pub fn plan_first_users(&self, users: impl FnOnce() -> Vec<FirstUser>, random: Secret) -> Plan<()> {
         // The decoy key is written together with the first user and is never removed.
         let has_had_users = self.latest.security().decoy_key.is_some();
