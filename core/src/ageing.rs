@@ -52,7 +52,8 @@ impl ClockJumpDetector {
     /// previous process.
     ///
     /// A node cannot distinguish a long downtime from a clock that has been wrong since boot, so a gap of more
-    /// than `gap_max` counts as a jump, as does a clock that went backwards. Returns the jump, if there is one.
+    /// than `gap_max` counts as a jump, as does a clock that went backwards. A difference of up to one minute
+    /// never counts. Returns the jump, if there is one.
     pub fn restore(&mut self, now: Now, persisted_time: Timestamp, gap_max: Duration) -> Option<ClockJump> {
         let ahead_ms = self.expected_wall_time(now.mono).ms_since(persisted_time);
         if (-TOLERANCE_MS..=millis(gap_max).max(TOLERANCE_MS)).contains(&ahead_ms) {
@@ -72,8 +73,8 @@ impl ClockJumpDetector {
         now.wall.ms_since(self.expected_wall_time(now.mono))
     }
 
-    /// Whether the wall clock is close enough to the expected time to be trusted. Detects a jump even if
-    /// [`ClockJumpDetector::check`] has not run since.
+    /// Whether the wall clock is within one minute of the time that the monotonic clock predicts. Detects a
+    /// jump even if [`ClockJumpDetector::check`] has not run since the jump.
     pub fn is_trusted(&self, now: Now) -> bool {
         guard!(ClockJumpWaits, is_within_tolerance(self.ahead_ms(now)))
     }
@@ -86,8 +87,9 @@ impl ClockJumpDetector {
         if self.is_trusted(now) { now.wall } else { now.wall.min(self.expected_wall_time(now.mono)) }
     }
 
-    /// Compares the clocks, and returns an event if their state has changed. Accepts a jump once the wall clock
-    /// has stayed at its new time for `wait`.
+    /// Compares the wall clock with the time that the monotonic clock predicts. Returns an event if the wall
+    /// clock has jumped or jumped back since the last call, or has now stayed at its new time for `wait`, which
+    /// makes that time trusted.
     pub fn check(&mut self, now: Now, wait: Duration) -> Option<ClockEvent> {
         let ahead_ms = self.ahead_ms(now);
         if is_within_tolerance(ahead_ms) {

@@ -13,7 +13,8 @@
 //! highwater_core::guard::run::start([]);
 //! ```
 
-/// Evaluates a named safety check; see the [module](mod@crate::guard).
+/// Evaluates `$condition` as the safety check `$name`. In a simulation that has switched the check off, it
+/// evaluates to `true` instead. See the [module](mod@crate::guard).
 #[macro_export]
 macro_rules! guard {
     ($name:ident, $condition:expr) => {{
@@ -68,495 +69,608 @@ macro_rules! guards {
 
 guards! {
     // -- replica and fetch
-    /// A leader serves a client's fetch only if the fetch carries the current leader epoch, or no epoch
-    /// (KIP-320).
+    /// Checks that a leader serves a client's fetch only if the fetch carries the current leader epoch, or no
+    /// epoch (KIP-320).
     FetchLeaderEpoch,
-    /// A leader rejects a batch whose producer epoch is older than the newest known epoch of that producer
-    /// (KIP-98).
+    /// Checks that a leader rejects a batch whose producer epoch is older than the newest known epoch of that
+    /// producer (KIP-98).
     ProducerEpochNotStale,
-    /// A produced batch must start at the producer's next sequence number, or at 0 in a new producer epoch
-    /// (KIP-98).
+    /// Checks that a produced batch starts at the producer's next sequence number, or at 0 in a new producer
+    /// epoch (KIP-98).
     ProducerSequenceIsNext,
-    /// A leader reports an out-of-order sequence, or a duplicate in a transaction, only while it holds its
-    /// lease. Without the lease, a new leader may have batches that this leader lacks (O3).
+    /// Checks that a leader reports an out-of-order sequence, or a duplicate in a transaction, only while it
+    /// holds its lease: the period in which the controller cannot have replaced it. Without the lease, a new
+    /// leader may have batches that this leader lacks (oracle O3: no batch is appended twice).
     SequenceLease,
-    /// An append that specifies a leader epoch is accepted only by the leader of that epoch.
+    /// Checks that an append that specifies a leader epoch is accepted only by the leader of that epoch.
     AppendLeaderEpoch,
-    /// A leader accepts a produce with acks=all only while at least `min.insync.replicas` replicas are in sync.
+    /// Checks that a leader accepts a produce with acks=all only while at least `min.insync.replicas` replicas
+    /// are in sync.
     AppendMinIsr,
-    /// A replica uses the configured value of `min.insync.replicas` (O14).
+    /// Ensures that a replica uses the configured value of `min.insync.replicas` (oracle O14: enough replicas
+    /// hold each acknowledged record).
     MinIsrAsSet,
-    /// A produce with acks=all succeeds only if enough replicas are still in sync when the leader responds
-    /// (KAFKA-1555).
+    /// Checks that a produce with acks=all succeeds only if enough replicas are still in sync when the leader
+    /// responds (KAFKA-1555).
     AckMinIsr,
-    /// The high watermark advances only while at least `min.insync.replicas` replicas are in sync (KIP-966).
+    /// Checks that the high watermark advances only while at least `min.insync.replicas` replicas are in sync
+    /// (KIP-966).
     HighWatermarkMinIsr,
-    /// A new leader treats its high watermark as known only once it has reached the start offset of the
-    /// leader's epoch.
+    /// Checks that a new leader treats its high watermark as accurate only once the high watermark has reached
+    /// the start offset of the leader's epoch.
     HighWatermarkKnown,
-    /// A replica ignores a leader or ISR update that is stale by its leader epoch and partition epoch.
+    /// Checks that a replica ignores a leader or ISR update that is stale by its leader epoch and partition
+    /// epoch.
     LeadershipNotStale,
-    /// A leader accepts a follower's fetch only if the fetch carries the current leader epoch.
+    /// Checks that a leader accepts a follower's fetch only if the fetch carries the current leader epoch.
     FollowerFetchEpoch,
-    /// A leader ignores the progress in a follower's fetch that comes from an older incarnation of that broker
-    /// (KIP-903).
+    /// Checks that a leader ignores the progress in a follower's fetch that comes from an older incarnation of
+    /// that broker (KIP-903).
     FollowerBrokerEpoch,
-    /// An incremental fetch must carry the next epoch of its fetch session (KIP-227).
+    /// Checks that an incremental fetch carries the next epoch of its fetch session (KIP-227).
     FetchSessionEpoch,
-    /// The log start offset never exceeds the high watermark (ST-11).
+    /// Checks that the log start offset never exceeds the high watermark (known bug ST-11).
     LogStartBelowHighWatermark,
-    /// With `highwater.acks.durable`, the high watermark covers only flushed records.
+    /// Ensures that, with `highwater.acks.durable`, the high watermark covers only flushed records.
     HighWatermarkFlushed,
-    /// The high watermark waits for the maximal ISR: every replica in the committed ISR or in a proposed ISR
-    /// (PR-05, KIP-497).
+    /// Ensures that the high watermark waits for the maximal ISR: every replica in the committed ISR or in a
+    /// proposed ISR (known bug PR-05, KIP-497).
     HighWatermarkMaximalIsr,
-    /// A follower joins the ISR only after its log has reached the start offset of the leader's epoch (PR-04).
+    /// Checks that a follower joins the ISR only after its log has reached the start offset of the leader's
+    /// epoch (known bug PR-04).
     IsrGrowthEpochStart,
-    /// A follower joins the ISR only after its log start offset has caught up with every DeleteRecords request
-    /// that the leader has acknowledged (O13, KIP-107).
+    /// Checks that a follower joins the ISR only after its log start offset has caught up with every
+    /// DeleteRecords request that the leader has acknowledged (oracle O13: replicas agree on deletions, and the
+    /// log start never decreases; KIP-107).
     IsrGrowthLogStart,
-    /// A leader completes a DeleteRecords request only while enough replicas are in sync. With fewer, a replica
-    /// outside the ISR that has not applied the deletion could be elected (O13, KIP-966).
+    /// Checks that a leader completes a DeleteRecords request only while enough replicas are in sync. With
+    /// fewer, a replica outside the ISR that has not applied the deletion could be elected (oracle O13:
+    /// replicas agree on deletions, and the log start never decreases; KIP-966).
     DeletionMinIsr,
-    /// A leader ignores the controller's reply to an ISR proposal from another leader epoch.
+    /// Checks that a leader ignores the controller's reply to an ISR proposal from another leader epoch.
     IsrAnswerLeaderEpoch,
-    /// A late reply to an older ISR proposal does not complete a newer proposal (PR-14).
+    /// Checks that a late reply to an older ISR proposal does not complete a newer proposal (known bug PR-14).
     IsrAnswerCurrent,
-    /// The replicas of a rejected ISR proposal stay in the maximal ISR until a newer partition epoch
-    /// invalidates all copies of the proposal that may still be in flight (PR-14).
+    /// Ensures that the replicas of a rejected ISR proposal stay in the maximal ISR until a newer partition
+    /// epoch invalidates all copies of the proposal that may still be in flight (known bug PR-14).
     IsrRefusedCounts,
-    /// A leader records a follower's progress only if the follower's log is a prefix of the leader's log.
+    /// Checks that a leader records a follower's progress only if the follower's log is a prefix of the
+    /// leader's log.
     FollowerFetchVerified,
-    /// If a follower's log diverges from the leader's, the leader reports the divergence and sends no records
-    /// (KIP-320).
+    /// Checks that, if a follower's log diverges from the leader's, the leader reports the divergence and sends
+    /// no records (KIP-320).
     FollowerNotDiverged,
-    /// A follower whose empty log starts after the leader's log start must restart from the leader's log start,
-    /// unless the skipped records were deleted.
+    /// Checks that a follower whose empty log starts after the leader's log start restarts from the leader's
+    /// log start. The exception is an electable follower that has skipped only records which an earlier leader
+    /// may have deleted.
     FollowerSkipsNoRecords,
-    /// A follower retains the records above its high watermark until the leader reports that they diverge
-    /// (PR-01).
+    /// Ensures that a follower retains the records above its high watermark until the leader reports that they
+    /// diverge (known bug PR-01).
     FollowerKeepsTail,
-    /// A diverging follower truncates to the smaller of the two logs' end offsets in their largest common epoch
-    /// (PR-02, KIP-279).
+    /// Ensures that a diverging follower truncates to the smaller of the two logs' end offsets in their largest
+    /// common epoch (known bug PR-02, KIP-279).
     DivergenceMinimum,
-    /// A follower accepts a fetch reply only from the broker that it currently follows (PR-11).
+    /// Checks that a follower accepts a fetch reply only from the broker that it currently follows (known bug
+    /// PR-11).
     ReplicaAnswerLeader,
-    /// A follower accepts a fetch reply only if the reply is for its current leader epoch (PR-11).
+    /// Checks that a follower accepts a fetch reply only if the reply is for its current leader epoch (known
+    /// bug PR-11).
     ReplicaAnswerEpoch,
-    /// A follower accepts a fetch reply only if the reply is for its current fetch offset (PR-11).
+    /// Checks that a follower accepts a fetch reply only if the reply is for its current fetch offset (known
+    /// bug PR-11).
     ReplicaAnswerOffset,
-    /// A new leader returns the latest offset only after its high watermark has caught up (OF-07, KIP-207).
+    /// Checks that a new leader returns the latest offset only after its high watermark has caught up (known
+    /// bug OF-07, KIP-207).
     LatestOffsetKnown,
-    /// A follower accepts a fetch reply only if its last batch still has the epoch that the fetch carried. A
-    /// log that was truncated and has grown again may end at the same offset with different records (PR-11).
+    /// Checks that a follower accepts a fetch reply only if its last batch still has the epoch that the fetch
+    /// carried. A log that was truncated and has grown again may end at the same offset with different records
+    /// (known bug PR-11).
     ReplicaAnswerLastEpoch,
-    /// A follower rejects replicated batches whose epoch is greater than the leader's epoch (PR-11).
+    /// Checks that a follower rejects replicated batches whose epoch is greater than the leader's epoch (known
+    /// bug PR-11).
     ReplicaBatchEpoch,
-    /// A leader does not make a follower truncate batches that the leader itself is still appending to disk
-    /// (PR-10).
+    /// Ensures that a leader does not make a follower truncate batches that the leader itself is still
+    /// appending to disk (known bug PR-10).
     FollowerAheadOfAppend,
-    /// A replica fetch must carry the next sequence number of its session, and come from the newest incarnation
-    /// of its broker.
+    /// Checks that a follower's fetch carries the next sequence number of its fetch session, and comes from the
+    /// newest process of its broker.
     ReplicaSessionSequence,
-    /// A replica session repeats a follower's position to the partition until the partition accepts it, because
-    /// a replica that rejects the position may become the leader a moment later.
+    /// Ensures that the leader's fetch session for a follower repeats the follower's position to the partition
+    /// until the partition accepts it, because a replica that rejects the position may become the leader a
+    /// moment later.
     ReplicaPositionTaken,
-    /// A fetcher ignores a reply to a replica fetch that does not belong to its current session.
+    /// Checks that a follower's fetcher ignores a fetch reply that does not belong to its current fetch
+    /// session.
     ReplicaReplySession,
-    /// A replica rebuilds its producer state from the log at startup (O15).
+    /// Ensures that a replica rebuilds its producer state from the log at startup (oracle O15: producer state
+    /// matches a replay of the log).
     ProducersRebuilt,
-    /// Recovery accepts a log whose start offset is in the middle of its first batch (KIP-107).
+    /// Ensures that recovery accepts a log whose start offset is in the middle of its first batch (KIP-107).
     LogStartInsideBatch,
-    /// A fetch whose read stops before lost records watches the end of the partition, and not the gap, where
-    /// the watch would fire at once (L12).
+    /// Ensures that a fetch whose read stops before a gap of lost records waits for records beyond the
+    /// partition's readable end. Waiting at the gap would wake the fetch at once, again and again (oracle L12:
+    /// no component wakes itself indefinitely).
     WatchBehindGap,
-    /// A follower advances its log start offset only when its leader does, and never by its own retention
-    /// (O13).
+    /// Checks that a follower advances its log start offset only when its leader does, and never by its own
+    /// retention (oracle O13: replicas agree on deletions, and the log start never decreases).
     RetentionOnLeader,
-    /// Age-based deletion does not use a wall clock that has just jumped (O1, O15).
+    /// Checks that age-based deletion does not use a wall clock that has just jumped (oracle O1: acknowledged
+    /// records are retained; oracle O15: producer state matches a replay of the log).
     ClockJumpWaits,
     // -- peers
-    /// The peer handshake rejects a node of a different cluster.
+    /// Checks that the peer handshake rejects a node of a different cluster.
     PeerClusterId,
-    /// The peer handshake rejects a node whose id is in use by a node with a different data directory.
+    /// Checks that the peer handshake rejects a node whose id is in use by a node with a different data
+    /// directory.
     PeerDirectoryId,
     // -- storage
-    /// Recovery assumes that a log's directory entries and identity are synced only if the log has contained a
-    /// record, because an empty log is closed without syncing them (ST-03).
+    /// Checks that recovery assumes that a log's directory entries and identity are synced only if the log has
+    /// contained a record, because an empty log is closed without syncing them (known bug ST-03).
     LogNamesOnceSynced,
-    /// A checkpoint of derived state is used only with the log from which it was created (O15).
+    /// Checks that a replica's checkpoint of state derived from its log, such as producer state, is used only
+    /// if the log still contains the checkpoint's last batch, and does not start before the checkpoint's start
+    /// offset (oracle O15: producer state matches a replay of the log).
     SnapshotFitsLog,
-    /// The batches that an index points to are verified, by checksum, to be the batches that were appended to
-    /// that segment (O41).
+    /// Checks that the batches that an index points to are verified, by checksum, to be the batches that were
+    /// appended to that segment (oracle O41: no damaged or misplaced record is served).
     IndexSpan,
-    /// Data read for a follower is discarded if the log was truncated after the read was planned.
+    /// Checks that data read for a follower is discarded if the log was truncated after the read was planned.
     ReadPlanNotCut,
-    /// A leader sends batches directly from their file (zero-copy) only to a follower whose last batch has the
-    /// leader's epoch. Such a follower rejects the data if a truncation changes the file during the send.
+    /// Checks that a leader sends batches directly from their file (zero-copy) only to a follower whose last
+    /// batch has the leader's epoch. Such a follower rejects the data if a truncation changes the file during
+    /// the send.
     FileForFollowerEpoch,
-    /// Every batch is checked for corruption before it is served or replicated (O41).
+    /// Checks that every batch is checked for corruption before it is served or replicated (oracle O41: no
+    /// damaged or misplaced record is served).
     RecordsChecked,
-    /// After a possible power loss, a node records the page cache as intact only once it has recovered all
-    /// logs.
+    /// Ensures that, after a possible power loss, a node records that its files can be trusted (the page cache
+    /// is intact) only once it has recovered all logs. Otherwise a restart during the recovery would skip the
+    /// rest of it.
     PageCacheAfterRecovery,
-    /// Log files without a stored topic id are removed, and not treated as data of the current topic of that
-    /// name (ST-07, PR-15).
+    /// Ensures that log files without a stored topic id are removed, and not treated as data of the current
+    /// topic of that name (known bug ST-07, known bug PR-15).
     UnnamedRecordsRemoved,
-    /// After an unclean shutdown, a node rewrites the tail of each log, because a failed sync may have left it
-    /// in the page cache but not on disk (ST-01).
+    /// Ensures that, after an unclean shutdown, a node rewrites the tail of each log, because a failed sync may
+    /// have left it in the page cache but not on disk (known bug ST-01).
     TailRenewed,
-    /// After a possible power loss a broker discards its previous broker epoch, so it cannot claim that its
-    /// logs are complete (PR-06, KIP-966).
+    /// Checks that, after a possible power loss, a broker discards its previous broker epoch, so it cannot
+    /// claim that its logs are complete (known bug PR-06, KIP-966).
     LostTailEndsLife,
     // -- coordinators
-    /// A coordinator handles requests only after it has loaded its log to the end (OF-04).
+    /// Checks that a coordinator handles requests only after it has loaded its log to the end (known bug
+    /// OF-04).
     CoordinatorLoaded,
-    /// A coordinator ignores records that were read for a load of its log other than the current load.
+    /// Checks that a coordinator ignores records that were read for a load of its log other than the current
+    /// load.
     CoordinatorLoadCurrent,
-    /// A coordinator ignores the result of an append that is not in flight for its currently loaded state
-    /// (GC-04).
+    /// Checks that a coordinator ignores the result of an append that is not in flight for its currently loaded
+    /// state (known bug GC-04).
     CoordinatorAppendCurrent,
-    /// A coordinator returns committed offsets only while it holds its lease, which rules out that a new
-    /// coordinator was elected (O20, OF-07).
+    /// Checks that a coordinator returns committed offsets only while its broker holds a lease from the
+    /// controller, which rules out that a new coordinator was elected (oracle O20: all clients see the latest
+    /// committed offset; known bug OF-07).
     CoordinatorLease,
-    /// A group member's request must carry the group's current generation (OF-01).
+    /// Checks that a group member's request carries the group's current generation (known bug OF-01).
     GroupGeneration,
-    /// A static member's request must come from the member that currently owns its instance id (GC-01,
-    /// KIP-345).
+    /// Checks that a static member's request comes from the member that currently owns its instance id (known
+    /// bug GC-01, KIP-345).
     GroupInstanceId,
-    /// The offsets of a group that has members can expire only while the group is stable (OF-05).
+    /// Checks that the offsets of a group that has members can expire only while the group is stable (known bug
+    /// OF-05).
     OffsetExpiryStable,
-    /// A committed offset is returned only for the topic id for which it was committed (OF-06).
+    /// Checks that a committed offset is returned only for the topic id for which it was committed (known bug
+    /// OF-06).
     OffsetTopicId,
-    /// A group member that is loaded from the log has the same timeouts as before the reload (O24).
+    /// Ensures that a group member that is loaded from the log has the same timeouts as before the reload
+    /// (oracle O24: a coordinator's state matches a replay of its log, and has all its deadlines).
     MemberReloadedWhole,
-    /// A heartbeat extends only the session of the member that sent it (O23).
+    /// Ensures that a heartbeat extends only the session of the member that sent it (oracle O23: a live member
+    /// owns every partition of a stable group).
     HeartbeatOfOneMember,
     // -- transactions
-    /// A partition accepts the first write of a transaction only after the transaction coordinator has verified
-    /// the transaction (TX-01, KIP-890).
+    /// Checks that a partition accepts the first write of a transaction only after the transaction coordinator
+    /// has verified the transaction (known bug TX-01, KIP-890).
     TransactionVerified,
-    /// A partition ignores the coordinator's verification of a transaction whose marker is already in the log
-    /// (TX-01).
+    /// Checks that a partition ignores the coordinator's verification of a transaction whose marker is already
+    /// in the log (known bug TX-01).
     TransactionStillOpen,
-    /// Ending a transaction bumps the producer epoch, for clients that support it (TX-01, KIP-890).
+    /// Ensures that ending a transaction bumps the producer epoch, for clients that support it (known bug
+    /// TX-01, KIP-890).
     TransactionEndsEpoch,
-    /// A transaction timeout bumps the producer epoch (TX-01).
+    /// Ensures that a transaction timeout bumps the producer epoch (known bug TX-01).
     TimeoutEndsEpoch,
-    /// A request to the transaction coordinator must carry the producer's current epoch (TX-06).
+    /// Checks that a request to the transaction coordinator carries the producer's current epoch (known bug
+    /// TX-06).
     TransactionEpoch,
-    /// The transaction coordinator confirms an added partition only after the addition is committed to its log
-    /// (TX-04).
+    /// Ensures that the transaction coordinator confirms an added partition only after the addition is
+    /// committed to its log (known bug TX-04).
     TransactionLogged,
-    /// Before a transaction coordinator replies from its in-memory state, it commits a write to prove that it
-    /// is still the leader (O25).
+    /// Checks that, before a transaction coordinator replies from its in-memory state, it commits a write to
+    /// prove that it is still the leader (oracle O25: only the current coordinator acknowledges requests).
     TransactionAnswerConfirmed,
-    /// A coordinator sends transaction markers only after its decision to commit or abort is committed to its
-    /// log.
+    /// Checks that a coordinator sends transaction markers only after its decision to commit or abort is
+    /// committed to its log.
     MarkerAfterDecision,
-    /// A partition rejects a transaction marker with a stale coordinator epoch (TX-05).
+    /// Checks that a partition rejects a transaction marker with a stale coordinator epoch (known bug TX-05).
     MarkerCoordinatorEpoch,
-    /// A duplicate transaction marker does not end the producer's next transaction (TX-01).
+    /// Checks that a duplicate transaction marker does not end the producer's next transaction (known bug
+    /// TX-01).
     MarkerOnce,
-    /// A partition's acknowledgement of a marker counts only for the transaction of that marker.
+    /// Checks that a partition's acknowledgement of a marker counts only for the transaction of that marker.
     MarkedThisTransaction,
-    /// The group coordinator applies a marker before the transaction counts as complete (TX-07).
+    /// Ensures that the group coordinator applies a marker before the transaction counts as complete (known bug
+    /// TX-07).
     MarkerApplied,
-    /// A `read_committed` fetch stops at the first offset of the oldest open transaction (TX-03).
+    /// Ensures that a `read_committed` fetch stops at the first offset of the oldest open transaction (known
+    /// bug TX-03).
     StableBeforeOpen,
-    /// A new batch is not treated as a duplicate of a batch from a transaction that has ended (ID-03).
+    /// Checks that a new batch is not treated as a duplicate of a batch from a transaction that has ended
+    /// (known bug ID-03).
     DuplicateOfThisTransaction,
-    /// A new coordinator resumes the timeout of each open transaction (O24).
+    /// Ensures that a new coordinator resumes the timeout of each open transaction (oracle O24: a coordinator's
+    /// state matches a replay of its log, and has all its deadlines).
     InheritedTransactionTimed,
-    /// A fetch response lists every aborted transaction that overlaps its records, including a transaction that
-    /// ends after a later one (O26).
+    /// Ensures that a fetch response lists every aborted transaction that overlaps its records, including a
+    /// transaction that ends after a later one (oracle O26: `read_committed` consumers receive exactly the
+    /// committed transactions).
     AbortedListWhole,
-    /// If the list of aborted transactions in a fetch response reaches its limit, the read ends at the offset
-    /// that the list covers (O26).
+    /// Ensures that, if the list of aborted transactions in a fetch response reaches its limit, the read ends
+    /// at the offset that the list covers (oracle O26: `read_committed` consumers receive exactly the committed
+    /// transactions).
     ReadEndsWithAbortedList,
-    /// A connection clears its cached authorization decisions when the ACLs change.
+    /// Ensures that a connection clears its cached authorization decisions when the ACLs change.
     DecisionOfPresentRules,
-    /// A cached authorization decision for a resource name applies to only one resource type (O51).
+    /// Ensures that a cached authorization decision for a resource name applies only to the resource type for
+    /// which it was made (oracle O51: a user may do exactly what the ACLs allow).
     DecisionForOneKind,
-    /// The connections of a removed user or delegation token are closed at their next request (O57).
+    /// Ensures that the connections of a removed user or delegation token are closed at their next request
+    /// (oracle O57: a removed account receives no further response).
     RemovedAccountEnds,
-    /// An OffsetFetch that requires stable offsets must wait while an open transaction has pending offsets for
-    /// the partition (KIP-447).
+    /// Checks that an OffsetFetch that requires stable offsets receives UNSTABLE_OFFSET_COMMIT for a partition
+    /// while an open transaction has pending offsets for it (KIP-447).
     OffsetStable,
-    /// Compaction retains a transaction marker while records of its transaction are in the log (ST-09).
+    /// Checks that compaction retains a transaction marker while records of its transaction are in the log
+    /// (known bug ST-09).
     MarkerOutlivesRecords,
-    /// Compaction retains every batch that its producer may still retry, not only the newest (ST-10).
+    /// Ensures that compaction retains every batch that its producer may still retry, not only the newest
+    /// (known bug ST-10).
     RetainedBatchesStay,
-    /// Compaction retains tombstones while a replica is out of sync, because that replica may still contain the
-    /// deleted records (O36).
+    /// Checks that compaction retains tombstones while a replica is out of sync, because that replica may still
+    /// contain the deleted records (oracle O36: compaction retains the newest value of each key on every
+    /// replica).
     TombstoneWaitsForAll,
 
     // -- quorum
-    /// Votes, voter entries and leader announcements identify a replica by directory id as well as node id
-    /// (CQ-09, KIP-853).
+    /// Checks that votes, voter entries and leader announcements identify a replica by directory id as well as
+    /// node id (known bug CQ-09, KIP-853).
     QuorumDirectoryId,
-    /// A replica that has learned of a recovered quorum neither votes nor campaigns with its log from the lost
-    /// quorum.
+    /// Checks that a replica that has learned of a recovered quorum neither votes nor campaigns with its log
+    /// from the lost quorum.
     QuorumLogNotSuperseded,
-    /// A recovered quorum rejects messages from a competing recovery of the same lost quorum.
+    /// Checks that a recovered quorum rejects messages from a competing recovery of the same lost quorum.
     QuorumRivalRefused,
-    /// A voter syncs a new epoch or vote to disk before it sends any message that depends on it (CQ-02).
+    /// Checks that a voter syncs a new epoch or vote to disk before it sends any message that depends on it
+    /// (known bug CQ-02).
     QuorumVoteStored,
-    /// A voter grants its vote to at most one candidate per epoch.
+    /// Checks that a voter grants its vote to at most one candidate per epoch.
     QuorumVoteOnce,
-    /// A voter grants its vote only to a candidate whose log is at least as up to date as its own.
+    /// Checks that a voter grants its vote only to a candidate whose log is at least as up to date as its own.
     QuorumVoteLogUpToDate,
-    /// A voter grants no pre-vote while it is in contact with a live leader (KIP-996).
+    /// Checks that a voter grants no pre-vote while it is in contact with a live leader (KIP-996).
     QuorumPreVoteNoLeader,
-    /// A candidate counts a vote reply only in the election round in which it requested the vote.
+    /// Checks that a candidate counts a vote reply only in the election round in which it requested the vote.
     QuorumVoteReplyCurrent,
-    /// A candidate needs the votes of a majority, or of all voters while their directory ids are unknown.
+    /// Checks that a candidate needs the votes of a majority, or of all voters while their directory ids are
+    /// unknown.
     QuorumMajority,
-    /// A quorum leader that restarts does not resume leading in the same epoch (CQ-02).
+    /// Ensures that a quorum leader that restarts does not resume leading in the same epoch (known bug CQ-02).
     QuorumNoResume,
-    /// A quorum replica ignores announcements and fetch replies from the leader of an older epoch.
+    /// Checks that a quorum replica ignores announcements and fetch replies from the leader of an older epoch.
     QuorumEpochNotStale,
-    /// A quorum leader resigns if a majority of the voters stops fetching from it (KAFKA-15489).
+    /// Checks that a quorum leader resigns if a majority of the voters stops fetching from it (KAFKA-15489).
     QuorumCheckQuorum,
-    /// A controller grants leases to brokers only if a majority of the voters has followed it recently (O20).
+    /// Checks that a controller grants leases (periods in which it will not fence a broker) only if a majority
+    /// of the voters has followed it recently (oracle O20: all clients see the latest committed offset).
     LeaseOfFollowedLeader,
-    /// The first fetches after a period of silence do not extend the quorum leader's lease: they may be stale,
-    /// and do not prove that the sender still follows this leader.
+    /// Checks that the first fetches after a period of silence do not extend the quorum leader's lease, the
+    /// period in which it assumes that it still leads. Such fetches may be stale, and do not prove that the
+    /// sender still follows this leader.
     LeaseOfFreshFetch,
-    /// A quorum leader accepts a fetch only if the fetch carries the current epoch (PR-03).
+    /// Checks that a quorum leader accepts a fetch only if the fetch carries the current epoch (known bug
+    /// PR-03).
     QuorumFetchEpoch,
-    /// A quorum follower's fetch acknowledges only flushed records (CQ-02).
+    /// Checks that a quorum follower's fetch acknowledges only flushed records (known bug CQ-02).
     QuorumFetchFlushed,
-    /// A quorum follower accepts only the reply to the fetch that it has in flight (PR-11).
+    /// Checks that a quorum follower accepts only the reply to the fetch that it has in flight (known bug
+    /// PR-11).
     QuorumFetchReplyCurrent,
-    /// A quorum follower ignores replies to the fetches of its previous incarnation (PR-11).
+    /// Ensures that a quorum follower ignores replies to the fetches of its previous incarnation (known bug
+    /// PR-11).
     QuorumFetchReplyOfThisLife,
-    /// A quorum leader counts only its flushed records towards the majority for a commit (CQ-02).
+    /// Ensures that a quorum leader counts only its flushed records towards the majority for a commit (known
+    /// bug CQ-02).
     QuorumLeaderFlushed,
-    /// A quorum leader advances the high watermark only once a record of its own epoch is committed (CQ-01).
+    /// Checks that a quorum leader advances the high watermark only once a record of its own epoch is committed
+    /// (known bug CQ-01).
     QuorumOwnEpochCommit,
-    /// A quorum follower appends a batch only if its offset and epoch continue the log.
+    /// Checks that a quorum follower appends a batch only if its offset and epoch continue the log.
     QuorumBatchContinues,
-    /// A quorum follower never truncates committed records (CQ-06).
+    /// Checks that a quorum follower never truncates committed records (known bug CQ-06).
     QuorumTruncateUncommitted,
-    /// A quorum leader changes the voter set only after it has committed a record of its own epoch (CQ-05).
+    /// Checks that a quorum leader changes the voter set only after it has committed a record of its own epoch
+    /// (known bug CQ-05).
     QuorumVoterChangeOwnEpoch,
-    /// At most one change of the voter set is in progress at a time (CQ-05).
+    /// Checks that at most one change of the voter set is in progress at a time (known bug CQ-05).
     QuorumVoterChangeAlone,
-    /// A truncation rolls the voter set back to the last set in the remaining log (CQ-05).
+    /// Ensures that a truncation rolls the voter set back to the last set in the remaining log (known bug
+    /// CQ-05).
     QuorumVoterRollback,
-    /// A metadata snapshot contains only committed records (CQ-07).
+    /// Checks that a metadata snapshot contains only committed records (known bug CQ-07).
     QuorumSnapshotCommitted,
-    /// A follower that downloads a snapshot accepts a chunk only if it directly follows the previous chunk.
+    /// Checks that a follower that downloads a snapshot accepts a chunk only if it directly follows the
+    /// previous chunk.
     QuorumSnapshotPieceNext,
     // -- metadata
-    /// A broker's request to the controller must carry the broker epoch of its current registration (KIP-380).
+    /// Checks that a broker's request to the controller carries the broker epoch of its current registration
+    /// (KIP-380).
     ControllerBrokerEpoch,
-    /// While a broker's process is alive, the controller rejects a registration of the same node id from a
-    /// different data directory (KIP-380).
+    /// Checks that, while a broker's process is alive, the controller rejects a registration of the same node
+    /// id from a different data directory (KIP-380).
     RegistrationNotDuplicate,
-    /// The controller rejects a delayed registration from a process that ended before the currently registered
-    /// process started.
+    /// Checks that the controller rejects a delayed registration from a process that ended before the currently
+    /// registered process started.
     RegistrationNotLate,
-    /// A broker process that repeats its registration retains its broker epoch (CQ-10).
+    /// Checks that a broker process that repeats its registration retains its broker epoch (known bug CQ-10).
     RegistrationIncarnation,
-    /// A broker that may have lost records in an unclean shutdown is removed from every ISR and ELR (PR-06,
-    /// KIP-966).
+    /// Checks that a broker that may have lost records in an unclean shutdown is removed from every ISR and ELR
+    /// (known bug PR-06, KIP-966).
     UncleanRestartLeaves,
-    /// A replica that leaves an ISR below its minimum size remains eligible to lead (ELR), and an inactive
-    /// replica is removed even if it is the last ISR member (PR-06, KIP-966).
+    /// Ensures that a replica that leaves an ISR below its minimum size remains eligible to lead (ELR), and an
+    /// inactive replica is removed even if it is the last ISR member (known bug PR-06, KIP-966).
     EligibleLeadersKept,
-    /// The controller unfences a broker only after the broker has applied its own registration record.
+    /// Checks that the controller unfences a broker only after the broker has applied its own registration
+    /// record.
     UnfenceCaughtUp,
-    /// A broker is unfenced only after it has persisted its broker epoch. Otherwise a process crash right
-    /// afterwards would count as an unclean shutdown (PR-06, KIP-966).
+    /// Checks that a broker is unfenced only after it has persisted its broker epoch. Otherwise a process crash
+    /// right afterwards would count as an unclean shutdown (known bug PR-06, KIP-966).
     LetInOnceRemembered,
-    /// The controller accepts an ISR change only from the partition's leader (PR-14).
+    /// Checks that the controller accepts an ISR change only from the partition's leader (known bug PR-14).
     AlterPartitionLeader,
-    /// The controller accepts an ISR change only if it carries the current leader epoch (PR-14).
+    /// Checks that the controller accepts an ISR change only if it carries the current leader epoch (known bug
+    /// PR-14).
     AlterPartitionLeaderEpoch,
-    /// The controller accepts an ISR change only if it carries the current partition epoch (PR-14, KIP-497).
+    /// Checks that the controller accepts an ISR change only if it carries the current partition epoch (known
+    /// bug PR-14, KIP-497).
     AlterPartitionEpoch,
-    /// A broker that is fenced or shutting down cannot join an ISR (PR-07, KIP-841).
+    /// Checks that a broker that is fenced or shutting down cannot join an ISR (known bug PR-07, KIP-841).
     IsrMemberActive,
-    /// A broker joins an ISR only if it still has the broker epoch with which it caught up (PR-07, KIP-903).
+    /// Checks that a broker joins an ISR only if it still has the broker epoch with which it caught up (known
+    /// bug PR-07, KIP-903).
     IsrMemberEpoch,
-    /// A broker whose log of a partition has failed cannot join that partition's ISR.
+    /// Checks that a broker whose log of a partition has failed cannot join that partition's ISR.
     IsrMemberHealthy,
-    /// A replica whose log has failed cannot be elected leader.
+    /// Checks that a replica whose log has failed cannot be elected leader.
     FailedReplicaLeadsNothing,
-    /// The controller ignores a delayed report of a replica's health, such as a failure report that arrives
-    /// after the replica was recreated.
+    /// Checks that the controller ignores a delayed report of a replica's health, such as a failure report that
+    /// arrives after the replica was recreated.
     HealthReportInOrder,
-    /// The controller does not mark a failed replica as repaired while it may be the last complete replica,
-    /// because a recreated replica lacks the records.
+    /// Checks that the controller does not mark a failed replica as repaired while it is the leader or in the
+    /// ISR or ELR, because a recreated replica lacks the records.
     MendedOutsideIsr,
-    /// A replica that may lack committed records is elected only if an unclean election is enabled or
-    /// requested.
+    /// Checks that a replica that may lack committed records is elected only if an unclean election is enabled
+    /// or requested.
     ElectionClean,
-    /// A reassignment removes replicas only after at least `min.insync.replicas` of the remaining replicas are
-    /// in sync (KIP-455, KIP-966).
+    /// Checks that a reassignment removes replicas only after at least `min.insync.replicas` of the remaining
+    /// replicas are in sync (KIP-455, KIP-966).
     ReassignmentKeepsMinimum,
-    /// The controller replies only once the state on which the reply depends is committed, even if the request
-    /// wrote no records (CQ-11).
+    /// Checks that the controller replies only once the state on which the reply depends is committed, even if
+    /// the request wrote no records (known bug CQ-11).
     AnswerCommitted,
-    /// Committed metadata is queued before the controller releases its lock, so that a later commit cannot
-    /// overtake it (O37).
+    /// Ensures that committed metadata is queued before the controller releases its lock, so that a later
+    /// commit cannot overtake it (oracle O37: nodes at the same metadata offset have the same metadata).
     CommitsQueuedUnderLock,
-    /// A request that deletes a setting may omit the value (KIP-339).
+    /// Ensures that a request that deletes a setting may omit the value (KIP-339).
     DeletionNeedsNoValue,
-    /// Appending the same item twice to a list-valued setting adds it only once (O63).
+    /// Ensures that appending the same item twice to a list-valued setting adds it only once (oracle O63:
+    /// administrative requests have exactly their specified effect).
     WordAppendedOnce,
-    /// The blocks of producer ids that the controller allocates never overlap (O63).
+    /// Ensures that the blocks of producer ids that the controller allocates never overlap (oracle O63:
+    /// administrative requests have exactly their specified effect).
     ProducerIdBlocksApart,
-    /// An expired delegation token cannot be used to authenticate (KIP-48).
+    /// Checks that an expired delegation token cannot be used to authenticate (KIP-48).
     TokenNotExpired,
     // -- the code around the machines
-    /// After a damaged range of the log, a consumer resumes at exactly the first readable record (O62).
+    /// Ensures that, after a damaged range of the log, a consumer resumes at exactly the first readable record
+    /// (oracle O62: a cluster reports its data loss and serves the remaining records).
     ReadableBehindDamage,
-    /// A coordinator continues to load its log after a damaged range (O62).
+    /// Ensures that a coordinator continues to load its log after a damaged range (oracle O62: a cluster
+    /// reports its data loss and serves the remaining records).
     LoadBehindDamage,
-    /// A coordinator loads its entire log even if the load takes several steps (O24).
+    /// Ensures that a coordinator loads its entire log even if the load takes several reads (oracle O24: a
+    /// coordinator's state matches a replay of its log, and has all its deadlines).
     LoadTakesEveryStep,
-    /// Every unclean leader election is counted in the metrics (O62).
+    /// Ensures that every unclean leader election is counted in the metrics (oracle O62: a cluster reports its
+    /// data loss and serves the remaining records).
     UncleanElectionCounted,
-    /// A log whose start offset has advanced restores its aborted transactions after a restart (O26).
+    /// Ensures that a log whose start offset has advanced restores its aborted transactions after a restart
+    /// (oracle O26: `read_committed` consumers receive exactly the committed transactions).
     AbortedKeptAfterDeletion,
-    /// Open replicas apply changes to the brokers' default settings (O46).
+    /// Ensures that open replicas apply changes to the brokers' default settings (oracle O46: administrative
+    /// changes stay in effect).
     ReplicasFollowDefaults,
-    /// A share partition uses the lock duration from its group's settings (O32).
+    /// Ensures that a share partition uses the lock duration from its group's settings (oracle O32: one member
+    /// holds a lock at a time).
     ShareLockAsConfigured,
-    /// A replica interprets `producer.id.expiration.ms` in the correct unit (O64).
+    /// Ensures that a replica interprets `producer.id.expiration.ms` as milliseconds, not seconds (oracle O64:
+    /// timeouts expire at their configured times).
     ProducerExpiryAsConfigured,
     // -- registration
-    /// A broker ignores controller replies that are addressed to its previous incarnation (CQ-10).
+    /// Checks that a broker ignores controller replies that are addressed to its previous incarnation (known
+    /// bug CQ-10).
     ControllerReplyOfThisLife,
-    /// A broker accepts a controller reply only if it matches the request in flight.
+    /// Checks that a broker accepts a controller reply only if it matches the request in flight.
     ControllerReplyExpected,
-    /// A broker's lease is measured from the heartbeat that renewed it, not from the end of the previous lease
-    /// (O48).
+    /// Ensures that a broker's lease, the period in which the controller will not fence it, is measured from
+    /// the heartbeat that renewed it, not from the end of the previous lease (oracle O48: a lease ends before
+    /// its broker can be fenced).
     LeaseNotAddedUp,
     // -- share groups
-    /// A share request must carry the next epoch of its share session (KIP-932).
+    /// Checks that a share request carries the next epoch of its share session (KIP-932).
     ShareSessionEpoch,
-    /// A share group member's heartbeat must carry a member epoch that the coordinator recognises (KIP-932).
+    /// Checks that a share group member's heartbeat carries a member epoch that the coordinator recognises
+    /// (KIP-932).
     ShareMemberEpoch,
-/// In a group with broker-side assignment, a member must send its current member epoch, or the previous one if
-/// it missed the response with the new epoch (KIP-848).
+/// Checks that, in a group with broker-side assignment, a member sends its current member epoch, or the
+/// previous one if it missed the response with the new epoch (KIP-848).
 MemberEpoch,
-/// A group member is assigned a partition only after the previous owner has released it.
+/// Checks that a group member is assigned a partition only after the previous owner has released it.
 PartitionReleased,
-/// The target assignment of a group epoch does not change once any member has reached that epoch.
+/// Checks that the target assignment of a group epoch does not change once any member has reached that epoch.
 OneTargetPerEpoch,
-/// An offset commit with an older member epoch is accepted only for partitions that the member has owned since
-/// that epoch (KIP-1251).
+/// Checks that an offset commit with an older member epoch is accepted only for partitions that the member has
+/// owned since that epoch (KIP-1251).
 AssignmentEpoch,
-    /// A field that a heartbeat omits retains the value that the member sent last (O54).
+    /// Ensures that a field that a heartbeat omits retains the value that the member sent last (oracle O54: a
+    /// coordinator retains every field that a member has sent).
     LeftOutStays,
-    /// A heartbeat that omits the list of owned partitions releases none of them (O52).
+    /// Ensures that a heartbeat that omits the list of owned partitions releases none of them (oracle O52: no
+    /// two members process the same partition or task).
     SilenceReleasesNothing,
-    /// A classic member with the cooperative protocol still owns the partitions that its subscription lists
-    /// (O52, KIP-429).
+    /// Ensures that a classic member with the cooperative protocol still owns the partitions that its
+    /// subscription lists (oracle O52: no two members process the same partition or task; KIP-429).
     CooperativeMemberOwns,
-    /// When a classic group is upgraded to a consumer group, its members' pending revocations are preserved
-    /// (O56).
+    /// Ensures that, when a classic group is upgraded to a consumer group, its members' pending revocations are
+    /// preserved (oracle O56: a protocol change preserves each member's epoch and partitions).
     UpgradeKeepsRevoking,
-    /// When a consumer group is downgraded to a classic group, its group epoch becomes the generation (O56).
+    /// Ensures that, when a consumer group is downgraded to a classic group, its group epoch becomes the
+    /// generation (oracle O56: a protocol change preserves each member's epoch and partitions).
     DowngradeKeepsEpoch,
-    /// A streams task is assigned to at most one thread of a process, in any role (O52, KIP-1071).
+    /// Ensures that a streams task is assigned to at most one thread of a process, in any role (oracle O52: no
+    /// two members process the same partition or task; KIP-1071).
     OneCopyPerProcess,
-    /// Releasing revoked partitions in time cancels the member's rebalance timeout, so the member is not
-    /// removed later (O53).
+    /// Ensures that releasing revoked partitions in time cancels the member's rebalance timeout, so the member
+    /// is not removed later (oracle O53: a member that meets its deadlines stays in its group).
     ReleaseEndsDeadline,
-    /// A group that has members cannot be replaced by a group of another type with the same id (O53).
+    /// Checks that a group that has members cannot be replaced by a group of another type with the same id
+    /// (oracle O53: a member that meets its deadlines stays in its group).
     GroupIdOfOneType,
-    /// A group computes a new target assignment when partitions are added to a subscribed topic (L4).
+    /// Ensures that a group computes a new target assignment when partitions are added to a subscribed topic
+    /// (oracle L4: every group eventually assigns all partitions).
     NewPartitionsAssigned,
-    /// A share group member can acknowledge only records that it has acquired (SH-01).
+    /// Checks that a share group member can acknowledge only records that it has acquired (known bug SH-01).
     ShareRecordsHeld,
-    /// A share partition confirms an acknowledgement only after it is persisted (SH-02).
+    /// Checks that a share partition confirms an acknowledgement only after it is persisted (known bug SH-02).
     ShareAcknowledgedStored,
-    /// A delivery whose acquisition lock expires counts towards the record's delivery count (SH-05).
+    /// Ensures that a delivery whose acquisition lock expires counts towards the record's delivery count (known
+    /// bug SH-05).
     ShareTimeoutCounted,
-    /// The share coordinator rejects a request for ownership of a share partition if its leader epoch is older
-    /// than the current owner's (SH-03).
+    /// Checks that the share coordinator rejects a partition leader's request to become the writer of a share
+    /// partition's state if its leader epoch is older than the current writer's (known bug SH-03).
     ShareClaimNotOlder,
-    /// Only the current owner of a share partition can write its state (SH-03).
+    /// Checks that only the partition leader that the share coordinator last made the owner of a share
+    /// partition's state can write that state (known bug SH-03).
     ShareWriteByOwner,
-    /// When a partition is added to a topic that a share group already consumes, the group reads the new
-    /// partition from its first record (SH-06, KAFKA-20742).
+    /// Ensures that, when a partition is added to a topic that a share group already consumes, the group reads
+    /// the new partition from its first record (known bug SH-06, KAFKA-20742).
     ShareLaterPartitionWhole,
-    /// A renewed acquisition lock is measured from the renewal, not from the acquisition (O32, KIP-1222).
+    /// Ensures that a renewed acquisition lock is measured from the renewal, not from the acquisition (oracle
+    /// O32: one member holds a lock at a time; KIP-1222).
     ShareRenewalFromNow,
-    /// A share cell continues to retry failed operations after its last member has left (O49).
+    /// Ensures that a partition's leader continues to retry a share group's failed state writes and dead
+    /// letters after the group's last member has left (oracle O49: a share group without members still writes
+    /// its state and dead letters).
     ShareRetriesWhenLeft,
     // -- schemas
-    /// A new schema version is registered only if the versions, settings and references that it was validated
-    /// against are unchanged.
+    /// Checks that a new schema version is registered only if the versions, settings and references that it was
+    /// validated against are unchanged.
     SchemaPlanCurrent,
-    /// The schema registry reports a schema as missing or as the latest only while it holds its lease, which
-    /// rules out that a new leader was elected.
+    /// Checks that the schema registry reports a schema as missing or as the latest only while its broker holds
+    /// a lease from the controller, which rules out that a new leader was elected.
     SchemaLease,
-    /// An import cannot use a schema id that identifies, or once identified, a different schema.
+    /// Checks that an import cannot use a schema id that identifies, or once identified, a different schema.
     SchemaIdMeansOne,
-    /// The highest version number of a subject is not reused after that version was permanently deleted.
+    /// Ensures that the highest version number of a subject is not reused after that version was permanently
+    /// deleted.
     SchemaVersionOnce,
     // -- mirrors
-    /// A mirror partition rejects all writes other than the mirror's own appends.
+    /// Checks that a partition into which a mirror copies records from another cluster rejects all writes other
+    /// than the mirror's own appends.
     MirrorTakesNoWrites,
-    /// A leader applies a mirror's change only at the leader epoch and log end offset for which the change was
-    /// planned.
+    /// Checks that the leader of a mirror's target partition applies a `CopyRequest`, such as an append or
+    /// truncation, only at the leader epoch and log end offset for which the request was planned.
     CopyPosition,
-    /// The leader of a mirror partition truncates its log only while the log has no batch of the current leader
-    /// epoch.
+    /// Checks that the leader of a mirror's target partition truncates its log only while the log has no batch
+    /// of the current leader epoch, so that an epoch writes each offset only once.
     CopyCutInNewEpoch,
-    /// A mirror resumes copying only if the source still contains the last copied batch.
+    /// Checks that a mirror resumes copying only if the source cluster still contains the last copied batch.
     CopyComparesLastBatch,
-    /// A mirror copies only from a source topic with the same topic id as when copying started.
+    /// Checks that a mirror copies only from a source topic with the same topic id as when copying started.
     CopySourceTopicId,
-    /// A mirror rejects a source leader whose epoch is older than the newest epoch that the mirror has seen.
+    /// Checks that a mirror rejects a leader in the source cluster whose epoch is older than the newest epoch
+    /// that the mirror has seen for the source partition.
     CopySourceEpoch,
-    /// A mirror of a compacted topic stops if the source may have removed tombstones before they were copied.
+    /// Checks that a mirror of a compacted topic stops if the source may have removed tombstones before they
+    /// were copied.
     CopyMissesNoTombstone,
-    /// The producer state of mirrored batches is cleared at the start of the first epoch after a promotion.
+    /// Ensures that the producer state of batches that a mirror copied is cleared at the start of the first
+    /// leader epoch after the target topic is promoted (made writable).
     CopiedProducersForgotten,
-    /// After a promotion, the leader aborts the mirrored transactions that are still open.
+    /// Ensures that, after a mirror's target topic is promoted (made writable), the target partition's leader
+    /// aborts the copied transactions that are still open.
     FailoverAborts,
-    /// A mirror's promotion waits until every in-sync replica has reached the source's end offset.
+    /// Checks that a mirror's promotion, which makes the target topics writable, waits until every in-sync
+    /// replica of the target has reached the source's end offset.
     PromotionHasAll,
-    /// A mirror's promotion or truncation uses only partition reports from the current leader epochs.
+    /// Checks that a mirror's promotion (making the target writable) or truncation uses a target partition's
+    /// progress report only if the report is from that partition's current leader epoch.
     MirrorReportEpoch,
-    /// A mirrored group offset never exceeds the end of the mirrored records.
+    /// Checks that a group's committed offset that a mirror copies to the target cluster never exceeds the end
+    /// of the copied records.
     CopiedOffsetsHeldBack,
-    /// A mirror does not overwrite a group's offsets for topics that the group already consumes in the target
-    /// cluster.
+    /// Checks that a mirror does not overwrite a group's offsets for topics that the group already consumes in
+    /// the target cluster.
     CopiedOffsetsSpareMovedGroup,
     // -- object store
-    /// A replica deletes local segments only if a committed manifest pointer covers them (O71).
+    /// Checks that a replica deletes local segments only if the committed metadata (the manifest pointer) shows
+    /// that their records are in the object store (oracle O71: local retention deletes only uploaded records).
     LocalDeletionBelowPointer,
-    /// The controller accepts a manifest pointer only from the current leader, in the current leader epoch
-    /// (O72).
+    /// Checks that the controller accepts a new manifest pointer, the metadata entry that names the list of a
+    /// partition's uploaded objects, only from the partition's current leader in the current leader epoch
+    /// (oracle O72: the object store holds every referenced object, and matches the committed log).
     PointerLeaderEpoch,
-    /// A new manifest pointer must have the version that directly follows the current pointer's version (O72).
+    /// Checks that a new manifest pointer, the metadata entry that names the list of a partition's uploaded
+    /// objects, has the version that directly follows the current pointer's version (oracle O72: the object
+    /// store holds every referenced object, and matches the committed log).
     PointerVersion,
-    /// An uploaded chunk extends at most to the last stable offset, not to the high watermark (O70).
+    /// Ensures that a chunk of batches that is uploaded to the object store extends at most to the last stable
+    /// offset, not to the high watermark (oracle O70: consumers receive the same responses with and without an
+    /// object store).
     UploadBelowStable,
-    /// An uploaded chunk lists the aborted transactions that overlap it (O70).
+    /// Ensures that a chunk of batches that is uploaded to the object store lists the aborted transactions that
+    /// overlap it (oracle O70: consumers receive the same responses with and without an object store).
     PieceHasAborted,
-    /// A replica serves as leader only if its log agrees with the data in the object store (O72).
+    /// Checks that a replica serves as leader only if its log agrees with the data in the object store (oracle
+    /// O72: the object store holds every referenced object, and matches the committed log).
     StoreWins,
-    /// A replica restores the producer state of records that are no longer on its disk from the manifest's
-    /// producer snapshot (O74).
+    /// Ensures that a replica restores the producer state of records that are no longer on its disk from the
+    /// producer snapshot in the object store (oracle O74: producer state is the same as after reading the
+    /// entire log).
     BorderHasProducers,
-    /// A leader completes DeleteRecords only after the manifest pointer contains the new start offset (O13).
+    /// Checks that the leader of a tiered partition completes DeleteRecords only after the new start offset is
+    /// in the manifest pointer, the metadata entry that describes the uploaded records (oracle O13: replicas
+    /// agree on deletions, and the log start never decreases).
     DeletionWaitsForPointer,
-    /// The upload of a compacted log restarts if the log cleaner has overtaken it (O75).
+    /// Checks that the upload of a compacted log to the object store starts again if the log cleaner has
+    /// rewritten the records that it covers (oracle O75: a restored backup is a prefix of the committed log).
     CleanedLogUploadedAnew,
-    /// Garbage collection does not delete uploaded objects that a leader can still propose in a manifest
-    /// pointer (O72).
+    /// Ensures that garbage collection of the object store does not delete uploaded objects that a leader can
+    /// still propose to reference in the metadata (oracle O72: the object store holds every referenced object,
+    /// and matches the committed log).
     SweepSparesUploads,
-    /// Only the cluster that holds the newest ownership marker and its lease deletes objects, and uploads under
-    /// an older marker are rejected (O72).
+    /// Checks that a cluster deletes objects only while it holds the store's lease and newest ownership marker,
+    /// the object that names the cluster allowed to write. The controller also rejects uploads made under an
+    /// older marker (oracle O72: the object store holds every referenced object, and matches the committed
+    /// log).
     SweepHoldsClaim,
 }
 
@@ -568,7 +682,7 @@ pub mod run {
     use crate::sorted::SortedMap;
     use std::cell::Cell;
 
-    /// How often a guard's condition was true and false during a run.
+    /// How often the condition of one safety check (guard) was true and false during a simulation run.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
     pub struct GuardCounts {
         /// The number of times that the guard's condition was true.
@@ -578,7 +692,7 @@ pub mod run {
         pub rejects: u64,
     }
 
-    /// The off switch and the counters of one guard in one run.
+    /// The off switch and the counters of one safety check (guard) in one simulation run.
     struct GuardSwitch {
         is_off: Cell<bool>,
         count: Cell<GuardCounts>,

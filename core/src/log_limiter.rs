@@ -10,7 +10,8 @@ const SUPPRESSION_PERIOD: Duration = Duration::from_secs(60);
 /// The maximum number of distinct subjects that are logged within one suppression period.
 const SUBJECTS_MAX: usize = 100;
 
-/// Limits log messages to one per subject and minute. `S` identifies a subject, such as a topic name.
+/// Limits log messages to one per subject and minute, for at most 100 subjects per minute. `S` identifies a
+/// subject, such as a topic name.
 #[derive(Debug)]
 pub struct LogRateLimiter<S> {
     last_logged: SortedMap<S, Instant>,

@@ -12,20 +12,22 @@ use crate::time::{Instant, Now};
 ///   order;
 /// - call [`Machine::handle_timeout`] when [`Machine::next_timeout`] is due.
 pub trait Machine {
-    /// The events that the machine handles. The enum is closed: every event that affects the machine is a
+    /// The events that the state machine handles. The enum is closed: every event that affects the machine is a
     /// variant.
     type Input;
-    /// The actions that the machine asks its shell to execute.
+    /// The actions, such as appends and sends, that the state machine requests from its caller, which performs
+    /// all I/O.
     type Effect;
 
     /// Handles one input, and pushes the resulting effects to `out`.
     fn handle(&mut self, now: Now, input: Self::Input, out: &mut Outbox<Self::Effect>);
 
-    /// Handles the expiry of the deadline from [`Machine::next_timeout`]. Early and late calls are harmless.
+    /// Performs the time-driven work that is due at `now`, and pushes the resulting effects to `out`. Call it
+    /// at the deadline from [`Machine::next_timeout`]; early and late calls are harmless.
     fn handle_timeout(&mut self, now: Now, out: &mut Outbox<Self::Effect>);
 
-    /// Returns when the shell must next call [`Machine::handle_timeout`], or `None` if the machine only waits
-    /// for inputs.
+    /// Returns when the caller must next call [`Machine::handle_timeout`], or `None` if the state machine only
+    /// waits for inputs.
     fn next_timeout(&self) -> Option<Instant>;
 
     /// Panics if the machine's state violates an invariant. Cheap enough for the simulator to call after every
@@ -33,8 +35,8 @@ pub trait Machine {
     fn assert_invariants(&self);
 }
 
-/// The buffer to which a machine writes its effects. The shell owns and reuses it, so that a step does not
-/// allocate.
+/// The buffer to which a state machine writes its effects: the I/O actions that its caller must execute. The
+/// caller owns and reuses the buffer, so that handling an input does not allocate.
 #[derive(Debug)]
 pub struct Outbox<E> {
     effects: Vec<E>,

@@ -56,7 +56,8 @@ pub struct RetentionPlan {
     pub segments: usize,
     /// The log start offset after the deletion.
     pub log_start: Offset,
-    /// The reason why the newest of the selected segments is deleted.
+    /// The reason why the newest of the segments to delete qualifies. Older segments may qualify for another
+    /// reason.
     pub reason: RetentionReason,
     /// Whether the active segment is deleted too, so that the caller must first roll a new segment at the log
     /// end.
@@ -67,8 +68,9 @@ pub struct RetentionPlan {
 /// Returns `None` if there is nothing to delete.
 ///
 /// Like Kafka's `deleteOldSegments`, it selects the segments entirely below the log start offset, then segments
-/// by age, then by size. The active segment is deleted too if it contains records and all of them qualify, so
-/// that an idle topic becomes empty.
+/// by age, then by size. It never selects a segment that extends beyond `high_watermark`. The active segment
+/// can be selected by age or size, so that an idle topic becomes empty, but not because of the log start
+/// offset.
 pub fn plan_retention(
     segments: &[SegmentSummary],
     log_start: Offset,
@@ -101,8 +103,9 @@ pub fn plan_retention(
     Some(RetentionPlan { segments: count, log_start, reason, should_roll_active: count == segments.len() })
 }
 
-/// Returns how many of the oldest segments can be deleted without shrinking the log below its size limit. Like
-/// Kafka, this retains at least `retention.bytes`.
+/// Returns how many of the oldest segments can be deleted without shrinking the log below its size limit, or 0
+/// if there is no limit. Like Kafka, this retains at least `retention.bytes`. Counting stops at the first
+/// segment that is not committed.
 fn count_excess_segments(
     segments: &[SegmentSummary],
     limits: &RetentionLimits,

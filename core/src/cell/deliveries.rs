@@ -8,7 +8,8 @@ use crate::coordinator::{PendingReply, ReplayError};
 use crate::ids::{BrokerId, LeaderEpoch, PartitionEpoch, Token};
 use crate::replica::{FetchPosition, IsrMember, ReplicaReply};
 
-/// A change of the leader that a replica follows, or of its fetch position. The host passes it to the fetchers.
+/// A change of the leader that a follower replica follows, or of its fetch position. The broker passes it to
+/// its replica fetchers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FollowChange {
     /// The leader that the replica has stopped following, if any.
@@ -29,34 +30,39 @@ pub struct IsrProposal {
     pub isr: Vec<IsrMember>,
 }
 
-/// One reply, wake-up, message or event that a partition's cell produced, and that the host must deliver.
+/// One reply, wake-up, message or event that a `PartitionCell` (a replica with its coordinators) produced. The
+/// caller delivers it after releasing the partition's lock.
 pub enum CellDelivery<W, L> {
-    /// The replica's reply to a waiter's request.
+    /// The replica's reply to a request, with the requester that waits for it.
     Reply(W, ReplicaReply),
-    /// A waiter's watch has fired, because the partition has more to read.
+    /// Wake this waiting reader, because the partition has more to read.
     Wake(W),
     /// A coordinator's reply, together with the callback that delivers it.
     CoordinatorReply(PendingReply<L>),
-    /// A message for the cell of another partition; see [`TxnMessage::route`].
+    /// A message between a transaction coordinator and a partition. [`TxnMessage::route`] determines the
+    /// partition that receives it.
     Transaction(Box<TxnMessage>),
-    /// A coordinator's event, which the host logs for the operator.
+    /// A coordinator's event, which the broker logs for the operator.
     Event(Box<dyn fmt::Display + Send>),
     /// The coordinators could not replay a record of the log.
     ReplayFailed(ReplayError),
 }
 
-/// Everything that the host must deliver after one step of a partition's cell.
+/// The replies and notifications that `PartitionCell::run` produced for one partition. The caller delivers them
+/// after releasing the partition's lock.
 pub struct CellDeliveries<W, L> {
     /// The replies, wake-ups, messages and events to deliver, in the order produced.
     pub ready: Vec<CellDelivery<W, L>>,
     /// Replies to requests that completed before a waiter was registered. The submitter collects them with
     /// `take_immediate_reply`.
     pub(super) immediate_replies: Vec<(Token, ReplicaReply)>,
-    /// An ISR change that the host must propose to the controller on behalf of this leader.
+    /// An ISR change that the broker must propose to the controller on behalf of the partition's leader.
     pub isr_proposal: Option<IsrProposal>,
-    /// A change of the followed leader or the fetch position, which the host must pass to the fetchers.
+    /// A change of the followed leader or the fetch position, which the broker must pass to its replica
+    /// fetchers.
     pub follow_change: Option<FollowChange>,
-    /// Whether the log failed in this step, which the host must report to the controller.
+    /// Whether the partition's log has newly failed, which the broker must report to the controller. Set only
+    /// once per failure.
     pub has_failed: bool,
     /// Whether the log failed because of damaged records of which another replica has a copy, so that the log
     /// must be replicated again.

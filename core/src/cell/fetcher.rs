@@ -15,7 +15,7 @@ use crate::replica::{
 use crate::time::Now;
 use std::collections::VecDeque;
 
-/// An action that the host executes for a replica fetcher. `P` contains the fetched batches of one partition.
+/// An action that the broker executes for a replica fetcher. `P` contains the fetched batches of one partition.
 #[derive(Debug)]
 pub enum FetcherTask<P> {
     /// Send this fetch to the leader.
@@ -25,7 +25,8 @@ pub enum FetcherTask<P> {
     Deliver(PartitionFetchReply, Option<Option<P>>),
 }
 
-/// The state machine that fetches from one leader, together with its queue of tasks for the host.
+/// A follower's state machine for fetching from one leader, together with the queue of sends and deliveries
+/// that the caller must execute for it.
 #[derive(Debug)]
 pub struct FetcherCell<P> {
     machine: ReplicaFetcher,
@@ -36,7 +37,7 @@ pub struct FetcherCell<P> {
 }
 
 impl<P: Clone> FetcherCell<P> {
-    /// Creates a cell with an empty task queue.
+    /// Wraps a replica fetcher's state machine, with an empty task queue.
     pub fn new(machine: ReplicaFetcher) -> Self {
         Self { machine, outbox: Outbox::new(), tasks: VecDeque::new(), is_draining: false }
     }
@@ -46,14 +47,16 @@ impl<P: Clone> FetcherCell<P> {
         &self.machine
     }
 
-    /// Passes an input to the state machine. `payload` contains the batches if the input is a reply. The
-    /// resulting tasks are queued with their batches in the same step, so that any thread can execute them.
+    /// Passes an input to the replica fetcher's state machine. `payload` contains the batches if the input is a
+    /// fetch reply. The resulting tasks are queued with their batches in the same call, so that any thread can
+    /// execute them.
     pub fn handle_input(&mut self, now: Now, input: FetcherInput, payload: &[P]) {
         self.machine.handle(now, input, &mut self.outbox);
         self.queue_tasks(payload);
     }
 
-    /// Runs the state machine's timeout if its deadline has passed. Returns whether it had passed.
+    /// If the replica fetcher's deadline has passed, runs its timeout and queues the resulting tasks. Returns
+    /// whether the deadline had passed.
     pub fn handle_timeout(&mut self, now: Now) -> bool {
         let is_due = self.machine.next_timeout().is_some_and(|at| at <= now.mono);
         if is_due {
@@ -98,6 +101,9 @@ impl<P: Clone> FetcherCell<P> {
 
 /// Converts a leader's fetch result for one partition, with its batches if any, into the input for the
 /// follower's replica.
+///
+/// # Panics
+/// Panics if the result is a rejection, which the fetcher never delivers.
 pub fn to_replicated(
     leader: BrokerId,
     result: &PartitionFetchReply,
@@ -128,7 +134,8 @@ mod tests {
     use crate::time::{Instant, Timestamp};
     use std::time::Duration;
 
-    /// The connection's thread passes a reply in, but the fetcher's thread takes the resulting task first.
+    /// A delivery task must carry its batches, because the connection's thread may pass a reply in while the
+    /// fetcher's thread takes the resulting task first.
     #[test]
     fn delivery_task_carries_its_batches_to_any_thread() {
         let partition = TopicPartition { topic_id: TopicId([1; 16]), partition: PartitionIndex(0) };
@@ -177,7 +184,7 @@ mod tests {
         assert_eq!(
             cell.take_tasks(&mut is_faster).map(|tasks| tasks.len()),
             Some(1),
-            "the draining thread takes tasks that were queued meanwhile"
+            "the draining thread takes tasks that were queued while it was draining"
         );
         cell.stop_draining();
         assert!(!cell.is_draining, "another thread may drain the queue");

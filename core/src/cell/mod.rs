@@ -79,14 +79,15 @@ const BATCHES_PER_APPEND_MAX: usize = 256;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogResult<T> {
     Done(T),
-    /// The log has failed. The host has already logged the cause.
+    /// The log has failed. The `PartitionLog` implementation has already logged the cause.
     Failed,
-    /// The disk I/O is still in progress. When it completes, the host passes the result to
+    /// The disk I/O of an append is still in progress. When it completes, the log's owner passes the result to
     /// [`PartitionCell::handle_append_result`].
     Pending,
 }
 
-/// The storage operations that a partition's cell needs from its log. The host implements them.
+/// The storage operations that a `PartitionCell` needs from its partition's log. The broker implements them on
+/// files, and the simulator on a simulated log.
 pub trait PartitionLog {
     /// Appends the first batch, and as many of the following batches as fit into the same write. Returns the
     /// number of batches accepted, and the log end offset after them.
@@ -106,22 +107,27 @@ pub trait PartitionLog {
     fn reset(&mut self, now: Now, at: Offset, reason: TruncationReason) -> LogResult<()>;
 
     /// Advances the log start offset to `to`. Returns whether the new start is already durable. If it is not,
-    /// the host later sends [`ReplicaInput::LogStartPersisted`] to the replica.
+    /// the log's owner later sends [`ReplicaInput::LogStartPersisted`] to the replica.
+    ///
+    /// `is_leader` is set on a leader, where the requester of the change persists the new start. It is not set
+    /// on a follower or on the leader of a mirror's target partition, where the log's owner must persist it.
     fn advance_start(&mut self, now: Now, to: Offset, is_leader: bool) -> LogResult<bool>;
 
-    /// Starts flushing the log up to its end. The host reports completion to the replica with
+    /// Starts flushing the log up to its end. The log's owner reports completion to the replica with
     /// [`ReplicaInput::Flushed`].
     fn flush(&mut self);
 }
 
-/// The requester that awaits the replica's reply or wake-up for a token.
+/// A requester that awaits a reply or a wake-up from a partition's replica. It is stored under its request's
+/// `Token`.
 #[derive(Debug)]
 enum CellWaiter<W> {
-    /// A client or follower, represented by the host's waiter type.
+    /// A client or follower, represented by a value of the type that the broker or simulator chooses.
     External(W),
-    /// A coordinator hosted in this cell, which awaits the result of its append.
+    /// A coordinator that stores its state in this partition, and awaits the result of its append.
     Coordinator(CoordinatorAppend),
-    /// A transaction coordinator, which awaits the commit of the marker for this decision.
+    /// A transaction coordinator, which waits until the transaction marker for this commit or abort decision is
+    /// committed.
     Marker(Box<TransactionDecision>),
 }
 
@@ -136,10 +142,11 @@ fn role_input(broker: BrokerId, state: &PartitionState) -> ReplicaInput {
     ReplicaInput::Lead(LeaderAssignment { leader_epoch, partition_epoch, replicas, isr, elr })
 }
 
-/// A partition's replica, the coordinators that it hosts, and the requesters that wait for them.
+/// A partition's replica, the coordinators that store their state in the partition, and the requesters that
+/// wait for them. The host (the broker or the simulator) guards it with one lock, and performs its I/O.
 ///
-/// `W` is the host's waiter type. `L` is the context that the host passes to the callbacks that receive
-/// coordinator replies.
+/// `W` is the host's representation of a waiting requester. `L` is the context that the host passes to the
+/// callbacks that receive coordinator replies.
 #[derive(Debug)]
 pub struct PartitionCell<W, L> {
     replica: Replica,
@@ -149,18 +156,20 @@ pub struct PartitionCell<W, L> {
     queue: VecDeque<ReplicaEffect>,
     waiters: SortedMap<Token, CellWaiter<W>>,
     last_token: Token,
-    /// Whether a log operation is in progress. No effect is executed until the host reports its result.
+    /// Whether a log operation is in progress. None of the replica's effects is executed until the result
+    /// arrives.
     is_io_pending: bool,
-    /// The earliest deadline for which the host has set a timer.
+    /// The earliest deadline for which the caller has set a timer.
     alarm: ArmedDeadline,
-    /// The followed leader and the fetch position that the cell last reported to the host.
+    /// The followed leader and the fetch position that were last reported in a `FollowChange`.
     reported_following: (Option<BrokerId>, Option<FetchPosition>),
-    /// Whether the cell has already reported the failure of its log to the host.
+    /// Whether the log's failure has already been reported in `CellDeliveries::has_failed`, which happens only
+    /// once.
     is_failure_reported: bool,
 }
 
 impl<W, L: 'static> PartitionCell<W, L> {
-    /// Creates the cell of a partition that has just been opened.
+    /// Combines the replica and the coordinators of a partition that has just been opened.
     pub fn new(replica: Replica, coordinators: Coordinators<L>) -> Self {
         Self {
             replica,
@@ -186,8 +195,8 @@ impl<W, L: 'static> PartitionCell<W, L> {
         &self.coordinators
     }
 
-    /// Returns the coordinators, so that the host can send them requests or load their log. Call
-    /// [`PartitionCell::run`] afterwards to execute the resulting effects.
+    /// Returns the coordinators that this partition hosts, so that the caller can send them requests or load
+    /// their log. Call [`PartitionCell::run`] afterwards to execute the resulting effects.
     pub const fn coordinators_mut(&mut self) -> &mut Coordinators<L> {
         &mut self.coordinators
     }
@@ -203,13 +212,18 @@ impl<W, L: 'static> PartitionCell<W, L> {
         matches!(self.replica.role(), ReplicaRole::Offline(OfflineReason::Damaged))
     }
 
-    /// Allocates a new token, for which no waiter is registered yet.
+    /// Allocates a new token, which identifies a request or watch to this partition's replica. No waiter is
+    /// registered for it yet.
     pub const fn next_token(&mut self) -> Token {
         self.last_token.0 += 1;
         self.last_token
     }
 
-    /// Registers `waiter` to receive the reply or wake-up for `token`.
+    /// Registers `waiter` to receive the replica's reply or wake-up for the request or watch that `token`
+    /// identifies.
+    ///
+    /// # Panics
+    /// Panics if `token` already has a waiter.
     pub fn add_waiter(&mut self, token: Token, waiter: W) {
         self.insert_waiter(token, CellWaiter::External(waiter));
     }
@@ -219,8 +233,9 @@ impl<W, L: 'static> PartitionCell<W, L> {
         assert!(previous.is_none(), "a token has at most one waiter");
     }
 
-    /// Returns the number of waiters that await a reply, and the number of watches. `is_watch` identifies the
-    /// watches among the host's waiters.
+    /// Returns the number of requests that await a reply from the replica or the coordinators, and the number
+    /// of watches (registrations that wait for more to read). `is_watch` identifies the watches among the
+    /// waiters from `add_waiter`.
     pub fn waiter_counts(&self, is_watch: impl Fn(&W) -> bool) -> (usize, usize) {
         let is_watch =
             |entry: &&CellWaiter<W>| matches!(entry, CellWaiter::External(waiter) if is_watch(waiter));
@@ -253,7 +268,8 @@ impl<W, L: 'static> PartitionCell<W, L> {
         }
     }
 
-    /// Cancels the request or watch of `token`. Returns its waiter if the host had registered one.
+    /// Cancels the request or watch that `token` identifies. Returns its waiter if one was registered with
+    /// `add_waiter`.
     pub fn remove_waiter(&mut self, now: Now, token: Token) -> Option<W> {
         let removed = self.waiters.remove(&token);
         self.handle_input(now, ReplicaInput::CancelWaiter { token });
@@ -263,7 +279,8 @@ impl<W, L: 'static> PartitionCell<W, L> {
         }
     }
 
-    /// Gives up leadership of the partition, because its topic was deleted or the node is stopping.
+    /// Gives up leadership of the partition, because its topic was deleted or the node is stopping. Does
+    /// nothing if the replica is not the leader.
     pub fn resign(&mut self, now: Now) {
         if let Some(epoch) = self.replica.leader_epoch() {
             let partition_epoch = PartitionEpoch(i32::MAX);
@@ -274,8 +291,9 @@ impl<W, L: 'static> PartitionCell<W, L> {
         }
     }
 
-    /// Handles the timer that the host set for `deadline`. Stale timers have no effect. Producers, offsets and
-    /// transactional ids expire by `ageing_time` (see [`crate::ageing`]).
+    /// Runs the due timeouts of the replica, the coordinators and the transaction verifications, after the
+    /// timer for `deadline` has fired. A stale timer is harmless. Producers, offsets and transactional ids
+    /// expire by `ageing_time`, the wall time corrected for clock jumps (see [`crate::ageing`]).
     pub fn handle_timeout(&mut self, now: Now, ageing_time: Timestamp, deadline: Instant) {
         self.alarm.on_fired(deadline);
         // The replica creates no timestamps on a timeout, so the ageing time can replace the wall clock.
@@ -284,8 +302,8 @@ impl<W, L: 'static> PartitionCell<W, L> {
         self.handle_verification_timeouts(now);
     }
 
-    /// Returns the next deadline for which the host must set a timer. Returns `None` if there is no deadline,
-    /// or if a timer is already set for it or for an earlier time.
+    /// Returns the next deadline for which the caller must set a timer, and records that timer as set. Returns
+    /// `None` if there is no deadline, or if a timer is already set for it or for an earlier time.
     pub fn deadline_to_arm(&mut self) -> Option<Instant> {
         let deadlines =
             [self.replica.next_timeout(), self.coordinators.next_timeout(), self.verifications.due_at];
@@ -293,8 +311,8 @@ impl<W, L: 'static> PartitionCell<W, L> {
         self.alarm.arm(next)
     }
 
-    /// Passes the result of an append to the replica. The host also calls this when an append that returned
-    /// [`LogResult::Pending`] completes.
+    /// Passes the result of a log append to the replica. The log's owner also calls this when an append that
+    /// returned [`LogResult::Pending`] completes.
     pub fn handle_append_result(&mut self, now: Now, outcome: LogResult<Offset>) {
         let outcome = self.resolve_log_result(outcome);
         if let Some(end) = outcome {
@@ -316,8 +334,8 @@ impl<W, L: 'static> PartitionCell<W, L> {
         }
     }
 
-    /// Executes effects until none remain or a log operation is pending, and collects their results in
-    /// `deliveries`.
+    /// Executes the queued effects of the replica and the coordinators until none remain or a log operation is
+    /// pending. Collects the resulting replies and notifications in `deliveries`.
     pub fn run(&mut self, now: Now, log: &mut impl PartitionLog, deliveries: &mut CellDeliveries<W, L>) {
         deliveries.ready.extend(
             self.verifications.unsent.drain(..).map(|message| CellDelivery::Transaction(Box::new(message))),
@@ -393,7 +411,7 @@ impl<W, L: 'static> PartitionCell<W, L> {
     }
 
     /// Appends `first` together with the batches queued directly after it, because one large write is cheaper
-    /// than several small ones.
+    /// than several small ones. Batches that the log does not accept in this write return to the queue.
     fn append(&mut self, now: Now, first: StampedBatch, log: &mut impl PartitionLog) {
         if !matches!(self.queue.front(), Some(ReplicaEffect::Append(_))) {
             let (_, outcome) = log.append(now, &[first]);

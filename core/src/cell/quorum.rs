@@ -38,12 +38,13 @@ use crate::quorum::{
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Now;
 
-/// The token of voter changes that the cell starts itself, which have no waiter. Operators' changes use higher
-/// tokens.
+/// The token of voter changes that the controller starts itself to restore a voter with a replaced disk. No
+/// requester waits for them. Operators' changes use higher tokens.
 const INTERNAL_TOKEN: Token = Token(0);
 
-/// This node is not the active controller, or lost that role before the planned records were committed. In the
-/// second case the records may still be committed, so a retry must tolerate finding the change already applied.
+/// The error for a metadata change on a node that is not the active controller, or lost that role before the
+/// change's records were committed. In the second case the records may still be committed, so a retry must
+/// tolerate finding the change already applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("this node is not the active controller")]
 pub struct NotController;
@@ -66,8 +67,8 @@ impl fmt::Display for MetadataDecodeError {
     }
 }
 
-/// The storage operations that the quorum's cell needs for the metadata log and its snapshots. Any error halts
-/// the node, because it has no other source for its metadata.
+/// The storage operations that a `QuorumCell` needs for the metadata log and its snapshots. Any error halts the
+/// node, because it has no other source for its metadata.
 pub trait MetadataLog {
     /// The error of a failed operation on the metadata log.
     type Error: fmt::Display + From<MetadataDecodeError>;
@@ -107,34 +108,36 @@ pub trait MetadataLog {
     fn read(&self, from: Offset, until: Offset) -> Result<Vec<LogBatch>, Self::Error>;
 }
 
-/// The results of one step of the quorum's cell, which the host acts on without holding the cell's lock. `T` is
-/// a waiter for a plan, and `V` a waiter for a voter change.
+/// The messages, replies and I/O requests that one call of a `QuorumCell` produced. The caller acts on them
+/// after releasing the cell's lock. `T` is a requester that waits for a metadata change, and `V` one that waits
+/// for a voter change.
 #[derive(Debug)]
 pub struct QuorumStepOutput<T, V> {
     /// The messages to send to peers, each with its payload.
     pub messages: Vec<(BrokerId, QuorumMessage, Vec<Bytes>)>,
-    /// The newly committed metadata changes, which the host must apply in this order.
+    /// The newly committed metadata changes, which the node must apply in this order.
     pub committed: Vec<CommittedMetadata>,
     /// The new high watermark of the metadata log, if it advanced in this step.
     pub committed_through: Option<Offset>,
-    /// The replies to submitted plans that the host sends after it has applied `committed`. A successful reply
-    /// contains the log offset on which it depends.
+    /// The replies to submitted metadata changes that the node sends after it has applied `committed`. A
+    /// successful reply contains the log offset on which it depends.
     pub replies_after_apply: Vec<(T, Result<Offset, NotController>)>,
-    /// The replies to submitted plans that the host can send without first applying `committed`.
+    /// The replies to submitted metadata changes that the node can send without first applying `committed`.
     pub immediate_replies: Vec<(T, Result<Offset, NotController>)>,
-    /// The results of voter changes, each with its waiter.
+    /// The results of changes to the quorum's voter set, each with the requester that waits for it.
     pub voter_change_replies: Vec<(V, Result<(), VoterChangeError>)>,
-    /// The quorum events that the host logs for the operator.
+    /// The quorum events that the node logs for the operator.
     pub events: Vec<QuorumEvent>,
     /// Whether this node became the active controller in this step.
     pub is_elected: bool,
-    /// Whether the host must flush the log, and then report the flushed offset with [`QuorumInput::Flushed`].
+    /// Whether the node must flush the metadata log, and then report the flushed offset with
+    /// [`QuorumInput::Flushed`].
     pub should_flush: bool,
-    /// A vote record that the host must persist, and then confirm with [`QuorumInput::VoteStored`].
+    /// A vote record that the node must persist, and then confirm with [`QuorumInput::VoteStored`].
     pub vote_to_store: Option<VoteRecord>,
-    /// A downloaded snapshot that the host must load, and then pass to [`QuorumCell::handle_snapshot_loaded`].
+    /// A downloaded snapshot that the node must load, and then pass to [`QuorumCell::handle_snapshot_loaded`].
     pub snapshot_to_install: Option<SnapshotId>,
-    /// Whether the log start has advanced, so that the host can delete the files before it.
+    /// Whether the start of the metadata log has advanced, so that the node can delete the files before it.
     pub has_new_log_start: bool,
     /// The reason why the node must halt, if a fatal error occurred.
     pub halt_reason: Option<String>,
@@ -160,7 +163,7 @@ impl<T, V> Default for QuorumStepOutput<T, V> {
     }
 }
 
-/// The contents of a metadata snapshot that the host must write to disk.
+/// The contents of a metadata snapshot that the node must write to disk.
 #[derive(Debug)]
 pub struct SnapshotToWrite {
     /// The snapshot's end offset and epoch, which identify it.
@@ -171,8 +174,8 @@ pub struct SnapshotToWrite {
     pub voters: VoterSet,
 }
 
-/// One node's quorum state machine and controller. `T` is the host's waiter for a plan, and `V` its waiter for
-/// a voter change.
+/// One node's state machine of the metadata quorum, its controller, and the requesters that wait for a commit.
+/// `T` is a requester that waits for a metadata change, and `V` one that waits for a voter change.
 #[derive(Debug)]
 pub struct QuorumCell<T, V> {
     quorum: Quorum,
@@ -180,7 +183,8 @@ pub struct QuorumCell<T, V> {
     outbox: Outbox<QuorumEffect>,
     /// The storage effects that wait for a pending append to complete.
     storage_queue: VecDeque<QuorumEffect>,
-    /// The waiters for submitted plans, each with the log end offset that must be committed before its reply.
+    /// The requesters of submitted metadata changes, each with the log end offset that must be committed before
+    /// its reply.
     commit_waiters: VecDeque<(Offset, T)>,
     voter_change_waiters: SortedMap<Token, V>,
     last_token: Token,
@@ -193,7 +197,8 @@ pub struct QuorumCell<T, V> {
 }
 
 impl<T, V> QuorumCell<T, V> {
-    /// Creates the cell of a node that has just started. `image` is the metadata at the start of its log.
+    /// Creates the quorum and controller state of a node that has just started. `image` is the metadata at the
+    /// start of its log.
     pub fn new(quorum: Quorum, image: MetadataImage) -> Self {
         Self {
             quorum,
@@ -226,7 +231,8 @@ impl<T, V> QuorumCell<T, V> {
         &self.quorum
     }
 
-    /// Returns the controller, which holds the committed and the planned metadata.
+    /// Returns the controller, which holds the committed metadata and the latest metadata, including
+    /// uncommitted records.
     pub const fn controller(&self) -> &Controller {
         &self.controller
     }
@@ -236,7 +242,7 @@ impl<T, V> QuorumCell<T, V> {
         matches!(self.quorum.role(), QuorumRole::Leader(_))
     }
 
-    /// Returns the number of plans and voter changes that wait for a commit.
+    /// Returns the number of requesters that wait for the commit of a metadata change or a voter change.
     pub fn waiter_count(&self) -> usize {
         self.commit_waiters.len() + self.voter_change_waiters.len()
     }
@@ -255,8 +261,9 @@ impl<T, V> QuorumCell<T, V> {
         self.execute_effects(now, log)
     }
 
-    /// Takes the next step towards making a node with a replaced disk a voter again. The quorum rejects a voter
-    /// change while another is in progress; the node's next fetch then retries.
+    /// Called for each fetch from replica `from`. If that node's disk was replaced, takes the next step towards
+    /// making it a voter again. The quorum rejects a voter change while another is in progress; the node's next
+    /// fetch then retries.
     fn restore_voter(&mut self, now: Now, from: ReplicaKey) {
         // The controller has not counted the offsets of queued control batches yet.
         if !self.quorum.is_active() || !self.storage_queue.is_empty() {
@@ -281,14 +288,16 @@ impl<T, V> QuorumCell<T, V> {
         self.quorum.handle(now, input, &mut self.outbox);
     }
 
-    /// Handles an expired deadline of the quorum's state machine.
+    /// Runs the due timers of the quorum's state machine, such as the election timeout, and executes the
+    /// resulting effects.
     pub fn handle_timeout(&mut self, now: Now, log: &mut impl MetadataLog) -> QuorumStepOutput<T, V> {
         self.quorum.handle_timeout(now, &mut self.outbox);
         self.execute_effects(now, log)
     }
 
-    /// Appends the records of a plan, if this node is still the active controller. The output of this or a
-    /// later step returns `waiter` together with the outcome.
+    /// Appends the records of a metadata change, if this node is still the active controller. The output of
+    /// this or a later call returns `waiter`: with the log end offset once the log is committed up to it, or
+    /// with [`NotController`]. `records` may be empty, to wait only for earlier records.
     pub fn submit(
         &mut self,
         now: Now,
@@ -317,8 +326,8 @@ impl<T, V> QuorumCell<T, V> {
         output
     }
 
-    /// Appends the records of a plan without registering a waiter. Returns the log end offset after the
-    /// records, and the step's output.
+    /// Appends the records of a metadata change for which no requester waits. Call it only on the active
+    /// controller. Returns the log end offset after the records, and the output that the caller must act on.
     pub fn propose(
         &mut self,
         now: Now,
@@ -340,20 +349,22 @@ impl<T, V> QuorumCell<T, V> {
         end
     }
 
-    /// Registers a waiter for a voter change, and returns the token to use in the change's input.
+    /// Registers a requester that waits for a change of the voter set. Returns the token to put into the
+    /// `QuorumInput` that requests the change.
     pub fn add_voter_change_waiter(&mut self, waiter: V) -> Token {
         self.last_token.0 += 1;
         self.voter_change_waiters.insert(self.last_token, waiter);
         self.last_token
     }
 
-    /// Records that the connection to `peer` was reset.
+    /// Records that the connection to `peer` was reset. If reconnecting is then refused, the peer's process
+    /// counts as dead.
     pub fn handle_link_reset(&mut self, peer: BrokerId) {
         self.reset_peers.insert(peer);
     }
 
-    /// Handles a refused connection to `peer`. If an earlier connection was reset, the peer's process has died,
-    /// and the quorum is notified that the link is down.
+    /// Notifies the quorum that the link to `peer` is down, if a connection to it was refused after an earlier
+    /// one was reset: the peer's process has then died. Does nothing without an earlier reset.
     pub fn handle_connection_refused(
         &mut self,
         now: Now,
@@ -377,8 +388,8 @@ impl<T, V> QuorumCell<T, V> {
         self.step(now, log, QuorumInput::LinkUp(peer))
     }
 
-    /// Installs a downloaded snapshot that the host has loaded. `loaded` contains its metadata image and voter
-    /// set, or is `None` if the snapshot is damaged.
+    /// Installs a downloaded snapshot that the caller has read from disk. `loaded` contains its metadata image
+    /// and voter set. If it is `None`, the snapshot is damaged, and the quorum rejects it.
     pub fn handle_snapshot_loaded(
         &mut self,
         now: Now,
@@ -395,8 +406,9 @@ impl<T, V> QuorumCell<T, V> {
         output
     }
 
-    /// Whether the metadata image is ahead of the newest snapshot, and the quorum's high watermark covers the
-    /// image. Directly after startup, the recovered image can be ahead of the high watermark.
+    /// Whether a new snapshot can be taken: the metadata image is ahead of the newest snapshot (or of the log
+    /// start if there is none), and the quorum's high watermark covers the image. Directly after startup, the
+    /// recovered image can be ahead of the high watermark.
     pub fn can_take_snapshot(&self) -> bool {
         let newest = self.quorum.snapshot().unwrap_or(self.quorum.log_start());
         let offset = self.controller.image().offset();
@@ -533,7 +545,8 @@ impl<T, V> QuorumCell<T, V> {
         Ok(())
     }
 
-    /// Replays the log into the controller's latest state, up to offset `end`.
+    /// Replays the metadata log into the controller's latest state, which includes uncommitted records, up to
+    /// offset `end`.
     fn catch_up<L: MetadataLog>(&mut self, log: &L, end: Offset) -> Result<(), L::Error> {
         while self.controller.latest().offset() < end {
             let batches = log.read(self.controller.latest().offset(), end)?;

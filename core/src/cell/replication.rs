@@ -20,7 +20,8 @@ pub struct FollowerRead<B, W = Token> {
     pub batches: B,
     /// Whether batches are available, but none fitted into the reply's size limit.
     pub is_size_limited: bool,
-    /// The watch that was registered because there was nothing to read.
+    /// The handle of the watch (a one-time wake-up for new data) that was registered on the partition because
+    /// no batches were read. `None` if none was registered.
     pub watch: Option<W>,
 }
 
@@ -30,7 +31,7 @@ impl<B: Default, W> FollowerRead<B, W> {
         Self::without_batches(FetchOutcome::rejected(code))
     }
 
-    /// Creates a result without batches and without a watch.
+    /// Creates a read result that has only `outcome`: no batches, and no registered wake-up.
     fn without_batches(outcome: FetchOutcome) -> Self {
         Self { outcome, batches: B::default(), is_size_limited: false, watch: None }
     }
@@ -65,8 +66,9 @@ impl<W, L: 'static> PartitionCell<W, L> {
     /// Serves a follower's fetch from this partition.
     ///
     /// Records the follower's progress if `is_new` is set. Then calls `read`, which plans a read between two
-    /// offsets and returns its location and size in bytes. If nothing was read, registers `watch` to fire when
-    /// there is more. Call `run` afterwards to execute the resulting effects.
+    /// offsets and returns its location and size in bytes. If nothing was read and `watch` is `Some`, registers
+    /// that waiter to be woken when the log end or the high watermark advances. Call `run` afterwards to
+    /// execute the resulting effects.
     pub fn serve_follower<B: Default>(
         &mut self,
         now: Now,

@@ -20,7 +20,7 @@ use crate::replica::{
 };
 use crate::time::Instant;
 
-/// A replica session's request to read one partition for its follower.
+/// A request to read one partition for a follower, made by the leader's fetch session for that follower.
 #[derive(Clone, Copy, Debug)]
 pub struct SessionPartitionRequest {
     pub partition: TopicPartition,
@@ -30,8 +30,8 @@ pub struct SessionPartitionRequest {
     pub is_new: bool,
     /// The size limit of the read.
     pub limit: ReadLimit,
-    /// The slot and number of a watch to register if there is nothing to read. `None` if no new watch is
-    /// needed.
+    /// The partition's slot in the session, and the number of a watch (a one-time wake-up for new data) to
+    /// register if there is nothing to read. `None` if no new watch is needed.
     pub watch: Option<(FetchSlot, WatchNumber)>,
 }
 
@@ -40,7 +40,8 @@ pub struct SessionPartitionRequest {
 pub enum BatchLoadResult<P> {
     /// The loaded batches, and their size in bytes.
     Ready(P, u32),
-    /// A disk read has started. The host calls [`ReplicaSessionCell::handle_batches_loaded`] when it completes.
+    /// A disk read has started. The broker calls [`ReplicaSessionCell::handle_batches_loaded`] when it
+    /// completes.
     Pending,
     /// The reply has reached its size limit, so the batches must wait for the next reply.
     ReplyFull,
@@ -48,17 +49,19 @@ pub enum BatchLoadResult<P> {
     Failed(ErrorCode),
 }
 
-/// The interface through which a replica session reads the partitions that this broker leads.
+/// The interface through which the leader's fetch session for one follower reads the partitions that this
+/// broker leads.
 pub trait ReplicaSessionHost {
-    /// The handle that removes a watch from a partition.
+    /// The handle that removes a watch, a one-time wake-up for new data, from a partition.
     type Watch;
     /// The location of batches that are not loaded yet.
     type Batches: Default;
     /// The loaded batches of one partition.
     type Payload;
 
-    /// Called before each scan of the session's partitions. `is_second` is set when one `advance` call scans
-    /// again. Return `false` to yield to other work, and call [`ReplicaSessionCell::advance`] again later.
+    /// Called before each scan of the session's partitions for updates. `is_rescan` is set when one `advance`
+    /// call scans again. Return `false` to yield to other work, and call [`ReplicaSessionCell::advance`] again
+    /// later.
     fn start_scan(&mut self, is_second: bool) -> bool;
 
     /// Returns the time until which the replication quota withholds this partition's records from the follower
@@ -68,7 +71,8 @@ pub trait ReplicaSessionHost {
     /// Plans the read of one partition for the follower.
     fn serve(&mut self, request: &SessionPartitionRequest) -> FollowerRead<Self::Batches, Self::Watch>;
 
-    /// Loads the batches that a partition's fetch result announces.
+    /// Loads the batches of one partition for the reply to the follower. `batches` is their location, as
+    /// returned by `serve`.
     fn load(
         &mut self,
         slot: FetchSlot,
@@ -76,14 +80,14 @@ pub trait ReplicaSessionHost {
         batches: Self::Batches,
     ) -> BatchLoadResult<Self::Payload>;
 
-    /// Removes a watch from its partition.
+    /// Removes a watch, a one-time wake-up for new data, from its partition.
     fn unwatch(&mut self, watch: Self::Watch);
 }
 
 /// A leader's reply to a follower's fetch.
 #[derive(Debug)]
 pub struct ReplicaSessionReply<P> {
-    /// The id of the session to which the fetch belongs.
+    /// The id of the follower's fetch session to which this reply belongs.
     pub session: u64,
     /// The sequence number of the fetch within its session.
     pub sequence: u64,
@@ -93,18 +97,19 @@ pub struct ReplicaSessionReply<P> {
     pub payload: Vec<P>,
 }
 
-/// The leader's session for all partitions that one follower replicates from this broker. `W` is the handle
-/// that removes a watch.
+/// The leader's fetch session for all partitions that one follower replicates from this broker. `W` is the
+/// handle that removes a watch, a one-time wake-up for new data, from a partition.
 #[derive(Debug)]
 pub struct ReplicaSessionCell<W> {
     follower: BrokerId,
     session: ReplicaSession,
-    /// The handle of the registered watch for each armed slot.
+    /// The handles of the watches (one-time wake-ups for new data) that are registered on partitions, by the
+    /// partition's slot in the session.
     watches: SlotWatches<FetchSlot, W>,
 }
 
 impl<W> ReplicaSessionCell<W> {
-    /// Creates the cell for `follower`. The follower's first fetch opens the session.
+    /// Creates the leader's session state for `follower`. The follower's first fetch opens the session.
     pub fn new(follower: BrokerId, config: ReplicaSessionConfig) -> Self {
         Self { follower, session: ReplicaSession::new(config), watches: SlotWatches::default() }
     }
@@ -119,8 +124,9 @@ impl<W> ReplicaSessionCell<W> {
         self.session.configure(config);
     }
 
-    /// Accepts a follower's fetch; see [`ReplicaSession::accept_fetch`]. Call [`ReplicaSessionCell::advance`]
-    /// afterwards, which may reply to it.
+    /// Accepts a follower's fetch; see [`ReplicaSession::accept_fetch`]. If the fetch replaces a pending one,
+    /// returns that fetch's sequence number, for which the caller must send an empty reply. Call
+    /// [`ReplicaSessionCell::advance`] afterwards, which may reply to the new fetch.
     pub fn start_fetch(
         &mut self,
         now: Instant,
@@ -134,16 +140,16 @@ impl<W> ReplicaSessionCell<W> {
         self.session.unthrottle_all();
     }
 
-    /// Marks the slot of a fired watch to be read again. Ignores a stale watch, whose slot may have been
-    /// reused.
+    /// Marks the partition in `slot` to be read again, because its watch has reported new data. Ignores a stale
+    /// watch, identified by `number`, because the slot may have been reused.
     pub fn handle_watch_fired(&mut self, slot: FetchSlot, number: WatchNumber) {
         if self.watches.handle_fired(slot, number) {
             self.session.wake(slot);
         }
     }
 
-    /// Handles a completed disk read: removes the slot's watch, and marks the slot to be read again, which
-    /// registers a new watch if needed.
+    /// Marks the partition in `slot` to be read again, because its batches have been read from disk. Removes
+    /// the partition's watch for new data; the next read registers a new one if needed.
     pub fn handle_batches_loaded(&mut self, slot: FetchSlot, host: &mut impl ReplicaSessionHost<Watch = W>) {
         self.unwatch(slot, host);
         self.session.wake(slot);
@@ -155,15 +161,16 @@ impl<W> ReplicaSessionCell<W> {
         }
     }
 
-    /// Removes the watches of partitions that have left the session.
+    /// Removes the watches for new data from the partitions that have left the fetch session.
     fn remove_released_watches(&mut self, host: &mut impl ReplicaSessionHost<Watch = W>) {
         for slot in self.session.take_released() {
             self.unwatch(slot, host);
         }
     }
 
-    /// Reads the partitions that have updates. Returns the reply to the waiting fetch if there is enough to
-    /// send or its deadline has passed.
+    /// Reads the partitions that have updates. Returns the reply to the follower's waiting fetch if there is
+    /// enough to send or its deadline has passed. Returns `None` if the fetch continues to wait, no fetch is
+    /// waiting, or `host` chose to yield.
     pub fn advance<H: ReplicaSessionHost<Watch = W>>(
         &mut self,
         now: Instant,
@@ -243,7 +250,8 @@ impl<W> ReplicaSessionCell<W> {
     }
 
     /// Loads the batches for `updates`, and returns the results that are new to the follower, with their
-    /// batches. Partitions whose batches are not in memory are left for a later reply.
+    /// batches. Partitions whose batches are still being read from disk, or do not fit into the reply, are left
+    /// for a later reply.
     fn load_results<H: ReplicaSessionHost<Watch = W>>(
         &mut self,
         host: &mut H,

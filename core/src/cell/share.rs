@@ -6,6 +6,8 @@
 //!   Claiming ──▶ Serving ──▶ Closed: another broker leads, or the state has a new owner
 //! ```
 //!
+//! A cell can also move from `Claiming` directly to `Closed`, which is final.
+//!
 //! The host calls the cell under its lock, and executes the [tasks](ShareTask) after releasing the lock. Only
 //! one thread drains the task queue at a time, and other threads leave their tasks to it, so that a synchronous
 //! reply does not grow the stack.
@@ -30,59 +32,66 @@ use crate::share::{
 use crate::sorted::SortedMap;
 use crate::time::{ArmedDeadline, Instant, Now, Timestamp};
 
-/// The delay before a failed request for ownership of the share partition's state is retried.
+/// The delay before a leader repeats a failed request to the share coordinator for ownership of a share
+/// partition's state.
 const CLAIM_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// The special ListOffsets timestamp that selects the latest offset. `EARLIEST` selects the earliest.
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 
-/// The lifecycle of a share cell. It starts in `Claiming`, and moves to `Serving` when the share coordinator
-/// grants ownership. Both states can move to `Closed`, which is final.
+/// The lifecycle of a leader's service for one share group on one partition. It starts in `Claiming`, and moves
+/// to `Serving` when the share coordinator grants ownership of the group's state. Both states can move to
+/// `Closed`, which is final.
 enum ShareCellState {
-    /// The cell is requesting ownership of the group's state from the share coordinator. `retry_at` is set
+    /// The leader is requesting ownership of the group's state from the share coordinator. `retry_at` is set
     /// after a failed attempt.
     Claiming {
         retry_at: Option<Instant>,
     },
     Serving(Box<SharePartition>, OwnerEpoch),
-    /// The cell no longer serves the group, and rejects requests with this error.
+    /// The leader no longer serves the group on this partition, and rejects requests with this error.
     Closed(ErrorCode),
 }
 
-/// The status of a share cell, which tells a fetch whether and where it can read.
+/// Whether a leader serves a share group on a partition, and from which offset a ShareFetch can read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ShareCellStatus {
-    /// No records are available yet, because the cell is waiting for the group's state from the share
+    /// No records are available yet, because the leader is waiting for the group's state from the share
     /// coordinator.
     Claiming,
-    /// The cell is serving. Contains the next offset to read, or `None` if no records can be acquired now, and
-    /// the group's isolation level.
+    /// The leader serves the share group. Contains the next offset to read, or `None` if no records can be
+    /// acquired now, and the group's isolation level.
     Serving(Option<Offset>, Isolation),
-    /// The cell is closed, and fetches fail with this error.
+    /// The leader has stopped serving the share group on this partition, and fetches fail with this error.
     Closed(ErrorCode),
 }
 
-/// An action that the host executes for a share cell after releasing its lock. `A` is the requester that awaits
-/// the result of an acknowledgement.
+/// An action that the broker executes for one share group on one partition, after releasing the `ShareCell`'s
+/// lock. `A` is the requester that awaits the result of an acknowledgement.
 #[derive(Debug)]
 pub enum ShareTask<A> {
     /// Send the result of an acknowledgement to its requester.
     Acknowledged(A, Result<(), AcknowledgementError>),
-    /// Send this write to the share coordinator, and pass the reply to [`ShareCell::handle_write_result`].
+    /// Send this write of the share partition's state to the share coordinator, and pass the reply to
+    /// [`ShareCell::handle_write_result`].
     Store(StateRevision, ShareStateRequest),
-    /// Wake the waiting fetches, because records can be acquired or the cell's state has changed.
+    /// Wake the waiting fetches, because records can be acquired, or the leader has started or stopped serving
+    /// the group.
     Wake,
-    /// Write these dead letters, and report the result with [`SharePartitionInput::DeadLettersWritten`] or [`SharePartitionInput::DeadLettersFailed`].
+    /// Write these records to the dead-letter queue, and report the result with
+    /// [`SharePartitionInput::DeadLettersWritten`] or [`SharePartitionInput::DeadLettersFailed`].
     WriteDeadLetters(Vec<DeadLetterRequest>),
-    /// Log that the circuit breaker has paused the group on this partition.
+    /// Log that the circuit breaker has paused the share group on this partition, because the group gave up on
+    /// too many records.
     Paused,
 }
 
 /// The outcome of a leader's request to the share coordinator for ownership of a share partition.
 #[derive(Debug)]
 pub enum ShareClaimOutcome {
-    /// The share coordinator made this leader the owner, and returned the persisted state.
+    /// The share coordinator made this leader the only writer of the share partition's state, and returned the
+    /// persisted state.
     Granted(PersistedShareState),
     /// The share coordinator knows a newer leader epoch, so another broker leads the partition.
     Deposed,
@@ -91,7 +100,8 @@ pub enum ShareClaimOutcome {
 }
 
 impl ShareClaimOutcome {
-    /// Classifies the share coordinator's reply to a request for ownership.
+    /// Classifies the share coordinator's reply to a leader's request for ownership of a share partition's
+    /// state.
     pub fn from_reply(reply: Result<ShareStateReply, ErrorCode>) -> Self {
         match reply {
             Ok(ShareStateReply::Claimed(Ok(persisted))) => Self::Granted(persisted),
@@ -139,16 +149,16 @@ pub struct ShareCell<A, F> {
     is_draining: bool,
     last_token: Token,
     acknowledgement_waiters: SortedMap<Token, A>,
-    /// The fetches that wait for records, each with the readable end offset that it last saw.
+    /// The fetches that wait for records, each with the partition's readable end offset that it last saw.
     waiting_fetches: VecDeque<(F, Offset)>,
-    /// The watch on the partition that fires when new records arrive: its number, and its token once the host
-    /// has registered it.
+    /// The watch (a one-time wake-up) that fires when new records arrive in the partition: its number, and its
+    /// token once the caller has registered it.
     watch: Option<(u64, Option<Token>)>,
     last_watch_number: u64,
-    /// Whether a watch on the partition is waiting for a read from the object store to complete.
+    /// Whether a wake-up is registered on the partition for the completion of a read from the object store.
     has_store_watch: bool,
     alarm: ArmedDeadline,
-    /// Whether the last share session has stopped reading this partition.
+    /// Whether the group's last share session has stopped reading this partition.
     is_unused: bool,
     /// Whether the share coordinator reported a newer leader epoch, which this broker's metadata does not
     /// contain yet.
@@ -168,7 +178,8 @@ impl<A, F> std::fmt::Debug for ShareCell<A, F> {
 }
 
 impl<A, F> ShareCell<A, F> {
-    /// Creates a cell that has yet to acquire ownership of the group's state.
+    /// Creates a leader's state for the share group and partition in `key`. It serves no records until the
+    /// share coordinator has granted ownership of the persisted state.
     pub fn new(key: ShareKey, leader_epoch: LeaderEpoch, config: Arc<ShareGroupConfig>) -> Self {
         Self {
             key,
@@ -195,7 +206,8 @@ impl<A, F> ShareCell<A, F> {
         &self.config
     }
 
-    /// Returns the share partition's state machine, or `None` unless the cell is serving.
+    /// Returns the state machine that distributes the partition's records to the group's members, or `None`
+    /// before the group's state is loaded and after `close`.
     pub fn machine(&self) -> Option<&SharePartition> {
         match &self.state {
             ShareCellState::Serving(machine, _) => Some(machine),
@@ -203,20 +215,21 @@ impl<A, F> ShareCell<A, F> {
         }
     }
 
-    /// Whether the cell has permanently stopped serving the group.
+    /// Whether this `ShareCell` has permanently stopped serving the share group on its partition.
     pub const fn is_closed(&self) -> bool {
         matches!(self.state, ShareCellState::Closed(_))
     }
 
-    /// Whether the host must replace this cell with a new one, given the partition's current `leader_epoch`. A
-    /// deposed cell remains until the broker leads in a later epoch, because the share coordinator would
-    /// immediately reject every further claim in the same epoch.
+    /// Whether the caller must replace this `ShareCell` with a new one, because the partition's current
+    /// `leader_epoch` differs from the cell's, or the cell is closed. A cell that was closed by `depose`
+    /// remains until the epoch changes, because the share coordinator would reject every further request for
+    /// ownership in the same epoch.
     pub fn should_replace(&self, leader_epoch: LeaderEpoch) -> bool {
         self.leader_epoch != leader_epoch || (self.is_closed() && !self.is_deposed)
     }
 
-    /// Closes the cell because the share coordinator knows a newer leader. See [`ShareCell::close`] for the
-    /// return value and the host's cleanup.
+    /// Stops serving the share group, because the share coordinator knows a newer leader of the partition. See
+    /// [`ShareCell::close`] for the return value and the caller's cleanup.
     pub fn depose(&mut self) -> bool {
         self.is_deposed = true;
         self.close(ErrorCode::NotLeaderOrFollower)
@@ -227,16 +240,16 @@ impl<A, F> ShareCell<A, F> {
         ShareStateRequest::Claim { key: self.key.clone(), leader_epoch: self.leader_epoch }
     }
 
-    /// Schedules a retry after a failed request for ownership. [`ShareCell::handle_timeout`] returns `true`
-    /// when the retry is due.
+    /// Schedules a retry after a failed request to the share coordinator for ownership of the group's state.
+    /// [`ShareCell::handle_timeout`] returns `true` when the retry is due.
     pub fn schedule_claim_retry(&mut self, now: Now) {
         if let ShareCellState::Claiming { retry_at } = &mut self.state {
             *retry_at = Some(now.mono + CLAIM_RETRY_DELAY);
         }
     }
 
-    /// Starts serving from the persisted state, or from `start_offset` if the group has no state yet. Does
-    /// nothing unless the cell is waiting for ownership.
+    /// Starts serving the share group from the persisted state, or from `start_offset` if the group has no
+    /// state yet. Does nothing unless the leader is still waiting for the share coordinator to grant ownership.
     pub fn start_serving(
         &mut self,
         now: Now,
@@ -263,7 +276,8 @@ impl<A, F> ShareCell<A, F> {
         self.handle_input(now, SharePartitionInput::Configure(settings(config)));
     }
 
-    /// Returns whether the cell is serving, and from which offset a fetch can read.
+    /// Returns whether the leader serves the share group on this partition, and from which offset a fetch can
+    /// read.
     pub fn status(&self, now: Now) -> ShareCellStatus {
         match &self.state {
             ShareCellState::Claiming { .. } => ShareCellStatus::Claiming,
@@ -274,7 +288,8 @@ impl<A, F> ShareCell<A, F> {
         }
     }
 
-    /// Passes an input to the share partition's state machine. Ignores the input unless the cell is serving.
+    /// Passes an input to the share partition's state machine, and queues the resulting tasks. Ignores the
+    /// input before the group's state is loaded, and after `close`.
     pub fn handle_input(&mut self, now: Now, input: SharePartitionInput) {
         if let ShareCellState::Serving(machine, _) = &mut self.state {
             machine.handle(now, input, &mut self.outbox);
@@ -305,8 +320,9 @@ impl<A, F> ShareCell<A, F> {
         }
     }
 
-    /// Acquires the available records of `batches` for a member, within `limits`. Each batch is given by its
-    /// first and last offset.
+    /// Acquires the available records of `batches` for the member `holder`, within `limits`. Each batch is
+    /// given by its first and last offset. Returns the acquired ranges, which are empty unless the leader is
+    /// serving the group.
     pub fn acquire(
         &mut self,
         now: Now,
@@ -339,7 +355,7 @@ impl<A, F> ShareCell<A, F> {
     }
 
     /// Submits a member's acknowledgements. A [`ShareTask::Acknowledged`] later delivers the result to
-    /// `requester`. If the cell is not serving, returns `requester` with the error at once.
+    /// `requester`. If the leader is not serving the group, returns `requester` with an error at once.
     pub fn acknowledge(
         &mut self,
         now: Now,
@@ -377,8 +393,9 @@ impl<A, F> ShareCell<A, F> {
         self.is_unused
     }
 
-    /// Whether the host can drop the cell: no session uses it, and it has no pending work that a new cell would
-    /// lose.
+    /// Whether the caller can drop this `ShareCell`: no share session uses it, and it is either closed, or
+    /// serving without pending work that a new cell would lose. Always `false` while it awaits ownership of the
+    /// group's state.
     pub fn is_idle(&self) -> bool {
         self.is_unused
             && match &self.state {
@@ -397,8 +414,9 @@ impl<A, F> ShareCell<A, F> {
             }
     }
 
-    /// Handles the share coordinator's reply to a state write. Returns an error if the host must close the
-    /// cell, because an operator has reset the group's offsets or another leader has taken ownership.
+    /// Reports the share coordinator's reply to the write of state `revision` to the share partition, as stored
+    /// or failed. Returns an error instead if the caller must call `close`, because an operator has reset the
+    /// group's offsets or another leader has taken ownership.
     pub fn handle_write_result(
         &mut self,
         now: Now,
@@ -416,8 +434,9 @@ impl<A, F> ShareCell<A, F> {
         Ok(())
     }
 
-    /// Closes the cell, and fails all pending acknowledgements with `code`. The host must then wake the waiting
-    /// fetches, remove the watch and drop the cell. Returns `false` if the cell was already closed.
+    /// Permanently stops serving the share group, and fails all pending acknowledgements with `code`. The
+    /// caller must then wake the waiting fetches, remove the watch from `take_watch`, and drop this
+    /// `ShareCell`. Returns `false` if it was already closed.
     pub fn close(&mut self, code: ErrorCode) -> bool {
         if self.is_closed() {
             return false;
@@ -431,8 +450,8 @@ impl<A, F> ShareCell<A, F> {
         true
     }
 
-    /// Handles the timer that the host set for `at`. Returns whether the host must retry the request for
-    /// ownership.
+    /// Runs the share partition's due timeouts, such as expired acquisition locks, after the timer for `at` has
+    /// fired. Returns whether the caller must now repeat its failed request for ownership of the group's state.
     pub fn handle_timeout(&mut self, now: Now, at: Instant) -> bool {
         self.alarm.on_fired(at);
         let should_claim = match &mut self.state {
@@ -447,8 +466,8 @@ impl<A, F> ShareCell<A, F> {
         should_claim
     }
 
-    /// Returns the next deadline for which the host must set a timer. Returns `None` if there is no deadline,
-    /// or if a timer is already set for it or for an earlier time.
+    /// Returns the next deadline for which the caller must set a timer, and records that timer as set. Returns
+    /// `None` if there is no deadline, or if a timer is already set for it or for an earlier time.
     pub fn deadline_to_arm(&mut self) -> Option<Instant> {
         let next = match &self.state {
             ShareCellState::Claiming { retry_at } => *retry_at,
@@ -464,8 +483,8 @@ impl<A, F> ShareCell<A, F> {
         !self.tasks.is_empty() && !std::mem::replace(&mut self.is_draining, true)
     }
 
-    /// Returns the next task for the draining thread. `None` means that the queue is empty, and ends the
-    /// draining.
+    /// Returns the next task for the thread that called `try_start_draining`. `None` means that the queue is
+    /// empty, and lets another thread drain it later.
     pub fn next_task(&mut self) -> Option<ShareTask<A>> {
         let task = self.tasks.pop_front();
         self.is_draining = task.is_some();
@@ -473,8 +492,8 @@ impl<A, F> ShareCell<A, F> {
     }
 
     /// Queues a fetch that found no records at offset `at`, while the partition was readable up to `end`.
-    /// Returns `false` without queueing if the cell's status has changed since, so that the fetch must read
-    /// again.
+    /// Returns `false` without queueing if the next offset to read is no longer `at`, or this `ShareCell` is
+    /// closed; the fetch must then read again.
     ///
     /// A fetch is queued at most once: only the earlier entries for which `is_other` returns `true` are
     /// retained.
@@ -507,8 +526,9 @@ impl<A, F> ShareCell<A, F> {
         self.waiting_fetches.pop_front().map(|(fetch, _)| fetch)
     }
 
-    /// Returns the watch that the host must register on the partition: its number, the offset beyond which it
-    /// fires, and the isolation level. The host then passes the watch's token to [`ShareCell::register_watch`].
+    /// Returns the watch (a one-time wake-up for new records) that the caller must register on the partition:
+    /// its number, the offset beyond which it fires, and the isolation level. The caller then passes the
+    /// watch's token to [`ShareCell::register_watch`].
     ///
     /// Returns `None` if no fetch is waiting, no records can be acquired at present, or a watch already exists.
     pub fn prepare_watch(&mut self, now: Now) -> Option<(u64, Offset, Isolation)> {
@@ -522,8 +542,9 @@ impl<A, F> ShareCell<A, F> {
         Some((self.last_watch_number, beyond.max(at), isolation))
     }
 
-    /// Stores the token of the watch that the host has registered. Returns `false` if the watch has already
-    /// fired or is no longer needed, in which case the host must remove it.
+    /// Stores the token of the watch from `prepare_watch`, which the caller has registered on the partition.
+    /// Returns `false` if the watch has already fired or is no longer needed, in which case the caller must
+    /// remove it.
     pub fn register_watch(&mut self, number: u64, token: Token) -> bool {
         match &mut self.watch {
             Some((current, stored_token)) if *current == number => {
@@ -534,24 +555,27 @@ impl<A, F> ShareCell<A, F> {
         }
     }
 
-    /// Clears the partition watch with this number after it has fired.
+    /// Forgets the partition's watch for new records after it has fired, so that `prepare_watch` can create the
+    /// next one. Ignores a stale `number`.
     pub fn handle_watch_fired(&mut self, number: u64) {
         self.watch.take_if(|(current, _)| *current == number);
     }
 
-    /// Called when a fetch waits for a read from the object store. Returns `true` if the host must register a
-    /// watch for that read, because none exists yet. The watch needs no removal, since it fires when the read
-    /// completes or fails.
+    /// Called when a fetch waits for a read from the object store. Returns `true` if the caller must register a
+    /// watch (a one-time wake-up) for that read, because none exists yet. The watch needs no removal, since it
+    /// fires when the read completes or fails.
     pub const fn arm_store_watch(&mut self) -> bool {
         !std::mem::replace(&mut self.has_store_watch, true)
     }
 
-    /// Clears the object store watch after it has fired. The host must then wake the waiting fetches.
+    /// Records that the awaited read from the object store has completed or failed. The caller must then wake
+    /// the waiting fetches.
     pub const fn handle_store_watch_fired(&mut self) {
         self.has_store_watch = false;
     }
 
-    /// Takes the token of the partition watch, which the host must remove because the cell is unused or closed.
+    /// Takes the token of the watch for new records, which the caller must remove from the partition because
+    /// the share group no longer reads it here. Returns `None` if no watch is registered.
     pub fn take_watch(&mut self) -> Option<Token> {
         self.watch.take().and_then(|(_, token)| token)
     }

@@ -18,14 +18,14 @@ use crate::time::Instant;
 
 /// The interface through which one ShareFetch accesses the share partitions that this broker leads.
 pub trait ShareFetchHost {
-    /// The handle to which the host sends the reply.
+    /// The handle to which the reply to the ShareFetch is sent.
     type Requester;
     /// The state of one partition as the fetch saw it before acquiring records.
     type PartitionView;
     /// The location of the acquired batches.
     type Records: Default;
 
-    /// Runs `step` under the fetch's lock.
+    /// Locks the ShareFetch's mutable state, and runs `step` on it.
     fn with_fetch<T>(&mut self, step: impl FnOnce(&mut ShareFetchCell<Self::Requester>) -> T) -> T;
 
     /// Returns the current time, which can advance while partitions are read.
@@ -40,7 +40,8 @@ pub trait ShareFetchHost {
         limit: ReadLimit,
     ) -> Result<(Self::PartitionView, usize), ErrorCode>;
 
-    /// Acquires the records in `view` that are still available for the member, within `limits`.
+    /// Acquires for the member `holder` those records from an earlier `peek` (`view`) that are still available,
+    /// within `limits`. Returns the acquired ranges and the location of their batches.
     fn acquire(
         &mut self,
         view: &Self::PartitionView,
@@ -48,8 +49,8 @@ pub trait ShareFetchHost {
         limits: AcquireLimits,
     ) -> (Vec<AcquiredRange>, Self::Records);
 
-    /// Registers the fetch to be woken when the partition has more records than `view` shows. Returns `false`
-    /// if the partition has already changed.
+    /// Registers the fetch to be woken when the partition has more records than an earlier `peek` (`view`)
+    /// found. Returns `false` if the partition has already changed, so that the fetch must read again.
     fn wait(&mut self, view: &Self::PartitionView) -> bool;
 
     /// Releases acquired records that will not be sent to the member.
@@ -72,7 +73,7 @@ pub struct SharePartitionResult<R> {
 /// The reply to a ShareFetch: a result for each partition that has records, an error or acknowledgements.
 pub type ShareFetchResults<R> = SortedMap<TopicPartition, SharePartitionResult<R>>;
 
-/// The mutable state of a ShareFetch. `A` is the handle to which the reply is sent. The host calls
+/// The mutable state of a ShareFetch request. `A` is the handle to which the reply is sent. The broker calls
 /// [`ShareFetchParams::advance`] after each change.
 #[derive(Debug)]
 pub struct ShareFetchCell<A> {
@@ -84,7 +85,8 @@ pub struct ShareFetchCell<A> {
     /// The result of each partition whose acknowledgements have completed.
     acknowledgement_results: Vec<(TopicPartition, ErrorCode)>,
     is_reading: bool,
-    /// Whether another thread tried to advance the fetch during the current read.
+    /// Whether another thread tried to advance the fetch during the current read, so that the reading thread
+    /// must read again before it waits.
     should_read_again: bool,
     /// Whether the fetch must reply without records, because the member has sent a later request or closed its
     /// session.
@@ -154,7 +156,7 @@ impl<A> ShareFetchCell<A> {
         self.requester = None;
     }
 
-    /// Whether a started fetch has replied or was cancelled.
+    /// Whether a started fetch has replied or was cancelled. Also `true` before `start`.
     pub const fn is_finished(&self) -> bool {
         self.requester.is_none()
     }
@@ -211,8 +213,9 @@ pub struct ShareFetchParams {
 }
 
 impl ShareFetchParams {
-    /// Reads the partitions. Returns the requester and the results if the fetch is complete, and `None` if it
-    /// continues to wait or was already finished.
+    /// Reads the partitions of a ShareFetch, and acquires records if the fetch can reply. Returns the requester
+    /// and the results if the fetch is complete. Returns `None` if it waits for records or acknowledgements,
+    /// another thread is reading for it, or it was already finished.
     pub fn advance<H: ShareFetchHost>(
         &self,
         host: &mut H,
@@ -252,9 +255,9 @@ impl ShareFetchParams {
         }
     }
 
-    /// Reads the partitions, and acquires records if enough are available. Returns `true` if there is a result
-    /// to send or no reason to wait. Otherwise registers the fetch to wait on its partitions, and returns
-    /// `false`.
+    /// Reads the partitions, and acquires records if `bytes_min` bytes are available, the deadline has passed,
+    /// or the request had acknowledgements. Returns `true` if there is a result to send or no reason to wait.
+    /// Otherwise registers the fetch to wait on its partitions, and returns `false`.
     fn read<H: ShareFetchHost>(
         &self,
         host: &mut H,
@@ -333,7 +336,7 @@ mod tests {
     use crate::ids::{Offset, PartitionIndex};
     use std::time::Duration;
 
-    /// A mock host with two partitions, whose records are one byte each.
+    /// A mock broker with two partitions, whose records are one byte each.
     #[derive(Default)]
     struct MockBroker {
         fetch: ShareFetchCell<()>,

@@ -26,14 +26,16 @@ use crate::replica::{Acks, ProduceError, ReplicaEffect, ReplicaInput, ReplicaRep
 use crate::sorted::SortedMap;
 use crate::time::{Instant, Now};
 
-/// The interval at which a verification request is resent to the transaction coordinator.
+/// The interval at which a partition resends its request to the transaction coordinator to verify a transaction
+/// (KIP-890).
 const VERIFY_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How long writes wait for the transaction coordinator's verification before they are rejected.
 const VERIFY_TIMEOUT: Duration = Duration::from_millis(1500);
-/// The maximum number of writes per producer that can wait for verification. Clients have at most five requests
-/// in flight.
+/// The maximum number of writes per producer that can wait for the coordinator to verify their transaction.
+/// Clients have at most five requests in flight.
 const PENDING_WRITES_MAX: usize = 16;
-/// The maximum number of producers for which the sequence of a rejected first batch is remembered.
+/// The maximum number of producers for which a partition remembers the sequence of a batch that it rejected
+/// because the transaction could not be verified yet.
 const REJECTED_PRODUCERS_MAX: usize = 1000;
 
 /// Identifies the transaction to which a produce or offset commit request belongs.
@@ -54,7 +56,8 @@ enum TransactionalWrite<L> {
     Offsets(Box<GroupRequest>, OffsetCommitCallback<L>),
 }
 
-/// A verification in progress at the transaction coordinator, with the producer's writes that wait for it.
+/// A partition's in-flight request to the transaction coordinator to verify a producer's transaction (KIP-890),
+/// with the writes that wait for the result.
 struct PendingVerification<L> {
     key: AddPartitionOrigin,
     id: String,
@@ -75,8 +78,9 @@ impl<L> PendingVerification<L> {
 /// A partition's state for verifying transactions with their coordinators before it accepts their writes.
 pub(super) struct TransactionVerifications<L> {
     pending: SortedMap<ProducerIdAndEpoch, PendingVerification<L>>,
-    /// For each producer that the log does not know yet, the base sequence of its first rejected batch. The
-    /// producer will retry that batch, so a later batch must not be appended before it.
+    /// For each producer, the lowest base sequence of the batches that were rejected because their transaction
+    /// could not be verified yet. The producer will retry that batch. While the log does not know the producer
+    /// and would accept any sequence, this prevents a later batch from being appended first.
     rejected_sequences: SortedMap<ProducerIdAndEpoch, Sequence>,
     pub(super) due_at: Option<Instant>,
     pub(super) unsent: Vec<TxnMessage>,
@@ -100,7 +104,8 @@ impl<L> fmt::Debug for TransactionVerifications<L> {
 }
 
 impl<W, L: 'static> PartitionCell<W, L> {
-    /// Like [`ReplicaInput::Produce`], but first verifies the batch's transaction with its coordinator if necessary.
+    /// Like [`ReplicaInput::Produce`], but a leader first verifies the batch's transaction with its
+    /// coordinator, unless the transaction is already open in this partition (KIP-890).
     pub fn produce_in_transaction(
         &mut self,
         now: Now,
@@ -114,8 +119,9 @@ impl<W, L: 'static> PartitionCell<W, L> {
         self.verify_and_write(now, transaction, producer, TransactionalWrite::Batch(token, batch, acks));
     }
 
-    /// Passes a transactional offset commit to the group coordinator in this cell, after verifying the
-    /// transaction if necessary. `callback` receives the response exactly once.
+    /// Passes a transactional offset commit to the group coordinator of this partition. A leader first verifies
+    /// the transaction with its coordinator, unless the transaction is already open in this partition.
+    /// `callback` receives the response exactly once.
     pub fn commit_offsets_in_transaction(
         &mut self,
         now: Now,
@@ -253,8 +259,9 @@ impl<W, L: 'static> PartitionCell<W, L> {
         self.outbox.push(ReplicaEffect::Reply { token, reply: ReplicaReply::Produced(Err(error)) });
     }
 
-    /// Handles a message from a transaction coordinator to this partition, or from a partition to the
-    /// transaction coordinator in this cell.
+    /// Dispatches a message between a partition and a transaction coordinator. A verification result releases
+    /// or rejects the waiting writes, and a marker is appended to this partition. Requests to add a partition,
+    /// and confirmations of markers, go to the transaction coordinator that this partition hosts.
     pub fn handle_transaction_message(&mut self, now: Now, message: TxnMessage) {
         match message {
             TxnMessage::AddPartition(message) => self.coordinators.add_partition(now, message),
@@ -326,7 +333,8 @@ impl<W, L: 'static> PartitionCell<W, L> {
         }
     }
 
-    /// Resends the verification requests that are due, and rejects the writes whose verification has timed out.
+    /// Resends the due requests to verify a transaction with its coordinator, and rejects the writes whose
+    /// verification has timed out.
     pub(super) fn handle_verification_timeouts(&mut self, now: Now) {
         let TransactionVerifications { pending, due_at, unsent, .. } = &mut self.verifications;
         if due_at.is_none_or(|at| at > now.mono) {
@@ -347,8 +355,9 @@ impl<W, L: 'static> PartitionCell<W, L> {
         }
     }
 
-    /// Appends a transaction marker. As for [`ReplicaInput::Produce`], `token` receives a reply once the marker is
-    /// committed.
+    /// Appends a transaction marker. As for [`ReplicaInput::Produce`], `token` receives a reply once the marker
+    /// is committed. Rejects the marker with CONCURRENT_TRANSACTIONS while this partition's group coordinator
+    /// has a pending append for the producer.
     pub fn write_marker(
         &mut self,
         now: Now,

@@ -19,10 +19,12 @@ use crate::time::Instant;
 use crate::transport::PEER_LISTENER;
 use std::time::Duration;
 
-/// How long the replica on the old disk must not have fetched before it is removed from the voter set.
+/// The minimum time for which a voter's replica on a replaced disk must not have fetched before it is removed
+/// from the voter set.
 const OLD_DISK_SILENCE_MIN: Duration = Duration::from_secs(3);
 
-/// How recently the replica on the new disk must have been caught up with the leader's log.
+/// How recently a node's replica on a replacement disk must have been caught up with the quorum leader's log
+/// for the node to become a voter again.
 const CAUGHT_UP_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// The active controller's next action to make a node with a replaced disk a voter again.

@@ -93,8 +93,9 @@ pub fn read_committed(
     read_committed_within(data, position, aborted, usize::MAX)
 }
 
-/// Like [`read_committed`], but stops after the record with which the decoded records reach `bytes_max` bytes
-/// of memory. A small compressed batch can expand to a large size.
+/// Like [`read_committed`], but limits memory, because a small compressed batch can expand to a large size.
+/// Stops after the record with which the decoded records reach `bytes_max` bytes, so the result can exceed the
+/// limit by one record.
 pub fn read_committed_within(
     data: Bytes,
     position: Position,

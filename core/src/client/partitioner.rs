@@ -33,6 +33,9 @@ pub(crate) fn murmur2(data: &[u8]) -> i32 {
 
 /// Returns the partition for `key` in a topic with `partitions` partitions:
 /// `(murmur2(key) & 0x7fffffff) % partitions`.
+///
+/// # Panics
+/// Panics if `partitions` is not positive.
 pub fn partition_for_key(key: &[u8], partitions: i32) -> PartitionIndex {
     assert!(partitions > 0, "a topic has at least one partition");
     PartitionIndex((murmur2(key) & 0x7fff_ffff) % partitions)
@@ -65,9 +68,12 @@ impl Partitioner {
         Self { sticky_bytes, sticky_partition: -1, sent_bytes: 0, rng_state: seed }
     }
 
-    /// Chooses the partition for a record of `bytes` bytes, in a topic with `partitions` partitions.
+    /// Chooses the partition for a record of `bytes` bytes, in a topic with `partitions` partitions: the
+    /// `requested` one, or else by the hash of `key`, or else the current sticky partition. Fails if the
+    /// requested partition does not exist, or the topic has no partitions.
     ///
-    /// An empty key is hashed like any other key. Records without a key skip partitions that have no leader.
+    /// An empty key is hashed like any other key. Records without a key skip partitions that have no leader,
+    /// unless no partition has one.
     pub fn partition(
         &mut self,
         requested: Option<PartitionIndex>,

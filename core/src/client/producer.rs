@@ -58,7 +58,7 @@ impl Default for Settings {
 /// the same retriable code as for a failed log, so only the message distinguishes the two.
 pub const DISK_IS_FULL: &str = "the disk is full";
 
-/// A record to send.
+/// A record for a producer to send.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewRecord {
     /// The record's timestamp (its create time).
@@ -185,15 +185,16 @@ pub enum FailureCause {
     Refused(ErrorCode),
     /// The record's delivery timeout expired.
     TimedOut,
-    /// Another batch failed permanently. Either a retry under a new producer identity could append this record
-    /// twice, or the producer [stops at the first failure](Settings::stops_at_failure).
+    /// Another batch failed permanently, so this record was not sent or not retried. Either a retry under a new
+    /// producer id or epoch could append the record twice, or the producer [stops at the first
+    /// failure](Settings::stops_at_failure).
     Abandoned,
 }
 
 /// The final result of producing one record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordDelivery {
-    /// The token that was pushed with the record.
+    /// The token that identifies the record, as passed to `RecordAccumulator::push`.
     pub token: Token,
     /// The record's offset (−1 if the broker did not report it), or the reason why the delivery failed.
     pub result: Result<Offset, DeliveryError>,
@@ -204,15 +205,15 @@ pub struct RecordDelivery {
 pub struct RecordAccumulator {
     settings: Settings,
     identity: Option<(ProducerId, ProducerEpoch)>,
-    /// The partitions that have undelivered records. Every step iterates over this map, so idle partitions must
-    /// be removed from it.
+    /// The partitions that have undelivered records. Sending and timeout checks iterate over this map, so idle
+    /// partitions must be removed from it.
     partitions: SortedMap<Lane, PartitionBatches>,
     /// The next sequence number of each partition that has no undelivered records.
     idle_sequences: SortedMap<Lane, Sequence>,
     next_batch_id: u64,
     buffered_bytes: usize,
     /// Whether a batch that had a sequence number failed permanently. Nothing is sent until the producer has a
-    /// new identity.
+    /// new producer id or epoch.
     has_sequence_gap: bool,
     /// Whether a record has failed permanently while `stops_at_failure` is set, so that nothing more is sent.
     has_stopped: bool,
@@ -253,15 +254,16 @@ struct SealedBatch {
     tokens: Vec<Token>,
     created_at: Instant,
     size_bytes: usize,
-    /// Whether the last attempt failed. The batch stays in `in_flight` until the other in-flight batches have
-    /// completed.
+    /// Whether the last attempt to send the batch failed with a retriable error. The batch stays in `in_flight`
+    /// until the partition's other in-flight batches have completed.
     has_failed: bool,
     /// Whether an earlier attempt may have appended the batch.
     may_be_appended: bool,
 }
 
 impl RecordAccumulator {
-    /// Creates the accumulator of a producer, which is idempotent if it has an `identity`.
+    /// Creates a producer's record accumulator. The producer is idempotent if it has an `identity`: a producer
+    /// id and epoch.
     pub fn new(settings: Settings, identity: Option<(ProducerId, ProducerEpoch)>) -> Self {
         Self {
             settings,
@@ -350,8 +352,9 @@ impl RecordAccumulator {
         ready
     }
 
-    /// Handles the result of an attempt to send a batch. Returns the final results of its records, or nothing
-    /// if the batch will be retried.
+    /// Completes an attempt to send batch `id`. After a success or a permanent failure, returns the final
+    /// results of its records. After a retriable failure, schedules a retry and returns nothing. Ignores a
+    /// batch that is not in flight.
     pub fn complete_batch(
         &mut self,
         now: Instant,
@@ -458,7 +461,9 @@ impl RecordAccumulator {
         deliveries
     }
 
-    /// Returns the earliest time at which a linger time, a retry backoff or a delivery timeout ends.
+    /// Returns the earliest time at which a linger time, a retry backoff or the delivery timeout of a queued
+    /// batch ends. Linger times and backoffs count only for partitions that may send. Returns `None` if no
+    /// batch is queued.
     pub fn next_timeout(&self) -> Option<Instant> {
         let partition_timeout = |state: &PartitionBatches| {
             let oldest =
@@ -479,16 +484,19 @@ impl RecordAccumulator {
         self.partitions.values().filter_map(partition_timeout).min()
     }
 
-    /// Whether the producer needs a new identity because of a sequence gap, and no batch with the old identity
-    /// is still in flight.
+    /// Whether the producer needs a new producer id or epoch now: a failed batch has left a gap in its sequence
+    /// numbers, no batch is in flight, and the producer has not stopped after a failure.
     pub fn needs_new_identity(&self) -> bool {
         self.has_sequence_gap
             && !self.has_stopped
             && self.partitions.values().all(|state| state.in_flight.is_empty())
     }
 
-    /// Switches to a new producer identity, and restarts all sequence numbers at 0. Fails the batches that were
-    /// sent under the old identity, and returns their records' results.
+    /// Switches to a new producer id and epoch, and restarts all sequence numbers at 0. Fails the batches that
+    /// were sent under the old identity, and returns their records' results.
+    ///
+    /// # Panics
+    /// Panics unless [`RecordAccumulator::needs_new_identity`] is true.
     pub fn renew_identity(&mut self, identity: (ProducerId, ProducerEpoch)) -> Vec<RecordDelivery> {
         assert!(self.needs_new_identity(), "batches are in flight with the old identity");
         let mut deliveries = Vec::new();

@@ -39,7 +39,7 @@ pub trait FetchHost {
     /// Returns the current time, which can advance while partitions are read.
     fn now(&self) -> Instant;
 
-    /// Looks up a partition that the client requested.
+    /// Looks up a partition that the client requested. The error becomes that partition's error in the reply.
     fn find(&self, requested: &FetchPartition) -> Result<Self::Partition, ErrorCode>;
 
     /// Returns a replica that contains `offset` and is closer to the client, if there is one (KIP-392).
@@ -89,13 +89,13 @@ pub enum RecordSource {
     StoreFailed,
 }
 
-/// The event for which a fetch's watch on a partition waits.
+/// The event that fires a fetch's watch, its one-time wake-up on a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WatchCondition {
     /// The partition has readable records beyond this offset.
     Records(Offset),
-    /// The object store has completed the read at this offset. It may already have completed, so the host must
-    /// check that the read is still pending after it registers the watch.
+    /// The object store has completed the read at this offset. It may already have completed, so the caller
+    /// must check that the read is still pending after it registers the wake-up.
     Store(Offset),
 }
 
@@ -149,36 +149,38 @@ pub struct ClientFetchReply<R> {
     pub results: Vec<(FetchPartition, ReadResult<R>)>,
 }
 
-/// A watch that the host must register on a partition. The host reports its handle and its firing to the fetch
-/// session, or to the fetch itself if there is no session.
+/// A watch (a one-time wake-up) that the broker must register on a partition for a fetch. The broker reports
+/// the watch's handle and its firing to the fetch session, or to the fetch itself if there is no session.
 #[derive(Debug)]
 pub struct WatchRequest<P> {
     /// The partition to watch.
     pub partition: P,
-    /// The event that fires the watch.
+    /// The event on the partition that wakes the fetch.
     pub condition: WatchCondition,
-    /// The partition's slot in the fetch set, and the number that distinguishes this watch from earlier watches
-    /// of that slot.
+    /// Identifies the watch: the partition's slot among the fetch's partitions, and the number that
+    /// distinguishes this watch from earlier watches of that slot.
     pub watch_key: (FetchSlot, WatchNumber),
 }
 
-/// The results of one step of a fetch, which the host acts on without holding any lock.
+/// The reply, watch changes and timer that result from one call of `FetchCell::advance` or `FetchCell::expire`.
+/// The caller acts on them without holding any lock.
 #[derive(Debug)]
 #[must_use]
 pub struct FetchStepOutput<P, R, W> {
-    /// The watches that the host must remove.
+    /// The handles of the watches (one-time wake-ups) that the caller must remove from their partitions.
     pub unwatch: Vec<W>,
-    /// The reply, or the error of the entire fetch. Set in at most one step of a fetch.
+    /// The reply to the client, or the error of the entire fetch. Set at most once per fetch.
     pub reply: Option<Result<ClientFetchReply<R>, ErrorCode>>,
-    /// The watches that the host must register. They can accompany a reply, because a session watches its
-    /// partitions between fetches.
+    /// The watches (one-time wake-ups) that the caller must register on partitions. They can accompany a reply,
+    /// because a session watches its partitions between fetches.
     pub watch: Vec<WatchRequest<P>>,
-    /// An additional time at which the host must call [`FetchCell::expire`]. Set when the fetch starts to wait
-    /// for the object store.
+    /// An additional time at which the caller must call [`FetchCell::expire`]. Set when the fetch starts to
+    /// wait for the object store.
     pub expire_at: Option<Instant>,
 }
 
-/// A partition that was read, with its slot and the condition for a watch on it.
+/// A partition that a fetch has read, with its slot among the fetch's partitions and the event that should wake
+/// the fetch.
 type WatchCandidate<P> = (FetchSlot, P, WatchCondition);
 
 /// A client's fetch that has not replied yet. `R` locates the batches.
@@ -187,7 +189,8 @@ pub struct FetchCell<S: SessionLock, R> {
     scope: FetchScope<S>,
     progress: FetchProgress<R>,
     is_finished: bool,
-    /// Whether the cell has already asked the host to set a timer for the object store deadline.
+    /// Whether the timer for `FetchParams::store_deadline` has already been requested, which happens once per
+    /// fetch.
     is_store_deadline_armed: bool,
 }
 
@@ -215,8 +218,8 @@ impl<S: SessionLock, R: Default> FetchCell<S, R> {
         Self { scope, progress, is_finished: false, is_store_deadline_armed: false }
     }
 
-    /// Reads the partitions that have changed, and replies if the fetch is complete. Otherwise stores
-    /// `this_fetch`, which is returned to the host when the next watch fires.
+    /// Reads the partitions that have changed, and replies if the fetch is complete. Otherwise stores the
+    /// handle `this_fetch`, which `handle_watch_fired` returns when a partition next has an update.
     pub fn advance<H: FetchHost<Records = R>>(
         &mut self,
         host: &mut H,
@@ -274,8 +277,8 @@ impl<S: SessionLock, R: Default> FetchCell<S, R> {
         }
     }
 
-    /// Handles the timer for `at`: replies with the data read so far, unless the fetch must wait for its other
-    /// deadline (the regular one or the object store's).
+    /// Replies with the data read so far, after the timer for `at` has fired. Returns no reply if the fetch has
+    /// finished, or must wait for its other deadline (the regular one or the object store's).
     pub fn expire<P>(&mut self, at: Instant) -> FetchStepOutput<P, R, S::Watch> {
         let is_due = !self.is_finished && self.progress.is_due(at);
         let reply = is_due.then(|| self.scope.with_current_cell(|cell| self.progress.reply(cell)));
@@ -296,15 +299,16 @@ impl<S: SessionLock, R: Default> FetchCell<S, R> {
         FetchStepOutput { unwatch, reply, watch, expire_at }
     }
 
-    /// Ends the fetch, because it has replied or the client no longer waits. Returns the watches that the host
-    /// must remove.
+    /// Ends the fetch, because it has replied or the client no longer waits. Returns the watches (one-time
+    /// wake-ups) that the caller must remove from their partitions.
     #[must_use]
     pub fn finish(&mut self) -> Vec<S::Watch> {
         self.is_finished = true;
         self.scope.finish()
     }
 
-    /// Stores the handle of a registered watch; see [`FetchSessionCell::register_watch`].
+    /// Stores the handle of a watch that the caller has registered on a partition. Returns the handle for
+    /// removal if the watch has already fired or is no longer needed; see [`FetchSessionCell::register_watch`].
     #[must_use]
     pub fn register_watch(
         &mut self,
@@ -314,7 +318,8 @@ impl<S: SessionLock, R: Default> FetchCell<S, R> {
         self.scope.with_cell(|cell| cell.register_watch(watch_key, watch))
     }
 
-    /// Handles a fired watch, and returns the fetch to advance; see [`FetchSessionCell::handle_watch_fired`].
+    /// Marks the partition of a fired watch as changed. Returns the waiting fetch, if any, which the caller
+    /// must advance; see [`FetchSessionCell::handle_watch_fired`].
     pub fn handle_watch_fired(&mut self, watch_key: (FetchSlot, WatchNumber)) -> Option<S::Fetch> {
         self.scope.with_cell(|cell| cell.handle_watch_fired(watch_key))
     }
@@ -336,8 +341,9 @@ struct FetchProgress<R> {
 }
 
 impl<R: Default> FetchProgress<R> {
-    /// Reads the partitions in `dirty`, within the size budget that the other partitions' results leave.
-    /// `count` is the fetch's total number of partitions. Returns the partitions that can be watched.
+    /// Reads the changed partitions in `dirty`, within the size budget that the other partitions' results
+    /// leave. `count` is the fetch's total number of partitions. Returns the partitions that were found and
+    /// read, each with the event that should wake the fetch.
     fn read<H: FetchHost<Records = R>>(
         &mut self,
         host: &mut H,
@@ -424,7 +430,9 @@ impl<R: Default> FetchProgress<R> {
         Ok(read)
     }
 
-    /// Whether the fetch must reply now.
+    /// Whether the fetch must reply now: it has enough bytes or an urgent result, or its deadline has passed.
+    /// While a read from the object store is pending or has failed, a fetch without bytes or an urgent result
+    /// waits until `store_deadline` instead, and no fetch waits longer than that.
     fn is_due(&self, now: Instant) -> bool {
         if self.waiting_for_store.is_empty() {
             return self.wait.is_due(now);

@@ -2,8 +2,8 @@
 //! the fetch that is waiting for updates.
 //!
 //! Each session has its own lock, which the host provides ([`SessionLock`]). A fetch locks the table of all
-//! [`FetchSessionCache`] once, to find its session; a watch never locks that table. Partitions are never read while
-//! either lock is held.
+//! sessions ([`FetchSessionCache`]) once, to find its session; a watch never locks that table. Partitions are
+//! never read while either lock is held.
 
 use super::WatchCondition;
 use crate::error_code::ErrorCode;
@@ -18,33 +18,35 @@ use crate::time::Instant;
 use std::fmt::Debug;
 use std::ops::DerefMut;
 
-/// A shared handle to a fetch session's cell and its lock. The session table, the session's current fetch and
-/// its watches each hold a clone.
+/// A shared handle to a fetch session's state (`FetchSessionCell`) behind a lock. The session table, the
+/// session's current fetch and its watches on partitions each hold a clone.
 pub trait SessionLock: Clone + Debug {
-    /// The handle that removes a watch from a partition.
+    /// The handle that removes a watch, a one-time wake-up for new data, from a partition.
     type Watch: Debug;
-    /// The handle with which the host finds a waiting fetch to wake it.
+    /// The handle with which the broker finds a waiting fetch to wake it.
     type Fetch: Debug;
 
-    /// Wraps `cell` in a new lock.
+    /// Wraps a fetch session's state in a new lock.
     fn new(cell: FetchSessionCell<Self>) -> Self;
 
-    /// Runs `step` under the session's lock.
+    /// Locks the fetch session's state, and runs `step` on it.
     fn with_cell<T>(&self, step: impl FnOnce(&mut FetchSessionCell<Self>) -> T) -> T;
 }
 
-/// The partitions of a fetch session, or of a single sessionless fetch, together with their watches.
+/// The partitions of a fetch session, or of a single sessionless fetch, together with the watches (one-time
+/// wake-ups for new data) that are registered on them.
 #[derive(Debug)]
 pub struct FetchSessionCell<S: SessionLock> {
     pub(super) set: FetchSet,
     /// The session epoch of the latest fetch. `None` for a sessionless fetch or a closed session.
     epoch: Option<i32>,
-    /// The handle of the watch for each armed slot. The handle is `None` while the host is still registering
-    /// the watch.
+    /// The handle of each watched partition's watch (a one-time wake-up), by the partition's slot. The handle
+    /// is `None` while the caller is still registering the watch.
     watches: SlotWatches<FetchSlot, Option<S::Watch>>,
-    /// The slots whose latest watch waits for a read from the object store.
+    /// The slots of the partitions whose latest watch waits for a read from the object store, not for new
+    /// records.
     watching_store: SortedSet<FetchSlot>,
-    /// The fetch that has read all changed partitions, and waits for a watch to fire.
+    /// The fetch that has read all changed partitions, and waits until one of its partitions has an update.
     pub(super) waiting_fetch: Option<S::Fetch>,
 }
 
@@ -59,8 +61,9 @@ impl<S: SessionLock> FetchSessionCell<S> {
         }
     }
 
-    /// Arms `slot`, and returns the number of the watch that the host must register. Returns `None` if the slot
-    /// already has a watch of the same kind.
+    /// Marks the partition in `slot` as watched, and returns the number of the watch (a one-time wake-up) that
+    /// the caller must register. Returns `None` if the slot already has a watch of the same kind: for new
+    /// records, or for a read from the object store.
     ///
     /// A watch of the other kind is moved to `replaced`. This happens when the client seeks between the local
     /// log and the object store.
@@ -85,8 +88,8 @@ impl<S: SessionLock> FetchSessionCell<S> {
         Some(number)
     }
 
-    /// Stores the handle of a watch that the host has registered. Returns the handle for removal if the watch
-    /// has already fired or is no longer needed.
+    /// Stores the handle of a watch that the caller has registered on a partition. Returns the handle for
+    /// removal if the watch has already fired or is no longer needed.
     #[must_use]
     pub fn register_watch(
         &mut self,
@@ -99,8 +102,9 @@ impl<S: SessionLock> FetchSessionCell<S> {
         }
     }
 
-    /// Marks the slot of a fired watch as changed. Returns the waiting fetch, if any, which the host must
-    /// advance. A fetch that is currently reading detects the change itself.
+    /// Marks the partition in `slot` as changed, because its watch has fired. Returns the waiting fetch, if
+    /// any, which the caller must advance. A fetch that is currently reading detects the change itself. Ignores
+    /// a stale watch.
     pub fn handle_watch_fired(&mut self, (slot, number): (FetchSlot, WatchNumber)) -> Option<S::Fetch> {
         if !self.watches.handle_fired(slot, number) {
             return None; // stale watch: the slot was reused, and has its own watch if it needs one
@@ -148,7 +152,7 @@ pub enum FetchScope<S: SessionLock> {
     /// The fetch has no session and owns its partitions. Their watches end with the fetch.
     Sessionless(FetchSessionCell<S>),
     Session {
-        /// The handle to the session's cell.
+        /// The shared handle to the fetch session's partitions and watches.
         session: S,
         id: SessionId,
         /// The session epoch of this fetch. The fetch fails if the session has moved to another epoch.
@@ -160,8 +164,10 @@ pub enum FetchScope<S: SessionLock> {
 }
 
 impl<S: SessionLock> FetchScope<S> {
-    /// Starts a fetch; see [`FetchSessionCache::start_fetch`]. `sessions` locks the session table, and is called only if the
-    /// request needs it. The host must remove the watches in `released`, even after an error.
+    /// Starts a fetch: opens, resumes or closes its session as `request` specifies; see
+    /// [`FetchSessionCache::start_fetch`]. `sessions` locks the session table, and is called only if the
+    /// request needs it. The caller must remove the watches in `released` from their partitions, even after an
+    /// error.
     pub fn start<L: DerefMut<Target = FetchSessionCache<S>>>(
         sessions: impl FnOnce() -> L,
         now: Instant,
@@ -190,7 +196,8 @@ impl<S: SessionLock> FetchScope<S> {
         }
     }
 
-    /// Runs `step` on the cell with the partitions, even if the session has moved on to a later fetch.
+    /// Runs `step` on the state that holds the fetch's partitions and watches, even if the session has moved on
+    /// to a later fetch.
     pub(super) fn with_cell<T>(&mut self, step: impl FnOnce(&mut FetchSessionCell<S>) -> T) -> T {
         match self {
             Self::Sessionless(cell) => step(cell),
@@ -198,8 +205,8 @@ impl<S: SessionLock> FetchScope<S> {
         }
     }
 
-    /// Runs `step` on the cell with the partitions. Fails if the session was closed or has started a later
-    /// fetch.
+    /// Runs `step` on the state that holds the fetch's partitions and watches. Fails if the session was closed
+    /// or has started a later fetch.
     pub(super) fn with_current_cell<T>(
         &mut self,
         step: impl FnOnce(&mut FetchSessionCell<S>) -> T,
@@ -216,8 +223,8 @@ impl<S: SessionLock> FetchScope<S> {
         }
     }
 
-    /// Ends the fetch. Returns the watches to remove: all watches of a sessionless fetch, and none of a
-    /// session.
+    /// Ends the fetch. Returns the watches to remove from their partitions: all watches of a sessionless fetch,
+    /// and none for a fetch in a session, which retains them for its next fetch.
     pub(super) fn finish(&mut self) -> Vec<S::Watch> {
         let mut released = Vec::new();
         if let Self::Sessionless(cell) = self {

@@ -318,7 +318,8 @@ fn a_fetch_that_stops_before_lost_records_does_not_wake_itself() {
     assert_eq!(broker.expire(&mut fetch), Some(Ok(vec![(0, Ok(2))])));
 }
 
-/// Gives partition 0 five records in the object store, with the state `source`. Partition 1 stays empty.
+/// Gives partition 0 five records in the object store, whose read has the status `source`. Partition 1 stays
+/// empty.
 fn with_cold_records(mut broker: MockBroker, source: RecordSource) -> MockBroker {
     broker.end_offsets.insert(0, 5);
     broker.sources.insert(0, source);

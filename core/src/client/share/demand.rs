@@ -12,8 +12,8 @@ use crate::ids::BrokerId;
 use crate::sorted::SortedMap;
 use crate::time::Instant;
 
-/// The interval at which a broker without records is polled while other brokers have records. Also the longest
-/// wait of a fetch that ties up demand that other brokers could serve.
+/// The interval at which a broker without records is polled while other brokers have records. Also limits how
+/// long a fetch waits when the records that it requests could come from other brokers instead.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A planned ShareFetch: the broker, the number of records to request, and the maximum wait.
@@ -24,8 +24,8 @@ pub(super) struct RecordRequest {
     pub(super) wait: Duration,
 }
 
-/// Distributes a demand for `demand` records among the brokers that can accept a fetch now. Records requested
-/// by in-flight fetches count towards the demand.
+/// Plans ShareFetch requests for the `demand` records that the application will still accept, divided among the
+/// brokers that can accept a fetch now. Records requested by in-flight fetches count towards the demand.
 pub(super) fn distribute(
     now: Instant,
     demand: u64,

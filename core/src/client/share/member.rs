@@ -62,7 +62,8 @@ impl RecurringRequest {
     }
 }
 
-/// The client-side state machine of a share group member. See the [module](self).
+/// The client-side state machine of a share group member: it sends heartbeats, fetches records from the
+/// partition leaders, and sends the application's acknowledgements. See the [module](self).
 #[derive(Debug)]
 pub struct ClientShareMember {
     settings: ShareMemberSettings,
@@ -79,12 +80,12 @@ pub struct ClientShareMember {
     /// Whether an error suggests that the cached partition leaders are out of date.
     has_stale_leaders: bool,
     sessions: SortedMap<BrokerId, ClientShareSession>,
-    /// The total number of records that the application will accept. `delivered` is the total that it has
-    /// received.
+    /// The total number of records that the application will accept, counted from the member's start.
+    /// `delivered_count` is the total that it has received.
     total_demand: u64,
     delivered: u64,
-    /// The application's pending commits, each with the number of responses that it still awaits from each
-    /// broker.
+    /// The application's pending requests to wait for its acknowledgements (`ShareMemberInput::Commit`), each
+    /// with the number of responses that it still awaits from each broker.
     pending_commits: Vec<(Token, SortedMap<BrokerId, usize>)>,
     wake_at: Option<Instant>,
 }
@@ -171,7 +172,7 @@ impl ClientShareMember {
     }
 
     /// Closes the member at once, even if the coordinator does not know that it has left. Disconnects all
-    /// sessions and completes all pending commits.
+    /// sessions, and reports all pending `ShareMemberInput::Commit` requests as complete.
     fn close(&mut self, out: &mut Outbox<ShareMemberEffect>) {
         self.state = ShareMemberState::Closed;
         for broker in std::mem::take(&mut self.sessions).into_keys() {
@@ -197,7 +198,8 @@ impl ClientShareMember {
         self.leader_lookup = RecurringRequest { due_at: now + self.lookup_backoff, is_in_flight: false };
     }
 
-    /// Distributes the assigned partitions to the sessions of their leaders, and creates missing sessions.
+    /// Distributes the assigned partitions to the share sessions with their leaders, and creates missing
+    /// sessions. Records whether any assigned partition has no known leader.
     fn assign_sessions(&mut self) {
         let mut partitions: SortedMap<BrokerId, SortedSet<TopicPartition>> = SortedMap::new();
         self.is_leader_missing = false;
@@ -299,8 +301,8 @@ impl ClientShareMember {
         }
     }
 
-    /// Returns `response` if it has no top-level error and its session still exists. Otherwise treats the
-    /// session as lost, and returns `None`.
+    /// Returns `response` if it has no top-level error and the share session with `broker` still exists.
+    /// Otherwise treats the session as lost, and returns `None`.
     fn check_response<A>(
         &mut self,
         now: Instant,
@@ -316,8 +318,8 @@ impl ClientShareMember {
         accepted
     }
 
-    /// Counts a response from `broker` to a request with acknowledgements towards the pending commits, and
-    /// completes the finished commits.
+    /// Counts a response from `broker` to a request with acknowledgements towards the application's pending
+    /// `ShareMemberInput::Commit` requests, and completes those that await no more responses.
     fn count_acknowledgement_response(&mut self, broker: BrokerId, out: &mut Outbox<ShareMemberEffect>) {
         for (_, outstanding) in &mut self.pending_commits {
             if let Some(responses) = outstanding.get_mut(&broker) {
@@ -330,8 +332,9 @@ impl ClientShareMember {
         self.complete_commits(out);
     }
 
-    /// Completes each commit whose acknowledgements have all been answered or lost. A queued acknowledgement
-    /// can be lost without a response, if its record is redelivered before it is sent.
+    /// Completes each pending `ShareMemberInput::Commit` whose acknowledgements have all received a response or
+    /// are lost. A queued acknowledgement can be lost without a response, if its record is redelivered before
+    /// it is sent.
     fn complete_commits(&mut self, out: &mut Outbox<ShareMemberEffect>) {
         for (_, outstanding) in &mut self.pending_commits {
             outstanding.retain(|broker, _| {
@@ -372,8 +375,9 @@ impl ClientShareMember {
         }
     }
 
-    /// Handles the loss of the session with `broker`, which also loses the records acquired in it and their
-    /// pending acknowledgements.
+    /// Resets and disconnects the lost share session with `broker`, reports its pending acknowledgements as
+    /// lost, and schedules a backoff and a leader lookup. The records acquired in the session are lost too. A
+    /// fatal `error` fails the member instead.
     fn handle_session_loss(
         &mut self,
         now: Instant,
@@ -475,8 +479,8 @@ impl ClientShareMember {
         }
     }
 
-    /// Renews locks, sends due acknowledgements for sessions with no request in flight, and closes sessions
-    /// that are no longer needed.
+    /// Queues due lock renewals if `renew_locks` is set, sends due acknowledgements for sessions with no
+    /// request in flight, and closes sessions that are no longer needed.
     fn send_acknowledgements(&mut self, now: Instant, out: &mut Outbox<ShareMemberEffect>) {
         let is_member_closing = self.state == ShareMemberState::Closing;
         let mut ended = Vec::new();

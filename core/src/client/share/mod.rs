@@ -129,7 +129,8 @@ pub struct TopicLeaders {
     pub leaders: SortedMap<PartitionIndex, BrokerId>,
 }
 
-/// An event that a share group member handles. A response is `None` if the request failed without one.
+/// An event that the client's state machine for a share group member handles. In the variants for responses,
+/// `None` means that the request failed without a response.
 #[derive(Debug)]
 pub enum ShareMemberInput {
     /// Sets the total number of records that the application will accept, counted from the member's start.
@@ -140,8 +141,8 @@ pub enum ShareMemberInput {
     Fail(Delivery, AcknowledgeType, FailureReason),
     /// The application releases a record that it never tried to process, so the delivery does not count.
     Return(Delivery),
-    /// The application asks for [`ShareMemberEffect::Committed`] once all its earlier acknowledgements are
-    /// persisted or lost.
+    /// The application requests [`ShareMemberEffect::Committed`] with this token once all its earlier
+    /// acknowledgements are persisted or lost.
     Commit(Token),
     /// The application closes the member, which ends its sessions and leaves the group.
     Close,
@@ -155,7 +156,7 @@ pub enum ShareMemberInput {
     Acknowledged(BrokerId, Option<ShareAcknowledgeResponse>),
 }
 
-/// An action that a share group member asks its shell to execute.
+/// An action that the client's I/O layer must execute for the state machine of a share group member.
 #[derive(Debug, PartialEq)]
 pub enum ShareMemberEffect {
     /// Send this heartbeat to the group coordinator.

@@ -15,7 +15,8 @@ pub(super) struct DecodedAcquisition {
     pub(super) records: Vec<(Record, u16)>,
     /// The inclusive offset ranges that contain no data record, because of compaction or control batches.
     pub(super) gaps: Vec<(Offset, Offset)>,
-    /// The inclusive offset ranges whose batches are corrupt, undecodable or missing from the response.
+    /// The inclusive ranges of acquired offsets whose batches are corrupt, undecodable or missing from the
+    /// response. Decoding stops at the first bad batch, so later offsets are included.
     pub(super) unreadable: Vec<(Offset, Offset)>,
 }
 

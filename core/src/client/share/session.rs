@@ -29,8 +29,8 @@ const RECORD_LIMIT: i8 = 1;
 const GAP: i8 = 0;
 const RELEASE: i8 = AcknowledgeType::Release as i8;
 const RENEW: i8 = AcknowledgeType::Renew as i8;
-/// The client's internal acknowledge type for a release that does not count as a delivery. It is sent as a
-/// release with `is_untried` set.
+/// The client's internal acknowledge type for a release that does not count as a delivery attempt, because the
+/// application never tried to process the record. It is sent as a release with `is_untried` set.
 pub(super) const RETURN: i8 = -1;
 /// How long an acknowledgement waits to be batched with others, or to be sent along with a fetch.
 const LINGER: Duration = Duration::from_millis(20);
@@ -40,16 +40,18 @@ type RecordPosition = (TopicPartition, Offset);
 /// An error code from a broker, with its optional error message.
 pub(super) type ApiError = (ErrorCode, Option<String>);
 
-/// The member's view of the acquisition lock on one record.
+/// The client's own record of the acquisition lock that it holds on one record.
 #[derive(Clone, Copy, Debug)]
 struct RecordLock {
-    /// The sequence number of the delivery that acquired the record.
+    /// The number of the delivery that acquired the record, counted over all deliveries to this member. It
+    /// distinguishes a redelivery of the same offset.
     delivery_number: u64,
     /// The time at which the acquisition lock expires.
     expires_at: Instant,
 }
 
-/// A pending acknowledgement for a run of consecutive offsets. The map's key holds the first offset.
+/// A queued or in-flight acknowledgement for a run of consecutive offsets. Its key in `PendingAcknowledgements`
+/// holds the partition and the first offset.
 #[derive(Clone, Debug)]
 struct PendingAcknowledgement {
     last: Offset,
@@ -190,8 +192,8 @@ impl ClientShareSession {
         self.has_recent_records
     }
 
-    /// Whether to fetch from this broker while other brokers have records: its last fetch was not empty, or the
-    /// poll interval has passed since.
+    /// Whether to fetch from this broker while other brokers have records: its last fetch was not empty (or
+    /// there was none), or the poll interval has passed since that fetch's response.
     pub(super) fn should_poll(&self, now: Instant) -> bool {
         self.empty_since.is_none_or(|since| since + demand::POLL_INTERVAL <= now)
     }
@@ -273,8 +275,8 @@ impl ClientShareSession {
         self.renew_at = renewal_times.min();
     }
 
-    /// Whether a ShareAcknowledge request must be sent now, because acknowledgements are due or the session is
-    /// closing, and no request is in flight.
+    /// Whether a ShareAcknowledge request must be sent now. The session must be open and have no request in
+    /// flight; then it is `true` if `is_closing` is set or queued acknowledgements are due.
     pub(super) fn should_send_acknowledgements(&self, now: Instant, is_closing: bool) -> bool {
         let has_due = !self.acknowledgements.is_empty() && self.flush_at <= now;
         self.in_flight.is_none() && self.epoch != INITIAL_EPOCH && (is_closing || has_due)
@@ -388,8 +390,10 @@ impl ClientShareSession {
         request
     }
 
-    /// Handles the response to the in-flight ShareFetch. `deliveries` is the member's delivery counter, which
-    /// numbers the received records.
+    /// Completes the in-flight ShareFetch: decodes the acquired records, tracks their locks, and queues
+    /// acknowledgements for offsets without a readable record. Returns the records, the lost acknowledgements
+    /// and the partition errors. `deliveries` is the member's delivery counter, which numbers the received
+    /// records.
     pub(super) fn handle_fetch_response(
         &mut self,
         now: Instant,
@@ -472,8 +476,8 @@ impl ClientShareSession {
         }
     }
 
-    /// Handles the response to the in-flight ShareAcknowledge, and extends the renewed locks. Returns the
-    /// failed acknowledgements and the partition errors.
+    /// Completes the in-flight ShareAcknowledge: extends the renewed locks, and drops the locks whose renewal
+    /// failed. Returns the failed acknowledgements and the partition errors.
     pub(super) fn handle_acknowledge_response(
         &mut self,
         now: Instant,
@@ -512,7 +516,8 @@ impl ClientShareSession {
     }
 
     /// Resets a lost session, whose records the broker releases to other members. Returns the queued and
-    /// in-flight acknowledgements as lost with `error`, except for gaps and renewals.
+    /// in-flight acknowledgements as lost with `error`, except for lock renewals and those for offsets without
+    /// a record (gaps).
     pub(super) fn reset(&mut self, error: ErrorCode) -> Vec<LostAcknowledgementRange> {
         let in_flight = self.in_flight.take().unwrap_or_default();
         let acknowledgements = in_flight.acknowledgements.iter().chain(&self.acknowledgements);
@@ -557,8 +562,8 @@ impl ClientShareSession {
     }
 }
 
-/// Returns the acknowledgements for partition `at` as lost, except for gaps. Returns nothing if `error`
-/// indicates success.
+/// Returns the acknowledgements for partition `at` as lost with `error`, except for those for offsets without a
+/// record (gaps). Returns nothing if `error` indicates success.
 fn lost_acknowledgements(
     acknowledgements: &PendingAcknowledgements,
     at: TopicPartition,
